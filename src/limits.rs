@@ -287,9 +287,8 @@ pub const METADATA_SNAPSHOT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// Bytes of Raft entries that are read at once.
 pub const METADATA_READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Milliseconds between two heartbeats of the Raft group's leader, as the engine is told: it looks at the time
-/// only every 1.5 times as long. With shorter ones nodes that have nothing to do take twice the CPU.
-pub const RAFT_HEARTBEAT_MS: u64 = 100;
+/// Milliseconds between two heartbeats of the Raft group's leader.
+pub const RAFT_HEARTBEAT_MS: u64 = 60;
 
 /// Shortest and longest election time of a Raft member, in milliseconds. The longest is also its
 /// lease, and silence costs lease and election time together.
@@ -353,7 +352,7 @@ pub const LEADER_REBALANCE_PARTITIONS_MAX: usize = 1_000;
 pub const METADATA_VOTERS: usize = 3;
 
 /// Milliseconds between two heartbeats of a broker to the controller.
-pub const BROKER_HEARTBEAT_MS: u64 = 200;
+pub const BROKER_HEARTBEAT_MS: u64 = 100;
 
 /// Milliseconds without a heartbeat after which a broker is fenced.
 pub const BROKER_SESSION_TIMEOUT_MS: u64 = 1_000;
