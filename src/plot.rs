@@ -11,9 +11,16 @@ use std::fmt::Write as _;
 
 const WIDTH: f64 = 1_000.0;
 const HEIGHT: f64 = 180.0;
+/// The same with the times below the curves.
+const LABELLED_HEIGHT: f64 = HEIGHT + 16.0;
+/// Room around the pictures of a sheet, and for their headings.
+const MARGIN: f64 = 30.0;
 
 /// Colours of the curves, light first.
 const COLOURS: [&str; 3] = ["#7aa6c2", "#3b6f8f", "#c0392b"];
+
+/// How the parts of a picture look, in a page and by itself.
+const STYLE: &str = "text{font:11px system-ui,sans-serif;fill:#555}.band{fill:#e0a030;opacity:.18}";
 
 /// A value for each moment, at equal distances. Where there is none the line has a gap.
 pub type Values = Vec<Option<f64>>;
@@ -37,7 +44,7 @@ pub fn page(title: &str, heading: &str, body: &str) -> String {
          <style>body{{font:15px/1.5 system-ui,sans-serif;max-width:{WIDTH}px;margin:2em auto;padding:0 1em}}\
          svg{{width:100%;height:auto;background:#fafafa;border:1px solid #ddd}}\
          pre{{white-space:pre-wrap;background:#fafafa;border:1px solid #ddd;padding:1em}}\
-         text{{font:11px system-ui,sans-serif;fill:#555}}.band{{fill:#e0a030;opacity:.18}}\
+         {STYLE}\
          td,th{{text-align:left;padding:.1em 1em .1em 0;vertical-align:top}}</style>\n\
          <h1>{}</h1>\n{body}",
         escaped(title),
@@ -51,7 +58,7 @@ pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String
     let end = seconds.max(f64::MIN_POSITIVE);
     let values = curves.iter().flat_map(|(_, values)| values.iter().flatten());
     let top = values.fold(1.0, |top: f64, value| top.max(*value));
-    let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {}\">\n", HEIGHT + 16.0);
+    let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {LABELLED_HEIGHT}\">\n");
     for band in bands {
         let from = band.from_s / end * WIDTH;
         let width = ((band.to_s - band.from_s) / end * WIDTH).max(1.0);
@@ -94,6 +101,28 @@ pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String
         HEIGHT + 12.0,
     );
     svg
+}
+
+/// Pictures made by [`curves`], each below its heading, as one SVG file that needs no page.
+#[must_use]
+pub fn sheet(pictures: &[(&str, String)]) -> String {
+    let top_of = |place: usize| MARGIN + place as f64 * (LABELLED_HEIGHT + MARGIN);
+    let mut svg = format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{}\" height=\"{}\"><style>{STYLE}</style>\
+         <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n",
+        WIDTH + 2.0 * MARGIN,
+        top_of(pictures.len())
+    );
+    for (place, (heading, picture)) in pictures.iter().enumerate() {
+        let _ = writeln!(
+            svg,
+            "<g transform=\"translate({MARGIN} {})\"><text y=\"-6\" style=\"font-size:14px\">{}</text>\
+             <svg width=\"{WIDTH}\" height=\"{LABELLED_HEIGHT}\">{picture}</svg></g>",
+            top_of(place),
+            escaped(heading)
+        );
+    }
+    svg + "</svg>\n"
 }
 
 /// Text that HTML shows as it is.

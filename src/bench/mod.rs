@@ -33,11 +33,12 @@ use crate::client::{
 };
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::shutdown::Shutdown;
-use crate::env::{rng, usage};
+use crate::env::{page_cache, rng, usage};
 use crate::plot::{self, Band, Values};
 use meter::{Counts, Meter, Moment, Sums};
 use readers::{Found, Readers};
 use std::io;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -70,6 +71,8 @@ pub struct Options {
     pub time: Duration,
     /// Bytes that are written before anybody reads. The run then ends when they are read.
     pub backlog_bytes: u64,
+    /// Directories on this machine whose files leave the page cache before the backlog is read.
+    pub cold: Vec<PathBuf>,
     /// How records are sent.
     pub producer: ProducerOptions,
     /// How they are read.
@@ -99,6 +102,9 @@ pub enum Error {
     /// A process that is to be watched.
     #[error("there is no process {0}")]
     NoProcess(u32),
+    /// A directory that was to leave the page cache.
+    #[error("{} cannot be taken out of the page cache: {}", .0.display(), .1)]
+    NotEvicted(PathBuf, io::Error),
     /// Whoever asked for it.
     #[error("interrupted before anything was measured")]
     Interrupted,
@@ -111,6 +117,8 @@ pub struct Report {
     pub outcome: Outcome,
     /// The same as a page with pictures.
     pub page: String,
+    /// The pictures alone, as SVG.
+    pub sheet: String,
 }
 
 /// Between two lines for whoever waits.
@@ -227,6 +235,10 @@ async fn measure(
             None => StartAt::Earliest,
         };
         before = write_backlog(cluster, options, topic, &meter, &mut stop, tell).await?;
+        for folder in &options.cold {
+            // It may block: no client is at work now.
+            page_cache::evict(folder).map_err(|error| Error::NotEvicted(folder.clone(), error))?;
+        }
         // It counts from the moment at which somebody begins to read it.
         meter.begin_to_count();
     }
@@ -404,8 +416,8 @@ fn report(options: &Options, meter: &Meter, ends: &Ends) -> Report {
         brokers,
         doubts: doubts(options, ends, seconds),
     };
-    let page = page(&outcome, &moments, warm_up, value_bytes);
-    Report { outcome, page }
+    let pictures = pictures(&moments, warm_up, value_bytes);
+    Report { page: page(&outcome, &pictures), sheet: plot::sheet(&pictures), outcome }
 }
 
 /// Why the numbers may say little about the brokers.
@@ -453,7 +465,8 @@ fn doubts(options: &Options, ends: &Ends, seconds: f64) -> Vec<String> {
     doubts
 }
 
-fn page(outcome: &Outcome, moments: &[Moment], warm_up: usize, value_bytes: u64) -> String {
+/// Curves over the seconds of the run, each with its heading.
+fn pictures(moments: &[Moment], warm_up: usize, value_bytes: u64) -> [(&'static str, String); 3] {
     let seconds = moments.len() as f64;
     let warm_up = Band { name: "warm-up".to_owned(), from_s: 0.0, to_s: warm_up as f64 };
     let bands = if warm_up.to_s > 0.0 { vec![warm_up] } else { Vec::new() };
@@ -471,14 +484,19 @@ fn page(outcome: &Outcome, moments: &[Moment], warm_up: usize, value_bytes: u64)
         ("written", values(&|moment| mb(moment.written))),
         ("read", values(&|moment| mb(moment.read))),
     ];
-    let (command, summary) = (plot::escaped(&outcome.command), plot::escaped(&outcome.summary()));
-    let mut body = format!("<p><code>{command}</code></p>\n<pre>{summary}</pre>\n");
-    for (heading, curves) in [
+    [
         ("MB a second", &flows[..]),
         ("From due to acknowledged, in ms", &latency(&|moment| moment.acks)[..]),
         ("From due to read, in ms", &latency(&|moment| moment.reads)[..]),
-    ] {
-        body.push_str(&format!("<h2>{heading}</h2>\n{}", plot::curves(seconds, &bands, curves)));
+    ]
+    .map(|(heading, curves)| (heading, plot::curves(seconds, &bands, curves)))
+}
+
+fn page(outcome: &Outcome, pictures: &[(&str, String)]) -> String {
+    let (command, summary) = (plot::escaped(&outcome.command), plot::escaped(&outcome.summary()));
+    let mut body = format!("<p><code>{command}</code></p>\n<pre>{summary}</pre>\n");
+    for (heading, picture) in pictures {
+        body.push_str(&format!("<h2>{heading}</h2>\n{picture}"));
     }
     plot::page("purlin bench", "purlin bench", &body)
 }

@@ -122,15 +122,16 @@ async fn read_on(
     mut over: Shutdown,
 ) -> Result<(), ClientError> {
     loop {
-        // To unpack what is there is this client's own work.
-        let waits_since = (!consumer.has_ready()).then(|| meter.now_ns());
+        // To unpack what is there is this client's own work, and so is to copy what comes.
+        let begun = (!consumer.has_ready()).then(|| (meter.now_ns(), consumer.taking_in_ns()));
         let batch = tokio::select! {
             batch = consumer.next() => batch?,
             () = over.wait() => return Ok(()),
         };
         let Some(batch) = batch else { return Ok(()) };
-        if let Some(since_ns) = waits_since {
-            meter.waited_to_read(meter.now_ns() - since_ns);
+        if let Some((since_ns, before_ns)) = begun {
+            let own_ns = consumer.taking_in_ns().saturating_sub(before_ns);
+            meter.waited_to_read((meter.now_ns() - since_ns).saturating_sub(own_ns));
         }
         let (mut heads, mut bytes) = (Vec::new(), 0);
         for record in batch {

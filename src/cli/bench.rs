@@ -13,11 +13,15 @@ use crate::client::producer::Acks;
 use crate::client::{ConsumerOptions, ProducerOptions};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::{descriptors, shutdown};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 /// All numbers, in the directory of the results.
 const OUTCOME: &str = "outcome.json";
+
+/// The pictures without their page.
+const SHEET: &str = "report.svg";
 
 /// Flags of `bench`.
 #[derive(Debug, clap::Args)]
@@ -64,6 +68,9 @@ pub(super) struct BenchArgs {
     /// Bytes to write before anybody reads; the run ends when they are read, or after --time
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     backlog: u64,
+    /// A broker's directory on this machine, to leave the page cache before the backlog is read; may be repeated
+    #[arg(long, value_name = "DIR")]
+    cold: Vec<PathBuf>,
     /// Who must have a record: 0 nobody, 1 the leader, all every in-sync replica
     #[arg(short = 'a', long, value_enum, default_value_t = AcksName::All, value_name = "WHO")]
     acks: AcksName,
@@ -85,6 +92,9 @@ pub(super) struct BenchArgs {
     /// Where the results go; a directory without any [default: bench-N, the newest with the largest N]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Draw report.png too; takes `rsvg-convert` (Debian: librsvg2-bin)
+    #[arg(long)]
+    png: bool,
     #[command(flatten)]
     output: Output,
     #[command(flatten)]
@@ -96,6 +106,15 @@ impl BenchArgs {
         let acks = Acks::from(self.acks);
         if self.backlog > 0 && self.groups == 0 {
             return Err(Failure::Usage("--backlog: with --groups 0 nobody reads it".to_owned()));
+        }
+        for folder in &self.cold {
+            if self.backlog == 0 {
+                return Err(Failure::Usage(
+                    "--cold: without --backlog nothing old is read".to_owned(),
+                ));
+            }
+            std::fs::read_dir(folder)
+                .map_err(|error| Failure::Usage(format!("--cold {}: {error}", folder.display())))?;
         }
         let words: Vec<String> = std::env::args().skip(1).collect();
         Ok(Options {
@@ -115,6 +134,7 @@ impl BenchArgs {
             warm_up: Duration::from_secs(self.warm_up),
             time: Duration::from_secs(self.time),
             backlog_bytes: self.backlog,
+            cold: self.cold.clone(),
             producer: ProducerOptions {
                 acks,
                 idempotence: acks == Acks::All,
@@ -142,6 +162,10 @@ impl BenchArgs {
 pub(super) fn run(args: &BenchArgs) -> Result<(), Failure> {
     let options = args.options()?;
     let cluster = args.connect.options()?;
+    if args.png {
+        // To learn that it is missing before the run, not after it.
+        rasterise(&["--version"], Path::new("."))?;
+    }
     // Each client takes a connection to each node.
     descriptors::raise_limit();
     let name = || PathBuf::from(format!("bench-{}", SystemClock.now()));
@@ -171,12 +195,26 @@ pub(super) fn run(args: &BenchArgs) -> Result<(), Failure> {
     let json = serde_json::to_vec_pretty(outcome).map_err(std::io::Error::from)?;
     std::fs::write(folder.join(OUTCOME), json)?;
     std::fs::write(folder.join("report.html"), &report.page)?;
+    std::fs::write(folder.join(SHEET), &report.sheet)?;
     args.output.one(outcome, |outcome| Ok(outcome.summary()))?;
     note(&format!("results: {}", folder.join("report.html").display()));
+    if args.png {
+        rasterise(&["--output", "report.png", SHEET], &folder)?;
+    }
     if !outcome.is_whole() {
         return Err(Failure::plain("records failed, are missing or came twice"));
     }
     Ok(())
+}
+
+/// Runs librsvg's converter in a directory. Fonts and a rasteriser would be dead weight in every node.
+fn rasterise(words: &[&str], folder: &Path) -> Result<(), Failure> {
+    let cause = match Command::new("rsvg-convert").args(words).current_dir(folder).output() {
+        Ok(done) if done.status.success() => return Ok(()),
+        Ok(done) => String::from_utf8_lossy(&done.stderr).trim().to_owned(),
+        Err(error) => format!("{error}; install it (Debian: apt-get install librsvg2-bin)"),
+    };
+    Err(Failure::plain(format!("--png: rsvg-convert: {cause}")))
 }
 
 impl From<bench::Error> for Failure {
@@ -185,7 +223,9 @@ impl From<bench::Error> for Failure {
             bench::Error::Client(error) => error.into(),
             bench::Error::NoProcess(_) => Self::Usage(format!("--pid: {error}")),
             bench::Error::Machine(error) => error.into(),
-            bench::Error::Interrupted => Self::plain(error.to_string()),
+            bench::Error::NotEvicted(..) | bench::Error::Interrupted => {
+                Self::plain(error.to_string())
+            }
         }
     }
 }

@@ -14,9 +14,12 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, BufWriter};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader, BufWriter, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -56,6 +59,8 @@ struct Shared {
     permits: Arc<Semaphore>,
     /// Why the connection ended, once it has.
     ended: OnceLock<String>,
+    /// How long this client has been busy with what came.
+    taking_in_ns: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -130,6 +135,7 @@ impl Connection {
             open: Mutex::default(),
             permits: Arc::new(Semaphore::new(limits::CLIENT_IN_FLIGHT_MAX)),
             ended: OnceLock::new(),
+            taking_in_ns: AtomicU64::new(0),
         });
         // The tasks end by themselves; nobody has to join them.
         drop(spawn::spawn("client-read", read_answers(shared.clone(), read, stopped.clone())));
@@ -192,6 +198,11 @@ impl Connection {
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.0.shared.ended.get().is_some()
+    }
+
+    /// How long this client has been busy taking in what the broker sent, since the connection began.
+    pub(crate) fn taking_in_ns(&self) -> u64 {
+        self.0.shared.taking_in_ns.load(Ordering::Relaxed)
     }
 
     /// The newest version of a request, up to `version_max`, that both sides speak, if there is one.
@@ -414,6 +425,7 @@ fn words(error: &io::Error) -> String {
 }
 
 async fn read_answers(shared: Arc<Shared>, read: OwnedReadHalf, mut stopped: Shutdown) {
+    let read = Timed { socket: read, shared: shared.clone() };
     let mut read = BufReader::with_capacity(limits::CLIENT_READ_BUFFER_BYTES, read);
     let cause = loop {
         let frame = tokio::select! {
@@ -432,7 +444,29 @@ async fn read_answers(shared: Arc<Shared>, read: OwnedReadHalf, mut stopped: Shu
     shared.end(&cause);
 }
 
-async fn read_frame(read: &mut BufReader<OwnedReadHalf>) -> io::Result<Bytes> {
+/// A socket that notes how long it takes to copy what is there.
+struct Timed {
+    socket: OwnedReadHalf,
+    shared: Arc<Shared>,
+}
+
+impl AsyncRead for Timed {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let begun = Instant::now();
+        let polled = Pin::new(&mut self.socket).poll_read(context, buffer);
+        if polled.is_ready() {
+            let took_ns = u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
+            self.shared.taking_in_ns.fetch_add(took_ns, Ordering::Relaxed);
+        }
+        polled
+    }
+}
+
+async fn read_frame(read: &mut BufReader<Timed>) -> io::Result<Bytes> {
     let length = read.read_i32().await?;
     let length = usize::try_from(length)
         .ok()

@@ -17,6 +17,7 @@ pub mod disk;
 pub mod disk_memory;
 pub mod lock;
 pub mod memory;
+pub mod page_cache;
 pub mod rng;
 pub mod shutdown;
 pub mod spawn;

@@ -1,6 +1,7 @@
 //! `purlin bench`: what it counts, and whom it charges with a pause.
 
 use crate::common::broker::Broker;
+use crate::common::tools;
 use crate::{finish, purlin, well_text};
 use serde_json::Value;
 use std::path::Path;
@@ -105,6 +106,41 @@ fn a_backlog_is_written_first_and_read_to_its_end() {
 }
 
 #[test]
+fn a_cold_backlog_is_read_after_files_have_left_the_page_cache() {
+    let fincore = tools::program("fincore", "util-linux-extra").expect("a prerequisite");
+    let broker = Broker::start();
+    let scratch = crate::common::scratch("bench-");
+    let folder = scratch.path().join("data");
+    std::fs::create_dir_all(folder.join("below")).expect("a directory");
+    let file = folder.join("below/log");
+    let bytes = vec![7; 1 << 20];
+    std::fs::write(&file, &bytes).expect("a file");
+    std::os::unix::fs::symlink(&folder, folder.join("circle")).expect("a link");
+
+    let words = ["--backlog", "100000", "--size", "1000"];
+    let mut command = bench(&broker, &scratch.path().join("results"), &words);
+    well_text(command.arg("--cold").arg(&folder).arg("--cold").arg(broker.data()));
+    let pages = well_text(Command::new(fincore).args(["-n", "-o", "PAGES"]).arg(&file));
+    assert_eq!(pages.trim(), "0");
+    assert!(std::fs::read(&file).expect("the file") == bytes);
+}
+
+#[test]
+fn pictures_are_drawn_as_png_or_refused_before_the_run() {
+    tools::program("rsvg-convert", "librsvg2-bin").expect("a prerequisite");
+    let broker = Broker::start();
+    let scratch = crate::common::scratch("bench-");
+    let words = ["--rate", "100", "--time", "2", "--warm-up", "0", "--png"];
+    let output = finish(bench(&broker, scratch.path(), &words).env("PATH", "/nowhere"));
+    assert!(output.code == 1 && output.all().contains("librsvg2-bin"), "{}", output.all());
+    assert!(!scratch.path().join("outcome.json").exists());
+
+    well_text(&mut bench(&broker, scratch.path(), &words));
+    let picture = std::fs::read(scratch.path().join("report.png")).expect("a picture");
+    assert!(picture.starts_with(b"\x89PNG"));
+}
+
+#[test]
 fn a_refusal_is_no_fast_answer() {
     let broker = Broker::start();
     let scratch = crate::common::scratch("bench-");
@@ -123,6 +159,8 @@ fn wrong_uses_are_refused() {
     for (words, code, expected) in [
         (&["--pid", "4000000000"][..], 2, "no process 4000000000"),
         (&["-c", "cleanup"], 2, "KEY=VALUE"),
+        (&["--cold", "."], 2, "without --backlog"),
+        (&["--backlog", "1000", "--cold", "/nowhere"], 2, "--cold /nowhere"),
         (&["nowhere"], 1, "does not exist"),
         (&["--backlog", "1000", "--groups", "0"], 2, "nobody reads it"),
         (&["--backlog", "4000000", "--size", "2000000"], 1, "MESSAGE_TOO_LARGE"),

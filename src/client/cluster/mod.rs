@@ -296,6 +296,13 @@ impl Cluster {
         (!connection.is_closed()).then(|| connection.clone())
     }
 
+    /// How long the busiest connection has been [taking in](Connection::taking_in_ns) what came.
+    pub(crate) fn taking_in_ns(&self) -> u64 {
+        let state = self.lock();
+        let open = state.slots.values().filter_map(|slot| slot.get());
+        open.map(Connection::taking_in_ns).max().unwrap_or(0)
+    }
+
     pub(crate) fn backoff(&self) -> Backoff {
         Backoff::new(self.options.retry_backoff_ms)
     }

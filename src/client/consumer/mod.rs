@@ -361,6 +361,13 @@ impl Consumer {
         self.ready.iter().any(|fetched| !fetched.is_read())
     }
 
+    /// How long the busiest of its connections has been taking in what came. While it does, [`Self::next`] may
+    /// wait for this client rather than for a broker.
+    #[must_use]
+    pub fn taking_in_ns(&self) -> u64 {
+        self.cluster.taking_in_ns()
+    }
+
     /// Where each partition stands.
     #[must_use]
     pub fn progress(&self) -> Vec<Progress> {

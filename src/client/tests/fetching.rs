@@ -219,3 +219,14 @@ async fn markers_and_aborted_transactions_are_left_out() {
     let values: Vec<&str> = read.iter().map(|(_, value)| value.as_str()).collect();
     assert_eq!(values, ["committed", "the same producer, later", "plain"]);
 }
+
+#[tokio::test]
+async fn taking_in_counts_what_came_and_not_the_wait_for_it() {
+    let fake = serving(vec![ok(vec![batch(0, &["a"])])], vec![]);
+    let mut consumer = Consumer::new(cluster(&fake).await, ConsumerOptions::default());
+    consumer.assign("t", &[], StartAt::Offset(Offset(0))).await.expect("assigned");
+    let after_metadata_ns = consumer.taking_in_ns();
+    assert!(after_metadata_ns > 0);
+    tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    assert_eq!(consumer.taking_in_ns(), after_metadata_ns);
+}
