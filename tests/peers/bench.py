@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 import time
 
-from cluster import START_S_MAX
+from cluster import HUNG_S, START_S_MAX
 
 #: How long all nodes have to be there before several that stood still are measured.
 STEADY_S = 3
@@ -16,6 +16,8 @@ STEADY_S = 3
 CALM_S, SYNC_S_MAX = 1, 0.005
 #: It is not waited for longer: it may be that slow.
 CALM_S_MAX = 20
+#: How long it may take to write a backlog, or to read it.
+BACKLOG_S_MAX = 600
 
 
 class Bench:
@@ -30,7 +32,7 @@ class Bench:
     def try_purlin(self, cluster, *words):
         """One of purlin's commands."""
         command = [self.binary, *words, "-b", cluster.address]
-        return subprocess.run(command, capture_output=True, text=True, check=False)
+        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=HUNG_S)
 
     def purlin(self, cluster, *words):
         """What a command says that has to work."""
@@ -56,6 +58,7 @@ class Bench:
         """Has a cluster that stood still go on, until the end of the block and of all that it left to do."""
         try:
             cluster.resume()
+            cluster.revive()
             # Nodes that were silent for so long may be taken for dead first, and have to come back.
             for _ in range(STEADY_S if cluster.count > 1 else 1):
                 time.sleep(1)
@@ -77,7 +80,7 @@ class Bench:
     def end(self, running):
         """What it measured."""
         process, folder, command = running
-        _, said = process.communicate()
+        _, said = process.communicate(timeout=HUNG_S)
         if not (folder / "outcome.json").exists():
             raise RuntimeError(f"{' '.join(command)}: {said}")
         outcome = json.loads((folder / "outcome.json").read_text())
@@ -89,20 +92,42 @@ class Bench:
                                f"{outcome['missing']} were not read, {repeated} came twice")
         return outcome
 
+    def fill(self, cluster, topic):
+        """Writes to a topic until it holds a backlog, a tenth of one at least, and leaves in the midst of writing."""
+        self.purlin(cluster, "topic", "create", topic, "-p", "6", "--if-not-exists")
+        wanted = max(self.backlog, cluster.stored_bytes() + self.backlog // 10)
+        running = self.begin(cluster, f"{topic} --groups 0 --time {BACKLOG_S_MAX} --batch-bytes 1000000".split())
+        try:
+            until_stored(cluster, running, wanted)
+        finally:
+            running[0].kill()
+
     def run(self, cluster, words):
         """Both."""
         return self.end(self.begin(cluster, words))
 
+    def words(self, cluster, row):
+        """What `purlin bench` is told for a row."""
+        half = int(self.peaks.get(cluster.title, 20_000) / 2)
+        words = [word.format(backlog=self.backlog, half=half, folder=cluster.folder) for word in row.flags(cluster)]
+        length = BACKLOG_S_MAX if row.has_backlog else self.time * row.length
+        return words + ["--time", str(length), "--warm-up", str(self.warm_up)]
+
     def row(self, cluster, row):
         """A row of the table."""
-        words = row.flags(cluster)
-        half = int(self.peaks.get(cluster.title, 20_000) / 2)
-        words = [word.format(backlog=self.backlog, half=half) for word in words]
-        length = 600 if row.name == "W6" else self.time
-        outcome = self.run(cluster, words + ["--time", str(length), "--warm-up", str(self.warm_up)])
+        outcome = self.run(cluster, self.words(cluster, row))
         if row.name == "W3":
             self.peaks[cluster.title] = outcome["written"]["records_per_second"]
         return {"policy": row.policy_of(cluster), **outcome}
+
+
+def until_stored(cluster, running, wanted):
+    """Until a client that is running has brought the cluster's files to so many bytes."""
+    end = time.monotonic() + BACKLOG_S_MAX
+    while (stored := cluster.stored_bytes()) < wanted:
+        if running[0].poll() is not None or time.monotonic() > end:
+            raise RuntimeError(f"{cluster.title}: only {stored} of {wanted} bytes were written")
+        time.sleep(0.1)
 
 
 def calm_down(folder):

@@ -1,5 +1,6 @@
 """Processes of a cluster on this machine: how they start, die, and what they take."""
 
+import contextlib
 import os
 import pathlib
 import shutil
@@ -10,6 +11,8 @@ import time
 
 START_S_MAX = 120
 TIDY_S_MAX = 60
+#: A program that is waited for so long will not end.
+HUNG_S = 1_200
 TICKS = os.sysconf("SC_CLK_TCK")
 
 
@@ -104,7 +107,19 @@ class Cluster:
         """Ends a node, and waits for its end."""
         process = self.processes.pop(node)
         process.send_signal(how)
-        process.wait()
+        try:
+            process.wait(START_S_MAX)
+        finally:
+            process.kill()
+
+    def revive(self):
+        """Starts nodes again that ended by themselves. That fails one measurement, and not all that follow."""
+        ended = {node: process.returncode for node, process in self.processes.items() if process.poll() is not None}
+        for node in ended:
+            self.launch(node)
+            self.wait(node)
+        if ended:
+            raise RuntimeError(f"{self.title}: nodes had ended, with these exit codes: {ended}")
 
     def tidy(self):
         """Until nothing is left of deleted topics: freeing some GB burdens whatever is measured meanwhile."""
@@ -133,6 +148,16 @@ class Cluster:
         for node in list(self.processes):
             self.kill(node)
         shutil.rmtree(self.folder, ignore_errors=True)
+
+    def stored_bytes(self):
+        """What all its files hold: neither their holes, nor blocks that are set aside behind their ends."""
+        stored = 0
+        for folder, _, names in os.walk(self.folder):
+            for name in names:
+                with contextlib.suppress(FileNotFoundError):
+                    file = os.stat(os.path.join(folder, name))
+                    stored += min(file.st_size, file.st_blocks * 512)
+        return stored
 
     def resident_mb(self):
         """Memory of all nodes together."""

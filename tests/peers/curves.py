@@ -31,8 +31,8 @@ def relative(points, column):
     return [max(value, least) / max(values[0], least) for value in values]
 
 
-def picture(name, points, path, is_time=False):
-    """One curve for each number, as multiples of what it is at first.
+def picture(name, points, is_time=False):
+    """One curve for each number, as multiples of what it is at first; as SVG.
 
     Sizes are far apart, so both scales are logarithmic, and a dashed line shows what grows as they do. Time is even.
     """
@@ -73,4 +73,4 @@ def picture(name, points, path, is_time=False):
         parts.append(f'<polyline points="{line}" fill="none" stroke="{colour}" stroke-width="2"/>'
                      f'<text x="{LEFT + WIDTH + 12}" y="{TOP + 14 + 16 * place}" fill="{colour}">'
                      f'{column}: {first[column]:,.2f} to {last[column]:,.2f}</text>')
-    path.write_text("".join(parts) + "</svg>\n")
+    return "".join(parts) + "</svg>\n"

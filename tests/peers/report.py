@@ -4,6 +4,7 @@ import collections
 import math
 import statistics
 
+import drawing
 from limits import CHECKSUM, COPY, DISK, LOOPBACK, MANY
 from workloads import FAILOVERS, GAP_MS_MAX, GOALS, ROWS
 
@@ -52,25 +53,30 @@ def table(header, rows):
 def bound(outcomes):
     """What else than the broker was the limit, in most rounds: the machine, or the client."""
     doubts = [doubt for outcome in outcomes for doubt in outcome.get("doubts", ())]
-    names = {"machine": "the machine was the limit", "client": "this client was the limit"}
+    names = {"machine": "the machine was the limit", "client": "this client was the limit", "rate not reached": "of "}
     return ", ".join(name for name, words in names.items()
                      if 2 * sum(doubt.startswith(words) for doubt in doubts) > len(outcomes))
+
+
+def client_cores(outcomes):
+    """What `purlin bench` took itself."""
+    cores = [one["client_cpu_seconds"] / one["seconds"] for one in outcomes if "client_cpu_seconds" in one]
+    return f"{statistics.median(cores):.2f}" if cores else ""
 
 
 def measured(results):
     """Medians of each row and broker."""
     rows = []
     what = {row.name: row.what for row in ROWS}
-    for name, brokers in results.items():
-        if name not in what:
-            continue
-        for title, outcomes in brokers.items():
+    for name in sorted(what, key=lambda name: name.split()[0]):
+        for title, outcomes in sorted(results.get(name, {}).items(), reverse=True):
             values = [median(outcomes, path) for _, path, _ in COLUMNS]
             cells = ["" if value is None else f"{value:,.{digits}f}"
                      for value, (_, _, digits) in zip(values, COLUMNS)]
             policy = outcomes[0].get("policy", "")
-            rows.append([name, what[name], title, policy, *cells, bound(outcomes)])
-    return table(["row", "what", "broker", "before acks", *(title for title, _, _ in COLUMNS), "limit"], rows)
+            rows.append([name, what[name], title, policy, len(outcomes), *cells, client_cores(outcomes), bound(outcomes)])
+    titles = [title for title, _, _ in COLUMNS]
+    return table(["row", "what", "broker", "before acks", "times", *titles, "client, cores", "limit"], rows)
 
 
 #: What the rows with numbers of their own are called.
@@ -79,7 +85,7 @@ WORDS = {
     "first_ack_s": "start to first acknowledgement, s",
     "idle_mb": "memory, idle, MB",
     "idle_cpu_percent": "CPU, idle, %",
-    "restart_s": "start after kill -9 with a log, s",
+    "restart_s": "start with a large log, s",
     "create_1000_s": "1,000 partitions made, the last one written to, s",
     "partitions_1000_mb": "memory with them, MB",
     "create_10000_s": "10,000 partitions made, the last one written to, s",
@@ -87,6 +93,7 @@ WORDS = {
     "write_mb_per_second": "written, MB/s",
     "read_mb_per_second": "read, MB/s",
     "broker_cpu_seconds_per_gb_written": "broker CPU s/GB written",
+    "broker_cpu_seconds_per_gb_read": "broker CPU s/GB read",
 }
 
 
@@ -124,7 +131,9 @@ def others(results):
     results = peculiar(results)
     titles = names_of(results)
     rows = [[name, what, *map(cell, values)] for name, what, values in values_of(results, titles)]
-    return table(["row", "what", *titles], rows) if rows else ""
+    # All of these are measured with the defaults of each broker.
+    policies = {title: outcomes[0]["policy"] for brokers in results.values() for title, outcomes in brokers.items()}
+    return table(["row", "what", *(f"{title} (before acks: {policies[title]})" for title in titles)], rows) if rows else ""
 
 
 def ratios(results, goal, mine, rival):
@@ -155,6 +164,10 @@ def goals(results, failures=(), mine="Purlin", rival="Apache Kafka"):
         met = value <= goal.bound if goal.sense == "<=" else value >= goal.bound
         failures_here = failed[goal.row, mine]
         said = f"missed: {failures_here} failed" if failures_here else "met" if met else "missed"
+        # A rate that the client held down makes a ratio better than it is.
+        below = results[goal.other_row or goal.row][mine if goal.other_is_self else rival]
+        if said == "met" and goal.sense == ">=" and "client" in bound(below):
+            said = "undecided: the client was the limit"
         spread = f"{min(values):.2f} to {max(values):.2f}"
         rows.append([goal.row, goal.what, f"{goal.sense} {goal.bound}", f"{value:.2f}", spread, len(values), said])
     for kind, _ in FAILOVERS:
@@ -193,11 +206,6 @@ def all_tables(machine, results, failures):
     return [part for part in parts if part]
 
 
-def tables(machine, results, failures):
-    """All of it."""
-    return "\n\n".join(all_tables(machine, results, failures))
-
-
 #: File, heading, path in an outcome.
 PICTURES = [
     ("records", "Records written each second", "written.records_per_second"),
@@ -207,19 +215,19 @@ PICTURES = [
 
 
 def pictures(results, folder):
-    """One bar for each broker and row, as SVG."""
+    """One bar for each broker and row."""
     titles, known = names_of(results), [row.name for row in ROWS]
     for file, heading, path in PICTURES:
         rows = [(name, [median(results[name].get(title, []), path) for title in titles])
                 for name in known if name in results]
         rows = [(name, values) for name, values in rows if any(values)]
         if rows:
-            (folder / f"{file}.svg").write_text(bars(heading, titles, rows))
+            drawing.keep(folder, file, bars(heading, titles, rows))
     # All brokers again, so that they keep their colours.
     rows = [(f"{name} {what}", [statistics.median(one) if one else None for one in values])
             for name, what, values in values_of(peculiar(results), titles)]
     if rows:
-        (folder / "others.svg").write_text(bars("Failover and footprint", titles, rows, left=330))
+        drawing.keep(folder, "others", bars("Failover and footprint", titles, rows, left=350))
 
 
 def bars(heading, titles, rows, left=130):

@@ -19,6 +19,13 @@ class Row:
     words: str
     #: Which settings of a broker the topic gets: none, those that sync, those that do not.
     policy: str = "default"
+    #: How many times as long as others it is measured.
+    length: int = 1
+
+    @property
+    def has_backlog(self):
+        """Whether it ends when a backlog is read, not after a time."""
+        return "--backlog" in self.words
 
     def policy_of(self, broker):
         """What happens there before an acknowledgement."""
@@ -37,6 +44,7 @@ class Row:
 
 LARGE = "--batch-bytes 1000000 --linger 5"
 STEADY = "--linger 0 -p 6"
+CATCH_UP = "-p 6 --batch-bytes 1000000 --rate 5000 --backlog {backlog}"
 CODECS = ("none", "lz4", "zstd", "snappy", "gzip")
 
 #: Kinds of nodes that are killed in W9.
@@ -57,12 +65,14 @@ ROWS = [
         "-p 100 --producers 4 --consumers 4 --linger 1 --batch-bytes 131072"),
     Row("W3 half", "the same, at half of what that broker took", 3,
         "-p 100 --producers 4 --consumers 4 --linger 1 --batch-bytes 131072 --rate {half}"),
-    *(Row(f"W4 {rate}/s x{nodes}", f"1 KiB, {rate} records a second, linger 0", nodes, f"{STEADY} --rate {rate}")
+    *(Row(f"W4 {rate}/s x{nodes}", f"1 KiB, {rate} records a second, linger 0", nodes, f"{STEADY} --rate {rate}",
+          # The slowest thousandth has a goal there, and takes more than a few records.
+          length=3 if (rate, nodes) == (1000, 3) else 1)
       for nodes in (1, 3) for rate in (1000, 5000, 20000)),
     *(Row(f"W5 {groups}", f"100 KiB, acks=1, read by {groups} group(s)", 1,
           f"-s 102400 -p 6 --acks 1 --batch-bytes 1000000 --groups {groups}") for groups in (1, 4)),
-    Row("W6", "catching up, with 5,000 records a second going on", 1,
-        "-p 6 --batch-bytes 1000000 --rate 5000 --backlog {backlog}"),
+    Row("W6", "catching up, with 5,000 records a second going on", 1, CATCH_UP),
+    Row("W6 cold", "the same, with nothing in the page cache", 1, CATCH_UP + " --cold {folder}"),
     *(Row(f"W7 {codec}", f"1 KiB, half of it random, {codec}", 1, f"{LARGE} -p 6 -z {codec}") for codec in CODECS),
     # Packing costs clients so much that brokers have less to do in each second. Here they have the same.
     *(Row(f"W7 {codec} 20000/s", "the same, 20,000 records a second", 1, f"{LARGE} -p 6 -z {codec} --rate 20000")
@@ -105,8 +115,8 @@ GOALS = [
     Goal("W5 4", "broker CPU for each GB read", CPU_READ, "<=", 0.6),
     Goal("W6", "MB a second read", "read.mb_per_second", ">=", 1.2),
     Goal("W6", "acks of the live writer, 99 %", "acknowledged.p99_ms", "<=", 0.5),
-    *(Goal(f"W7 {codec}{rate}", "broker CPU for each GB, to that without a codec", CPU, "<=", 1.1, f"W7 none{rate}", True)
-      for rate in ("", " 20000/s") for codec in CODECS[1:]),
+    *(Goal(f"W7 {codec}", "broker CPU for each GB, to that without a codec", CPU, "<=", 1.1, "W7 none", True)
+      for codec in CODECS[1:]),
     Goal("W8", "records a second, both with fsync", RATE, ">=", 5.0),
     Goal("W8", "records a second, to that without fsync", RATE, ">=", 0.8, "W1 unsynced", True),
     Goal("W8 1000", "records a second, to those of 10 partitions", RATE, ">=", 0.5, "W8 10", True),
@@ -116,5 +126,5 @@ GOALS = [
     Goal("W10", "memory with 1,000 partitions", "partitions_1000_mb", "<=", 0.15),
     Goal("W10", "memory with 10,000 partitions", "partitions_10000_mb", "<=", 0.15),
     Goal("W10", "time to make 10,000 partitions", "create_10000_s", "<=", 0.5),
-    Goal("W10", "start after kill -9, with a log", "restart_s", "<=", 0.3),
+    Goal("W10 restart", "start after kill -9, with a log", "restart_s", "<=", 0.3),
 ]

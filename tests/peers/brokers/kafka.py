@@ -1,17 +1,19 @@
 """Apache Kafka with KRaft, from Maven Central, with its default settings and the JVM flags of its own scripts.
 
-Every node is broker and controller. What differs from the defaults: addresses, directories, and what three
-nodes take (replicas of the internal topics).
+Every node is broker and controller. What differs from the defaults: addresses, directories, what three
+nodes take (replicas of the internal topics), and how soon the files of a deleted topic go.
 """
 
 import os
 import pathlib
 import shutil
 import subprocess
+import sys
 
 import machine
 from cluster import Cluster, free_ports
 
+VERSION = "4.4.0"
 CLUSTER = "cGxhbmtzLWFuZC1iZWFtcw"
 JVM = (
     "-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35"
@@ -20,9 +22,9 @@ JVM = (
 
 
 def jars():
-    """The class path; fetched once, to where the tests look for it too."""
+    """The class path; fetched once."""
     pom = (machine.ROOT / "tests/conformance/pom.xml").read_text()
-    folder = machine.TARGET / "conformance/java"
+    folder = machine.TARGET / f"peers/kafka-{VERSION}"
     stamp = folder / "installed"
     machine.need("java", "default-jre-headless")
     if not stamp.exists() or stamp.read_text() != pom:
@@ -31,7 +33,7 @@ def jars():
         folder.mkdir(parents=True)
         (folder / "pom.xml").write_text(pom)
         copy = ["mvn", "-q", "-B", "dependency:copy-dependencies", f"-DoutputDirectory={folder}/jars"]
-        subprocess.run(copy, cwd=folder, check=True)
+        subprocess.run([*copy, f"-Dkafka.version={VERSION}"], cwd=folder, check=True, stdout=sys.stderr)
         stamp.write_text(pom)
     return f"{folder}/jars/*"
 

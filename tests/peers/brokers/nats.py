@@ -13,7 +13,7 @@ import subprocess
 import time
 
 import machine
-from cluster import Cluster, free_ports
+from cluster import HUNG_S, Cluster, free_ports
 
 PROGRAMS = ("github.com/nats-io/nats-server/v2@v2.15.3", "github.com/nats-io/natscli/nats@v0.5.0")
 #: Later ones fetch whatever version a program wants.
@@ -80,7 +80,7 @@ class Broker(Cluster):
         """What its publishers measured."""
         file = self.folder / "samples.csv"
         words = ["pub", how, "peers", "--size", size, "--csv", file, *words]
-        subprocess.run(self.client(*words), check=True, capture_output=True)
+        subprocess.run(self.client(*words), check=True, capture_output=True, timeout=HUNG_S)
         with open(file, encoding="utf-8") as lines:
             return list(csv.DictReader(lines))
 
@@ -103,7 +103,7 @@ class Broker(Cluster):
             rate = int(fixed[1])
             words = ["sync", 1024, "--clients", PUBLISHERS, "--throughput", rate, "--msgs", rate * seconds]
         else:
-            trial = self.publish("async", 1024, "--batch", 1000, "--msgs", TRIAL)
+            trial = self.publish("async", 1024, "--batch", 1000, "--msgs", TRIAL // 10 if self.is_synced else TRIAL)
             count = int(float(trial[0]["MsgsPerSec"]) * seconds)
             words = ["async", 1024, "--batch", 1000, "--msgs", count]
         before = self.cpu_s()
@@ -111,7 +111,8 @@ class Broker(Cluster):
                                    stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         self.clients.append(reading)
         samples = self.publish(*words)
-        reading.wait(600)
+        if reading.wait(HUNG_S):
+            raise RuntimeError("its reader failed")
         cpu = self.cpu_s() - before
         # Its own count has the answers in it.
         records = words[-1]
