@@ -8,6 +8,9 @@ import drawing
 from limits import CHECKSUM, COPY, DISK, LOOPBACK, MANY
 from workloads import FAILOVERS, GAP_MS_MAX, GOALS, ROWS
 
+#: A broker that is better than this in its last turn, beside its first, was not warm at first.
+WARM_GAIN_MAX = 1.25
+
 #: Title, path in an outcome, digits.
 COLUMNS = [
     ("records/s written", "written.records_per_second", 0),
@@ -33,7 +36,7 @@ def brief(outcome):
     """An outcome on one line."""
     parts = [f"{title} {number(outcome, path):.{digits}f}"
              for title, path, digits in COLUMNS if number(outcome, path)]
-    parts += [f"{key} {value:.2f}" for key, value in outcome.items() if isinstance(value, float) and not parts]
+    parts = parts or [f"{key} {value:.2f}" for key, value in outcome.items() if isinstance(value, float)]
     silence = outcome.get("silence_ms_max")
     return ", ".join(parts + ([f"silence {silence:.0f} ms"] if silence else []))
 
@@ -51,7 +54,7 @@ def table(header, rows):
 
 
 def bound(outcomes):
-    """What else than the broker was the limit, in most rounds: the machine, or the client."""
+    """What else than the broker was the limit, in most rounds, and whether a fixed rate was not reached."""
     doubts = [doubt for outcome in outcomes for doubt in outcome.get("doubts", ())]
     names = {"machine": "the machine was the limit", "client": "this client was the limit", "rate not reached": "of "}
     return ", ".join(name for name, words in names.items()
@@ -148,6 +151,29 @@ def ratios(results, goal, mine, rival):
     return [value / below[turn] for turn, value in above.items() if value is not None and below.get(turn)]
 
 
+def flattered(goal, mine, rivals):
+    """Why a goal may be met only since the rival was not at its best, if there is a reason to think so.
+
+    >>> goal = next(goal for goal in GOALS if goal.row == "W2")
+    >>> def turns(*rates, **more):
+    ...     return [{"written": {"records_per_second": rate}, **more} for rate in rates]
+    >>> flattered(goal, turns(330), turns(100, 160, 200))
+    'the rival was still warming up; 1.65 of its best turn'
+    >>> flattered(goal, turns(500), turns(100, 160, 200)) or flattered(goal, turns(330), turns(160, 170, 150))
+    >>> flattered(goal, turns(500), turns(100, doubts=["this client was the limit: ..."]))
+    'the client held the rival down'
+    """
+    more_is_better = goal.sense == ">="
+    if more_is_better and "client" in bound(rivals):
+        return "the client held the rival down"
+    values = [value for one in rivals if (value := number(one, goal.number))]
+    gain = values[-1] / values[0] if more_is_better else values[0] / values[-1]
+    ratio = median(mine, goal.number) / (max if more_is_better else min)(values)
+    if gain > WARM_GAIN_MAX and not goal.is_met_by(ratio):
+        return f"the rival was still warming up; {ratio:.2f} of its best turn"
+    return None
+
+
 def goals(results, failures=(), mine="Purlin", rival="Apache Kafka"):
     """What was hoped for, and what came. What could not be measured is missed."""
     rows = []
@@ -161,13 +187,14 @@ def goals(results, failures=(), mine="Purlin", rival="Apache Kafka"):
                 rows.append([goal.row, goal.what, f"{goal.sense} {goal.bound}", "", "", 0, said])
             continue
         value = statistics.median(values)
-        met = value <= goal.bound if goal.sense == "<=" else value >= goal.bound
-        failures_here = failed[goal.row, mine]
-        said = f"missed: {failures_here} failed" if failures_here else "met" if met else "missed"
-        # A rate that the client held down makes a ratio better than it is.
-        below = results[goal.other_row or goal.row][mine if goal.other_is_self else rival]
-        if said == "met" and goal.sense == ">=" and "client" in bound(below):
-            said = "undecided: the client was the limit"
+        if failed[goal.row, mine]:
+            said = f"missed: {failed[goal.row, mine]} failed"
+        elif not goal.is_met_by(value):
+            said = "missed"
+        elif not goal.other_is_self and (why := flattered(goal, results[goal.row][mine], results[goal.row][rival])):
+            said = f"undecided: {why}"
+        else:
+            said = "met"
         spread = f"{min(values):.2f} to {max(values):.2f}"
         rows.append([goal.row, goal.what, f"{goal.sense} {goal.bound}", f"{value:.2f}", spread, len(values), said])
     for kind, _ in FAILOVERS:

@@ -98,6 +98,10 @@ class Goal:
     other_row: str | None = None
     other_is_self: bool = False
 
+    def is_met_by(self, ratio):
+        """Whether that is good enough."""
+        return ratio <= self.bound if self.sense == "<=" else ratio >= self.bound
+
 
 CPU = "broker_cpu_seconds_per_gb_written"
 CPU_READ = "broker_cpu_seconds_per_gb_read"
