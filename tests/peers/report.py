@@ -260,7 +260,7 @@ def pictures(results, folder):
 def bars(heading, titles, rows, left=130):
     """Horizontal bars; the longest one of a row fills it, since rows differ by orders of magnitude."""
     colours, step, width = ("#2a6f97", "#e07a5f", "#8a8a8a", "#6a994e"), 14, 420
-    height = 44 + sum(step * len(titles) + 8 for _ in rows)
+    height = 44 + sum(step * sum(value is not None for value in values) + 8 for _, values in rows)
     parts = [f'<svg xmlns="http://www.w3.org/2000/svg" width="{left + width + 110}" height="{height}" '
              f'font-family="sans-serif" font-size="11"><text x="4" y="14" font-size="13">{heading}</text>']
     for place, title in enumerate(titles):
