@@ -90,7 +90,7 @@ pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String
                 line.last().copied().unwrap_or_default()
             );
         }
-        let _ = write!(legend, "<tspan style=\"fill:{colour}\"> {name}</tspan>");
+        let _ = write!(legend, "<tspan dx=\"12\" style=\"fill:{colour}\">{name}</tspan>");
     }
     let _ = writeln!(
         svg,

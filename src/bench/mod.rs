@@ -130,6 +130,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// How often it looks whether all is read: the end of a run that catches up is known as exactly as that.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
+/// A shorter run is mostly its beginning.
+const JUDGED_S_MIN: f64 = 1.0;
+
 /// A client that waited less than this for brokers was the limit itself.
 const WAIT_SHARE_MIN: f64 = 0.1;
 
@@ -423,6 +426,9 @@ fn report(options: &Options, meter: &Meter, ends: &Ends) -> Report {
 /// Why the numbers may say little about the brokers.
 fn doubts(options: &Options, ends: &Ends, seconds: f64) -> Vec<String> {
     let Ends { first, last, .. } = ends;
+    if seconds < JUDGED_S_MIN {
+        return vec![format!("too short to judge: it was over after {seconds:.2} s")];
+    }
     let mut doubts = Vec::new();
     let share =
         |ns: u64, clients: f64| ns as f64 / 1e9 / (seconds * clients).max(f64::MIN_POSITIVE);

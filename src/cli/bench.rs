@@ -13,6 +13,7 @@ use crate::client::producer::Acks;
 use crate::client::{ConsumerOptions, ProducerOptions};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::{descriptors, shutdown};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -32,7 +33,7 @@ const SHEET: &str = "report.svg";
     purlin bench --backlog 10000000000 --groups 1            # how fast a reader catches up\n  \
     purlin bench -b kafka:9092 --pid $(pgrep -d, -f kafka.Kafka) # any broker of the Kafka protocol")]
 pub(super) struct BenchArgs {
-    /// A topic that is there; without it one is made, and removed at the end
+    /// A topic that is there, and keeps the records of the run; without it one is made, and removed at the end
     #[arg(value_name = "TOPIC", conflicts_with_all = ["partitions", "replication_factor", "config"])]
     topic: Option<String>,
     /// Partitions of the topic that is made
@@ -68,7 +69,8 @@ pub(super) struct BenchArgs {
     /// Bytes to write before anybody reads; the run ends when they are read, or after --time
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     backlog: u64,
-    /// A broker's directory on this machine, to leave the page cache before the backlog is read; may be repeated
+    /// A broker's directory on this machine, to leave the page cache before the backlog is read; may be repeated.
+    /// What a broker keeps in its own memory stays there, so take a backlog of some GB
     #[arg(long, value_name = "DIR")]
     cold: Vec<PathBuf>,
     /// Who must have a record: 0 nobody, 1 the leader, all every in-sync replica
@@ -89,7 +91,7 @@ pub(super) struct BenchArgs {
     /// Processes of brokers on this machine, to see what they take
     #[arg(long, value_name = "PID,…", value_delimiter = ',')]
     pid: Vec<u32>,
-    /// Where the results go; a directory without any [default: bench-N, the newest with the largest N]
+    /// Where the results go; a directory without any [default: bench-TIME-PID]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Draw report.png too; takes `rsvg-convert` (Debian: librsvg2-bin)
@@ -113,8 +115,14 @@ impl BenchArgs {
                     "--cold: without --backlog nothing old is read".to_owned(),
                 ));
             }
-            std::fs::read_dir(folder)
+            let mut entries = std::fs::read_dir(folder)
                 .map_err(|error| Failure::Usage(format!("--cold {}: {error}", folder.display())))?;
+            if entries.next().is_none() {
+                return Err(Failure::Usage(format!("--cold {}: it is empty", folder.display())));
+            }
+        }
+        if self.pid.iter().collect::<BTreeSet<_>>().len() < self.pid.len() {
+            return Err(Failure::Usage("--pid: a process is named twice".to_owned()));
         }
         let words: Vec<String> = std::env::args().skip(1).collect();
         Ok(Options {
@@ -168,7 +176,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<(), Failure> {
     }
     // Each client takes a connection to each node.
     descriptors::raise_limit();
-    let name = || PathBuf::from(format!("bench-{}", SystemClock.now()));
+    let name = || PathBuf::from(format!("bench-{}-{}", SystemClock.now(), std::process::id()));
     let folder = args.dir.clone().unwrap_or_else(name);
     // Before anything is measured: a result that cannot be kept is no use.
     let made = std::fs::create_dir_all(&folder);

@@ -156,11 +156,15 @@ fn a_refusal_is_no_fast_answer() {
 fn wrong_uses_are_refused() {
     let broker = Broker::start();
     let scratch = crate::common::scratch("bench-");
+    let empty = crate::common::scratch("bench-");
+    let empty = empty.path().to_str().expect("text");
     for (words, code, expected) in [
         (&["--pid", "4000000000"][..], 2, "no process 4000000000"),
         (&["-c", "cleanup"], 2, "KEY=VALUE"),
         (&["--cold", "."], 2, "without --backlog"),
         (&["--backlog", "1000", "--cold", "/nowhere"], 2, "--cold /nowhere"),
+        (&["--pid", "1,1"], 2, "named twice"),
+        (&["--backlog", "1000", "--cold", empty], 2, "it is empty"),
         (&["nowhere"], 1, "does not exist"),
         (&["--backlog", "1000", "--groups", "0"], 2, "nobody reads it"),
         (&["--backlog", "4000000", "--size", "2000000"], 1, "MESSAGE_TOO_LARGE"),
