@@ -80,7 +80,7 @@ class Bench:
     def end(self, running):
         """What it measured."""
         process, folder, command = running
-        _, said = process.communicate(timeout=HUNG_S)
+        _, said = process.communicate(timeout=int(command[command.index("--time") + 1]) + HUNG_S)
         if not (folder / "outcome.json").exists():
             raise RuntimeError(f"{' '.join(command)}: {said}")
         outcome = json.loads((folder / "outcome.json").read_text())
