@@ -13,6 +13,8 @@ const WIDTH: f64 = 1_000.0;
 const HEIGHT: f64 = 180.0;
 /// The same with the times below the curves.
 const LABELLED_HEIGHT: f64 = HEIGHT + 16.0;
+/// Room above the curves, for their names.
+const LEGEND_HEIGHT: f64 = 14.0;
 /// Room around the pictures of a sheet, and for their headings.
 const MARGIN: f64 = 30.0;
 
@@ -20,7 +22,8 @@ const MARGIN: f64 = 30.0;
 const COLOURS: [&str; 3] = ["#7aa6c2", "#3b6f8f", "#c0392b"];
 
 /// How the parts of a picture look, in a page and by itself.
-const STYLE: &str = "text{font:11px system-ui,sans-serif;fill:#555}.band{fill:#e0a030;opacity:.18}";
+const STYLE: &str = "text{font:11px system-ui,sans-serif;fill:#555}.band{fill:#e0a030;opacity:.18}\
+                     .grid{stroke:#ddd}";
 
 /// A value for each moment, at equal distances. Where there is none the line has a gap.
 pub type Values = Vec<Option<f64>>;
@@ -57,7 +60,8 @@ pub fn page(title: &str, heading: &str, body: &str) -> String {
 pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String {
     let end = seconds.max(f64::MIN_POSITIVE);
     let values = curves.iter().flat_map(|(_, values)| values.iter().flatten());
-    let top = values.fold(1.0, |top: f64, value| top.max(*value));
+    let top = round_up(values.fold(1.0, |top: f64, value| top.max(*value)));
+    let y_of = |value: f64| HEIGHT - value / top * (HEIGHT - LEGEND_HEIGHT);
     let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {LABELLED_HEIGHT}\">\n");
     for band in bands {
         let from = band.from_s / end * WIDTH;
@@ -70,12 +74,21 @@ pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String
             escaped(&band.name)
         );
     }
+    for value in [0.0, top / 2.0, top] {
+        let y = y_of(value);
+        let _ = writeln!(
+            svg,
+            "<path class=\"grid\" d=\"M0 {y:.1}H{WIDTH}\"/><text x=\"4\" y=\"{:.1}\">{value}</text>",
+            y - 3.0
+        );
+    }
     let mut legend = String::new();
     let colours = COLOURS.iter().cycle().skip(usize::from(curves.len() == 1));
     for ((name, values), colour) in curves.iter().zip(colours) {
-        let last = values.len().saturating_sub(1).max(1) as f64;
+        let name = escaped(name);
         let point = |(place, value): (usize, &Option<f64>)| {
-            let (x, y) = (place as f64 / last * WIDTH, HEIGHT - (*value)? / top * (HEIGHT - 12.0));
+            // In the middle of the time that it stands for.
+            let (x, y) = ((place as f64 + 0.5) / values.len() as f64 * WIDTH, y_of((*value)?));
             Some(format!("{x:.1},{y:.1}"))
         };
         let points: Vec<Option<String>> = values.iter().enumerate().map(point).collect();
@@ -83,10 +96,11 @@ pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String
             let line: Vec<&str> = line.iter().flatten().map(String::as_str).collect();
             let _ = writeln!(
                 svg,
-                "<polyline fill=\"none\" stroke=\"{colour}\" stroke-linecap=\"round\" points=\"{} {}\">\
-                 <title>{name}</title></polyline>",
-                line.join(" "),
+                "<polyline fill=\"none\" stroke=\"{colour}\" stroke-linecap=\"round\" stroke-width=\"{}\" \
+                 points=\"{} {}\"><title>{name}</title></polyline>",
                 // A moment alone is a dot.
+                if line.len() == 1 { 5 } else { 1 },
+                line.join(" "),
                 line.last().copied().unwrap_or_default()
             );
         }
@@ -94,13 +108,19 @@ pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String
     }
     let _ = writeln!(
         svg,
-        "<text x=\"4\" y=\"11\">{top:.0}{legend}</text><text x=\"4\" y=\"{}\">0 s</text>\
+        "<text x=\"60\" y=\"11\">{legend}</text><text x=\"4\" y=\"{}\">0 s</text>\
          <text x=\"{}\" y=\"{}\" text-anchor=\"end\">{seconds:.0} s</text>\n</svg>",
         HEIGHT + 12.0,
         WIDTH - 4.0,
         HEIGHT + 12.0,
     );
     svg
+}
+
+/// The next number with one digit before its zeros, for a scale that is easy to read. `value` is at least 1.
+fn round_up(value: f64) -> f64 {
+    let unit = 10f64.powi(value.log10() as i32);
+    (value / unit).ceil() * unit
 }
 
 /// Pictures made by [`curves`], each below its heading, as one SVG file that needs no page.
@@ -141,5 +161,20 @@ mod tests {
         let svg = curves(4.0, &[], &[("rate", values)]);
         assert_eq!(svg.matches("<polyline").count(), 2, "{svg}");
         assert!(page("a<b", "c", &svg).contains("a&lt;b"));
+    }
+
+    #[test]
+    fn one_moment_is_a_dot_in_the_middle_of_a_scale() {
+        let svg = curves(1.0, &[], &[("rate", vec![Some(234.0)])]);
+        assert!(svg.contains("stroke-width=\"5\" points=\"500.0,50.5 "), "{svg}");
+        assert!([">0<", ">150<", ">300<"].iter().all(|label| svg.contains(label)), "{svg}");
+    }
+
+    /// librsvg drops a space at the beginning of a `tspan`.
+    #[test]
+    fn names_are_text_and_kept_apart() {
+        let svg = curves(1.0, &[], &[("a<b", Vec::new()), ("c", Vec::new())]);
+        assert_eq!(svg.matches("<tspan dx=").count(), 2, "{svg}");
+        assert!(svg.contains(">a&lt;b<"), "{svg}");
     }
 }

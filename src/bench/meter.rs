@@ -201,7 +201,7 @@ impl Meter {
         }
     }
 
-    /// Ends a second in which so much was written and read.
+    /// Ends a second in which records were written and read at these rates.
     pub(super) fn turn(&self, written: u64, read: u64) -> Moment {
         let mut state = self.lock();
         let counts = state.warm_up.is_some();

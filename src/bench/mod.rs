@@ -197,6 +197,11 @@ impl Snapshot {
         self.totals.acknowledged - before.totals.acknowledged
     }
 
+    /// Records that were read between the two, by all groups together.
+    fn read_since(&self, before: &Self) -> u64 {
+        self.counts.records_read - before.counts.records_read
+    }
+
     fn take(
         options: &Options,
         writers: Option<&Writers>,
@@ -255,7 +260,8 @@ async fn measure(
     // The warm-up begins when everybody is there.
     let begun = Instant::now();
     let mut is_counting = has_backlog;
-    let mut last = first.clone();
+    // So do its seconds: were the first one short, it would take one more.
+    let mut last = Snapshot { at: if has_backlog { first.at } else { begun }, ..first.clone() };
     let mut resident = vec![0; options.watched.len()];
     let mut seconds = 0;
     loop {
@@ -265,7 +271,7 @@ async fn measure(
             first = Snapshot::take(options, Some(&writers), &meter, Some(&last));
             last = first.clone();
         }
-        let is_drained = || has_backlog && readers.have_read(before);
+        let is_drained = || has_backlog && readers.have_caught_up(&meter, before);
         let next = last.at + Duration::from_secs(1);
         while Instant::now() < next && !stop.has_begun() && !is_drained() {
             let left = next.saturating_duration_since(Instant::now());
@@ -281,8 +287,8 @@ async fn measure(
         {
             return Err(error.clone().into());
         }
-        let moment = meter
-            .turn(now.written_since(&last), now.counts.records_read - last.counts.records_read);
+        let rate = |records| per_second(records, now.at.duration_since(last.at));
+        let moment = meter.turn(rate(now.written_since(&last)), rate(now.read_since(&last)));
         for (most, usage) in resident.iter_mut().zip(&now.brokers) {
             *most = usage.resident_bytes.max(*most);
         }
@@ -302,6 +308,7 @@ async fn measure(
         return Err(error.map_or(Error::Interrupted, Error::Client));
     }
     let interrupted = stop.has_begun();
+    let caught_up = has_backlog.then(|| readers.have_caught_up(&meter, before));
     let end_ns = meter.now_ns();
     tell("waiting for what is under way");
     let members = readers.count();
@@ -309,8 +316,13 @@ async fn measure(
     let finishing = readers.finish(before + totals.acknowledged);
     let found = patiently(finishing, "readers", tell).await;
     meter.count_the_rest(end_ns);
-    let ends = Ends { first, last, resident, members, found, totals, interrupted };
+    let ends = Ends { first, last, resident, members, found, totals, interrupted, caught_up };
     Ok(report(options, &meter, &ends))
+}
+
+/// The rate of so many records. The last second of a run may be short, and any may be long.
+fn per_second(records: u64, within: Duration) -> u64 {
+    (records as f64 / within.max(LOOK_EVERY).as_secs_f64()).round() as u64
 }
 
 /// Writes what is to be read later, and says how many records that are. How long it takes is no part of the
@@ -374,6 +386,7 @@ struct Ends {
     found: Found,
     totals: Totals,
     interrupted: bool,
+    caught_up: Option<bool>,
 }
 
 fn report(options: &Options, meter: &Meter, ends: &Ends) -> Report {
@@ -382,7 +395,7 @@ fn report(options: &Options, meter: &Meter, ends: &Ends) -> Report {
     let Sums { acknowledged, arrived, silence_ms, moments, warm_up } = meter.sums();
     let value_bytes = options.record_bytes();
     let written = last.written_since(first);
-    let read = last.counts.records_read - first.counts.records_read;
+    let read = last.read_since(first);
     let bytes_read = last.counts.bytes_read - first.counts.bytes_read;
     let cpu_seconds = |before: &usage::Usage, now: &usage::Usage| {
         now.cpu_ms.saturating_sub(before.cpu_ms) as f64 / 1e3
@@ -403,6 +416,7 @@ fn report(options: &Options, meter: &Meter, ends: &Ends) -> Report {
         acks: options.producer.acks.to_i16(),
         seconds,
         interrupted: ends.interrupted,
+        caught_up: ends.caught_up,
         written: Flow::new(written, written * value_bytes, seconds),
         read: Flow::new(read, bytes_read, seconds),
         acknowledged,
@@ -433,7 +447,7 @@ fn doubts(options: &Options, ends: &Ends, seconds: f64) -> Vec<String> {
     let share =
         |ns: u64, clients: f64| ns as f64 / 1e9 / (seconds * clients).max(f64::MIN_POSITIVE);
     let written = last.written_since(first) as f64;
-    let read = (last.counts.records_read - first.counts.records_read) as f64;
+    let read = last.read_since(first) as f64;
     let falls_behind = read < READ_SHARE_MIN * written * f64::from(options.groups);
     if ends.members > 0 && (options.backlog_bytes > 0 || falls_behind) {
         let waited_ns = last.counts.read_wait_ns - first.counts.read_wait_ns;
@@ -505,4 +519,16 @@ fn page(outcome: &Outcome, pictures: &[(&str, String)]) -> String {
         body.push_str(&format!("<h2>{heading}</h2>\n{picture}"));
     }
     plot::page("purlin bench", "purlin bench", &body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_last_second_is_no_fall_of_the_rate() {
+        assert_eq!(per_second(250, Duration::from_millis(250)), 1_000);
+        assert_eq!(per_second(2_000, Duration::from_secs(2)), 1_000);
+        assert_eq!(per_second(1, Duration::ZERO), 100);
+    }
 }

@@ -85,6 +85,8 @@ pub struct Outcome {
     pub seconds: f64,
     /// Whether it was to be measured for longer, and somebody ended it.
     pub interrupted: bool,
+    /// Whether every group read the backlog within that time; nothing without a backlog.
+    pub caught_up: Option<bool>,
     /// What was acknowledged meanwhile.
     pub written: Flow,
     /// What was read meanwhile, by all groups together.
@@ -164,6 +166,10 @@ impl Outcome {
         }
         if self.read.records > 0 {
             line("read", flow(&self.read));
+        }
+        if let Some(caught_up) = self.caught_up {
+            let how = if caught_up { "read" } else { "NOT read to its end" };
+            line("backlog", format!("{how} in {:.2} s", self.seconds));
         }
         if let Some(arrived) = &self.arrived {
             line("arrived", format!("after {}", latency(arrived)));

@@ -83,8 +83,13 @@ impl Readers {
         self.tasks.len()
     }
 
-    /// Whether every group has read so many records of the run.
-    pub(super) fn have_read(&self, records: u64) -> bool {
+    /// Whether every group has read a backlog of so many records, whatever came behind it.
+    pub(super) fn have_caught_up(&self, meter: &Meter, records: u64) -> bool {
+        self.groups.iter().all(|group| group.seen().records_of(meter.run_of_backlog()) >= records)
+    }
+
+    /// Whether every group has read so many records, of the backlog and after it.
+    fn have_read(&self, records: u64) -> bool {
         self.groups.iter().all(|group| group.seen().records >= records)
     }
 

@@ -26,6 +26,11 @@ struct Numbers {
 }
 
 impl Numbers {
+    /// How many have come.
+    fn count(&self) -> u64 {
+        self.full_until * BLOCK_BITS + self.blocks.values().map(|block| block.count).sum::<u64>()
+    }
+
     /// Notes a number; says whether it is new.
     fn add(&mut self, number: u64) -> bool {
         let (place, bit) = (number / BLOCK_BITS, number % BLOCK_BITS);
@@ -61,6 +66,11 @@ pub(super) struct Seen {
 }
 
 impl Seen {
+    /// How many of them carry this mark of a run.
+    pub(super) fn records_of(&self, run: u32) -> u64 {
+        self.writers.range((run, 0)..=(run, u32::MAX)).map(|(_, numbers)| numbers.count()).sum()
+    }
+
     /// Notes a record.
     pub(super) fn add(&mut self, head: &Head) {
         let is_new = self.writers.entry((head.run, head.writer)).or_default().add(head.number);
@@ -72,6 +82,15 @@ impl Seen {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn live_records_do_not_count_for_a_backlog() {
+        let mut seen = Seen::default();
+        for (run, writer, count) in [(1, 0, 7), (2, 0, BLOCK_BITS + 1), (2, 1, 2)] {
+            (0..count).for_each(|number| seen.add(&Head { run, writer, due_ns: 0, number }));
+        }
+        assert_eq!([1, 2, 3].map(|run| seen.records_of(run)), [7, BLOCK_BITS + 3, 0]);
+    }
 
     #[test]
     fn a_record_that_comes_twice_does_not_hide_one_that_is_lost() {

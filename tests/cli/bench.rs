@@ -90,6 +90,11 @@ fn a_backlog_is_written_first_and_read_to_its_end() {
     let text = well_text(&mut bench(&broker, scratch.path(), &words));
     let outcome: Value = serde_json::from_str(&text).expect("JSON");
     assert_eq!(outcome["read"]["records"], 2000, "{text}");
+    assert_eq!(outcome["caught_up"], true, "{text}");
+    let page = std::fs::read_to_string(scratch.path().join("report.html")).expect("a page");
+    assert!(page.contains("backlog      read in "), "{page}");
+    let is_short = outcome["seconds"].as_f64() < Some(1.0);
+    assert_eq!(text.contains("too short to judge"), is_short, "{text}");
 
     // What a topic held before is not read.
     well_text(&mut purlin(&broker, &["topic", "create", "old", "-p", "2"]));

@@ -87,6 +87,8 @@ class Bench:
         repeated = outcome["repeated"] if outcome["acks"] < 0 else 0
         if outcome["interrupted"] or outcome["reading_error"]:
             raise RuntimeError(f"it did not run to its end: {outcome['reading_error'] or 'interrupted'}")
+        if outcome["caught_up"] is False:
+            raise RuntimeError(f"the backlog was not read in {outcome['seconds']:.0f} s")
         if outcome["failed"] or outcome["missing"] or repeated:
             raise RuntimeError(f"{outcome['failed']} records failed ({outcome['first_error']}), "
                                f"{outcome['missing']} were not read, {repeated} came twice")
