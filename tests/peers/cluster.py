@@ -49,6 +49,8 @@ class Cluster:
         self.processes = {}
         #: Clients that were started against it.
         self.clients = []
+        #: Whether it has had load since it began, and since a node last ended by itself.
+        self.is_warm = False
 
     def command(self, node):
         """The words that start a node."""
@@ -116,6 +118,7 @@ class Cluster:
         """Starts nodes again that ended by themselves. That fails one measurement, and not all that follow."""
         ended = {node: process.returncode for node, process in self.processes.items() if process.poll() is not None}
         for node in ended:
+            self.is_warm = False
             self.launch(node)
             self.wait(node)
         if ended:
