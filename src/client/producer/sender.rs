@@ -131,14 +131,19 @@ impl Sender {
         let accumulator = self.accumulator.clone();
         let mut guard = accumulator.lock();
         let mut plan = Plan::default();
-        let names: Vec<Arc<str>> = guard.topics.keys().cloned().collect();
-        for name in names {
-            let info = self.cluster.topic(&name);
-            let count = guard.topics.get(&name).map_or(0, |topic| topic.partitions.len());
-            for partition in 0..count {
-                self.expire(&mut guard, &name, partition, now);
-                self.plan_partition(&mut guard, &mut plan, &name, partition, info.as_deref(), now);
+        let topics: Vec<_> =
+            guard.topics.keys().map(|name| (name.clone(), self.cluster.topic(name))).collect();
+        let mut fronts = Vec::new();
+        for (topic, queues) in topics.iter().zip(guard.topics.values()) {
+            for (partition, queue) in queues.partitions.iter().enumerate() {
+                fronts.extend(queue.waiting.front().map(|front| (front.order(), topic, partition)));
             }
+        }
+        // Oldest first: requests have only so much room, and in any fixed order the last would never get some.
+        fronts.sort_unstable_by_key(|(order, ..)| *order);
+        for (_, (name, info), partition) in fronts {
+            self.expire(&mut guard, name, partition, now);
+            self.plan_partition(&mut guard, &mut plan, name, partition, info.as_deref(), now);
         }
         plan
     }
@@ -337,6 +342,8 @@ impl Sender {
         let mut by_name = false;
         let mut topics: Vec<TopicProduceData> = Vec::new();
         let mut packing = Duration::ZERO;
+        // A request names each topic once.
+        sent.sort_by(|one, other| one.topic.cmp(&other.topic));
         for sent in sent {
             let begun = Instant::now();
             let records = sent.batch.pack();
