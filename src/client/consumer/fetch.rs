@@ -12,8 +12,9 @@ use crate::protocol::records::{
     BatchError, BatchHeader, BatchIter, ControlKind, ControlRecord, decode_records,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ pub(super) struct Answer {
 pub(super) struct Part {
     pub(super) topic: Arc<str>,
     pub(super) partition: i32,
+    /// From where it was asked for.
+    pub(super) offset: Offset,
     pub(super) outcome: Result<Fetched, Error>,
 }
 
@@ -122,22 +125,22 @@ fn request(cluster: &Cluster, asked: &[Asked], options: &ConsumerOptions) -> Fet
 }
 
 fn parts(asked: &[Asked], answer: FetchResponse, options: &ConsumerOptions) -> Answer {
+    // Later versions have ids in the place of names.
+    let by_id = answer.responses.iter().any(|topic| topic.topic.is_empty());
+    let asked: HashMap<_, _> = asked
+        .iter()
+        .map(|one| ((topic_key(by_id, &one.topic, one.topic_id), one.partition), one))
+        .collect();
     let mut parts = Vec::new();
     for topic in answer.responses {
+        let key = topic_key(by_id, &topic.topic, topic.topic_id);
         for data in topic.partitions {
-            let same = |one: &&Asked| {
-                let topic_is = if topic.topic.is_empty() {
-                    one.topic_id == topic.topic_id
-                } else {
-                    *one.topic == *topic.topic
-                };
-                topic_is && one.partition == data.partition_index.0
-            };
             // What was not asked for is not read.
-            if let Some(one) = asked.iter().find(same) {
+            if let Some(one) = asked.get(&(key, data.partition_index.0)) {
                 parts.push(Part {
                     topic: one.topic.clone(),
                     partition: one.partition,
+                    offset: one.offset,
                     outcome: fetched(one, data, options.isolation),
                 });
             }
@@ -145,6 +148,11 @@ fn parts(asked: &[Asked], answer: FetchResponse, options: &ConsumerOptions) -> A
     }
     let throttle_ms = u64::try_from(answer.throttle_time_ms).unwrap_or(0);
     Answer { throttle_ms, parts }
+}
+
+/// What tells the topics of an answer apart.
+fn topic_key(by_id: bool, name: &str, id: TopicId) -> (&str, TopicId) {
+    if by_id { ("", id) } else { (name, TopicId::ZERO) }
 }
 
 fn fetched(one: &Asked, data: PartitionData, isolation: Isolation) -> Result<Fetched, Error> {

@@ -437,10 +437,11 @@ impl Consumer {
             return Ok(());
         }
         let mut by_leader: BTreeMap<NodeId, Vec<Asked>> = BTreeMap::new();
-        for ((topic, partition), position) in &mut self.positions {
-            if position.is_fetched() || position.fetching {
-                continue;
-            }
+        // Brokers fill an answer in the order of the request, so who was served last goes to its end (KIP-74).
+        let mut positions: Vec<_> = self.positions.iter_mut().collect();
+        positions.retain(|(_, position)| !position.is_fetched() && !position.fetching);
+        positions.sort_by_key(|(_, position)| position.served);
+        for ((topic, partition), position) in positions {
             let info = self.cluster.topic(topic);
             let Some(info) = info.as_ref() else {
                 position.trouble(&"the topic is gone", self.options.patience_ms)?;
@@ -560,7 +561,7 @@ impl Consumer {
         for part in answer.parts {
             let key = (part.topic.clone(), part.partition);
             let Some(position) = self.positions.get_mut(&key) else { continue };
-            if !asked.iter().any(|one| one.is_of(&key) && one.offset == position.fetch_from) {
+            if part.offset != position.fetch_from {
                 // The reader has gone elsewhere since.
                 continue;
             }
@@ -568,6 +569,7 @@ impl Consumer {
                 Ok(fetched) => {
                     position.fine(fetched.end);
                     if let Some(next) = fetched.next_offset {
+                        position.served = Some(Instant::now());
                         position.fetch_from = next;
                         self.ready_bytes += fetched.bytes;
                         self.ready.push_back(fetched);

@@ -22,6 +22,8 @@ pub(super) struct Position {
     /// What the last fetch told of the end.
     pub(super) end_known: Option<Offset>,
     pub(super) fetching: bool,
+    /// When a fetch last brought records.
+    pub(super) served: Option<Instant>,
     /// Producers whose open transaction at this point will have been aborted.
     pub(super) aborting: BTreeSet<ProducerId>,
     pub(super) troubled_since: Option<Instant>,
@@ -37,6 +39,7 @@ impl Position {
             stop_at: None,
             end_known: None,
             fetching: false,
+            served: None,
             aborting: BTreeSet::new(),
             troubled_since: None,
         }

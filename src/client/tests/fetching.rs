@@ -1,7 +1,7 @@
 //! What a consumer makes of fetched bytes.
 
 use super::cluster;
-use super::fake::{Answer, Fake, USUAL};
+use super::fake::{Answer, Fake, USUAL, Usual};
 use crate::client::{Consumer, ConsumerOptions, Error, StartAt};
 use crate::protocol::messages::fetch::{
     AbortedTransaction, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
@@ -54,26 +54,28 @@ fn marker(base: i64, id: i64, kind: ControlKind) -> Vec<u8> {
 /// with nothing.
 fn serving(answers: Vec<(ErrorCode, Vec<u8>)>, aborted: Vec<AbortedTransaction>) -> Fake {
     let mut answers = answers.into_iter();
-    serving_each(move |_| answers.next().unwrap_or((ErrorCode::None, Vec::new())), aborted)
+    serving_each(USUAL, move |_| answers.next().unwrap_or((ErrorCode::None, Vec::new())), aborted)
 }
 
-/// A broker that asks `next` what is at an offset.
+/// A broker that asks `next` what is at an offset. Its answers have room for the first partition of a fetch only.
 fn serving_each(
+    usual: Usual,
     mut next: impl FnMut(Offset) -> (ErrorCode, Vec<u8>) + Send + 'static,
     aborted: Vec<AbortedTransaction>,
 ) -> Fake {
-    Fake::start(USUAL, move |asked| match asked.api {
+    Fake::start(usual, move |asked| match asked.api {
         ApiKey::ListOffsets => {
             let request: ListOffsetsRequest = asked.read();
             let earliest = request.topics[0].partitions[0].timestamp == -2;
+            let partition = |index| ListOffsetsPartitionResponse {
+                partition_index: PartitionIndex(index),
+                offset: Offset(if earliest { 0 } else { END }),
+                ..Default::default()
+            };
             asked.answer::<ListOffsetsRequest>(&ListOffsetsResponse {
                 topics: vec![ListOffsetsTopicResponse {
                     name: Str::from("t"),
-                    partitions: vec![ListOffsetsPartitionResponse {
-                        partition_index: PartitionIndex(0),
-                        offset: Offset(if earliest { 0 } else { END }),
-                        ..Default::default()
-                    }],
+                    partitions: (0..usual.partitions).map(partition).collect(),
                     ..Default::default()
                 }],
                 ..Default::default()
@@ -87,7 +89,7 @@ fn serving_each(
                     topic: Str::from("t"),
                     topic_id: USUAL.topic_id,
                     partitions: vec![PartitionData {
-                        partition_index: PartitionIndex(0),
+                        partition_index: request.topics[0].partitions[0].partition,
                         error_code,
                         high_watermark: Offset(END),
                         last_stable_offset: Offset(END),
@@ -160,6 +162,7 @@ async fn leaders_that_move_are_followed_and_damage_is_told() {
 async fn the_next_fetch_goes_out_before_what_came_is_read() {
     let (sender, fetches) = std::sync::mpsc::sync_channel(2);
     let fake = serving_each(
+        USUAL,
         move |offset| {
             // Only the first two are looked at.
             let _ = sender.try_send(offset);
@@ -229,4 +232,16 @@ async fn taking_in_counts_what_came_and_not_the_wait_for_it() {
     assert!(after_metadata_ns > 0);
     tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     assert_eq!(consumer.taking_in_ns(), after_metadata_ns);
+}
+
+#[tokio::test]
+async fn kip_74_partitions_take_turns_in_answers_that_are_full() {
+    let next = |offset: Offset| ok(vec![batch(offset.0, &["a"])]);
+    let fake = serving_each(Usual { partitions: 3, ..USUAL }, next, vec![]);
+    let mut consumer = Consumer::new(cluster(&fake).await, ConsumerOptions::default());
+    consumer.assign("t", &[], StartAt::Earliest).await.expect("assigned");
+    for partition in [0, 1, 2, 0, 1, 2] {
+        let batch = consumer.next().await.expect("read").expect("a batch");
+        assert_eq!(batch.partition, partition);
+    }
 }
