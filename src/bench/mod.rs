@@ -243,8 +243,12 @@ async fn measure(
             None => StartAt::Earliest,
         };
         before = write_backlog(cluster, options, topic, &meter, &mut stop, tell).await?;
+        // These may block: no client is at work now.
+        if !options.watched.is_empty() {
+            // Brokers on this machine that do not sync would be read while their backlog is still being written.
+            page_cache::write_back();
+        }
         for folder in &options.cold {
-            // It may block: no client is at work now.
             page_cache::evict(folder).map_err(|error| Error::NotEvicted(folder.clone(), error))?;
         }
         // It counts from the moment at which somebody begins to read it.

@@ -48,7 +48,7 @@ pub(super) struct BenchArgs {
     /// Clients that write
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     producers: u32,
-    /// Groups that each read everything; 0 for none
+    /// Groups that each read everything, without a coordinator or commits; 0 for none
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=1_000))]
     groups: u32,
     /// Clients of each group
@@ -60,6 +60,9 @@ pub(super) struct BenchArgs {
     /// Records to send each second, to the partitions in turn [default: as many as the brokers take]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
+    /// To the partitions in turn without --rate too, as keys would have it, instead of a whole batch to each
+    #[arg(long)]
+    spread: bool,
     /// Seconds to measure
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..))]
     time: u64,
@@ -150,9 +153,10 @@ impl BenchArgs {
                 linger_ms: self.linger,
                 batch_bytes: self.batch_bytes,
                 // At a fixed rate each partition is to have something to acknowledge all along.
-                partitioner: match self.rate {
-                    Some(_) => Partitioner::RoundRobin,
-                    None => Partitioner::Murmur2,
+                partitioner: if self.spread || self.rate.is_some() {
+                    Partitioner::RoundRobin
+                } else {
+                    Partitioner::Murmur2
                 },
                 delivery_timeout_ms: self.timeout * 1000,
                 ..ProducerOptions::default()

@@ -1,4 +1,4 @@
-//! Takes other programs' files out of the page cache, so that their next reads come from the disk.
+//! Other programs' files in the page cache: has them written, or takes them out so that they are read from the disk.
 //!
 //! Must never: change what a file holds, or follow a link out of the directory that was named.
 
@@ -6,6 +6,11 @@ use rustix::fs::{Advice, fadvise};
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
+
+/// Waits until all that any program has written is on the disk. It stays in the page cache.
+pub fn write_back() {
+    rustix::fs::sync();
+}
 
 /// Evicts every regular file below a directory. It takes no more rights than reading them does.
 ///
