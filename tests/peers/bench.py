@@ -117,7 +117,9 @@ class Bench:
 
     def row(self, cluster, row):
         """A row of the table."""
+        before = cluster.from_disk_mb()
         outcome = self.run(cluster, self.words(cluster, row))
+        outcome["from_disk_mb"] = cluster.from_disk_mb() - before
         if row.name == "W3":
             self.peaks[cluster.title] = outcome["written"]["records_per_second"]
         return {"policy": row.policy_of(cluster), **outcome}

@@ -169,6 +169,11 @@ class Cluster:
             pages += int(pathlib.Path(f"/proc/{pid}/statm").read_text().split()[1])
         return pages * os.sysconf("SC_PAGE_SIZE") / 1e6
 
+    def from_disk_mb(self):
+        """What all nodes have read since they started that was not in the page cache."""
+        counts = (pathlib.Path(f"/proc/{pid}/io").read_text().split() for pid in self.pids)
+        return sum(int(words[words.index("read_bytes:") + 1]) for words in counts) / 1e6
+
     def cpu_s(self):
         """CPU time of all nodes since they started."""
         ticks = 0

@@ -40,9 +40,9 @@ def touch_memory():
 
 
 def end_well():
-    """Has SIGTERM and a lost terminal end the script as Ctrl-C does: with its processes and files gone."""
-    for one in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(one, signal.default_int_handler)
+    """Has Ctrl-C, SIGTERM and a lost terminal end the script with its processes and files gone."""
+    for one in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(one, lambda number, _: sys.exit(f"ended by {signal.Signals(number).name}"))
 
 
 def scratch():

@@ -10,6 +10,8 @@ from workloads import FAILOVERS, GAP_MS_MAX, GOALS, ROWS
 
 #: A broker that is better than this in its last turn, beside its first, was not warm at first.
 WARM_GAIN_MAX = 1.25
+#: The median of fewer says little on a shared machine.
+TURNS_MIN = 5
 
 #: Title, path in an outcome, digits.
 COLUMNS = [
@@ -22,6 +24,7 @@ COLUMNS = [
     ("99 %", "acknowledged.p99_ms", 2),
     ("99.9 %", "acknowledged.p999_ms", 2),
     ("read, 99 %", "arrived.p99_ms", 2),
+    ("MB from the disk", "from_disk_mb", 0),
 ]
 
 
@@ -67,6 +70,12 @@ def client_cores(outcomes):
     return f"{statistics.median(cores):.2f}" if cores else ""
 
 
+def memory_mb(outcomes):
+    """The most that all brokers together had."""
+    sums = [sum(broker["resident_mb_max"] for broker in one["brokers"]) for one in outcomes if one.get("brokers")]
+    return f"{statistics.median(sums):,.0f}" if sums else ""
+
+
 def measured(results):
     """Medians of each row and broker."""
     rows = []
@@ -77,9 +86,10 @@ def measured(results):
             cells = ["" if value is None else f"{value:,.{digits}f}"
                      for value, (_, _, digits) in zip(values, COLUMNS)]
             policy = outcomes[0].get("policy", "")
-            rows.append([name, what[name], title, policy, len(outcomes), *cells, client_cores(outcomes), bound(outcomes)])
+            cells += [memory_mb(outcomes), client_cores(outcomes), bound(outcomes)]
+            rows.append([name, what[name], title, policy, len(outcomes), *cells])
     titles = [title for title, _, _ in COLUMNS]
-    return table(["row", "what", "broker", "before acks", "times", *titles, "client, cores", "limit"], rows)
+    return table(["row", "what", "broker", "before acks", "times", *titles, "memory, MB", "client, cores", "limit"], rows)
 
 
 #: What the rows with numbers of their own are called.
@@ -194,7 +204,7 @@ def goals(results, failures=(), mine="Purlin", rival="Apache Kafka"):
         elif not goal.other_is_self and (why := flattered(goal, results[goal.row][mine], results[goal.row][rival])):
             said = f"undecided: {why}"
         else:
-            said = "met"
+            said = "met" if len(values) >= TURNS_MIN else f"met, but in fewer than {TURNS_MIN} turns"
         spread = f"{min(values):.2f} to {max(values):.2f}"
         rows.append([goal.row, goal.what, f"{goal.sense} {goal.bound}", f"{value:.2f}", spread, len(values), said])
     for kind, _ in FAILOVERS:

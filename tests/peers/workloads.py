@@ -78,8 +78,9 @@ ROWS = [
     *(Row(f"W7 {codec} 20000/s", "the same, 20,000 records a second", 1, f"{LARGE} -p 6 -z {codec} --rate 20000")
       for codec in CODECS),
     Row("W8 steady", "1,000 a second, fsync before acks", 1, f"{STEADY} --rate 1000", "synced"),
-    Row("W8 10", "10 partitions, fsync before acks", 1, f"{LARGE} -p 10", "synced"),
-    Row("W8 1000", "1,000 partitions, fsync before acks", 1, f"{LARGE} -p 1000", "synced"),
+    # With a whole batch for one partition after the other, only a few logs would ever wait for a sync.
+    Row("W8 10", "10 partitions at once, fsync before acks", 1, f"{LARGE} -p 10 --spread", "synced"),
+    Row("W8 1000", "1,000 partitions at once, fsync before acks", 1, f"{LARGE} -p 1000 --spread", "synced"),
 ]
 
 

@@ -10,6 +10,7 @@ import os
 import re
 import statistics
 import subprocess
+import sys
 import time
 
 import machine
@@ -31,7 +32,8 @@ def programs():
     machine.need("go", "golang-go")
     said = subprocess.run(["go", "version"], capture_output=True, text=True, check=True).stdout
     if tuple(map(int, re.search(r"go(\d+)\.(\d+)", said).groups())) < GO_LEAST:
-        raise RuntimeError(f"NATS is built by Go {'.'.join(map(str, GO_LEAST))} or later, and this is {said.strip()}")
+        sys.exit(f"NATS is built by Go {'.'.join(map(str, GO_LEAST))} or later, and this is {said.strip()};"
+                 " install a later one (Debian 13, or the backports of 12), or leave nats out of --brokers")
     for program, module in zip(("nats-server", "nats"), PROGRAMS):
         if not (folder / program).exists():
             subprocess.run(["go", "install", module], env={**os.environ, "GOBIN": str(folder)}, check=True)
@@ -47,6 +49,8 @@ class Broker(Cluster):
 
     @classmethod
     def version(cls):
+        # Before anything is measured.
+        programs()
         return PROGRAMS[0].rsplit("@", maxsplit=1)[-1]
 
     def __init__(self, count, folder, synced=False):
