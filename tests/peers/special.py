@@ -1,6 +1,7 @@
 """Measurements that are more than one use of `purlin bench`: failover, footprint, and Kafka's own tools."""
 
 import json
+import os
 import re
 import signal
 import socket
@@ -181,6 +182,8 @@ def by_tools(bench, cluster, partitions, value_bytes, batch_bytes, records):
 def catch_up_by_tool(bench, cluster):
     """The consumer on a backlog; not to its very end, since files hold more than values. It stays for W10."""
     bench.fill(cluster, "log")
+    # Else one that does not sync is read while it still writes back.
+    os.sync()
     return read_by_tool(cluster, "log", bench.backlog * 9 // 10 // 1024)
 
 
