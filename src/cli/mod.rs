@@ -133,6 +133,10 @@ pub fn run() -> ExitCode {
 #[cfg(any(debug_assertions, feature = "mutants"))]
 fn put_a_bug_back() -> Option<failure::Failure> {
     let name = std::env::var("PURLIN_MUTANT").ok()?;
+    if let Some(bug) = crate::types::mutant::Planted::by_name(&name) {
+        bug.for_this_process();
+        return None;
+    }
     match crate::types::mutant::Mutant::by_name(&name) {
         Some(mutant) => {
             mutant.for_this_process();

@@ -14,6 +14,7 @@ pub mod mutant;
 mod names;
 mod offsets;
 mod time;
+pub mod version;
 
 pub use epochs::{BrokerEpoch, LeaderEpoch, PartitionEpoch, ProducerEpoch};
 pub use ids::{ClusterId, DirectoryId, IncarnationId, NodeId, PartitionIndex, ProducerId, TopicId};

@@ -5,6 +5,10 @@
 //!
 //! Must never: be active unless a test (or `--features mutants`) asked for it by name.
 
+mod planted;
+
+pub use planted::Planted;
+
 use std::fmt;
 
 macro_rules! mutants {
@@ -171,7 +175,7 @@ impl Mutant {
     pub fn is_active(self) -> bool {
         #[cfg(any(debug_assertions, feature = "mutants"))]
         {
-            active::get() == Some(self)
+            active::get() == Some(self.name())
         }
         #[cfg(not(any(debug_assertions, feature = "mutants")))]
         {
@@ -182,7 +186,7 @@ impl Mutant {
     /// Leaves this guard out in the whole process, for good. Only the first call counts.
     #[cfg(any(debug_assertions, feature = "mutants"))]
     pub fn for_this_process(self) {
-        active::for_this_process(self);
+        active::for_this_process(self.name());
     }
 
     /// The mutant of that name.
@@ -194,37 +198,36 @@ impl Mutant {
     /// Runs `work` with this guard left out, on this thread alone.
     #[cfg(any(debug_assertions, feature = "mutants"))]
     pub fn with<T>(self, work: impl FnOnce() -> T) -> T {
-        let _until_the_end = active::Set::new(self);
+        let _until_the_end = active::Set::new(self.name());
         work()
     }
 }
 
 #[cfg(any(debug_assertions, feature = "mutants"))]
 mod active {
-    use super::Mutant;
     use std::cell::Cell;
     use std::sync::OnceLock;
 
-    static PROCESS: OnceLock<Mutant> = OnceLock::new();
+    static PROCESS: OnceLock<&'static str> = OnceLock::new();
 
-    pub(super) fn for_this_process(mutant: Mutant) {
+    pub(super) fn for_this_process(mutant: &'static str) {
         // The first one stays: a process has one bug at a time.
         let _ = PROCESS.set(mutant);
     }
 
     thread_local! {
-        static ACTIVE: Cell<Option<Mutant>> = const { Cell::new(None) };
+        static ACTIVE: Cell<Option<&'static str>> = const { Cell::new(None) };
     }
 
-    pub(super) fn get() -> Option<Mutant> {
+    pub(super) fn get() -> Option<&'static str> {
         ACTIVE.get().or_else(|| PROCESS.get().copied())
     }
 
     /// Puts back what was before when it is dropped, by a panic too.
-    pub(super) struct Set(Option<Mutant>);
+    pub(super) struct Set(Option<&'static str>);
 
     impl Set {
-        pub(super) fn new(mutant: Mutant) -> Self {
+        pub(super) fn new(mutant: &'static str) -> Self {
             Self(ACTIVE.replace(Some(mutant)))
         }
     }

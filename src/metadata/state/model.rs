@@ -5,6 +5,7 @@
 
 use super::command::{Endpoint, LeaderRecoveryState};
 use super::configs::ConfigResource;
+use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex,
     ProducerId, TimestampMs, TopicId, TopicName,
@@ -328,6 +329,12 @@ impl State {
     /// The finalized feature levels.
     pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
         self.features.iter().map(|(name, level)| (name.as_str(), *level))
+    }
+
+    /// The finalised metadata version.
+    #[must_use]
+    pub fn metadata_version(&self) -> MetadataVersion {
+        self.features.get(FEATURE_NAME).copied().map_or(MetadataVersion::INITIAL, MetadataVersion)
     }
 
     /// The first producer id that has not been handed out.

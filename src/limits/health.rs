@@ -1,0 +1,1 @@
+//! Bounds of disk monitoring, stall detection and health reports.

@@ -1,0 +1,1 @@
+//! Bounds of quorum fault handling and of connection budgets.

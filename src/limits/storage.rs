@@ -1,0 +1,1 @@
+//! Bounds of log recovery, quarantine, scrubbing and repair.

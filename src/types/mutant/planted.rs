@@ -1,0 +1,85 @@
+//! Planted bugs beside [`super::Mutant`], which is exhaustive and so cannot grow.
+
+macro_rules! planted {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// A bug that a test can switch on, to check that it is detected.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[non_exhaustive]
+        pub enum Planted {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl Planted {
+            /// Every planted bug.
+            pub const ALL: &'static [Self] = &[$(Self::$name,)*];
+
+            /// The name that `PURLIN_MUTANT` takes.
+            #[must_use]
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$name => stringify!($name),)*
+                }
+            }
+        }
+    };
+}
+
+planted! {
+    /// After an outage any former ISR member is elected, whatever its log holds.
+    RestartedIsrTrusted,
+    /// Plain-text checkpoints decide deletions and offsets unchecked.
+    CheckpointsTrusted,
+    /// Recovery truncates everything after the first corrupt batch.
+    RecoveryDropsTail,
+    /// A restart trusts the page cache after a failed sync.
+    FailedSyncForgotten,
+    /// Running out of file descriptors takes a partition offline.
+    ShortageFailsLog,
+    /// A voter that lost durable state votes before it has caught up.
+    RolledBackVoterVotes,
+    /// The metadata log is purged before its snapshot is durable.
+    PurgeBeforeSnapshot,
+    /// A request reserves memory for bytes that have not arrived.
+    BudgetByAnnouncedLength,
+    /// ISR lag ignores whether a follower flushes.
+    LagByLogEnd,
+    /// A node with a hung or full disk keeps its leaderships.
+    BadDiskKeepsLeading,
+    /// A node that stops applying metadata stays unfenced.
+    StalledApplyIgnored,
+}
+
+impl Planted {
+    /// Whether the bug is on. Always false in a release build without the `mutants` feature.
+    #[must_use]
+    #[inline]
+    pub fn is_active(self) -> bool {
+        #[cfg(any(debug_assertions, feature = "mutants"))]
+        {
+            super::active::get() == Some(self.name())
+        }
+        #[cfg(not(any(debug_assertions, feature = "mutants")))]
+        {
+            false
+        }
+    }
+
+    /// Looks a bug up by its name.
+    #[must_use]
+    pub fn by_name(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|bug| bug.name() == name)
+    }
+
+    /// Switches the bug on for every thread, until the process ends.
+    #[cfg(any(debug_assertions, feature = "mutants"))]
+    pub fn for_this_process(self) {
+        super::active::for_this_process(self.name());
+    }
+
+    /// Runs `work` with the bug switched on for this thread.
+    #[cfg(any(debug_assertions, feature = "mutants"))]
+    pub fn with<T>(self, work: impl FnOnce() -> T) -> T {
+        let _guard = super::active::Set::new(self.name());
+        work()
+    }
+}
