@@ -156,6 +156,7 @@ impl PowerDisk {
     }
 
     fn unmount(&mut self) -> io::Result<()> {
+        self.hang_syncs(false);
         if let Some(above) = &self.above {
             above.unmount()?;
         }
@@ -191,6 +192,12 @@ impl PowerDisk {
     /// From now on each sync takes so long, while other requests go on.
     pub fn slow_syncs(&self, delay: Duration) {
         lock(&self.volume).sync_delay = delay;
+    }
+
+    /// With `true`, syncs block until this is called with `false` or the power is cut. As on a real
+    /// device, a killed process does not exit while one of its syncs is blocked.
+    pub fn hang_syncs(&self, hang: bool) {
+        lock(&self.volume).syncs_hang = hang;
     }
 
     /// Lets operations fail from now on, until it is lifted.

@@ -18,6 +18,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// How long the kernel may keep what it was told: only it changes anything.
 const KEEP: Duration = Duration::from_secs(3600);
 
+/// How often a hung sync checks whether it was released.
+const HANG_POLL: Duration = Duration::from_millis(10);
+
 /// What statfs calls a block.
 const BLOCK: u64 = 4096;
 
@@ -47,11 +50,15 @@ impl Served {
     /// Does what a slow disk takes its time for; other requests are served meanwhile.
     fn after_delay(&self, sync: impl FnOnce() + Send + 'static) {
         let delay = lock(&self.volume).sync_delay;
-        if delay.is_zero() {
+        if delay.is_zero() && !lock(&self.volume).syncs_hang {
             return sync();
         }
+        let volume = Arc::clone(&self.volume);
         let slowly = move || {
             std::thread::sleep(delay);
+            while lock(&volume).syncs_hang {
+                std::thread::sleep(HANG_POLL);
+            }
             sync();
         };
         // Without a thread the request is dropped, and answered with an error.

@@ -168,6 +168,8 @@ pub(super) struct Volume {
     pub(super) ignore_syncs: bool,
     /// How long each sync takes.
     pub(super) sync_delay: Duration,
+    /// Syncs block until this is cleared.
+    pub(super) syncs_hang: bool,
     /// Requests that are to fail.
     pub(super) faults: Vec<Fault>,
     /// The most bytes in all files together.
@@ -199,6 +201,7 @@ impl Volume {
             off: false,
             ignore_syncs: false,
             sync_delay: Duration::ZERO,
+            syncs_hang: false,
             faults: Vec::new(),
             bytes_max: None,
             syncs: 0,
@@ -270,6 +273,7 @@ impl Volume {
     /// From now on every request fails.
     pub(super) fn power_off(&mut self) {
         self.off = true;
+        self.syncs_hang = false;
     }
 
     /// What the kernel wants to know.
