@@ -25,3 +25,7 @@ pub mod replica;
 pub mod rpc;
 pub mod torture;
 pub mod types;
+
+#[cfg(test)]
+#[path = "../tests/common/seed.rs"]
+mod seed;

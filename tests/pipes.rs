@@ -3,10 +3,8 @@
 //!
 //! `PURLIN_PIPE_RECORDS` changes the number of records, which have about a kilobyte each.
 
-mod common;
-
-use common::data::Chance;
-use common::{Node, purlin, rss_bytes, setting};
+use crate::common::data::Chance;
+use crate::common::{Node, purlin, rss_bytes, setting};
 use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};

@@ -1,6 +1,6 @@
 //! The bulk path between nodes against a plain TCP copy of the same bytes.
 //!
-//! `cargo test --release --test rpc_bulk -- --nocapture` prints MB/s and CPU seconds per GB of both,
+//! `cargo test --release --test property rpc_bulk -- --nocapture` prints MB/s and CPU seconds per GB of both,
 //! measured in turns within one run, and their ratio. The plain test run moves less, and asserts
 //! what must always hold: the bytes arrive unchanged, and in one buffer per answer.
 //!
@@ -254,7 +254,8 @@ struct Rate {
 fn measure(bytes: usize, round: impl FnOnce()) -> Rate {
     let (begun, cpu) = (Instant::now(), cpu_ns());
     round();
-    let (seconds, cpu) = (begun.elapsed().as_secs_f64(), cpu_ns() - cpu);
+    // The sum drops when a thread of another test exits.
+    let (seconds, cpu) = (begun.elapsed().as_secs_f64(), cpu_ns().saturating_sub(cpu));
     Rate { mb_per_s: bytes as f64 / 1e6 / seconds, cpu_s_per_gb: cpu as f64 / bytes as f64 }
 }
 

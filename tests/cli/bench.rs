@@ -1,10 +1,9 @@
 //! `purlin bench`: what it counts, and whom it charges with a pause.
 
+use super::{finish, purlin, well_text};
 use crate::common::broker::Broker;
-use crate::common::tools;
-use crate::{finish, purlin, well_text};
+use crate::common::commands::bench;
 use serde_json::Value;
-use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -16,12 +15,6 @@ fn pid(broker: &Broker) -> String {
 fn signal(pid: &str, name: &str) {
     let sent = Command::new("kill").args([name, pid]).status();
     assert!(sent.expect("`kill` runs").success());
-}
-
-fn bench(broker: &Broker, folder: &Path, words: &[&str]) -> Command {
-    let mut command = purlin(broker, &["bench", "-o", "json"]);
-    command.args(words).arg("--dir").arg(folder);
-    command
 }
 
 #[test]
@@ -108,41 +101,6 @@ fn a_backlog_is_written_first_and_read_to_its_end() {
     let output = finish(&mut bench(&broker, &scratch.path().join("third"), &words));
     let said = output.all();
     assert!(!output.success && said.contains("results are there already"), "{said}");
-}
-
-#[test]
-fn a_cold_backlog_is_read_after_files_have_left_the_page_cache() {
-    let fincore = tools::program("fincore", "util-linux-extra").expect("a prerequisite");
-    let broker = Broker::start();
-    let scratch = crate::common::scratch("bench-");
-    let folder = scratch.path().join("data");
-    std::fs::create_dir_all(folder.join("below")).expect("a directory");
-    let file = folder.join("below/log");
-    let bytes = vec![7; 1 << 20];
-    std::fs::write(&file, &bytes).expect("a file");
-    std::os::unix::fs::symlink(&folder, folder.join("circle")).expect("a link");
-
-    let words = ["--backlog", "100000", "--size", "1000"];
-    let mut command = bench(&broker, &scratch.path().join("results"), &words);
-    well_text(command.arg("--cold").arg(&folder).arg("--cold").arg(broker.data()));
-    let pages = well_text(Command::new(fincore).args(["-n", "-o", "PAGES"]).arg(&file));
-    assert_eq!(pages.trim(), "0");
-    assert!(std::fs::read(&file).expect("the file") == bytes);
-}
-
-#[test]
-fn pictures_are_drawn_as_png_or_refused_before_the_run() {
-    tools::program("rsvg-convert", "librsvg2-bin").expect("a prerequisite");
-    let broker = Broker::start();
-    let scratch = crate::common::scratch("bench-");
-    let words = ["--rate", "100", "--time", "2", "--warm-up", "0", "--png"];
-    let output = finish(bench(&broker, scratch.path(), &words).env("PATH", "/nowhere"));
-    assert!(output.code == 1 && output.all().contains("librsvg2-bin"), "{}", output.all());
-    assert!(!scratch.path().join("outcome.json").exists());
-
-    well_text(&mut bench(&broker, scratch.path(), &words));
-    let picture = std::fs::read(scratch.path().join("report.png")).expect("a picture");
-    assert!(picture.starts_with(b"\x89PNG"));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! `purlin log dump` on every file of a data directory that was written by real work.
 
+use super::{create, fed, finish, json_lines, purlin, web_log, well_text};
 use crate::common::broker::Broker;
-use crate::{create, fed, finish, json_lines, purlin, web_log, well_text};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 

@@ -1,8 +1,8 @@
 //! Errors that people meet: each has its cause, its next step and its exit code.
 
+use super::{create, finish, purlin, purlin_at, written};
 use crate::common::broker::Broker;
 use crate::common::scratch;
-use crate::{create, finish, purlin, purlin_at, written};
 use std::net::TcpListener;
 use std::process::Command;
 

@@ -1,9 +1,9 @@
 //! Reading in groups, and what an operator sees and does of them.
 
+use super::{create, fed, finish, json_lines, purlin, well_text};
 use crate::common::Node;
 use crate::common::broker::Broker;
 use crate::common::shell::Guard;
-use crate::{create, fed, finish, json_lines, purlin, well_text};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _};

@@ -1,7 +1,7 @@
 //! Listings for people and for programs, and what changes them.
 
+use super::{create, finish, json_lines, purlin, purlin_at, well, well_text};
 use crate::common::broker::Broker;
-use crate::{create, finish, json_lines, purlin, purlin_at, well, well_text};
 use serde_json::Value;
 
 fn json(text: &str) -> Value {

@@ -1,9 +1,6 @@
 //! The commands from outside: the real binary, against the broker that `common::broker` starts
 //! (`PURLIN_TEST_AGAINST=kafka` takes Apache Kafka, to know that the commands are good).
 
-#[path = "../common/mod.rs"]
-mod common;
-
 mod bench;
 mod dump;
 mod errors;
@@ -13,45 +10,12 @@ mod offsets;
 mod records;
 mod streams;
 
-use common::broker::Broker;
-use common::data::Chance;
-use common::shell::{Output, run};
+use crate::common::broker::Broker;
+use crate::common::commands::{finish, purlin, purlin_at, well, well_text};
+use crate::common::data::Chance;
 use std::io::Write as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::Duration;
-
-/// More than any command here takes.
-const LIMIT: Duration = Duration::from_secs(120);
-
-/// `purlin WORDS`, against a broker.
-pub fn purlin(broker: &Broker, words: &[&str]) -> Command {
-    purlin_at(broker.bootstrap(), words)
-}
-
-/// `purlin WORDS`, against an address.
-pub fn purlin_at(bootstrap: &str, words: &[&str]) -> Command {
-    let mut command = Command::new(common::binary());
-    command.args(words).env("PURLIN_BOOTSTRAP", bootstrap).stdin(Stdio::null());
-    command
-}
-
-/// Runs a command that may fail.
-pub fn finish(command: &mut Command) -> Output {
-    run(command, LIMIT).unwrap_or_else(|error| panic!("{error}"))
-}
-
-/// Runs a command that must end with 0, and gives its output.
-pub fn well(command: &mut Command) -> Vec<u8> {
-    let output = finish(command);
-    assert_eq!(output.code, 0, "{command:?}\n{}", output.all());
-    output.stdout
-}
-
-/// The same, as text.
-pub fn well_text(command: &mut Command) -> String {
-    String::from_utf8(well(command)).expect("the output is UTF-8")
-}
+use std::process::Command;
 
 /// Runs a command that reads `input`, and must end with 0.
 pub fn fed(mut command: Command, input: &[u8]) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! Where reading begins and ends.
 
+use super::{create, fed, finish, purlin, well_text};
 use crate::common::broker::Broker;
-use crate::{create, fed, finish, purlin, well_text};
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 

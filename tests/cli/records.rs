@@ -1,7 +1,7 @@
 //! Keys, headers, timestamps, tombstones, partitions, and their forms.
 
+use super::{create, fed, finish, json_lines, purlin, well_text};
 use crate::common::broker::Broker;
-use crate::{create, fed, finish, json_lines, purlin, well_text};
 use serde_json::json;
 
 #[test]

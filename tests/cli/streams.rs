@@ -1,8 +1,8 @@
 //! Bytes in, the same bytes out.
 
+use super::{create, fed, finish, purlin, web_log, well, written};
 use crate::common::broker::Broker;
 use crate::common::scratch;
-use crate::{create, fed, finish, purlin, web_log, well, written};
 use std::io::{Read as _, Write as _};
 use std::process::Stdio;
 use std::time::Duration;

@@ -2,14 +2,12 @@
 //! it holds one record of each key, the last one, where it was acknowledged.
 //!
 //! `tests/compaction.sh` runs it at full size. `PURLIN_UPDATES`, `PURLIN_KEYS` and `PURLIN_KILLS`
-//! change how much, `PURLIN_SEED` the keys and the moments.
+//! change how much, `PURLIN_TEST_SEED` the keys and the moments.
 
-#[path = "../common/mod.rs"]
-mod common;
-
-use common::cluster::{block_on, quiet_admin};
-use common::data::Chance;
-use common::{Node, setting};
+use crate::common::cluster::block_on;
+use crate::common::data::Chance;
+use crate::common::load::librdkafka::quiet_admin;
+use crate::common::{Node, setting};
 use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -197,8 +195,10 @@ fn the_last_value_of_every_key_survives_kill_nine_while_cleaning() {
     let updates = setting("PURLIN_UPDATES", 150_000);
     let keys = setting("PURLIN_KEYS", 3_000);
     let kills = setting("PURLIN_KILLS", 5);
-    let seed = setting("PURLIN_SEED", u64::from(std::process::id()));
-    println!("PURLIN_SEED={seed} PURLIN_UPDATES={updates} PURLIN_KEYS={keys} PURLIN_KILLS={kills}");
+    let seed = crate::seed::get(1);
+    println!(
+        "PURLIN_TEST_SEED={seed} PURLIN_UPDATES={updates} PURLIN_KEYS={keys} PURLIN_KILLS={kills}"
+    );
     let mut chance = Chance::new(seed);
     let mut node = Node::init(&["--set", "log.cleaner.backoff.ms=100"]);
     create_topic(node.bootstrap());

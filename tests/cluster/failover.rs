@@ -9,13 +9,10 @@
 //! the gaps have to be within bounds too: `failover.sh` does that, with a release build. A plain
 //! run prints them only.
 
-#[path = "../common/mod.rs"]
-mod common;
-
-use common::cluster::{Cluster, View};
-use common::history::{longest_gap_us, percentile};
-use common::load::{Plan, Run};
-use common::setting;
+use crate::common::cluster::{Cluster, View};
+use crate::common::history::{longest_gap_us, percentile};
+use crate::common::load::{Plan, Run};
+use crate::common::setting;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -117,7 +114,7 @@ fn one_round(cluster: &mut Cluster, run: &Run, kind: Kind, round: u64) -> Round 
         Kind::Both => assert!(led > 0 && is_controller, "{victim} leads {led}"),
         Kind::Stop => assert!(led > 0, "{victim} leads nothing"),
     }
-    let (from_us, clock) = (run.start.us(), common::now_ms());
+    let (from_us, clock) = (run.start.us(), crate::common::now_ms());
     if kind == Kind::Stop {
         let status = cluster.node(victim).terminate();
         assert!(status.success(), "SIGTERM ends with {status}:\n{}", cluster.node(victim).log());

@@ -1,14 +1,11 @@
 //! The checks of the cluster tests, checked: each fault that a history may have is planted once,
 //! and has to be found; and one node under load without any fault gives a history without fault.
 
-#[path = "../common/mod.rs"]
-mod common;
-
-use common::cluster::Cluster;
-use common::history::{
+use crate::common::cluster::Cluster;
+use crate::common::history::{
     Fault, History, Id, Outcome, Reading, Sent, Watermark, latencies_us, longest_gap_us, percentile,
 };
-use common::load::{Plan, Run};
+use crate::common::load::{Plan, Run};
 use std::time::Duration;
 
 const ID: Id = Id { producer: 0, number: 0 };
@@ -191,7 +188,7 @@ fn a_node_under_load_without_faults_gives_a_faultless_history() {
     let cluster = Cluster::start(1);
     cluster.create_topic("calm", 4, 1, &[]);
     let nodes = vec![(cluster.ids()[0], cluster.bootstrap())];
-    let run = Run::start(&nodes, Plan::new("calm", 4));
+    let run = Run::start(&nodes, Plan::native("calm", 4));
     run.load.wait_for_more(2000, Duration::from_secs(30));
     let history = run.finish(true);
     history.assert_faultless("calm");

@@ -1,18 +1,16 @@
 //! Kill -9 in the middle of an idempotent `acks=all` stream by librdkafka, again and again: what
 //! was acknowledged is there once, where it was acknowledged, and in order.
 //!
-//! `PURLIN_KILLS` and `PURLIN_KILL_RECORDS` change how often and how much; `PURLIN_SEED` the
+//! `PURLIN_KILLS` and `PURLIN_KILL_RECORDS` change how often and how much; `PURLIN_TEST_SEED` the
 //! moments. `PURLIN_TEST_AGAINST=kafka` runs the same against Apache Kafka.
 
-#[path = "../common/mod.rs"]
-mod common;
-
-use common::broker::Broker;
-use common::cluster::{block_on, quiet_admin};
-use common::data::Chance;
-use common::history::History;
-use common::load::{Load, Plan, Start, read_all};
-use common::setting;
+use crate::common::broker::Broker;
+use crate::common::cluster::block_on;
+use crate::common::data::Chance;
+use crate::common::history::History;
+use crate::common::load::librdkafka::{quiet_admin, read_all};
+use crate::common::load::{Load, Plan, Start};
+use crate::common::setting;
 use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use std::time::{Duration, Instant};
 
@@ -48,8 +46,8 @@ fn plan() -> Plan {
 fn what_was_acknowledged_survives_kill_nine_once_and_in_order() {
     let kills = setting("PURLIN_KILLS", 20);
     let count = setting("PURLIN_KILL_RECORDS", 200_000);
-    let seed = setting("PURLIN_SEED", u64::from(std::process::id()));
-    println!("PURLIN_SEED={seed} PURLIN_KILLS={kills} PURLIN_KILL_RECORDS={count}");
+    let seed = crate::seed::get(1);
+    println!("PURLIN_TEST_SEED={seed} PURLIN_KILLS={kills} PURLIN_KILL_RECORDS={count}");
     let mut chance = Chance::new(seed);
 
     let mut broker = Broker::start();

@@ -1,19 +1,17 @@
 //! The life of a node as a process: made once, started again, stopped, and the errors that people
 //! meet on the way.
 
-#[path = "../common/mod.rs"]
-mod common;
-
-use common::{Node, binary, scratch};
+use crate::common::ports::Ports;
+use crate::common::{Node, scratch};
 use std::io::Write as _;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
 /// Runs the binary to its end, for starts that are to fail.
 fn purlin(arguments: &[&str]) -> Output {
-    Command::new(binary()).args(arguments).output().expect("the binary runs")
+    crate::common::purlin().args(arguments).output().expect("the binary runs")
 }
 
 /// Exit code and stderr of a start that is to fail.
@@ -76,7 +74,7 @@ fn topic(node: &Node, verb: &str, name: &str, more: &[&str]) {
 
 /// Produces one record for each line.
 fn produce(node: &Node, name: &str, lines: &str) {
-    let mut command = Command::new(binary());
+    let mut command = crate::common::purlin();
     command.args(["produce", name, "-q", "-b", node.bootstrap()]).stdin(Stdio::piped());
     let mut producer = command.spawn().expect("the binary runs");
     let mut stdin = producer.stdin.take().expect("piped");
@@ -291,7 +289,7 @@ fn a_stderr_that_takes_nothing_does_not_end_the_node() {
     let data = dir.path().join("data").to_string_lossy().into_owned();
     let any = ["--kafka", "127.0.0.1:0", "--rpc", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("Linux has it");
-    let mut process = Command::new(binary())
+    let mut process = crate::common::purlin()
         .args(["node", "init", "--data-dir", &data])
         .args(any)
         .stdout(Stdio::piped())
@@ -330,11 +328,8 @@ fn the_admin_port_answers_probes_and_shows_numbers() {
 
 #[test]
 fn an_advertised_address_that_leads_nowhere_is_said_at_the_start() {
-    // A port that was free a moment ago, and that nobody listens on.
-    let unused = {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        listener.local_addr().expect("bound").to_string()
-    };
+    let reserved = Ports::reserve();
+    let [unused, ..] = reserved.addresses("127.0.0.1");
     let node = Node::init(&["--advertise", &unused]);
     says(&node, "--advertise");
     assert!(node.log().contains(&unused), "{}", node.log());

@@ -4,11 +4,8 @@
 //! `PURLIN_GROUPS` is the number of groups of 50 members, for each of the two protocols. What is printed is
 //! for people; what is asserted are facts: every group becomes whole, nobody is put out.
 
-#[path = "../common/mod.rs"]
-mod common;
-
-use common::cluster::Cluster;
-use common::setting;
+use crate::common::cluster::Cluster;
+use crate::common::setting;
 use purlin::client::address::Address;
 use purlin::client::connection::{Connection, ConnectionOptions};
 use purlin::protocol::messages::consumer_group_heartbeat::{
@@ -285,7 +282,7 @@ fn cpu_seconds(cluster: &Cluster) -> f64 {
 }
 
 fn memory(cluster: &Cluster) -> u64 {
-    cluster.nodes().iter().map(common::Node::rss_bytes).sum()
+    cluster.nodes().iter().map(crate::common::Node::rss_bytes).sum()
 }
 
 async fn live(cluster: &Cluster, groups: usize, protocol: Protocol) {

@@ -4,12 +4,10 @@
 //!
 //! `PURLIN_TOPICS` is the number of topics.
 
-#[path = "../common/mod.rs"]
-mod common;
-
-use common::cluster::{Cluster, PartitionView, block_on, quiet_admin};
-use common::load::{Load, Plan, Start};
-use common::{Node, setting};
+use crate::common::cluster::{Cluster, PartitionView, block_on};
+use crate::common::load::librdkafka::quiet_admin;
+use crate::common::load::{Load, Plan, Start};
+use crate::common::{Node, setting};
 use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use std::time::{Duration, Instant};
 

@@ -8,13 +8,10 @@
 //! `PURLIN_SPLIT_MS` is how long each split lasts, `PURLIN_SPLIT_ROUNDS` how often all of them are
 //! gone through.
 
-#[path = "../common/mod.rs"]
-mod common;
-
-use common::cluster::{Cluster, Plan, View};
-use common::load::{Plan as LoadPlan, Run, write_everywhere};
-use common::network::{Network, in_own_network};
-use common::{Node, http_get, scratch, setting, try_http_get};
+use crate::common::cluster::{Cluster, Plan, View};
+use crate::common::load::{Plan as LoadPlan, Run, write_everywhere};
+use crate::common::network::{Network, in_own_network};
+use crate::common::{Node, http_get, scratch, setting, try_http_get};
 use std::time::{Duration, Instant};
 
 const TOPIC: &str = "ledger";
@@ -98,7 +95,7 @@ fn roles(cluster: &Cluster, view: &View) -> Roles {
 
 #[test]
 fn no_two_epochs_commit_whatever_the_network_does() {
-    in_own_network("no_two_epochs_commit_whatever_the_network_does", splits);
+    in_own_network(splits);
 }
 
 fn splits() {
@@ -152,7 +149,7 @@ fn splits() {
 /// The network does what the test above believes: what is dropped is dropped, one way, and heals.
 #[test]
 fn packets_are_dropped_as_told() {
-    in_own_network("packets_are_dropped_as_told", || {
+    in_own_network(|| {
         let folder = scratch("network-");
         let network = Network::new(2);
         let data = folder.path().join("data");
@@ -161,9 +158,10 @@ fn packets_are_dropped_as_told() {
         assert_eq!(http_get(&admin, "/livez").0, 200, "the test reaches the node");
         // From the other namespace, by the binary itself.
         let list = || {
-            let mut command = common::purlin_within(&network.place(2, &data).within);
+            let mut command = crate::common::purlin_within(&network.place(2, &data).within);
             command.args(["topic", "list", "-b", node.bootstrap()]);
-            common::shell::run(&mut command, Duration::from_secs(2)).is_ok_and(|out| out.success)
+            crate::common::shell::run(&mut command, Duration::from_secs(2))
+                .is_ok_and(|out| out.success)
         };
         assert!(list(), "node 2 reaches node 1");
         network.drop_packets(1, 2);

@@ -1,12 +1,10 @@
 //! Nodes come and go: joins and their faults, drains, removals, and what the cluster says of itself
 //! meanwhile.
 
-#[path = "../common/mod.rs"]
-mod common;
-
-use common::cluster::{Cluster, metric};
-use common::shell::run;
-use common::{Node, Place, purlin, scratch};
+use crate::common::cluster::Cluster;
+use crate::common::ports::Ports;
+use crate::common::shell::run;
+use crate::common::{Node, Place, purlin, scratch};
 use purlin::rpc::Identity;
 use purlin::rpc::handshake::{Reason, Refusal, answer_bytes};
 use purlin::types::{ClusterId, IncarnationId, NodeId};
@@ -151,10 +149,8 @@ fn seeds_that_are_none_are_named_with_what_is_wrong() {
         assert!(text.contains(port.as_str()) && text.contains("--seed"), "{text}");
     }
     // Nobody there.
-    let unused = {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        listener.local_addr().expect("bound").to_string()
-    };
+    let reserved = Ports::reserve();
+    let [unused, ..] = reserved.addresses("127.0.0.1");
     let (code, text) = try_seed(&unused, "nobody");
     assert_eq!(code, 1, "{text}");
     assert!(text.contains(&unused) && text.contains("9192"), "{text}");
@@ -210,10 +206,8 @@ fn a_seed_of_a_newer_release_is_refused_by_name_at_once() {
 fn init_founds_no_second_cluster_beside_its_seeds() {
     let first = Node::init(&[]);
     let seed = first.ready().rpc.clone();
-    let unused = {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        listener.local_addr().expect("bound").to_string()
-    };
+    let reserved = Ports::reserve();
+    let [unused, ..] = reserved.addresses("127.0.0.1");
     let folder = scratch("second-");
     let data = folder.path().join("data");
     let (code, text) = refused(&["init", "--or-start", "--seed", &unused, "--seed", &seed], &data);
@@ -310,13 +304,13 @@ fn sigterm_hands_leaderships_over_and_ends_with_zero() {
     cluster.create_topic("orders", 12, 3, &[]);
     let status = cluster.node(2).terminate();
     assert!(status.success(), "{status}:\n{}", cluster.logs());
-    let led = |view: &common::cluster::View| view.values().all(|one| one.leader != Some(2));
+    let led = |view: &crate::common::cluster::View| view.values().all(|one| one.leader != Some(2));
     let view = cluster.view().expect("an answer");
     assert!(led(&view), "leadership moved before the process ended: {view:?}");
     cluster.restart(2);
     cluster.wait_in_sync(LIMIT);
     assert!(cluster.node(2).log().contains("clean_shutdown=true"));
-    let back = |view: &common::cluster::View| view.values().any(|one| one.leader == Some(2));
+    let back = |view: &crate::common::cluster::View| view.values().any(|one| one.leader == Some(2));
     // What it is preferred for comes back by an election that anybody may ask for.
     cluster.command(&["node", "drain", "2", "--undo"]).expect("elects");
     cluster.wait_until("node 2 leads again", LIMIT, back);
@@ -458,82 +452,6 @@ fn a_replica_that_opens_at_the_second_try_is_in_sync_again() {
     });
     std::fs::remove_file(&there).expect("removed");
     std::fs::rename(&elsewhere, &there).expect("moved back");
-    cluster.wait_in_sync(LIMIT);
-}
-
-#[test]
-fn a_clock_an_hour_off_costs_nothing_and_is_said() {
-    let first = Node::init(&[]);
-    common::tools::program("faketime", "faketime").unwrap_or_else(|error| panic!("{error}"));
-    let folder = scratch("clock-");
-    // Not by the program of that name, which stays as the parent: killed, it leaves the node running.
-    let preload = "export LD_PRELOAD=$(find /usr/lib /usr/local/lib -name libfaketime.so.1 -print -quit); \
-                   test -n \"$LD_PRELOAD\" && exec \"$@\"";
-    let time = ["env", "FAKETIME=+3600s", "FAKETIME_DONT_FAKE_MONOTONIC=1"];
-    let within = [&time[..], &["sh", "-c", preload, "sh"]].concat();
-    let place = Place {
-        data: folder.path().join("data"),
-        ip: "127.0.0.1".to_owned(),
-        within: within.iter().map(|word| (*word).to_owned()).collect(),
-    };
-    let ahead = Node::start_at(place, &["join", "--seed", &first.ready().rpc], Vec::new());
-    let begun = Instant::now();
-    let terms = || metric(&first.ready().admin, "purlin_metadata_term");
-    let term = terms();
-    while begun.elapsed() < Duration::from_secs(3) {
-        assert_eq!(ahead.admin_get("/readyz").0, 200, "{}", ahead.log());
-        assert_eq!(terms(), term, "no election for a clock");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    let said = format!("{}{}", first.log(), ahead.log());
-    assert!(said.contains("clock"), "one of them warns:\n{said}");
-}
-
-/// A follower that has no room leaves the ISR, costs nobody an acknowledgement, and comes back by
-/// itself once there is room.
-#[test]
-fn a_follower_without_disk_space_leaves_the_isr_and_comes_back() {
-    let folder = scratch("full-");
-    // A file system of its own, seen by that process alone, with a ballast to be taken away.
-    let mount = "mount -t tmpfs -o size=160m none \"$0\" && \
-                 head -c 70000000 /dev/zero > \"$0/ballast\" && exec \"$@\"";
-    let small = folder.path().join("small");
-    std::fs::create_dir(&small).expect("made");
-    let small_text = small.to_string_lossy().into_owned();
-    let words = ["unshare", "--mount", "--propagation", "private", "sh", "-c", mount, &small_text];
-    let within: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-    let extra: Vec<String> = ["--set", "replica.lag.time.max.ms=2000"].map(str::to_owned).to_vec();
-    let place = |name: &str| Place::loopback(&folder.path().join(name));
-    let first = Node::start_at(place("1"), &["init"], extra.clone());
-    let seed = first.ready().rpc.clone();
-    let second = Node::start_at(place("2"), &["join", "--seed", &seed], extra.clone());
-    let tight = Place { data: small.join("data"), ip: "127.0.0.1".to_owned(), within };
-    let third = Node::start_at(tight, &["join", "--seed", &seed], extra);
-    let cluster = Cluster::of(vec![first, second, third]);
-    cluster.create_topic("orders", 1, 3, &[]);
-    // Led elsewhere, whatever the placement was.
-    let _ = cluster.command(&["node", "drain", "3"]);
-
-    let mut command = purlin();
-    command.args(["produce", "orders", "-q", "-b", &cluster.bootstrap()]);
-    let mut producer = command.stdin(Stdio::piped()).spawn().expect("starts");
-    let line = "x".repeat(9_999) + "\n";
-    let mut stdin = producer.stdin.take().expect("piped");
-    for _ in 0..4_000 {
-        std::io::Write::write_all(&mut stdin, line.as_bytes()).expect("taken");
-    }
-    drop(stdin);
-    assert!(producer.wait().expect("ends").success(), "the others go on\n{}", cluster.logs());
-    let place = ("orders".to_owned(), 0);
-    cluster.wait_until("the full one out of the ISR", LIMIT, |view| view[&place].isr == [1, 2]);
-    let health = cluster.command(&["cluster", "health"]).expect_err("degraded");
-    assert!(health.contains("orders-0") && health.contains("acks=all: 1 of 1"), "{health}");
-    let log = cluster.nodes()[2].log();
-    assert!(log.contains("orders-0") && log.contains("space"), "its log says why:\n{log}");
-
-    let pid = cluster.nodes()[2].pid();
-    let inside = format!("/proc/{pid}/root{}/ballast", small.display());
-    std::fs::remove_file(inside).expect("room is made");
     cluster.wait_in_sync(LIMIT);
 }
 

@@ -5,14 +5,11 @@
 //! `PURLIN_PAUSE_ROUNDS` and `PURLIN_PAUSE_MS` change how often and how long; `faults.sh` runs 20
 //! rounds of 10 s. `PURLIN_PAUSE_SHORT_ROUNDS` is how often a node stands still for a moment.
 
-#[path = "../common/mod.rs"]
-mod common;
-
-use common::cluster::{Cluster, PartitionView, View, metric};
-use common::direct::{Direct, PRODUCE_VERSION, produce};
-use common::history::{Id, Outcome, Sent};
-use common::load::{Plan, Run, value_of};
-use common::setting;
+use crate::common::cluster::{Cluster, PartitionView, View, metric};
+use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
+use crate::common::history::{Id, Outcome, Sent};
+use crate::common::load::{Plan, Run, value_of};
+use crate::common::setting;
 use purlin::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use purlin::protocol::{ErrorCode, Str};
 use purlin::types::{LeaderEpoch, Offset};

@@ -1,15 +1,17 @@
 //! Several nodes of one cluster, each a process of its own, and what they say of themselves.
 
 use super::direct::Direct;
+use super::link::Links;
+use super::load::native;
+use super::ports::Ports;
 use super::shell::run;
-use super::{Node, Place, Ready, purlin, scratch, try_http_get};
+use super::{Node, Place, Ready, binary, purlin, scratch, try_http_get};
+use purlin::client::admin::{Admin, NewTopic};
 use purlin::protocol::ErrorCode;
 use purlin::protocol::messages::elect_leaders::ElectLeadersRequest;
 use purlin::protocol::messages::metadata::{MetadataRequest, MetadataResponse};
-use rdkafka::ClientConfig;
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
-use rdkafka::client::DefaultClientContext;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// How long an administrative answer may take.
@@ -51,26 +53,56 @@ impl Cluster {
 
     /// As [`Self::start`], with arguments that each node gets.
     pub fn start_with(nodes: usize, extra: &[&str]) -> Self {
+        Self::start_in_scratch(nodes, extra, Node::start_at)
+    }
+
+    fn start_in_scratch(
+        nodes: usize,
+        extra: &[&str],
+        start: impl FnMut(Place, &[&str], Vec<String>) -> Node,
+    ) -> Self {
         let scratch = scratch("cluster-");
         let place = |n| Place::loopback(&scratch.path().join(format!("node-{n}")));
         let plan = Plan {
             places: (1..=nodes).map(place).collect(),
             extra: extra.iter().map(|word| (*word).to_owned()).collect(),
         };
-        let mut cluster = Self::start_plan(plan);
+        let mut cluster = Self::start_each(plan, start);
         cluster.scratch = Some(scratch);
         cluster
     }
 
+    /// As [`Self::start_with`], with node-to-node traffic going through links that can be delayed.
+    pub fn start_linked(nodes: usize, extra: &[&str]) -> (Self, Links) {
+        let mut links = Links::default();
+        let cluster = Self::start_in_scratch(nodes, extra, |place, how, mut extra| {
+            let ports = Ports::reserve();
+            let [_, rpc, _] = ports.addresses(&place.ip);
+            extra.extend(["--advertise-rpc".to_owned(), links.relay_to(&rpc)]);
+            Node::start_on(&binary(), ports, place, how, extra)
+        });
+        (cluster, links)
+    }
+
+    /// As [`Self::start`], with another binary, such as that of an earlier release.
+    pub fn start_binary(nodes: usize, binary: &Path) -> Self {
+        Self::start_in_scratch(nodes, &[], |place, how, extra| {
+            Node::start_on(binary, Ports::reserve(), place, how, extra)
+        })
+    }
+
     /// Starts what the plan says, one node after the other.
     pub fn start_plan(plan: Plan) -> Self {
+        Self::start_each(plan, Node::start_at)
+    }
+
+    fn start_each(plan: Plan, mut start: impl FnMut(Place, &[&str], Vec<String>) -> Node) -> Self {
         let mut nodes: Vec<Node> = Vec::new();
         for place in plan.places {
             let node = match nodes.first() {
-                None => Node::start_at(place, &["init"], plan.extra.clone()),
+                None => start(place, &["init"], plan.extra.clone()),
                 Some(first) => {
-                    let seed = first.ready().rpc.clone();
-                    Node::start_at(place, &["join", "--seed", &seed], plan.extra.clone())
+                    start(place, &["join", "--seed", &first.ready().rpc], plan.extra.clone())
                 }
             };
             nodes.push(node);
@@ -225,16 +257,17 @@ impl Cluster {
         replicas: i32,
         configs: &[(&str, &str)],
     ) {
-        let client = quiet_admin(&self.bootstrap());
-        let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(replicas));
-        for (key, value) in configs {
-            topic = topic.set(key, value);
-        }
-        let options = AdminOptions::new().operation_timeout(Some(ANSWER_LIMIT));
-        let results = block_on(client.create_topics([&topic], &options)).expect("an answer");
-        for result in results {
-            result.unwrap_or_else(|(topic, error)| panic!("{topic}: {error}\n{}", self.logs()));
-        }
+        let topic = NewTopic {
+            name: name.to_owned(),
+            partitions: Some(partitions),
+            replication_factor: Some(i16::try_from(replicas).expect("a small number")),
+            configs: configs.iter().map(|&(key, value)| (key.into(), value.into())).collect(),
+        };
+        let created = block_on(async {
+            let cluster = native::connect(&self.bootstrap(), ANSWER_LIMIT).await;
+            Admin::new(cluster).create_topic(&topic, false).await
+        });
+        created.unwrap_or_else(|error| panic!("{name}: {error}\n{}", self.logs()));
         self.wait_until(&format!("topic {name} whole"), Duration::from_secs(60), |view| {
             let mine = view.iter().filter(|((topic, _), _)| topic == name);
             let whole = mine.filter(|(_, partition)| {
@@ -311,14 +344,6 @@ pub fn metric(admin: &str, name: &str) -> Option<i64> {
     let (_, text) = try_http_get(admin, "/metrics").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line?.trim().parse().ok()
-}
-
-/// A librdkafka client for administration that tells nobody of refused connections.
-pub fn quiet_admin(bootstrap: &str) -> AdminClient<DefaultClientContext> {
-    let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", bootstrap).set("log_level", "0");
-    config.set("reconnect.backoff.max.ms", "200").set("socket.timeout.ms", "3000");
-    config.create().expect("an admin client")
 }
 
 /// Runs a future of a client to its end.

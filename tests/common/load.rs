@@ -1,4 +1,8 @@
-//! Load by librdkafka at a steady pace, with a history of what came of it.
+//! Load at a steady pace, with a history of what came of it.
+
+#[cfg(feature = "librdkafka")]
+pub mod librdkafka;
+pub mod native;
 
 use super::direct::{Direct, PRODUCE_VERSION, produce};
 use super::history::{History, Id, Outcome, Reading, Sent, Watermark};
@@ -7,15 +11,6 @@ use purlin::protocol::messages::list_offsets::{
 };
 use purlin::protocol::{ErrorCode, Str};
 use purlin::types::{LeaderEpoch, NodeId, PartitionIndex};
-use rdkafka::client::ClientContext;
-use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
-use rdkafka::error::KafkaError;
-use rdkafka::message::Message as _;
-use rdkafka::producer::{
-    BaseRecord, DeliveryResult, Producer as _, ProducerContext, ThreadedProducer,
-};
-use rdkafka::types::RDKafkaErrorCode;
-use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,6 +26,14 @@ const WATCH_PATIENCE: Duration = Duration::from_millis(500);
 /// How long a writer at one node waits for an answer.
 const WRITE_PATIENCE: Duration = Duration::from_millis(2000);
 
+/// The client library that writes and reads.
+#[derive(Debug, Clone, Copy)]
+pub struct Client {
+    produce: fn(&str, &Arc<Shared>, &Plan),
+    follow: fn(&str, &str, i32) -> Watch<Reading>,
+    read_all: fn(&str, &str, i32) -> Reading,
+}
+
 /// What to send.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -44,15 +47,31 @@ pub struct Plan {
     pub value_bytes: usize,
     /// The producer's number.
     pub producer: u32,
-    /// Settings of librdkafka beside those of [`producer_config`].
+    /// Settings of librdkafka beside those of `librdkafka::producer_config`.
     pub settings: Vec<(String, String)>,
+    /// The client library.
+    pub client: Client,
 }
 
 impl Plan {
-    /// 1,000 records of 200 bytes a second.
+    /// 1,000 records of 200 bytes a second, by librdkafka.
+    #[cfg(feature = "librdkafka")]
     pub fn new(topic: &str, partitions: i32) -> Self {
+        Self { client: librdkafka::CLIENT, ..Self::native(topic, partitions) }
+    }
+
+    /// 1,000 records of 200 bytes a second, by Purlin's own client.
+    pub fn native(topic: &str, partitions: i32) -> Self {
         let topic = topic.to_owned();
-        Self { topic, partitions, rate: 1000, value_bytes: 200, producer: 0, settings: Vec::new() }
+        Self {
+            topic,
+            partitions,
+            rate: 1000,
+            value_bytes: 200,
+            producer: 0,
+            settings: Vec::new(),
+            client: native::CLIENT,
+        }
     }
 
     /// For brokers that fall silent without closing their connections: librdkafka waits for up to a
@@ -96,34 +115,24 @@ struct Shared {
     abandon: AtomicBool,
     acknowledged: AtomicU64,
     sent: Mutex<Vec<Sent>>,
-    /// The first things that librdkafka gave up on.
+    /// The first things that the client gave up on.
     errors: Mutex<Vec<String>>,
 }
 
-struct Deliveries(Arc<Shared>);
-
-impl ClientContext for Deliveries {
-    // Refused connections are what these tests make, not news.
-    fn log(&self, _: rdkafka::config::RDKafkaLogLevel, _: &str, _: &str) {}
-    fn error(&self, _: KafkaError, _: &str) {}
-}
-
-impl ProducerContext for Deliveries {
-    type DeliveryOpaque = Box<usize>;
-
-    fn delivery(&self, result: &DeliveryResult<'_>, place: Self::DeliveryOpaque) {
-        let now = self.0.start.us();
-        let mut sent = whole(&self.0.sent);
-        let record = &mut sent[*place];
+impl Shared {
+    /// Records the offset of the record at `place`, or why the client gave up on it.
+    fn resolve(&self, place: usize, result: Result<i64, String>) {
+        let now = self.start.us();
+        let record = &mut whole(&self.sent)[place];
         record.answered_us = now;
         match result {
-            Ok(message) => {
-                record.outcome = Outcome::Acknowledged(message.offset());
-                self.0.acknowledged.fetch_add(1, Ordering::SeqCst);
+            Ok(offset) => {
+                record.outcome = Outcome::Acknowledged(offset);
+                self.acknowledged.fetch_add(1, Ordering::SeqCst);
             }
             // Even "timed out" leaves it open whether the record was written.
-            Err((error, _)) => {
-                let mut errors = whole(&self.0.errors);
+            Err(error) => {
+                let mut errors = whole(&self.errors);
                 if errors.len() < 20 {
                     errors.push(format!("{}: {error}", record.id));
                 }
@@ -134,21 +143,6 @@ impl ProducerContext for Deliveries {
 
 fn whole<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// librdkafka's settings: idempotent, `acks=all`, otherwise its defaults, but for reconnecting: a
-/// client that waits for ten seconds before it tries a broker again measures itself.
-pub fn producer_config(bootstrap: &str) -> ClientConfig {
-    let mut config = ClientConfig::new();
-    config
-        .set("bootstrap.servers", bootstrap)
-        .set("enable.idempotence", "true")
-        .set("acks", "all")
-        .set("message.timeout.ms", "120000")
-        .set("reconnect.backoff.ms", "20")
-        .set("reconnect.backoff.max.ms", "200")
-        .set("log_level", "0");
-    config
 }
 
 impl Load {
@@ -162,15 +156,10 @@ impl Load {
             sent: Mutex::default(),
             errors: Mutex::default(),
         });
-        let mut config = producer_config(bootstrap);
-        for (key, value) in &plan.settings {
-            config.set(key, value);
-        }
-        let producer: ThreadedProducer<Deliveries> =
-            config.create_with_context(Deliveries(Arc::clone(&shared))).expect("a producer");
         let sender = {
             let (shared, plan) = (Arc::clone(&shared), plan.clone());
-            std::thread::spawn(move || send_by_plan(&producer, &shared, &plan))
+            let bootstrap = bootstrap.to_owned();
+            std::thread::spawn(move || (plan.client.produce)(&bootstrap, &shared, &plan))
         };
         Self { shared, plan, start, sender: Some(sender) }
     }
@@ -231,7 +220,7 @@ impl Load {
         }
     }
 
-    /// What librdkafka gave up on, the first twenty.
+    /// What the client gave up on, the first twenty.
     pub fn errors(&self) -> Vec<String> {
         whole(&self.shared.errors).clone()
     }
@@ -242,7 +231,7 @@ impl Load {
         let end = self.start.us();
         let mut sent = std::mem::take(&mut *whole(&self.shared.sent));
         for record in sent.iter_mut().filter(|record| record.outcome == Outcome::Unknown) {
-            record.answered_us = record.answered_us.max(end);
+            record.answered_us = end;
         }
         sent
     }
@@ -276,7 +265,8 @@ pub fn id_in(value: &[u8]) -> Option<Id> {
     (value_of(id, value.len()).as_bytes() == value).then_some(id)
 }
 
-fn send_by_plan(producer: &ThreadedProducer<Deliveries>, shared: &Shared, plan: &Plan) {
+/// Calls `send` with the partition, id and place in the history of each record when it is due.
+fn send_by_plan(shared: &Shared, plan: &Plan, mut send: impl FnMut(i32, Id, usize)) {
     let begin_us = shared.start.us();
     let partitions = u64::try_from(plan.partitions).expect("a count");
     let mut number = 0;
@@ -296,131 +286,15 @@ fn send_by_plan(producer: &ThreadedProducer<Deliveries>, shared: &Shared, plan: 
             sent.push(Sent { id, partition, intended_us, answered_us, outcome });
             sent.len() - 1
         };
-        hand_over(producer, plan, partition, id, place, shared);
+        send(partition, id, place);
         number += 1;
     }
-    if shared.abandon.load(Ordering::SeqCst) {
-        return;
-    }
-    // What is open after that is "unknown" in the history.
-    let _ = producer.flush(Duration::from_secs(60));
-    if let Some((error, text)) = producer.client().fatal_error() {
-        panic!("librdkafka's producer gave up for good: {error:?}: {text}");
-    }
-    let mut sent = whole(&shared.sent);
-    for record in sent.iter_mut().filter(|record| record.answered_us == u64::MAX) {
-        record.answered_us = shared.start.us();
-    }
 }
 
-fn hand_over(
-    producer: &ThreadedProducer<Deliveries>,
-    plan: &Plan,
-    partition: i32,
-    id: Id,
-    place: usize,
-    shared: &Shared,
-) {
-    let value = value_of(id, plan.value_bytes);
-    let mut record = BaseRecord::<(), str, _>::with_opaque_to(&plan.topic, Box::new(place))
-        .partition(partition)
-        .payload(value.as_str());
-    loop {
-        match producer.send(record) {
-            Ok(()) => return,
-            Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), back))
-                if !shared.stop.load(Ordering::SeqCst) =>
-            {
-                record = back;
-                std::thread::sleep(Duration::from_millis(2));
-            }
-            Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), _)) => {
-                whole(&shared.sent)[place].outcome = Outcome::Failed;
-                return;
-            }
-            Err((error, _)) => panic!("librdkafka refuses record {id}: {error}"),
-        }
-    }
-}
-
-struct Quiet;
-
-impl ClientContext for Quiet {
-    fn log(&self, _: rdkafka::config::RDKafkaLogLevel, _: &str, _: &str) {}
-    fn error(&self, _: KafkaError, _: &str) {}
-}
-
-impl ConsumerContext for Quiet {}
-
-fn consumer(bootstrap: &str, topic: &str, partitions: i32) -> BaseConsumer<Quiet> {
-    let mut config = ClientConfig::new();
-    config
-        .set("bootstrap.servers", bootstrap)
-        .set("group.id", "unused")
-        .set("enable.auto.commit", "false")
-        .set("auto.offset.reset", "error")
-        .set("reconnect.backoff.ms", "20")
-        .set("reconnect.backoff.max.ms", "200")
-        .set("fetch.wait.max.ms", "100")
-        .set("log_level", "0");
-    let consumer: BaseConsumer<Quiet> = config.create_with_context(Quiet).expect("a consumer");
-    let mut list = TopicPartitionList::new();
-    for partition in 0..partitions {
-        list.add_partition_offset(topic, partition, Offset::Offset(0)).expect("a partition");
-    }
-    consumer.assign(&list).expect("assigned");
-    consumer
-}
-
-fn take(reading: &mut Reading, message: &rdkafka::message::BorrowedMessage<'_>) {
-    let value = message.payload().expect("a value");
+fn note(reading: &mut Reading, partition: i32, offset: i64, value: &[u8]) {
     // Bytes that no load has sent count as a record of a producer that does not exist.
     let id = id_in(value).unwrap_or(Id { producer: u32::MAX, number: 0 });
-    reading.seen.entry(message.partition()).or_default().push((message.offset(), id));
-}
-
-/// Everything in a topic, from offset 0 to the high watermarks of now.
-///
-/// # Panics
-/// When it stands still for long.
-pub fn read_all(bootstrap: &str, topic: &str, partitions: i32) -> Reading {
-    let consumer = consumer(bootstrap, topic, partitions);
-    let mut reading = Reading { reader: "the end".to_owned(), ..Reading::default() };
-    let mut open = std::collections::BTreeMap::new();
-    for partition in 0..partitions {
-        let high = high_watermark(&consumer, topic, partition);
-        if high > 0 {
-            open.insert(partition, high);
-        }
-    }
-    let mut last = Instant::now();
-    while !open.is_empty() {
-        assert!(last.elapsed() < READ_STALL_LIMIT, "reading stands still; still open: {open:?}");
-        let Some(Ok(message)) = consumer.poll(Duration::from_millis(200)) else { continue };
-        last = Instant::now();
-        take(&mut reading, &message);
-        if open.get(&message.partition()).is_some_and(|end| message.offset() + 1 >= *end) {
-            open.remove(&message.partition());
-        }
-    }
-    // Beyond the end that was known at first: those are no fault, but not needed either.
-    reading
-}
-
-fn high_watermark(consumer: &BaseConsumer<Quiet>, topic: &str, partition: i32) -> i64 {
-    let begin = Instant::now();
-    loop {
-        match consumer.fetch_watermarks(topic, partition, Duration::from_secs(5)) {
-            Ok((low, high)) => {
-                assert_eq!(low, 0, "nothing was deleted");
-                return high;
-            }
-            Err(error) => {
-                assert!(begin.elapsed() < READ_STALL_LIMIT, "{topic}-{partition}: {error}");
-                std::thread::sleep(Duration::from_millis(50));
-            }
-        }
-    }
+    reading.seen.entry(partition).or_default().push((offset, id));
 }
 
 /// Something that goes on beside the load until it is told to stop.
@@ -452,21 +326,6 @@ impl<T> Drop for Watch<T> {
             let _ = thread.join();
         }
     }
-}
-
-/// Reads a topic along, from its beginning.
-pub fn follow(bootstrap: &str, topic: &str, partitions: i32) -> Watch<Reading> {
-    let consumer = consumer(bootstrap, topic, partitions);
-    Watch::start(move |stop| {
-        let mut reading = Reading { reader: "the follower".to_owned(), ..Reading::default() };
-        while !stop.load(Ordering::SeqCst) {
-            // Errors tell of brokers that are down; the records come later.
-            if let Some(Ok(message)) = consumer.poll(Duration::from_millis(50)) {
-                take(&mut reading, &message);
-            }
-        }
-        reading
-    })
 }
 
 /// Asks every node again and again for the high watermarks of the partitions that it leads.
@@ -620,7 +479,7 @@ impl Run {
         let all: Vec<&str> = nodes.iter().map(|(_, address)| address.as_str()).collect();
         let bootstrap = all.join(",");
         let watermarks = watch_watermarks(nodes.to_vec(), &plan.topic, plan.partitions, start);
-        let reader = follow(&bootstrap, &plan.topic, plan.partitions);
+        let reader = (plan.client.follow)(&bootstrap, &plan.topic, plan.partitions);
         let load = Load::start(&bootstrap, plan, start);
         Self { start, load, reader, watermarks, bootstrap }
     }
@@ -630,7 +489,7 @@ impl Run {
         let plan = self.load.plan().clone();
         let sent = self.load.stop();
         let watermarks = self.watermarks.stop();
-        let end = read_all(&self.bootstrap, &plan.topic, plan.partitions);
+        let end = (plan.client.read_all)(&self.bootstrap, &plan.topic, plan.partitions);
         // The reader has seen as much as it could; it may lag a little behind the end.
         let readings = vec![self.reader.stop()];
         History { sent, readings, end, watermarks, no_zombies, ..History::default() }

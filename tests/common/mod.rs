@@ -4,14 +4,18 @@
 
 pub mod broker;
 pub mod cluster;
+pub mod commands;
 pub mod data;
 pub mod direct;
 pub mod history;
+pub mod link;
 pub mod load;
 pub mod network;
+pub mod ports;
 pub mod shell;
 pub mod tools;
 
+use ports::Ports;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -55,13 +59,17 @@ pub fn purlin() -> Command {
 
 /// As [`purlin`], started by the words that come before it, such as `ip netns exec NAME`.
 pub fn purlin_within(within: &[String]) -> Command {
+    command_of(&binary(), within)
+}
+
+fn command_of(binary: &Path, within: &[String]) -> Command {
     let mut command = match within.split_first() {
         Some((program, words)) => {
             let mut command = Command::new(program);
-            command.args(words).arg(binary());
+            command.args(words).arg(binary);
             command
         }
-        None => Command::new(binary()),
+        None => Command::new(binary),
     };
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("PURLIN_") && name != "PURLIN_LOG" {
@@ -135,6 +143,8 @@ impl Place {
 /// A running node. Dropping it kills the process and, unless a test is failing, removes its data.
 pub struct Node {
     child: Child,
+    binary: PathBuf,
+    ports: Ports,
     ready: Ready,
     place: Place,
     log: Arc<Mutex<Vec<String>>>,
@@ -161,10 +171,25 @@ impl Node {
     /// `purlin node HOW…` at a place, on free ports, with `extra` arguments, which later starts get
     /// too.
     pub fn start_at(place: Place, how: &[&str], extra: Vec<String>) -> Self {
+        Self::start_on(&binary(), Ports::reserve(), place, how, extra)
+    }
+
+    /// As [`Self::start_at`], with a given binary and ports.
+    pub fn start_on(
+        binary: &Path,
+        ports: Ports,
+        place: Place,
+        how: &[&str],
+        extra: Vec<String>,
+    ) -> Self {
         let log = Arc::new(Mutex::new(Vec::new()));
-        let any = format!("{}:0", place.ip);
-        let (child, ready) = launch(how, &place, [&any, &any, &any], &extra, &log);
-        Self { child, ready, place, log, extra, scratch: None }
+        let (child, ready) = launch(binary, how, &place, &ports, &extra, &log);
+        Self { child, binary: binary.to_owned(), ports, ready, place, log, extra, scratch: None }
+    }
+
+    /// Later starts use this binary.
+    pub fn set_binary(&mut self, binary: &Path) {
+        binary.clone_into(&mut self.binary);
     }
 
     /// What the node said when it became ready.
@@ -228,8 +253,8 @@ impl Node {
 
     /// Starts the stopped node again on the same data and the same ports.
     pub fn restart(&mut self) {
-        let ports = [self.ready.kafka.as_str(), &self.ready.rpc, &self.ready.admin];
-        let (child, ready) = launch(&["start"], &self.place, ports, &self.extra, &self.log);
+        let (child, ready) =
+            launch(&self.binary, &["start"], &self.place, &self.ports, &self.extra, &self.log);
         assert_eq!(ready, self.ready, "a restarted node must be the same node on the same ports");
         self.child = child;
     }
@@ -276,18 +301,20 @@ impl Drop for Node {
 }
 
 fn launch(
+    binary: &Path,
     how: &[&str],
     place: &Place,
-    ports: [&str; 3],
+    ports: &Ports,
     extra: &[String],
     log: &Arc<Mutex<Vec<String>>>,
 ) -> (Child, Ready) {
-    let mut child = purlin_within(&place.within)
+    let [kafka, rpc, admin] = ports.addresses(&place.ip);
+    let mut child = command_of(binary, &place.within)
         .arg("node")
         .args(how)
         .arg("--data-dir")
         .arg(&place.data)
-        .args(["--kafka", ports[0], "--rpc", ports[1], "--admin", ports[2]])
+        .args(["--kafka", &kafka, "--rpc", &rpc, "--admin", &admin])
         .args(extra)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

@@ -3,8 +3,7 @@
 //!
 //! The test itself runs again inside new namespaces (network, mounts, processes), so that nothing
 //! outside is touched, and whatever becomes of the test, the kernel clears all away with its last
-//! process. Needs root, `ip`, `nft` and `unshare`; what is missing is installed where that is
-//! possible, and named where it is not.
+//! process. Needs root, `ip`, `nft` and `unshare`; `tests/tier privileged` installs them.
 
 use super::{Place, tools};
 use std::path::Path;
@@ -13,12 +12,12 @@ use std::process::{Command, Stdio};
 /// Set inside the namespaces.
 const INSIDE: &str = "PURLIN_TEST_NETWORK";
 
-/// Runs the test `name` of this binary in namespaces of its own: `body` there, and only the start
+/// Runs the calling test in namespaces of its own: `body` there, and only the start
 /// of that here.
 ///
 /// # Panics
 /// When root or a program is missing, or when the test fails inside.
-pub fn in_own_network(name: &str, body: impl FnOnce()) {
+pub fn in_own_network(body: impl FnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
         return body();
     }
@@ -29,6 +28,9 @@ pub fn in_own_network(name: &str, body: impl FnOnce()) {
     for (program, package) in [("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux")] {
         tools::program(program, package).unwrap_or_else(|error| panic!("{error}"));
     }
+    // The harness names each thread after its test. A wrong name would run no test, and pass.
+    let thread = std::thread::current();
+    let name = thread.name().filter(|name| name.contains("::")).expect("a test's own thread");
     let status = Command::new("unshare")
         .args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"])
         .arg(std::env::current_exe().expect("this binary"))

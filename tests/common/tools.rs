@@ -1,5 +1,5 @@
-//! Gets the clients of others: from the system's packages when run as root, and from each
-//! language's own registry into `target/conformance`. What can't be had fails by name.
+//! Fetches third-party clients from their registries into `target/conformance`. System packages
+//! are installed by `tests/tier`; a test that lacks one fails and names it.
 
 use super::shell::{on_path, run, run_well};
 use std::path::{Path, PathBuf};
@@ -19,44 +19,18 @@ fn source(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/conformance").join(name)
 }
 
-/// Has apt wait for another apt instead of giving up.
-const LOCK_WAIT: [&str; 2] = ["-o", "DPkg::Lock::Timeout=240"];
-
-/// One installation at a time: apt, mvn, pip and npm each want that.
+/// One installation at a time: mvn, pip and npm each want that.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
-/// Makes sure that `program` is there, from Debian's `package` if need be.
+/// Finds `program`, which is in the Debian `package`.
 ///
 /// # Errors
-/// When it is absent and cannot be installed; the text names it and says what to do.
+/// When it is absent; the text names it and says what to do.
 pub fn program(program: &str, package: &str) -> Result<PathBuf, String> {
     if on_path(program) {
         return Ok(PathBuf::from(program));
     }
-    let advice = format!("`{program}` is missing: install it with `apt-get install {package}`");
-    let root =
-        Command::new("id").arg("-u").output().is_ok_and(|output| output.stdout.starts_with(b"0\n"));
-    if !root || !on_path("apt-get") {
-        return Err(advice);
-    }
-    let limit = Duration::from_secs(300);
-    let apt = |words: &[&str]| {
-        // Another test may be installing something too.
-        run_well(
-            Command::new("apt-get")
-                .args(LOCK_WAIT)
-                .args(words)
-                .env("DEBIAN_FRONTEND", "noninteractive"),
-            limit,
-        )
-    };
-    let install = ["install", "-y", "--no-install-recommends", package];
-    let installed = apt(&install).or_else(|_| apt(&["update"]).and_then(|_| apt(&install)));
-    match installed {
-        Ok(_) if on_path(program) => Ok(PathBuf::from(program)),
-        Ok(_) => Err(format!("{advice} (the package brought no such program)")),
-        Err(error) => Err(format!("{advice}; trying that failed: {error}")),
-    }
+    Err(format!("`{program}` is missing: use tests/tier, or `apt-get install {package}`"))
 }
 
 /// Runs `install` unless it ran before with the same `recipe`.
@@ -155,15 +129,9 @@ pub fn kafka_python() -> Result<PathBuf, String> {
         let limit = Duration::from_secs(300);
         let mut venv = Command::new("python3");
         venv.args(["-m", "venv"]).arg(folder.join("venv"));
-        if run_well(&mut venv, limit).is_err() {
-            // Debian splits venv off; its absence shows only now.
-            let installed =
-                Command::new("apt-get").args(["install", "-y", "python3-venv"]).output();
-            drop(installed);
-            run_well(&mut venv, limit).map_err(|error| {
-                format!("python3-venv is missing: `apt-get install python3-venv`: {error}")
-            })?;
-        }
+        run_well(&mut venv, limit).map_err(|error| {
+            format!("python3-venv is missing: `apt-get install python3-venv`: {error}")
+        })?;
         let mut pip = Command::new(folder.join("venv/bin/pip"));
         pip.args(["install", "--quiet", "--disable-pip-version-check", "-r"])
             .arg(source("requirements.txt"));

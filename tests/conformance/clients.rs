@@ -1,9 +1,9 @@
 //! Each client as a writer of records and a reader of lines.
 
+use super::java::{CONSUMER, java};
 use crate::common::data::{NONE, Record, canonical, show_headers};
 use crate::common::shell::run_well;
 use crate::common::tools;
-use crate::java::{CONSUMER, java};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::message::{Header, Headers as _, Message as _, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, Producer as _, ThreadedProducer};

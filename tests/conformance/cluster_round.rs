@@ -1,13 +1,13 @@
 //! Every client on three nodes: it writes through one of them, it and its neighbour read through
 //! another, and the third is killed while all of them write.
 
-use crate::clients::{CLIENTS, CODECS, Client, Setup, offsets};
+use super::clients::{CLIENTS, CODECS, Client, Setup, offsets};
+use super::round::{
+    Content, compare_with_input, compare_with_reference, create, for_every, topic_of, write_inputs,
+};
 use crate::common::cluster::Cluster;
 use crate::common::data;
 use crate::common::{now_ms, scratch, setting};
-use crate::round::{
-    Content, compare_with_input, compare_with_reference, create, for_every, topic_of, write_inputs,
-};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,8 +26,8 @@ fn codec_of(client: Client) -> &'static str {
 pub fn every_client_goes_on_while_a_node_is_killed() {
     let count = setting("PURLIN_CONFORMANCE_RECORDS", 40_000);
     let count = usize::try_from(count).expect("fits");
-    let seed = setting("PURLIN_SEED", 20_261_122);
-    println!("PURLIN_SEED={seed} PURLIN_CONFORMANCE_RECORDS={count}");
+    let seed = crate::seed::get(20_261_122);
+    println!("PURLIN_TEST_SEED={seed} PURLIN_CONFORMANCE_RECORDS={count}");
     for client in CLIENTS {
         client.install().unwrap_or_else(|error| panic!("{} can't be had: {error}", client.name()));
     }

@@ -1,11 +1,11 @@
 //! Apache Kafka's tools on a cluster, each doing what it is for. Requests go to nodes that are not
 //! the controller as well.
 
+use super::java::{tool, tool_well};
+use super::tools::{CLUSTER, CONFIGS, LOG_DIRS, TOPICS, VERSIONS, has, lacks};
 use crate::common::cluster::{Cluster, PartitionView};
 use crate::common::scratch;
 use crate::common::shell::Output;
-use crate::java::{tool, tool_well};
-use crate::tools::{CLUSTER, CONFIGS, LOG_DIRS, TOPICS, VERSIONS, has, lacks};
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use std::path::{Path, PathBuf};

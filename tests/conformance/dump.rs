@@ -1,8 +1,8 @@
 //! Apache Kafka's `kafka-dump-log` over every file that a run left behind.
 
+use super::java::java;
 use crate::common::broker::Broker;
 use crate::common::shell::run;
-use crate::java::java;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -5,16 +5,13 @@
 //!
 //! `PURLIN_TEST_AGAINST=kafka` runs the same tests against an Apache Kafka broker started
 //! from the same jars: whatever fails there is a fault of the tests. `PURLIN_CONFORMANCE_RECORDS`
-//! and `PURLIN_SEED` change the amount and the data.
-
-#[path = "../common/mod.rs"]
-mod common;
+//! and `PURLIN_TEST_SEED` change the amount and the data.
 
 mod clients;
 mod cluster_round;
 mod cluster_tools;
 mod dump;
-mod java;
+pub mod java;
 mod round;
 mod tools;
 
@@ -60,7 +57,7 @@ fn kafkajs_can_be_had() {
 #[test]
 fn every_client_reads_what_every_client_wrote_and_kafka_dump_log_reads_the_files() {
     let _alone = alone();
-    let mut broker = common::broker::Broker::start();
+    let mut broker = crate::common::broker::Broker::start();
     round::every_client_reads_what_every_client_wrote(&broker);
     // The tool reads a running broker's index files past their end, Apache Kafka's own as well.
     broker.stop();
@@ -70,7 +67,7 @@ fn every_client_reads_what_every_client_wrote_and_kafka_dump_log_reads_the_files
 #[test]
 fn the_command_line_tools_of_apache_kafka_work() {
     let _shared = beside_others();
-    let broker = common::broker::Broker::start();
+    let broker = crate::common::broker::Broker::start();
     tools::topics(&broker);
     tools::configs(&broker);
     tools::offsets_and_deletion(&broker);

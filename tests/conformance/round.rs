@@ -1,6 +1,6 @@
 //! The round: each client writes each codec; each reads back its own and its neighbour's.
 
-use crate::clients::{CLIENTS, CODECS, Client, Setup, line_of, read_with_librdkafka};
+use super::clients::{CLIENTS, CODECS, Client, Setup, line_of, read_with_librdkafka};
 use crate::common::broker::Broker;
 use crate::common::data::{self, NONE, Record, index_of, show_headers};
 use crate::common::{now_ms, scratch, setting};
@@ -212,8 +212,8 @@ fn digest(content: &Content) -> u64 {
 /// the writer itself and by its neighbour in the ring.
 pub fn every_client_reads_what_every_client_wrote(broker: &Broker) {
     let count = usize::try_from(setting("PURLIN_CONFORMANCE_RECORDS", 20_000)).expect("fits");
-    let seed = setting("PURLIN_SEED", 20_261_122);
-    println!("PURLIN_SEED={seed} PURLIN_CONFORMANCE_RECORDS={count}");
+    let seed = crate::seed::get(20_261_122);
+    println!("PURLIN_TEST_SEED={seed} PURLIN_CONFORMANCE_RECORDS={count}");
     let mut clients = CLIENTS.to_vec();
     let mut absent = Vec::new();
     clients.retain(|client| client.install().map_err(|error| absent.push(error)).is_ok());

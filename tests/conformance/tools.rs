@@ -1,9 +1,9 @@
 //! Apache Kafka's command-line tools, as people call them.
 
+use super::java::{tool, tool_well};
 use crate::common::broker::Broker;
 use crate::common::shell::run_well;
 use crate::common::tools::kcat;
-use crate::java::{tool, tool_well};
 use std::process::Command;
 use std::time::Duration;
 

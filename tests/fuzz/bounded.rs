@@ -1,7 +1,7 @@
 //! The fuzz harness over a bounded number of seeded inputs, in every plain test run; and the same
 //! decoders under an allocator that counts.
 //!
-//! `PURLIN_FUZZ_SEED` and `PURLIN_FUZZ_INPUTS` choose other inputs, and more of them.
+//! `PURLIN_TEST_SEED` and `PURLIN_FUZZ_INPUTS` choose other inputs, and more of them.
 
 mod allocator;
 mod harness;
@@ -47,13 +47,13 @@ fn setting(name: &str, default: u64) -> u64 {
 
 /// Runs a harness function; a failure prints what it was given.
 fn run(target: fn(&[u8]), inputs: u64, mut input: impl FnMut(&mut Random) -> Vec<u8>) {
-    let seed = setting("PURLIN_FUZZ_SEED", 1);
+    let seed = crate::seed::get(1);
     let inputs = setting("PURLIN_FUZZ_INPUTS", inputs);
     let mut random = Random::new(seed);
     for number in 0..inputs {
         let data = input(&mut random);
         if catch_unwind(AssertUnwindSafe(|| target(&data))).is_err() {
-            panic!("PURLIN_FUZZ_SEED={seed}, input {number}: {data:?}");
+            panic!("PURLIN_TEST_SEED={seed}, input {number}: {data:?}");
         }
     }
 }

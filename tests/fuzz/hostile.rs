@@ -1,9 +1,9 @@
 //! How much memory hostile bytes can make a decoder take: a small multiple of what was sent,
 //! whatever they claim.
 
-use crate::Random;
-use crate::allocator::peak_bytes;
-use crate::harness::{UNPACKED_BYTES_MAX, mutate};
+use super::Random;
+use super::allocator::peak_bytes;
+use super::harness::{UNPACKED_BYTES_MAX, mutate};
 use bytes::Bytes;
 use purlin::limits;
 use purlin::protocol::header::decode_request;
@@ -137,7 +137,7 @@ fn records_are_not_copied_in_either_direction() {
 
 #[test]
 fn random_and_damaged_frames_stay_within_the_bound() {
-    let mut random = Random::new(7);
+    let mut random = Random::new(crate::seed::get(7));
     for _ in 0..20_000 {
         let data = random.bytes(400);
         let version = random.below(19) as i16;
@@ -187,7 +187,7 @@ fn bombs_do_not_go_off() {
 
 #[test]
 fn records_and_headers_that_are_only_claimed() {
-    let mut random = Random::new(9);
+    let mut random = Random::new(crate::seed::get(9));
     for _ in 0..10_000 {
         let mut batch = vec![0; 61];
         let body = random.bytes(400);
@@ -208,7 +208,7 @@ fn records_and_headers_that_are_only_claimed() {
 
 #[test]
 fn damaged_packed_bytes_take_little() {
-    let mut random = Random::new(11);
+    let mut random = Random::new(crate::seed::get(11));
     let codecs = [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
     for _ in 0..2_000 {
         for codec in codecs {
@@ -226,7 +226,7 @@ fn damaged_packed_bytes_take_little() {
 fn calls_between_nodes_take_what_was_sent_and_no_more() {
     use purlin::rpc::{Payload, replica};
     // Counts without end, in front of as many bytes as a real call has.
-    let mut random = Random::new(13);
+    let mut random = Random::new(crate::seed::get(13));
     for size in [0, 10, 1_000, 100_000] {
         for _ in 0..200 {
             let mut head = vec![1; 37 + size];

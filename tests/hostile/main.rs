@@ -1,18 +1,14 @@
 //! Hostile input on the client port: each gets an error or a closed connection, memory stays under
 //! its cap, and an honest client (librdkafka) goes on all the while.
 //!
-//! `PURLIN_SEED` repeats a run; `PURLIN_TEST_AGAINST=kafka` attacks Apache Kafka instead, of whose
+//! `PURLIN_TEST_SEED` repeats a run; `PURLIN_TEST_AGAINST=kafka` attacks Apache Kafka instead, of whose
 //! memory nothing is asked.
-
-#[path = "../common/mod.rs"]
-mod common;
 
 mod honest;
 mod wire;
 
-use common::broker::Broker;
-use common::data::Chance;
-use common::setting;
+use crate::common::broker::Broker;
+use crate::common::data::Chance;
 use honest::Honest;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -59,8 +55,8 @@ impl Scene {
 }
 
 fn seeded() -> Chance {
-    let seed = setting("PURLIN_SEED", u64::from(std::process::id()));
-    println!("PURLIN_SEED={seed}");
+    let seed = crate::seed::get(1);
+    println!("PURLIN_TEST_SEED={seed}");
     Chance::new(seed)
 }
 

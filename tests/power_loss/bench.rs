@@ -70,3 +70,10 @@ impl Bench {
         all
     }
 }
+
+impl Drop for Bench {
+    fn drop(&mut self) {
+        // A node in a hung sync cannot be reaped.
+        self.disks.iter().for_each(|disk| disk.hang_syncs(false));
+    }
+}

@@ -1,6 +1,6 @@
 //! One disk of three that fails or is full, while its node goes on talking.
 
-use crate::bench::{Bench, PATIENCE};
+use super::bench::{Bench, PATIENCE};
 use crate::common::cluster::View;
 use crate::common::load::{Plan, Run};
 use purlin::torture::disk::{Cut, Fault, On};

@@ -1,9 +1,10 @@
 //! The power of all nodes cut at once, under load.
 
-use crate::bench::{Bench, PATIENCE};
+use super::bench::{Bench, PATIENCE};
 use crate::common::data::Chance;
 use crate::common::history::History;
-use crate::common::load::{Load, Plan, Run, Start, read_all};
+use crate::common::load::librdkafka::read_all;
+use crate::common::load::{Load, Plan, Run, Start};
 use crate::common::setting;
 use purlin::torture::disk::{Cut, PowerDisk};
 use std::time::Instant;
@@ -17,8 +18,10 @@ fn nodes() -> usize {
 #[test]
 fn nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once() {
     let rounds = setting("PURLIN_POWER_ROUNDS", 3);
-    let seed = setting("PURLIN_SEED", u64::from(std::process::id()));
-    println!("PURLIN_SEED={seed} PURLIN_POWER_ROUNDS={rounds} cargo test --test power_loss");
+    let seed = crate::seed::get(1);
+    println!(
+        "PURLIN_TEST_SEED={seed} PURLIN_POWER_ROUNDS={rounds} tests/tier privileged power_loss"
+    );
     let mut chance = Chance::new(seed);
     let mut bench = Bench::start(nodes(), &[]);
     bench.create_topic("payments", PARTITIONS, &[]);

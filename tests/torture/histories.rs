@@ -1,7 +1,7 @@
 //! For every anomaly a history that has it, and nothing else that is wrong, and one much like it that is
 //! fine. Both the judge and the witness have to say so.
 
-use crate::{notation, witness};
+use super::{notation, witness};
 use purlin::torture::check::check;
 use purlin::torture::{Anomaly, Bounds};
 use std::collections::BTreeSet;

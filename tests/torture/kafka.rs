@@ -3,15 +3,12 @@
 //! as a machine has it: the kernel writes back what nobody syncs, after a while. Once without: then only what
 //! Kafka itself syncs is kept.
 //!
-//! Not part of `cargo test`: it is about somebody else's software. `cargo test --test torture_kafka --
+//! Not part of `cargo test`: it is about somebody else's software. `cargo test --test on_demand torture_kafka --
 //! --nocapture` prints what was lost; `PURLIN_POWER_ROUNDS` and `PURLIN_RATE` change it. The machine should
 //! have nothing else to do: a JVM that starts late is no finding.
 
-#[path = "../common/mod.rs"]
-mod common;
-
-use common::shell::{Guard, run_well};
-use common::{scratch, setting, tools};
+use crate::common::shell::{Guard, run_well};
+use crate::common::{scratch, setting, tools};
 use purlin::client::Address;
 use purlin::env::shutdown;
 use purlin::torture::disk::{Cut, FileSystem, PowerDisk};
@@ -164,9 +161,9 @@ fn cut_power(above: Option<FileSystem>) {
         rate: setting("PURLIN_RATE", 1_000),
         clients: 8,
         librdkafka: false,
-        seed: setting("PURLIN_SEED", 1),
+        seed: crate::seed::get(1),
         folder: folder.path().join("results"),
-        again: "cargo test --test torture_kafka".to_owned(),
+        again: "cargo test --test on_demand torture_kafka".to_owned(),
         bounds: Bounds::default(),
     };
     let (trigger, stop) = shutdown::channel();

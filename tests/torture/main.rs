@@ -1,9 +1,6 @@
-//! `purlin torture`: its judge against hand-written and random histories, and short runs of the real thing.
+//! The history checker of `purlin torture`, against examples and a second implementation.
 
-#[path = "../common/mod.rs"]
-mod common;
 mod histories;
 mod notation;
 mod random;
-mod runs;
 mod witness;

@@ -1,7 +1,7 @@
 //! Judge and witness on random histories: small ones, in which much goes wrong.
 
-use crate::common::data::Chance;
-use crate::{notation, witness};
+use super::{notation, witness};
+use purlin::env::rng::Seeded;
 use purlin::torture::Bounds;
 use purlin::torture::check::check;
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 const HISTORIES: u64 = 4_000;
 
 /// A history in which processes do one thing at a time, and anything may come of it.
-fn history(chance: &mut Chance) -> String {
+fn history(chance: &mut Seeded) -> String {
     let mut text = String::new();
     let mut values = 0;
     let mut writes = 0;
@@ -96,13 +96,17 @@ fn history(chance: &mut Chance) -> String {
 
 #[test]
 fn judge_and_witness_agree_on_random_histories() {
-    let seed = crate::common::setting("PURLIN_SEED", 0);
+    let seed = crate::seed::get(0);
     let mut met = BTreeSet::new();
     for seed in seed..seed + HISTORIES {
-        let text = history(&mut Chance::new(seed));
+        let text = history(&mut Seeded::new(seed));
         let ops = notation::parse(&text);
         let judge: BTreeSet<_> = check(&ops, Bounds::default()).counts.into_keys().collect();
-        assert_eq!(judge, witness::check(&ops), "PURLIN_SEED={seed}: judge and witness on\n{text}");
+        assert_eq!(
+            judge,
+            witness::check(&ops),
+            "PURLIN_TEST_SEED={seed}: judge and witness on\n{text}"
+        );
         met.extend(judge);
     }
     assert!(met.len() > 15, "only {met:?} came up");

@@ -5,8 +5,14 @@
 //! other brokers fell into (docs/decisions/100-compat-differences.md).
 
 mod cluster;
+#[path = "../fuzz/bounded.rs"]
+mod fuzz;
 mod harness;
 mod hostile;
+#[path = "../property/protocol/main.rs"]
+mod protocol;
+#[path = "../common/seed.rs"]
+mod seed;
 mod traps_admin;
 mod traps_cluster;
 mod traps_connection;

@@ -5,13 +5,8 @@
 //! there is a fault of the tests. `PURLIN_GROUPS_KILLS` is the number of coordinator kills, and
 //! `PURLIN_GROUPS_CLIENTS` a part of the names of the clients that go through them.
 
-#[path = "../../common/mod.rs"]
-mod common;
-
 mod commands;
 mod consume;
-#[path = "../java.rs"]
-mod java;
 mod journal;
 mod librdkafka;
 mod members;

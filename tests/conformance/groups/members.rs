@@ -4,9 +4,9 @@
 //! and prints what it does, with the time in milliseconds since 1970: see [`Event`].
 
 use super::journal::{Event, Journal, Line};
+use super::librdkafka;
 use crate::common::shell::Guard;
 use crate::common::{now_ms, tools};
-use crate::librdkafka;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -127,7 +127,7 @@ impl Program {
             Self::Librdkafka => {
                 let binary = std::env::current_exe().map_err(|error| error.to_string())?;
                 let mut command = Command::new(binary);
-                command.args(["--exact", "librdkafka_takes_the_settings", "--nocapture"]);
+                command.args(["--exact", "groups::librdkafka_takes_the_settings", "--nocapture"]);
                 Ok(command)
             }
             Self::Java => {

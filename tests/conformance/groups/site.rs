@@ -2,8 +2,9 @@
 //! tests good, one Apache Kafka (`PURLIN_TEST_AGAINST=kafka`).
 
 use crate::common::broker::Broker;
-use crate::common::cluster::{Cluster, quiet_admin};
+use crate::common::cluster::Cluster;
 use crate::common::direct::Direct;
+use crate::common::load::librdkafka::quiet_admin;
 use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
 use purlin::protocol::messages::metadata::MetadataRequest;
 use purlin::protocol::{ErrorCode, Request, Str};

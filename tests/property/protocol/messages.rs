@@ -1,6 +1,6 @@
 //! Every message, in every version, in both directions.
 
-use crate::debug_tree::{Tree, assert_same};
+use super::debug_tree::{Tree, assert_same};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable, Message as TheirMessage};
@@ -57,7 +57,7 @@ fn shared_versions<O: Request, T: TheirMessage>() -> RangeInclusive<i16> {
 macro_rules! every_api {
     ($($test:ident: $module:ident::$request:ident, $response:ident;)*) => {
         proptest! {
-            #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
+            #![proptest_config(crate::seed::proptest(64))]
             $(#[test]
             fn $test(tape in proptest::collection::vec(any::<u8>(), 0..600)) {
                 type Ours = ours::$module::$request;

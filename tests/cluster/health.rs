@@ -1,0 +1,1 @@
+//! Health reports agree with what clients see.

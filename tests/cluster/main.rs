@@ -1,0 +1,18 @@
+//! Tests of the real binary that need neither root nor third-party software.
+
+#[path = "../cli/main.rs"]
+mod cli;
+#[path = "../common/mod.rs"]
+mod common;
+mod harness;
+mod health;
+mod lifecycle;
+mod nodes;
+#[path = "../pipes.rs"]
+mod pipes;
+mod quorum_faults;
+mod recovery;
+#[path = "../common/seed.rs"]
+mod seed;
+mod smoke;
+mod storage_faults;

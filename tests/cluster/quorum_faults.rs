@@ -1,0 +1,1 @@
+//! Faults of the metadata quorum and of connections, with real processes.

@@ -1,0 +1,1 @@
+//! Leader election after an outage, with real processes.

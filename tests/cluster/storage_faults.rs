@@ -1,0 +1,1 @@
+//! Corrupt and missing files, with real processes.

@@ -1,0 +1,1 @@
+//! One hung or full disk of three.

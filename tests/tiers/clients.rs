@@ -1,0 +1,26 @@
+//! The `clients` tier: tests that need librdkafka or other third-party software, and scale tests.
+//! Run it with `tests/tier clients`.
+
+#[path = "../common/mod.rs"]
+mod common;
+#[path = "../cluster/compaction.rs"]
+mod compaction;
+#[path = "../conformance/main.rs"]
+mod conformance;
+mod external_tools;
+#[path = "../cluster/failover.rs"]
+mod failover;
+#[path = "../conformance/groups/main.rs"]
+mod groups;
+#[path = "../hostile/main.rs"]
+mod hostile;
+#[path = "../cluster/kill_nine.rs"]
+mod kill_nine;
+#[path = "../cluster/many_members.rs"]
+mod many_members;
+#[path = "../cluster/many_topics.rs"]
+mod many_topics;
+#[path = "../cluster/pause.rs"]
+mod pause;
+#[path = "../common/seed.rs"]
+mod seed;

@@ -1,0 +1,8 @@
+//! Tests that need another broker or another release. `tests/tier` runs each by name.
+
+#[path = "../common/mod.rs"]
+mod common;
+#[path = "../common/seed.rs"]
+mod seed;
+#[path = "../torture/kafka.rs"]
+mod torture_kafka;
