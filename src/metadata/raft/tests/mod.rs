@@ -56,16 +56,9 @@ impl Dice {
     }
 }
 
-/// Seeds of a randomised test: one given by hand, or a few fixed ones and one that is new each
-/// time.
-fn seeds(fixed: u64) -> Vec<u64> {
-    match std::env::var("PURLIN_TEST_SEED") {
-        Ok(seed) => vec![seed.parse().expect("PURLIN_TEST_SEED is a number")],
-        Err(_) => {
-            let fresh = u64::from(crate::env::rng::positive_i32().unsigned_abs());
-            (1..=fixed).chain([fresh]).collect()
-        }
-    }
+/// The seeds of a randomised test: one, and `more` after it.
+fn seeds(more: u64) -> Vec<u64> {
+    crate::seed::range(1..more + 2).collect()
 }
 
 /// Names the seed when a test fails under it.
