@@ -7,6 +7,7 @@
 use super::error::Error;
 use super::files;
 use crate::env::disk::{Disk, OpenMode};
+use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{ClusterId, DirectoryId, NodeId, Offset, TopicId, TopicPartition};
 use std::collections::BTreeMap;
 use std::io;
@@ -47,6 +48,14 @@ impl MetaProperties {
     /// # Errors
     /// [`Error::Malformed`], and those of the disk.
     pub fn read(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<Option<Self>, Error> {
+        Ok(Self::read_versioned(disk, data_dir)?.map(|(identity, _)| identity))
+    }
+
+    /// Also returns the metadata version that a binary must support to use the directory.
+    pub(crate) fn read_versioned(
+        disk: &Arc<dyn Disk>,
+        data_dir: &Path,
+    ) -> Result<Option<(Self, MetadataVersion)>, Error> {
         let path = data_dir.join(META_PROPERTIES);
         let Some(bytes) = files::read_small(&**disk, &path)? else {
             return Ok(None);
@@ -63,15 +72,25 @@ impl MetaProperties {
             values.get(key).copied().ok_or_else(|| malformed(format!("{key} is missing")))
         };
         let bad = |key: &str| malformed(format!("{key} is not valid"));
-        if value("version")? != "1" {
-            return Err(bad("version"));
+        let version = match value("version")? {
+            "1" => MetadataVersion::INITIAL,
+            "2" => MetadataVersion(value(FEATURE_NAME)?.parse().map_err(|_| bad(FEATURE_NAME))?),
+            _ => return Err(bad("version")),
+        };
+        if version > MetadataVersion::LATEST {
+            return Err(malformed(format!(
+                "the directory is at metadata version {version}, but this binary supports at most \
+                 {}; run a newer release",
+                MetadataVersion::LATEST
+            )));
         }
-        Ok(Some(Self {
+        let identity = Self {
             node_id: NodeId(value("node.id")?.parse().map_err(|_| bad("node.id"))?),
             cluster_id: ClusterId::parse(value("cluster.id")?).ok_or_else(|| bad("cluster.id"))?,
             directory_id: DirectoryId::parse(value("directory.id")?)
                 .ok_or_else(|| bad("directory.id"))?,
-        }))
+        };
+        Ok(Some((identity, version)))
     }
 
     /// Writes the file, durably.
@@ -79,9 +98,23 @@ impl MetaProperties {
     /// # Errors
     /// Those of the disk.
     pub fn write(&self, disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<(), Error> {
+        self.write_versioned(disk, data_dir, MetadataVersion::INITIAL)
+    }
+
+    /// Writes the file so that a binary without support for `version` refuses the directory.
+    pub(crate) fn write_versioned(
+        &self,
+        disk: &Arc<dyn Disk>,
+        data_dir: &Path,
+        version: MetadataVersion,
+    ) -> Result<(), Error> {
         let path = data_dir.join(META_PROPERTIES);
+        let version = match version {
+            MetadataVersion::INITIAL => "version=1".to_owned(),
+            later => format!("version=2\n{FEATURE_NAME}={later}"),
+        };
         let text = format!(
-            "node.id={}\nversion=1\ndirectory.id={}\ncluster.id={}\n",
+            "node.id={}\n{version}\ndirectory.id={}\ncluster.id={}\n",
             self.node_id, self.directory_id, self.cluster_id
         );
         files::replace_small(&**disk, &path, text.as_bytes()).map_err(Error::io(&path))

@@ -20,6 +20,7 @@ use crate::limits::{
     METADATA_QUORUM_LOOK_MS, RAFT_DUEL_MS_MIN, RAFT_DUEL_SPREAD_MS, REGISTRATION_MS_MAX,
 };
 use crate::rpc::{Caller, ControlHandler, Declined, Disconnected, Payload, RaftHandler};
+use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId};
 use openraft::ServerState;
 use std::collections::{BTreeMap, BTreeSet};
@@ -183,6 +184,19 @@ impl Handle {
         }
     }
 
+    /// Whether this node's state equals the controller's after the same entries. `None` when that
+    /// cannot be told now.
+    pub(crate) async fn matches_controller(&self) -> Option<bool> {
+        let before = self.image();
+        before.state().metadata_version().supports(Feature::MetadataDigest).then_some(())?;
+        let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
+        let answer = self.ask(ControlCall::Digest, within).await.ok()?;
+        let ControlAnswer::Digest { applied_count, digest } = answer else { return None };
+        self.wait_applied(applied_count, Instant::now() + within).await.ok()?;
+        let image = [before, self.image()].into_iter().find(|i| i.applied_count() == applied_count)?;
+        Some(image.digest().await.ok()? == digest)
+    }
+
     /// Tells the controller that the broker of this node lives, and hears whether it is fenced.
     ///
     /// # Errors
@@ -192,6 +206,7 @@ impl Handle {
         let asked_ms = self.0.clock.monotonic_ms();
         let proposer = &self.0.proposer;
         let asks_itself = proposer.controller() == Some(proposer.node_id);
+        let leaving = heartbeat.wants_shutdown;
         match self.ask(ControlCall::Heartbeat(heartbeat), within).await? {
             ControlAnswer::Heartbeat(answer) => {
                 let fenced = !matches!(answer, HeartbeatAnswer::Known { fenced: false, .. });
@@ -200,7 +215,11 @@ impl Handle {
                 if !fenced && asks_itself {
                     proposer.confirm_leadership(within).await?;
                 }
-                self.0.contact.heard(asked_ms, fenced);
+                // A demoted node that cannot apply its demotion must not name itself as leader.
+                let stale = matches!(answer, HeartbeatAnswer::Known { may_stop: true, .. })
+                    && !leaving
+                    && self.image().state().is_active(proposer.node_id);
+                self.0.contact.heard(asked_ms, fenced || stale);
                 Ok(answer)
             }
             other => Err(out_of_kind(&other)),

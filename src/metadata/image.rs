@@ -1,11 +1,12 @@
 //! What everyone else reads: the applied state at one index, unchanging.
 
 use super::state::configs::{ConfigLayers, ConfigResource, StaticConfigs, TopicConfig};
-use super::state::{Broker, Partition, State, Topic};
+use super::state::{Broker, Partition, State, Topic, record};
+use crate::env::spawn;
 use crate::limits::METADATA_DEPARTED_LISTED_MS;
 use crate::types::{ClusterId, NodeId, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// The applied metadata at one Raft index, and who the controller is. Making one costs a few
@@ -19,6 +20,8 @@ pub struct Image {
     pub(super) controller: Option<NodeId>,
     /// When this node saw brokers become fenced, of late.
     pub(super) departed: BTreeMap<NodeId, Instant>,
+    /// The digest of `state`, computed on first use.
+    pub(super) digest: Arc<OnceLock<u64>>,
 }
 
 impl Image {
@@ -35,7 +38,17 @@ impl Image {
         applied_count: u64,
         controller: Option<NodeId>,
     ) -> Self {
-        Self { cluster_id, state, applied_count, controller, departed: BTreeMap::new() }
+        Self { cluster_id, state, applied_count, controller, departed: BTreeMap::new(), digest: Arc::default() }
+    }
+
+    /// The digest of the state. Encodes all of it, so the work is done off the async workers.
+    pub(super) async fn digest(&self) -> Result<u64, super::Error> {
+        if let Some(digest) = self.digest.get() {
+            return Ok(*digest);
+        }
+        let (cell, state) = (Arc::clone(&self.digest), self.state.clone());
+        let compute = move || *cell.get_or_init(|| record::digest(&state));
+        spawn::blocking("metadata digest", compute).await.ok_or(super::Error::Stopped)
     }
 
     /// The cluster.

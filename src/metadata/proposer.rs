@@ -7,7 +7,8 @@
 use super::Error;
 use super::publisher::Publisher;
 use super::raft::{self, LogView};
-use super::state::{Command, Response, codec};
+use super::state::proposal::Proposal;
+use super::state::{Response, codec};
 use crate::limits::{METADATA_ENTRY_BYTES_MAX, METADATA_PROPOSALS_MAX};
 use crate::types::{ClusterId, NodeId};
 use openraft::ServerState;
@@ -46,7 +47,7 @@ impl fmt::Debug for Proposer {
 }
 
 /// Refuses a command that no entry can hold.
-pub(super) fn check_size(command: &Command) -> Result<(), Error> {
+pub(super) fn check_size(command: &impl serde::Serialize) -> Result<(), Error> {
     let bytes = codec::encoded_bytes(command);
     if bytes > METADATA_ENTRY_BYTES_MAX {
         return Err(Error::TooLarge { bytes, bytes_max: METADATA_ENTRY_BYTES_MAX });
@@ -131,7 +132,19 @@ impl Proposer {
     }
 
     /// Commits and applies a command, if this node leads the group.
-    pub(super) async fn write(&self, command: Command, within: Duration) -> Result<Written, Error> {
+    pub(super) fn write(
+        &self,
+        command: impl Into<Proposal>,
+        within: Duration,
+    ) -> impl Future<Output = Result<Written, Error>> {
+        self.commit(command.into(), within)
+    }
+
+    async fn commit(&self, command: Proposal, within: Duration) -> Result<Written, Error> {
+        if let Some(feature) = command.feature() {
+            let version = self.publisher.image().state().metadata_version();
+            version.require(feature, "this change").map_err(Error::Failed)?;
+        }
         if self.is_stopped() {
             return Err(Error::Stopped);
         }

@@ -65,6 +65,7 @@ impl Publisher {
         self.change(delta, |image| {
             let before = image.clone();
             image.state = state;
+            image.digest = Arc::default();
             image.applied_count = applied_count;
             image.note_departures(&before, &brokers);
         });

@@ -20,6 +20,7 @@ use crate::env::rng;
 use crate::limits::DIR_LOCK_MS_MAX;
 use crate::log::checkpoint::MetaProperties;
 use crate::log::{read_small, replace_small};
+use crate::types::version::VersionGate;
 use crate::types::{ClusterId, DirectoryId, NodeId};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -52,6 +53,7 @@ pub(super) struct DataDir {
     /// Whether the node is still to be taken into its cluster.
     joining: Option<Joining>,
     disk: Arc<dyn Disk>,
+    version: VersionGate,
     _lock: FileLock,
 }
 
@@ -94,7 +96,10 @@ impl DataDir {
             }
         };
         let initialising = disk.exists(&root.join(INITIALISING)).map_err(unusable)?;
-        let dir = Self { root: root.clone(), identity, initialising, joining, disk, _lock: lock };
+        let stored = MetaProperties::read_versioned(&disk, &root);
+        let stored = stored.map_err(|error| bad_identity(&root, &error))?;
+        let version = stored.map(|(_, version)| VersionGate::new(version)).unwrap_or_default();
+        let dir = Self { root: root.clone(), identity, initialising, joining, disk, version, _lock: lock };
         let is_new = initialising || dir.joining.is_some();
         if !is_new && !dir.disk.exists(&dir.raft_dir()).map_err(unusable)? {
             return Err(Error::NoMetadata { dir: root });
@@ -234,7 +239,7 @@ impl DataDir {
     pub(super) fn admitted(&mut self, node_id: NodeId, cluster_id: ClusterId) -> Result<(), Error> {
         let joining = self.joining.as_ref().expect("invariant: only a joining node is admitted");
         let identity = MetaProperties { node_id, cluster_id, directory_id: joining.directory_id };
-        identity.write(&self.disk, &self.root).map_err(|error| bad_identity(&self.root, &error))?;
+        identity.write_versioned(&self.disk, &self.root, self.version.version()).map_err(|error| bad_identity(&self.root, &error))?;
         self.identity = Some(identity);
         Ok(())
     }
@@ -266,6 +271,11 @@ impl DataDir {
             self.disk.sync_dir(&self.root)
         };
         remove().map_err(|error| Error::DirNotUsable { dir: self.root.clone(), error })
+    }
+
+    /// Says which file formats may be written here.
+    pub(super) fn version_gate(&self) -> VersionGate {
+        self.version.clone()
     }
 
     /// The directory itself.

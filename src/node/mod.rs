@@ -26,6 +26,7 @@ mod petitions;
 mod reconcile;
 mod services;
 mod start;
+mod version;
 
 pub use error::Error;
 pub use lifecycle::{RunningNode, Signals};

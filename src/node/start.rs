@@ -14,7 +14,7 @@ use super::peers::PoolPeers;
 use super::petitions::{self, Petitions};
 use super::reconcile::{Reconciler, removal};
 use super::services::{ControlService, RaftService, ReplicaService};
-use super::{Error, kafka_listener};
+use super::{Error, kafka_listener, version};
 use crate::config::{HostPort, NodeConfig, StartMode};
 use crate::coordinator::{self, Coordinators};
 use crate::env::clock::{Clock, SystemClock};
@@ -31,7 +31,7 @@ use crate::limits::{
 use crate::log::flush::Flusher;
 use crate::log::{Shared, SharedBounds, checkpoint};
 use crate::metadata::state::configs::{StaticConfigs, VERSION};
-use crate::metadata::state::{Endpoint, RegisterBroker};
+use crate::metadata::state::{Endpoint, RegisterBroker, features};
 use crate::metadata::{
     self, Admission, ControllerOptions, MetadataOptions, RaftTiming, SnapshotOptions, StartAs,
 };
@@ -162,6 +162,8 @@ impl Startup {
         let mut tasks = self.serve_nodes(listeners.rpc, &membership, &table, &stop_background);
         let Membership { metadata, broker, pool } = membership;
         self.register(&metadata, &broker)?;
+        let recorder = version::Recorder::new(&self.dir, Arc::clone(&self.disk), metadata.clone());
+        recorder.record();
         let (reconciler, notices) = self.reconciler(table, &broker, pool)?;
         reconciler.open_all(&metadata.image(), clean_shutdown);
 
@@ -181,6 +183,7 @@ impl Startup {
             tasks.push(spawn::spawn("reconcile", following));
             tasks.push(spawn::spawn("heartbeats", beating));
             tasks.push(spawn::spawn("petitions", petitioning));
+            tasks.push(spawn::spawn("metadata version", recorder.follow(stop_background.clone())));
         }
         self.take_up(&broker, &notices.petitions, taking)?;
 
@@ -337,6 +340,7 @@ impl Startup {
         let identity = self.dir.identity().clone();
         self.control.block_on(async {
             if self.dir.is_initialising() {
+                version::bootstrap(metadata).await?;
                 // The first node lets itself in.
                 let admission = Admission {
                     directory: identity.directory_id,
@@ -503,7 +507,7 @@ impl Startup {
             rack: self.config.rack.clone(),
             directories: vec![identity.directory_id],
             clean_shutdown,
-            features: Vec::new(),
+            features: features::advertised(),
             now: self.clock.now(),
         }
     }

@@ -78,6 +78,7 @@ pub(super) trait Replica {
 
 /// A service's requests on the wire.
 pub(super) trait WireRequest: tarpc::RequestName + Sized + Send + 'static {
+    const NUMBERS: &[u8];
     fn into_parts(self) -> (u8, Call);
     fn from_parts(number: u8, call: Call) -> Option<Self>;
 }
@@ -91,6 +92,7 @@ pub(super) trait WireResponse: Sized + Send + 'static {
 macro_rules! numbered {
     ($request:ident, $response:ident, { $($number:literal => $call:ident,)* }) => {
         impl WireRequest for $request {
+            const NUMBERS: &[u8] = &[$($number),*];
             fn into_parts(self) -> (u8, Call) {
                 match self { $(Self::$call { call } => ($number, call),)* }
             }
@@ -122,6 +124,11 @@ pub(super) trait Outgoing {
 /// What a connection reads.
 pub(super) trait Incoming: Sized {
     fn from_frame(frame: Frame) -> Result<Self, FrameError>;
+
+    /// Whether the frame requests a call that this binary lacks.
+    fn is_unknown_call(_: &Frame) -> bool {
+        false
+    }
 }
 
 impl<R: WireRequest> Outgoing for ClientMessage<R> {
@@ -152,6 +159,10 @@ impl<R: WireRequest> Outgoing for ClientMessage<R> {
 }
 
 impl<R: WireRequest> Incoming for ClientMessage<R> {
+    fn is_unknown_call(frame: &Frame) -> bool {
+        frame.kind == Kind::Request && !R::NUMBERS.contains(&frame.call)
+    }
+
     fn from_frame(frame: Frame) -> Result<Self, FrameError> {
         match frame.kind {
             Kind::Request => {

@@ -6,7 +6,7 @@
 //!
 //! A broken connection is a stream that ends; [`End`] says why.
 
-use super::frame::{Frame, FrameReader, FrameWriter};
+use super::frame::{Frame, FrameReader, FrameWriter, Kind};
 use super::service::{Incoming, Outgoing};
 use crate::limits::{
     RPC_PING_MS, RPC_SILENCE_MS_MAX, RPC_WRITE_QUEUE_BYTES_MAX, RPC_WRITE_STALL_MS_MAX,
@@ -93,6 +93,18 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
     /// Ends the stream at the next look at it.
     fn break_off(&mut self, reason: impl std::fmt::Display, cx: &mut Context<'_>) {
         self.end.set(reason.to_string());
+        cx.waker().wake_by_ref();
+    }
+
+    /// Declines a call of a newer release. Other calls on the connection are unaffected.
+    fn decline_unknown(&mut self, request: &Frame, cx: &mut Context<'_>) {
+        if self.writer.bytes() >= RPC_WRITE_QUEUE_BYTES_MAX {
+            return self.break_off("the peer sends unknown calls and reads no responses", cx);
+        }
+        let (call, id) = (request.call, request.id);
+        let head = format!("call {call} is unknown to this node; upgrade it").into();
+        self.writer.push(Frame { kind: Kind::Declined, call, id, head, ..Frame::ping() });
+        let _ = self.poll_send(cx);
         cx.waker().wake_by_ref();
     }
 
@@ -192,6 +204,10 @@ where
             return Poll::Ready(None);
         }
         match this.poll_frame(cx) {
+            Poll::Ready(Some(frame)) if In::is_unknown_call(&frame) => {
+                this.decline_unknown(&frame, cx);
+                Poll::Pending
+            }
             Poll::Ready(Some(frame)) => match In::from_frame(frame) {
                 Ok(message) => Poll::Ready(Some(Ok(message))),
                 Err(error) => {

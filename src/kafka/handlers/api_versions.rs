@@ -7,6 +7,7 @@ use crate::protocol::messages::api_versions::{
 };
 use crate::protocol::messages::{SERVED, ServedApi};
 use crate::protocol::{ApiKey, ErrorCode, Str};
+use crate::types::version::{FEATURE_NAME, MetadataVersion};
 
 /// Clients since this version can read a supported feature whose lowest level is 0; older Java
 /// clients fail on it and lose the connection (KAFKA-17011).
@@ -79,7 +80,7 @@ fn finalized_feature((name, level): (&str, i16)) -> FinalizedFeatureKey {
 /// Features of which this binary knows levels.
 fn supported_features(version: i16) -> Vec<SupportedFeatureKey> {
     // Name, lowest and highest level.
-    const FEATURES: [(&str, i16, i16); 0] = [];
+    const FEATURES: [(&str, i16, i16); 1] = [(FEATURE_NAME, MetadataVersion::INITIAL.level(), MetadataVersion::LATEST.level())];
     FEATURES
         .iter()
         .filter(|(_, level_min, _)| *level_min > 0 || version >= FEATURES_FROM_ZERO_SINCE)

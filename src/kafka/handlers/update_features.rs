@@ -10,11 +10,12 @@ use crate::protocol::messages::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use crate::protocol::{ErrorCode, Str};
+use crate::types::version::FEATURE_NAME;
 
 /// First version with kinds of changes in place of a flag.
 const KINDS_SINCE: i16 = 1;
-/// First version in which all features change or none, and only one error is reported.
-const ALL_OR_NOTHING_SINCE: i16 = 2;
+/// First version without a result per feature.
+const NO_RESULTS_SINCE: i16 = 2;
 
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
@@ -34,31 +35,14 @@ pub(in crate::kafka) async fn handle(
         return failed(ErrorCode::InvalidRequest, message);
     }
     let image = broker.context.metadata.image();
-    let mut outcomes: Vec<Outcome> =
-        request.feature_updates.iter().map(|row| check(&image, row, call.version)).collect();
-    let all_or_nothing = call.version >= ALL_OR_NOTHING_SINCE;
-    if all_or_nothing && outcomes.iter().all(Result::is_ok) && !request.validate_only {
-        // Nothing may change if one of them cannot.
-        propose(broker, &request, &mut outcomes, true).await;
+    let checked = request.feature_updates.iter().try_for_each(|row| check(&image, row, call.version));
+    // As in Kafka 4, any failure fails the whole request, in every version.
+    let outcome = if checked.is_ok() { propose(broker, &request).await } else { checked };
+    if let Err((code, message)) = outcome {
+        return failed(code, message);
     }
-    if !all_or_nothing || outcomes.iter().all(Result::is_ok) {
-        propose(broker, &request, &mut outcomes, request.validate_only).await;
-    }
-    if all_or_nothing {
-        return match outcomes.into_iter().find_map(Result::err) {
-            Some((code, message)) => failed(code, message),
-            None => UpdateFeaturesResponse::default(),
-        };
-    }
-    let rows = request.feature_updates.into_iter().zip(outcomes).map(|(asked, outcome)| {
-        let (error_code, message) = outcome.err().unzip();
-        UpdatableFeatureResult {
-            feature: asked.feature,
-            error_code: error_code.unwrap_or_default(),
-            error_message: message.map(Str::from),
-            ..Default::default()
-        }
-    });
+    let listed = request.feature_updates.into_iter().filter(|_| call.version < NO_RESULTS_SINCE);
+    let rows = listed.map(|row| UpdatableFeatureResult { feature: row.feature, error_message: None, ..Default::default() });
     UpdateFeaturesResponse { results: rows.collect(), ..Default::default() }
 }
 
@@ -81,10 +65,12 @@ fn check(image: &Image, asked: &FeatureUpdateKey, version: i16) -> Outcome {
     if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&kind) {
         return refuse(ErrorCode::InvalidRequest, format!("there is no kind of upgrade {kind}"));
     }
-    let features = image.state().features();
-    let now = features.into_iter().find(|(name, _)| *name == &*asked.feature);
-    let now = now.map_or(0, |(_, level)| level);
     let (name, wanted) = (&*asked.feature, asked.max_version_level);
+    if name != FEATURE_NAME {
+        let message = format!("feature '{name}' is not supported; the only one is {FEATURE_NAME}");
+        return refuse(ErrorCode::InvalidUpdateVersion, message);
+    }
+    let now = image.state().metadata_version().level();
     if wanted < now && kind == UPGRADE {
         let message =
             format!("feature '{name}' is at {now}; ask for a downgrade to get to {wanted}");
@@ -97,37 +83,15 @@ fn check(image: &Image, asked: &FeatureUpdateKey, version: i16) -> Outcome {
     Ok(())
 }
 
-/// Proposes the changes that were not refused yet, and notes what became of them.
-async fn propose(
-    broker: &Broker,
-    request: &UpdateFeaturesRequest,
-    outcomes: &mut [Outcome],
-    validate_only: bool,
-) {
-    let (mut places, mut levels) = (Vec::new(), Vec::new());
-    for (place, (row, outcome)) in request.feature_updates.iter().zip(&*outcomes).enumerate() {
-        if outcome.is_ok() {
-            places.push(place);
-            levels.push((row.feature.as_str().to_owned(), row.max_version_level.max(0)));
-        }
-    }
-    if levels.is_empty() {
-        return;
-    }
-    let command = Command::UpdateFeatures(UpdateFeatures { levels, validate_only });
-    let results: Vec<Outcome> = match broker.context.metadata.propose(command).await {
-        Ok(Response::UpdateFeatures(results)) => results
-            .into_iter()
-            .map(|result| {
-                result.map_err(|refusal| (errors::refusal_code(refusal.kind), refusal.message))
-            })
-            .collect(),
+async fn propose(broker: &Broker, request: &UpdateFeaturesRequest) -> Outcome {
+    let level = |row: &FeatureUpdateKey| (row.feature.as_str().to_owned(), row.max_version_level);
+    let levels = request.feature_updates.iter().map(level).collect();
+    let update = UpdateFeatures { levels, validate_only: request.validate_only };
+    match broker.context.metadata.propose(Command::UpdateFeatures(update)).await {
+        Ok(Response::UpdateFeatures(results)) => results.into_iter().try_for_each(|result| {
+            result.map_err(|refusal| (errors::refusal_code(refusal.kind), refusal.message))
+        }),
         Ok(other) => unreachable!("UpdateFeatures was answered with {other:?}"),
-        Err(error) => {
-            vec![Err((errors::metadata_code(&error), error.to_string())); places.len()]
-        }
-    };
-    for (place, result) in places.into_iter().zip(results) {
-        outcomes[place] = result;
+        Err(error) => Err((errors::metadata_code(&error), error.to_string())),
     }
 }

@@ -100,6 +100,8 @@ pub(crate) enum ControlCall {
     TakenUp {
         applied_count: u64,
     },
+    /// Needs `Feature::MetadataDigest`.
+    Digest,
 }
 
 /// The answer to a [`ControlCall`], in kind.
@@ -119,6 +121,8 @@ pub(crate) enum ControlAnswer {
     Quorum(Quorum),
     Failed(Failure),
     TakenUp,
+    /// The digest of the controller's state after so many entries.
+    Digest { applied_count: u64, digest: u64 },
 }
 
 impl ControlAnswer {

@@ -14,6 +14,7 @@ mod messages;
 mod quorum;
 mod service;
 mod shell;
+mod validator;
 
 pub use messages::{
     Admission, Admitted, Heartbeat, HeartbeatAnswer, Quorum, Replica as QuorumReplica,

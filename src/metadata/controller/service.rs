@@ -9,11 +9,11 @@ use super::super::{ControllerOptions, Error};
 use super::messages::{Admission, Admitted, ControlAnswer, ControlCall, Failure};
 use super::quorum;
 use super::shell::{Message, Reply, Shell};
+use super::validator::Validator;
 use crate::env::clock::Clock;
 use crate::env::spawn;
 use crate::limits::{
     CLOCK_DIFFERENCE_MS_MAX, CONTROL_CALL_MS_MAX, CONTROLLER_QUEUE_MAX,
-    METADATA_PROPOSAL_TIMEOUT_MS,
 };
 use crate::types::{IncarnationId, NodeId};
 use std::sync::Arc;
@@ -27,6 +27,7 @@ pub(in crate::metadata) struct Service {
     contacts: Arc<Contacts>,
     clock: Arc<dyn Clock>,
     shell: mpsc::Sender<Message>,
+    validator: Validator,
 }
 
 impl Service {
@@ -42,7 +43,7 @@ impl Service {
         let (shell, messages) = mpsc::channel(CONTROLLER_QUEUE_MAX);
         let task = Shell { proposer: Arc::clone(&proposer), peers, options, messages };
         spawn::spawn("controller", task.run());
-        Self { proposer, contacts, clock, shell }
+        Self { proposer, contacts, clock, shell, validator: Validator::default() }
     }
 
     /// The connections of a process were closed or reset.
@@ -67,10 +68,15 @@ impl Service {
     async fn act(&self, call: ControlCall) -> Result<ControlAnswer, Error> {
         match call {
             ControlCall::Propose(command) => {
-                let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-                let written = self.proposer.write(command, within).await?;
+                let written = self.validator.propose(&self.proposer, command).await?;
                 let (response, applied_count) = (written.response, written.applied_count);
                 Ok(ControlAnswer::Proposed { response, applied_count })
+            }
+            ControlCall::Digest if !self.proposer.leads() => Err(self.proposer.not_controller()),
+            ControlCall::Digest => {
+                let image = self.proposer.publisher.image();
+                let (applied_count, digest) = (image.applied_count(), image.digest().await?);
+                Ok(ControlAnswer::Digest { applied_count, digest })
             }
             ControlCall::Quorum => {
                 let quorum = quorum::describe(&self.proposer, &self.contacts, self.clock.now());

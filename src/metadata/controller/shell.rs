@@ -10,7 +10,7 @@
 //! Must never: decide by the wall clock.
 
 use super::super::liveness::{
-    Beat, BrokerView, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
+    Beat, BrokerView, Fitness, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
 };
 use super::super::peers::Peers;
 use super::super::proposer::Proposer;
@@ -211,6 +211,7 @@ struct Work {
     /// Zero of the time that `liveness` is told.
     began: Instant,
     liveness: Liveness,
+    fitness: Fitness,
     image: Arc<Image>,
     /// What is to be proposed next, and whether a proposal is under way.
     fencing: BTreeMap<NodeId, FencingChange>,
@@ -243,6 +244,7 @@ impl Work {
             session_ms: options.session_timeout_ms,
             began: Instant::now(),
             liveness: Liveness::new(config),
+            fitness: Fitness::default(),
             image: Arc::clone(image),
             fencing: BTreeMap::new(),
             proposing: false,
@@ -268,7 +270,11 @@ impl Work {
         for output in self.liveness.step(self.now_ms(), input) {
             match output {
                 Output::Fence { node_id, broker_epoch, reason } => {
-                    tracing::info!(node = %node_id, ?reason, "fencing a broker");
+                    if self.fitness.is_stalled(node_id) {
+                        tracing::warn!(node = %node_id, "fencing a broker that stopped applying metadata");
+                    } else {
+                        tracing::info!(node = %node_id, ?reason, "fencing a broker");
+                    }
                     self.fence(node_id, broker_epoch, |change| change.fenced = true);
                 }
                 Output::Unfence { node_id, broker_epoch } => {
@@ -385,19 +391,47 @@ impl Work {
 
     fn heartbeat(&mut self, heartbeat: Heartbeat) -> HeartbeatAnswer {
         let (node_id, broker_epoch) = (heartbeat.node_id, heartbeat.broker_epoch);
-        self.step(Input::Heartbeat(Beat {
+        let demoted = self.take_beat(Beat {
             node_id,
             broker_epoch,
             incarnation: heartbeat.incarnation,
             applied_index: heartbeat.applied_count.saturating_sub(1),
             ready: heartbeat.ready,
             wants_shutdown: heartbeat.wants_shutdown,
-        }));
+        });
         let answer = self.liveness.answer(node_id, broker_epoch);
         if answer.unknown {
             return HeartbeatAnswer::RegisterAgain;
         }
-        HeartbeatAnswer::Known { fenced: answer.fenced, may_stop: answer.shutdown_granted }
+        HeartbeatAnswer::Known { fenced: answer.fenced, may_stop: answer.shutdown_granted || demoted }
+    }
+
+    /// Passes a heartbeat to `fitness` and `liveness`. Returns whether the broker is demoted.
+    fn take_beat(&mut self, mut beat: Beat) -> bool {
+        let (node, image) = (beat.node_id, Arc::clone(&self.image));
+        let current = image.broker(node).filter(|broker| broker.epoch == beat.broker_epoch);
+        let Some(broker) = current.filter(|_| !beat.wants_shutdown) else {
+            self.step(Input::Heartbeat(beat));
+            return false;
+        };
+        let applied_index = self.proposer.publisher.image().applied_count().saturating_sub(1);
+        self.fitness.observe(self.now_ms(), &beat, applied_index);
+        // A stalled broker's session is left to expire, and it stays fenced until it moves.
+        let stalled = self.fitness.is_stalled(node);
+        if !stalled || broker.fenced {
+            beat.ready &= !stalled;
+            self.step(Input::Heartbeat(beat));
+        }
+        // A change built on the image would undo the one in flight.
+        if !broker.fenced && !self.proposing {
+            let demoted = self.fitness.demotes(image.state(), node);
+            if demoted != broker.in_controlled_shutdown {
+                tracing::info!(%node, demoted, "the disk condition of a broker changed");
+                self.fence(node, broker.epoch, |change| change.in_controlled_shutdown = demoted);
+                self.propose_fencing();
+            }
+        }
+        broker.in_controlled_shutdown
     }
 
     /// Registers a broker, unless another process with its id lives.
@@ -480,6 +514,10 @@ async fn write_registration(
     let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
     let written = proposer.write(Command::RegisterBroker(command), within).await?;
     match written.response {
+        // A binary that is too old cannot apply the log, so it must not wait for that.
+        Response::RegisterBroker(Err(refusal)) if refusal.kind == RefusalKind::UnsupportedVersion => {
+            Ok((Err(refusal), 0))
+        }
         Response::RegisterBroker(outcome) => Ok((outcome, written.applied_count)),
         other => unreachable!("invariant: RegisterBroker is answered in kind, not {other:?}"),
     }

@@ -12,10 +12,12 @@
 //! Must never: read a clock, or decide anything about safety. A wrong guess here costs
 //! availability, never data.
 
+mod fitness;
 mod sessions;
 
 use crate::types::{BrokerEpoch, IncarnationId, NodeId};
 
+pub(crate) use fitness::Fitness;
 pub use sessions::Liveness;
 
 /// How patient the controller is.

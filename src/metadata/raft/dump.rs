@@ -1,6 +1,7 @@
 //! What the files of a member hold, for people: see `purlin log dump`.
 
 use super::super::state::codec;
+use super::super::state::proposal::Proposal;
 use super::checked_file;
 use super::types::Entry;
 use super::{entry, snapshots, vote};
@@ -65,7 +66,8 @@ pub fn describe_entry(value: &[u8]) -> Result<String, String> {
     let entry: Entry = codec::decode(entry::VERSION, value).map_err(|error| error.to_string())?;
     Ok(match entry.payload {
         EntryPayload::Blank => "blank: a new term began".to_owned(),
-        EntryPayload::Normal(command) => format!("{command:?}"),
+        EntryPayload::Normal(Proposal::Command(command)) => format!("{command:?}"),
+        EntryPayload::Normal(Proposal::Extension(command)) => format!("{command:?}"),
         EntryPayload::Membership(membership) => format!("{membership:?}"),
     })
 }

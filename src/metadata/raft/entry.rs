@@ -95,7 +95,7 @@ mod tests {
         let members = Membership::new(vec![[1u64, 2].into()], None);
         let payloads = [
             EntryPayload::Blank,
-            EntryPayload::Normal(command()),
+            EntryPayload::Normal(command().into()),
             EntryPayload::Membership(members),
         ];
         let entries: Vec<Entry> =
@@ -126,7 +126,7 @@ mod tests {
     /// The format of version 2. If this fails, old data directories can no longer be read.
     #[test]
     fn golden_bytes_of_an_entry() {
-        let batch = encode(&entry(2, EntryPayload::Normal(command())), TimestampMs(5));
+        let batch = encode(&entry(2, EntryPayload::Normal(command().into())), TimestampMs(5));
         let batch = batch.expect("fits");
         assert_eq!(
             batch[BatchHeader::SIZE..].escape_ascii().to_string(),

@@ -3,7 +3,7 @@
 //! The applied state lives in memory; the store is told of every step, and follows.
 
 use super::super::publisher::Publisher;
-use super::super::state::{self, Delta, Response};
+use super::super::state::{Delta, Response};
 use super::room::Room;
 use super::snapshots::{self, Snapshots};
 use super::store::{Applied, Step, StoreWriter};
@@ -73,8 +73,8 @@ fn apply_entry(applied: &mut Applied, entry: Entry, delta: &mut Delta) -> Respon
     applied.last = Some(entry.log_id);
     match entry.payload {
         EntryPayload::Blank => Response::Nothing,
-        EntryPayload::Normal(command) => {
-            state::apply(&mut applied.state, entry.log_id.index, command, delta)
+        EntryPayload::Normal(proposal) => {
+            proposal.apply(&mut applied.state, entry.log_id.index, delta)
         }
         EntryPayload::Membership(membership) => {
             applied.membership = StoredMembership::new(Some(entry.log_id), membership);

@@ -1,6 +1,7 @@
 //! openraft's type parameters, filled in.
 
-use super::super::state::{Command, Response};
+use super::super::state::Response;
+use super::super::state::proposal::Proposal;
 use crate::types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::io::Cursor;
@@ -8,7 +9,7 @@ use std::io::Cursor;
 openraft::declare_raft_types!(
     /// The metadata group.
     pub(crate) TypeConfig:
-        D = Command,
+        D = Proposal,
         R = Response,
         NodeId = u64,
         Node = Peer,

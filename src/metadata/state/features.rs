@@ -5,6 +5,69 @@ use super::delta::Delta;
 use super::model::State;
 use super::response::{Refusal, RefusalKind};
 use crate::limits::FEATURES_MAX;
+use crate::types::NodeId;
+use crate::types::version::{FEATURE_NAME, MetadataVersion};
+use std::ops::RangeInclusive;
+
+/// A registration holds one level per name, so the low end of the range has a name of its own.
+const MINIMUM_NAME: &str = "purlin.metadata.version.min";
+
+/// The features that this binary registers with.
+pub(crate) fn advertised() -> Vec<(String, i16)> {
+    vec![
+        (FEATURE_NAME.to_owned(), MetadataVersion::LATEST.level()),
+        (MINIMUM_NAME.to_owned(), MetadataVersion::INITIAL.level()),
+    ]
+}
+
+/// The metadata versions that a node advertised when it last registered, if it ever did.
+pub(crate) fn supported_by(state: &State, node: NodeId) -> Option<RangeInclusive<MetadataVersion>> {
+    let broker = state.broker(node)?;
+    let level = |name: &str| {
+        let found = broker.features.iter().find(|(known, _)| known == name);
+        found.map_or(MetadataVersion::INITIAL, |(_, level)| MetadataVersion(*level))
+    };
+    Some(level(MINIMUM_NAME)..=level(FEATURE_NAME))
+}
+
+/// The update that finalises a metadata version.
+pub(crate) fn finalize(version: MetadataVersion) -> UpdateFeatures {
+    UpdateFeatures { levels: vec![(FEATURE_NAME.to_owned(), version.level())], validate_only: false }
+}
+
+/// The controller's check before it proposes a change of the metadata version.
+pub(crate) fn check_upgrade(state: &State, command: &UpdateFeatures) -> Result<(), Refusal> {
+    let refuse = |message: String| Err(Refusal::new(RefusalKind::InvalidUpdateVersion, message));
+    let current = state.metadata_version();
+    for (_, level) in command.levels.iter().filter(|(name, _)| name == FEATURE_NAME) {
+        let target = MetadataVersion(*level);
+        if target < current {
+            return refuse(format!("metadata version {current} is final and cannot be lowered"));
+        }
+        // Storing level 1 would lock out the first release, which advertises no level.
+        if target == MetadataVersion::INITIAL {
+            return refuse(format!("the cluster is at metadata version {current} already"));
+        }
+        if target == current {
+            continue;
+        }
+        for id in state.nodes().filter(|node| !node.removed).map(|node| node.id) {
+            let Some(range) = supported_by(state, id) else {
+                return refuse(format!(
+                    "node {id} has not finished joining; start it, or run `purlin node remove {id}`"
+                ));
+            };
+            if !range.contains(&target) {
+                return refuse(format!(
+                    "node {id} supports metadata versions {} to {}, not {target}; upgrade it first",
+                    range.start(),
+                    range.end()
+                ));
+            }
+        }
+    }
+    Ok(())
+}
 
 /// Moves feature levels, each on its own.
 pub(super) fn update(

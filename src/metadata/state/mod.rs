@@ -18,7 +18,7 @@ pub mod configs;
 mod delta;
 mod election;
 mod elections;
-mod features;
+pub(crate) mod features;
 mod isr;
 mod model;
 mod nodes;
@@ -26,11 +26,13 @@ mod partitions;
 mod placement;
 pub mod plan;
 mod producer_ids;
+pub(crate) mod proposal;
 mod reassignments;
 pub mod record;
 mod response;
 mod sweep;
 mod topics;
+pub(crate) mod validated;
 
 pub use command::{
     AdmitNode, AllocateProducerIds, AlterConfigs, AlterPartitions, AlterReassignments,

@@ -52,6 +52,11 @@ fn create_one(state: &mut State, more: MorePartitions, delta: &mut Delta) -> Res
         ));
     };
     let added = added_partitions(state, &topic, &more)?;
+    append(state, &topic, added, delta);
+    Ok(())
+}
+
+pub(super) fn append(state: &mut State, topic: &Topic, added: Vec<Partition>, delta: &mut Delta) {
     let first = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
     let indexes: Vec<PartitionIndex> = (first..).take(added.len()).map(PartitionIndex).collect();
     state.partition_count += added.len();
@@ -61,7 +66,6 @@ fn create_one(state: &mut State, more: MorePartitions, delta: &mut Delta) -> Res
         }
     }
     delta.change_partitions(topic.id, indexes);
-    Ok(())
 }
 
 fn added_partitions(
@@ -136,11 +140,22 @@ fn assigned(
             assignments.len()
         )));
     }
+    on_replicas(state, assignments, first, Some(factor))
+}
+
+/// New partitions on the given replicas, numbered from `first`.
+pub(super) fn on_replicas(
+    state: &State,
+    assignments: &[Vec<NodeId>],
+    first: usize,
+    factor: Option<usize>,
+) -> Result<Vec<Partition>, Refusal> {
+    let refuse = |message: String| Refusal::new(RefusalKind::InvalidReplicaAssignment, message);
     let standings = Standings::of(state);
     (first..)
         .zip(assignments)
         .map(|(index, replicas)| {
-            check_assignment(state, replicas, Some(factor))?;
+            check_assignment(state, replicas, factor)?;
             election::new_partition(replicas.clone(), &standings).ok_or_else(|| {
                 refuse(format!(
                     "no broker among the replicas given for partition {index} is active"

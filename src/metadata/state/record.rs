@@ -203,6 +203,13 @@ pub fn fingerprint(key: &[u8], value: &[u8]) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
+/// The sum of all records' fingerprints: equal on nodes that applied the same entries alike.
+pub(crate) fn digest(state: &State) -> u64 {
+    let mut sum = 0u64;
+    visit(state, |key, value| sum = sum.wrapping_add(fingerprint(&key, &value)));
+    sum
+}
+
 /// Puts a state together from records in any order.
 #[derive(Debug, Default)]
 pub struct Loader {

@@ -87,7 +87,7 @@ fn create_one(
             format!("the cluster has {TOPICS_MAX} topics, and may not have more"),
         ));
     }
-    let configs = check_configs(&name, &new.configs)?;
+    let configs = check_configs(state, &name, &new.configs)?;
     let partitions = if new.assignments.is_empty() {
         placed_partitions(state, &new, defaults)?
     } else {
@@ -128,6 +128,12 @@ fn check_name(state: &State, text: &str) -> Result<TopicName, Refusal> {
     }
     let name = TopicName::new(text)
         .map_err(|error| Refusal::new(RefusalKind::InvalidTopic, error.to_string()))?;
+    check_name_is_free(state, &name)?;
+    Ok(name)
+}
+
+pub(super) fn check_name_is_free(state: &State, name: &TopicName) -> Result<(), Refusal> {
+    let text = name.as_str();
     if state.topic_by_name(text).is_some() {
         return Err(Refusal::new(
             RefusalKind::TopicExists,
@@ -140,10 +146,11 @@ fn check_name(state: &State, text: &str) -> Result<TopicName, Refusal> {
             format!("topic '{text}' differs from topic '{other}' only in '.' and '_'"),
         ));
     }
-    Ok(name)
+    Ok(())
 }
 
 fn check_configs(
+    state: &State,
     name: &TopicName,
     given: &[(String, Option<String>)],
 ) -> Result<ConfigMap, Refusal> {
@@ -156,7 +163,7 @@ fn check_configs(
         ));
     }
     let change = ConfigChange::Replace(given.to_vec());
-    configs::changed(&ConfigResource::Topic(name.clone()), &ConfigMap::new(), &change)
+    configs::changed(state.metadata_version(), &ConfigResource::Topic(name.clone()), &ConfigMap::new(), &change)
 }
 
 fn placed_partitions(

@@ -4,11 +4,13 @@ use super::super::command::{AlterConfigs, ConfigChange, ConfigOp, ConfigOpKind};
 use super::super::delta::Delta;
 use super::super::model::{ConfigMap, State};
 use super::super::response::{Refusal, RefusalKind};
+use super::super::validated::{ConfigUpdate, conflict};
 use super::definition::{ConfigDef, ConfigKind, Dynamic};
 use super::effective::{broker_definition, topic_definition};
 use super::shared::SHARED;
-use super::{ConfigResource, effects, value};
+use super::{ConfigResource, GATED, effects, value};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
+use crate::types::version::MetadataVersion;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -45,11 +47,32 @@ pub(in super::super) fn alter(
             }
         }));
     }
-    effects::carry_out(&before, state, &command.resources, delta);
+    effects::carry_out(&before, state, command.resources.iter().map(|item| &item.resource), delta);
     results
 }
 
-fn store(state: &mut State, resource: &ConfigResource, configs: ConfigMap, delta: &mut Delta) {
+/// Stores configs that the controller has validated.
+pub(in super::super) fn set(
+    state: &mut State,
+    updates: &[ConfigUpdate],
+    delta: &mut Delta,
+) -> Vec<Result<(), Refusal>> {
+    let previous = state.clone();
+    let set_one = |ConfigUpdate { resource, before, after }: &ConfigUpdate| {
+        check_exists(state, resource)?;
+        if state.configs(resource).unwrap_or(&ConfigMap::new()) != before {
+            return Err(conflict(&resource.to_string()));
+        }
+        effects::check_caching(state, resource, after)?;
+        store(state, resource, after.clone(), delta);
+        Ok(())
+    };
+    let results = updates.iter().map(set_one).collect();
+    effects::carry_out(&previous, state, updates.iter().map(|update| &update.resource), delta);
+    results
+}
+
+pub(in super::super) fn store(state: &mut State, resource: &ConfigResource, configs: ConfigMap, delta: &mut Delta) {
     let before = state.configs(resource);
     if before.map_or(configs.is_empty(), |before| *before == configs) {
         return;
@@ -69,8 +92,12 @@ fn altered(
 ) -> Result<ConfigMap, Refusal> {
     let empty = ConfigMap::new();
     let current = state.configs(resource).unwrap_or(&empty);
-    let configs = changed(resource, current, change)?;
+    let configs = changed(state.metadata_version(), resource, current, change)?;
     // As in Kafka, what is wrong with the configs is reported before what is wrong with the name.
+    check_exists(state, resource).map(|()| configs)
+}
+
+fn check_exists(state: &State, resource: &ConfigResource) -> Result<(), Refusal> {
     match resource {
         ConfigResource::Topic(name) if state.topic_by_name(name.as_str()).is_none() => {
             Err(Refusal::new(RefusalKind::UnknownTopic, format!("there is no topic '{name}'")))
@@ -79,12 +106,13 @@ fn altered(
             RefusalKind::BrokerNotRegistered,
             format!("broker {id} is not registered"),
         )),
-        _ => Ok(configs),
+        _ => Ok(()),
     }
 }
 
 /// What is set after a change; refused as a whole if any part of it is wrong.
 pub(in super::super) fn changed(
+    version: MetadataVersion,
     resource: &ConfigResource,
     current: &ConfigMap,
     change: &ConfigChange,
@@ -110,6 +138,10 @@ pub(in super::super) fn changed(
     for (name, value) in &next {
         if current.get(name) != Some(value) {
             check_value(resource, name, value)?;
+            if let Some((_, feature)) = GATED.iter().find(|(gated, _)| gated == name) {
+                let enabled = version.require(*feature, name);
+                enabled.map_err(|message| Refusal::new(RefusalKind::InvalidConfig, message))?;
+            }
         }
     }
     check_together(resource, &next)?;

@@ -1,6 +1,5 @@
 //! What a change of configs does to partitions, in the same command.
 
-use super::super::command::ConfigAlteration;
 use super::super::delta::Delta;
 use super::super::election::{Standings, insync_min};
 use super::super::model::{ConfigMap, Partition, State, Topic};
@@ -20,15 +19,14 @@ use crate::types::NodeId;
 ///   the ELR now. (Where nobody leads the change is refused: [`check_caching`].) Those that live
 ///   sync at once.
 /// - `purlin.drain` moves leaderships away.
-pub(super) fn carry_out(
+pub(super) fn carry_out<'a>(
     before: &State,
     state: &mut State,
-    changed: &[ConfigAlteration],
+    changed: impl Iterator<Item = &'a ConfigResource>,
     delta: &mut Delta,
 ) {
     let mut drain = false;
-    for alteration in changed {
-        let resource = &alteration.resource;
+    for resource in changed {
         if before.configs(resource) == state.configs(resource) {
             continue;
         }

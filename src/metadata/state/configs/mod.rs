@@ -9,7 +9,7 @@ mod shared;
 mod topic;
 mod value;
 
-pub(super) use change::{alter, changed};
+pub(super) use change::{alter, changed, set, store};
 
 pub use broker::BROKER_CONFIGS;
 pub use definition::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
@@ -17,6 +17,7 @@ pub use effective::{ConfigEntry, ConfigLayers, ConfigSource, ConfigSynonymValue,
 pub use shared::SharedConfig;
 pub use topic::{TOPIC_CONFIGS, TopicConfig};
 
+use crate::types::version::Feature;
 use crate::types::{NodeId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -26,6 +27,13 @@ pub const DRAIN: &str = "purlin.drain";
 
 /// The broker config that says which release a broker runs; set by the broker itself.
 pub const VERSION: &str = "purlin.version";
+
+/// The broker config that says when a disk counts as hung.
+pub(crate) const DISK_TIMEOUT: &str = "purlin.disk.timeout.ms";
+
+/// Configs that can be stored in the metadata only from a later version on. An older binary would
+/// reject the command that sets one.
+pub(super) const GATED: &[(&str, Feature)] = &[(DISK_TIMEOUT, Feature::DiskDemotion)];
 
 /// Whose configs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

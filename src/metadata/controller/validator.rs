@@ -1,0 +1,65 @@
+//! Validates clients' commands against the controller's current state, then proposes them.
+
+use super::super::Error;
+use super::super::proposer::{Proposer, Written};
+use super::super::state::{Command, Response, features, validated};
+use crate::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+const TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+
+/// Serialises validated commands, so that each sees the effect of those before it.
+#[derive(Debug, Default)]
+pub(super) struct Validator(Mutex<()>);
+
+impl Validator {
+    pub(super) async fn propose(
+        &self,
+        proposer: &Proposer,
+        command: Command,
+    ) -> Result<Written, Error> {
+        let validates = matches!(command, Command::UpdateFeatures(_))
+            || validated::needs_validation(proposer.publisher.image().state(), &command);
+        if !validates {
+            return proposer.write(command, TIMEOUT).await;
+        }
+        let written = timeout(TIMEOUT, self.validate_and_write(proposer, command)).await;
+        written.map_err(|_| Error::Timeout(METADATA_PROPOSAL_TIMEOUT_MS))?
+    }
+
+    async fn validate_and_write(
+        &self,
+        proposer: &Proposer,
+        command: Command,
+    ) -> Result<Written, Error> {
+        let _turn = while_leading(proposer, self.0.lock()).await?;
+        // A new leader's state lags its log.
+        let log_end = proposer.log.last().map_or(0, |last| last.index + 1);
+        while_leading(proposer, proposer.publisher.wait_applied(log_end)).await?;
+        let image = proposer.publisher.image();
+        if let Command::UpdateFeatures(update) = &command {
+            let Err(refusal) = features::check_upgrade(image.state(), update) else {
+                return proposer.write(command, TIMEOUT).await;
+            };
+            let response = Response::UpdateFeatures(vec![Err(refusal); update.levels.len()]);
+            return Ok(Written { response, applied_count: image.applied_count() });
+        }
+        // An entry without accepted items is committed too: it proves that the state was current.
+        let (entry, response) = validated::validate(image.state(), &command);
+        let written = proposer.write(entry, TIMEOUT).await?;
+        Ok(Written { response: validated::with_conflicts(response, written.response), ..written })
+    }
+}
+
+/// Waits, unless this node stops leading first. The caller may then retry elsewhere.
+async fn while_leading<T>(proposer: &Proposer, wait: impl Future<Output = T>) -> Result<T, Error> {
+    let mut wait = std::pin::pin!(wait);
+    while proposer.leads() {
+        if let Ok(value) = timeout(Duration::from_millis(CONTROL_RETRY_MS), &mut wait).await {
+            return Ok(value);
+        }
+    }
+    Err(proposer.not_controller())
+}

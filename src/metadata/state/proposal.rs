@@ -1,0 +1,114 @@
+//! The payload of a Raft entry: a released [`Command`], or an [`Extension`] of a later version.
+//!
+//! `Command` is public and exhaustive, so it cannot grow. A `Proposal` encodes it byte for byte as
+//! before, and puts extensions under one variant index that `Command` does not use.
+
+use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate};
+use super::{Command, Delta, Response, State};
+use crate::types::version::Feature;
+use serde::de::value::{EnumAccessDeserializer, U32Deserializer};
+use serde::de::{DeserializeSeed, EnumAccess, VariantAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::fmt;
+
+const EXTENSION_INDEX: u32 = 128;
+
+/// One change to the metadata.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Proposal {
+    Command(Command),
+    Extension(Extension),
+}
+
+/// Commands added after metadata version 1. The order of variants and fields is the stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Extension {
+    AddTopics(Vec<AddedTopic>),
+    AddPartitions(Vec<AddedPartitions>),
+    SetConfigs(Vec<ConfigUpdate>),
+}
+
+impl Proposal {
+    /// The feature that must be enabled before this is proposed.
+    pub(crate) fn feature(&self) -> Option<Feature> {
+        let Self::Extension(extension) = self else { return None };
+        Some(match extension {
+            Extension::AddTopics(_) | Extension::AddPartitions(_) | Extension::SetConfigs(_) => {
+                Feature::ValidatedCommands
+            }
+        })
+    }
+
+    /// As [`super::apply`]. An extension responds with one outcome per item, in the shape of
+    /// [`Response::AlterConfigs`].
+    pub(crate) fn apply(self, state: &mut State, index: u64, delta: &mut Delta) -> Response {
+        let extension = match self {
+            Self::Command(command) => return super::apply(state, index, command, delta),
+            Self::Extension(extension) => extension,
+        };
+        Response::AlterConfigs(match extension {
+            Extension::AddTopics(topics) => validated::add_topics(state, topics, delta),
+            Extension::AddPartitions(topics) => validated::add_partitions(state, &topics, delta),
+            Extension::SetConfigs(updates) => super::configs::set(state, &updates, delta),
+        })
+    }
+}
+
+impl From<Command> for Proposal {
+    fn from(command: Command) -> Self {
+        Self::Command(command)
+    }
+}
+
+impl From<Extension> for Proposal {
+    fn from(extension: Extension) -> Self {
+        Self::Extension(extension)
+    }
+}
+
+impl Serialize for Proposal {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Command(command) => command.serialize(serializer),
+            Self::Extension(inner) => {
+                serializer.serialize_newtype_variant("Proposal", EXTENSION_INDEX, "Extension", inner)
+            }
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Proposal {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_enum("Proposal", &[], ProposalVisitor)
+    }
+}
+
+struct ProposalVisitor;
+
+impl<'de> Visitor<'de> for ProposalVisitor {
+    type Value = Proposal;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a metadata command")
+    }
+
+    fn visit_enum<A: EnumAccess<'de>>(self, data: A) -> Result<Proposal, A::Error> {
+        let (index, body) = data.variant::<u32>()?;
+        if index == EXTENSION_INDEX {
+            return body.newtype_variant().map(Proposal::Extension);
+        }
+        Command::deserialize(EnumAccessDeserializer::new(Peeked(index, body))).map(Into::into)
+    }
+}
+
+/// An enum whose variant index has been read already.
+struct Peeked<V>(u32, V);
+
+impl<'de, V: VariantAccess<'de>> EnumAccess<'de> for Peeked<V> {
+    type Error = V::Error;
+    type Variant = V;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, V), V::Error> {
+        Ok((seed.deserialize(U32Deserializer::<V::Error>::new(self.0))?, self.1))
+    }
+}

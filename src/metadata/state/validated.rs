@@ -1,0 +1,155 @@
+//! Commands that the controller validates before it proposes them.
+//!
+//! Known config keys, limits and placement change between releases, so only [`validate`] runs
+//! them. The log holds the outcome, and applying it checks nothing but conflicts.
+
+use super::configs::ConfigResource;
+use super::proposal::Extension;
+use super::{Command, ConfigMap, Delta, Refusal, RefusalKind, Response, State, Topic};
+use super::{partitions, topics};
+use crate::types::version::Feature;
+use crate::types::{NodeId, TimestampMs, TopicId, TopicName};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// A new topic, with its replicas by partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AddedTopic {
+    pub(super) name: TopicName,
+    pub(super) id: TopicId,
+    pub(super) created_at: TimestampMs,
+    pub(super) replicas: Vec<Vec<NodeId>>,
+    pub(super) configs: ConfigMap,
+}
+
+/// New partitions of a topic, numbered from `first`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AddedPartitions {
+    topic: TopicId,
+    first: usize,
+    replicas: Vec<Vec<NodeId>>,
+}
+
+/// A compare-and-set of all configs of one resource.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ConfigUpdate {
+    pub(super) resource: ConfigResource,
+    pub(super) before: ConfigMap,
+    pub(super) after: ConfigMap,
+}
+
+/// Whether this command goes through [`validate`].
+pub(crate) fn needs_validation(state: &State, command: &Command) -> bool {
+    state.metadata_version().supports(Feature::ValidatedCommands)
+        && matches!(
+            command,
+            Command::CreateTopics(_) | Command::CreatePartitions(_) | Command::AlterConfigs(_)
+        )
+}
+
+/// Runs a command that [`needs_validation`] on a copy of the state. Returns the entry that holds
+/// its accepted items, and the response that is due unless they conflict.
+pub(crate) fn validate(state: &State, command: &Command) -> (Extension, Response) {
+    let mut after = state.clone();
+    let response = super::apply(&mut after, 0, command.clone(), &mut Delta::default());
+    let configs = |state: &State, resource: &ConfigResource| {
+        state.configs(resource).cloned().unwrap_or_default()
+    };
+    let replicas = |topic: &Topic, first: usize| {
+        topic.partitions().skip(first).map(|(_, partition)| partition.replicas.clone()).collect()
+    };
+    let extension = match (command, &response) {
+        (Command::CreateTopics(command), Response::CreateTopics(results)) => {
+            let accepted = results.iter().filter(|r| r.outcome.is_ok() && !command.validate_only);
+            let topics = accepted.filter_map(|result| after.topic_by_name(&result.name));
+            let added = topics.map(|topic| AddedTopic {
+                name: topic.name.clone(),
+                id: topic.id,
+                created_at: topic.created_at,
+                replicas: replicas(topic, 0),
+                configs: configs(&after, &ConfigResource::Topic(topic.name.clone())),
+            });
+            Extension::AddTopics(added.collect())
+        }
+        (Command::CreatePartitions(command), Response::CreatePartitions(results)) => {
+            let accepted = results.iter().filter(|r| r.outcome.is_ok() && !command.validate_only);
+            let added = accepted.filter_map(|result| {
+                let first = state.topic_by_name(&result.name)?.partition_count();
+                let topic = after.topic_by_name(&result.name)?;
+                Some(AddedPartitions { topic: topic.id, first, replicas: replicas(topic, first) })
+            });
+            Extension::AddPartitions(added.collect())
+        }
+        (Command::AlterConfigs(command), Response::AlterConfigs(results)) => {
+            let all = command.resources.iter().zip(results);
+            let accepted = all.filter(|(_, result)| result.is_ok() && !command.validate_only);
+            let updates = accepted.map(|(item, _)| ConfigUpdate {
+                resource: item.resource.clone(),
+                before: configs(state, &item.resource),
+                after: configs(&after, &item.resource),
+            });
+            Extension::SetConfigs(updates.collect())
+        }
+        _ => unreachable!("invariant: only commands that need validation are validated"),
+    };
+    (extension, response)
+}
+
+/// Folds the conflicts that applying found into the response of [`validate`].
+pub(crate) fn with_conflicts(mut response: Response, applied: Response) -> Response {
+    fn fold<'a, T: 'a>(items: impl Iterator<Item = &'a mut Result<T, Refusal>>, applied: Response) {
+        let Response::AlterConfigs(outcomes) = applied else { return };
+        for (item, outcome) in items.filter(|item| item.is_ok()).zip(outcomes) {
+            if let Err(conflict) = outcome {
+                *item = Err(conflict);
+            }
+        }
+    }
+    match &mut response {
+        Response::CreateTopics(all) => fold(all.iter_mut().map(|r| &mut r.outcome), applied),
+        Response::CreatePartitions(all) => fold(all.iter_mut().map(|r| &mut r.outcome), applied),
+        Response::AlterConfigs(all) => fold(all.iter_mut(), applied),
+        _ => {}
+    }
+    response
+}
+
+pub(super) fn add_topics(
+    state: &mut State,
+    added: Vec<AddedTopic>,
+    delta: &mut Delta,
+) -> Vec<Result<(), Refusal>> {
+    let add = |AddedTopic { name, id, created_at, replicas, configs }| {
+        topics::check_name_is_free(state, &name)?;
+        if state.topic_by_id(id).is_some() {
+            return Err(conflict(&format!("topic id {id}")));
+        }
+        let partitions = partitions::on_replicas(state, &replicas, 0, None)?;
+        let partitions = partitions.into_iter().map(Arc::new).collect();
+        let resource = ConfigResource::Topic(name.clone());
+        topics::insert(state, Topic { name, id, created_at, partitions });
+        delta.create_topic(id);
+        super::configs::store(state, &resource, configs, delta);
+        Ok(())
+    };
+    added.into_iter().map(add).collect()
+}
+
+pub(super) fn add_partitions(
+    state: &mut State,
+    added: &[AddedPartitions],
+    delta: &mut Delta,
+) -> Vec<Result<(), Refusal>> {
+    let add = |item: &AddedPartitions| {
+        let topic = state.topic_by_id(item.topic).filter(|t| t.partition_count() == item.first);
+        let topic = topic.cloned().ok_or_else(|| conflict("the topic"))?;
+        let partitions = partitions::on_replicas(state, &item.replicas, item.first, None)?;
+        partitions::append(state, &topic, partitions, delta);
+        Ok(())
+    };
+    added.iter().map(add).collect()
+}
+
+pub(super) fn conflict(subject: &str) -> Refusal {
+    Refusal::new(RefusalKind::NotAttempted, format!("{subject} changed concurrently; try again"))
+}
