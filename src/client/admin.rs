@@ -2,6 +2,7 @@
 
 mod groups;
 mod replicas;
+mod reports;
 
 pub use groups::{GroupInfo, GroupListing, GroupMember, TopicPartition};
 pub use replicas::{Move, Moving, PartitionState, QuorumInfo, QuorumMember, ReplicaUsage};

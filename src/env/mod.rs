@@ -15,6 +15,7 @@ pub mod clock;
 pub mod descriptors;
 pub mod disk;
 pub mod disk_memory;
+pub(crate) mod disk_watch;
 pub mod lock;
 pub mod memory;
 pub mod page_cache;

@@ -18,6 +18,7 @@
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
@@ -66,6 +67,9 @@ pub(super) enum Outcome {
 
 /// Handles the requests of one connection.
 pub(super) trait Service: Send + Sync {
+    /// Called once, before the first request.
+    fn opened(&self, _socket: &Arc<OwnedWriteHalf>) {}
+
     /// Handles one frame.
     fn call(&self, frame: Bytes) -> impl Future<Output = Outcome> + Send;
 }
@@ -103,6 +107,8 @@ pub(super) async fn run(
     shutdown: Shutdown,
 ) {
     let (read_half, write_half) = socket.into_split();
+    let write_half = Arc::new(write_half);
+    service.opened(&write_half);
     let budgets = FrameBudgets {
         node: options.request_budget.clone(),
         connection: Budget::new(limits::CONNECTION_REQUEST_BYTES_IN_FLIGHT_MAX),
@@ -181,7 +187,7 @@ async fn read_requests(
 
 /// Writes answers in order until the queue is closed and empty.
 async fn write_answers(
-    mut socket: OwnedWriteHalf,
+    socket: Arc<OwnedWriteHalf>,
     mut queue: mpsc::Receiver<Queued>,
     stall_max: Duration,
 ) -> io::Result<()> {
@@ -203,7 +209,7 @@ async fn write_answers(
                 }
             }
         }
-        write_all(&mut socket, &mut answers, stall_max).await?;
+        write_all(&socket, &mut answers, stall_max).await?;
         drop(paid);
         if next.is_none() {
             next = queue.recv().await;
@@ -234,7 +240,7 @@ impl Queued {
 
 /// Writes all chunks, many to a call.
 async fn write_all(
-    socket: &mut OwnedWriteHalf,
+    socket: &OwnedWriteHalf,
     answers: &mut [Answer],
     stall_max: Duration,
 ) -> io::Result<()> {

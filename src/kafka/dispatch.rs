@@ -27,6 +27,7 @@ use crate::protocol::{ApiKey, DecodeError, Reader, Request, RequestHeader, Str};
 pub(super) struct Broker {
     /// The rooms below.
     pub(super) context: Context,
+    pub(super) hooks: super::Hooks,
     /// Remembered fetches.
     pub(super) sessions: SessionCache,
     /// Pays for fetched records on their way out.
@@ -39,9 +40,10 @@ pub(super) struct Broker {
 
 impl Broker {
     /// Shared state around a context.
-    pub(super) fn new(context: Context) -> Self {
+    pub(super) fn new(context: Context, hooks: super::Hooks) -> Self {
         Self {
             context,
+            hooks,
             sessions: SessionCache::default(),
             responses: Budget::new(limits::RESPONSE_BYTES_IN_FLIGHT_MAX),
             producer_ids: ProducerIds::default(),
@@ -97,6 +99,10 @@ impl Requests {
 }
 
 impl Service for Requests {
+    fn opened(&self, socket: &Arc<tokio::net::tcp::OwnedWriteHalf>) {
+        self.broker.hooks.sockets.add(socket);
+    }
+
     async fn call(&self, frame: Bytes) -> Outcome {
         let metrics = &self.broker.context.metrics;
         Metrics::add(&metrics.requests, 1);

@@ -19,6 +19,7 @@ mod errors;
 mod fetch_session;
 mod frame;
 mod handlers;
+mod hooks;
 mod listener;
 mod metrics;
 mod producer_ids;
@@ -27,6 +28,7 @@ mod testing;
 mod view;
 
 pub use context::Context;
+pub(crate) use hooks::{ClientSockets, Hooks, Reporter};
 pub use metrics::Metrics;
 
 use std::sync::Arc;
@@ -41,6 +43,16 @@ use crate::limits;
 /// ended. Answers that are owed by then are still written, within
 /// [`limits::DRAIN_MS_MAX`] milliseconds.
 pub async fn serve(context: Context, listener: TcpListener, shutdown: Shutdown) {
+    serve_with(context, Hooks::default(), listener, shutdown).await;
+}
+
+/// As [`serve`], connected to the node's health checks.
+pub(crate) async fn serve_with(
+    context: Context,
+    hooks: Hooks,
+    listener: TcpListener,
+    shutdown: Shutdown,
+) {
     let caps = listener::ConnectionCaps {
         total: context.config.connections_max(),
         per_address: context.config.connections_per_address_max(),
@@ -55,7 +67,7 @@ pub async fn serve(context: Context, listener: TcpListener, shutdown: Shutdown) 
         write_stall_max: Duration::from_millis(limits::WRITE_STALL_MS_MAX),
     };
     let metrics = Arc::clone(&context.metrics);
-    let broker = Arc::new(dispatch::Broker::new(context));
+    let broker = Arc::new(dispatch::Broker::new(context, hooks));
     listener::accept_all(listener, caps, metrics, shutdown.clone(), move |socket, peer| {
         let service = dispatch::Requests::new(Arc::clone(&broker), peer.ip());
         let (options, shutdown) = (options.clone(), shutdown.clone());

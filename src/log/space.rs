@@ -26,6 +26,15 @@ pub(super) struct Space {
     usable_bytes: AtomicU64,
     /// Whether the last look found too little room, so that the change is logged, once.
     full: AtomicBool,
+    /// Whether an append was rejected since the disk monitor last asked.
+    rejected: AtomicBool,
+}
+
+impl super::Shared {
+    /// Whether an append was rejected for lack of space since the previous call.
+    pub(crate) fn take_space_rejection(&self) -> bool {
+        self.space.rejected.swap(false, Ordering::Relaxed)
+    }
 }
 
 impl Space {
@@ -37,6 +46,7 @@ impl Space {
             granted: AtomicI64::new(0),
             usable_bytes: AtomicU64::new(0),
             full: AtomicBool::new(false),
+            rejected: AtomicBool::new(false),
         }
     }
 
@@ -65,6 +75,7 @@ impl Space {
         if enough {
             return Ok(());
         }
+        self.rejected.store(true, Ordering::Relaxed);
         Err(format!(
             "{} bytes are available at {}, of which {} are held in reserve",
             space.available_bytes,
@@ -96,11 +107,11 @@ impl Space {
         match (was_full, enough) {
             (false, false) => tracing::error!(
                 %dir, available_bytes, reserve_bytes,
-                "the disk is full: records are refused until there is room; delete topics, shorten \
-                 retention, or make the disk larger"
+                "the disk is full: rejecting produce requests; delete topics, shorten retention, or \
+                 enlarge the disk"
             ),
             (true, true) => {
-                tracing::info!(%dir, available_bytes, "there is room again: records are taken");
+                tracing::info!(%dir, available_bytes, "disk space recovered; accepting produce requests");
             }
             _ => {}
         }

@@ -193,7 +193,8 @@ impl Handle {
         let answer = self.ask(ControlCall::Digest, within).await.ok()?;
         let ControlAnswer::Digest { applied_count, digest } = answer else { return None };
         self.wait_applied(applied_count, Instant::now() + within).await.ok()?;
-        let image = [before, self.image()].into_iter().find(|i| i.applied_count() == applied_count)?;
+        let image =
+            [before, self.image()].into_iter().find(|i| i.applied_count() == applied_count)?;
         Some(image.digest().await.ok()? == digest)
     }
 

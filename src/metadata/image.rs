@@ -38,7 +38,14 @@ impl Image {
         applied_count: u64,
         controller: Option<NodeId>,
     ) -> Self {
-        Self { cluster_id, state, applied_count, controller, departed: BTreeMap::new(), digest: Arc::default() }
+        Self {
+            cluster_id,
+            state,
+            applied_count,
+            controller,
+            departed: BTreeMap::new(),
+            digest: Arc::default(),
+        }
     }
 
     /// The digest of the state. Encodes all of it, so the work is done off the async workers.

@@ -1,6 +1,7 @@
 //! The admin port: `/livez`, `/readyz`, `/metrics`.
 
 use super::broker::Broker;
+use super::health::{self, Conditions};
 use super::lag::Lags;
 use super::metrics;
 use super::reconcile::Reconciler;
@@ -8,6 +9,7 @@ use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::kafka;
 use crate::metadata;
+use crate::types::health::is_ready;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
@@ -43,6 +45,7 @@ pub(super) struct Vitals {
     pub(super) data: Handle,
     /// How far groups are behind.
     pub(super) lags: Arc<Lags>,
+    pub(super) conditions: Conditions,
 }
 
 impl Vitals {
@@ -56,14 +59,24 @@ impl Vitals {
         let metadata = broker.metadata.clone();
         let phase = AtomicU8::new(Phase::Starting as u8);
         let lags = Arc::default();
-        Self { phase, started, kafka, reconciler, metadata, broker, data, lags }
+        Self {
+            phase,
+            started,
+            kafka,
+            reconciler,
+            metadata,
+            broker,
+            data,
+            lags,
+            conditions: Conditions::default(),
+        }
     }
 
     pub(super) fn enter(&self, phase: Phase) {
         self.phase.store(phase as u8, Ordering::Relaxed);
     }
 
-    pub(super) fn is_ready(&self) -> bool {
+    pub(super) fn is_serving(&self) -> bool {
         self.phase.load(Ordering::Relaxed) == Phase::Ready as u8
     }
 }
@@ -93,29 +106,18 @@ async fn live(State(vitals): State<Arc<Vitals>>) -> Response {
 }
 
 async fn ready(State(vitals): State<Arc<Vitals>>) -> Response {
-    if !vitals.is_ready() {
-        return (StatusCode::SERVICE_UNAVAILABLE, "starting or stopping\n").into_response();
+    let findings = health::node_findings(&vitals);
+    if is_ready(&findings) {
+        return "ready\n".into_response();
     }
-    match vitals.metadata.status().failure {
-        None if vitals.metadata.is_isolated() => {
-            let text = "no controller has answered this node for a while\n";
-            (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
-        }
-        None if !vitals.broker.standing().borrow().unfenced => {
-            let text = "the controller keeps this node from leading (fenced)\n";
-            (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
-        }
-        None => "ready\n".into_response(),
-        Some(reason) => {
-            let text = format!("the metadata group failed here: {reason}\n");
-            (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
-        }
-    }
+    let text: String = findings.into_iter().map(|finding| finding.message + "\n").collect();
+    (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
 }
 
 async fn show_metrics(State(vitals): State<Arc<Vitals>>) -> Response {
     let content_type = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    match spawn::blocking("metrics", move || metrics::render(&vitals)).await {
+    let findings = health::findings(&vitals).await;
+    match spawn::blocking("metrics", move || metrics::render(&vitals, &findings)).await {
         Some(text) => (content_type, text).into_response(),
         None => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }

@@ -81,6 +81,7 @@ pub(super) struct Broker {
     pub(super) registration: RegisterBroker,
     epoch: AtomicI64,
     ready: AtomicBool,
+    disk_healthy: AtomicBool,
     leaving: AtomicBool,
     soon: Notify,
     standing: watch::Sender<Standing>,
@@ -100,6 +101,7 @@ impl Broker {
             registration,
             epoch: AtomicI64::new(-1),
             ready: AtomicBool::new(false),
+            disk_healthy: AtomicBool::new(true),
             leaving: AtomicBool::new(false),
             soon: Notify::new(),
             standing: watch::Sender::new(Standing::default()),
@@ -193,6 +195,12 @@ impl Broker {
         self.soon.notify_one();
     }
 
+    /// Reports the condition of the disk. The controller demotes a broker with a bad one.
+    pub(super) fn set_disk_healthy(&self, healthy: bool) {
+        self.disk_healthy.store(healthy, Ordering::Release);
+        self.soon.notify_one();
+    }
+
     /// Waits until the controller lets this node lead.
     pub(super) async fn unfenced(&self) -> Result<(), Error> {
         let mut standing = self.standing();
@@ -246,12 +254,14 @@ impl Broker {
     }
 
     fn heartbeat(&self) -> Heartbeat {
+        // A bad disk must not keep the node fenced: it may hold the only copy of a partition.
+        let fit = self.disk_healthy.load(Ordering::Acquire) || !self.standing.borrow().unfenced;
         Heartbeat {
             node_id: self.registration.node_id,
             broker_epoch: self.epoch(),
             incarnation: self.registration.incarnation,
             applied_count: self.metadata.image().applied_count(),
-            ready: self.ready.load(Ordering::Acquire),
+            ready: fit && self.ready.load(Ordering::Acquire),
             wants_shutdown: self.leaving.load(Ordering::Acquire),
         }
     }

@@ -99,7 +99,15 @@ impl DataDir {
         let stored = MetaProperties::read_versioned(&disk, &root);
         let stored = stored.map_err(|error| bad_identity(&root, &error))?;
         let version = stored.map(|(_, version)| VersionGate::new(version)).unwrap_or_default();
-        let dir = Self { root: root.clone(), identity, initialising, joining, disk, version, _lock: lock };
+        let dir = Self {
+            root: root.clone(),
+            identity,
+            initialising,
+            joining,
+            disk,
+            version,
+            _lock: lock,
+        };
         let is_new = initialising || dir.joining.is_some();
         if !is_new && !dir.disk.exists(&dir.raft_dir()).map_err(unusable)? {
             return Err(Error::NoMetadata { dir: root });
@@ -239,7 +247,9 @@ impl DataDir {
     pub(super) fn admitted(&mut self, node_id: NodeId, cluster_id: ClusterId) -> Result<(), Error> {
         let joining = self.joining.as_ref().expect("invariant: only a joining node is admitted");
         let identity = MetaProperties { node_id, cluster_id, directory_id: joining.directory_id };
-        identity.write_versioned(&self.disk, &self.root, self.version.version()).map_err(|error| bad_identity(&self.root, &error))?;
+        identity
+            .write_versioned(&self.disk, &self.root, self.version.version())
+            .map_err(|error| bad_identity(&self.root, &error))?;
         self.identity = Some(identity);
         Ok(())
     }

@@ -6,6 +6,7 @@ use super::admin::Vitals;
 use crate::env::{spawn, usage};
 use crate::kafka;
 use crate::types::NodeId;
+use crate::types::health::{Finding, is_ready};
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
@@ -47,11 +48,16 @@ impl Exposition {
 }
 
 /// Everything, as text.
-pub(super) fn render(vitals: &Vitals) -> String {
+pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
     let mut out = Exposition::default();
     process(&mut out, vitals);
     clients(&mut out, &vitals.kafka);
-    partitions(&mut out, vitals);
+    health(&mut out, findings);
+    // A hung disk can hold partition locks, and the scrape must still report it.
+    if !vitals.conditions.is_disk_hung() {
+        partitions(&mut out, vitals);
+        follower_lag(&mut out, vitals);
+    }
     compaction(&mut out, vitals);
     groups(&mut out, vitals);
     replication(&mut out, vitals);
@@ -62,7 +68,6 @@ pub(super) fn render(vitals: &Vitals) -> String {
 fn process(out: &mut Exposition, vitals: &Vitals) {
     out.begin("purlin_build_info", "gauge", "The release that runs.");
     out.sample("purlin_build_info", &[("version", env!("CARGO_PKG_VERSION"))], 1);
-    out.gauge("purlin_ready", "Whether the node serves clients.", u8::from(vitals.is_ready()));
     let uptime = vitals.started.elapsed().as_secs_f64();
     out.gauge("purlin_uptime_seconds", "Time since the start of the process.", uptime);
     out.counter(
@@ -72,6 +77,15 @@ fn process(out: &mut Exposition, vitals: &Vitals) {
     );
     if let Some(bytes) = usage::of(None).map(|usage| usage.resident_bytes) {
         out.gauge("process_resident_memory_bytes", "Resident memory of the process.", bytes);
+    }
+}
+
+fn health(out: &mut Exposition, findings: &[Finding]) {
+    out.gauge("purlin_ready", "Whether /readyz reports ready.", u8::from(is_ready(findings)));
+    out.gauge("purlin_healthy", "Whether the node has no findings.", u8::from(findings.is_empty()));
+    out.begin("purlin_health_finding", "gauge", "Current problems of this node, by code.");
+    for finding in findings {
+        out.sample("purlin_health_finding", &[("code", &finding.code)], 1);
     }
 }
 
@@ -214,6 +228,9 @@ fn replication(out: &mut Exposition, vitals: &Vitals) {
     let offline = image.topics().flat_map(|topic| topic.partitions());
     let offline = offline.filter(|(_, partition)| partition.leader.is_none()).count();
     out.gauge("purlin_partitions_offline", "Partitions of the cluster without a leader.", offline);
+}
+
+fn follower_lag(out: &mut Exposition, vitals: &Vitals) {
     let mut lags: BTreeMap<NodeId, i64> = BTreeMap::new();
     for partition in vitals.reconciler.table.all() {
         for (follower, lag) in partition.follower_lags() {
@@ -248,6 +265,8 @@ fn metadata(out: &mut Exposition, vitals: &Vitals) {
         out.gauge("purlin_metadata_applied_index", "Last metadata entry applied here.", index);
     }
     let image = vitals.metadata.image();
+    let version = image.state().metadata_version();
+    out.gauge("purlin_metadata_version", "The finalised metadata version.", version);
     out.gauge("purlin_topics", "Topics of the cluster.", image.state().topic_count());
     out.gauge(
         "purlin_brokers_alive",

@@ -16,6 +16,7 @@ mod counts;
 mod data_dir;
 mod error;
 mod founding;
+mod health;
 mod join;
 mod lag;
 mod lifecycle;

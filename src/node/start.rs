@@ -6,6 +6,7 @@ use super::broker::{Broker, Gone};
 use super::cleaner;
 use super::data_dir::{self, DataDir};
 use super::founding;
+use super::health;
 use super::join::{self, Joiner};
 use super::lag;
 use super::lifecycle::{Parts, RunningNode, Task};
@@ -20,6 +21,7 @@ use crate::coordinator::{self, Coordinators};
 use crate::env::clock::{Clock, SystemClock};
 use crate::env::descriptors;
 use crate::env::disk::{Disk, RealDisk};
+use crate::env::disk_watch::Activity;
 use crate::env::rng;
 use crate::env::shutdown::{self, Shutdown};
 use crate::env::spawn;
@@ -58,7 +60,8 @@ use tokio::sync::watch;
 pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
     let started = Instant::now();
     descriptors::raise_limit();
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    let disk_activity = Arc::new(Activity::default());
+    let disk = disk_activity.watch(Arc::new(RealDisk));
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let control = runtime("purlin-control", CONTROL_THREADS, CONTROL_BLOCKING_THREADS_MAX)?;
     if config.mode == StartMode::Init && !data_dir::holds_node(&config.data_dir)? {
@@ -80,6 +83,7 @@ pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
         addresses: [kafka.address, rpc.address, admin.address],
         config,
         disk,
+        disk_activity,
         clock,
         dir,
         started,
@@ -112,6 +116,7 @@ struct Startup {
     addresses: [SocketAddr; 3],
     config: NodeConfig,
     disk: Arc<dyn Disk>,
+    disk_activity: Arc<Activity>,
     clock: Arc<dyn Clock>,
     dir: DataDir,
     started: Instant,
@@ -411,6 +416,7 @@ impl Startup {
             disk: Arc::clone(&self.disk),
             metrics: Arc::clone(&parts.kafka_metrics),
         };
+        let hooks = self.monitor_health(&mut parts)?;
         let serving = {
             let _inside = self.data.enter();
             let maintaining = self.maintenance(&parts);
@@ -425,7 +431,7 @@ impl Startup {
             parts.tasks.push(spawn::spawn("group lags", watching));
             let overseeing = coordinators.oversee(parts.stop_background.clone());
             parts.tasks.push(spawn::spawn("groups", overseeing));
-            spawn::spawn("client port", kafka::serve(context, kafka, stop_clients))
+            spawn::spawn("client port", kafka::serve_with(context, hooks, kafka, stop_clients))
         };
         {
             let _inside = self.control.enter();
@@ -443,6 +449,19 @@ impl Startup {
         );
         let Self { dir, addresses, control, data, .. } = self;
         Ok(RunningNode::new(dir, addresses, control, data, parts, clients, serving))
+    }
+
+    /// Starts the background health checks, and connects them to the client port.
+    fn monitor_health(&self, parts: &mut Parts) -> Result<kafka::Hooks, Error> {
+        let (vitals, stop) = (Arc::clone(&parts.vitals), parts.stop_background.clone());
+        let sockets = Arc::new(kafka::ClientSockets::default());
+        let (root, activity) = (self.dir.root().to_owned(), Arc::clone(&self.disk_activity));
+        health::disk_monitor::start(&vitals, root, activity, Arc::clone(&sockets), stop.clone())
+            .map_err(|error| Error::System { what: "the disk monitor's threads", error })?;
+        let _inside = self.control.enter();
+        let checking = health::metadata_check::run(Arc::clone(&vitals), stop);
+        parts.tasks.push(spawn::spawn("metadata check", checking));
+        Ok(kafka::Hooks { sockets, reporter: Some(vitals) })
     }
 
     fn maintenance(&self, parts: &Parts) -> [Task; 5] {

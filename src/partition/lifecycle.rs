@@ -99,6 +99,7 @@ impl Partition {
             log: Some(log),
             replica,
             waiters: Waiters::default(),
+            rejected: Default::default(),
             failure: None,
             ending: false,
             isr: BTreeSet::new(),

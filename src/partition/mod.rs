@@ -24,6 +24,7 @@ mod follow;
 mod lifecycle;
 mod offsets;
 mod read;
+mod rejected;
 pub mod serve;
 mod supply;
 mod table;
@@ -97,6 +98,7 @@ struct Inner {
     log: Option<Log>,
     replica: replica::State,
     waiters: Waiters,
+    rejected: rejected::Rejected,
     /// Why the storage counts as failed.
     failure: Option<String>,
     /// Whether the log is about to be closed or given up: nothing more is taken or flushed.

@@ -2,6 +2,7 @@
 
 mod compacted;
 mod nearby;
+mod rejections;
 
 use super::*;
 use crate::env::clock::ManualClock;

@@ -125,6 +125,7 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     let write_caching = state.settings.write_caching;
     let Role::Leader(leader) = &mut state.role else { return };
     for progress in leader.followers.values_mut() {
+        progress.check_flush(now_ms, &state.settings);
         // A follower that has everything does not fetch anew while nothing is written. It was
         // caught up until now, so the first record after a long silence does not make it late.
         if progress.end == Some(log_end) {
@@ -137,8 +138,9 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     }
     let late = |node: &NodeId| {
         leader.followers.get(node).is_some_and(|progress| {
-            progress.end != Some(log_end)
-                && now_ms.saturating_sub(progress.caught_up_ms) > lag_ms_max
+            let behind = progress.end != Some(log_end)
+                && now_ms.saturating_sub(progress.caught_up_ms) > lag_ms_max;
+            behind || progress.flush_overdue
         })
     };
     let stay = leader.isr.decided.iter().copied().filter(|node| !late(node));
@@ -196,7 +198,7 @@ impl Leader {
             (end >= high_watermark || Mutant::JoinBelowHighWatermark.is_active())
                 && (end >= self.epoch_start || Mutant::JoinBelowEpochStart.is_active())
         });
-        far_enough && progress.broker_epoch.is_some()
+        far_enough && progress.broker_epoch.is_some() && !progress.flush_overdue
     }
 }
 

@@ -1,8 +1,8 @@
 //! Taking up leadership, and what followers report.
 
 use super::isr::Isr;
-use super::{Effect, LogView, Role, State, isr, watermark};
-use crate::types::mutant::Mutant;
+use super::{Effect, LogView, Role, Settings, State, isr, watermark};
+use crate::types::mutant::{Mutant, Planted};
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,6 +35,10 @@ pub struct Progress {
     /// It fetched from below what it had: a report from before that may still come, and counts for
     /// nothing until a fetch has shown more.
     fell_back: bool,
+    /// The first tick that saw unflushed records since `flushed` last changed.
+    unflushed_since_ms: Option<i64>,
+    /// Whether that is longer ago than the lag limit.
+    pub(super) flush_overdue: bool,
 }
 
 /// One follower's report.
@@ -118,7 +122,19 @@ impl Progress {
             caught_up_ms: now_ms,
             last_fetch: None,
             fell_back: false,
+            unflushed_since_ms: None,
+            flush_overdue: false,
         }
+    }
+
+    /// A follower that fetches but does not flush holds the high watermark back, so it lags too.
+    pub(super) fn check_flush(&mut self, now_ms: i64, settings: &Settings) {
+        let awaited = self.flushed < self.end && !settings.write_caching;
+        let since_ms = self.unflushed_since_ms.unwrap_or(now_ms);
+        self.unflushed_since_ms = awaited.then_some(since_ms);
+        self.flush_overdue = awaited
+            && now_ms.saturating_sub(since_ms) > settings.lag_ms_max
+            && !Planted::LagByLogEnd.is_active();
     }
 
     /// Notes a report. Within a leader epoch positions only go back by a fetch: of a follower that
@@ -132,6 +148,9 @@ impl Progress {
             self.caught_up_ms = self.caught_up_ms.max(at_ms);
         }
         let flushed = Some(report.flushed.min(report.end));
+        if flushed > self.flushed || report.flushed >= report.end {
+            (self.unflushed_since_ms, self.flush_overdue) = (None, false);
+        }
         if report.fetch {
             self.last_fetch = Some((log.end, report.now_ms));
             let cut = self.end > Some(report.end);

@@ -362,3 +362,25 @@ fn deleting_records_raises_the_watermark_with_the_start() {
     assert_eq!(effects, [Effect::AdvanceHighWatermark(Offset(6))]);
     assert_eq!(script.state.log().start, Offset(6));
 }
+
+#[test]
+fn a_follower_that_fetches_but_never_flushes_leaves_the_isr_until_it_does() {
+    let stall = || {
+        let mut script = Script::new(0);
+        script.step(Input::Configured(Settings { min_insync_replicas: 2, ..Settings::default() }));
+        script.lead(1, 0, &[ME, TWO], &[ME, TWO]);
+        script.append(5);
+        script.flush(5);
+        script.fetch(TWO, 1, 5, 0);
+        assert_eq!(script.step(Input::Tick { now_ms: 0 }), []);
+        script.now_ms = Settings::default().lag_ms_max + 1;
+        script.fetch(TWO, 1, 5, 0);
+        (proposed(&script.step(Input::Tick { now_ms: script.now_ms })), script)
+    };
+    assert_eq!(crate::types::mutant::Planted::LagByLogEnd.with(stall).0, None);
+    let (shrunk, mut script) = stall();
+    assert_eq!(shrunk, Some(vec![ME]));
+    assert_eq!(proposed(&script.lead(1, 1, &[ME, TWO], &[ME])), None);
+    assert_eq!(proposed(&script.fetch(TWO, 1, 5, 0)), None);
+    assert_eq!(proposed(&script.fetch(TWO, 1, 5, 5)), Some(vec![ME, TWO]));
+}

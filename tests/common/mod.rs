@@ -7,6 +7,7 @@ pub mod cluster;
 pub mod commands;
 pub mod data;
 pub mod direct;
+mod findings;
 pub mod history;
 pub mod link;
 pub mod load;

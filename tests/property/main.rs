@@ -8,6 +8,7 @@ mod log_crash;
 mod log_model;
 mod log_world;
 mod partition;
+mod replay;
 #[path = "replicas/main.rs"]
 mod replicas;
 #[path = "../rpc_bulk.rs"]

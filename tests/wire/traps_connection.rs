@@ -8,7 +8,9 @@ use purlin::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
 use purlin::protocol::messages::metadata::MetadataRequest;
 use purlin::protocol::messages::produce::ProduceRequest;
+use purlin::protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use purlin::protocol::{ApiKey, ErrorCode, Str};
+use purlin::types::version::{FEATURE_NAME, MetadataVersion};
 
 fn api_versions() -> ApiVersionsRequest {
     ApiVersionsRequest {
@@ -64,10 +66,34 @@ fn trap_1_versions_flexible_api_versions_response_header() {
 fn trap_1_versions_unknown_finalized_features() {
     let mut client = Client::shared();
     let response = client.call(&api_versions(), 4);
-    // Clients that know no feature of ours must not stumble over one: there is none, and the
-    // epoch says "ignore".
-    if response.finalized_features.is_empty() {
-        assert_eq!(response.finalized_features_epoch, -1);
+    // Clients must not find one of Kafka's feature names with levels of ours.
+    let [feature] = &response.finalized_features[..] else { panic!("{response:?}") };
+    assert_eq!(&*feature.name, "purlin.metadata.version");
+    assert_eq!(feature.max_version_level, MetadataVersion::LATEST.level());
+    assert!(response.finalized_features_epoch >= 0);
+}
+
+#[test]
+fn an_invalid_feature_update_fails_at_the_top_level_in_every_version() {
+    let mut client = Client::shared();
+    let latest = MetadataVersion::LATEST.level();
+    for version in 0..=2 {
+        let mut update = |feature: &str, max_version_level, down: bool| {
+            let update = FeatureUpdateKey {
+                feature: Str::from(feature),
+                max_version_level,
+                allow_downgrade: down && version == 0,
+                upgrade_type: if down && version > 0 { 3 } else { 1 },
+                ..Default::default()
+            };
+            let request =
+                UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+            client.call(&request, version).error_code
+        };
+        assert_eq!(update("no.such.feature", 1, false), ErrorCode::InvalidUpdateVersion);
+        assert_eq!(update(FEATURE_NAME, latest + 1, false), ErrorCode::InvalidUpdateVersion);
+        assert_eq!(update(FEATURE_NAME, 0, true), ErrorCode::InvalidUpdateVersion);
+        assert_eq!(update(FEATURE_NAME, latest, false), ErrorCode::None);
     }
 }
 

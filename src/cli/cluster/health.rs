@@ -3,11 +3,13 @@
 use super::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::node::name_some;
+use crate::cli::output::printable;
 use crate::cli::text::counted;
 use crate::client::Admin;
 use crate::client::admin::{ClusterInfo, ConfigEntry, QuorumInfo, Resource};
 use crate::client::cluster::{PartitionInfo, Snapshot};
 use crate::types::NodeId;
+use crate::types::health::{Finding, Impact};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,16 +41,27 @@ struct Health {
     /// Partitions that wait with `acks=all` for a replica in sync that is down, while nobody can take
     /// it out of the ISR.
     stalled: Vec<String>,
+    /// Partitions with an in-sync replica on a hung or full disk: `acks=all` fails.
+    disk_blocked: Vec<String>,
     /// Partitions without a leader: neither read nor written.
     offline: Vec<String>,
     /// Partitions whose leader does not answer here: neither read nor written.
     leader_unreachable: Vec<String>,
     /// The metadata group; none when nobody answers for it.
     quorum: Option<Quorum>,
+    /// What the nodes report about themselves.
+    findings: Vec<NodeFinding>,
     /// All that is degraded, in sentences.
     reasons: Vec<String>,
     /// All that still works, in sentences.
     works: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct NodeFinding {
+    node: NodeId,
+    #[serde(flatten)]
+    finding: Finding,
 }
 
 /// The metadata group.
@@ -72,6 +85,7 @@ struct Facts {
     /// `min.insync.replicas` by topic, of those with a replica that is not in sync or does not
     /// answer, as far as brokers tell.
     min_isr: BTreeMap<String, usize>,
+    findings: Vec<NodeFinding>,
 }
 
 pub(super) async fn run(args: ClusterArgs) -> Result<(), Failure> {
@@ -89,15 +103,24 @@ pub(super) async fn run(args: ClusterArgs) -> Result<(), Failure> {
 async fn gather(admin: &Admin) -> Result<Facts, Failure> {
     let cluster = admin.describe_cluster().await?;
     let topics = admin.all_topics().await?;
-    let answers = cluster.brokers.iter().map(|broker| async {
-        let answer = tokio::time::timeout(ANSWER_MAX, admin.answers(broker)).await;
-        (!answer.unwrap_or(false)).then_some(broker.id)
-    });
-    let unreachable: BTreeSet<NodeId> =
-        futures::future::join_all(answers).await.into_iter().flatten().collect();
+    let reports = admin.reports(&cluster.brokers).await;
+    let ids = cluster.brokers.iter().map(|broker| broker.id);
+    let unreachable: BTreeSet<NodeId> = ids.filter(|id| !reports.contains_key(id)).collect();
+    let mut findings = Vec::new();
+    for (node, report) in reports {
+        let found = report.into_iter().flat_map(|report| report.findings);
+        findings.extend(found.map(|finding| NodeFinding { node, finding }));
+    }
     let quorum = tokio::time::timeout(ANSWER_MAX, admin.describe_quorum()).await;
     let min_isr = min_isr(admin, &topics, &unreachable).await;
-    Ok(Facts { cluster, topics, unreachable, quorum: quorum.ok().and_then(Result::ok), min_isr })
+    Ok(Facts {
+        cluster,
+        topics,
+        unreachable,
+        quorum: quorum.ok().and_then(Result::ok),
+        min_isr,
+        findings,
+    })
 }
 
 /// `min.insync.replicas` of the topics where it may not be reached.
@@ -163,7 +186,11 @@ fn access(
 }
 
 fn judge(facts: Facts) -> Health {
-    let Facts { cluster, topics, unreachable, quorum, min_isr } = facts;
+    let Facts { cluster, topics, unreachable, quorum, min_isr, findings } = facts;
+    let with_impact = |impact: Impact| -> BTreeSet<NodeId> {
+        findings.iter().filter(|one| one.finding.impact == impact).map(|one| one.node).collect()
+    };
+    let (unwritable, lossy) = (with_impact(Impact::Unwritable), with_impact(Impact::Impaired));
     let fenced: Vec<NodeId> =
         cluster.brokers.iter().filter(|broker| broker.fenced).map(|broker| broker.id).collect();
     let gone: BTreeSet<NodeId> = fenced.iter().chain(&unreachable).copied().collect();
@@ -183,9 +210,11 @@ fn judge(facts: Facts) -> Health {
         under_replicated: Vec::new(),
         below_min_isr: Vec::new(),
         stalled: Vec::new(),
+        disk_blocked: Vec::new(),
         offline: Vec::new(),
         leader_unreachable: Vec::new(),
         quorum,
+        findings,
         reasons: Vec::new(),
         works: Vec::new(),
     };
@@ -199,6 +228,9 @@ fn judge(facts: Facts) -> Health {
                 health.under_replicated.push(name());
             }
             match access(one, minimum, &unreachable, &gone, elects) {
+                Access::All if one.isr.iter().any(|id| unwritable.contains(id)) => {
+                    health.disk_blocked.push(name());
+                }
                 Access::All => {}
                 Access::Stalled => health.stalled.push(name()),
                 Access::BelowMinIsr => health.below_min_isr.push(name()),
@@ -210,7 +242,7 @@ fn judge(facts: Facts) -> Health {
     health.reasons = reasons(&health, &cluster);
     health.works = works(&health);
     health.healthy = health.reasons.is_empty();
-    let impaired = !elects || written(&health) < health.partitions;
+    let impaired = !elects || !lossy.is_empty() || written(&health) < health.partitions;
     health.status = match (health.healthy, impaired) {
         (true, _) => "healthy",
         (false, false) => "degraded",
@@ -272,11 +304,15 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<String> {
             (true, true) => {
                 reasons.push(format!("node {id} is down: fenced, and no answer at {address}"))
             }
-            (true, false) => {
-                reasons.push(format!("node {id} is fenced: the controller does not hear of it"))
-            }
+            (true, false) => reasons
+                .push(format!("node {id} is fenced: it misses heartbeats or lags in metadata")),
             (false, true) => reasons.push(format!("node {id} does not answer at {address}")),
             (false, false) => {}
+        }
+    }
+    for NodeFinding { node, finding } in &health.findings {
+        if !(finding.code == "fenced" && health.fenced.contains(&node.0)) {
+            reasons.push(format!("node {node}: {}", printable(&finding.message)));
         }
     }
     let all = health.partitions;
@@ -303,6 +339,7 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<String> {
         "wait for a replica in sync that is down, and no controller takes it out of the ISR (reads \
          work, acks=all does not)",
     );
+    count(&health.disk_blocked, "have an in-sync replica on a hung or full disk (acks=all fails)");
     count(&health.under_replicated, "are under-replicated");
     if let Some(quorum) = &health.quorum
         && quorum.alive.len() < quorum.voters.len()
@@ -325,7 +362,7 @@ fn read(health: &Health) -> usize {
 
 /// Partitions that take writes with `acks=all`.
 fn written(health: &Health) -> usize {
-    read(health) - health.below_min_isr.len() - health.stalled.len()
+    read(health) - health.below_min_isr.len() - health.stalled.len() - health.disk_blocked.len()
 }
 
 /// What can be relied on now.
@@ -423,6 +460,7 @@ mod tests {
                 learners: Vec::new(),
             }),
             min_isr: BTreeMap::from([("orders".to_owned(), min_isr)]),
+            findings: Vec::new(),
         }
     }
 
@@ -454,6 +492,22 @@ mod tests {
 
         let health = judge(facts(&[1, 2, 3], &[], 2));
         assert!(as_text(&health).contains("1 of 1 partitions are offline"), "{}", as_text(&health));
+    }
+
+    #[test]
+    fn findings_of_nodes_count_by_their_impact() {
+        let with = |isr: &[i32], impact| {
+            let finding = Finding { code: "c".into(), impact, message: "why\u{1b}".into() };
+            let findings = vec![NodeFinding { node: NodeId(2), finding }];
+            let health = judge(Facts { findings, ..facts(&[], isr, 2) });
+            let text = as_text(&health);
+            assert!(text.contains("node 2: why") && !text.contains('\u{1b}'), "{text}");
+            (health.status, written(&health))
+        };
+        assert_eq!(with(&[1, 2, 3], Impact::Degraded), ("degraded", 1));
+        assert_eq!(with(&[1, 2, 3], Impact::Impaired), ("impaired", 1));
+        assert_eq!(with(&[1, 2, 3], Impact::Unwritable), ("impaired", 0));
+        assert_eq!(with(&[1, 3], Impact::Unwritable), ("degraded", 1));
     }
 
     /// As a survivor tells it that heard nothing since: nobody fenced, the old ISR.

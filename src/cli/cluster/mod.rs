@@ -1,6 +1,7 @@
 //! `purlin cluster …`.
 
 mod health;
+mod upgrade;
 
 use super::connect::{Connect, block_on};
 use super::failure::Failure;
@@ -17,9 +18,12 @@ pub(super) enum ClusterCommand {
     Describe(ClusterArgs),
     /// Say whether all is well; if not, what is degraded and what still works; then exit code 1
     Health(ClusterArgs),
+    /// Show or raise the metadata version after a rolling upgrade
+    #[command(subcommand)]
+    Upgrade(upgrade::UpgradeCommand),
 }
 
-/// Flags of both.
+/// Flags of every cluster command.
 #[derive(Debug, clap::Args)]
 pub(super) struct ClusterArgs {
     #[command(flatten)]
@@ -32,6 +36,7 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Describe(args) => block_on(describe(args)),
         ClusterCommand::Health(args) => block_on(health::run(args)),
+        ClusterCommand::Upgrade(command) => block_on(upgrade::run(command)),
     }
 }
 

@@ -6,6 +6,7 @@ use crate::cli::output::Output;
 use crate::client::admin::{ClusterBroker, ConfigEntry, QuorumInfo, Resource};
 use crate::client::{Admin, cluster::Snapshot};
 use crate::metadata::state::configs::{DRAIN, VERSION};
+use crate::types::health::is_ready;
 use serde::Serialize;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ pub(in crate::cli) struct NodeRow {
     pub(in crate::cli) node: i32,
     pub(in crate::cli) address: String,
     pub(in crate::cli) rack: Option<String>,
-    /// `active`, `draining`, or `fenced`.
+    /// `active`, `draining`, `fenced`, `unready` or `unreachable`.
     pub(in crate::cli) state: &'static str,
     pub(in crate::cli) controller: bool,
     /// `voter` or `learner` of the metadata group.
@@ -36,6 +37,8 @@ pub(in crate::cli) struct NodeRow {
     pub(in crate::cli) replicas: usize,
     /// Offsets that its replicas are behind the high watermarks, all together.
     pub(in crate::cli) lag: Option<i64>,
+    /// The codes of its health findings.
+    pub(in crate::cli) findings: Vec<String>,
 }
 
 pub(super) async fn run(args: ListArgs) -> Result<(), Failure> {
@@ -52,6 +55,7 @@ pub(super) async fn run(args: ListArgs) -> Result<(), Failure> {
         "leaders",
         "replicas",
         "lag",
+        "findings",
     ];
     args.output.rows(&columns, &rows)
 }
@@ -85,7 +89,11 @@ async fn row(
     let told = async {
         if broker.fenced { None } else { tokio::time::timeout(TELL_MAX, about).await.ok() }
     };
-    let (configs, usage) = told.await.unwrap_or_default();
+    let (told, mut reports) = tokio::join!(told, admin.reports(std::slice::from_ref(broker)));
+    let (configs, usage) = told.unwrap_or_default();
+    let reachable = reports.contains_key(&broker.id);
+    let findings =
+        reports.remove(&broker.id).flatten().map_or(Vec::new(), |report| report.findings);
     let config = |name: &str| {
         let named = |entry: &&ConfigEntry| entry.name == name;
         configs.iter().flatten().find(named).and_then(|entry| entry.value.clone())
@@ -104,6 +112,8 @@ async fn row(
         rack: broker.rack.clone(),
         state: match config(DRAIN).as_deref() {
             _ if broker.fenced => "fenced",
+            _ if !reachable => "unreachable",
+            _ if !is_ready(&findings) => "unready",
             Some("true") => "draining",
             _ => "active",
         },
@@ -113,5 +123,6 @@ async fn row(
         leaders: partitions().filter(|one| one.leader == Some(broker.id)).count(),
         replicas: partitions().filter(|one| one.replicas.contains(&broker.id)).count(),
         lag: usage.map(|usage| usage.values().map(|one| one.lag).sum()),
+        findings: findings.into_iter().map(|finding| finding.code).collect(),
     }
 }

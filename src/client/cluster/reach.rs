@@ -113,7 +113,12 @@ impl Cluster {
 
     /// Whether a broker answers at an address now, on a connection of its own.
     pub(crate) async fn answers(&self, address: &Address) -> bool {
-        Connection::open(address, &self.connection_options()).await.is_ok()
+        self.open(address).await.is_ok()
+    }
+
+    /// A connection outside the pool, which also reaches brokers that metadata omits.
+    pub(crate) async fn open(&self, address: &Address) -> Result<Connection, Error> {
+        Connection::open(address, &self.connection_options()).await
     }
 
     async fn try_address(&self, address: &Address, rest: Duration) -> Result<Connection, Error> {

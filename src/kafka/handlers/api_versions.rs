@@ -80,7 +80,8 @@ fn finalized_feature((name, level): (&str, i16)) -> FinalizedFeatureKey {
 /// Features of which this binary knows levels.
 fn supported_features(version: i16) -> Vec<SupportedFeatureKey> {
     // Name, lowest and highest level.
-    const FEATURES: [(&str, i16, i16); 1] = [(FEATURE_NAME, MetadataVersion::INITIAL.level(), MetadataVersion::LATEST.level())];
+    const FEATURES: [(&str, i16, i16); 1] =
+        [(FEATURE_NAME, MetadataVersion::INITIAL.level(), MetadataVersion::LATEST.level())];
     FEATURES
         .iter()
         .filter(|(_, level_min, _)| *level_min > 0 || version >= FEATURES_FROM_ZERO_SINCE)

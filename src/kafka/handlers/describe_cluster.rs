@@ -11,6 +11,7 @@ use crate::protocol::messages::describe_cluster::{
 };
 use crate::protocol::{ErrorCode, Str};
 use crate::types::NodeId;
+use crate::types::health::REPORT_TAG;
 
 use super::common;
 
@@ -27,13 +28,20 @@ pub(in crate::kafka) async fn handle(
 ) -> DescribeClusterResponse {
     let image = broker.context.metadata.image();
     let view = View::of(&broker.context, &image);
-    match request.endpoint_type {
+    let mut response = match request.endpoint_type {
         CONTROLLERS => {
             let voters = broker.context.metadata.status().voters;
             describe(view, &request, Some(&voters))
         }
         _ => describe(view, &request, None),
+    };
+    if request.unknown_tagged_fields.as_slice().iter().any(|(tag, _)| *tag == REPORT_TAG)
+        && let Some(reporter) = broker.hooks.reporter.clone()
+        && let Ok(json) = serde_json::to_vec(&reporter.report().await)
+    {
+        response.unknown_tagged_fields.push(REPORT_TAG, json.into());
     }
+    response
 }
 
 /// The answer; with the voters if those were asked for.

@@ -35,14 +35,19 @@ pub(in crate::kafka) async fn handle(
         return failed(ErrorCode::InvalidRequest, message);
     }
     let image = broker.context.metadata.image();
-    let checked = request.feature_updates.iter().try_for_each(|row| check(&image, row, call.version));
+    let checked =
+        request.feature_updates.iter().try_for_each(|row| check(&image, row, call.version));
     // As in Kafka 4, any failure fails the whole request, in every version.
     let outcome = if checked.is_ok() { propose(broker, &request).await } else { checked };
     if let Err((code, message)) = outcome {
         return failed(code, message);
     }
     let listed = request.feature_updates.into_iter().filter(|_| call.version < NO_RESULTS_SINCE);
-    let rows = listed.map(|row| UpdatableFeatureResult { feature: row.feature, error_message: None, ..Default::default() });
+    let rows = listed.map(|row| UpdatableFeatureResult {
+        feature: row.feature,
+        error_message: None,
+        ..Default::default()
+    });
     UpdateFeaturesResponse { results: rows.collect(), ..Default::default() }
 }
 

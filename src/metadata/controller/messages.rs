@@ -122,7 +122,10 @@ pub(crate) enum ControlAnswer {
     Failed(Failure),
     TakenUp,
     /// The digest of the controller's state after so many entries.
-    Digest { applied_count: u64, digest: u64 },
+    Digest {
+        applied_count: u64,
+        digest: u64,
+    },
 }
 
 impl ControlAnswer {

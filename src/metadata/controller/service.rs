@@ -12,9 +12,7 @@ use super::shell::{Message, Reply, Shell};
 use super::validator::Validator;
 use crate::env::clock::Clock;
 use crate::env::spawn;
-use crate::limits::{
-    CLOCK_DIFFERENCE_MS_MAX, CONTROL_CALL_MS_MAX, CONTROLLER_QUEUE_MAX,
-};
+use crate::limits::{CLOCK_DIFFERENCE_MS_MAX, CONTROL_CALL_MS_MAX, CONTROLLER_QUEUE_MAX};
 use crate::types::{IncarnationId, NodeId};
 use std::sync::Arc;
 use std::time::Duration;

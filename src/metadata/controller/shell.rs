@@ -403,7 +403,10 @@ impl Work {
         if answer.unknown {
             return HeartbeatAnswer::RegisterAgain;
         }
-        HeartbeatAnswer::Known { fenced: answer.fenced, may_stop: answer.shutdown_granted || demoted }
+        HeartbeatAnswer::Known {
+            fenced: answer.fenced,
+            may_stop: answer.shutdown_granted || demoted,
+        }
     }
 
     /// Passes a heartbeat to `fitness` and `liveness`. Returns whether the broker is demoted.
@@ -515,7 +518,9 @@ async fn write_registration(
     let written = proposer.write(Command::RegisterBroker(command), within).await?;
     match written.response {
         // A binary that is too old cannot apply the log, so it must not wait for that.
-        Response::RegisterBroker(Err(refusal)) if refusal.kind == RefusalKind::UnsupportedVersion => {
+        Response::RegisterBroker(Err(refusal))
+            if refusal.kind == RefusalKind::UnsupportedVersion =>
+        {
             Ok((Err(refusal), 0))
         }
         Response::RegisterBroker(outcome) => Ok((outcome, written.applied_count)),

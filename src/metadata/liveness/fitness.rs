@@ -33,7 +33,8 @@ impl Fitness {
         let unmoved = self.0.get(&beat.node_id).filter(|seen| seen.position == position);
         let since_ms = unmoved.and_then(|seen| seen.behind_since_ms).unwrap_or(now_ms);
         let behind_since_ms = (beat.applied_index < applied_index).then_some(since_ms);
-        let stalled = now_ms - since_ms >= APPLY_STALL_MS && !Planted::StalledApplyIgnored.is_active();
+        let stalled =
+            now_ms - since_ms >= APPLY_STALL_MS && !Planted::StalledApplyIgnored.is_active();
         self.0.insert(beat.node_id, Seen { position, behind_since_ms, ready: beat.ready, stalled });
     }
 

@@ -32,7 +32,10 @@ pub(crate) fn supported_by(state: &State, node: NodeId) -> Option<RangeInclusive
 
 /// The update that finalises a metadata version.
 pub(crate) fn finalize(version: MetadataVersion) -> UpdateFeatures {
-    UpdateFeatures { levels: vec![(FEATURE_NAME.to_owned(), version.level())], validate_only: false }
+    UpdateFeatures {
+        levels: vec![(FEATURE_NAME.to_owned(), version.level())],
+        validate_only: false,
+    }
 }
 
 /// The controller's check before it proposes a change of the metadata version.

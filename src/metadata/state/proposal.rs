@@ -5,6 +5,7 @@
 
 use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate};
 use super::{Command, Delta, Response, State};
+use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use serde::de::value::{EnumAccessDeserializer, U32Deserializer};
 use serde::de::{DeserializeSeed, EnumAccess, VariantAccess, Visitor};
@@ -70,9 +71,12 @@ impl Serialize for Proposal {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Command(command) => command.serialize(serializer),
-            Self::Extension(inner) => {
-                serializer.serialize_newtype_variant("Proposal", EXTENSION_INDEX, "Extension", inner)
-            }
+            Self::Extension(inner) => serializer.serialize_newtype_variant(
+                "Proposal",
+                EXTENSION_INDEX,
+                "Extension",
+                inner,
+            ),
         }
     }
 }
@@ -94,7 +98,7 @@ impl<'de> Visitor<'de> for ProposalVisitor {
 
     fn visit_enum<A: EnumAccess<'de>>(self, data: A) -> Result<Proposal, A::Error> {
         let (index, body) = data.variant::<u32>()?;
-        if index == EXTENSION_INDEX {
+        if index == EXTENSION_INDEX && !Planted::ExtensionsUndecodable.is_active() {
             return body.newtype_variant().map(Proposal::Extension);
         }
         Command::deserialize(EnumAccessDeserializer::new(Peeked(index, body))).map(Into::into)

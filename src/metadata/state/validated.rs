@@ -7,6 +7,7 @@ use super::configs::ConfigResource;
 use super::proposal::Extension;
 use super::{Command, ConfigMap, Delta, Refusal, RefusalKind, Response, State, Topic};
 use super::{partitions, topics};
+use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use crate::types::{NodeId, TimestampMs, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
@@ -129,7 +130,9 @@ pub(super) fn add_topics(
         let resource = ConfigResource::Topic(name.clone());
         topics::insert(state, Topic { name, id, created_at, partitions });
         delta.create_topic(id);
-        super::configs::store(state, &resource, configs, delta);
+        if !Planted::TopicConfigsDropped.is_active() {
+            super::configs::store(state, &resource, configs, delta);
+        }
         Ok(())
     };
     added.into_iter().map(add).collect()

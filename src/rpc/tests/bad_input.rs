@@ -48,12 +48,11 @@ fn frame(kind: u8, call: u8, deadline_ms: u32, head_length: u32, rest: &[u8]) ->
 async fn broken_frames_end_their_connection_alone() {
     let server = node(1, 1).await;
     let before = spawn::panics_caught();
-    let cases: [(&str, Vec<u8>); 9] = [
+    let cases: [(&str, Vec<u8>); 8] = [
         ("a huge length", u32::MAX.to_be_bytes().to_vec()),
         ("a length below the header's", vec![0, 0, 0, 17]),
         ("zeros", vec![0; 64]),
         ("an unknown kind", frame(77, 1, 1_000, 0, b"")),
-        ("an unknown call", frame(1, 99, 1_000, 5, b"\x01\x01\0\0\0")),
         ("a head longer than the frame", frame(1, 1, 1_000, u32::MAX, b"\x01")),
         ("an answer to a server", frame(3, 1, 0, 1, b"\x01")),
         ("a decline to a server", frame(4, 1, 0, 1, b"x")),
@@ -70,6 +69,31 @@ async fn broken_frames_end_their_connection_alone() {
     assert_eq!(spawn::panics_caught(), before);
 }
 
+async fn response(socket: &mut TcpStream, class: Class) -> Frame {
+    let mut reader = FrameReader::new(frame_bytes_max(class));
+    loop {
+        match reader.next_frame().expect("a frame") {
+            Some(frame) if frame.kind != Kind::Ping => return frame,
+            Some(_) => {}
+            None => assert_eq!(reader.feed(&[socket.read_u8().await.expect("still open")]), 1),
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_call_is_declined_and_the_connection_stays_open() {
+    let server = node(1, 1).await;
+    for class in CLASSES {
+        let mut socket = let_in(&server, class).await;
+        for call in [99, 98] {
+            socket.write_all(&frame(1, call, 1_000, 1, b"\x01")).await.expect("written");
+            let answer = response(&mut socket, class).await;
+            assert_eq!((answer.kind, answer.call, answer.id), (Kind::Declined, call, 1));
+        }
+    }
+    goes_on(&server).await;
+}
+
 #[tokio::test]
 async fn payloads_and_deadlines_that_make_no_sense_are_declined() {
     let server = node(1, 1).await;
@@ -82,19 +106,7 @@ async fn payloads_and_deadlines_that_make_no_sense_are_declined() {
             // The longest deadline there is must not overflow anything.
             let request = frame(1, call, u32::MAX, head.len() as u32, head);
             socket.write_all(&request).await.expect("written");
-            let mut reader = FrameReader::new(frame_bytes_max(class));
-            let answer = loop {
-                if let Some(frame) = reader.next_frame().expect("a frame") {
-                    if frame.kind != Kind::Ping {
-                        break frame;
-                    }
-                    continue;
-                }
-                let mut some = [0; 4096];
-                let count = socket.read(&mut some).await.expect("readable");
-                assert!(count > 0, "closed on {head:?}");
-                assert_eq!(reader.feed(&some[..count]), count);
-            };
+            let answer = response(&mut socket, class).await;
             assert_eq!((answer.kind, answer.id), (Kind::Declined, 1), "{head:?} on {class:?}");
         }
     }

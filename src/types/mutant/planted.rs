@@ -47,6 +47,12 @@ planted! {
     BadDiskKeepsLeading,
     /// A node that stops applying metadata stays unfenced.
     StalledApplyIgnored,
+    /// Batches in flight behind a rejected one are checked as if it had never been sent.
+    RejectionForgotten,
+    /// Commands of later metadata versions cannot be decoded, as in an older binary.
+    ExtensionsUndecodable,
+    /// New topics are applied without their configs, so the metadata diverges.
+    TopicConfigsDropped,
 }
 
 impl Planted {

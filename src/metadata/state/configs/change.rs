@@ -72,7 +72,12 @@ pub(in super::super) fn set(
     results
 }
 
-pub(in super::super) fn store(state: &mut State, resource: &ConfigResource, configs: ConfigMap, delta: &mut Delta) {
+pub(in super::super) fn store(
+    state: &mut State,
+    resource: &ConfigResource,
+    configs: ConfigMap,
+    delta: &mut Delta,
+) {
     let before = state.configs(resource);
     if before.map_or(configs.is_empty(), |before| *before == configs) {
         return;

@@ -10,6 +10,7 @@ mod nodes;
 mod reassignments;
 mod records;
 mod topics;
+mod versions;
 
 use super::*;
 use crate::types::{

@@ -1,0 +1,128 @@
+//! `purlin cluster upgrade status|finalize`.
+
+use super::ClusterArgs;
+use crate::cli::failure::Failure;
+use crate::cli::node::name_some;
+use crate::cli::output::table;
+use crate::client::Admin;
+use crate::types::health::NodeVersions;
+use crate::types::version::MetadataVersion;
+use serde::Serialize;
+
+const STATUS: &str = "purlin cluster upgrade status";
+
+/// Commands about the metadata version.
+#[derive(Debug, clap::Subcommand)]
+pub(in crate::cli) enum UpgradeCommand {
+    /// Show the finalised metadata version, and the versions that each node supports
+    Status(ClusterArgs),
+    /// Raise the metadata version; older binaries can no longer run in this cluster afterwards
+    Finalize(FinalizeArgs),
+}
+
+/// Flags of `cluster upgrade finalize`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct FinalizeArgs {
+    /// The metadata version to finalise [default: the latest]
+    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(i16).range(1..))]
+    to: Option<i16>,
+    /// Check that every node supports it, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Serialize)]
+struct Status {
+    finalized: MetadataVersion,
+    /// The newest version that this tool or any node supports.
+    latest: MetadataVersion,
+    nodes: Vec<NodeRow>,
+}
+
+#[derive(Serialize)]
+struct NodeRow {
+    #[serde(flatten)]
+    versions: NodeVersions,
+    reachable: bool,
+}
+
+pub(super) async fn run(command: UpgradeCommand) -> Result<(), Failure> {
+    match command {
+        UpgradeCommand::Status(args) => {
+            let admin = Admin::new(args.connect.cluster().await?);
+            args.output.one(&status(&admin).await?, as_text)
+        }
+        UpgradeCommand::Finalize(args) => finalize(args).await,
+    }
+}
+
+async fn status(admin: &Admin) -> Result<Status, Failure> {
+    let brokers = admin.describe_cluster().await?.brokers;
+    let reports = admin.reports(&brokers).await;
+    if reports.is_empty() {
+        return Err(Failure::new("no node responds at its advertised address", "purlin node list"));
+    }
+    let (finalized, versions) = match reports.values().flatten().max_by_key(|r| r.applied_count) {
+        Some(report) => (report.finalized, report.versions.clone()),
+        // Only nodes of the first release responded.
+        None => {
+            let versions = brokers.iter().map(|broker| {
+                let only = reports.contains_key(&broker.id).then_some(MetadataVersion::INITIAL);
+                NodeVersions { node: broker.id, min: only, max: only }
+            });
+            (MetadataVersion::INITIAL, versions.collect())
+        }
+    };
+    let latest = versions.iter().filter_map(|v| v.max).fold(MetadataVersion::LATEST, Ord::max);
+    let row = |versions: NodeVersions| NodeRow {
+        reachable: reports.contains_key(&versions.node),
+        versions,
+    };
+    Ok(Status { finalized, latest, nodes: versions.into_iter().map(row).collect() })
+}
+
+async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
+    let admin = Admin::new(args.cluster.connect.cluster().await?);
+    let mut status = status(&admin).await?;
+    let (current, target) = (status.finalized, args.to.map_or(status.latest, MetadataVersion));
+    if target < current {
+        return Err(Failure::plain(format!(
+            "metadata version {current} is final and cannot be lowered"
+        )));
+    }
+    if target > status.latest {
+        return Err(Failure::Usage(format!(
+            "--to: the latest metadata version is {}",
+            status.latest
+        )));
+    }
+    let text = if target == current {
+        format!("the cluster is at metadata version {current} already\n")
+    } else {
+        admin.finalize(target, args.dry_run).await.map_err(|e| Failure::of_change(e, STATUS))?;
+        if args.dry_run {
+            format!("every node supports metadata version {target}; nothing was changed\n")
+        } else {
+            status.finalized = target;
+            format!("finalised metadata version {target} (was {current})\n")
+        }
+    };
+    args.cluster.output.one(&status, |_| Ok(text))
+}
+
+fn as_text(status: &Status) -> Result<String, Failure> {
+    let Status { finalized, latest, nodes } = status;
+    let behind = nodes.iter().filter(|row| row.versions.max < Some(*latest));
+    let behind: Vec<String> = behind.map(|row| format!("node {}", row.versions.node)).collect();
+    let next = if finalized == latest {
+        "up to date".to_owned()
+    } else if behind.is_empty() {
+        "next: purlin cluster upgrade finalize (no rollback afterwards)".to_owned()
+    } else {
+        format!("next: restart with the new binary: {}", name_some(&behind))
+    };
+    let nodes = table(&["node", "min", "max", "reachable"], nodes)?;
+    Ok(format!("metadata version {finalized}, latest {latest}\n\n{nodes}\n{next}\n"))
+}

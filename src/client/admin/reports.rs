@@ -1,0 +1,67 @@
+//! Purlin's own administration: node health reports and the metadata version.
+
+use super::{Admin, ClusterBroker, check, moved};
+use crate::client::Error;
+use crate::protocol::Str;
+use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
+use crate::protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
+use crate::types::NodeId;
+use crate::types::health::{REPORT_TAG, Report};
+use crate::types::version::{FEATURE_NAME, MetadataVersion};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long one broker may take to report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Admin {
+    /// An entry for each broker that responds. Kafka and the first release respond without a report.
+    pub(crate) async fn reports(
+        &self,
+        brokers: &[ClusterBroker],
+    ) -> BTreeMap<NodeId, Option<Report>> {
+        let all = brokers.iter().map(|broker| async {
+            let report = tokio::time::timeout(REPORT_TIMEOUT, self.report(broker)).await;
+            Some((broker.id, report.ok()?.ok()?))
+        });
+        futures::future::join_all(all).await.into_iter().flatten().collect()
+    }
+
+    async fn report(&self, broker: &ClusterBroker) -> Result<Option<Report>, Error> {
+        let mut request = DescribeClusterRequest::default();
+        request.unknown_tagged_fields.push(REPORT_TAG, Bytes::new());
+        let response = self.cluster.open(&broker.address).await?.call(&request).await?;
+        let fields = response.unknown_tagged_fields.as_slice();
+        let Some((_, json)) = fields.iter().find(|(tag, _)| *tag == REPORT_TAG) else {
+            return Ok(None);
+        };
+        let unreadable = |error: &serde_json::Error| {
+            tracing::warn!(node = %broker.id, %error, "cannot read a health report; upgrade this tool");
+        };
+        Ok(serde_json::from_slice(json).inspect_err(unreadable).ok())
+    }
+
+    /// Raises the cluster's metadata version for good.
+    pub(crate) async fn finalize(
+        &self,
+        version: MetadataVersion,
+        dry_run: bool,
+    ) -> Result<(), Error> {
+        let request = UpdateFeaturesRequest {
+            timeout_ms: self.timeout_ms(),
+            feature_updates: vec![FeatureUpdateKey {
+                feature: Str::from_static(FEATURE_NAME),
+                max_version_level: version.level(),
+                ..Default::default()
+            }],
+            validate_only: dry_run,
+            ..Default::default()
+        };
+        let response = self.to_controller(&request, |response| moved(response.error_code)).await?;
+        let what = || format!("finalising metadata version {version}");
+        check(what(), response.error_code, response.error_message.as_deref())?;
+        let mut results = response.results.iter();
+        results.try_for_each(|row| check(what(), row.error_code, row.error_message.as_deref()))
+    }
+}

@@ -1,0 +1,145 @@
+//! The node's one health assessment, behind `/readyz`, metrics and the report that tools request.
+
+pub(super) mod disk_monitor;
+mod disk_state;
+pub(super) mod metadata_check;
+mod partitions;
+
+use super::admin::Vitals;
+use crate::env::spawn;
+use crate::kafka::Reporter;
+use crate::limits::health::PARTITION_SCAN_MS_MAX;
+use crate::metadata::state::features;
+use crate::types::health::{Finding, Impact, NodeVersions, Report};
+use disk_state::DiskFault;
+use futures::future::BoxFuture;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// What the background checks last found.
+#[derive(Debug, Default)]
+pub(super) struct Conditions {
+    found: Mutex<Found>,
+    /// Held during a partition scan, so that a hung disk blocks one thread at most.
+    scan: Arc<tokio::sync::Mutex<()>>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Found {
+    disk: Option<DiskFault>,
+    /// The applied count at which metadata stalled.
+    stalled_at: Option<u64>,
+    diverged: bool,
+}
+
+impl Conditions {
+    fn lock(&self) -> MutexGuard<'_, Found> {
+        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether taking a partition lock may block indefinitely.
+    pub(super) fn is_disk_hung(&self) -> bool {
+        self.lock().disk == Some(DiskFault::Hung)
+    }
+}
+
+fn finding(code: &str, impact: Impact, message: impl Into<String>) -> Finding {
+    Finding { code: code.to_owned(), impact, message: message.into() }
+}
+
+/// The findings about the node as a whole, which alone decide readiness. Never blocks.
+pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
+    let mut all = Vec::new();
+    let mut add = |code, impact, message: &str| all.push(finding(code, impact, message));
+    let found = *vitals.conditions.lock();
+    if !vitals.is_serving() {
+        add("not_serving", Impact::Unready, "starting or stopping");
+    }
+    match found.disk {
+        Some(DiskFault::Hung) => add(
+            "disk_hung",
+            Impact::Unwritable,
+            "a disk operation exceeded purlin.disk.timeout.ms; check the device",
+        ),
+        Some(DiskFault::Full) => add(
+            "disk_full",
+            Impact::Unwritable,
+            "the disk is full; delete topics, shorten retention, or enlarge it",
+        ),
+        None => {}
+    }
+    let standing = vitals.broker.standing().borrow().clone();
+    if let Some(reason) = vitals.metadata.status().failure {
+        let message = format!("the metadata quorum member failed: {reason}; restart the node");
+        add("metadata_failed", Impact::Unready, &message);
+    } else if !standing.unfenced {
+        add("fenced", Impact::Unready, "fenced by the controller");
+    } else if vitals.metadata.is_isolated() {
+        add("no_controller", Impact::Unready, "no controller has confirmed this node's session");
+    }
+    let applied = vitals.metadata.image().applied_count();
+    if found.stalled_at == Some(applied) {
+        let message = format!(
+            "metadata is stalled after {applied} entries; check the node's disk, release and log"
+        );
+        add("metadata_stalled", Impact::Unready, &message);
+    }
+    // The controller may be the one that is wrong, so this must not make its peers unready.
+    if found.diverged {
+        add(
+            "metadata_mismatch",
+            Impact::Degraded,
+            "its metadata digest differs from the controller's; see docs/UPGRADING.md",
+        );
+    }
+    all
+}
+
+/// All findings, including those about single partitions.
+pub(super) async fn findings(vitals: &Arc<Vitals>) -> Vec<Finding> {
+    let mut all = node_findings(vitals);
+    if vitals.conditions.is_disk_hung() {
+        return all;
+    }
+    let scan = async {
+        let turn = Arc::clone(&vitals.conditions.scan).lock_owned().await;
+        let vitals = Arc::clone(vitals);
+        let scan = move || {
+            let _turn = turn;
+            partitions::findings(&vitals)
+        };
+        spawn::blocking("health", scan).await
+    };
+    match tokio::time::timeout(Duration::from_millis(PARTITION_SCAN_MS_MAX), scan).await {
+        Ok(Some(found)) => all.extend(found),
+        _ => all.push(finding(
+            "partitions_blocked",
+            Impact::Degraded,
+            "its partitions could not be inspected in time; check disk latency",
+        )),
+    }
+    all
+}
+
+impl Reporter for Vitals {
+    fn report(self: Arc<Self>) -> BoxFuture<'static, Report> {
+        Box::pin(report(self))
+    }
+}
+
+/// The report for `cluster health`, `node list` and `cluster upgrade`.
+async fn report(vitals: Arc<Vitals>) -> Report {
+    let findings = findings(&vitals).await;
+    let image = vitals.metadata.image();
+    let state = image.state();
+    let versions = state.nodes().filter(|node| !node.removed).map(|node| {
+        let (min, max) = features::supported_by(state, node.id).map(|r| r.into_inner()).unzip();
+        NodeVersions { node: node.id, min, max }
+    });
+    Report {
+        findings,
+        applied_count: image.applied_count(),
+        finalized: state.metadata_version(),
+        versions: versions.collect(),
+    }
+}

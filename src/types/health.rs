@@ -1,0 +1,56 @@
+//! A node's assessment of itself. `/readyz`, metrics, `cluster health` and `node list` all show it.
+
+use super::NodeId;
+use super::version::MetadataVersion;
+use serde::{Deserialize, Serialize};
+
+/// The DescribeCluster tagged field that requests a [`Report`], and carries it as JSON. Kafka and
+/// older releases ignore it.
+pub(crate) const REPORT_TAG: u32 = 10_000;
+
+/// What a finding means for clients, least severe first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Impact {
+    /// The node serves clients, but needs attention.
+    Degraded,
+    /// The node serves clients, but some records are lost or cannot be read.
+    Impaired,
+    /// Clients should use other nodes.
+    Unready,
+    /// As `Unready`, and no write commits while this node is in its ISR.
+    Unwritable,
+}
+
+/// One problem.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Finding {
+    /// A stable name, also used as a metric label.
+    pub(crate) code: String,
+    pub(crate) impact: Impact,
+    /// The cause and the next step.
+    pub(crate) message: String,
+}
+
+/// The metadata versions that one node supports. Both are absent until it has registered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NodeVersions {
+    pub(crate) node: NodeId,
+    pub(crate) min: Option<MetadataVersion>,
+    pub(crate) max: Option<MetadataVersion>,
+}
+
+/// What a node reports to tools.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub(crate) findings: Vec<Finding>,
+    /// How many metadata entries the rest of the report reflects.
+    pub(crate) applied_count: u64,
+    pub(crate) finalized: MetadataVersion,
+    pub(crate) versions: Vec<NodeVersions>,
+}
+
+/// Whether a node with these findings should receive clients.
+pub(crate) fn is_ready(findings: &[Finding]) -> bool {
+    findings.iter().all(|finding| finding.impact < Impact::Unready)
+}

@@ -1,0 +1,43 @@
+//! Checks that every health view shows the same finding.
+
+use super::cluster::{Cluster, metric};
+use std::time::{Duration, Instant};
+
+impl Cluster {
+    /// Repeats a command until its output contains `text`, whatever its exit code.
+    pub fn wait_for_output(&self, words: &[&str], text: &str) {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        loop {
+            let output = self.command(words).unwrap_or_else(|failure| failure);
+            if output.contains(text) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "no {text:?} in {output}\n{}", self.logs());
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+
+    /// Waits until `cluster health` passes.
+    pub fn wait_healthy(&self) {
+        self.wait_for_output(&["cluster", "health"], "healthy:");
+    }
+
+    /// Waits for a finding in `cluster health` and `node list`, then checks the admin port.
+    pub fn expect_finding(&mut self, id: i32, code: &str, ready: bool) {
+        self.wait_for_output(
+            &["cluster", "health", "-o", "json"],
+            &format!("\"code\": \"{code}\""),
+        );
+        self.wait_for_output(&["node", "list"], code);
+        self.assert_admin_finding(id, code, ready);
+    }
+
+    /// Checks `/readyz` and the metrics of one node.
+    pub fn assert_admin_finding(&mut self, id: i32, code: &str, ready: bool) {
+        let node = self.node(id);
+        let admin = &node.ready().admin;
+        assert_eq!(metric(admin, &format!("purlin_health_finding{{code=\"{code}\"}}")), Some(1));
+        assert_eq!(metric(admin, "purlin_ready"), Some(i64::from(ready)));
+        assert_eq!(node.admin_get("/readyz").0, if ready { 200 } else { 503 });
+    }
+}
