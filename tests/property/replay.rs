@@ -152,7 +152,7 @@ fn random_logs_give_the_released_states() {
     for seed in 0..20 {
         replay(seed, |state| (changes, sum) = (changes + 1, sum.rotate_left(1) ^ digest(state)));
     }
-    assert_eq!((changes, sum), (0, 1));
+    assert_eq!((changes, sum), (11_396, 14_145_819_641_869_100_792));
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn exactly_the_released_configs_are_accepted() {
             }
         }
     }
-    assert_eq!((accepted, sum), (0, 2));
+    assert_eq!((accepted, sum), (566, 11_672_561_493_666_966_853));
 }
 
 #[test]
