@@ -10,8 +10,8 @@ use crate::env::shutdown::{self, Trigger};
 use crate::env::{rng, spawn};
 use crate::node;
 use crate::torture::{
-    Bounds, Error, FaultKind, FileSystem, Options, Own, Target, Verdict, Who, Workload, check,
-    history, network, report, run as run_it,
+    Bounds, Error, Extras, FaultKind, FileSystem, Options, Own, Scenario, Target, Verdict, Who,
+    Workload, check, history, network, report, run_with,
 };
 use clap::ValueEnum as _;
 use clap::builder::{PossibleValue, PossibleValuesParser};
@@ -28,6 +28,9 @@ const CANNOT_TELL: u8 = 3;
 /// Stands for all faults that most machines can have.
 const ALL: &str = "all";
 
+/// Stands for all composed faults.
+const COMPOSED: &str = "composed";
+
 /// Stands for no fault.
 const NONE: &str = "none";
 
@@ -43,10 +46,14 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// What `--faults` takes.
 fn fault_names() -> PossibleValuesParser {
-    let all = PossibleValue::new(ALL).help("All that can be had, but for clocks");
+    let all = PossibleValue::new(ALL).help("All single faults that are possible, except clock");
     let none = PossibleValue::new(NONE).help("Nothing");
     let kinds = FaultKind::ALL.iter().filter_map(FaultKind::to_possible_value);
-    PossibleValuesParser::new([all, none].into_iter().chain(kinds))
+    let composed = PossibleValue::new(COMPOSED).help("All of the following that are possible");
+    let scenarios = Scenario::value_variants().iter().filter_map(Scenario::to_possible_value);
+    PossibleValuesParser::new(
+        [all, none].into_iter().chain(kinds).chain([composed]).chain(scenarios),
+    )
 }
 
 /// Flags of `torture`.
@@ -56,6 +63,7 @@ fn fault_names() -> PossibleValuesParser {
     after_help = "Examples:\n  \
     sudo purlin torture --time 60\n  \
     sudo purlin torture --faults power --target all --workload queue --time 300\n  \
+    sudo purlin torture --faults composed --nodes 3 --time 300\n  \
     purlin torture --cluster broker1:9092 --time 60\n  \
     purlin torture check torture-7/history.jsonl\n\n\
     Exit codes: 0 nothing wrong was found, 1 something was, 2 used wrongly, 3 it could not tell."
@@ -109,6 +117,9 @@ pub(super) struct TortureArgs {
     /// One broker setting of every node under Kafka's name; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
+    /// The purlin binary that the nodes run [default: this one]
+    #[arg(long, value_name = "PATH", conflicts_with = "cluster")]
+    binary: Option<PathBuf>,
     /// A known bug that every node gets, in builds that have them (`--features mutants`)
     #[arg(long, value_name = "NAME", hide = true)]
     mutant: Option<String>,
@@ -167,6 +178,7 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
         }
     }
     let options = args.options(faults, seed)?;
+    let extras = args.extras(&options.target)?;
     note(&format!("again: {}", options.again));
     let verdict = block_on(async {
         let mut interrupts = Interrupts::listen()?;
@@ -180,7 +192,7 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
             });
         }
         let begun = Instant::now();
-        let running = run_it(&options, stop, |step| {
+        let running = run_with(&options, &extras, stop, |step| {
             note(&format!("{:>5.1} s  {step}", begun.elapsed().as_secs_f64()));
         });
         tokio::select! {
@@ -317,10 +329,10 @@ impl TortureArgs {
         if self.cluster.is_some() || self.faults.iter().any(|name| name == NONE) {
             return String::new();
         }
-        let is_missing =
-            |kind: &&FaultKind| kind.is_usual() && !verdict.injected.contains_key(kind.name());
+        let usual = FaultKind::ALL.iter().filter(|kind| kind.is_usual()).map(|kind| kind.name());
+        let names = usual.chain(Scenario::value_variants().iter().map(|scenario| scenario.name()));
         let missing: Vec<&str> =
-            FaultKind::ALL.iter().filter(is_missing).map(|kind| kind.name()).collect();
+            names.filter(|name| !verdict.injected.contains_key(*name)).collect();
         match missing.as_slice() {
             [] => String::new(),
             names => format!("not tried: {}\n", names.join(", ")),
@@ -328,17 +340,18 @@ impl TortureArgs {
     }
 
     /// Of the faults those that this cluster can have. One that was asked for by name has to be possible.
-    fn possible(&self, mut faults: Vec<FaultKind>, own: &Own) -> Result<Vec<FaultKind>, Failure> {
+    fn possible<F: Copy>(
+        &self,
+        mut faults: Vec<F>,
+        name: fn(F) -> &'static str,
+        lacks: impl Fn(F) -> Option<String>,
+    ) -> Result<Vec<F>, Failure> {
         let mut left_out: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         faults.retain(|fault| {
-            let whom = self.target.iter().find(|who| fault.can_hit(**who));
-            let lacks = fault.lacks(own).or_else(|| {
-                let is_elsewhere = whom.is_none() && !self.target.is_empty();
-                is_elsewhere.then(|| "another --target, or none".to_owned())
-            });
+            let lacks = lacks(*fault);
             let is_possible = lacks.is_none();
             if let Some(lacks) = lacks {
-                left_out.entry(lacks).or_default().push(fault.name());
+                left_out.entry(lacks).or_default().push(name(*fault));
             }
             is_possible
         });
@@ -350,6 +363,25 @@ impl TortureArgs {
             note(&format!("left out: {text}"));
         }
         Ok(faults)
+    }
+
+    fn extras(&self, target: &Target) -> Result<Extras, Failure> {
+        let Target::Own(own) = target else { return Ok(Extras::default()) };
+        let has = |name: &str| self.faults.iter().any(|wanted| wanted == name);
+        let mut scenarios = Scenario::value_variants().to_vec();
+        scenarios.retain(|scenario| has(COMPOSED) || has(scenario.name()));
+        if !scenarios.is_empty() && !self.target.is_empty() {
+            let text = "composed faults choose their own nodes; leave --target out";
+            return Err(Failure::Usage(text.to_owned()));
+        }
+        let resolve = |path: &PathBuf| {
+            path.canonicalize()
+                .map_err(|error| Failure::Usage(format!("--binary {}: {error}", path.display())))
+        };
+        Ok(Extras {
+            scenarios: self.possible(scenarios, Scenario::name, |scenario| scenario.lacks(own))?,
+            binary: self.binary.as_ref().map(resolve).transpose()?,
+        })
     }
 
     fn options(&self, faults: Vec<FaultKind>, seed: u64) -> Result<Options, Failure> {
@@ -368,11 +400,20 @@ impl TortureArgs {
                     file_system: self.file_system,
                 };
                 node::check_settings(&own.settings)?;
-                if own.mutant.is_some() && !cfg!(any(debug_assertions, feature = "mutants")) {
+                if own.mutant.is_some()
+                    && self.binary.is_none()
+                    && !cfg!(any(debug_assertions, feature = "mutants"))
+                {
                     let text = "this build has no known bugs: build with `--features mutants`";
                     return Err(Failure::Usage(text.to_owned()));
                 }
-                let faults = self.possible(faults, &own)?;
+                let faults = self.possible(faults, FaultKind::name, |fault| {
+                    let hits =
+                        self.target.is_empty() || self.target.iter().any(|who| fault.can_hit(*who));
+                    fault
+                        .lacks(&own)
+                        .or_else(|| (!hits).then(|| "another --target, or none".to_owned()))
+                })?;
                 (Target::Own(own), faults)
             }
         };

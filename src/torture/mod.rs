@@ -30,6 +30,7 @@ mod workload;
 
 pub use check::{Anomaly, Bounds, Finding, Verdict};
 pub use disk::FileSystem;
+pub(crate) use nemesis::Scenario;
 pub use nemesis::{FaultKind, Who};
 pub use site::Error as SiteError;
 pub use workload::Workload;
@@ -71,7 +72,8 @@ const MARK: &str = "run.txt";
 const MARK_LINE: &str = "results of purlin torture; the next run here removes them";
 
 /// What a run leaves beside what its nodes do.
-const RESULTS: [&str; 4] = [MARK, HISTORY, EDN, PAGE];
+const RESULTS: [&str; 5] = [MARK, HISTORY, EDN, PAGE, HEALTH_FILE];
+const HEALTH_FILE: &str = "health.json";
 const HISTORY: &str = "history.jsonl";
 const EDN: &str = "history.edn";
 const PAGE: &str = "report.html";
@@ -131,6 +133,15 @@ pub struct Options {
     pub bounds: Bounds,
 }
 
+/// Options that only the command line offers.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Extras {
+    /// Composed faults, beside [`Options::faults`].
+    pub(crate) scenarios: Vec<Scenario>,
+    /// The program that the nodes run, instead of this one.
+    pub(crate) binary: Option<PathBuf>,
+}
+
 /// Settings of the nodes of a run: members of groups that fall silent are missed, and logs compacted, within
 /// a run and not after it.
 const IMPATIENT: [&str; 3] = [
@@ -154,6 +165,16 @@ fn clock_library() -> Option<PathBuf> {
 pub async fn run(
     options: &Options,
     stop: Shutdown,
+    tell: impl FnMut(&str),
+) -> Result<Verdict, Error> {
+    run_with(options, &Extras::default(), stop, tell).await
+}
+
+/// As [`run`], with more options.
+pub(crate) async fn run_with(
+    options: &Options,
+    extras: &Extras,
+    stop: Shutdown,
     mut tell: impl FnMut(&str),
 ) -> Result<Verdict, Error> {
     check_room(&options.folder)?;
@@ -163,7 +184,7 @@ pub async fn run(
         Target::Own(own) => {
             make_room(options)?;
             tell(&format!("starting {} nodes", own.nodes));
-            let started = Site::start(site_plan(options, own)).await?;
+            let started = Site::start(site_plan(options, extras, own)?).await?;
             let addresses = started.addresses();
             site = Some(started);
             addresses.iter().filter_map(|address| Address::parse(address).ok()).collect()
@@ -200,6 +221,7 @@ pub async fn run(
     let mut nemesis = site.map(|site| {
         let plan = nemesis::Plan {
             kinds: options.faults.clone(),
+            scenarios: extras.scenarios.clone(),
             whom: options.whom.clone(),
             interval: options.interval,
             stop: stop.clone(),
@@ -222,7 +244,7 @@ pub async fn run(
     let saved = write_history(&options.folder, &ops);
     tell(&format!("judging {} entries", ops.len()));
     let mut verdict = check::check(&ops, options.bounds);
-    if let Err(error) = saved.and_then(|()| write_page(options, &world, &ops, &verdict)) {
+    if let Err(error) = saved.and_then(|()| write_page(options, extras, &world, &ops, &verdict)) {
         verdict.doubts.push(format!("the results cannot be written: {error}"));
     }
     match nemesis {
@@ -274,13 +296,15 @@ fn make_room(options: &Options) -> Result<(), Error> {
     std::fs::write(folder.join(MARK), format!("{MARK_LINE}\n{}\n", options.again)).map_err(failed)
 }
 
-fn site_plan(options: &Options, own: &Own) -> site::Plan {
+fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan, SiteError> {
     let clock_library =
         clock_library().filter(|_| options.faults.iter().any(|fault| fault.needs_clocks()));
     let usual = IMPATIENT.iter().map(|setting| (*setting).to_owned());
     let settings = usual.chain(own.settings.iter().cloned());
     let mutant = own.mutant.iter().map(|name| ("PURLIN_MUTANT".to_owned(), name.clone()));
-    site::Plan {
+    Ok(site::Plan {
+        binary: extras.binary.clone().map_or_else(std::env::current_exe, Ok)?,
+        has_delays: extras.scenarios.contains(&Scenario::Latency),
         folder: options.folder.clone(),
         nodes: own.nodes,
         settings: settings.flat_map(|one| ["--set".to_owned(), one]).collect(),
@@ -289,10 +313,11 @@ fn site_plan(options: &Options, own: &Own) -> site::Plan {
         // Inside of namespaces only: elsewhere a mount would outlive a run that is killed.
         has_disks: own.is_apart
             && (own.file_system.is_some()
+                || extras.scenarios.iter().any(|scenario| scenario.needs_disks())
                 || options.faults.iter().any(|fault| fault.needs_disks())),
         file_system: own.file_system,
         clock_library,
-    }
+    })
 }
 
 /// A node that does not do what it should is news, and no reason to forget all that was seen.
@@ -317,7 +342,7 @@ async fn drive(
     let running = world.start();
     let until = Instant::now() + options.time;
     match nemesis {
-        Some(nemesis) if !options.faults.is_empty() => {
+        Some(nemesis) if nemesis.has_faults() => {
             go_on(world, nemesis.run(until, tell).await)?;
             if !world.recorder.look(|ops| ops.iter().any(|op| check::injection(op).is_some())) {
                 let what = "no fault was injected: there was no time";
@@ -357,7 +382,7 @@ async fn drive(
         }
     };
     let written = workload::write_all(world, patience + Duration::from_secs(5));
-    let (ready, ()) = tokio::join!(ready, written);
+    let (ready, _) = tokio::join!(ready, written);
     go_on(world, ready)?;
     world.stop();
     for process in running {
@@ -412,8 +437,16 @@ fn write_history(folder: &Path, ops: &[Op]) -> io::Result<()> {
     edn.flush()
 }
 
-fn write_page(options: &Options, world: &World, ops: &[Op], verdict: &Verdict) -> io::Result<()> {
+fn write_page(
+    options: &Options,
+    extras: &Extras,
+    world: &World,
+    ops: &[Op],
+    verdict: &Verdict,
+) -> io::Result<()> {
     let words = |names: Vec<String>| names.join(", ");
+    let scenarios = extras.scenarios.iter().map(|one| one.name());
+    let faults = options.faults.iter().map(|one| one.name()).chain(scenarios);
     let about = [
         options.again.clone(),
         format!(
@@ -421,10 +454,7 @@ fn write_page(options: &Options, world: &World, ops: &[Op], verdict: &Verdict) -
             words(world.workloads().iter().map(|one| format!("{one:?}")).collect())
         ),
         world.layout(),
-        format!(
-            "faults: {}",
-            words(options.faults.iter().map(|one| one.name().to_owned()).collect())
-        ),
+        format!("faults: {}", words(faults.map(str::to_owned).collect())),
     ];
     std::fs::write(options.folder.join(PAGE), report::page(ops, verdict, &about))
 }

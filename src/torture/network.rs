@@ -91,6 +91,11 @@ fn ip(words: &str) -> io::Result<()> {
     run("ip", words)
 }
 
+/// Brings up the loopback of a new namespace.
+pub(super) fn enable_loopback() -> io::Result<()> {
+    ip("link set lo up")
+}
+
 /// The address of this process.
 const OWN: usize = 254;
 
@@ -103,7 +108,7 @@ impl Network {
     pub fn new(count: usize) -> io::Result<Self> {
         // `ip netns` keeps its names here, and the machine has names of its own.
         run("mount", "-t tmpfs none /run")?;
-        ip("link set lo up")?;
+        enable_loopback()?;
         ip("link add hub type bridge")?;
         ip(&format!("addr add {}/24 dev hub", Self::address(OWN)))?;
         ip("link set hub up")?;

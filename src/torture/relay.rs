@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //! - Bytes arrive in order and whole, or not at all.
-//! - A relay holds back no more than one buffer of each direction of a connection.
+//! - A relay holds back a bounded number of buffers of each direction of a connection.
 //!
 //! Must never: listen anywhere but on the loopback.
 
@@ -21,10 +21,14 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::time::Instant;
 
 /// What a relay takes at one time from one side.
 const BUFFER_BYTES: usize = 16 * 1024;
+
+/// Buffers in flight in one direction, so that latency does not limit throughput.
+const BUFFERS_MAX: usize = 64;
 
 /// How long bytes wait that were lost on the way, until the sender tries again.
 const RESEND: Duration = Duration::from_millis(200);
@@ -47,6 +51,8 @@ struct Links {
     slow: BTreeMap<usize, u32>,
     /// Of a hundred buffers to this node, so many are lost at first.
     lossy: BTreeMap<usize, u8>,
+    /// One-way latency between nodes.
+    latency: Duration,
 }
 
 /// Ports of a run lie from here on, where neither services nor the kernel's own choice usually are: whoever
@@ -151,6 +157,11 @@ impl Relays {
         self.change(|links| {
             links.slow.insert(to, kbytes_per_second.saturating_mul(1000));
         });
+    }
+
+    /// Sets the round-trip time between nodes. Clients are not delayed.
+    pub(super) fn delay(&self, round_trip: Duration) {
+        self.change(|links| links.latency = round_trip / 2);
     }
 
     /// Everything passes again.
@@ -261,23 +272,47 @@ async fn passes(links: &mut watch::Receiver<Links>, from: usize, to: usize) -> b
 /// Carries bytes one way until there are no more.
 async fn carry(
     mut source: OwnedReadHalf,
+    target: OwnedWriteHalf,
+    link: (usize, usize),
+    links: watch::Receiver<Links>,
+) -> io::Result<()> {
+    let (queue, in_flight) = mpsc::channel(BUFFERS_MAX);
+    let mut end = links.clone();
+    let receive = async move {
+        let mut buffer = vec![0; BUFFER_BYTES];
+        loop {
+            let count = tokio::select! {
+                count = source.read(&mut buffer) => count,
+                () = is_over(&mut end) => return Ok(()),
+            };
+            let is_last = !matches!(count, Ok(1..));
+            let bytes = count.map(|count| buffer[..count].to_vec());
+            if queue.send((Instant::now(), bytes)).await.is_err() || is_last {
+                return Ok(());
+            }
+        }
+    };
+    tokio::try_join!(receive, deliver(in_flight, target, link, links)).map(drop)
+}
+
+/// Passes each read on when the link allows it.
+async fn deliver(
+    mut in_flight: mpsc::Receiver<(Instant, io::Result<Vec<u8>>)>,
     mut target: OwnedWriteHalf,
     (from, to): (usize, usize),
     mut links: watch::Receiver<Links>,
 ) -> io::Result<()> {
-    let mut buffer = vec![0; BUFFER_BYTES];
-    let mut end = links.clone();
-    loop {
-        let count = tokio::select! {
-            count = source.read(&mut buffer) => count,
-            () = is_over(&mut end) => return Ok(()),
-        };
+    while let Some((read_at, bytes)) = in_flight.recv().await {
+        let latency = links.borrow().latency;
+        if !latency.is_zero() && from != CLIENTS && to != CLIENTS {
+            tokio::time::sleep_until(read_at + latency).await;
+        }
         // An end is heard of no sooner than anything else.
         if !passes(&mut links, from, to).await {
             return Ok(());
         }
-        let count = count?;
-        if count == 0 {
+        let bytes = bytes?;
+        if bytes.is_empty() {
             return target.shutdown().await;
         }
         let (slow, lossy) = {
@@ -285,14 +320,15 @@ async fn carry(
             (links.slow.get(&to).copied(), links.lossy.get(&to).copied())
         };
         if let Some(bytes_per_second) = slow {
-            let seconds = count as f64 / f64::from(bytes_per_second.max(1));
+            let seconds = bytes.len() as f64 / f64::from(bytes_per_second.max(1));
             tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
         }
         if lossy.is_some_and(|percent| rng::positive_i32() % 100 < i32::from(percent)) {
             tokio::time::sleep(RESEND).await;
         }
-        target.write_all(&buffer[..count]).await?;
+        target.write_all(&bytes).await?;
     }
+    Ok(())
 }
 
 #[cfg(test)]

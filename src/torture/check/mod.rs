@@ -11,6 +11,7 @@
 //!
 //! Must never: know how the history came about.
 
+mod availability;
 mod cycles;
 mod graph;
 mod groups;
@@ -23,8 +24,9 @@ mod rising;
 mod scope;
 mod service;
 
+pub(super) use availability::{HEALTH, HealthSample, SERVING, STALL_MAX};
 pub(super) use service::{
-    ALL, DOUBT, DOWN, RUN, UNREAD, UNREADABLE, UNSYNCED, WATCHED, injection, is_done,
+    ALL, DOUBT, DOWN, RUN, UNHEALTHY, UNREAD, UNREADABLE, UNSYNCED, WATCHED, injection, is_done,
 };
 
 use super::history::Op;
@@ -109,7 +111,7 @@ anomalies! {
     /// A high watermark went back in one leader epoch or from one to the next.
     WatermarkBack "watermark-back" true,
     /// After everything was mended, a partition took no writes for too long, could not be read, or lacked
-    /// in-sync replicas.
+    /// in-sync replicas. Or it stalled during a minority fault, or health misreported its state.
     Unavailable "unavailable" true,
     /// A process ended by itself.
     NodeDown "node-down" true,
@@ -227,6 +229,7 @@ pub fn check(ops: &[Op], bounds: Bounds) -> Verdict {
     groups::check(ops, &records, &mut verdict);
     registers::check(ops, &mut verdict);
     service::check(ops, bounds, &mut verdict);
+    availability::check(ops, &mut verdict);
     // What was found was looked for.
     verdict.unchecked.retain(|anomaly| !verdict.counts.contains_key(anomaly));
     for finding in &mut verdict.findings {

@@ -1,6 +1,6 @@
 //! After everything is mended, the cluster serves: every process runs, every partition takes writes.
 
-use super::{Anomaly, Bounds, Totals, Verdict};
+use super::{Anomaly, Bounds, HEALTH, SERVING, Totals, Verdict};
 use crate::torture::history::{Action, Fault, Key, Kind, Op, Step};
 use std::collections::BTreeMap;
 
@@ -16,6 +16,9 @@ pub(in crate::torture) const UNREADABLE: &str = "unreadable";
 /// Nor this: such a cluster has replicas that do not catch up.
 pub(in crate::torture) const UNSYNCED: &str = "unsynced";
 
+/// Nor this: the cluster did not become healthy after a composed fault.
+pub(in crate::torture) const UNHEALTHY: &str = "unhealthy";
+
 /// Not a fault either: what could not be read back in the end, so that nothing follows from its absence.
 pub(in crate::torture) const UNREAD: &str = "unread";
 
@@ -30,7 +33,8 @@ pub(in crate::torture) const WATCHED: &str = "watched";
 
 /// Whether something was done to the cluster, and not only told of it.
 pub(in crate::torture) fn is_done(fault: &Fault) -> bool {
-    ![DOWN, UNREADABLE, UNSYNCED, UNREAD, DOUBT, RUN, WATCHED].contains(&fault.name.as_str())
+    ![DOWN, UNREADABLE, UNSYNCED, UNHEALTHY, UNREAD, DOUBT, RUN, WATCHED, SERVING, HEALTH]
+        .contains(&fault.name.as_str())
 }
 
 /// What an entry begins to do to the cluster, if it does.
@@ -93,7 +97,9 @@ pub(super) fn check(ops: &[Op], bounds: Bounds, verdict: &mut Verdict) {
             Action::Fault(fault) if fault.name == DOWN => {
                 verdict.found(Anomaly::NodeDown, &[op.index], || fault.what.clone());
             }
-            Action::Fault(fault) if [UNREADABLE, UNSYNCED].contains(&fault.name.as_str()) => {
+            Action::Fault(fault)
+                if [UNREADABLE, UNSYNCED, UNHEALTHY].contains(&fault.name.as_str()) =>
+            {
                 verdict.found(Anomaly::Unavailable, &[op.index], || fault.what.clone());
             }
             Action::Fault(fault) if fault.name == ALL && !fault.begins => {

@@ -1,7 +1,9 @@
-//! Damages the files of a node that is down: bits flip, and ends are missing.
+//! Damages the files of a node that is down.
 
+use super::take;
 use crate::env::rng::Seeded;
 use crate::limits::SEGMENT_ROOM_BYTES_MAX;
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -10,33 +12,81 @@ use std::path::{Path, PathBuf};
 /// Files that are damaged at once.
 const FILES: u64 = 3;
 
+/// Size and alignment of a zeroed block.
+const BLOCK_BYTES: u64 = 4096;
+
+/// A node that loses its identity or settings needs an operator, so these stay intact.
+const SPARED: [&str; 3] = ["lock", "meta.properties", "node.toml"];
+
+#[derive(Debug, Clone, Copy)]
+enum Damage {
+    BitFlip,
+    ZeroedBlock,
+    Truncation,
+    Deletion,
+}
+
 /// Damages a few of the segments of the run's topics.
 pub(super) fn damage(data: &Path, chance: &mut Seeded) -> io::Result<()> {
-    let mut segments = Vec::new();
-    for entry in fs::read_dir(data.join("logs"))? {
-        let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with("torture-") {
-            find_segments(&entry.path(), &mut segments)?;
-        }
-    }
-    // The order of a directory is the file system's.
-    segments.sort();
+    let mut segments = segments(data)?;
     for _ in 0..FILES.min(segments.len() as u64) {
-        let index = usize::try_from(chance.below(segments.len() as u64)).unwrap_or_default();
-        damage_one(&segments.swap_remove(index), chance)?;
+        let how = if chance.chance(30) { Damage::Truncation } else { Damage::BitFlip };
+        apply(how, &data.join(take(&mut segments, chance)), chance)?;
     }
     Ok(())
 }
 
-fn find_segments(folder: &Path, found: &mut Vec<PathBuf>) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
-        let path = entry?.path();
-        let is_segment = path.extension().is_some_and(|extension| extension == "log");
-        if is_segment && fs::metadata(&path)?.len() > 0 {
+/// Damages every segment of the run's topics, or a few files of any kind. Describes the damage.
+pub(super) fn damage_any(data: &Path, chance: &mut Seeded) -> io::Result<String> {
+    let any = || vec![Damage::BitFlip, Damage::ZeroedBlock, Damage::Truncation, Damage::Deletion];
+    if chance.chance(40) {
+        let how = if chance.chance(50) { Damage::BitFlip } else { take(&mut any(), chance) };
+        let segments = segments(data)?;
+        for segment in &segments {
+            apply(how, &data.join(segment), chance)?;
+        }
+        return Ok(format!("{how:?} in each of {} topic segments", segments.len()));
+    }
+    // By kind first, or the single vote file would drown among hundreds of indexes.
+    let mut kinds: BTreeMap<_, Vec<PathBuf>> = BTreeMap::new();
+    for file in files(data, Path::new(""))? {
+        let suffix = file.extension().or(file.file_name()).map(ToOwned::to_owned);
+        kinds.entry((file.starts_with("metadata"), suffix)).or_default().push(file);
+    }
+    let mut kinds: Vec<_> = kinds.into_values().collect();
+    let mut done = Vec::new();
+    for _ in 0..FILES.min(kinds.len() as u64) {
+        let file = take(&mut take(&mut kinds, chance), chance);
+        let how = take(&mut any(), chance);
+        apply(how, &data.join(&file), chance)?;
+        done.push(format!("{how:?} {}", file.display()));
+    }
+    Ok(done.join(", "))
+}
+
+fn segments(data: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut found = files(data, Path::new("logs"))?;
+    found.retain(|path| {
+        path.to_string_lossy().starts_with("logs/torture-")
+            && path.extension().is_some_and(|extension| extension == "log")
+    });
+    Ok(found)
+}
+
+/// The non-empty files below `folder`, relative to `data`, sorted.
+fn files(data: &Path, folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(data.join(folder))? {
+        let entry = entry?;
+        let (path, metadata) = (folder.join(entry.file_name()), entry.metadata()?);
+        if metadata.is_dir() {
+            found.extend(files(data, &path)?);
+        } else if metadata.len() > 0 && !SPARED.iter().any(|name| path == Path::new(name)) {
             found.push(path);
         }
     }
-    Ok(())
+    found.sort();
+    Ok(found)
 }
 
 /// Bytes up to the zeros at the end, which are only room for batches to come; at least one.
@@ -49,14 +99,57 @@ fn used(file: &File) -> io::Result<u64> {
     Ok(from + last as u64 + 1)
 }
 
-fn damage_one(path: &Path, chance: &mut Seeded) -> io::Result<()> {
+fn apply(damage: Damage, path: &Path, chance: &mut Seeded) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let at = chance.below(used(&file)?);
-    if chance.chance(30) {
-        return file.set_len(at);
+    match damage {
+        Damage::BitFlip => {
+            let mut byte = [0];
+            file.read_exact_at(&mut byte, at)?;
+            byte[0] ^= 1 << chance.below(8);
+            file.write_all_at(&byte, at)?;
+        }
+        Damage::ZeroedBlock => {
+            let start = at - at % BLOCK_BYTES;
+            let length = BLOCK_BYTES.min(file.metadata()?.len() - start);
+            file.write_all_at(&vec![0; usize::try_from(length).unwrap_or_default()], start)?;
+        }
+        Damage::Truncation => file.set_len(at)?,
+        Damage::Deletion => fs::remove_file(path)?,
     }
-    let mut byte = [0];
-    file.read_exact_at(&mut byte, at)?;
-    byte[0] ^= 1 << chance.below(8);
-    file.write_all_at(&byte, at)
+    // A later power cut must not undo it.
+    file.sync_all()?;
+    path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn every_kind_of_file_is_hit_except_the_identity() {
+        let targets = [
+            "logs/torture-1-0/0.log",
+            "logs/torture-1-0/0.index",
+            "logs/log-start-offset-checkpoint",
+            "metadata/raft/log/0.log",
+            "metadata/raft/vote",
+        ];
+        let intact = vec![7; 5000];
+        let mut hit = BTreeSet::new();
+        for seed in crate::seed::range(0..40) {
+            let data = tempfile::tempdir().unwrap();
+            for name in targets.iter().chain(&SPARED) {
+                let path = data.path().join(name);
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, &intact).unwrap();
+            }
+            damage_any(data.path(), &mut Seeded::new(seed)).unwrap();
+            let differs =
+                |name: &&str| fs::read(data.path().join(name)).unwrap_or_default() != intact;
+            hit.extend(targets.into_iter().chain(SPARED).filter(differs));
+        }
+        assert_eq!(hit, BTreeSet::from(targets));
+    }
 }

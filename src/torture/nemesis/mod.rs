@@ -12,12 +12,17 @@
 //!
 //! Must never: break what is not part of the run.
 
+mod composed;
 mod corrupt;
+mod health;
 mod kinds;
 mod network;
+mod rollback;
+mod scenario;
 mod targets;
 
 pub use kinds::FaultKind;
+pub(crate) use scenario::Scenario;
 pub use targets::Who;
 
 use super::check::{ALL, DOWN, UNSYNCED};
@@ -30,7 +35,7 @@ use crate::client::cluster::PartitionInfo;
 use crate::env::rng::Seeded;
 use crate::env::shutdown::Shutdown;
 use crate::types::NodeId;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -73,11 +78,28 @@ pub(super) struct Nemesis {
 pub(super) struct Plan {
     /// Only such as the site can have: [`FaultKind::lacks`].
     pub(super) kinds: Vec<FaultKind>,
+    pub(super) scenarios: Vec<Scenario>,
     pub(super) whom: Vec<Who>,
     /// How long a fault lasts, about.
     pub(super) interval: Duration,
     /// Ends it early.
     pub(super) stop: Shutdown,
+}
+
+/// A command that is killed when its caller gives up or is cancelled.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // It may have exited already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Removes a random element from a list that is not empty.
+fn take<T>(from: &mut Vec<T>, chance: &mut Seeded) -> T {
+    from.swap_remove(usize::try_from(chance.below(from.len() as u64)).unwrap_or_default())
 }
 
 impl Nemesis {
@@ -86,12 +108,17 @@ impl Nemesis {
         Self { site, world, recorder, seed, chance: Seeded::new(seed), plan, drained: Vec::new() }
     }
 
+    pub(super) fn has_faults(&self) -> bool {
+        !self.plan.kinds.is_empty() || !self.plan.scenarios.is_empty()
+    }
+
     /// Breaks and mends until `until`. `tell` hears of each fault.
     pub(super) async fn run(
         &mut self,
         until: Instant,
         tell: &mut impl FnMut(&str),
     ) -> Result<(), Error> {
+        let mut deck = Vec::new();
         for round in 0_u64.. {
             if Instant::now() >= until || self.is_over() {
                 break;
@@ -99,6 +126,10 @@ impl Nemesis {
             self.chance = self.chance_of(round, 0);
             let count = if self.chance.chance(35) { 2 } else { 1 };
             self.pause(until, 30).await;
+            if let Some(scenario) = self.pick_scenario(&mut deck) {
+                self.compose(scenario, tell).await?;
+                continue;
+            }
             let mut broken = Vec::new();
             for place in 0..count {
                 self.chance = self.chance_of(round, 1 + place);
@@ -159,6 +190,18 @@ impl Nemesis {
             () = tokio::time::sleep(wait) => {}
             () = self.plan.stop.wait() => {}
         }
+    }
+
+    /// The scenario of this round, if it has one. Each is drawn once before any is repeated.
+    fn pick_scenario(&mut self, deck: &mut Vec<Scenario>) -> Option<Scenario> {
+        let scenarios = self.plan.scenarios.len() as u64;
+        if self.chance.below(scenarios + self.plan.kinds.len() as u64) >= scenarios {
+            return None;
+        }
+        if deck.is_empty() {
+            deck.clone_from(&self.plan.scenarios);
+        }
+        Some(take(deck, &mut self.chance))
     }
 
     fn pick(&mut self, broken: &[Broken]) -> Option<FaultKind> {
@@ -401,20 +444,22 @@ impl Nemesis {
     /// Runs a command of ours against the cluster, as an operator would. Gives whether that worked: it may
     /// fail, as much is broken.
     async fn operate(&self, words: &[&str]) -> Result<bool, Error> {
-        let mut command = Command::new(std::env::current_exe()?)
-            .args(words)
-            .args(["-b", &self.site.addresses().join(",")])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()?;
+        self.operate_into(words, Stdio::null()).await
+    }
+
+    async fn operate_into(&self, words: &[&str], stdout: Stdio) -> Result<bool, Error> {
+        let mut command = Command::new(self.site.binary());
+        command.args(words).args(["-b", &self.site.addresses().join(",")]);
+        command.stdin(Stdio::null()).stdout(stdout).stderr(Stdio::null());
+        let mut running = Running(command.spawn()?);
         let begun = Instant::now();
-        while command.try_wait()?.is_none() && begun.elapsed() < SYNC_MAX {
+        while begun.elapsed() < SYNC_MAX {
+            if let Some(status) = running.0.try_wait()? {
+                return Ok(status.success());
+            }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        // It may be over already.
-        let _ = command.kill();
-        Ok(command.wait()?.success())
+        Ok(false)
     }
 
     /// Gives drained nodes their part again. Takes a cluster that answers.
@@ -526,23 +571,28 @@ impl Nemesis {
 
     /// Mends everything: the network, the disks, clocks, processes.
     pub(super) async fn mend(&mut self) -> Result<(), Error> {
+        self.lift_all().await?;
+        self.recorder.fault(ALL, "everything is mended", false);
+        Ok(())
+    }
+
+    async fn lift_all(&mut self) -> Result<(), Error> {
         self.look_for_the_fallen().await?;
         self.site.links.heal()?;
-        let numbers: Vec<usize> = self.site.nodes.iter().map(|node| node.number).collect();
+        let numbers = self.site.numbers();
         for number in &numbers {
             self.site.set_clock(*number, 0)?;
             if let Some(disk) = self.site.disk(*number) {
                 disk.set_capacity(None);
                 disk.slow_syncs(Duration::ZERO);
+                disk.hang_syncs(false);
                 disk.lift_faults();
             }
             if let Some(node) = self.site.node(*number).filter(|node| node.state == State::Paused) {
                 node.resume()?;
             }
         }
-        self.launch(&numbers).await?;
-        self.recorder.fault(ALL, "everything is mended", false);
-        Ok(())
+        self.launch(&numbers).await
     }
 
     /// Waits until every process is ready again and every replica in sync, after [`Self::mend`].

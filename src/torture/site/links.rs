@@ -3,6 +3,7 @@
 use crate::torture::network::Network;
 use crate::torture::relay::Relays;
 use std::io;
+use std::time::Duration;
 
 /// The links between nodes, and from clients to them.
 #[derive(Debug)]
@@ -63,6 +64,17 @@ impl Links {
             Self::Apart(network) => network.slow_down(to, kbytes_per_second),
             Self::Relayed(relays) => {
                 relays.slow_down(to, kbytes_per_second);
+                Ok(())
+            }
+        }
+    }
+
+    /// Sets the round-trip time between nodes.
+    pub(in crate::torture) fn delay(&self, round_trip: Duration) -> io::Result<()> {
+        match self {
+            Self::Apart(_) => Err(io::Error::other("only relays can delay links")),
+            Self::Relayed(relays) => {
+                relays.delay(round_trip);
                 Ok(())
             }
         }

@@ -14,7 +14,7 @@ pub(super) use links::Links;
 pub(super) use process::{Node, State};
 
 use super::disk::{Cut, FileSystem, PowerDisk};
-use super::network::Network;
+use super::network::{self, Network};
 use super::relay::Relays;
 use std::fs;
 use std::io;
@@ -44,6 +44,10 @@ pub(super) struct Plan {
     /// Where logs, and data unless it is on disks of its own, go.
     pub(super) folder: PathBuf,
     pub(super) nodes: usize,
+    /// The program that the nodes run.
+    pub(super) binary: PathBuf,
+    /// Whether links can be delayed. That takes relays, also inside namespaces.
+    pub(super) has_delays: bool,
     /// Arguments of every node.
     pub(super) settings: Vec<String>,
     /// Variables of every node.
@@ -71,8 +75,11 @@ pub(super) struct Site {
 impl Site {
     /// Starts the nodes, one after the other, and waits until all serve.
     pub(super) async fn start(plan: Plan) -> Result<Self, Error> {
+        if plan.is_apart && plan.has_delays {
+            network::enable_loopback()?;
+        }
         // One more than there are nodes: for one that joins later.
-        let links = match plan.is_apart {
+        let links = match plan.is_apart && !plan.has_delays {
             true => Links::Apart(Network::new(plan.nodes + 1)?),
             false => Links::Relayed(Relays::new(plan.nodes + 1).await?),
         };
@@ -93,7 +100,7 @@ impl Site {
         };
         let mut variables = self.clock_variables(number)?;
         variables.extend(self.plan.variables.iter().cloned());
-        let node = Node::new(number, &self.plan.folder, data, &self.links);
+        let node = Node::new(number, &self.plan, data, &self.links);
         let mut node = node.with(&self.plan.settings, &variables);
         node.launch(&how)?;
         node.wait_ready().await?;
@@ -173,6 +180,26 @@ impl Site {
         self.nodes.iter().map(|node| node.kafka().to_owned()).collect()
     }
 
+    /// The numbers of all nodes.
+    pub(super) fn numbers(&self) -> Vec<usize> {
+        self.nodes.iter().map(|node| node.number).collect()
+    }
+
+    /// The program that the nodes run.
+    pub(super) fn binary(&self) -> &Path {
+        &self.plan.binary
+    }
+
+    /// Where a copy of a node's data directory goes.
+    pub(super) fn copy_folder(&self, number: usize) -> PathBuf {
+        self.plan.folder.join(format!("node-{number}-copy"))
+    }
+
+    /// Where the latest health report goes.
+    pub(super) fn health_file(&self) -> PathBuf {
+        self.plan.folder.join(super::HEALTH_FILE)
+    }
+
     /// The node with that place.
     pub(super) fn node(&mut self, number: usize) -> Option<&mut Node> {
         self.nodes.iter_mut().find(|node| node.number == number)
@@ -249,7 +276,7 @@ impl Site {
 
     /// Ends the nodes and removes what they stored.
     pub(super) fn discard(mut self) -> io::Result<()> {
-        self.nodes.clear();
+        self.end_nodes();
         self.disks.clear();
         let folder = self.plan.folder.clone();
         drop(self);
@@ -258,8 +285,20 @@ impl Site {
 
     /// Ends the nodes and leaves what they stored below `node-N`, for people to look at.
     pub(super) fn lay_out(mut self) -> io::Result<()> {
-        self.nodes.clear();
+        self.end_nodes();
         std::mem::take(&mut self.disks).into_iter().try_for_each(PowerDisk::lay_out)
+    }
+
+    fn end_nodes(&mut self) {
+        // A process in a hung sync cannot be reaped.
+        self.disks.iter().for_each(|disk| disk.hang_syncs(false));
+        self.nodes.clear();
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        self.end_nodes();
     }
 }
 
@@ -268,7 +307,7 @@ pub(super) fn clear(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         match (kind_of(&entry.file_name().to_string_lossy()), entry.file_type()?.is_dir()) {
-            (Some("" | "-mount"), true) => fs::remove_dir_all(entry.path())?,
+            (Some("" | "-mount" | "-copy"), true) => fs::remove_dir_all(entry.path())?,
             (Some(".clock" | ".out" | ".log"), false) => fs::remove_file(entry.path())?,
             _ => {}
         }

@@ -1,11 +1,11 @@
 //! One node: a process of its own.
 
-use super::{Error, Links};
+use super::{Error, Links, Plan};
 use crate::torture::network::{self, Network};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -48,6 +48,7 @@ pub(in crate::torture) struct Node {
     /// What clients and other nodes are told instead, if there are relays.
     relays: Option<[String; 2]>,
     folder: PathBuf,
+    binary: PathBuf,
     /// Arguments of every start.
     settings: Vec<String>,
     /// Variables of every start.
@@ -56,7 +57,7 @@ pub(in crate::torture) struct Node {
 }
 
 impl Node {
-    pub(super) fn new(number: usize, folder: &Path, data: PathBuf, links: &Links) -> Self {
+    pub(super) fn new(number: usize, plan: &Plan, data: PathBuf, links: &Links) -> Self {
         let (home, ports, relay) = match links {
             Links::Apart(_) => (Network::address(number), [9092, 9192, 9644], None),
             Links::Relayed(relays) => {
@@ -72,7 +73,8 @@ impl Node {
             is_apart: relay.is_none(),
             listeners: ports.map(|port| format!("{home}:{port}")),
             relays: relay.map(|host| [kafka, rpc].map(|port| format!("{host}:{port}"))),
-            folder: folder.to_owned(),
+            folder: plan.folder.clone(),
+            binary: plan.binary.clone(),
             settings: Vec::new(),
             variables: Vec::new(),
             child: None,
@@ -105,15 +107,14 @@ impl Node {
 
     /// Starts the process with `node HOW…`.
     pub(super) fn launch(&mut self, how: &[&str]) -> Result<(), Error> {
-        let own = std::env::current_exe()?;
         let around = if self.is_apart { Network::within(self.number) } else { network::tied() };
         let mut command = match around.split_first() {
             Some((program, words)) => {
                 let mut command = Command::new(program);
-                command.args(words).arg(own);
+                command.args(words).arg(&self.binary);
                 command
             }
-            None => Command::new(own),
+            None => Command::new(&self.binary),
         };
         // What is set for this command is not meant for its nodes.
         for (name, _) in std::env::vars_os() {

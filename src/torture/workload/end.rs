@@ -17,17 +17,18 @@ const STALL_MAX: Duration = Duration::from_secs(30);
 /// How long every node may take to learn the last value of a setting, or of a topic.
 pub(super) const LEARN_MAX: Duration = Duration::from_secs(30);
 
-/// Writes to every key until each has taken something, for as long as `patience`.
-pub(in crate::torture) async fn write_all(world: &Arc<World>, patience: Duration) {
+/// Writes to every key until each has taken something, for as long as `patience`. True if all did.
+pub(in crate::torture) async fn write_all(world: &Arc<World>, patience: Duration) -> bool {
     let until = Instant::now() + patience;
     let all = world.keys().into_iter().map(|key| write_one(world, key, until));
-    futures::future::join_all(all).await;
+    futures::future::join_all(all).await.into_iter().all(|written| written)
 }
 
-async fn write_one(world: &World, key: Key, until: Instant) {
-    while Instant::now() < until {
+/// Writes one record, with a new client for each attempt. True if one was acknowledged.
+pub(super) async fn write_one(world: &World, key: Key, until: Instant) -> bool {
+    for attempt in (key.0 as usize..).take_while(|_| Instant::now() < until) {
         let process = world.new_process();
-        let sender = match world.cluster("torture-end").await {
+        let sender = match world.cluster_via(attempt, "torture-end").await {
             Ok(cluster) => {
                 let options = ProducerOptions {
                     delivery_timeout_ms: super::PATIENCE_MS,
@@ -40,7 +41,7 @@ async fn write_one(world: &World, key: Key, until: Instant) {
         };
         let value = world.next_value(key);
         match sender {
-            Ok(sender) if send(world, process, &sender, vec![(key, value)]).await => return,
+            Ok(sender) if send(world, process, &sender, vec![(key, value)]).await => return true,
             Ok(_) => {}
             Err(error) => {
                 // It was never sent, but the key was tried.
@@ -52,6 +53,7 @@ async fn write_one(world: &World, key: Key, until: Instant) {
         }
         tokio::time::sleep(REST).await;
     }
+    false
 }
 
 /// Reads every key from its first offset to its end, again and again for as long as `patience`.

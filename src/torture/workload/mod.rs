@@ -12,6 +12,7 @@
 //! | `compact` | the last value of each key of a compacted topic |
 //! | `metadata`, `topics` | settings are written, topics made and deleted, and every node is asked |
 //! | `watch` | questions beside: high watermarks, committed offsets |
+//! | `probe` | writes to every partition during a minority fault |
 //! | `end` | after all faults: everything takes writes, and everything is read |
 //!
 //! Invariant: what a process does is in the history before it is done, and how it ended after.
@@ -24,6 +25,7 @@ mod end;
 mod groups;
 mod idempotent;
 mod metadata;
+mod probe;
 mod queue;
 mod recorder;
 mod topics;
@@ -32,6 +34,7 @@ mod zombie;
 
 pub(super) use end::{last_values, read_all, write_all};
 pub(super) use metadata::ask_settled;
+pub(super) use probe::probe;
 pub(super) use recorder::Recorder;
 
 use super::history::{Key, Process, Value};
@@ -241,8 +244,15 @@ impl World {
 
     /// A client of its own, with connections of its own.
     pub(super) async fn cluster(&self, client_id: &str) -> Result<Arc<Cluster>, Error> {
+        self.cluster_via(0, client_id).await
+    }
+
+    /// As [`Self::cluster`], starting at another address of the bootstrap list.
+    async fn cluster_via(&self, first: usize, client_id: &str) -> Result<Arc<Cluster>, Error> {
+        let mut bootstrap = self.bootstrap.clone();
+        bootstrap.rotate_left(first % self.bootstrap.len().max(1));
         let options = ClusterOptions {
-            bootstrap: self.bootstrap.clone(),
+            bootstrap,
             client_id: client_id.to_owned(),
             reach_timeout_ms: PATIENCE_MS,
             connect_timeout_ms: PATIENCE_MS,
@@ -287,7 +297,7 @@ impl World {
     }
 
     /// The key of a place; none if it is of another workload.
-    fn key(&self, topic: &str, partition: i32) -> Option<Key> {
+    pub(super) fn key(&self, topic: &str, partition: i32) -> Option<Key> {
         let number: u32 = topic.strip_prefix(&self.name)?.strip_prefix('-')?.parse().ok()?;
         Some(Key(number * self.load.partitions + u32::try_from(partition).ok()?))
     }

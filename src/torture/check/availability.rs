@@ -1,0 +1,177 @@
+//! During a minority fault every partition accepts writes, and health agrees with the clients.
+
+use super::{Anomaly, Verdict};
+use crate::torture::history::{Action, Key, Kind, Op, Step};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Marks a window in which clients keep writing to every partition, and must succeed.
+pub(in crate::torture) const SERVING: &str = "serving";
+
+/// An entry whose text is a [`HealthSample`] in JSON.
+pub(in crate::torture) const HEALTH: &str = "health";
+
+/// The time that the cluster has to react to a fault.
+const REACTION: Duration = Duration::from_secs(10);
+
+/// The time that a client may need to notice a change: a request timeout and a metadata refresh.
+const CLIENT_LAG: Duration = Duration::from_secs(5);
+
+/// The time that health may need to notice a recovery.
+const REPORT_LAG: Duration = Duration::from_secs(2);
+
+/// The longest gap between two acknowledgements of a partition.
+pub(in crate::torture) const STALL_MAX: Duration = REACTION.saturating_add(CLIENT_LAG);
+
+/// One result of `purlin cluster health`.
+#[derive(Debug, serde::Serialize, serde::Deserialize)]
+pub(in crate::torture) struct HealthSample {
+    pub(in crate::torture) healthy: bool,
+    /// Keys that were reported to reject `acks=all` writes.
+    pub(in crate::torture) unwritable: Vec<u32>,
+    /// How long before the entry the command started.
+    pub(in crate::torture) took_ms: u64,
+}
+
+fn time(op: &Op) -> Duration {
+    Duration::from_nanos(op.time_ns)
+}
+
+pub(super) fn check(ops: &[Op], verdict: &mut Verdict) {
+    let mut start = None;
+    for (at, op) in ops.iter().enumerate() {
+        match &op.action {
+            Action::Fault(mark) if mark.name == SERVING && mark.begins => start = Some(at),
+            Action::Fault(mark) if mark.name == SERVING => {
+                if let Some(start) = start.take() {
+                    check_window(&ops[start..=at], &mark.what, verdict);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+fn check_window(window: &[Op], fault: &str, verdict: &mut Verdict) {
+    let [first, .., last] = window else { return };
+    let mut acks: BTreeMap<Key, Vec<&Op>> = BTreeMap::new();
+    let mut samples: Vec<(&Op, HealthSample)> = Vec::new();
+    for op in window {
+        for (key, _, _) in op.steps().iter().filter_map(Step::sent) {
+            acks.entry(key).or_default().extend((op.kind == Kind::Ok).then_some(op));
+        }
+        if let Action::Fault(entry) = &op.action
+            && entry.name == HEALTH
+        {
+            match serde_json::from_str(&entry.what) {
+                Ok(sample) => samples.push((op, sample)),
+                Err(error) => verdict.doubts.push(format!("entry {}: {error}", op.index)),
+            }
+        }
+    }
+    for (key, acks) in acks {
+        let edges = [&[first][..], &acks, &[last]].concat();
+        for gap in edges.windows(2) {
+            check_gap(key, [gap[0], gap[1]], &samples, fault, verdict);
+        }
+        check_false_alarms(key, &acks, &samples, verdict);
+    }
+}
+
+fn check_gap(
+    key: Key,
+    [from, to]: [&Op; 2],
+    samples: &[(&Op, HealthSample)],
+    fault: &str,
+    verdict: &mut Verdict,
+) {
+    let gap = time(to).saturating_sub(time(from));
+    if gap <= STALL_MAX {
+        return;
+    }
+    verdict.found(Anomaly::Unavailable, &[from.index, to.index], || {
+        format!("key {key} accepted no writes for {} ms during {fault}", gap.as_millis())
+    });
+    let missed = samples.iter().find(|(op, sample)| {
+        let asked = time(op).saturating_sub(Duration::from_millis(sample.took_ms));
+        sample.healthy && asked >= time(from) + REACTION && time(op) + CLIENT_LAG <= time(to)
+    });
+    if let Some((op, _)) = missed {
+        verdict.found(Anomaly::Unavailable, &[from.index, op.index, to.index], || {
+            format!("cluster health reported healthy while key {key} accepted no writes")
+        });
+    }
+}
+
+/// Finds a run of reports that call a key unwritable while it keeps acknowledging writes.
+fn check_false_alarms(
+    key: Key,
+    acks: &[&Op],
+    samples: &[(&Op, HealthSample)],
+    verdict: &mut Verdict,
+) {
+    for alarm in samples.split(|(_, sample)| !sample.unwritable.contains(&key.0)) {
+        let [(from, _), .., (to, last)] = alarm else { continue };
+        // Earlier acknowledgements may be of writes from before the first report.
+        let span = time(from) + CLIENT_LAG
+            ..time(to).saturating_sub(Duration::from_millis(last.took_ms) + REPORT_LAG);
+        if let Some(ack) = acks.iter().find(|ack| span.contains(&time(ack))) {
+            verdict.found(Anomaly::Unavailable, &[from.index, ack.index, to.index], || {
+                format!("cluster health reported key {key} unwritable while it accepted writes")
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::torture::history::{Fault, Process};
+
+    /// The findings in a window of 30 s with a write and a health report every second.
+    fn findings(acknowledged: fn(u64) -> bool, healthy: fn(u64) -> bool) -> Vec<String> {
+        let mark = |name: &str, what: String, begins| {
+            Action::Fault(Fault { name: name.to_owned(), what, begins })
+        };
+        let mut entries = vec![(0, Kind::Info, mark(SERVING, "a fault".into(), true))];
+        for second in 1..30 {
+            let kind = if acknowledged(second) { Kind::Ok } else { Kind::Info };
+            let send = Step::Send { key: Key(0), value: second, offset: None };
+            entries.push((second, kind, Action::Steps(vec![send])));
+            let healthy = healthy(second);
+            let unwritable = if healthy { vec![] } else { vec![0] };
+            let sample = serde_json::to_string(&HealthSample { healthy, unwritable, took_ms: 10 });
+            entries.push((second, Kind::Info, mark(HEALTH, sample.unwrap(), true)));
+        }
+        entries.push((30, Kind::Info, mark(SERVING, "a fault".into(), false)));
+        let op = |((second, kind, action), index): ((u64, Kind, Action), u64)| {
+            let time_ns = second * 1_000_000_000;
+            Op { index, time_ns, process: Process::Nemesis, kind, action, error: None }
+        };
+        let mut verdict = Verdict::default();
+        check(&entries.into_iter().zip(0..).map(op).collect::<Vec<_>>(), &mut verdict);
+        verdict.findings.into_iter().map(|finding| finding.what).collect()
+    }
+
+    #[test]
+    fn a_failover_within_the_bound_passes() {
+        assert!(findings(|second| second >= 15, |second| second >= 16).is_empty());
+    }
+
+    #[test]
+    fn a_stall_is_found_at_either_end_of_the_window() {
+        let stall = ["key 0 accepted no writes for 20000 ms during a fault"];
+        assert_eq!(findings(|second| second >= 20, |second| second >= 20), stall);
+        assert_eq!(findings(|second| second <= 10, |second| second <= 10), stall);
+    }
+
+    #[test]
+    fn health_that_hides_a_stall_is_found() {
+        assert!(findings(|_| false, |_| true)[1].contains("reported healthy"));
+    }
+
+    #[test]
+    fn health_that_invents_a_stall_is_found() {
+        assert!(findings(|_| true, |_| false)[0].contains("unwritable while it accepted"));
+    }
+}

@@ -1,0 +1,208 @@
+//! Runs a [`Scenario`].
+//!
+//! Invariants, which keep a run inside the fault model:
+//! - Storage faults of all scenarios of a run hit the same node, because corruption can stay
+//!   undetected for a long time.
+//! - A scenario starts on a healthy cluster, and no other fault overlaps it.
+//! - Stored data is lost only if every replica was in sync when the outage began.
+
+use super::{FaultKind, NO_ROOM, Nemesis, SYNC_MAX, Scenario, corrupt, rollback};
+use crate::client::Admin;
+use crate::torture::check::{SERVING, STALL_MAX, UNHEALTHY};
+use crate::torture::disk::{Cut, PowerDisk};
+use crate::torture::site::Error;
+use crate::torture::workload;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// A minority fault lasts at least this long, so that the cluster has to react to it.
+const HOLD_MIN: Duration = Duration::from_secs(10);
+
+/// A stall is watched for this long past its bound.
+const STALL_MARGIN: Duration = Duration::from_secs(5);
+
+impl Nemesis {
+    /// Runs one scenario from a healthy cluster to a healthy cluster.
+    pub(super) async fn compose(
+        &mut self,
+        scenario: Scenario,
+        tell: &mut impl FnMut(&str),
+    ) -> Result<(), Error> {
+        let name = scenario.name();
+        if let Err(reason) = self.settle().await {
+            tell(&format!("{name}: left out: {reason}"));
+            return Ok(());
+        }
+        let Some(what) = self.inject(scenario).await? else {
+            tell(&format!("{name}: left out: replicas are missing"));
+            return Ok(());
+        };
+        self.recorder.fault(name, &what, true);
+        tell(&format!("{name}: {what}"));
+        match scenario {
+            Scenario::OutageCorrupt | Scenario::OutageRollback => {
+                let crashes = self.chance.below(2);
+                self.boot(crashes).await?;
+            }
+            Scenario::BootKill => {
+                let crashes = 1 + self.chance.below(4);
+                self.boot(crashes).await?;
+            }
+            _ => self.expect_service(&format!("{name} ({what})")).await,
+        }
+        self.lift_all().await?;
+        self.site.all_ready().await?;
+        self.recorder.fault(name, &what, false);
+        if let Err(reason) = self.settle().await {
+            let what = format!("no recovery within {SYNC_MAX:?} of {name} ({what}): {reason}");
+            self.recorder.fault(UNHEALTHY, what, true);
+        }
+        workload::ask_settled(&self.world).await;
+        Ok(())
+    }
+
+    /// Waits until every partition accepts writes and the cluster reports itself healthy.
+    async fn settle(&self) -> Result<(), String> {
+        // Writes first: right after a restart, the metadata can still show the earlier state.
+        if !workload::write_all(&self.world, SYNC_MAX).await {
+            return Err("a partition accepts no writes".to_owned());
+        }
+        self.wait_healthy().await
+    }
+
+    /// Starts the fault and describes it. `None` if it would exceed the fault model.
+    async fn inject(&mut self, scenario: Scenario) -> Result<Option<String>, Error> {
+        let (victim, data) = self.victim();
+        if let Ok(cluster) = self.world.cluster("torture-nemesis").await {
+            // After earlier faults the victim leads nothing. A refusal only makes the fault milder.
+            let _ = Admin::new(cluster).elect_preferred(None).await;
+        }
+        Ok(Some(match scenario {
+            Scenario::OutageCorrupt => {
+                if !self.outage().await? {
+                    return Ok(None);
+                }
+                format!("node {victim}: {}", corrupt::damage_any(&data, &mut self.chance)?)
+            }
+            Scenario::OutageRollback => return self.roll_back().await,
+            Scenario::BootKill => {
+                self.crash(&self.site.numbers()).await?;
+                "all nodes".to_owned()
+            }
+            Scenario::DiskHang => self.on_disk(|disk| disk.hang_syncs(true)),
+            Scenario::DiskFill => self.on_disk(|disk| disk.set_capacity(Some(NO_ROOM))),
+            Scenario::DiskCrawl => {
+                let delay = Duration::from_millis(250 << self.chance.below(4));
+                format!("{}: {delay:?} per sync", self.on_disk(|disk| disk.slow_syncs(delay)))
+            }
+            Scenario::NodeLoss => self.lose_node().await?,
+            Scenario::Latency => {
+                let round_trip = Duration::from_millis(70 + self.chance.below(131));
+                self.site.links.delay(round_trip)?;
+                format!("{round_trip:?} per round trip")
+            }
+        }))
+    }
+
+    /// The node with faulty storage, and its data directory.
+    fn victim(&self) -> (usize, PathBuf) {
+        let index = usize::try_from(self.seed % self.site.nodes.len() as u64).unwrap_or_default();
+        let node = &self.site.nodes[index];
+        (node.number, node.data.clone())
+    }
+
+    fn on_disk(&mut self, fault: impl FnOnce(&PowerDisk)) -> String {
+        let (victim, _) = self.victim();
+        fault(self.site.disk(victim).expect("invariant: a run with disk faults has disks"));
+        format!("node {victim}")
+    }
+
+    async fn lose_node(&mut self) -> Result<String, Error> {
+        let (nodes, who) = self.targets(FaultKind::PartitionOne).await;
+        let one = nodes.first().copied().unwrap_or(1);
+        let kind = match self.chance.below(3) {
+            0 => FaultKind::Kill,
+            1 => FaultKind::Pause,
+            _ => FaultKind::PartitionOne,
+        };
+        if kind.splits() {
+            self.split(kind, one).await?;
+        } else {
+            self.strike(kind, &[one]).await?;
+        }
+        Ok(format!("{} of {who}: {one}", kind.name()))
+    }
+
+    /// Copies the stopped victim, lets it run on, and restores the copy during an outage.
+    async fn roll_back(&mut self) -> Result<Option<String>, Error> {
+        let (victim, data) = self.victim();
+        let stop = if self.chance.chance(50) { FaultKind::Stop } else { FaultKind::Kill };
+        self.strike(stop, &[victim]).await?;
+        if let Some(node) = self.site.node(victim) {
+            node.wait().await?;
+        }
+        let copy = self.site.copy_folder(victim);
+        rollback::replace(&copy, &data)?;
+        self.launch(&[victim]).await?;
+        self.site.all_ready().await?;
+        sleep(self.plan.interval).await;
+        if !self.outage().await? {
+            return Ok(None);
+        }
+        rollback::replace(&data, &copy)?;
+        Ok(Some(format!("node {victim}: restored from a copy taken after a {}", stop.name())))
+    }
+
+    /// Crashes all nodes at a moment when every replica is in sync. False if none comes.
+    async fn outage(&mut self) -> Result<bool, Error> {
+        if !workload::write_all(&self.world, SYNC_MAX).await || !self.in_sync().await {
+            return Ok(false);
+        }
+        self.crash(&self.site.numbers()).await?;
+        Ok(true)
+    }
+
+    /// Kills the nodes. Half of the time they also lose unsynced writes, if their disks can.
+    async fn crash(&mut self, nodes: &[usize]) -> Result<(), Error> {
+        self.look_for_the_fallen().await?;
+        if self.chance.chance(50) {
+            return self.site.kill(nodes).await;
+        }
+        let seed = self.chance.next_u64();
+        self.site.cut_power(nodes, |node| Cut::Seeded(seed.wrapping_add(node as u64))).await
+    }
+
+    /// Starts the nodes after an outage, interrupted `crashes` times. One may be left for later.
+    async fn boot(&mut self, crashes: u64) -> Result<(), Error> {
+        let (victim, _) = self.victim();
+        let all = self.site.numbers();
+        for _ in 0..crashes {
+            self.launch(&all).await?;
+            // From log recovery in the first milliseconds to elections after a second or two.
+            let span_ms = 50 << self.chance.below(6);
+            sleep(Duration::from_millis(self.chance.below(span_ms))).await;
+            let mut hit = all.clone();
+            hit.retain(|node| *node == victim || self.chance.chance(50));
+            self.crash(&hit).await?;
+        }
+        let late = self.chance.below(2 * all.len() as u64) + 1;
+        let early: Vec<usize> = all.iter().copied().filter(|node| *node as u64 != late).collect();
+        self.launch(&early).await?;
+        if early.len() < all.len() {
+            sleep(self.plan.interval).await;
+        }
+        Ok(())
+    }
+
+    /// Holds the fault while writing to every partition and sampling health, for the checker.
+    async fn expect_service(&self, fault: &str) {
+        self.recorder.fault(SERVING, fault, true);
+        let hold = self.plan.interval.max(HOLD_MIN);
+        tokio::select! {
+            () = workload::probe(&self.world, hold, STALL_MAX + STALL_MARGIN) => {}
+            () = self.sample_health() => {}
+        }
+        self.recorder.fault(SERVING, fault, false);
+    }
+}

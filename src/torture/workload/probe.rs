@@ -1,0 +1,28 @@
+//! Writes to every partition during a fault, so that a gap in acknowledgements means a stall.
+
+use super::World;
+use super::end::write_one;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+/// Pause between two writes to a partition.
+const PROBE_EVERY: Duration = Duration::from_millis(500);
+
+/// Writes for `hold`, and then until each partition has acknowledged a write or stalled for
+/// `stall`. No partition is left alone before all are done.
+pub(in crate::torture) async fn probe(world: &World, hold: Duration, stall: Duration) {
+    let until = Instant::now() + hold;
+    let keys = world.keys();
+    let pending = &AtomicUsize::new(keys.len());
+    let one = |key| async move {
+        while write_one(world, key, Instant::now() + stall).await && Instant::now() < until {
+            tokio::time::sleep(PROBE_EVERY).await;
+        }
+        pending.fetch_sub(1, Ordering::Relaxed);
+        while pending.load(Ordering::Relaxed) > 0 {
+            write_one(world, key, Instant::now() + PROBE_EVERY).await;
+            tokio::time::sleep(PROBE_EVERY).await;
+        }
+    };
+    futures::future::join_all(keys.into_iter().map(one)).await;
+}
