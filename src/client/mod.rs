@@ -1,5 +1,5 @@
 //! A native Kafka client: producer, consumer alone or in a group, admin. The commands, `bench` and
-//! `torture` stand on it; it speaks to any Kafka broker.
+//! `torture` stand on it; it speaks to any Kafka broker. `docs/examples` has a program for each.
 //!
 //! Floor 5. It knows the wire (`protocol`) and nothing of how a broker works inside.
 //!

@@ -5,8 +5,14 @@ use crate::client::connection::Connection;
 use crate::client::error::Attempt;
 use crate::client::{Address, Error};
 use crate::limits;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// How long an address is tried alone before the next is tried beside it. A stalled broker accepts
+/// connections and never responds, and must not use up the whole timeout.
+const HEAD_START: Duration = Duration::from_millis(500);
 
 impl Cluster {
     /// Some connection that works: the last one that did, or the first broker that answers, of
@@ -22,8 +28,19 @@ impl Cluster {
         let mut backoff = Backoff::new(self.options.retry_backoff_ms.min(50));
         loop {
             let mut hopeless = true;
-            for address in self.candidates() {
-                match self.try_address(&address, limit.saturating_sub(begun.elapsed())).await {
+            let mut untried = self.candidates().into_iter();
+            let mut pending = FuturesUnordered::new();
+            loop {
+                let rest = limit.saturating_sub(begun.elapsed());
+                let is_first = attempts.is_empty() && pending.is_empty();
+                if let Some(address) = untried.next().filter(|_| is_first || !rest.is_zero()) {
+                    pending.push(async move { (self.try_address(&address, rest).await, address) });
+                }
+                let Ok(done) = tokio::time::timeout(HEAD_START, pending.next()).await else {
+                    continue;
+                };
+                let Some((result, address)) = done else { break };
+                match result {
                     Ok(connection) => {
                         self.lock().any = Some(connection.clone());
                         return Ok(connection);
@@ -33,9 +50,6 @@ impl Cluster {
                         hopeless &= matches!(error, Error::Protocol { .. });
                         note(&mut attempts, address, &error);
                     }
-                }
-                if begun.elapsed() >= limit {
-                    break;
                 }
             }
             if hopeless || begun.elapsed() >= limit {

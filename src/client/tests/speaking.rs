@@ -17,6 +17,10 @@ fn impatient(fake: &Fake) -> ClusterOptions {
     }
 }
 
+fn patient(fake: &Fake) -> ClusterOptions {
+    ClusterOptions { reach_timeout_ms: 30_000, connect_timeout_ms: 30_000, ..impatient(fake) }
+}
+
 #[tokio::test]
 async fn trap_1_versions_an_older_broker_answers_in_the_oldest_form() {
     let asked_for = Arc::new(Mutex::new(Vec::new()));
@@ -35,7 +39,7 @@ async fn trap_1_versions_an_older_broker_answers_in_the_oldest_form() {
         answer.api_keys[0].max_version = 2;
         asked.answer_as::<ApiVersionsRequest>(&answer, 0)
     });
-    Cluster::connect(impatient(&fake)).await.expect("both find a version");
+    Cluster::connect(patient(&fake)).await.expect("both find a version");
     let newest = *<ApiVersionsRequest as crate::protocol::Request>::VERSIONS.end();
     assert_eq!(asked_for.lock().expect("fine")[..2], [newest, 2]);
 }
@@ -91,7 +95,7 @@ async fn a_broker_without_a_common_version_is_named() {
         }
         _ => Answer::Usual,
     });
-    let error = Cluster::connect(impatient(&fake)).await.expect_err("no Metadata at all");
+    let error = Cluster::connect(patient(&fake)).await.expect_err("no Metadata at all");
     assert!(matches!(error, Error::Unsupported { what: "Metadata", .. }), "{error}");
 }
 
@@ -109,4 +113,18 @@ async fn silence_and_wrong_answers_end_in_an_error_with_the_address() {
     let patient = ClusterOptions { connect_timeout_ms: 2_000, ..patient };
     let error = Cluster::connect(patient).await.expect_err("answers nobody asked for");
     assert!(error.to_string().contains("nobody asked for"), "{error}");
+}
+
+#[tokio::test]
+async fn a_stalled_first_bootstrap_address_does_not_hide_the_others() {
+    let stalled = Fake::start(USUAL, |_| Answer::Silence);
+    let working = Fake::start(USUAL, |_| Answer::Usual);
+    let options = ClusterOptions {
+        bootstrap: vec![stalled.address.clone(), working.address.clone()],
+        reach_timeout_ms: 30_000,
+        connect_timeout_ms: 30_000,
+        ..ClusterOptions::default()
+    };
+    let cluster = Cluster::connect(options).await.expect("the second address responds");
+    assert_eq!(cluster.any_connection().await.expect("connected").address(), &working.address);
 }
