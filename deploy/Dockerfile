@@ -9,11 +9,12 @@ FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
 COPY src src
-# The manifest names the test targets, so that they have to be there; they are not built.
+# The manifest names the tests and examples, so they have to be there; they are not built.
 COPY tests tests
-RUN cargo build --release --locked --bin purlin \
+COPY docs/examples docs/examples
+RUN cargo build --profile dist --locked --bin purlin \
     && mkdir -p /out/data \
-    && cp target/release/purlin /out/purlin
+    && cp target/dist/purlin /out/purlin
 
 FROM gcr.io/distroless/cc-debian12:nonroot
 COPY --from=build /out/purlin /usr/bin/purlin
