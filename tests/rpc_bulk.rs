@@ -1,6 +1,7 @@
 //! The bulk path between nodes against a plain TCP copy of the same bytes.
 //!
-//! `cargo test --release --test property rpc_bulk -- --nocapture` prints MB/s and CPU seconds per GB of both,
+//! `cargo test --profile dist --features mutants --test property rpc_bulk -- --nocapture`
+//! prints MB/s and CPU seconds per GB of both,
 //! measured in turns within one run, and their ratio. The plain test run moves less, and asserts
 //! what must always hold: the bytes arrive unchanged, and in one buffer per answer.
 //!

@@ -3,18 +3,32 @@
 use super::{finish, purlin, well_text};
 use crate::common::broker::Broker;
 use crate::common::commands::bench;
+use crate::common::send_signal;
+use rustix::process::Signal;
 use serde_json::Value;
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
 
 fn pid(broker: &Broker) -> String {
     let lock = std::fs::read_to_string(broker.data().join("lock")).expect("the node's lock");
     lock.split_whitespace().nth(1).expect("its process").to_owned()
 }
 
-fn signal(pid: &str, name: &str) {
-    let sent = Command::new("kill").args([name, pid]).status();
-    assert!(sent.expect("`kill` runs").success());
+/// Waits until the benchmark has written something, however long it takes to start.
+fn wait_for_records(broker: &Broker) {
+    let started = Instant::now();
+    loop {
+        let topics = well_text(&mut purlin(broker, &["topic", "list"]));
+        if let Some(topic) = topics.split_whitespace().find(|word| word.starts_with("bench-")) {
+            well_text(&mut purlin(
+                broker,
+                &["consume", topic, "--from-beginning", "-n", "1", "-f", "%o"],
+            ));
+            return;
+        }
+        assert!(started.elapsed() < Duration::from_secs(60), "the benchmark creates no topic");
+        std::thread::sleep(Duration::from_millis(50));
+    }
 }
 
 #[test]
@@ -44,7 +58,8 @@ fn a_cluster_that_dies_leaves_results_that_say_so() {
     let words = ["--rate", "200", "--time", "20", "--warm-up", "0", "--timeout", "3"];
     let command = &mut bench(&broker, scratch.path(), &words);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
-    std::thread::sleep(Duration::from_secs(3));
+    wait_for_records(&broker);
+    std::thread::sleep(Duration::from_secs(1));
     broker.kill_nine();
     let output = child.wait_with_output().expect("it ends");
     let text = String::from_utf8(output.stdout).expect("text");
@@ -62,11 +77,11 @@ fn a_broker_that_stands_still_is_charged_with_all_that_waited() {
     let words = ["--rate", "200", "--time", "6", "--warm-up", "0", "--groups", "0"];
     let mut command = bench(&broker, scratch.path(), &words);
     let child = command.stdout(Stdio::piped()).spawn().expect("it starts");
+    wait_for_records(&broker);
+    let pid = pid(&broker).parse().expect("a process id");
+    send_signal(pid, Signal::STOP);
     std::thread::sleep(Duration::from_secs(2));
-    let pid = pid(&broker);
-    signal(&pid, "-STOP");
-    std::thread::sleep(Duration::from_secs(2));
-    signal(&pid, "-CONT");
+    send_signal(pid, Signal::CONT);
     let output = child.wait_with_output().expect("it ends");
     let text = String::from_utf8(output.stdout).expect("text");
     let outcome: Value = serde_json::from_str(&text).unwrap_or_else(|_| panic!("JSON: {text}"));

@@ -45,9 +45,7 @@ fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 fn interrupt(child: &Child) {
-    let pid = child.id().to_string();
-    let sent = std::process::Command::new("kill").args(["-INT", &pid]).status();
-    assert!(sent.expect("`kill` runs").success());
+    crate::common::send_signal(child.id(), rustix::process::Signal::INT);
 }
 
 #[test]

@@ -117,16 +117,14 @@ fn an_interrupt_delivers_what_was_read() {
     let mut input = child.stdin.take().expect("piped");
     input.write_all(b"first\nsecond\nhalf a li").expect("written");
     input.flush().expect("written");
-    // Nothing says when the lines were taken: the end of them all is what counts.
+    let started = std::time::Instant::now();
+    while rustix::io::ioctl_fionread(&input).expect("a pipe") > 0 {
+        assert!(started.elapsed() < Duration::from_secs(60), "the input is not read");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    // Nothing shows when the lines have gone from the reader to the producer.
     std::thread::sleep(Duration::from_millis(1_500));
-    let pid = child.id().to_string();
-    assert!(
-        std::process::Command::new("kill")
-            .args(["-INT", &pid])
-            .status()
-            .expect("kill runs")
-            .success()
-    );
+    crate::common::send_signal(child.id(), rustix::process::Signal::INT);
     assert_eq!(child.wait().expect("it ends").code(), Some(0));
     let back = well(&mut purlin(&broker, &["consume", "typed", "--exit-at-end"]));
     assert_eq!(String::from_utf8_lossy(&back), "first\nsecond\n");

@@ -63,7 +63,8 @@ pub fn purlin_within(within: &[String]) -> Command {
     command_of(&binary(), within)
 }
 
-fn command_of(binary: &Path, within: &[String]) -> Command {
+/// As [`purlin_within`], with another binary.
+pub fn command_of(binary: &Path, within: &[String]) -> Command {
     let mut command = match within.split_first() {
         Some((program, words)) => {
             let mut command = Command::new(program);
@@ -231,8 +232,7 @@ impl Node {
 
     /// Sends a signal to the process.
     pub fn signal(&self, signal: rustix::process::Signal) {
-        let pid = i32::try_from(self.pid()).ok().and_then(rustix::process::Pid::from_raw);
-        rustix::process::kill_process(pid.expect("a pid"), signal).expect("the signal is sent");
+        send_signal(self.pid(), signal);
     }
 
     /// SIGTERM, and wait for a clean end.
@@ -371,6 +371,12 @@ fn log_copy(pid: u32) -> Option<std::fs::File> {
     let folder = PathBuf::from(std::env::var_os("PURLIN_TEST_LOGS")?);
     std::fs::create_dir_all(&folder).expect("PURLIN_TEST_LOGS names a directory");
     Some(std::fs::File::create(folder.join(format!("node-{pid}.log"))).expect("a log file"))
+}
+
+/// Sends a signal to a process that the test started.
+pub fn send_signal(pid: u32, signal: rustix::process::Signal) {
+    let pid = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw);
+    rustix::process::kill_process(pid.expect("a pid"), signal).expect("the signal is sent");
 }
 
 /// Resident memory of a process, in bytes.

@@ -23,7 +23,7 @@ pub fn in_own_network(body: impl FnOnce()) {
     }
     assert!(
         rustix::process::getuid().is_root(),
-        "network namespaces need root: run this test as root (`sudo -E cargo test …`)"
+        "network namespaces need root: use `tests/tier privileged`"
     );
     for (program, package) in [("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux")] {
         tools::program(program, package).unwrap_or_else(|error| panic!("{error}"));

@@ -3,18 +3,29 @@
 use crate::common::shell::run;
 use crate::common::{purlin, scratch, tools};
 use std::path::Path;
+use std::sync::Mutex;
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(240);
+
+/// A run has time bounds, and keeps two cores busy.
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 fn torture(folder: &Path, words: &[&str]) -> (i32, String) {
     for (program, package) in [("ip", "iproute2"), ("nft", "nftables"), ("nsenter", "util-linux")] {
         tools::program(program, package).unwrap_or_else(|error| panic!("{error}"));
     }
+    let _alone = ONE_AT_A_TIME.lock();
     let mut command = purlin();
     command.arg("torture").args(words).arg("--dir").arg(folder);
+    command.args(["--seed", &crate::seed::get(1).to_string()]);
     let output = run(&mut command, LIMIT).unwrap_or_else(|error| panic!("{error}"));
     (output.code, output.all())
+}
+
+fn three_nodes(flags: &str) -> (i32, String) {
+    let words: Vec<&str> = flags.split(' ').chain(["--nodes", "3", "--rate", "300"]).collect();
+    torture(&scratch("torture-").path().join("run"), &words)
 }
 
 #[test]
@@ -37,6 +48,15 @@ fn a_short_run_finds_nothing_wrong_and_can_be_judged_again() {
     );
 }
 
+#[cfg(feature = "librdkafka")]
+#[test]
+fn a_short_run_with_librdkafka_finds_nothing_wrong() {
+    let (code, said) = three_nodes(
+        "--librdkafka --workload queue --faults kill,pause,power --time 20 --interval 3",
+    );
+    assert_eq!(code, 0, "{said}");
+}
+
 /// A run can fail: a broker that stores a repeated batch again is found out.
 #[test]
 fn a_known_bug_is_found() {
@@ -52,7 +72,8 @@ fn a_known_bug_is_found() {
         "--nodes",
         "3",
         "--workload",
-        "queue",
+        // `idempotent` repeats batches itself; `queue` does so only if a fault hits one in flight.
+        "queue,idempotent",
         "--faults",
         "kill,pause,partition",
         "--rate",
@@ -80,6 +101,10 @@ fn wrong_uses_say_what_is_right_and_are_no_verdict() {
     let (new, full) = (folder("new"), folder("full"));
     for (words, code, expected) in [
         (&["--faults", "kil"][..], 2, "'kill'"),
+        (&["--unprivileged", "--faults", "disk-hang"], 2, "disk-hang takes "),
+        (&["--unprivileged", "--faults", "outage-corrupt", "--nodes", "2"], 2, "takes 3 nodes"),
+        (&["--unprivileged", "--faults", "composed", "--target", "all"], 2, "--target"),
+        (&["--unprivileged", "--binary", "/nowhere"], 2, "--binary /nowhere"),
         (&["check", "/nowhere"], 3, "/nowhere"),
         (&["--cluster", "127.0.0.1:1", "--time", "1", "--dir", &new], 3, "127.0.0.1:1"),
         (&["--cluster", "127.0.0.1:1", "--dir", &full], 2, "is not empty"),
