@@ -4,6 +4,9 @@
 mod cli;
 #[path = "../common/mod.rs"]
 mod common;
+mod examples;
+#[path = "../upgrade/fixture.rs"]
+mod fixture;
 mod harness;
 mod health;
 mod lifecycle;

@@ -306,6 +306,25 @@ impl Cluster {
         if output.success { Ok(output.text()) } else { Err(format!("{words:?}: {}", output.all())) }
     }
 
+    /// The output of a command that has to succeed, given as words separated by spaces.
+    pub fn output(&self, line: &str) -> String {
+        self.command(&line.split(' ').collect::<Vec<_>>()).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// As [`Self::output`], with `-o json`.
+    pub fn json(&self, line: &str) -> serde_json::Value {
+        serde_json::from_str(&self.output(&format!("{line} -o json"))).expect("JSON")
+    }
+
+    /// Waits until `purlin cluster health` succeeds.
+    pub fn wait_healthy(&self, limit: Duration) {
+        let started = Instant::now();
+        while let Err(report) = self.command(&["cluster", "health"]) {
+            assert!(started.elapsed() < limit, "not healthy within {limit:?}: {report}");
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+
     /// The ends of all nodes' logs.
     pub fn logs(&self) -> String {
         let one = |node: &Node| format!("-- node {}\n{}\n", node.ready().node, node.log());

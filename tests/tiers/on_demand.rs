@@ -2,6 +2,8 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+#[path = "../upgrade/rolling.rs"]
+mod rolling_upgrade;
 #[path = "../common/seed.rs"]
 mod seed;
 #[path = "../torture/kafka.rs"]

@@ -1,0 +1,105 @@
+//! Three nodes under load roll from the last release to this build, back, forward again, and
+//! finalise. Run it with `tests/tier upgrade` after changing a format, a command or an RPC.
+
+use crate::common::cluster::Cluster;
+use crate::common::load::{Plan, Run, id_in};
+use crate::common::{Node, binary, command_of, shell};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const LIMIT: Duration = Duration::from_secs(90);
+const TOPIC: &str = "ledger";
+
+struct Upgrade {
+    run: Run,
+    cluster: Cluster,
+    /// One topic is created for each mix of versions.
+    topics: Vec<String>,
+    /// The records that a consumer group has read so far.
+    consumed: BTreeSet<u64>,
+}
+
+impl Upgrade {
+    /// Restarts each node with `binary`. `killed` gets SIGKILL, so the other version recovers it.
+    fn roll(&mut self, binary: &Path, killed: i32) {
+        for id in self.cluster.ids() {
+            let node = self.cluster.node(id);
+            if id == killed {
+                node.kill_nine();
+            } else {
+                assert!(node.terminate().success(), "node {id} stops cleanly");
+            }
+            node.set_binary(binary);
+            node.restart();
+            self.exercise();
+            println!("node {id} runs {}", binary.display());
+            if id != 3 {
+                let refused = self.cluster.command(&["cluster", "upgrade", "finalize"]);
+                refused.expect_err("a cluster with an old node cannot be finalised");
+            }
+        }
+    }
+
+    /// Checks that writes, metadata changes and groups work, and that all nodes agree.
+    fn exercise(&mut self) {
+        self.run.load.wait_for_each(self.run.start.us(), LIMIT);
+        self.cluster.wait_healthy(LIMIT);
+        self.cluster.elect_preferred(LIMIT);
+        let topic = format!("step-{}", self.topics.len());
+        self.cluster.create_topic(&topic, 1, 3, &[("cleanup.policy", "compact")]);
+        self.topics.push(topic);
+        for (_, address) in self.cluster.clients() {
+            self.cluster.wait_until_at(&address, "every topic is known", LIMIT, |view| {
+                self.topics.iter().all(|topic| view.contains_key(&(topic.clone(), 0)))
+            });
+        }
+        self.run.load.wait_for_more(300, LIMIT);
+        consume(&self.cluster, &mut self.consumed);
+        self.cluster.assert_alive();
+    }
+}
+
+fn consume(cluster: &Cluster, consumed: &mut BTreeSet<u64>) {
+    for line in cluster.output(&format!("consume {TOPIC} --group audit -e -q")).lines() {
+        let id = id_in(line.as_bytes()).expect("a record of the load");
+        assert!(consumed.insert(id.number), "a committed offset went back: {id} was read twice");
+    }
+}
+
+#[test]
+fn nothing_is_lost_forward_back_forward_and_finalised() {
+    let released = std::env::var_os("PURLIN_TEST_RELEASED").map(PathBuf::from);
+    let released = released.expect("run `tests/tier upgrade`, or set PURLIN_TEST_RELEASED");
+    let cluster = Cluster::start_binary(3, &released);
+    cluster.create_topic(TOPIC, 6, 3, &[("min.insync.replicas", "2"), ("segment.ms", "5000")]);
+    let run = Run::start(&cluster.clients(), Plan { rate: 300, ..Plan::native(TOPIC, 6) });
+    let mut upgrade = Upgrade { run, cluster, topics: Vec::new(), consumed: BTreeSet::new() };
+    upgrade.exercise();
+
+    upgrade.roll(&binary(), 1);
+    upgrade.roll(&released, 2);
+    upgrade.roll(&binary(), 3);
+    assert_eq!(upgrade.cluster.json("cluster upgrade status")["finalized"], 1);
+    upgrade.cluster.output("cluster upgrade finalize");
+    upgrade.exercise();
+
+    upgrade.cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
+    for node in upgrade.cluster.nodes() {
+        let mut old = command_of(&released, &[]);
+        old.args(["node", "start", "--data-dir"]).arg(node.data());
+        let output = shell::run(&mut old, LIMIT).expect("the old binary refuses the directory");
+        assert!(!output.success && output.all().contains("meta.properties"), "{}", output.all());
+    }
+    upgrade.cluster.restart_all();
+    upgrade.exercise();
+
+    let Upgrade { run, cluster, mut consumed, .. } = upgrade;
+    let status = cluster.json("cluster upgrade status");
+    assert_eq!(status["finalized"], status["latest"]);
+    assert_eq!(run.load.errors(), Vec::<String>::new());
+    let history = run.finish(false);
+    history.assert_faultless("rolling upgrade");
+    consume(&cluster, &mut consumed);
+    assert_eq!(consumed.len(), history.sent.len(), "the group read every record");
+}
