@@ -5,17 +5,13 @@
 #
 #     tests/compaction.sh [BINARY]        without one, a release binary is built
 #
-# PURLIN_UPDATES, PURLIN_KEYS, PURLIN_KILLS and PURLIN_SEED change it.
+# PURLIN_UPDATES, PURLIN_KEYS, PURLIN_KILLS and PURLIN_TEST_SEED change it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source tests/common/lib.sh
 
-binary=${1:-}
-if [[ -z $binary ]]; then
-    cargo build --release --quiet
-    binary=${CARGO_TARGET_DIR:-target}/release/purlin
-fi
-export PURLIN_TEST_BINARY
-PURLIN_TEST_BINARY=$(realpath "$binary")
+PURLIN_TEST_BINARY=${1:-${PURLIN_TEST_BINARY:-}}
+optimised_binary
 export PURLIN_UPDATES=${PURLIN_UPDATES:-10000000} PURLIN_KEYS=${PURLIN_KEYS:-100000}
 export PURLIN_KILLS=${PURLIN_KILLS:-50}
-cargo test --quiet --test compaction -- --nocapture
+RUST_TEST_NOCAPTURE=1 tests/tier clients compaction::

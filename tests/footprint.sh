@@ -61,7 +61,7 @@ done
 sleep "$idle_s"
 idle_kib=$(awk '/^VmRSS:/ { print $2 }' "/proc/$node/status")
 threads=$(awk '/^Threads:/ { print $2 }' "/proc/$node/status")
-descriptors=$(ls "/proc/$node/fd" | wc -l)
+descriptors=$(find "/proc/$node/fd" -mindepth 1 | wc -l)
 clean
 
 idle_bytes=$((idle_kib * 1024))

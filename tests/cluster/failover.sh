@@ -6,7 +6,7 @@
 #   tests/cluster/failover.sh [ROUNDS]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-cargo build --release
-export PURLIN_TEST_BINARY="${CARGO_TARGET_DIR:-$PWD/target}/release/purlin"
+source tests/common/lib.sh
+optimised_binary
 export PURLIN_FAILOVER_ROUNDS=${1:-30} PURLIN_FAILOVER_BOUNDS=1
-exec cargo test --test failover -- --nocapture
+RUST_TEST_NOCAPTURE=1 tests/tier clients failover::

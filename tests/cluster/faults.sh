@@ -6,12 +6,13 @@
 #   tests/cluster/faults.sh [power_loss|pause|namespaces]...
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-cargo build --release
-export PURLIN_TEST_BINARY="${CARGO_TARGET_DIR:-$PWD/target}/release/purlin"
+source tests/common/lib.sh
+optimised_binary
 export PURLIN_POWER_ROUNDS=${PURLIN_POWER_ROUNDS:-20}
 export PURLIN_PAUSE_ROUNDS=${PURLIN_PAUSE_ROUNDS:-20} PURLIN_PAUSE_MS=${PURLIN_PAUSE_MS:-10000}
 export PURLIN_SPLIT_ROUNDS=${PURLIN_SPLIT_ROUNDS:-3}
 (($#)) || set -- power_loss pause namespaces
 for name in "$@"; do
-    cargo test --test "$name" -- --nocapture --test-threads 1
+    if [[ $name == pause ]]; then tier=clients; else tier=privileged; fi
+    RUST_TEST_NOCAPTURE=1 RUST_TEST_THREADS=1 tests/tier "$tier" "$name::"
 done

@@ -93,7 +93,9 @@ def compose(work):
             command = command.replace(f"{other}:", f"{its}:")
         return shlex.split(command)
 
-    start = lambda name: Node(name, words(name), work / f"{name}.log")
+    def start(name):
+        return Node(name, words(name), work / f"{name}.log")
+
     first = [name for name in services if "depends_on" not in services[name]]
     order = first + [name for name in services if name not in first]
     nodes = {name: start(name) for name in order}

@@ -5,13 +5,13 @@
 #     sudo tests/torture/soak.sh [BINARY]
 #
 # PURLIN_HOURS is how long all runs take together, PURLIN_AT_ONCE how many go on side by side, PURLIN_TIME
-# how many seconds each has under faults, PURLIN_RATE its records a second, PURLIN_SEED the first seed.
+# how many seconds each has under faults, PURLIN_RATE its records a second, PURLIN_TEST_SEED the first seed.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 binary=$(realpath "${1:-${CARGO_TARGET_DIR:-target}/release/purlin}")
 hours=${PURLIN_HOURS:-1} at_once=${PURLIN_AT_ONCE:-1} time=${PURLIN_TIME:-300} rate=${PURLIN_RATE:-500}
-seed=${PURLIN_SEED:-1}
+seed=${PURLIN_TEST_SEED:-$SRANDOM}
 for program in mkfs.ext4=e2fsprogs mkfs.xfs=xfsprogs ip=iproute2 nft=nftables; do
     command -v "${program%%=*}" >/dev/null ||
         { echo "${program%%=*} is missing: apt-get install ${program##*=}" >&2 && exit 2; }
@@ -23,6 +23,7 @@ work=$(mktemp -d)
 # A name, and its flags.
 plans=(
     "everything|"
+    "composed|--faults composed --nodes 3"
     "processes|--faults kill,stop,pause --nodes 3 --interval 3"
     "network|--faults partition,one-way,clients,slow,lossy"
     "disks|--faults disk-full,disk-slow,sync-error --nodes 3"
