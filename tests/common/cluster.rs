@@ -316,15 +316,6 @@ impl Cluster {
         serde_json::from_str(&self.output(&format!("{line} -o json"))).expect("JSON")
     }
 
-    /// Waits until `purlin cluster health` succeeds.
-    pub fn wait_healthy(&self, limit: Duration) {
-        let started = Instant::now();
-        while let Err(report) = self.command(&["cluster", "health"]) {
-            assert!(started.elapsed() < limit, "not healthy within {limit:?}: {report}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
-    }
-
     /// The ends of all nodes' logs.
     pub fn logs(&self) -> String {
         let one = |node: &Node| format!("-- node {}\n{}\n", node.ready().node, node.log());

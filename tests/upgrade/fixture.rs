@@ -77,14 +77,14 @@ fn assert_whole(cluster: &Cluster, folder: &Path) {
 fn data_of_4cae6ba_is_whole_before_and_after_finalising() {
     let folder = scratch("fixture-");
     let mut cluster = open("4cae6ba", folder.path());
-    cluster.wait_healthy(LIMIT);
+    cluster.wait_healthy();
     assert_whole(&cluster, folder.path());
     assert_eq!(cluster.json("cluster upgrade status")["finalized"], 1);
 
     cluster.output("cluster upgrade finalize");
     cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
     cluster.restart_all();
-    cluster.wait_healthy(LIMIT);
+    cluster.wait_healthy();
     let status = cluster.json("cluster upgrade status");
     assert_eq!(status["finalized"], status["latest"]);
     // Reads now come from node 3, which stopped uncleanly and was behind.

@@ -44,7 +44,7 @@ impl Upgrade {
     /// Checks that writes, metadata changes and groups work, and that all nodes agree.
     fn exercise(&mut self) {
         self.run.load.wait_for_each(self.run.start.us(), LIMIT);
-        self.cluster.wait_healthy(LIMIT);
+        self.cluster.wait_healthy();
         self.cluster.elect_preferred(LIMIT);
         let topic = format!("step-{}", self.topics.len());
         self.cluster.create_topic(&topic, 1, 3, &[("cleanup.policy", "compact")]);
