@@ -5,12 +5,10 @@
 //! then again with the power cut at each of them. After the crash the log is opened and compared
 //! with the model, lives on, and crashes once more.
 //!
-//! A failure prints how to repeat it: `PURLIN_SEED=<seed> PURLIN_CUT=<change> cargo test --test
-//! log_crash`.
+//! A failure prints how to repeat it: `PURLIN_TEST_SEED=<seed> PURLIN_CUT=<change> cargo test --test
+//! property log_crash`.
 
-mod log_world;
-
-use log_world::World;
+use super::log_world::World;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The least number of power cuts of one run.
@@ -51,7 +49,9 @@ fn changes_of(seed: u64) -> u64 {
 
 fn guarded(seed: u64, cut: u64) {
     if let Err(panic) = std::panic::catch_unwind(|| crash_at(seed, cut)) {
-        eprintln!("repeat with: PURLIN_SEED={seed} PURLIN_CUT={cut} cargo test --test log_crash");
+        eprintln!(
+            "repeat with: PURLIN_TEST_SEED={seed} PURLIN_CUT={cut} cargo test --test property log_crash"
+        );
         std::panic::resume_unwind(panic);
     }
 }
@@ -62,10 +62,9 @@ fn number(name: &str) -> Option<u64> {
 
 #[test]
 fn a_power_cut_anywhere_loses_nothing_that_was_flushed() {
-    if let Some(seed) = number("PURLIN_SEED") {
-        let cuts = number("PURLIN_CUT").map_or(0..changes_of(seed), |cut| cut..cut + 1);
-        cuts.for_each(|cut| guarded(seed, cut));
-        return;
+    let first = crate::seed::get(0);
+    if let Some(cut) = number("PURLIN_CUT") {
+        return guarded(first, cut);
     }
     let done = AtomicU64::new(0);
     let next = AtomicU64::new(0);
@@ -73,7 +72,7 @@ fn a_power_cut_anywhere_loses_nothing_that_was_flushed() {
         for _ in 0..std::thread::available_parallelism().map_or(2, usize::from) {
             scope.spawn(|| {
                 while done.load(Ordering::Relaxed) < CRASHES {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
+                    let seed = first + next.fetch_add(1, Ordering::Relaxed);
                     let changes = changes_of(seed);
                     for cut in 0..changes {
                         guarded(seed, cut);

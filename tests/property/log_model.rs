@@ -1,11 +1,9 @@
 //! A log behaves as a plain list: random appends, rolls, truncations, retention, DeleteRecords,
 //! look-ups by time, elections and restarts, on a disk in memory.
 //!
-//! A failure prints its seed; run it again with `PURLIN_SEED=<seed> cargo test --test log_model`.
+//! A failure prints its seed; run it again with `PURLIN_TEST_SEED=<seed> cargo test --test property log_model`.
 
-mod log_world;
-
-use log_world::World;
+use super::log_world::World;
 
 const SEEDS: u64 = 150;
 const STEPS: usize = 200;
@@ -22,16 +20,10 @@ fn live(seed: u64) {
 
 #[test]
 fn a_log_is_a_list() {
-    let seeds = match std::env::var("PURLIN_SEED") {
-        Ok(seed) => {
-            let seed: u64 = seed.parse().expect("PURLIN_SEED is a number");
-            seed..seed + 1
-        }
-        Err(_) => 0..SEEDS,
-    };
+    let seeds = crate::seed::range(0..SEEDS);
     for seed in seeds {
         if let Err(panic) = std::panic::catch_unwind(|| live(seed)) {
-            eprintln!("repeat with: PURLIN_SEED={seed} cargo test --test log_model");
+            eprintln!("repeat with: PURLIN_TEST_SEED={seed} cargo test --test property log_model");
             std::panic::resume_unwind(panic);
         }
     }

@@ -4,7 +4,7 @@
 //! Each round is a random life of one partition on a disk in memory: appends with and without
 //! producers, flushes, retries, deletions, power cuts at any write or sync, and reopenings with
 //! checkpoints that may be old. Everything follows from the seed. To run one seed again:
-//! `PURLIN_PARTITION_SEED=N cargo test --test partition`; `PURLIN_PARTITION_ROUNDS` sets how many.
+//! `PURLIN_TEST_SEED=N cargo test --test property partition`; `PURLIN_PARTITION_ROUNDS` sets how many.
 
 use bytes::Bytes;
 use purlin::env::clock::ManualClock;
@@ -387,13 +387,8 @@ fn number(name: &str) -> Option<u64> {
 
 #[test]
 fn what_was_committed_survives_every_power_cut() {
-    let (first, rounds) = match number("PURLIN_PARTITION_SEED") {
-        Some(seed) => (seed, 1),
-        None => (
-            u64::from(purlin::env::rng::positive_i32().unsigned_abs()) << 16,
-            number("PURLIN_PARTITION_ROUNDS").unwrap_or(ROUNDS_DEFAULT),
-        ),
-    };
+    let first = crate::seed::get(1);
+    let rounds = number("PURLIN_PARTITION_ROUNDS").unwrap_or(ROUNDS_DEFAULT);
     let (mut crashes, mut records) = (0, 0);
     for seed in first..first + rounds {
         let life = std::panic::AssertUnwindSafe(|| {
@@ -411,7 +406,7 @@ fn what_was_committed_survives_every_power_cut() {
             }
             Err(panic) => {
                 eprintln!(
-                    "seed {seed} fails; again: PURLIN_PARTITION_SEED={seed} cargo test --test partition"
+                    "seed {seed} fails; again: PURLIN_TEST_SEED={seed} cargo test --test property partition"
                 );
                 std::panic::resume_unwind(panic);
             }

@@ -5,8 +5,8 @@
 //! What must hold: the last value of every key is there, at its own offset; nothing else changed;
 //! what was flushed stays; epochs, producers, aborted transactions and look-ups by time are right.
 //!
-//! A failure prints how to repeat it: `PURLIN_SEED=<seed> PURLIN_CUT=<change> cargo test --test
-//! log_compaction`. `PURLIN_TRACE=1` prints every step.
+//! A failure prints how to repeat it: `PURLIN_TEST_SEED=<seed> PURLIN_CUT=<change> cargo test --test
+//! property log_compaction`. `PURLIN_TRACE=1` prints every step.
 
 mod check;
 mod world;
@@ -64,7 +64,9 @@ fn guarded(seed: u64, cut: Option<u64>) {
     let run = || cut.map_or_else(|| calm(seed), |cut| crash_at(seed, cut));
     if let Err(panic) = std::panic::catch_unwind(run) {
         let cut = cut.map_or_else(String::new, |cut| format!("PURLIN_CUT={cut} "));
-        eprintln!("repeat with: PURLIN_SEED={seed} {cut}cargo test --test log_compaction");
+        eprintln!(
+            "repeat with: PURLIN_TEST_SEED={seed} {cut}cargo test --test property log_compaction"
+        );
         std::panic::resume_unwind(panic);
     }
 }
@@ -75,29 +77,21 @@ fn number(name: &str) -> Option<u64> {
 
 #[test]
 fn the_last_value_of_every_key_stays() {
-    if let Some(seed) = number("PURLIN_SEED") {
-        if number("PURLIN_CUT").is_none() {
-            guarded(seed, None);
-        }
-        return;
-    }
-    (0..CALM_LIVES).for_each(|seed| guarded(seed, None));
+    crate::seed::range(0..CALM_LIVES).for_each(|seed| guarded(seed, None));
 }
 
 #[test]
 fn a_power_cut_anywhere_in_a_compaction_loses_nothing() {
-    if let Some(seed) = number("PURLIN_SEED") {
-        if let Some(cut) = number("PURLIN_CUT") {
-            guarded(seed, Some(cut));
-        }
-        return;
+    let first = crate::seed::get(0);
+    if let Some(cut) = number("PURLIN_CUT") {
+        return guarded(first, Some(cut));
     }
     let (done, next) = (AtomicU64::new(0), AtomicU64::new(0));
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(2, usize::from) {
             scope.spawn(|| {
                 while done.load(Ordering::Relaxed) < CRASHES {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
+                    let seed = first + next.fetch_add(1, Ordering::Relaxed);
                     let changes = changes_of(seed);
                     (0..changes).for_each(|cut| guarded(seed, Some(cut)));
                     // Each cut is followed by a second one.

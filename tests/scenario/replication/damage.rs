@@ -1,6 +1,6 @@
 //! Disks that tear, flip, lie and fill up.
 
-use crate::trio::{ONE, THREE, TWO, Trio};
+use super::trio::{ONE, THREE, TWO, Trio};
 use bytes::Bytes;
 use purlin::env::disk::{Disk, OpenMode};
 use purlin::env::disk_memory::OpKind;

@@ -1,6 +1,6 @@
 //! Truncation by leader epoch, and what old epochs may not do.
 
-use crate::trio::{ONE, THREE, TOPIC, TWO, Trio};
+use super::trio::{ONE, THREE, TOPIC, TWO, Trio};
 use purlin::partition::{LeaderAnswer, Took};
 use purlin::replica::FetchClaim;
 use purlin::rpc::replica::ReplicaError;

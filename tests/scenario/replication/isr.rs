@@ -1,6 +1,6 @@
 //! Who counts, and when.
 
-use crate::trio::{ONE, THREE, TWO, Trio};
+use super::trio::{ONE, THREE, TWO, Trio};
 use purlin::partition::{Error, Isolation, OffsetSpec};
 use purlin::types::{BrokerEpoch, LeaderEpoch, Offset, PartitionEpoch};
 

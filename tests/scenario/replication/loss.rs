@@ -1,6 +1,6 @@
 //! What must survive when nodes go down, and what must not come back.
 
-use crate::trio::{ONE, THREE, TWO, Trio};
+use super::trio::{ONE, THREE, TWO, Trio};
 use purlin::partition::Error;
 use purlin::types::{LeaderEpoch, Offset};
 

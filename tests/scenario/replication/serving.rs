@@ -1,6 +1,6 @@
 //! Sessions, and readers at followers.
 
-use crate::trio::{ONE, THREE, TWO, Trio};
+use super::trio::{ONE, THREE, TWO, Trio};
 use purlin::partition::{Error, Isolation, ReadRequest};
 use purlin::rpc::replica::{FetchResponse, ReplicaError};
 use purlin::types::{LeaderEpoch, Offset};

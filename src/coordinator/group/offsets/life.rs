@@ -1,7 +1,7 @@
 //! Random lives of a shard's offsets beside a plain map: commits, deletions, topics that come and go,
 //! expiry and failovers. What was acknowledged never goes back, and goes away only for a reason.
 //!
-//! `PURLIN_LIFE_SEED` lives another one.
+//! `PURLIN_TEST_SEED` lives another one.
 
 use super::tests::{all, commit, send};
 use crate::coordinator::group::testing::Script;
@@ -163,10 +163,8 @@ impl Life {
 
 #[test]
 fn acknowledged_commits_never_regress() {
-    let seed = std::env::var("PURLIN_LIFE_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seeds = seed.map_or(0..60, |seed: u64| seed..seed + 1);
-    for seed in seeds {
-        println!("PURLIN_LIFE_SEED={seed}");
+    for seed in crate::seed::range(0..60) {
+        println!("PURLIN_TEST_SEED={seed}");
         let config = GroupConfig {
             offsets_retention_ms: RETENTION_MS,
             offsets_retention_check_ms: CHECK_MS,

@@ -40,22 +40,16 @@ struct Life {
     assigned: usize,
 }
 
-/// Repeat one with `PURLIN_GROUP_SEED=N cargo test --lib classic::tests::lives`.
+/// Repeat one with `PURLIN_TEST_SEED=N cargo test --lib classic::tests::lives`.
 #[test]
 fn whatever_members_do_a_generation_agrees_and_nobody_waits_for_ever() {
-    let seeds = match std::env::var("PURLIN_GROUP_SEED") {
-        Ok(seed) => {
-            let seed: u64 = seed.parse().expect("a number");
-            seed..seed + 1
-        }
-        Err(_) => 0..120,
-    };
+    let seeds = crate::seed::range(0..120);
     let mut assigned = 0;
     for seed in seeds.clone() {
         let lived = std::panic::catch_unwind(|| live(seed, 400));
         assert!(
             lived.is_ok(),
-            "seed {seed}; again: PURLIN_GROUP_SEED={seed} cargo test --lib classic::tests::lives"
+            "seed {seed}; again: PURLIN_TEST_SEED={seed} cargo test --lib classic::tests::lives"
         );
         assigned += lived.unwrap_or_default();
     }

@@ -129,6 +129,8 @@ fn large_groups_are_assigned_quickly() {
 }
 
 proptest! {
+    #![proptest_config(crate::seed::proptest(256))]
+
     /// With whatever members, topics and histories: complete, and balanced where it can be.
     #[test]
     fn assignments_are_complete_and_balanced(

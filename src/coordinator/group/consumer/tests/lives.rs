@@ -285,7 +285,7 @@ fn live_all(seeds: std::ops::Range<u64>, has_classic: bool) -> usize {
         println!("seed {seed}");
         World::live(seed, has_classic)
     };
-    seeds.map(live).sum()
+    crate::seed::range(seeds).map(live).sum()
 }
 
 #[test]
