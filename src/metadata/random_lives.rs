@@ -22,21 +22,15 @@ struct Life {
     incarnation: u8,
 }
 
-/// Repeat one with `PURLIN_STATE_SEED=N cargo test --lib metadata::random_lives`.
+/// Repeat one with `PURLIN_TEST_SEED=N cargo test --lib metadata::random_lives`.
 #[test]
 fn whatever_happens_in_whatever_order_the_rules_hold_and_replays_agree() {
-    let seeds = match std::env::var("PURLIN_STATE_SEED") {
-        Ok(seed) => {
-            let seed: u64 = seed.parse().expect("a number");
-            seed..seed + 1
-        }
-        Err(_) => 0..60,
-    };
+    let seeds = crate::seed::range(0..60);
     for seed in seeds {
         let lived = std::panic::catch_unwind(|| live(seed, 250));
         assert!(
             lived.is_ok(),
-            "seed {seed}; again: PURLIN_STATE_SEED={seed} cargo test --lib \
+            "seed {seed}; again: PURLIN_TEST_SEED={seed} cargo test --lib \
              metadata::random_lives"
         );
     }

@@ -1,16 +1,13 @@
 //! Checks the model of replication, within bounds.
 //!
-//! `cargo test --test model` searches every configuration breadth first and by random walks for
+//! `cargo test --test simulation model_check` searches every configuration breadth first and by random walks for
 //! about a minute. `PURLIN_MODEL_STATES` sets the states per configuration and search (60,000
-//! unless told), `PURLIN_MODEL_SEED` the seed of the walks, `PURLIN_MODEL_FAULTS` how often in a hundred
+//! unless told), `PURLIN_TEST_SEED` the seed of the walks, `PURLIN_MODEL_FAULTS` how often in a hundred
 //! times they take a fault that they could take.
 
-#[path = "mod.rs"]
-mod model;
-
-use model::{Cluster, Walk, configs};
+use crate::model::{Cluster, Walk, configs};
 use stateright::{Checker, Model};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -41,13 +38,11 @@ fn report(name: &str, kind: &str, checker: &impl Checker<Cluster>, begun: Instan
 #[test]
 fn replication_keeps_the_catalogue_in_every_reachable_state_within_bounds() {
     let states = usize::try_from(number("PURLIN_MODEL_STATES").unwrap_or(60_000)).expect("fits");
-    let seed = number("PURLIN_MODEL_SEED").unwrap_or(1);
+    let seed = crate::seed::get(1);
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
     let fault_percent = number("PURLIN_MODEL_FAULTS").unwrap_or(20);
-    // One thread walks the same way twice.
-    let walkers = if number("PURLIN_MODEL_SEED").is_some() { 1 } else { threads };
     println!(
-        "PURLIN_MODEL_SEED={seed} PURLIN_MODEL_STATES={states} PURLIN_MODEL_FAULTS={fault_percent}"
+        "PURLIN_TEST_SEED={seed} PURLIN_MODEL_STATES={states} PURLIN_MODEL_FAULTS={fault_percent}"
     );
     for config in configs() {
         let name = config.name;
@@ -63,10 +58,10 @@ fn replication_keeps_the_catalogue_in_every_reachable_state_within_bounds() {
         let walks = Cluster::new(config)
             .walking()
             .checker()
-            .threads(walkers)
+            // One thread, so that the walks depend on the seed alone.
+            .threads(1)
             .target_state_count(states)
             .target_max_depth(80)
-            .timeout(Duration::from_secs(600))
             .spawn_simulation(seed, Walk { fault_percent })
             .join();
         report(name, "random walks", &walks, begun);

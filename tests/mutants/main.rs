@@ -2,21 +2,14 @@
 //! simulation to find it. A bug that nobody finds fails the test: then the tools are blind there, or
 //! the guard is not needed.
 //!
-//! `cargo test --test mutants -- --nocapture` prints what caught each. `PURLIN_MUTANT=NAME` tries one
+//! `cargo test --test simulation mutants -- --nocapture` prints what caught each. `PURLIN_MUTANT=NAME` tries one
 //! alone; `PURLIN_MUTANT_ROUNDS` sets how long to look before giving up.
-
-#[path = "../model/mod.rs"]
-#[allow(dead_code, reason = "each of these tests uses a part")]
-mod model;
-#[path = "../simulation/mod.rs"]
-#[allow(dead_code, reason = "each of these tests uses a part")]
-mod simulation;
 
 mod scripts;
 
-use model::{Cluster, Walk, configs};
+use crate::model::{self, Cluster, Walk, configs};
+use crate::simulation::{self, plan::Mode};
 use purlin::types::mutant::Mutant;
-use simulation::plan::Mode;
 use stateright::{Checker as _, HasDiscoveries, Model as _};
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -152,6 +145,6 @@ fn every_known_bug_is_found() {
     let survivors = survivors.into_inner().expect("no panic under it");
     assert!(
         survivors.is_empty(),
-        "nothing found {survivors:?}; again: PURLIN_MUTANT=NAME cargo test --test mutants"
+        "nothing found {survivors:?}; again: PURLIN_MUTANT=NAME cargo test --test simulation mutants"
     );
 }

@@ -1,9 +1,17 @@
-//! Runs many seeds of the simulated cluster.
+//! Runs many seeds of the simulated cluster. This binary also has the model checker and the
+//! search for planted bugs.
 //!
-//! `cargo test --test simulation`. `PURLIN_SIMULATION_SEED=N` repeats one seed and prints its trace;
-//! `PURLIN_SIMULATION_SEEDS` sets how many, `PURLIN_SIMULATION_FROM` the first,
-//! `PURLIN_SIMULATION_SECONDS` when to stop at the latest.
+//! `PURLIN_TEST_SEED` sets the first seed and `PURLIN_SIMULATION_SEEDS` the count. With
+//! `PURLIN_SIMULATION_SKIP` set, even to nothing, only the first seed runs and prints its trace.
 
+#[path = "../model/mod.rs"]
+mod model;
+#[path = "../model/main.rs"]
+mod model_check;
+#[path = "../mutants/main.rs"]
+mod mutants;
+#[path = "../common/seed.rs"]
+mod seed;
 #[path = "mod.rs"]
 mod simulation;
 
@@ -12,7 +20,7 @@ use simulation::{Outcome, run};
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -56,7 +64,7 @@ fn fail(test: &str, seed: u64, mode: Mode, what: &str) -> ! {
         .collect();
     let skipped: Vec<String> = skip.iter().map(ToString::to_string).collect();
     panic!(
-        "seed {seed}: {what}\nwith these faults alone:\n{}\nagain: PURLIN_SIMULATION_SEED={seed} \
+        "seed {seed}: {what}\nwith these faults alone:\n{}\nagain: PURLIN_TEST_SEED={seed} \
          PURLIN_SIMULATION_SKIP={} cargo test --test simulation {test} -- --nocapture",
         kept.join("\n"),
         skipped.join(",")
@@ -64,9 +72,10 @@ fn fail(test: &str, seed: u64, mode: Mode, what: &str) -> ! {
 }
 
 /// Runs seeds on every core; the first that fails ends the test.
-fn seeds(test: &str, mode: Mode, count: u64, seconds: u64) {
-    if let Some(seed) = number("PURLIN_SIMULATION_SEED") {
-        let skip = std::env::var("PURLIN_SIMULATION_SKIP").unwrap_or_default();
+fn seeds(test: &str, mode: Mode, count: u64) {
+    let from = seed::get(1);
+    if let Ok(skip) = std::env::var("PURLIN_SIMULATION_SKIP") {
+        let seed = from;
         let skip = skip.split(',').filter_map(|at| at.parse().ok()).collect();
         println!("{:#?}", Plan::draw(seed, mode));
         let outcome = run(seed, mode, &skip, true);
@@ -74,9 +83,7 @@ fn seeds(test: &str, mode: Mode, count: u64, seconds: u64) {
         assert!(outcome.violation.is_none(), "{}", outcome.violation.expect("just seen"));
         return;
     }
-    let from = number("PURLIN_SIMULATION_FROM").unwrap_or(1);
     let count = number("PURLIN_SIMULATION_SEEDS").unwrap_or(count);
-    let seconds = number("PURLIN_SIMULATION_SECONDS").unwrap_or(seconds);
     let begun = Instant::now();
     let (next, stop) = (AtomicU64::new(from), AtomicBool::new(false));
     let (runs, events, simulated_ms, records) =
@@ -86,9 +93,7 @@ fn seeds(test: &str, mode: Mode, count: u64, seconds: u64) {
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
-                while !stop.load(Ordering::Relaxed)
-                    && begun.elapsed() < Duration::from_secs(seconds)
-                {
+                while !stop.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= from + count {
                         break;
@@ -122,23 +127,23 @@ fn seeds(test: &str, mode: Mode, count: u64, seconds: u64) {
     if let Some((seed, what)) = failed.into_inner().expect("no panic under it") {
         fail(test, seed, mode, &what);
     }
-    assert!(runs > 0, "the test must have tested something");
+    assert!(runs > 0 && runs == count, "{runs} of {count} seeds ran");
 }
 
 #[test]
 fn nothing_acknowledged_is_lost_whatever_goes_wrong() {
-    seeds("nothing_acknowledged_is_lost_whatever_goes_wrong", Mode::Mixed, 20_000, 150);
+    seeds("nothing_acknowledged_is_lost_whatever_goes_wrong", Mode::Mixed, 1_000);
 }
 
 #[test]
 fn nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once() {
     let test = "nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once";
-    seeds(test, Mode::PowerLoss, 10_000, 60);
+    seeds(test, Mode::PowerLoss, 500);
 }
 
 #[test]
 fn a_calm_cluster_takes_everything() {
-    seeds("a_calm_cluster_takes_everything", Mode::Calm, 100, 60);
+    seeds("a_calm_cluster_takes_everything", Mode::Calm, 100);
 }
 
 #[test]

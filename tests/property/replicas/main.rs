@@ -6,7 +6,7 @@
 //! random one: produces with retries, flushes, fetches, lost connections, metadata that arrives
 //! late, power cuts at any write or sync, clean stops, elections, ISR changes that are refused or
 //! whose answer is lost, DeleteRecords, clocks that jump. All of it follows from the seed. To run
-//! one again: `PURLIN_REPLICAS_SEED=N cargo test --test replicas`; `PURLIN_REPLICAS_LIVES` sets
+//! one again: `PURLIN_TEST_SEED=N cargo test --test property replicas`; `PURLIN_REPLICAS_LIVES` sets
 //! how many.
 
 mod controller;
@@ -34,20 +34,15 @@ fn live(seed: u64, steps: u64) -> Tally {
 
 #[test]
 fn what_was_committed_survives_on_every_replica() {
-    let (first, lives) = match number("PURLIN_REPLICAS_SEED") {
-        Some(seed) => (seed, 1),
-        None => (
-            u64::from(purlin::env::rng::positive_i32().unsigned_abs()) << 16,
-            number("PURLIN_REPLICAS_LIVES").unwrap_or(LIVES_DEFAULT),
-        ),
-    };
+    let first = crate::seed::get(1);
+    let lives = number("PURLIN_REPLICAS_LIVES").unwrap_or(LIVES_DEFAULT);
     let mut all = Tally::default();
     for seed in first..first + lives {
         match std::panic::catch_unwind(|| live(seed, STEPS_PER_LIFE)) {
             Ok(tally) => all.add(tally),
             Err(panic) => {
                 eprintln!(
-                    "seed {seed} fails; again: PURLIN_REPLICAS_SEED={seed} cargo test --test replicas"
+                    "seed {seed} fails; again: PURLIN_TEST_SEED={seed} cargo test --test property replicas"
                 );
                 std::panic::resume_unwind(panic);
             }

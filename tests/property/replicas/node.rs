@@ -1,6 +1,6 @@
 //! One node: its disk, and while it runs, its partitions, sessions and fetchers.
 
-use crate::controller::Image;
+use super::controller::Image;
 use purlin::env::clock::{Clock, ManualClock};
 use purlin::env::disk::Disk;
 use purlin::env::disk_memory::MemoryDisk;

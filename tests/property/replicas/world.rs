@@ -1,7 +1,7 @@
 //! The nodes, the network between them, the clients, and what must hold.
 
-use crate::controller::{Answer, Controller};
-use crate::node::{ISR_MIN, LAG_MS_MAX, Node, TOPIC};
+use super::controller::{Answer, Controller};
+use super::node::{ISR_MIN, LAG_MS_MAX, Node, TOPIC};
 use bytes::Bytes;
 use purlin::env::clock::{Clock, ManualClock};
 use purlin::env::rng::Seeded;
@@ -467,7 +467,7 @@ impl World {
         self.links.entry((from, to)).or_default().push_back(message);
     }
 
-    fn running(&mut self, id: NodeId) -> Option<&mut crate::node::Running> {
+    fn running(&mut self, id: NodeId) -> Option<&mut super::node::Running> {
         self.nodes.iter_mut().find(|node| node.id == id)?.up.as_mut()
     }
 
