@@ -16,6 +16,12 @@ struct Report {
     below_min_isr: Vec<String>,
     stalled: Vec<String>,
     offline: Vec<String>,
+    quorum: Option<Quorum>,
+}
+
+#[derive(serde::Deserialize)]
+struct Quorum {
+    may_fail: usize,
 }
 
 impl Nemesis {
@@ -53,11 +59,16 @@ impl Nemesis {
     pub(super) async fn wait_healthy(&self) -> Result<(), String> {
         let until = Instant::now() + SYNC_MAX;
         loop {
-            let reasons = match self.health().await {
-                Some(report) if report.healthy => return Ok(()),
-                Some(report) => report.reasons.join("; "),
-                None => "no report".to_owned(),
-            };
+            let reasons =
+                match self.health().await {
+                    // A new cluster is healthy a moment before the nodes that joined become voters.
+                    Some(Report {
+                        healthy: true, quorum: Some(Quorum { may_fail: 0 }), ..
+                    }) if self.site.nodes.len() >= 3 => "no voter may fail".to_owned(),
+                    Some(report) if report.healthy => return Ok(()),
+                    Some(report) => report.reasons.join("; "),
+                    None => "no report".to_owned(),
+                };
             if Instant::now() >= until {
                 return Err(format!("cluster health: {reasons}"));
             }
