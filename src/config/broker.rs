@@ -151,6 +151,17 @@ impl BrokerConfig {
         self.number("purlin.metadata.voters", limits::METADATA_VOTERS)
     }
 
+    /// `purlin.metadata.election.timeout.ms`: how long voters stay loyal to a silent controller.
+    pub(crate) fn metadata_election_timeout_ms(&self) -> u64 {
+        self.number("purlin.metadata.election.timeout.ms", limits::RAFT_ELECTION_MS_MAX)
+    }
+
+    /// `purlin.metadata.heartbeat.interval.ms`, at most a quarter of the election timeout.
+    pub(crate) fn metadata_heartbeat_ms(&self) -> u64 {
+        self.number("purlin.metadata.heartbeat.interval.ms", limits::RAFT_HEARTBEAT_MS)
+            .min(self.metadata_election_timeout_ms() / 4)
+    }
+
     /// `auto.leader.rebalance.enable`: whether leadership goes back to preferred replicas by itself.
     #[must_use]
     pub fn auto_leader_rebalance(&self) -> bool {

@@ -10,19 +10,18 @@ use super::image::Image;
 use super::peers::RaftCall;
 use super::proposer::{self, Proposer};
 use super::publisher::{Publisher, Subscription};
-use super::raft::{self, Chances, Haste, Peer, Running};
+use super::raft::{self, Peer, Running, Voter};
 use super::state::{Command, Refusal, RegisterBroker, Response};
 use super::{Error, MetadataOptions, StartAs, wire};
 use crate::env::clock::Clock;
-use crate::env::{rng, spawn};
+use crate::env::spawn;
 use crate::limits::{
     CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS, METADATA_PROPOSALS_MAX,
-    METADATA_QUORUM_LOOK_MS, RAFT_DUEL_MS_MIN, RAFT_DUEL_SPREAD_MS, REGISTRATION_MS_MAX,
+    METADATA_QUORUM_LOOK_MS, REGISTRATION_MS_MAX,
 };
 use crate::rpc::{Caller, ControlHandler, Declined, Disconnected, Payload, RaftHandler};
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId};
-use openraft::ServerState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -38,6 +37,7 @@ struct Inner {
     proposer: Arc<Proposer>,
     asker: Asker,
     raft_service: raft::Service,
+    voter: Arc<Voter>,
     control_service: Arc<controller::Service>,
     contacts: Arc<raft::Contacts>,
     /// Calls to the controller that may be open at once.
@@ -79,6 +79,19 @@ pub struct Status {
     pub snapshot_index: Option<u64>,
     /// Whether this node's part of the group still works; if not, why.
     pub failure: Option<String>,
+}
+
+/// Storage faults of the metadata quorum. All of them clear by themselves.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Faults {
+    /// The age of this node's metadata write, if it should have finished.
+    pub(crate) sync_overdue: Option<Duration>,
+    /// A metadata write waits for disk space or a descriptor.
+    pub(crate) disk_full: bool,
+    /// This node lost metadata, and does not vote until it has caught up.
+    pub(crate) recovering: bool,
+    /// Other nodes that came back with less than they had.
+    pub(crate) rolled_back: Vec<NodeId>,
 }
 
 impl Handle {
@@ -124,7 +137,14 @@ impl Handle {
         }
     }
 
-    async fn ask(&self, call: ControlCall, within: Duration) -> Result<ControlAnswer, Error> {
+    pub(in crate::metadata) async fn ask(
+        &self,
+        call: ControlCall,
+        within: Duration,
+    ) -> Result<ControlAnswer, Error> {
+        if let Some(reason) = self.0.voter.divergence() {
+            return Err(Error::Failed(reason));
+        }
         // Heartbeats come one at a time, and must come whatever else waits.
         let counts = !matches!(call, ControlCall::Heartbeat(_));
         let permit = counts.then(|| self.0.calls.try_acquire()).transpose();
@@ -169,7 +189,17 @@ impl Handle {
             last_log_index: metrics.last_log_index,
             last_applied_index: metrics.last_applied.map(|log_id| log_id.index),
             snapshot_index: metrics.snapshot.map(|log_id| log_id.index),
-            failure: metrics.running_state.err().map(|error| error.to_string()),
+            failure: self.0.voter.failure(),
+        }
+    }
+
+    /// The storage faults that this node knows of in the quorum.
+    pub(crate) fn faults(&self) -> Faults {
+        Faults {
+            sync_overdue: self.0.proposer.log.overdue(),
+            disk_full: self.0.proposer.log.waits_for_room(),
+            recovering: self.0.voter.is_recovering(),
+            rolled_back: self.0.voter.rolled_back(),
         }
     }
 
@@ -419,7 +449,7 @@ pub async fn start(options: MetadataOptions) -> Result<Handle, Error> {
     }
     let handle = Handle::new(&options, running, publisher);
     follow_controller(&handle.0.proposer);
-    end_duels(&raft, handle.chances());
+    handle.0.voter.start();
     handle.follow_disconnections(&options);
     handle.lead_if_alone().await?;
     Ok(handle)
@@ -431,11 +461,10 @@ fn out_of_kind(answer: &ControlAnswer) -> Error {
 
 impl Handle {
     fn new(options: &MetadataOptions, running: Running, publisher: Arc<Publisher>) -> Self {
-        let raft = running.raft.clone();
         let (cluster_id, node_id) = (options.cluster_id, options.node_id);
         // As long as it takes a node that does not hear of the controller to count as isolated.
         let quorum_ms_max = options.controller.session_timeout_ms.saturating_mul(2);
-        let (engine, log) = (raft.clone(), running.log());
+        let (engine, log) = (running.raft.clone(), running.log());
         let proposer = Proposer::new(cluster_id, node_id, engine, log, publisher, quorum_ms_max);
         let proposer = Arc::new(proposer);
         let control_service = Arc::new(controller::Service::start(
@@ -453,7 +482,8 @@ impl Handle {
         Self(Arc::new(Inner {
             proposer,
             asker,
-            raft_service: raft::Service::new(raft, cluster_id),
+            raft_service: raft::Service::new(Arc::clone(&running.voter), cluster_id),
+            voter: Arc::clone(&running.voter),
             control_service,
             contacts: Arc::clone(&running.contacts),
             calls: Semaphore::new(METADATA_PROPOSALS_MAX),
@@ -464,25 +494,10 @@ impl Handle {
         }))
     }
 
-    fn chances(&self) -> Chances {
-        Chances {
-            contacts: Arc::clone(&self.0.contacts),
-            log: self.0.proposer.log.clone(),
-            clock: Arc::clone(&self.0.clock),
-        }
-    }
-
     /// Lost connections are suspicions: of the group's leader, and of a broker.
     fn follow_disconnections(&self, options: &MetadataOptions) {
         let Some(mut lost) = options.peers.disconnections() else { return };
-        let haste = Arc::new(Haste {
-            raft: self.0.proposer.raft.clone(),
-            peers: Arc::clone(&options.peers),
-            timing: options.timing,
-            own: options.node_id,
-            chances: self.chances(),
-            turn: Semaphore::new(1),
-        });
+        let voter = Arc::clone(&self.0.voter);
         let service = Arc::clone(&self.0.control_service);
         let (doubts, clock) = (Arc::clone(&self.0.doubts), Arc::clone(&self.0.clock));
         let mut metrics = self.0.proposer.raft.server_metrics();
@@ -499,8 +514,7 @@ impl Handle {
                     Ok(Disconnected { node, incarnation, .. }) => {
                         doubts.raise(node, clock.monotonic_ms());
                         service.suspect(node, incarnation);
-                        let haste = Arc::clone(&haste);
-                        spawn::spawn("metadata haste", async move { haste.suspect(node).await });
+                        voter.suspect(node);
                     }
                     // What was missed, sessions and elections find out in time.
                     Err(broadcast::error::RecvError::Lagged(_)) => {}
@@ -525,7 +539,8 @@ impl Handle {
             })
             .await
             .map_err(|error| failed(error.to_string()))?;
-        if voters != [me] {
+        // A recovering member may be replaying the time when it was alone.
+        if voters != [me] || self.0.voter.is_recovering() {
             return Ok(());
         }
         // Ignored by a leader: one that was leader before the restart goes on as one.
@@ -573,42 +588,6 @@ fn follow_controller(proposer: &Arc<Proposer>) {
             let look_again = Duration::from_millis(METADATA_QUORUM_LOOK_MS);
             if let Ok(Err(_)) = tokio::time::timeout(look_again, metrics.changed()).await {
                 return;
-            }
-        }
-    });
-}
-
-/// Lets a candidate that was not elected stand again at a moment of its own.
-///
-/// The engine draws its election time once, when it starts. Two members that drew nearly the same
-/// would go on standing against each other, and neither would win.
-///
-/// It is left to the engine while another member has the longer log.
-fn end_duels(raft: &raft::Raft, chances: Chances) {
-    let mut metrics = raft.server_metrics();
-    let raft = raft.clone();
-    spawn::spawn("metadata duels", async move {
-        loop {
-            let seen = metrics.borrow_and_update().clone();
-            if seen.state != ServerState::Candidate {
-                if metrics.changed().await.is_err() {
-                    return;
-                }
-                continue;
-            }
-            let extra = u64::from(rng::positive_i32().unsigned_abs()) % RAFT_DUEL_SPREAD_MS;
-            let pause = Duration::from_millis(RAFT_DUEL_MS_MIN + extra);
-            let moves = |now: &openraft::metrics::RaftServerMetrics<_, _>| {
-                now.state != seen.state || now.vote != seen.vote
-            };
-            let moved = async { metrics.wait_for(moves).await.is_ok() };
-            let moved = tokio::time::timeout(pause, moved).await;
-            match moved {
-                Ok(true) => {}
-                Ok(false) => return,
-                Err(_) if !chances.are_there() => {}
-                Err(_) if raft.trigger().elect().await.is_err() => return,
-                Err(_) => {}
             }
         }
     });

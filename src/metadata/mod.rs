@@ -35,6 +35,7 @@ pub use image::Image;
 pub use peers::{Answer, NoPeers, Peers, RaftCall};
 pub use publisher::Subscription;
 pub use raft::dump::{describe_entry, describe_file};
+pub(crate) use raft::repair::repair_log;
 pub use state::{Command, Delta, Response};
 
 use crate::env::clock::Clock;
@@ -42,6 +43,7 @@ use crate::env::disk::Disk;
 use crate::types::{ClusterId, NodeId};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What goes wrong between a proposal and its answer, or at the start.
 #[derive(Debug, thiserror::Error)]
@@ -106,12 +108,23 @@ pub enum StartAs {
 pub struct RaftTiming {
     /// Milliseconds between two heartbeats of the leader.
     pub heartbeat_ms: u64,
-    /// A follower that hears nothing stands for election after the lease and a time between these
-    /// two, at random.
+    /// A follower that hears nothing stands for election after the lease and this time. A candidate
+    /// stands again after a random time between the two, which doubles with each attempt.
     pub election_ms_min: u64,
     /// The longer of the two, and the lease: for so long after a sign of life of its leader a
     /// member gives no other its vote.
     pub election_ms_max: u64,
+}
+
+impl RaftTiming {
+    fn lease(self) -> Duration {
+        Duration::from_millis(self.election_ms_max)
+    }
+
+    /// When a write, or a call that needs no write, has taken too long.
+    fn overdue(self) -> Duration {
+        self.lease() * crate::limits::quorum::OVERDUE_LEASES
+    }
 }
 
 impl Default for RaftTiming {

@@ -9,7 +9,7 @@ use super::publisher::Publisher;
 use super::raft::{self, LogView};
 use super::state::proposal::Proposal;
 use super::state::{Response, codec};
-use crate::limits::{METADATA_ENTRY_BYTES_MAX, METADATA_PROPOSALS_MAX};
+use crate::limits::{METADATA_ENTRY_BYTES_MAX, METADATA_PROPOSALS_MAX, METADATA_QUORUM_LOOK_MS};
 use crate::types::{ClusterId, NodeId};
 use openraft::ServerState;
 use openraft::error::{ClientWriteError, RaftError};
@@ -85,14 +85,14 @@ impl Proposer {
     }
 
     /// Whether this node leads the group, as far as it knows. The engine's leader stays one when
-    /// it hears of no quorum any more, and when it can't write for want of room; the others elect
+    /// it hears of no quorum any more, and when it can't write to its disk; the others elect
     /// another then, and it will be the last to know.
     pub(super) fn leads(&self) -> bool {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow();
         let alone = || metrics.membership_config.membership().voter_ids().count() < 2;
         metrics.state == ServerState::Leader
-            && (alone() || (self.hears_of_a_quorum() && !self.log.waits_for_room()))
+            && (alone() || (self.hears_of_a_quorum() && !self.log.is_stalled()))
     }
 
     /// Whether a majority answered this leader lately, or it is so new that none could.
@@ -151,7 +151,20 @@ impl Proposer {
         check_size(&command)?;
         let _permit = self.permits.try_acquire().map_err(|_| Error::Overloaded)?;
         let truncations = self.log.truncations();
-        match tokio::time::timeout(within, self.raft.client_write(command)).await {
+        let is_replaced = || self.log.is_stalled() && !self.leads();
+        if is_replaced() {
+            return Err(self.not_controller());
+        }
+        let replaced = async {
+            while !is_replaced() {
+                tokio::time::sleep(Duration::from_millis(METADATA_QUORUM_LOOK_MS)).await;
+            }
+        };
+        let outcome = tokio::select! {
+            outcome = tokio::time::timeout(within, self.raft.client_write(command)) => outcome,
+            () = replaced => return Err(Error::Unknown("its disk is full or hung".to_owned())),
+        };
+        match outcome {
             Err(_) => Err(Error::Timeout(u64::try_from(within.as_millis()).unwrap_or(u64::MAX))),
             Ok(Ok(written)) => {
                 let applied_count = written.log_id.index + 1;

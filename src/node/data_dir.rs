@@ -109,7 +109,8 @@ impl DataDir {
             _lock: lock,
         };
         let is_new = initialising || dir.joining.is_some();
-        if !is_new && !dir.disk.exists(&dir.raft_dir()).map_err(unusable)? {
+        let exists = |path: PathBuf| dir.disk.exists(&path).map_err(unusable);
+        if !is_new && !exists(dir.raft_dir())? && !exists(dir.state_dir())? {
             return Err(Error::NoMetadata { dir: root });
         }
         dir.make_lasting().map_err(unusable)?;

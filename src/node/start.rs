@@ -154,15 +154,12 @@ async fn listen(wanted: &HostPort, flag: &'static str) -> Result<Listener, Error
 impl Startup {
     /// From the directory to a node that serves.
     fn run(mut self, listeners: Listeners) -> Result<RunningNode, Error> {
-        // Taken away, durably, before anything else happens: whatever ends this run from here on,
-        // the next one does not take it for a clean stop.
-        let clean_shutdown = checkpoint::take_clean_shutdown(&self.disk, &self.dir.logs_dir())
-            .map_err(|error| Error::Damaged(error.to_string()))?;
         if self.dir.joining().is_some() {
             self.be_admitted()?;
         }
         let (background, stop_background) = shutdown::channel();
-        let membership = self.become_member(clean_shutdown)?;
+        let membership = self.become_member()?;
+        let clean_shutdown = membership.broker.registration.clean_shutdown;
         let table = Arc::new(Table::new());
         let mut tasks = self.serve_nodes(listeners.rpc, &membership, &table, &stop_background);
         let Membership { metadata, broker, pool } = membership;
@@ -225,7 +222,7 @@ impl Startup {
     }
 
     /// Starts this node's part of the metadata group, without waiting for the others.
-    fn become_member(&self, clean_shutdown: bool) -> Result<Membership, Error> {
+    fn become_member(&self) -> Result<Membership, Error> {
         let identity = self.dir.identity();
         let _inside = self.control.enter();
         let pool = Pool::new(Own {
@@ -252,7 +249,11 @@ impl Startup {
             rpc: self.advertised_rpc.clone(),
             start_as,
             peers: Arc::<PoolPeers>::clone(&peers),
-            timing: RaftTiming::default(),
+            timing: RaftTiming {
+                heartbeat_ms: settings.metadata_heartbeat_ms(),
+                election_ms_min: settings.metadata_election_timeout_ms() / 2,
+                election_ms_max: settings.metadata_election_timeout_ms(),
+            },
             snapshots: SnapshotOptions::default(),
             controller: ControllerOptions {
                 heartbeat_ms: settings.heartbeat_interval_ms(),
@@ -265,6 +266,9 @@ impl Startup {
         });
         let metadata =
             self.control.block_on(starting).map_err(|error| Error::Metadata(error.to_string()))?;
+        // Removed once the metadata can no longer refuse the start, and before any partition opens.
+        let clean_shutdown = checkpoint::take_clean_shutdown(&self.disk, &self.dir.logs_dir())
+            .map_err(|error| Error::Damaged(error.to_string()))?;
         let registration = self.registration(clean_shutdown);
         let clock = Arc::clone(&self.clock);
         let broker = Arc::new(Broker::new(metadata.clone(), peers, clock, registration));

@@ -56,10 +56,20 @@ pub(super) fn replace(
     magic: Magic,
     payload: &[u8],
 ) -> io::Result<()> {
+    replace_with(disk, dir, name, [&header(magic, payload), payload])
+}
+
+/// As [`replace`], for content that brings its own checksums.
+pub(super) fn replace_with(
+    disk: &dyn Disk,
+    dir: &Path,
+    name: &str,
+    [head, rest]: [&[u8]; 2],
+) -> io::Result<()> {
     let temporary = dir.join(format!("{name}{TEMPORARY}"));
     let file = disk.open(&temporary, OpenMode::CreateOrTruncate)?;
-    file.write_all_at(&header(magic, payload), 0)?;
-    file.write_all_at(payload, HEADER_BYTES as u64)?;
+    file.write_all_at(head, 0)?;
+    file.write_all_at(rest, head.len() as u64)?;
     file.sync_data()?;
     drop(file);
     disk.rename(&temporary, &dir.join(name))?;
@@ -101,6 +111,35 @@ fn header(magic: Magic, payload: &[u8]) -> [u8; HEADER_BYTES] {
     let crc = crc32c::crc32c_append(crc32c::crc32c(&header[..16]), payload);
     header[16..].copy_from_slice(&crc.to_le_bytes());
     header
+}
+
+/// The content of a file with this payload.
+pub(super) fn frame(magic: Magic, payload: &[u8]) -> Vec<u8> {
+    [&header(magic, payload), payload].concat()
+}
+
+/// The payload of the valid frame at the start of `bytes`.
+pub(super) fn unframe(magic: Magic, bytes: &[u8]) -> Option<&[u8]> {
+    let (head, rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
+    let length = u64::from_le_bytes(head[8..16].try_into().ok()?);
+    let payload = rest.get(..usize::try_from(length).ok()?)?;
+    (*head == header(magic, payload)).then_some(payload)
+}
+
+/// The sorted names in a directory; none if it is missing.
+pub(super) fn list(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<String>> {
+    match disk.list(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => Ok(listed?.into_iter().map(|entry| entry.name).collect()),
+    }
+}
+
+/// Removes a file durably, if it exists.
+pub(super) fn remove(disk: &dyn Disk, dir: &Path, name: &str) -> io::Result<()> {
+    match disk.remove_file(&dir.join(name)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => disk.sync_dir(dir),
+    }
 }
 
 /// Removes what an interrupted [`replace`] left in a directory.

@@ -24,7 +24,7 @@ pub fn describe_file(
     }
     let (dir, name) = (path.parent()?, path.file_name()?.to_str()?);
     let result = match magic {
-        vote::VOTE_MAGIC => vote::read_as(disk, dir, name, magic).map(|vote| vote.map(of_vote)),
+        vote::VOTE_MAGIC => vote::read_vote_named(disk, dir, name).map(|vote| vote.map(of_vote)),
         vote::PURGED_MAGIC => vote::read_as(disk, dir, name, magic)
             .map(|id| id.map(|id: super::types::LogId| vec![("purged_up_to", id.to_string())])),
         vote::FLUSHED_MAGIC => vote::read_as(disk, dir, name, magic)

@@ -2,22 +2,30 @@
 //!
 //! Invariants: an entry is answered only when it is durable; the log has no holes; it is cut at
 //! its beginning only behind a durable snapshot, and not beyond the oldest one kept; what was
-//! known to be flushed and is gone at the next start stops the node, since a member of the group
-//! must not forget.
+//! known to be flushed and is gone keeps the store from opening.
 
+use super::super::publisher::Publisher;
 use super::Error;
+use super::activity::Activity;
 use super::checked_file;
 use super::entry;
+use super::progress::Progress;
 use super::room::Room;
+use super::rules::Voters;
+use super::segments::{self, Found, LOG_DIR};
 use super::snapshots::Snapshots;
 use super::types::{Entry, LogId, LogState, StorageError, StorageIoError, TypeConfig, Vote};
 use super::vote;
+use super::vote_slots::{self, Slots};
 use super::writer::{SharedLog, Writer};
 use crate::env::clock::Clock;
-use crate::env::disk::Disk;
+use crate::env::disk::{Disk, OpenMode};
+use crate::limits::quorum::SNAPSHOT_POLL_MS;
 use crate::limits::{METADATA_ENTRY_BYTES_MAX, METADATA_READ_BYTES_MAX};
 use crate::log::{AppendError, Log, LogConfig, OpenHints, Origin};
 use crate::types::Offset;
+use crate::types::mutant::Planted;
+use crate::types::version::Feature;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{AnyError, OptionalSend, RaftLogReader};
 use std::fmt::Debug;
@@ -25,11 +33,9 @@ use std::io;
 use std::iter::Peekable;
 use std::ops::{Bound, RangeBounds};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-/// Directory of the log, inside the group's.
-const LOG_DIR: &str = "log";
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 /// The log, the vote and the purge mark of one member.
 #[derive(Debug, Clone)]
@@ -49,6 +55,18 @@ struct Inner {
     ends: Mutex<Ends>,
     /// How often entries were taken away from the end.
     truncations: AtomicU64,
+    activity: Activity,
+    progress: Progress,
+    /// Whether the vote file has the format of `vote_slots`.
+    slotted: AtomicBool,
+    attached: OnceLock<Attached>,
+}
+
+/// Set once the store belongs to a running member, with a state machine beside it.
+#[derive(Debug)]
+struct Attached {
+    publisher: Arc<Publisher>,
+    overdue: Duration,
 }
 
 /// A look at the log from outside, which does not keep its thread alive.
@@ -59,6 +77,46 @@ impl LogView {
     /// Whether this member answers nobody, because the disk is full.
     pub(in crate::metadata) fn waits_for_room(&self) -> bool {
         self.0.room.is_waited_for()
+    }
+
+    /// The age of a write that should have finished.
+    pub(in crate::metadata) fn overdue(&self) -> Option<Duration> {
+        self.0.activity.overdue(self.0.attached.get()?.overdue)
+    }
+
+    /// Whether the disk is full or hung.
+    pub(in crate::metadata) fn is_stalled(&self) -> bool {
+        self.waits_for_room() || self.overdue().is_some()
+    }
+
+    pub(super) fn activity(&self) -> &Activity {
+        &self.0.activity
+    }
+
+    pub(super) fn progress(&self) -> &Progress {
+        &self.0.progress
+    }
+
+    /// The last vote that was saved.
+    pub(super) fn vote(&self) -> Vote {
+        self.0.ends().vote.unwrap_or_default()
+    }
+
+    /// The voters in the newest snapshot.
+    pub(super) fn snapshot_voters(&self) -> Option<Voters> {
+        let membership = self.0.snapshots.newest_meta()?.last_membership;
+        Some(membership.membership().get_joint_config().clone())
+    }
+
+    /// The index at which replication failed to read, until that is purged.
+    pub(super) fn unreadable(&self) -> Option<u64> {
+        let ends = self.0.ends();
+        ends.unreadable.filter(|index| ends.purged.is_none_or(|purged| purged.index < *index))
+    }
+
+    /// Durably notes that this member has caught up.
+    pub(super) fn end_recovery(&self) -> io::Result<()> {
+        super::salvage::end_recovery(&*self.0.disk, &self.0.dir)
     }
 
     /// The last entry.
@@ -80,6 +138,7 @@ struct Ends {
     /// The engine was told that everything up to here is gone; some of it may still be there.
     purged: Option<LogId>,
     last: Option<LogId>,
+    unreadable: Option<u64>,
 }
 
 /// What opening the log found, besides the log.
@@ -89,8 +148,6 @@ pub(super) struct Opened {
     pub(super) purged: Option<LogId>,
     /// The last entry.
     pub(super) last: Option<LogId>,
-    /// Whether recovery cut something off the end.
-    pub(super) was_cut: bool,
 }
 
 fn log_config() -> LogConfig {
@@ -119,9 +176,22 @@ impl LogStore {
         let vote = vote::read_vote(&*disk, &dir).map_err(|error| Error::file("vote", error))?;
         let purged =
             vote::read_purged(&*disk, &dir).map_err(|error| Error::file("purge mark", error))?;
-        let flushed =
-            vote::read_flushed(&*disk, &dir).map_err(|error| Error::file("flush mark", error))?;
+        let flushed = vote::flushed_hint(&*disk, &dir)?;
         let first = purged.map_or(0, |log_id| log_id.index + 1);
+        let progress = Progress::default();
+        let scan = segments::scan(&*disk, &dir, first, |found| {
+            if let Found::Entry(entry) = found {
+                progress.note_entry(&entry);
+            }
+        });
+        let scan = scan.map_err(Error::io(&dir))?;
+        if scan.lacks_start || Some(scan.end) < flushed {
+            return Err(Error::Damaged(format!("entry {} was durable and is corrupt", scan.end)));
+        }
+        if let Some(torn) = scan.broken_at {
+            tracing::warn!(entry = scan.end, "truncating the torn tail of the metadata log");
+            segments::truncate(&*disk, &dir, torn).map_err(Error::io(&dir))?;
+        }
         let hints = OpenHints {
             flushed_checkpoint: flushed.map(entry::offset),
             log_start_checkpoint: Some(entry::offset(first)),
@@ -130,46 +200,86 @@ impl LogStore {
         let path = dir.join(LOG_DIR);
         super::make_dir(&*disk, &path)?;
         let opened = Log::open(Arc::clone(&disk), &path, log_config(), Arc::clone(&clock), hints);
-        let (mut log, report) = opened.map_err(|error| Error::Damaged(error.to_string()))?;
-        if report.damaged_batches > 0 || report.lost_flushed {
-            return Err(Error::Damaged(format!(
-                "{} holds damaged entries that were durable before",
-                path.display()
-            )));
-        }
+        let (mut log, _) = opened.map_err(|error| Error::Damaged(error.to_string()))?;
         if log.log_end_offset() < entry::offset(first) {
             // The mark is written before the cut: finish it.
             log.reset_to(entry::offset(first)).map_err(|e| Error::Damaged(e.to_string()))?;
         }
-        if log.log_start_offset() != entry::offset(first) {
+        let opened = entry::index(log.log_start_offset())..entry::index(log.log_end_offset());
+        if opened != (first..scan.end) {
             return Err(Error::Damaged(format!(
-                "{} begins at entry {}, but entries from {first} on were never purged",
+                "{} opens with entries {opened:?}, but holds {:?}",
                 path.display(),
-                log.log_start_offset()
+                first..scan.end
             )));
         }
-        let log = SharedLog::new(log);
-        let (writer, thread) = Writer::start(Arc::clone(&log)).map_err(Error::io(&path))?;
-        let ends = Mutex::new(Ends { vote, purged, last: purged });
-        let truncations = AtomicU64::new(0);
-        let inner = Inner { disk, dir, clock, log, snapshots, room, ends, truncations };
-        // Read everything once: the last entry's id is needed, and damage is better found now.
-        let last = inner.check_all()?.or(purged);
-        // An entry of a term comes after a vote in it: a vote that is gone could be given twice.
-        if let Some(last) = last.filter(|last| vote.is_none() && last.leader_id.term > 0) {
-            return Err(Error::Damaged(format!(
-                "the vote is missing from {}, although the log has entries of term {}; restore it \
-                 from a backup of this node",
-                inner.dir.display(),
-                last.leader_id.term
-            )));
-        }
-        inner.ends().last = last;
+        let slots = Slots::open(&*disk, &dir.join(vote::VOTE), OpenMode::Write);
+        let slots = slots.map_err(Error::io(&dir))?;
+        slots.iter().try_for_each(Slots::confirm).map_err(Error::io(&dir))?;
+        let last = scan.last.or(purged);
+        let inner = Arc::new(Inner {
+            disk,
+            dir,
+            clock,
+            log: SharedLog::new(log),
+            snapshots,
+            room,
+            ends: Mutex::new(Ends { vote, purged, last, unreadable: None }),
+            truncations: AtomicU64::new(0),
+            activity: Activity::default(),
+            progress,
+            slotted: AtomicBool::new(slots.is_some()),
+            attached: OnceLock::new(),
+        });
         // What has been found is what is promised from now on.
-        let flushed = inner.log.lock().flushed_offset();
-        inner.save_flushed(flushed).map_err(Error::io(&inner.dir))?;
-        let was_cut = report.cut_bytes > 0 || report.removed_segments > 0;
-        Ok((Self { inner: Arc::new(inner), writer }, Opened { purged, last, was_cut }, thread))
+        inner.advance_flushed();
+        let marker = Arc::clone(&inner);
+        let started = Writer::start(Arc::clone(&inner.log), move || marker.advance_flushed());
+        let (writer, thread) = started.map_err(Error::io(&path))?;
+        Ok((Self { inner, writer }, Opened { purged, last }, thread))
+    }
+
+    /// Makes the store part of a running member, whose writes are overdue after this long.
+    pub(super) fn attach(&self, publisher: Arc<Publisher>, overdue: Duration) {
+        self.inner.attached.get_or_init(|| Attached { publisher, overdue });
+    }
+
+    /// Keeps openraft from resuming a leadership: after a rollback, that would write different
+    /// entries under ids that other members hold.
+    pub(super) fn forget_leader(&self) {
+        if let Some(vote) = &mut self.inner.ends().vote {
+            vote.committed = false;
+        }
+    }
+
+    /// Runs a write on the writer thread, and repeats it while the disk is full.
+    async fn write(
+        &self,
+        what: &str,
+        work: impl Fn(&Inner) -> io::Result<()> + Copy + Send + Sync + 'static,
+    ) -> io::Result<()> {
+        let _write = self.inner.activity.begin();
+        let attempt = || {
+            let inner = Arc::clone(&self.inner);
+            self.writer.run(move || work(&inner))
+        };
+        self.inner.room.wait_for(what, attempt).await
+    }
+
+    /// openraft asks for the purge while its state machine is still installing the snapshot.
+    async fn await_snapshot(&self, upto: LogId) -> io::Result<()> {
+        if self.inner.attached.get().is_none() || Planted::PurgeBeforeSnapshot.is_active() {
+            return Ok(());
+        }
+        let mut write = None;
+        while self.inner.snapshots.newest_log_id() < Some(upto) {
+            write.get_or_insert_with(|| self.inner.activity.begin());
+            let pause = Duration::from_millis(SNAPSHOT_POLL_MS);
+            if tokio::time::timeout(pause, self.inner.room.stopped()).await.is_ok() {
+                return Err(io::Error::other(format!("no snapshot up to {upto} was written")));
+            }
+        }
+        Ok(())
     }
 
     /// The entry with this index, if it is in the log.
@@ -185,15 +295,11 @@ impl LogStore {
             .run(move || {
                 inner.log.flush()?;
                 inner.log.lock().checkpoint().map_err(io::Error::other)?;
+                let vote = inner.ends().vote;
+                vote.iter().try_for_each(|vote| inner.save_vote(vote))?;
                 inner.save_flushed(inner.log.lock().flushed_offset())
             })
             .await
-    }
-
-    /// Whether nothing was ever promised here: no vote, no entry.
-    pub(super) fn is_blank(&self) -> bool {
-        let ends = self.inner.ends();
-        ends.vote.is_none() && ends.last.is_none()
     }
 
     /// A look at it for others.
@@ -211,23 +317,33 @@ impl Inner {
         vote::save_flushed(&*self.disk, &self.dir, entry::index(flushed))
     }
 
-    /// Reads every entry. Gives the last one's id.
-    fn check_all(&self) -> Result<Option<LogId>, Error> {
-        let damaged = |error: io::Error| Error::Damaged(error.to_string());
-        let (mut next, end) = {
-            let log = self.log.lock();
-            (entry::index(log.log_start_offset()), entry::index(log.log_end_offset()))
-        };
-        let mut last = None;
-        while next < end {
-            let entries = self.read(next, end, METADATA_READ_BYTES_MAX).map_err(damaged)?;
-            let Some(entry) = entries.last() else {
-                return Err(Error::Damaged(format!("entry {next} can't be found")));
-            };
-            next = entry.log_id.index + 1;
-            last = Some(entry.log_id);
+    fn advance_flushed(&self) {
+        let flushed = entry::index(self.log.lock().flushed_offset());
+        vote::advance_flushed(&*self.disk, &self.dir, flushed);
+    }
+
+    /// Whether the metadata version allows `vote_slots`, and the file is not converted yet.
+    fn vote_needs_upgrade(&self) -> bool {
+        !self.slotted.load(Ordering::Relaxed)
+            && self.attached.get().is_some_and(|attached| {
+                let version = attached.publisher.image().state().metadata_version();
+                version.supports(Feature::VoterProgress)
+            })
+    }
+
+    fn save_vote(&self, vote: &Vote) -> io::Result<()> {
+        if self.slotted.load(Ordering::Relaxed) || self.vote_needs_upgrade() {
+            vote_slots::save(&*self.disk, &self.dir, vote)?;
+            self.slotted.store(true, Ordering::Relaxed);
+        } else {
+            vote::save_vote(&*self.disk, &self.dir, vote)?;
         }
-        Ok(last)
+        // Here, so that a checkpoint queued behind this write cannot save an older vote.
+        let mut ends = self.ends();
+        if Some(*vote) > ends.vote {
+            ends.vote = Some(*vote);
+        }
+        Ok(())
     }
 
     /// The first entries of `from..upto`: at least one, if there are any, and no more than about
@@ -273,6 +389,7 @@ impl Inner {
             _ => io::Error::other(error),
         })?;
         drop(log);
+        self.progress.note_entry(entry);
         self.ends().last = Some(entry.log_id);
         Ok(())
     }
@@ -364,7 +481,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
         end: u64,
     ) -> Result<Vec<Entry>, StorageError> {
         let entries = self.inner.read(start, end, METADATA_READ_BYTES_MAX);
-        entries.map_err(|error| read_error(&error))
+        // Only replication reads here, and an error would stop openraft. `upkeep` recovers.
+        Ok(entries.unwrap_or_else(|error| {
+            if self.inner.ends().unreadable.replace(start) != Some(start) {
+                tracing::error!(%error, start, "cannot read the metadata log; taking a snapshot");
+            }
+            Vec::new()
+        }))
     }
 }
 
@@ -381,19 +504,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let saved = self
-            .inner
-            .room
-            .wait_for("the vote", || {
-                let (inner, vote) = (Arc::clone(&self.inner), *vote);
-                self.writer.run(move || {
-                    vote::save_vote(&*inner.disk, &inner.dir, &vote)?;
-                    inner.ends().vote = Some(vote);
-                    Ok(())
-                })
-            })
-            .await;
-        saved.map_err(|error| StorageIoError::write_vote(AnyError::error(error)).into())
+        let vote = *vote;
+        // That the same candidate has won is no promise, and is not worth a sync.
+        let is_new = self.inner.ends().vote.is_none_or(|saved| saved.leader_id != vote.leader_id);
+        if is_new {
+            let saved = self.write("the vote", move |inner| inner.save_vote(&vote)).await;
+            saved.map_err(|error| StorageIoError::write_vote(AnyError::error(error)))?;
+        }
+        self.inner.ends().vote = Some(vote);
+        Ok(())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
@@ -409,6 +528,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        let vote = self.inner.ends().vote;
+        if let Some(vote) = vote.filter(|_| self.inner.vote_needs_upgrade()) {
+            // Now, rather than during an election.
+            let saved = self.write("the vote", move |inner| inner.save_vote(&vote)).await;
+            saved.map_err(|error| write_error(&error))?;
+        }
+        let write = self.inner.activity.begin();
         let mut entries = entries.into_iter().peekable();
         let appended = self
             .inner
@@ -420,25 +546,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             callback.log_io_completed(Err(error));
             return Err(failure);
         }
-        self.writer.flush(callback).await;
+        self.writer.flush(callback, write).await;
         Ok(())
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
         // Before the engine tells anybody that an entry is gone.
         self.inner.truncations.fetch_add(1, Ordering::SeqCst);
-        let done = self.inner.room.wait_for("the end of the log", || {
-            let inner = Arc::clone(&self.inner);
-            self.writer.run(move || inner.truncate(log_id))
-        });
+        let done = self.write("the end of the log", move |inner| inner.truncate(log_id));
         done.await.map_err(|error| write_error(&error))
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let done = self.inner.room.wait_for("the beginning of the log", || {
-            let inner = Arc::clone(&self.inner);
-            self.writer.run(move || inner.purge(log_id))
-        });
+        self.await_snapshot(log_id).await.map_err(|error| write_error(&error))?;
+        let done = self.write("the beginning of the log", move |inner| inner.purge(log_id));
         done.await.map_err(|error| write_error(&error))
     }
 }

@@ -69,7 +69,7 @@ fn applied_count(last: Option<LogId>) -> u64 {
 }
 
 /// Takes one entry; pure but for the values it is given.
-fn apply_entry(applied: &mut Applied, entry: Entry, delta: &mut Delta) -> Response {
+pub(super) fn apply_entry(applied: &mut Applied, entry: Entry, delta: &mut Delta) -> Response {
     applied.last = Some(entry.log_id);
     match entry.payload {
         EntryPayload::Blank => Response::Nothing,
@@ -137,7 +137,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 Ok(state)
             })
         });
-        let state = state.await.map_err(failed)?;
+        // The failure is final, and the purge that waits for this snapshot must end too.
+        let state = state.await.inspect_err(|_| self.0.room.stop_waiting()).map_err(failed)?;
         let delta = Delta::between(&self.applied().state, &state);
         let membership = meta.last_membership.clone();
         let after = Applied { last: meta.last_log_id, membership, state };
@@ -162,11 +163,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
         let built = self.0.room.wait_for("a snapshot", || {
             let (inner, applied) = (Arc::clone(&self.0), applied.clone());
             blocking(move || {
-                let meta = SnapshotMeta {
-                    snapshot_id: snapshot_id(applied.last),
-                    last_log_id: applied.last,
-                    last_membership: applied.membership,
-                };
+                let meta = applied.snapshot_meta();
                 let payload = snapshots::encode(inner.cluster_id, &applied.state);
                 inner.snapshots.save(&meta, &payload)?;
                 Ok((meta, payload))
@@ -178,6 +175,17 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
         // A good moment: what is flushed now need not be replayed.
         self.flush_store().await;
         Ok(Snapshot { meta, snapshot: boxed(payload) })
+    }
+}
+
+impl Applied {
+    /// The metadata of a snapshot of this state.
+    pub(super) fn snapshot_meta(&self) -> SnapshotMeta {
+        SnapshotMeta {
+            snapshot_id: snapshot_id(self.last),
+            last_log_id: self.last,
+            last_membership: self.membership.clone(),
+        }
     }
 }
 

@@ -6,47 +6,64 @@
 //! vote, purged, flushed   small checked files (`vote`)
 //! log/                    the Raft log, in the same engine as partitions (`log_store`)
 //! snapshots/              the applied state at some entries (`snapshots`)
+//! recovering, quarantine/ only after a loss (`salvage`)
 //! ```
 //!
 //! and, in a directory of its own, the state store (`store`), which can go at any time.
 //!
 //! Invariants: votes and entries are durable before they are answered; whatever state a start
 //! begins with is proven to be on the log's own history; a member that has lost what it had
-//! promised to keep does not start.
+//! promised to keep does not vote until it has caught up, and without peers does not start.
 
+mod activity;
+mod campaign;
 mod checked_file;
 pub(super) mod dump;
 mod entry;
-mod hasten;
+mod inspect;
 mod log_store;
 mod machine;
 mod network;
+mod progress;
+pub(super) mod repair;
 mod room;
+mod rules;
+mod runtime;
+mod salvage;
+mod segments;
 mod serve;
 mod snapshots;
 mod store;
+mod survey;
 mod types;
+mod upkeep;
 mod vote;
+mod vote_slots;
+mod voter;
 mod writer;
 
-pub(super) use hasten::{Chances, Haste};
 pub(super) use log_store::LogView;
 pub(super) use network::Contacts;
 #[cfg(test)]
 pub(super) use network::samples;
 pub(super) use serve::Service;
 pub(super) use types::{Peer, Raft, node_id, raft_id};
+pub(super) use voter::Voter;
 
 use super::publisher::Publisher;
 use super::{MetadataOptions, StartAs};
 use crate::env::disk::Disk;
 use crate::limits::{RAFT_SNAPSHOT_PIECE_BYTES, RAFT_SNAPSHOT_PIECE_MS_MAX};
+use crate::types::mutant::Planted;
 use checked_file::FileError;
+use inspect::Inspection;
 use log_store::{LogStore, Opened};
 use machine::Machine;
 use network::Network;
 use openraft::SnapshotPolicy;
 use room::Room;
+use rules::Trust;
+use salvage::Salvage;
 use snapshots::{Loaded, Snapshots};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -77,12 +94,33 @@ pub(super) enum Error {
          the node out of the cluster and join again under a new id"
     )]
     Damaged(String),
+    /// Durable state is gone, and no other voter has a copy.
+    #[error(
+        "{faults}. No other voter has a copy, and no file was changed. To see what can be \
+         recovered, run: purlin log repair --data-dir {data_dir}"
+    )]
+    NeedsRepair {
+        /// What is wrong.
+        faults: String,
+        /// The node's data directory.
+        data_dir: PathBuf,
+    },
 }
 
 impl Error {
     fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         move |source| Self::Io { path, source }
+    }
+
+    fn foreign(state_dir: &Path, owner: Owner) -> impl FnOnce(Owner) -> Self {
+        move |found| {
+            Self::Damaged(format!(
+                "{} belongs to {found}, but meta.properties says {owner}; restore that file, or \
+                 start with the directory that is meant",
+                state_dir.display()
+            ))
+        }
     }
 
     fn file(name: &str, error: FileError) -> Self {
@@ -101,6 +139,8 @@ pub(super) struct Member {
     machine: Machine,
     threads: Threads,
     room: Room,
+    trust: Trust,
+    publisher: Arc<Publisher>,
 }
 
 /// The threads behind one member: the log's writer and the store's.
@@ -125,11 +165,14 @@ impl Threads {
 /// Opens what is on disk. Reads and checks everything; takes as long as that takes.
 pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Result<Member, Error> {
     let dir = &options.dir;
-    make_dir(&*options.disk, dir)?;
+    let owner = Owner { cluster_id: options.cluster_id, node_id: options.node_id };
+    let (trust, store) = prepare(options, owner)?;
     let snapshot_dir = dir.join(SNAPSHOT_DIR);
     make_dir(&*options.disk, &snapshot_dir)?;
     let opened = Snapshots::open(Arc::clone(&options.disk), snapshot_dir.clone());
     let (snapshots, newest) = opened.map_err(Error::io(&snapshot_dir))?;
+    // A killed process may have left the newest name unsynced, and purges rely on it.
+    options.disk.sync_dir(&snapshot_dir).map_err(Error::io(&snapshot_dir))?;
     let snapshots = Arc::new(snapshots);
     let room = Room::new();
     let (log, ends, log_thread) = LogStore::open(
@@ -141,22 +184,11 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
     )?;
     let threads = Threads::default();
     threads.add(log_thread);
-    if options.start_as == StartAs::Member && log.is_blank() && newest.is_none() {
-        // Who has forgotten its votes must not vote again under the same id.
-        return Err(Error::Damaged(format!(
-            "{} holds nothing, although this node was a member of the cluster",
-            dir.display()
-        )));
+    if trust != Trust::Full {
+        log.forget_leader();
     }
-    let owner = Owner { cluster_id: options.cluster_id, node_id: options.node_id };
-    let store = store::open(&options.state_dir, owner).map_err(|found| {
-        Error::Damaged(format!(
-            "{} belongs to {found}, but meta.properties says {owner}; restore that file, or start \
-             with the directory that is meant",
-            options.state_dir.display()
-        ))
-    })?;
     let start = choose(&log, ends, newest, store.as_ref(), owner)?;
+    log.view().progress().note_state(&start.state);
     let (writer, thread) = match store {
         Some(store) => {
             let reset = (store.applied.as_ref() != Some(&start)).then(|| start.clone());
@@ -165,9 +197,69 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
         None => (StoreWriter::none(), None),
     };
     thread.into_iter().for_each(|thread| threads.add(thread));
-    let machine =
-        Machine::new(options.cluster_id, start, publisher, snapshots, writer, room.clone());
-    Ok(Member { log, machine, threads, room })
+    let machine = Machine::new(
+        options.cluster_id,
+        start,
+        Arc::clone(&publisher),
+        snapshots,
+        writer,
+        room.clone(),
+    );
+    Ok(Member { log, machine, threads, room, trust, publisher })
+}
+
+/// Inspects the files, then refuses without a change, or leaves a directory that opens.
+fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<OpenStore>), Error> {
+    let MetadataOptions { disk, dir, state_dir, .. } = options;
+    let own = raft_id(owner.node_id);
+    let open_store = || store::open(state_dir, owner).map_err(Error::foreign(state_dir, owner));
+    let mut found = Inspection::of(&**disk, dir, owner)?;
+    let lacks_snapshot = found.snapshot.last < found.purged;
+    let may_refuse = !found.faults.is_empty()
+        || found.log.broken_at.is_some()
+        || found.log.end == 0
+        || lacks_snapshot;
+    let (store, stored) = if may_refuse {
+        // The copy fails on a full disk; the store is only additional evidence.
+        let stored = store::peek(state_dir, owner).unwrap_or(Ok(None));
+        (None, stored.map_err(Error::foreign(state_dir, owner))?)
+    } else {
+        let store = open_store()?;
+        let stored = store.as_ref().and_then(|store| store.applied.clone());
+        (store, stored)
+    };
+    found.compare(stored.as_ref(), own);
+    if options.start_as == StartAs::Member && found.is_blank() {
+        return Err(Error::Damaged(format!(
+            "{} holds nothing, although this node was a member of the cluster",
+            dir.display()
+        )));
+    }
+    let salvage = || Salvage::collect(&**disk, dir, &found, stored.as_ref());
+    let faults = found.faults.join("; ");
+    if !faults.is_empty() {
+        if !found.has_peers(own) {
+            let data_dir = dir.ancestors().nth(2).unwrap_or(dir).to_owned();
+            return Err(Error::NeedsRepair { faults, data_dir });
+        }
+        tracing::error!(faults, "this node lost metadata; recovering it from the other nodes");
+        make_dir(&**disk, dir)?;
+        salvage::begin_recovery(&**disk, dir)
+            .and_then(|()| salvage()?.install(disk, dir, owner))
+            .map_err(Error::io(dir))?;
+    } else if lacks_snapshot {
+        salvage().and_then(|rest| rest.save_base(disk, dir, owner)).map_err(Error::io(dir))?;
+    }
+    let trust = if Planted::RolledBackVoterVotes.is_active() {
+        Trust::Full
+    } else if found.recovering || !faults.is_empty() {
+        Trust::Lost
+    } else if found.has_peers(own) || found.membership.voter_ids().count() > 1 {
+        Trust::Restarted
+    } else {
+        Trust::Full
+    };
+    Ok((trust, if may_refuse { open_store()? } else { store }))
 }
 
 /// Makes a directory whose name survives a power cut, and those above it.
@@ -239,13 +331,6 @@ fn fit(log: &LogStore, ends: Opened, stored: &Applied, snapshot: &Applied) -> Re
     let Some(last) = stored.last else { return Ok(Fit::OnTheLog) };
     let end = ends.last.map_or(0, |log_id| log_id.index + 1);
     if last.index >= end {
-        if ends.was_cut {
-            // Applied means committed, and committed means durable in the log: it was there.
-            return Err(Error::Damaged(format!(
-                "entries up to {last} were applied, but the log now ends at {end}, with damaged \
-                 bytes behind"
-            )));
-        }
         return Ok(Fit::Elsewhere);
     }
     let there = log.entry(last.index).map_err(|error| Error::Damaged(error.to_string()))?;
@@ -256,6 +341,8 @@ fn fit(log: &LogStore, ends: Opened, stored: &Applied, snapshot: &Applied) -> Re
 pub(super) struct Running {
     /// The engine.
     pub(super) raft: Raft,
+    /// This member's part in elections.
+    pub(super) voter: Arc<Voter>,
     /// When others were last heard of.
     pub(super) contacts: Arc<Contacts>,
     log: LogStore,
@@ -274,6 +361,8 @@ impl Member {
             heartbeat_interval: timing.heartbeat_ms,
             election_timeout_min: timing.election_ms_min,
             election_timeout_max: timing.election_ms_max,
+            // `campaign` starts elections.
+            enable_elect: false,
             install_snapshot_timeout: RAFT_SNAPSHOT_PIECE_MS_MAX,
             snapshot_max_chunk_size: RAFT_SNAPSHOT_PIECE_BYTES,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshots.every_entries),
@@ -283,18 +372,23 @@ impl Member {
             ..openraft::Config::default()
         };
         let config = Arc::new(config.validate().map_err(|error| error.to_string())?);
-        let Self { log, machine, threads, room } = self;
+        let Self { log, machine, threads, room, trust, publisher } = self;
+        log.attach(publisher, timing.overdue());
         let contacts = Arc::new(Contacts::default());
         let network = Network {
             peers: Arc::clone(&options.peers),
             log: log.view(),
             clock: Arc::clone(&options.clock),
             contacts: Arc::clone(&contacts),
+            timing,
+            room: room.clone(),
+            switches: Arc::default(),
         };
         let node = raft_id(options.node_id);
-        let raft = Raft::new(node, config, network, log.clone(), machine.clone()).await;
+        let raft = Raft::new(node, config, network.clone(), log.clone(), machine.clone()).await;
         let raft = raft.map_err(|error| error.to_string())?;
-        Ok(Running { raft, contacts, log, machine, threads, room })
+        let voter = Voter::new(node, raft.clone(), network, trust);
+        Ok(Running { raft, voter, contacts, log, machine, threads, room })
     }
 }
 

@@ -3,21 +3,21 @@
 //! What the payloads hold (docs/FORMAT.md): openraft's requests one way; [`SnapshotAnswer`] and
 //! openraft's responses the other.
 //!
-//! The engine gives up on an append after one heartbeat, and asks again. An entry may be larger
-//! than a heartbeat's time allows, or the other disk slower; so the call goes on here, and the same
-//! question asked again gets the answer to the first. Else such an entry would be sent for ever.
+//! Calls get their deadlines here (see `runtime`).
 //!
-//! Must never: hand an answer to another request than the one it belongs to.
+//! Must never: let openraft see that a member has lost entries, or count that member's vote.
 
+use super::super::RaftTiming;
 use super::super::peers::{Peers, RaftCall};
 use super::super::wire;
 use super::log_store::LogView;
-use super::types::{LogId, Peer, TypeConfig, Vote, node_id};
+use super::room::Room;
+use super::types::{Peer, TypeConfig, Vote, node_id};
 use crate::env::clock::Clock;
-use crate::env::spawn;
-use crate::limits::{RAFT_APPEND_MS_MAX, RAFT_BACKOFF_MS, RAFT_OUTDONE_MS};
+use crate::limits::{RAFT_APPEND_MS_MAX, RAFT_BACKOFF_MS};
 use crate::rpc::{self, Payload};
 use crate::types::TimestampMs;
+use openraft::LogIdOptionExt as _;
 use openraft::error::{
     InstallSnapshotError, RPCError, RaftError, RemoteError, SnapshotMismatch, Unreachable,
 };
@@ -28,10 +28,9 @@ use openraft::raft::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::task::JoinHandle;
 
 /// The answer to a piece of a snapshot.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +44,7 @@ pub(super) enum SnapshotAnswer {
 /// Examples of what travels, for the test of its bytes.
 #[cfg(test)]
 pub(in crate::metadata) mod samples {
+    use super::super::types::LogId;
     use super::*;
     use openraft::CommittedLeaderId;
 
@@ -72,9 +72,6 @@ pub(in crate::metadata) struct Contacts {
     /// leader that lost its followers to new addresses finds them so: it can't commit those
     /// without them.
     ways: Mutex<BTreeMap<u64, Way>>,
-    /// The end of the log for which another member refused its vote last, and when that was
-    /// (monotonic milliseconds).
-    outdone: Mutex<Option<(LogId, i64)>>,
 }
 
 /// Where a member says that it is reached.
@@ -117,21 +114,6 @@ impl Contacts {
         }
     }
 
-    /// A member refused its vote, because its log is longer, with this end.
-    fn outdone_by(&self, last: LogId, now_ms: i64) {
-        *self.outdone.lock().unwrap_or_else(PoisonError::into_inner) = Some((last, now_ms));
-    }
-
-    /// Whether another member has more than `own_last`, as it said not long ago. Whoever stands
-    /// for election all the same can't win, and keeps the other from it: with each term that it
-    /// begins, the other's is too old.
-    pub(in crate::metadata) fn is_outdone(&self, own_last: Option<LogId>, now_ms: i64) -> bool {
-        let outdone = *self.outdone.lock().unwrap_or_else(PoisonError::into_inner);
-        outdone.is_some_and(|(last, at_ms)| {
-            Some(last) > own_last && now_ms.saturating_sub(at_ms) <= RAFT_OUTDONE_MS
-        })
-    }
-
     /// Where to try to reach a member that the membership has at `known`.
     fn address(&self, member: u64, known: &str) -> String {
         let ways = self.ways.lock().unwrap_or_else(PoisonError::into_inner);
@@ -155,36 +137,33 @@ pub(super) struct Network {
     pub(super) log: LogView,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) contacts: Arc<Contacts>,
+    pub(super) timing: RaftTiming,
+    pub(super) room: Room,
+    pub(super) switches: Arc<Switches>,
+}
+
+/// Decisions of the background tasks that connections obey.
+#[derive(Debug, Default)]
+pub(super) struct Switches {
+    /// Send no appends, so that the others elect a new leader.
+    pub(super) muted: AtomicBool,
+    /// Count the votes of rolled-back members: the election has no better candidate.
+    pub(super) count_rolled_back: AtomicBool,
 }
 
 /// The way to one member.
+#[derive(Debug)]
 pub(super) struct Connection {
     target: u64,
     peer: Peer,
     network: Network,
-    /// An append that the engine has given up on, or is about to.
-    waiting: Option<Waiting>,
-}
-
-impl fmt::Debug for Connection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Connection").field("target", &self.target).finish_non_exhaustive()
-    }
-}
-
-/// An append under way.
-struct Waiting {
-    vote: Vote,
-    prev: Option<LogId>,
-    last: LogId,
-    answer: JoinHandle<Option<Result<Payload, rpc::Error>>>,
 }
 
 type CallError<E = openraft::error::Infallible> = RPCError<u64, Peer, RaftError<u64, E>>;
 type Appended = AppendEntriesResponse<u64>;
 
 /// The engine pauses only after `Unreachable`. After any other error it asks again at once, and
-/// would spin when errors come quickly. What only takes long ends as the engine's own timeout.
+/// would spin when errors come quickly.
 fn call_error<E: std::error::Error>(error: &rpc::Error) -> CallError<E> {
     RPCError::Unreachable(Unreachable::new(error))
 }
@@ -196,51 +175,37 @@ fn decode<T: serde::de::DeserializeOwned, E: std::error::Error>(
     answer.and_then(|payload| wire::unpack(&payload)).map_err(|error| call_error(&error))
 }
 
-impl Connection {
-    fn call(&self, call: RaftCall, within: Duration) -> super::super::peers::Answer {
-        let (contacts, target) = (Arc::clone(&self.network.contacts), self.target);
-        let address = contacts.address(target, &self.peer.rpc);
-        let answer = self.network.peers.raft(node_id(target), &address, call, within);
-        Box::pin(async move {
-            let answer = answer.await;
-            if matches!(answer, Err(rpc::Error::Unreachable { .. })) {
-                contacts.missed(target);
+impl Network {
+    /// Calls a member that the membership lists at `known`. A shutdown ends the wait.
+    pub(super) async fn call(
+        &self,
+        target: u64,
+        known: &str,
+        call: RaftCall,
+        within: Duration,
+    ) -> Result<Payload, rpc::Error> {
+        let address = self.contacts.address(target, known);
+        let response = tokio::select! {
+            response = self.peers.raft(node_id(target), &address, call, within) => response,
+            () = self.room.stopped() => {
+                Err(rpc::Error::Unknown { address, reason: "this node is stopping".to_owned() })
             }
-            answer
-        })
+        };
+        if matches!(response, Err(rpc::Error::Unreachable { .. })) {
+            self.contacts.missed(target);
+        }
+        response
+    }
+}
+
+impl Connection {
+    async fn call(&self, call: RaftCall, within: Duration) -> Result<Payload, rpc::Error> {
+        self.network.call(self.target, &self.peer.rpc, call, within).await
     }
 
-    /// Sends entries, or waits on for the answer to the same ones. Gives the last of the entries
-    /// that the answer is about.
-    async fn send_entries(
-        &mut self,
-        rpc: &AppendEntriesRequest<TypeConfig>,
-        last: LogId,
-    ) -> Result<(Appended, LogId), CallError> {
-        // More may have been appended since; what was sent first is still the beginning of it.
-        let same = |waiting: &Waiting| {
-            waiting.vote == rpc.vote && waiting.prev == rpc.prev_log_id && waiting.last <= last
-        };
-        if !self.waiting.as_ref().is_some_and(same) {
-            if let Some(other) = self.waiting.take() {
-                other.answer.abort();
-            }
-            let within = Duration::from_millis(RAFT_APPEND_MS_MAX);
-            let answer = self.call(RaftCall::Append(wire::pack(rpc)), within);
-            let answer = spawn::spawn("raft append", answer);
-            let (vote, prev) = (rpc.vote, rpc.prev_log_id);
-            self.waiting = Some(Waiting { vote, prev, last, answer });
-        }
-        let waiting = self.waiting.as_mut().expect("invariant: it was put there just now");
-        let sent = waiting.last;
-        // Should the engine give up during this wait, the call stays in `self.waiting`.
-        let answer = (&mut waiting.answer).await;
-        self.waiting = None;
-        let lost = || rpc::Error::Unknown {
-            address: self.peer.rpc.clone(),
-            reason: "the call was dropped".to_owned(),
-        };
-        Ok((decode(answer.ok().flatten().unwrap_or_else(|| Err(lost())))?, sent))
+    fn withheld(&self, reason: &str) -> CallError {
+        let (address, reason) = (self.peer.rpc.clone(), reason.to_owned());
+        call_error(&rpc::Error::Unreachable { address, reason })
     }
 }
 
@@ -248,7 +213,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Connection;
 
     async fn new_client(&mut self, target: u64, node: &Peer) -> Connection {
-        Connection { target, peer: node.clone(), network: self.clone(), waiting: None }
+        Connection { target, peer: node.clone(), network: self.clone() }
     }
 }
 
@@ -256,27 +221,40 @@ impl RaftNetwork<TypeConfig> for Connection {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<Appended, CallError> {
-        let own_last = self.network.log.last();
-        let (answer, matched) = match rpc.entries.last().map(|entry| entry.log_id) {
-            Some(last) => {
-                let (answer, sent) = self.send_entries(&rpc, last).await?;
-                match answer {
-                    AppendEntriesResponse::Success if sent != last => {
-                        (AppendEntriesResponse::PartialSuccess(Some(sent)), Some(sent))
-                    }
-                    answer => (answer, Some(sent)),
-                }
+        let Network { log, timing, switches, .. } = &self.network;
+        if switches.muted.load(Ordering::Relaxed) {
+            return Err(self.withheld("this node's metadata writes are stalled"));
+        }
+        let last = rpc.entries.last().map(|entry| entry.log_id);
+        if last.is_none() && log.unreadable() == Some(rpc.prev_log_id.next_index()) {
+            // Only a failed call lets openraft purge the range.
+            return Err(self.withheld("the next entries are unreadable"));
+        }
+        let within = last.map_or(timing.overdue(), |_| Duration::from_millis(RAFT_APPEND_MS_MAX));
+        let own_last = log.last();
+        let acknowledged = log.progress().acknowledged(self.target, rpc.vote);
+        let response = decode(self.call(RaftCall::Append(wire::pack(&rpc)), within).await)?;
+        let matched = match response {
+            Appended::Success => last.or(rpc.prev_log_id),
+            Appended::PartialSuccess(matched) => matched,
+            Appended::Conflict if rpc.prev_log_id <= acknowledged => {
+                // openraft never lowers a member's progress within a term, so end the term.
+                tracing::error!(
+                    node = self.target,
+                    "a node's metadata was rolled back; starting a new term to replicate it again"
+                );
+                let next = Vote::new(rpc.vote.leader_id.term + 1, self.target);
+                return Ok(Appended::HigherVote(next));
             }
-            None => {
-                let call = RaftCall::Append(wire::pack(&rpc));
-                (decode(self.call(call, option.hard_ttl()).await)?, rpc.prev_log_id)
-            }
+            Appended::Conflict | Appended::HigherVote(_) => None,
         };
-        let caught_up = answer.is_success() && matched == own_last;
-        self.network.contacts.note(self.target, self.network.clock.now(), caught_up);
-        Ok(answer)
+        if let Some(matched) = matched {
+            log.progress().note_ack(self.target, rpc.vote, matched, rpc.leader_commit);
+        }
+        self.network.contacts.note(self.target, self.network.clock.now(), matched == own_last);
+        Ok(response)
     }
 
     async fn install_snapshot(
@@ -288,7 +266,13 @@ impl RaftNetwork<TypeConfig> for Connection {
         let answer = decode(self.call(call, option.hard_ttl()).await)?;
         self.network.contacts.note(self.target, self.network.clock.now(), false);
         match answer {
-            SnapshotAnswer::Taken(response) => Ok(response),
+            SnapshotAnswer::Taken(response) => {
+                let installed = rpc.done && response.vote <= rpc.vote;
+                if let Some(last) = rpc.meta.last_log_id.filter(|_| installed) {
+                    self.network.log.progress().note_ack(self.target, rpc.vote, last, Some(last));
+                }
+                Ok(response)
+            }
             SnapshotAnswer::Mismatch(mismatch) => {
                 let source = RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch));
                 Err(RPCError::RemoteError(RemoteError::new(self.target, source)))
@@ -299,45 +283,22 @@ impl RaftNetwork<TypeConfig> for Connection {
     async fn vote(
         &mut self,
         rpc: VoteRequest<u64>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<u64>, CallError> {
-        let answer: VoteResponse<u64> =
-            decode(self.call(RaftCall::Vote(wire::pack(&rpc)), option.hard_ttl()).await)?;
-        if let Some(last) = answer.last_log_id
-            && !answer.vote_granted
-            && Some(last) > rpc.last_log_id
-        {
-            self.network.contacts.outdone_by(last, self.network.clock.monotonic_ms());
+        let Network { log, switches, .. } = &self.network;
+        let held = log.progress().held(self.target);
+        // Like an append, a vote waits for the other member's disk.
+        let within = Duration::from_millis(RAFT_APPEND_MS_MAX);
+        let mut response: VoteResponse<u64> =
+            decode(self.call(RaftCall::Vote(wire::pack(&rpc)), within).await)?;
+        if log.progress().check(self.target, held, response.last_log_id) {
+            response.vote_granted &= switches.count_rolled_back.load(Ordering::Relaxed);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// A killed process is often back within moments, and waits for its leader.
     fn backoff(&self) -> Backoff {
         Backoff::new(std::iter::repeat(Duration::from_millis(RAFT_BACKOFF_MS)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use openraft::CommittedLeaderId;
-
-    fn entry(term: u64, index: u64) -> LogId {
-        LogId::new(CommittedLeaderId::new(term, 1), index)
-    }
-
-    /// One with a shorter log kept beginning terms faster than the other could follow: two voters
-    /// of three elected nobody for half a minute.
-    #[test]
-    fn who_was_refused_for_a_shorter_log_leaves_the_election_to_the_other_for_a_while() {
-        let contacts = Contacts::default();
-        assert!(!contacts.is_outdone(None, 0));
-        contacts.outdone_by(entry(2, 9), 1_000);
-        assert!(contacts.is_outdone(None, 1_000));
-        assert!(contacts.is_outdone(Some(entry(2, 8)), 1_000 + RAFT_OUTDONE_MS));
-        assert!(!contacts.is_outdone(Some(entry(2, 8)), 1_001 + RAFT_OUTDONE_MS), "the other died");
-        assert!(!contacts.is_outdone(Some(entry(2, 9)), 1_001), "it has all of it by now");
-        assert!(!contacts.is_outdone(Some(entry(3, 1)), 1_001));
     }
 }

@@ -58,6 +58,12 @@ impl Room {
         self.0.stopping.send_replace(true);
     }
 
+    /// Resolves once the member shuts down.
+    pub(super) async fn stopped(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.0.stopping.subscribe().wait_for(|stopping| *stopping).await;
+    }
+
     /// Does `work` until there was room for it.
     ///
     /// # Errors
@@ -67,7 +73,6 @@ impl Room {
         what: &str,
         mut work: impl FnMut() -> F,
     ) -> io::Result<T> {
-        let mut stopping = self.0.stopping.subscribe();
         let mut waiting = None;
         loop {
             let error = match work().await {
@@ -82,14 +87,12 @@ impl Room {
             if waiting.is_none() {
                 tracing::error!(
                     what, %error,
-                    "the disk is full: this node's part of the metadata group waits for room"
+                    "a metadata write is waiting for disk space or a file descriptor"
                 );
                 waiting = Some(Waiting::begin(&self.0.waiting));
             }
             let pause = Duration::from_millis(METADATA_DISK_FULL_RETRY_MS);
-            let stopped = stopping.wait_for(|stopping| *stopping);
-            // The sender lives as long as `self`.
-            if tokio::time::timeout(pause, stopped).await.is_ok() {
+            if tokio::time::timeout(pause, self.stopped()).await.is_ok() {
                 return Err(error);
             }
         }
@@ -98,4 +101,5 @@ impl Room {
 
 fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+        || matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }

@@ -7,24 +7,29 @@
 use super::super::peers::RaftCall;
 use super::super::wire;
 use super::network::SnapshotAnswer;
-use super::snapshots;
-use super::types::{Raft, Snapshot, SnapshotMeta, TypeConfig};
+use super::rules::Trust;
+use super::types::{Snapshot, SnapshotMeta, TypeConfig};
+use super::voter::Voter;
+use super::{snapshots, survey};
 use crate::env::spawn;
 use crate::limits::{METADATA_SNAPSHOT_BYTES_MAX, RAFT_SNAPSHOT_IDLE_MS};
 use crate::rpc::{Declined, Payload};
 use crate::types::ClusterId;
 use openraft::SnapshotSegmentId;
 use openraft::error::SnapshotMismatch;
-use openraft::raft::{AppendEntriesRequest, InstallSnapshotRequest, InstallSnapshotResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
+    VoteRequest, VoteResponse,
+};
 use std::fmt;
 use std::io::Cursor;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Answers the calls of other members.
 pub(in crate::metadata) struct Service {
-    raft: Raft,
+    voter: Arc<Voter>,
     cluster_id: ClusterId,
     /// The snapshot that is arriving.
     gathered: Mutex<Gathered>,
@@ -54,27 +59,81 @@ fn declined(what: impl fmt::Display) -> Declined {
 }
 
 impl Service {
-    pub(in crate::metadata) fn new(raft: Raft, cluster_id: ClusterId) -> Self {
-        Self { raft, cluster_id, gathered: Mutex::default() }
+    pub(in crate::metadata) fn new(voter: Arc<Voter>, cluster_id: ClusterId) -> Self {
+        Self { voter, cluster_id, gathered: Mutex::default() }
     }
 
-    /// Answers one call. An error means that nothing was done.
+    /// Answers one call. An error means that nothing was acknowledged.
     pub(in crate::metadata) async fn serve(&self, call: RaftCall) -> Result<Payload, Declined> {
         match call {
             RaftCall::Append(request) => {
                 self.gathered().drop_stale();
-                let request: AppendEntriesRequest<TypeConfig> = wire::unpack(&request)?;
-                let answer = self.raft.append_entries(request).await.map_err(declined)?;
-                Ok(wire::pack(&answer))
+                Ok(wire::pack(&self.append(wire::unpack(&request)?).await?))
             }
-            RaftCall::Vote(request) => {
-                let answer = self.raft.vote(wire::unpack(&request)?).await.map_err(declined)?;
-                Ok(wire::pack(&answer))
-            }
+            RaftCall::Vote(request) => Ok(wire::pack(&self.vote(wire::unpack(&request)?).await?)),
             RaftCall::Snapshot(request) => {
                 Ok(wire::pack(&self.take_piece(wire::unpack(&request)?).await?))
             }
         }
+    }
+
+    /// openraft's queue is unbounded, and nothing leaves it during a stall.
+    fn require_working_disk(&self) -> Result<(), Declined> {
+        match self.voter.log().is_stalled() {
+            true => Err(declined("this node's metadata writes are stalled")),
+            false => Ok(()),
+        }
+    }
+
+    async fn append(
+        &self,
+        mut request: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendEntriesResponse<u64>, Declined> {
+        let (voter, sender, committed) = (&self.voter, request.vote, request.leader_commit);
+        voter.hear(sender);
+        self.require_working_disk()?;
+        let standing = voter.standing().clone();
+        if let Some(target) = &standing.target
+            && standing.trust != Trust::Full
+            && sender < target.vote
+        {
+            return Ok(AppendEntriesResponse::HigherVote(target.vote));
+        }
+        let ids = request.entries.iter().map(|entry| entry.log_id);
+        voter
+            .check_history(sender, ids.chain(request.prev_log_id).chain(committed))
+            .map_err(Declined)?;
+        // The sender may have been deposed by a vote that this member forgot. Until the other
+        // voters rule that out, acknowledge only entries that are committed anyway.
+        let unverified = standing.trust == Trust::Lost && standing.target.is_none();
+        if unverified {
+            request.entries.retain(|entry| Some(entry.log_id) <= committed);
+        }
+        let last = request.entries.last().map(|entry| entry.log_id);
+        let response = voter.raft.append_entries(request).await.map_err(declined)?;
+        if last.is_some() {
+            voter.hear(sender);
+        }
+        match (unverified && response.is_success(), last) {
+            (false, _) => Ok(response),
+            (true, Some(_)) => Ok(AppendEntriesResponse::PartialSuccess(last)),
+            (true, None) => Err(declined("this node is recovering its metadata")),
+        }
+    }
+
+    async fn vote(&self, request: VoteRequest<u64>) -> Result<VoteResponse<u64>, Declined> {
+        let voter = &self.voter;
+        if request == survey::request() {
+            return Ok(voter.report());
+        }
+        if voter.is_faulty() || !voter.standing().may_vote_for(request.last_log_id) {
+            return Err(declined("this node does not vote until it has caught up"));
+        }
+        let response = voter.raft.vote(request).await.map_err(declined)?;
+        if response.vote_granted {
+            voter.hear(response.vote);
+        }
+        Ok(response)
     }
 
     fn gathered(&self) -> MutexGuard<'_, Gathered> {
@@ -83,7 +142,12 @@ impl Service {
     }
 
     async fn take_piece(&self, piece: Piece) -> Result<SnapshotAnswer, Declined> {
-        let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(declined)?;
+        self.voter.hear(piece.vote);
+        self.require_working_disk()?;
+        self.voter
+            .check_history(piece.vote, piece.meta.last_log_id.into_iter())
+            .map_err(Declined)?;
+        let vote = self.voter.log().vote();
         if piece.vote < vote {
             return Ok(SnapshotAnswer::Taken(InstallSnapshotResponse { vote }));
         }
@@ -107,7 +171,8 @@ impl Service {
             None => return Err(declined("the snapshot could not be checked")),
         };
         let snapshot: Snapshot = Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) };
-        let taken = self.raft.install_full_snapshot(sender, snapshot).await.map_err(declined)?;
+        let taken =
+            self.voter.raft.install_full_snapshot(sender, snapshot).await.map_err(declined)?;
         Ok(SnapshotAnswer::Taken(taken.into()))
     }
 }

@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub(super) const MAGIC: Magic = *b"PURLSNAP";
-const SUFFIX: &str = ".snapshot";
+pub(super) const SUFFIX: &str = ".snapshot";
 const VERSION: u8 = 1;
 
 /// A snapshot in memory: what it covers, and its payload.
@@ -40,6 +40,8 @@ pub(super) struct Snapshots {
     dir: PathBuf,
     /// What is known to be on disk and whole, oldest first.
     kept: Mutex<Vec<SnapshotMeta>>,
+    /// A copy of the newest one, should its file go bad while the member runs.
+    spare: Mutex<Option<Loaded>>,
 }
 
 impl Snapshots {
@@ -47,7 +49,7 @@ impl Snapshots {
     /// Returns the newest whole one, too.
     pub(super) fn open(disk: Arc<dyn Disk>, dir: PathBuf) -> io::Result<(Self, Option<Loaded>)> {
         checked_file::remove_leftovers(&*disk, &dir)?;
-        let this = Self { disk, dir, kept: Mutex::new(Vec::new()) };
+        let this = Self { disk, dir, kept: Mutex::default(), spare: Mutex::default() };
         let mut newest = None;
         for entry in this.disk.list(&this.dir)? {
             if entry.is_dir || !entry.name.ends_with(SUFFIX) {
@@ -72,6 +74,7 @@ impl Snapshots {
                 }
             }
         }
+        this.spare().clone_from(&newest);
         Ok((this, newest))
     }
 
@@ -85,20 +88,42 @@ impl Snapshots {
         kept.retain(|other| file_name(other) != file_name(meta));
         kept.push(meta.clone());
         kept.sort_by_key(file_name);
-        while kept.len() > METADATA_SNAPSHOTS_KEPT {
-            let oldest = kept.remove(0);
-            self.disk.remove_file(&self.dir.join(file_name(&oldest)))?;
+        if kept.last() == Some(meta) {
+            *self.spare() = Some((meta.clone(), payload.to_vec()));
+        }
+        let surplus = kept.len().saturating_sub(METADATA_SNAPSHOTS_KEPT);
+        let oldest: Vec<SnapshotMeta> = kept.drain(..surplus).collect();
+        drop(kept);
+        for old in oldest {
+            match self.disk.remove_file(&self.dir.join(file_name(&old))) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
         }
         Ok(())
     }
 
-    /// The newest snapshot.
+    /// The newest snapshot. A file that went bad is written again.
     pub(super) fn newest(&self) -> Result<Option<Loaded>, FileError> {
-        let Some(meta) = self.newest_meta() else { return Ok(None) };
-        match self.read_file(&file_name(&meta))? {
-            Some(found) => Ok(Some(found)),
-            None => Err(FileError::Damaged(format!("{} is gone", file_name(&meta)))),
+        let Some((meta, payload)) = self.spare().clone() else { return Ok(None) };
+        match self.read_file(&file_name(&meta)) {
+            Ok(Some(_)) => {}
+            Err(error @ FileError::Version(_)) => return Err(error),
+            _ => {
+                let rewritten = self.save(&meta, &payload);
+                tracing::error!(?rewritten, "the newest metadata snapshot was unreadable");
+            }
         }
+        Ok(Some((meta, payload)))
+    }
+
+    /// The last entry that a durable snapshot covers.
+    pub(super) fn newest_log_id(&self) -> Option<LogId> {
+        self.lock().last()?.last_log_id
+    }
+
+    fn spare(&self) -> MutexGuard<'_, Option<Loaded>> {
+        self.spare.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What the newest snapshot reaches.
@@ -112,11 +137,25 @@ impl Snapshots {
     }
 
     fn read_file(&self, name: &str) -> Result<Option<Loaded>, FileError> {
-        read_at(&*self.disk, &self.dir, name)
+        read_named(&*self.disk, &self.dir, name)
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<SnapshotMeta>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// As [`read_at`], and checks the name, by which snapshots are ordered.
+pub(super) fn read_named(
+    disk: &dyn Disk,
+    dir: &Path,
+    name: &str,
+) -> Result<Option<Loaded>, FileError> {
+    match read_at(disk, dir, name)? {
+        Some((meta, _)) if file_name(&meta) != name => {
+            Err(FileError::Damaged(format!("it holds snapshot {}", meta.snapshot_id)))
+        }
+        loaded => Ok(loaded),
     }
 }
 

@@ -12,9 +12,10 @@
 use super::super::state::record::{self, Loader, RecordChange, fingerprint};
 use super::super::state::{Delta, State, codec};
 use super::types::{LogId, Membership};
-use crate::env::disk::{Disk as _, RealDisk};
+use crate::env::disk::{Disk as _, OpenMode, RealDisk};
 use crate::env::spawn;
-use crate::limits::{METADATA_STORE_CACHE_BYTES, METADATA_STORE_QUEUE_MAX};
+use crate::limits::quorum::STATE_STORE_FREE_BYTES_MIN;
+use crate::limits::{METADATA_STORE_CACHE_BYTES, METADATA_STORE_QUEUE_MAX, SCAN_BUFFER_BYTES};
 use crate::types::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -293,6 +294,11 @@ pub(super) struct OpenStore {
 /// Whose store it is, when it is not `owner`'s: then the whole directory is somebody else's, or its
 /// `meta.properties` was changed, and to go on would mix two clusters.
 pub(super) fn open(dir: &Path, owner: Owner) -> Result<Option<OpenStore>, Owner> {
+    let space = RealDisk.space(dir.parent().unwrap_or(dir));
+    if space.is_ok_and(|space| space.available_bytes < STATE_STORE_FREE_BYTES_MIN) {
+        tracing::warn!("the disk is full; running without the metadata state store");
+        return Ok(None);
+    }
     match open_and_load(dir, owner) {
         Ok(open) => return Ok(Some(open)),
         Err(StoreError::Foreign(found)) => return Err(found),
@@ -314,6 +320,43 @@ pub(super) fn open(dir: &Path, owner: Owner) -> Result<Option<OpenStore>, Owner>
         },
         Some,
     ))
+}
+
+/// The content of the store in `dir`, or its owner if that is another. Reads a temporary copy,
+/// because sled rewrites the files that it opens.
+pub(super) fn peek(dir: &Path, owner: Owner) -> io::Result<Result<Option<Applied>, Owner>> {
+    if RealDisk.list(dir).is_err() {
+        return Ok(Ok(None));
+    }
+    let copy = dir.with_extension("tmp");
+    // Present only if an earlier call was killed.
+    let _ = RealDisk.remove_dir_all(&copy);
+    let loaded = copy_dir(dir, &copy)
+        .map(|()| guarded(|| open_and_load(&copy, owner).map(|open| open.applied)));
+    let _ = RealDisk.remove_dir_all(&copy);
+    Ok(match loaded? {
+        Err(StoreError::Foreign(found)) => Err(found),
+        loaded => Ok(loaded.unwrap_or(None)),
+    })
+}
+
+fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
+    RealDisk.create_dir_all(to)?;
+    let mut buffer = vec![0; SCAN_BUFFER_BYTES];
+    for entry in RealDisk.list(from)? {
+        let (from, to) = (from.join(&entry.name), to.join(&entry.name));
+        if entry.is_dir {
+            copy_dir(&from, &to)?;
+            continue;
+        }
+        let source = RealDisk.open(&from, OpenMode::Read)?;
+        let target = RealDisk.open(&to, OpenMode::CreateOrTruncate)?;
+        for at in (0..source.len()?).step_by(buffer.len()) {
+            let read = source.read_at(&mut buffer, at)?;
+            target.write_all_at(&buffer[..read], at)?;
+        }
+    }
+    Ok(())
 }
 
 fn open_and_load(dir: &Path, owner: Owner) -> Result<OpenStore, StoreError> {
@@ -348,6 +391,8 @@ fn run(mut store: Store, dir: &Path, reset: Option<Applied>, mut jobs: mpsc::Rec
     while result.is_ok() {
         let Some(job) = jobs.blocking_recv() else { break };
         result = match job {
+            // A current store lets repair bring back entries that the log has lost.
+            Job::Write(step) if jobs.is_empty() => store.write(&step).and_then(|()| store.flush()),
             Job::Write(step) => store.write(&step),
             Job::Reset(applied) => store.reset(&applied),
             Job::Flush(done) => {

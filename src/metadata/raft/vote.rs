@@ -7,19 +7,20 @@
 use super::super::state::codec;
 use super::checked_file::{self, FileError, Magic};
 use super::types::{LogId, Vote};
-use crate::env::disk::Disk;
+use super::vote_slots::Slots;
+use crate::env::disk::{Disk, OpenMode};
 use std::io;
 use std::path::Path;
 
-const VOTE: &str = "vote";
+pub(super) const VOTE: &str = "vote";
 pub(super) const VOTE_MAGIC: Magic = *b"PURLVOTE";
 const PURGED: &str = "purged";
 pub(super) const PURGED_MAGIC: Magic = *b"PURLPURG";
 const FLUSHED: &str = "flushed";
 pub(super) const FLUSHED_MAGIC: Magic = *b"PURLFLSH";
-const VERSION: u8 = 1;
+pub(super) const VERSION: u8 = 1;
 
-/// Writes the vote, durably.
+/// Writes the vote durably, in the format that every release reads.
 pub(super) fn save_vote(disk: &dyn Disk, dir: &Path, vote: &Vote) -> io::Result<()> {
     checked_file::replace(disk, dir, VOTE, VOTE_MAGIC, &codec::encode(VERSION, vote))
 }
@@ -27,7 +28,19 @@ pub(super) fn save_vote(disk: &dyn Disk, dir: &Path, vote: &Vote) -> io::Result<
 /// The last vote written; nothing on a new member. A damaged one is an error, and must stay one:
 /// who forgets a vote could vote twice.
 pub(super) fn read_vote(disk: &dyn Disk, dir: &Path) -> Result<Option<Vote>, FileError> {
-    read_as(disk, dir, VOTE, VOTE_MAGIC)
+    read_vote_named(disk, dir, VOTE)
+}
+
+/// Reads a vote file of either format.
+pub(super) fn read_vote_named(
+    disk: &dyn Disk,
+    dir: &Path,
+    name: &str,
+) -> Result<Option<Vote>, FileError> {
+    match Slots::open(disk, &dir.join(name), OpenMode::Read)? {
+        Some(slots) => slots.vote().map(Some),
+        None => read_as(disk, dir, name, VOTE_MAGIC),
+    }
 }
 
 /// Notes, durably, that the log begins behind this entry.
@@ -48,6 +61,36 @@ pub(super) fn save_flushed(disk: &dyn Disk, dir: &Path, end: u64) -> io::Result<
 /// What [`save_flushed`] noted last.
 pub(super) fn read_flushed(disk: &dyn Disk, dir: &Path) -> Result<Option<u64>, FileError> {
     read_as(disk, dir, FLUSHED, FLUSHED_MAGIC)
+}
+
+/// Raises the flush mark in place, without a sync. After a kill it is then exact, which tells
+/// corruption from a torn tail. After a power loss or a failed write it may be lower or torn.
+pub(super) fn advance_flushed(disk: &dyn Disk, dir: &Path, end: u64) {
+    let bytes = checked_file::frame(FLUSHED_MAGIC, &codec::encode(VERSION, &end));
+    let written = match disk.open(&dir.join(FLUSHED), OpenMode::Write) {
+        Ok(file) if file.len().ok() == Some(bytes.len() as u64) => file.write_all_at(&bytes, 0),
+        _ => save_flushed(disk, dir, end),
+    };
+    if let Err(error) = written {
+        tracing::debug!(%error, "cannot advance the metadata flush mark");
+    }
+}
+
+/// The flush mark, unless it is missing or torn.
+pub(super) fn flushed_hint(disk: &dyn Disk, dir: &Path) -> Result<Option<u64>, super::Error> {
+    match read_flushed(disk, dir) {
+        Err(FileError::Damaged(_)) => Ok(None),
+        read => read.map_err(|error| super::Error::file("flush mark", error)),
+    }
+}
+
+/// Sets the marks for an empty log that starts behind `purged`.
+pub(super) fn reset_marks(disk: &dyn Disk, dir: &Path, purged: Option<LogId>) -> io::Result<()> {
+    match purged {
+        Some(purged) => save_purged(disk, dir, &purged)?,
+        None => checked_file::remove(disk, dir, PURGED)?,
+    }
+    checked_file::remove(disk, dir, FLUSHED)
 }
 
 /// Reads the value in one of the small files.

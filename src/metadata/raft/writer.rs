@@ -8,6 +8,7 @@
 //! answers go out in the order of the questions. After a sync failed, nothing is ever answered
 //! with success again.
 
+use super::activity::Write;
 use super::types::TypeConfig;
 use crate::env::spawn;
 use crate::limits::METADATA_LOG_QUEUE_MAX;
@@ -51,7 +52,7 @@ impl SharedLog {
 /// What waits for the thread.
 pub(super) enum Job {
     /// Entries were appended; answer once they are synced.
-    Flush(LogFlushed<TypeConfig>),
+    Flush(LogFlushed<TypeConfig>, Write),
     /// Anything else that writes; it answers for itself.
     Task(Box<dyn FnOnce() + Send>),
 }
@@ -61,17 +62,20 @@ pub(super) enum Job {
 pub(super) struct Writer(mpsc::Sender<Job>);
 
 impl Writer {
-    /// Starts the thread.
-    pub(super) fn start(log: Arc<SharedLog>) -> io::Result<(Self, std::thread::JoinHandle<()>)> {
+    /// Starts the thread. It calls `synced` between a sync and its callbacks.
+    pub(super) fn start(
+        log: Arc<SharedLog>,
+        synced: impl Fn() + Send + 'static,
+    ) -> io::Result<(Self, std::thread::JoinHandle<()>)> {
         let (sender, receiver) = mpsc::channel(METADATA_LOG_QUEUE_MAX);
-        let thread = spawn::thread("raft-log", move || run(&log, receiver))?;
+        let thread = spawn::thread("raft-log", move || run(&log, &synced, receiver))?;
         Ok((Self(sender), thread))
     }
 
     /// Queues a flush. If the thread is gone, the callback is answered with an error.
-    pub(super) async fn flush(&self, callback: LogFlushed<TypeConfig>) {
-        if let Err(mpsc::error::SendError(Job::Flush(callback))) =
-            self.0.send(Job::Flush(callback)).await
+    pub(super) async fn flush(&self, callback: LogFlushed<TypeConfig>, write: Write) {
+        if let Err(mpsc::error::SendError(Job::Flush(callback, _))) =
+            self.0.send(Job::Flush(callback, write)).await
         {
             callback.log_io_completed(Err(gone()));
         }
@@ -96,17 +100,17 @@ fn gone() -> io::Error {
     io::Error::other("the thread that writes the Raft log has ended")
 }
 
-fn run(log: &SharedLog, mut jobs: mpsc::Receiver<Job>) {
+fn run(log: &SharedLog, synced: &dyn Fn(), mut jobs: mpsc::Receiver<Job>) {
     let mut next = jobs.blocking_recv();
     while let Some(job) = next.take() {
         match job {
             Job::Task(task) => task(),
-            Job::Flush(first) => {
-                let mut waiting = vec![first];
+            Job::Flush(first, write) => {
+                let mut waiting = vec![(first, write)];
                 // What waits by now has been appended before the sync begins.
                 while let Ok(job) = jobs.try_recv() {
                     match job {
-                        Job::Flush(callback) => waiting.push(callback),
+                        Job::Flush(callback, write) => waiting.push((callback, write)),
                         Job::Task(_) => {
                             next = Some(job);
                             break;
@@ -115,9 +119,10 @@ fn run(log: &SharedLog, mut jobs: mpsc::Receiver<Job>) {
                 }
                 let result = match Mutant::MetadataAnsweredUnsynced.is_active() {
                     true => Ok(()),
-                    false => log.flush(),
+                    false => log.flush().inspect(|()| synced()),
                 };
-                for callback in waiting {
+                for (callback, write) in waiting {
+                    drop(write);
                     let copy = match &result {
                         Ok(()) => Ok(()),
                         Err(error) => Err(io::Error::new(error.kind(), error.to_string())),

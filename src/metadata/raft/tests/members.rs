@@ -6,6 +6,7 @@ use super::super::super::{Command, Error, Handle, Heartbeat, HeartbeatAnswer};
 use super::mesh::{Group, Node, wait};
 use super::*;
 use crate::env::spawn;
+use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{BrokerEpoch, IncarnationId};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -17,6 +18,7 @@ pub(super) fn own_registration(node: &Node) -> RegisterBroker {
     registration.incarnation = node.incarnation();
     registration.rpc = node.address.clone();
     registration.directories = vec![node.directory];
+    registration.features.push((FEATURE_NAME.to_owned(), MetadataVersion::LATEST.level()));
     registration
 }
 
@@ -186,7 +188,7 @@ async fn without_a_quorum_proposals_are_not_answered_and_with_it_they_go_on() {
     group.stop().await;
 }
 
-async fn cut_the_log(handle: &Handle) {
+pub(super) async fn cut_the_log(handle: &Handle) {
     // Two snapshots behind those that are kept, so that the log is really cut.
     for _ in 0..=crate::limits::METADATA_SNAPSHOTS_KEPT {
         let last = handle.status().last_applied_index;

@@ -5,17 +5,24 @@ use super::super::super::{
     Admission, ControllerOptions, Error, Handle, MetadataOptions, NoPeers, RaftTiming,
     SnapshotOptions, StartAs, start,
 };
+use super::super::store::Owner;
+use super::slow_disk::{Delay, SlowDisk};
 use super::{CLUSTER, Dice};
 use crate::env::clock::{Clock, ManualClock};
 use crate::env::disk_memory::MemoryDisk;
 use crate::env::spawn;
+use crate::metadata::state::{Command, features};
 use crate::rpc::{self, Alive, Disconnected, Identity, Payload};
+use crate::types::version::MetadataVersion;
 use crate::types::{DirectoryId, IncarnationId, NodeId, TimestampMs};
 use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::broadcast;
+
+/// Where a node keeps its Raft files.
+pub(super) const DIR: &str = "/data/metadata";
 
 /// The network: who is where, and what is broken.
 #[derive(Debug, Clone)]
@@ -265,6 +272,7 @@ pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) address: String,
     pub(super) disk: MemoryDisk,
+    pub(super) delay: Arc<Delay>,
     pub(super) clock: ManualClock,
     pub(super) directory: DirectoryId,
     state_dir: tempfile::TempDir,
@@ -291,6 +299,7 @@ impl Node {
             entries_kept,
             address: format!("node{id}:9192"),
             disk: MemoryDisk::new(),
+            delay: Arc::default(),
             clock: ManualClock::at(TimestampMs(1_700_000_000_000)),
             directory: DirectoryId([u8::try_from(id).expect("small"); 16]),
             state_dir: tempfile::tempdir().expect("a directory"),
@@ -315,9 +324,9 @@ impl Node {
         let snapshots =
             SnapshotOptions { entries_kept: self.entries_kept, ..SnapshotOptions::default() };
         MetadataOptions {
-            disk: Arc::new(self.disk.clone()),
-            dir: "/data/metadata".into(),
-            state_dir: self.state_dir.path().join("state"),
+            disk: Arc::new(SlowDisk(self.disk.clone(), Arc::clone(&self.delay))),
+            dir: DIR.into(),
+            state_dir: self.state_dir(),
             cluster_id: CLUSTER,
             node_id: self.id,
             rpc: self.address.clone(),
@@ -352,9 +361,29 @@ impl Node {
         Ok(())
     }
 
+    pub(super) fn state_dir(&self) -> std::path::PathBuf {
+        self.state_dir.path().join("state")
+    }
+
+    pub(super) fn owner(&self) -> Owner {
+        Owner { cluster_id: CLUSTER, node_id: self.id }
+    }
+
+    /// Ends the process, cleanly or not. The page cache survives.
+    pub(super) async fn halt(&mut self, mesh: &Mesh, clean: bool) {
+        let Some(handle) = self.handle.take() else { return };
+        mesh.remove(&self.address);
+        if !clean {
+            self.disk = self.disk.fork();
+        }
+        let stopped = handle.shutdown().await;
+        assert!(stopped.is_ok() || !clean, "{stopped:?}");
+    }
+
     /// As `kill -9`, and with `seed` also as a power cut: what was not synced may be gone.
     pub(super) async fn kill(&mut self, mesh: &Mesh, seed: Option<u64>) {
         self.disk.cut_power_at(self.disk.changes());
+        self.delay.set("", Duration::ZERO);
         mesh.remove(&self.address);
         if let Some(handle) = self.handle.take() {
             // Writes nothing any more; its threads must let go of their files.
@@ -404,6 +433,20 @@ impl Group {
 
     pub(super) fn node(&self, id: i32) -> &Node {
         self.nodes.iter().find(|node| node.id.0 == id).expect("a node of the group")
+    }
+
+    pub(super) fn node_mut(&mut self, id: NodeId) -> &mut Node {
+        self.nodes.iter_mut().find(|node| node.id == id).expect("a node of the group")
+    }
+
+    /// Raises the metadata version to the latest.
+    pub(super) async fn finalize(&self) {
+        let (handle, latest) = (self.node(1).handle(), MetadataVersion::LATEST);
+        wait("the metadata version", async || {
+            handle.propose(Command::UpdateFeatures(features::finalize(latest))).await.ok()?;
+            (handle.image().state().metadata_version() == latest).then_some(())
+        })
+        .await;
     }
 
     pub(super) fn ids(&self) -> Vec<NodeId> {

@@ -2,11 +2,14 @@
 
 mod crash_group;
 mod crash_store;
+mod faults;
 mod group;
 mod loopback;
 mod members;
 mod mesh;
+mod slow_disk;
 mod suite;
+mod sweep;
 
 use super::super::{
     ControllerOptions, MetadataOptions, NoPeers, RaftTiming, SnapshotOptions, StartAs,

@@ -1,0 +1,139 @@
+//! Starts elections, in place of openraft's timer.
+//!
+//! That timer is drawn once, never backs off, and raises the term without asking. Here a voter
+//! surveys the others first (a pre-vote), and timeouts grow with its sync time and with every
+//! election that produced no leader.
+
+use super::rules::{self, Candidate, Survey, Verdict};
+use super::voter::Voter;
+use crate::env::rng;
+use crate::limits::quorum::{
+    BUSY_LEADER_LEASES, DEFERRALS_MAX, ELECTION_DOUBLINGS_MAX, SURVEY_PAUSE_MS,
+};
+use crate::limits::{RAFT_HASTE_MARGIN_MS, RAFT_HASTE_STAGGER_MS};
+use openraft::raft::VoteRequest;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+const PAUSE: Duration = Duration::from_millis(SURVEY_PAUSE_MS);
+
+/// Attempts since this member last knew a working leader.
+#[derive(Debug, Default)]
+struct Attempts {
+    surveys: u32,
+    elections: u32,
+}
+
+fn backed_off(base: Duration, attempts: u32) -> Duration {
+    base * (1 << attempts.min(ELECTION_DOUBLINGS_MAX))
+}
+
+impl Voter {
+    /// Stands for election whenever no leader works.
+    pub(super) async fn campaign(&self) {
+        let mut attempts = Attempts::default();
+        loop {
+            let left = self.time_left(attempts.elections);
+            if left == Some(Duration::ZERO) {
+                self.attempt(&mut attempts).await;
+                continue;
+            }
+            if self.log().vote().committed {
+                attempts = Attempts::default();
+            }
+            // Short enough to notice a disconnection before the lease ends.
+            sleep(left.unwrap_or(Duration::MAX).min(self.timing().lease() / 4)).await;
+        }
+    }
+
+    /// The time until this member may stand; `None` if it may not.
+    fn time_left(&self, elections: u32) -> Option<Duration> {
+        let (vote, timing) = (self.log().vote(), self.timing());
+        if self.leads() || self.is_faulty() || !self.standing().may_vote_for(self.log().last()) {
+            return None;
+        }
+        let leader = vote.committed.then_some(vote.leader_id.node_id);
+        let membership = self.membership();
+        let mut rivals = membership.voter_ids().filter(|id| Some(*id) != leader);
+        let rank = rivals.position(|id| id == self.id)? as u64;
+        let heard = *self.heard();
+        let election = Duration::from_millis(timing.election_ms_min);
+        let silence = match (vote.committed, heard.disconnected) {
+            (true, true) => timing.lease() + Duration::from_millis(RAFT_HASTE_MARGIN_MS),
+            (true, false) => timing.lease() + election,
+            (false, _) => backed_off(election, elections),
+        };
+        // Voters with faster disks go first.
+        let stagger = Duration::from_millis(RAFT_HASTE_STAGGER_MS * rank)
+            + 2 * self.log().activity().write_time();
+        Some((silence + stagger).saturating_sub(heard.at.elapsed()))
+    }
+
+    async fn attempt(&self, attempts: &mut Attempts) {
+        let (began, voters) = (Instant::now(), self.voters());
+        let enough = |survey: &Survey| {
+            rules::is_quorum(&voters, |id| id == self.id || survey.contains_key(&id))
+        };
+        let survey = self.survey(backed_off(PAUSE, attempts.surveys), enough).await;
+        let round_trip = began.elapsed();
+        let silence = self.heard().at.elapsed();
+        let candidate = Candidate {
+            id: self.id,
+            vote: self.log().vote(),
+            last: self.log().last(),
+            believes_leader: silence < self.timing().lease() * BUSY_LEADER_LEASES,
+            defers: attempts.surveys < DEFERRALS_MAX,
+        };
+        attempts.surveys = attempts.surveys.saturating_add(1);
+        let verdict = candidate.decide(&voters, &survey);
+        // A write in flight is a vote for another candidate, or an entry from a leader.
+        let busy = self.log().activity().wrote_within(Duration::ZERO);
+        if verdict == Verdict::Wait
+            || busy
+            || self.time_left(attempts.elections) != Some(Duration::ZERO)
+        {
+            return sleep(backed_off(PAUSE, attempts.surveys - 1).min(self.timing().lease() / 2))
+                .await;
+        }
+        let after_loss = verdict == Verdict::StandAfterLoss;
+        if after_loss {
+            tracing::error!(
+                "a majority of the metadata voters was rolled back; continuing from the longest \
+                 log, which may lack committed changes"
+            );
+        }
+        self.network.switches.count_rolled_back.store(after_loss, Ordering::Relaxed);
+        self.stand(&candidate, &survey).await;
+        self.await_leader(round_trip, attempts.elections).await;
+        attempts.elections = attempts.elections.saturating_add(1);
+    }
+
+    /// Returns once the candidate's own vote is durable. Errors mean that openraft has stopped.
+    async fn stand(&self, candidate: &Candidate, survey: &Survey) {
+        let highest = rules::highest_vote(survey);
+        if highest.leader_id.term > candidate.vote.leader_id.term {
+            // A rolled-back leader must not lead one of its forgotten terms again.
+            let _ = self.raft.vote(VoteRequest::new(highest, candidate.last)).await;
+        }
+        tracing::info!("no controller responds; standing for election");
+        let _ = self.raft.trigger().elect().await;
+        let _ = self.raft.with_raft_state(|_| ()).await;
+    }
+
+    /// Waits for the election's outcome; the random limit resolves split votes.
+    async fn await_leader(&self, round_trip: Duration, elections: u32) {
+        let timing = self.timing();
+        let spread = timing.election_ms_max - timing.election_ms_min;
+        let drawn = timing.election_ms_min + u64::from(rng::positive_i32().unsigned_abs()) % spread;
+        let limit = backed_off(Duration::from_millis(drawn), elections)
+            + round_trip
+            + 2 * self.log().activity().write_time();
+        let elected = async {
+            while !self.log().vote().committed {
+                sleep(PAUSE).await;
+            }
+        };
+        let _ = timeout(limit, elected).await;
+    }
+}

@@ -1,0 +1,163 @@
+//! Checks a member's files against each other. Never writes.
+
+use super::Error;
+use super::checked_file::{self, FileError};
+use super::rules;
+use super::segments::{self, Found, Scan};
+use super::snapshots;
+use super::store::{Applied, Owner};
+use super::types::{LogId, Membership, Vote, raft_id};
+use super::vote;
+use crate::env::disk::Disk;
+use openraft::EntryPayload;
+use std::path::Path;
+
+/// An empty file, present from the discovery of a loss until the member has caught up.
+pub(super) const RECOVERING: &str = "recovering";
+
+/// What a member's directory holds.
+#[derive(Debug, Default)]
+pub(super) struct Inspection {
+    /// Evidence that durable state is gone.
+    pub(super) faults: Vec<String>,
+    pub(super) recovering: bool,
+    /// The highest vote that the vote file, an entry or a snapshot proves.
+    pub(super) vote: Option<Vote>,
+    pub(super) purged: Option<LogId>,
+    /// Entries below this index were durable.
+    pub(super) flushed: u64,
+    pub(super) log: Scan,
+    /// The state in the newest intact snapshot.
+    pub(super) snapshot: Applied,
+    pub(super) corrupt_snapshots: Vec<String>,
+    /// The newest membership in any file.
+    pub(super) membership: Membership,
+}
+
+impl Inspection {
+    pub(super) fn of(disk: &dyn Disk, dir: &Path, owner: Owner) -> Result<Self, Error> {
+        let recovering = disk.exists(&dir.join(RECOVERING)).map_err(Error::io(dir))?;
+        let mut this = Self { recovering, ..Self::default() };
+        let stored = this.or_fault("vote", vote::read_vote(disk, dir))?;
+        let vote_is_corrupt = !this.faults.is_empty();
+        this.vote = stored;
+        this.purged = this.or_fault("purge mark", vote::read_purged(disk, dir))?;
+        this.flushed = vote::flushed_hint(disk, dir)?.unwrap_or(0);
+        this.read_snapshots(disk, &dir.join(super::SNAPSHOT_DIR), owner)?;
+        this.read_log(disk, dir, raft_id(owner.node_id))?;
+        if let Some(proven) = this.vote.filter(|_| this.vote != stored && !vote_is_corrupt) {
+            this.faults.push(format!(
+                "the vote is {}, although the log has entries of term {}",
+                if stored.is_some() { "of an earlier election" } else { "missing" },
+                proven.leader_id.term
+            ));
+        }
+        Ok(this)
+    }
+
+    fn or_fault<T>(
+        &mut self,
+        name: &str,
+        read: Result<Option<T>, FileError>,
+    ) -> Result<Option<T>, Error> {
+        if let Err(FileError::Damaged(what)) = &read {
+            self.faults.push(format!("the {name} is corrupt: {what}"));
+            return Ok(None);
+        }
+        read.map_err(|error| Error::file(name, error))
+    }
+
+    fn read_snapshots(&mut self, disk: &dyn Disk, dir: &Path, owner: Owner) -> Result<(), Error> {
+        let mut newest = None;
+        let names = checked_file::list(disk, dir).map_err(Error::io(dir))?;
+        for name in names.into_iter().filter(|name| name.ends_with(snapshots::SUFFIX)) {
+            match snapshots::read_named(disk, dir, &name) {
+                Ok(found) => newest = found.or(newest),
+                Err(FileError::Damaged(_)) => self.corrupt_snapshots.push(name),
+                Err(error) => return Err(Error::file(&name, error)),
+            }
+        }
+        if let Some((meta, payload)) = newest {
+            let state = snapshots::decode(owner.cluster_id, &payload).map_err(|what| {
+                Error::Damaged(format!("the newest snapshot does not fit meta.properties: {what}"))
+            })?;
+            let (last, membership) = (meta.last_log_id, meta.last_membership);
+            self.note(last, Some(&membership));
+            self.snapshot = Applied { last, membership, state };
+        }
+        Ok(())
+    }
+
+    fn read_log(&mut self, disk: &dyn Disk, dir: &Path, own: u64) -> Result<(), Error> {
+        let first = self.purged.map_or(0, |purged| purged.index + 1);
+        let scan = segments::scan(disk, dir, first, |found| {
+            let Found::Entry(entry) = found else { return };
+            let id = entry.log_id;
+            // A leader syncs each entry before it writes the next, so this is evidence even if a
+            // power loss or an older release left the flush mark behind.
+            if id.leader_id.node_id == own {
+                self.flushed = self.flushed.max(id.index);
+            }
+            let membership = match entry.payload {
+                EntryPayload::Membership(members) => Some(Membership::new(Some(id), members)),
+                _ => None,
+            };
+            self.note(Some(id), membership.as_ref());
+        });
+        self.log = scan.map_err(Error::io(dir))?;
+        if self.log.lacks_start || self.log.end < self.flushed {
+            self.faults.push(format!(
+                "the log is corrupt or missing from entry {} on, but {} entries were durable",
+                self.log.end, self.flushed
+            ));
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, entry: Option<LogId>, membership: Option<&Membership>) {
+        let leader = entry.map(|id| id.leader_id).filter(|leader| leader.term > 0);
+        let proven = leader.map(|leader_id| Vote { leader_id, committed: false });
+        if proven > self.vote {
+            self.vote = proven;
+        }
+        if let Some(newer) = membership.filter(|one| one.log_id() > self.membership.log_id()) {
+            self.membership = newer.clone();
+        }
+    }
+
+    /// Adds the evidence of the state store, which holds only committed entries.
+    pub(super) fn compare(&mut self, stored: Option<&Applied>, own: u64) {
+        let applied = stored.and_then(|stored| stored.last);
+        self.note(applied, stored.map(|stored| &stored.membership));
+        if let Some(purged) = self.purged
+            && applied.max(self.snapshot.last) < self.purged
+        {
+            self.faults.push(format!("no intact snapshot reaches the log's start, {purged}"));
+        }
+        // A sole voter prefers a log that looks complete: the store might be of another history.
+        if let Some(applied) = applied
+            && applied.index >= self.log.end
+            && Some(applied) > self.snapshot.last
+            && (self.log.broken_at.is_some() || self.log.end == 0 || self.has_peers(own))
+        {
+            let end = self.log.end;
+            self.faults.push(format!("entry {applied} was applied, but the log ends at {end}"));
+        }
+    }
+
+    /// Whether the other voters can form a quorum, and so hold everything that was committed.
+    pub(super) fn has_peers(&self, own: u64) -> bool {
+        let followed = |vote: Vote| {
+            let since = self.membership.log_id().map(|id| id.leader_id);
+            vote.leader_id.node_id != own && Some(vote.leader_id) > since
+        };
+        self.recovering
+            || rules::is_quorum(self.membership.membership().get_joint_config(), |id| id != own)
+            || self.vote.is_some_and(followed)
+    }
+
+    /// Whether the directory shows no sign of use.
+    pub(super) fn is_blank(&self) -> bool {
+        self.faults.is_empty() && !self.recovering && self.vote.is_none() && self.log.end == 0
+    }
+}

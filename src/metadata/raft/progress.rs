@@ -1,0 +1,105 @@
+//! How far other members are known to have come durably. One that shows less was rolled back.
+//!
+//! The evidence needs no file of its own. Every start registers, the broker epoch is the index of
+//! that entry, and a broker is unfenced only after it has applied it. So every unfencing in the log
+//! proves that the broker's node once held that committed entry.
+
+use super::super::state::proposal::Proposal;
+use super::super::state::{Command, State};
+use super::types::{Entry, LogId, Vote};
+use crate::types::mutant::Planted;
+use crate::types::{BrokerEpoch, NodeId};
+use openraft::EntryPayload;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The known progress of every member.
+#[derive(Debug, Default)]
+pub(super) struct Progress(Mutex<BTreeMap<u64, Member>>);
+
+#[derive(Debug, Default)]
+struct Member {
+    /// The highest committed index that it has held.
+    held: Option<u64>,
+    /// The last entry that it acknowledged to this node, and in which leadership.
+    acknowledged: Option<(Vote, LogId)>,
+    rolled_back: bool,
+}
+
+impl Progress {
+    fn members(&self) -> MutexGuard<'_, BTreeMap<u64, Member>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn note_entry(&self, entry: &Entry) {
+        if let EntryPayload::Normal(Proposal::Command(Command::ChangeFencing(command))) =
+            &entry.payload
+        {
+            for change in &command.changes {
+                if !change.fenced && !change.in_controlled_shutdown {
+                    self.note_unfenced(change.node_id, change.broker_epoch);
+                }
+            }
+        }
+    }
+
+    pub(super) fn note_state(&self, state: &State) {
+        for broker in state.brokers().filter(|broker| !broker.fenced) {
+            self.note_unfenced(broker.id, broker.epoch);
+        }
+    }
+
+    fn note_unfenced(&self, node: NodeId, epoch: BrokerEpoch) {
+        let (Ok(id), Ok(index)) = (u64::try_from(node.0), u64::try_from(epoch.0)) else { return };
+        let mut members = self.members();
+        let member = members.entry(id).or_default();
+        if Some(index) > member.held {
+            member.held = Some(index);
+            member.rolled_back = false;
+        }
+    }
+
+    /// A member acknowledged everything up to `last` to this node, which leads with `vote`.
+    pub(super) fn note_ack(&self, id: u64, vote: Vote, last: LogId, committed: Option<LogId>) {
+        let mut members = self.members();
+        let member = members.entry(id).or_default();
+        member.held = member.held.max(committed.map(|committed| committed.index.min(last.index)));
+        if member.acknowledged < Some((vote, last)) {
+            member.acknowledged = Some((vote, last));
+        }
+    }
+
+    /// The last entry that a member acknowledged in this leadership.
+    pub(super) fn acknowledged(&self, id: u64, vote: Vote) -> Option<LogId> {
+        let (leadership, last) = self.members().get(&id)?.acknowledged?;
+        (leadership == vote).then_some(last)
+    }
+
+    /// The highest committed index that a member has held. Read it before asking the member, or
+    /// progress made after its response would look like a rollback.
+    pub(super) fn held(&self, id: u64) -> Option<u64> {
+        self.members().get(&id)?.held
+    }
+
+    /// Whether a member that held `held` and whose log ends at `last` was rolled back.
+    pub(super) fn check(&self, id: u64, held: Option<u64>, last: Option<LogId>) -> bool {
+        let last = last.map(|last| last.index);
+        let rolled_back = last < held && !Planted::RolledBackVoterVotes.is_active();
+        let mut members = self.members();
+        let known = std::mem::replace(&mut members.entry(id).or_default().rolled_back, rolled_back);
+        if rolled_back && !known {
+            tracing::error!(
+                node = id,
+                held,
+                last,
+                "a node's metadata was rolled back; its vote does not count until it has caught up"
+            );
+        }
+        rolled_back
+    }
+
+    /// The members that were found rolled back, and have not been unfenced since.
+    pub(super) fn rolled_back(&self) -> Vec<u64> {
+        self.members().iter().filter(|(_, member)| member.rolled_back).map(|(id, _)| *id).collect()
+    }
+}

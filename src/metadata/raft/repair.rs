@@ -1,0 +1,132 @@
+//! `purlin log verify` and `purlin log repair` for the metadata of a stopped node.
+
+use super::super::state::Delta;
+use super::inspect::Inspection;
+use super::salvage::{self, QUARANTINE_DIR, Salvage};
+use super::store::{self, Applied, Owner};
+use super::types::{LogId, Vote, raft_id};
+use super::{Error, machine};
+use crate::env::disk::Disk;
+use crate::log::checkpoint::MetaProperties;
+use openraft::LogIdOptionExt as _;
+use serde::Serialize;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The state of a node's metadata files.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct StorageReport {
+    /// Empty if the files are intact.
+    pub(crate) faults: Vec<String>,
+    /// What a repair does, or did.
+    pub(crate) actions: Vec<String>,
+    /// Entries in the log's intact prefix.
+    pub(crate) entries: u64,
+    /// Entries that a repair cannot bring back.
+    pub(crate) lost_entries: u64,
+}
+
+/// Checks the metadata in a data directory, and repairs it if `apply` is set; otherwise changes
+/// nothing. The caller holds the directory's lock.
+///
+/// # Errors
+/// Says why the files cannot be read or repaired.
+pub(crate) fn repair_log(
+    disk: &Arc<dyn Disk>,
+    data_dir: &Path,
+    apply: bool,
+) -> Result<StorageReport, String> {
+    let identity = MetaProperties::read(disk, data_dir).map_err(|error| error.to_string())?;
+    let identity = identity.ok_or_else(|| format!("{} holds no node", data_dir.display()))?;
+    let owner = Owner { cluster_id: identity.cluster_id, node_id: identity.node_id };
+    let metadata = data_dir.join("metadata");
+    repair(disk, &metadata.join("raft"), &metadata.join("state"), owner, apply)
+        .map_err(|error| error.to_string())
+}
+
+pub(super) fn repair(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    state_dir: &Path,
+    owner: Owner,
+    apply: bool,
+) -> Result<StorageReport, Error> {
+    let own = raft_id(owner.node_id);
+    let mut found = Inspection::of(&**disk, dir, owner)?;
+    let stored = store::peek(state_dir, owner).map_err(Error::io(state_dir))?;
+    let stored = stored.map_err(Error::foreign(state_dir, owner))?;
+    found.compare(stored.as_ref(), own);
+    if found.is_blank() {
+        return Err(Error::Damaged(format!("{} holds nothing", dir.display())));
+    }
+    let mut report = StorageReport {
+        faults: found.faults.clone(),
+        entries: found.log.end - found.purged.next_index(),
+        ..StorageReport::default()
+    };
+    for name in &found.corrupt_snapshots {
+        report.faults.push(format!("snapshot {name} is corrupt"));
+        report.actions.push(format!("rename snapshot {name} to {name}.damaged"));
+    }
+    if report.faults.is_empty() && !found.recovering {
+        return Ok(report);
+    }
+    let mut salvage =
+        Salvage::collect(&**disk, dir, &found, stored.as_ref()).map_err(Error::io(dir))?;
+    let mut rebuild = !found.faults.is_empty();
+    if found.recovering {
+        report.faults.push("recovery from the other voters has not finished".to_owned());
+        report.actions.push(
+            "let this node vote with the entries that it has; this can lose committed changes, so \
+             do it only if the other voters cannot form a quorum"
+                .to_owned(),
+        );
+    } else if rebuild && found.has_peers(own) {
+        report.actions.push("none: start the node, and it recovers from the other voters".into());
+        rebuild = false;
+    } else if rebuild {
+        replay(&mut salvage, &found, owner, &mut report)?;
+        report.actions.push(format!("move the log to {}", dir.join(QUARANTINE_DIR).display()));
+    }
+    if apply {
+        let written = match rebuild {
+            true => salvage.install(disk, dir, owner),
+            false if found.corrupt_snapshots.is_empty() => Ok(()),
+            false => salvage.save_base(disk, dir, owner),
+        };
+        written.and_then(|()| salvage::end_recovery(&**disk, dir)).map_err(Error::io(dir))?;
+    }
+    Ok(report)
+}
+
+/// Applies the readable entries to the base. Every durable entry of a sole voter is committed.
+fn replay(
+    salvage: &mut Salvage,
+    found: &Inspection,
+    owner: Owner,
+    report: &mut StorageReport,
+) -> Result<(), Error> {
+    let mut skip = |applied: &Applied, upto: u64| {
+        let from = applied.last.next_index();
+        if from < upto {
+            report.lost_entries += upto - from;
+            report.actions.push(format!("skip the lost entries {from} to {}", upto - 1));
+        }
+    };
+    let applied = &mut salvage.base;
+    for (index, entry) in std::mem::take(&mut salvage.entries) {
+        skip(applied, index);
+        machine::apply_entry(applied, entry, &mut Delta::default());
+    }
+    let end = found.flushed.max(found.log.end).max(applied.last.next_index());
+    skip(applied, end);
+    if applied.membership.log_id().is_none() || applied.state.node(owner.node_id).is_none() {
+        return Err(Error::Damaged("the entries that created the cluster are lost".to_owned()));
+    }
+    // One index further, in a new term: learners then take the snapshot in place of their state.
+    salvage.vote = Vote::new(salvage.vote.leader_id.term + 1, raft_id(owner.node_id));
+    applied.last = Some(LogId::new(salvage.vote.leader_id, end));
+    let topics = applied.state.topics().count();
+    report.actions.push(format!("write a snapshot of the recovered state ({topics} topics)"));
+    Ok(())
+}

@@ -1,0 +1,229 @@
+//! When a member may vote or stand for election. Pure: `voter` and `campaign` act on it.
+//!
+//! Raft assumes that a member never forgets. These rules only withhold votes and candidacies, so
+//! they cannot break Raft; they keep it safe when one member did forget.
+
+use super::types::{LogId, Vote};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The voters: one set, or two during a membership change.
+pub(super) type Voters = Vec<BTreeSet<u64>>;
+
+/// Responses of other voters. `None` is an abstention: that voter's storage is faulty.
+pub(super) type Survey = BTreeMap<u64, Option<Report>>;
+
+/// A voter's response to a survey.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Report {
+    pub(super) vote: Vote,
+    pub(super) last: Option<LogId>,
+    /// It knows no working leader.
+    pub(super) leaderless: bool,
+    /// It has less than it once had.
+    pub(super) rolled_back: bool,
+}
+
+/// Whether the members that count are a majority of every set.
+pub(super) fn is_quorum(voters: &Voters, counts: impl Fn(u64) -> bool) -> bool {
+    let majority =
+        |set: &BTreeSet<u64>| 2 * set.iter().filter(|id| counts(**id)).count() > set.len();
+    !voters.is_empty() && voters.iter().all(majority)
+}
+
+/// The highest vote in a survey, uncommitted.
+pub(super) fn highest_vote(survey: &Survey) -> Vote {
+    let highest = survey.values().flatten().map(|report| report.vote.leader_id).max();
+    Vote { leader_id: highest.unwrap_or_default(), committed: false }
+}
+
+/// How far a member trusts its own files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Trust {
+    Full,
+    /// They look intact, but so does an older copy.
+    Restarted,
+    /// They are known to lack something that was durable.
+    Lost,
+}
+
+/// An upper bound on everything that a member may have promised before it restarted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Target {
+    pub(super) voters: Voters,
+    pub(super) vote: Vote,
+    pub(super) last: Option<LogId>,
+}
+
+/// A member's trust in itself, and what would restore it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Standing {
+    pub(super) trust: Trust,
+    pub(super) target: Option<Target>,
+}
+
+impl Standing {
+    /// The target, if the respondents are a quorum without this member: they then intersect every
+    /// quorum that it was part of.
+    pub(super) fn target_of(&self, voters: &Voters, survey: &Survey) -> Option<Target> {
+        // If another voter has the one tolerated fault, files that look intact here are intact.
+        let counts = |report: &Option<Report>| report.is_some() || self.trust != Trust::Lost;
+        is_quorum(voters, |id| survey.get(&id).is_some_and(counts)).then(|| Target {
+            voters: voters.clone(),
+            vote: highest_vote(survey),
+            last: survey.values().flatten().filter_map(|report| report.last).max(),
+        })
+    }
+
+    /// Whether a member with this vote and log has reached its target.
+    pub(super) fn is_caught_up(&self, vote: Vote, last: Option<LogId>) -> bool {
+        self.target.as_ref().is_some_and(|target| last >= target.last && vote >= target.vote)
+    }
+
+    /// Whether the member may vote for a candidate, or for itself, whose log ends at `last`.
+    pub(super) fn may_vote_for(&self, last: Option<LogId>) -> bool {
+        match self.trust {
+            Trust::Full => true,
+            Trust::Restarted => self.target.as_ref().is_some_and(|target| last >= target.last),
+            Trust::Lost => false,
+        }
+    }
+}
+
+/// A voter that has not heard from a leader.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Candidate {
+    pub(super) id: u64,
+    pub(super) vote: Vote,
+    pub(super) last: Option<LogId>,
+    /// It still believes a silent leader that claims to work.
+    pub(super) believes_leader: bool,
+    /// It still leaves the election to a voter with a longer log.
+    pub(super) defers: bool,
+}
+
+/// The outcome of a pre-vote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Wait,
+    Stand,
+    /// A majority was rolled back, but every voter responded and none has more than this one.
+    StandAfterLoss,
+}
+
+impl Candidate {
+    pub(super) fn decide(&self, voters: &Voters, survey: &Survey) -> Verdict {
+        let report = |id: u64| survey.get(&id).copied().flatten();
+        let outranked = survey.keys().any(|id| {
+            report(*id).is_some_and(|other| match other.leaderless {
+                true => self.defers && other.last > self.last,
+                false => {
+                    self.believes_leader
+                        && other.vote.leader_id.node_id == *id
+                        && other.vote >= self.vote
+                }
+            })
+        });
+        let supporter = |id| report(id).filter(|other| other.leaderless && other.last <= self.last);
+        let counts = |id| id == self.id || supporter(id).is_some_and(|other| !other.rolled_back);
+        if outranked {
+            Verdict::Wait
+        } else if is_quorum(voters, counts) {
+            Verdict::Stand
+        } else if voters.iter().flatten().all(|id| *id == self.id || supporter(*id).is_some()) {
+            Verdict::StandAfterLoss
+        } else {
+            Verdict::Wait
+        }
+    }
+}
+
+/// Whether no single log can hold both entries.
+pub(super) fn diverge(one: LogId, other: LogId) -> bool {
+    one.index.cmp(&other.index) != one.cmp(&other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use openraft::CommittedLeaderId;
+
+    fn at(term: u64, index: u64) -> LogId {
+        LogId::new(CommittedLeaderId::new(term, 1), index)
+    }
+
+    fn report(index: u64) -> Report {
+        let (vote, last) = (Vote::new(2, 1), Some(at(2, index)));
+        Report { vote, last, leaderless: true, rolled_back: false }
+    }
+
+    fn three() -> Voters {
+        vec![[1, 2, 3].into()]
+    }
+
+    #[test]
+    fn a_member_that_lost_state_needs_reports_from_a_quorum_without_itself() {
+        let mut lost = Standing { trust: Trust::Lost, target: None };
+        let mut survey = Survey::from([(2, Some(report(5)))]);
+        assert_eq!(lost.target_of(&three(), &survey), None);
+        survey.insert(3, None);
+        assert_eq!(lost.target_of(&three(), &survey), None);
+        survey.insert(3, Some(report(9)));
+        assert_eq!(lost.target_of(&vec![[1].into(), [1, 2, 3].into()], &survey), None);
+        lost.target = lost.target_of(&three(), &survey);
+        assert!(!lost.may_vote_for(Some(at(2, 9))));
+        assert!(!lost.is_caught_up(Vote::new(2, 1), Some(at(2, 8))));
+        assert!(!lost.is_caught_up(Vote::new(1, 3), Some(at(2, 9))));
+        assert!(lost.is_caught_up(Vote::new(2, 1), Some(at(2, 9))));
+
+        let restarted = Standing { trust: Trust::Restarted, ..lost };
+        assert!(!restarted.may_vote_for(Some(at(2, 5))));
+        assert!(restarted.may_vote_for(Some(at(2, 9))));
+    }
+
+    #[test]
+    fn a_candidate_stands_only_if_it_can_win_and_no_leader_works() {
+        let (vote, last) = (Vote::new(2, 1), Some(at(2, 5)));
+        let first = Candidate { id: 1, vote, last, believes_leader: true, defers: true };
+        let later = Candidate { believes_leader: false, defers: false, ..first };
+        let leader = Report { vote: Vote::new_committed(2, 3), leaderless: false, ..report(5) };
+        let rolled_back = Report { rolled_back: true, ..report(1) };
+        for (two, three_says, expected) in [
+            (report(5), None, [Verdict::Stand; 2]),
+            (report(6), None, [Verdict::Wait; 2]),
+            (rolled_back, None, [Verdict::Wait; 2]),
+            (rolled_back, Some(report(6)), [Verdict::Wait; 2]),
+            (rolled_back, Some(rolled_back), [Verdict::StandAfterLoss; 2]),
+            (report(5), Some(leader), [Verdict::Wait, Verdict::Stand]),
+            (report(5), Some(report(6)), [Verdict::Wait, Verdict::Stand]),
+        ] {
+            let survey = Survey::from([(2, Some(two)), (3, three_says)]);
+            assert_eq!([first, later].map(|one| one.decide(&three(), &survey)), expected);
+        }
+    }
+
+    /// One with a shorter log kept beginning terms faster than the other could follow: two voters
+    /// of three elected nobody for half a minute.
+    #[test]
+    fn who_was_refused_for_a_shorter_log_leaves_the_election_to_the_other_for_a_while() {
+        let stands = |last, other: Report| {
+            let candidate =
+                Candidate { id: 1, vote: other.vote, last, believes_leader: false, defers: false };
+            candidate.decide(&three(), &Survey::from([(2, Some(other))])) == Verdict::Stand
+        };
+        assert!(!stands(None, report(9)));
+        assert!(!stands(Some(at(2, 8)), report(9)));
+        assert!(stands(Some(at(2, 8)), report(8)), "the longer log is gone");
+        assert!(stands(Some(at(2, 9)), report(9)), "it has all of it by now");
+        assert!(stands(Some(at(3, 1)), report(9)));
+    }
+
+    #[test]
+    fn entries_diverge_if_their_terms_contradict_their_indexes() {
+        for other in [at(2, 5), at(2, 4), at(1, 4), at(3, 6)] {
+            assert!(!diverge(at(2, 5), other));
+        }
+        for other in [at(3, 5), at(1, 5), at(3, 4), at(1, 6)] {
+            assert!(diverge(at(2, 5), other));
+        }
+    }
+}

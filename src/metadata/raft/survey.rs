@@ -1,0 +1,76 @@
+//! Asks the other voters for their vote and log end, without changing either.
+//!
+//! A survey is a vote request for term 0. Every release rejects that and includes both values in
+//! the rejection, so surveys work at every metadata version. This release responds without waiting
+//! for its disk, and sets `vote_granted` if it knows no working leader.
+
+use super::super::peers::RaftCall;
+use super::super::wire;
+use super::rules::{Report, Survey};
+use super::types::Vote;
+use super::voter::Voter;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use openraft::raft::{VoteRequest, VoteResponse};
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// The request that asks for a report.
+pub(super) fn request() -> VoteRequest<u64> {
+    VoteRequest::new(Vote::default(), None)
+}
+
+/// No real vote of term 0 is committed.
+fn abstention() -> Vote {
+    Vote::new_committed(0, 0)
+}
+
+impl Voter {
+    /// This member's response to a survey.
+    pub(super) fn report(&self) -> VoteResponse<u64> {
+        if self.is_faulty() {
+            return VoteResponse::new(abstention(), None, false);
+        }
+        VoteResponse::new(self.log().vote(), self.log().last(), !self.knows_working_leader())
+    }
+
+    /// Surveys the other voters. Once the responses are `enough`, the rest get `linger` more.
+    pub(super) async fn survey(
+        &self,
+        linger: Duration,
+        enough: impl Fn(&Survey) -> bool,
+    ) -> Survey {
+        let membership = self.membership();
+        let mut calls = FuturesUnordered::new();
+        for id in membership.voter_ids().filter(|id| *id != self.id) {
+            if let Some(peer) = membership.membership().get_node(&id) {
+                calls.push(self.ask(id, &peer.rpc));
+            }
+        }
+        let mut survey = Survey::new();
+        let mut deadline = Instant::now() + self.timing().overdue();
+        while let Ok(Some(response)) = timeout_at(deadline, calls.next()).await {
+            survey.extend(response);
+            if enough(&survey) {
+                deadline = deadline.min(Instant::now() + linger);
+            }
+        }
+        survey
+    }
+
+    async fn ask(&self, id: u64, address: &str) -> Option<(u64, Option<Report>)> {
+        let progress = self.log().progress();
+        let held = progress.held(id);
+        let call = RaftCall::Vote(wire::pack(&request()));
+        let payload = self.network.call(id, address, call, self.timing().overdue()).await.ok()?;
+        let response: VoteResponse<u64> = wire::unpack(&payload).ok()?;
+        let report = (response.vote != abstention()).then(|| Report {
+            vote: response.vote,
+            last: response.last_log_id,
+            // The first release never sets the flag; it shows a timeout by standing itself.
+            leaderless: response.vote_granted || !response.vote.committed,
+            rolled_back: progress.check(id, held, response.last_log_id),
+        });
+        Some((id, report))
+    }
+}

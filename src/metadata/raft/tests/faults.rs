@@ -1,0 +1,256 @@
+//! One voter of three is rolled back, corrupt, slow, hung or full.
+
+use super::super::inspect::Inspection;
+use super::super::segments;
+use super::members::{cut_the_log, propose_on, register};
+use super::mesh::{DIR, Group, wait};
+use super::slow_disk::HUNG;
+use super::*;
+use crate::env::disk_memory::MemoryDisk;
+use crate::limits::quorum::RESTART_LEASES;
+use crate::types::mutant::Planted;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// On one thread, which is the reach of a planted bug.
+fn block_on<T>(test: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("a runtime").block_on(test)
+}
+
+impl Group {
+    /// Commits an entry. The results increase, unless an entry is lost.
+    pub(super) async fn commit(&self, through: NodeId) -> i64 {
+        let node = self.node(through.0);
+        wait("the registration", async || node.handle().image().broker(node.id).map(drop)).await;
+        propose_on(node, node.handle()).await
+    }
+
+    /// The controller, then its followers.
+    pub(super) async fn roles(&self) -> [NodeId; 3] {
+        let (controller, mut ids) = (self.controller().await, self.ids());
+        ids.sort_by_key(|id| *id != controller);
+        ids.try_into().expect("three nodes")
+    }
+
+    /// Waits until every member is up to date and votes.
+    pub(super) async fn recovered(&self) {
+        wait("recovery", async || {
+            self.alive().for_each(|node| assert_eq!(node.handle().status().failure, None));
+            self.alive().all(|node| !node.handle().faults().recovering).then_some(())
+        })
+        .await;
+        self.agree().await;
+    }
+
+    fn restore(&mut self, id: NodeId, copy: MemoryDisk) {
+        let node = self.node_mut(id);
+        node.disk = copy;
+        std::fs::remove_dir_all(node.state_dir()).expect("removed");
+    }
+
+    async fn elects_nobody(&self) -> bool {
+        let patience = RaftTiming::default().lease() * (RESTART_LEASES + 4);
+        timeout(patience, self.controller()).await.is_err()
+    }
+
+    /// Stops node 1, commits an entry without it, and stops the others.
+    async fn stop_in_turn(&mut self) -> i64 {
+        self.agree().await;
+        self.kill(NodeId(1), None).await;
+        let committed = self.commit(NodeId(2)).await;
+        self.kill(NodeId(2), None).await;
+        self.kill(NodeId(3), None).await;
+        committed
+    }
+}
+
+/// Nodes 1 and 3 run, and both lack the entry that is returned.
+async fn rolled_back_beside_a_lagging_voter() -> (Group, i64) {
+    let mut group = Group::new(3, 3).await;
+    group.kill(NodeId(3), None).await;
+    let copy = group.node(3).disk.fork();
+    group.restart(NodeId(3)).await;
+    register(group.node(3)).await;
+    let committed = group.stop_in_turn().await;
+    group.restore(NodeId(3), copy);
+    group.restart(NodeId(1)).await;
+    group.restart(NodeId(3)).await;
+    (group, committed)
+}
+
+#[tokio::test]
+async fn a_rolled_back_voter_is_detected_and_counts_only_once_it_has_caught_up() {
+    let (mut group, committed) = rolled_back_beside_a_lagging_voter().await;
+    assert!(group.elects_nobody().await);
+    assert_eq!(group.node(1).handle().faults().rolled_back, [NodeId(3)]);
+    group.restart(NodeId(2)).await;
+    assert!(group.commit(NodeId(1)).await > committed);
+    group.recovered().await;
+    group.kill(NodeId(2), None).await;
+    assert!(group.commit(NodeId(3)).await > committed);
+    group.stop().await;
+}
+
+#[test]
+fn an_undetected_rollback_loses_an_entry_and_its_holder_says_so() {
+    Planted::RolledBackVoterVotes.with(|| {
+        block_on(async {
+            let (mut group, committed) = rolled_back_beside_a_lagging_voter().await;
+            assert!(group.commit(NodeId(1)).await <= committed, "the ids are given out again");
+            group.restart(NodeId(2)).await;
+            let failure = async || group.alive().find_map(|node| node.handle().status().failure);
+            let failure = wait("the divergence", failure).await;
+            assert!(failure.contains("committed changes were lost"), "{failure}");
+            group.stop().await;
+        });
+    });
+}
+
+#[tokio::test]
+async fn a_voter_with_a_corrupt_log_abstains_across_restarts() {
+    let mut group = Group::new(3, 3).await;
+    let committed = group.stop_in_turn().await;
+    group.node(3).disk.flip_bit(&segments::path(Path::new(DIR), 0), 70, 0);
+    group.restart(NodeId(3)).await;
+    group.kill(NodeId(3), Some(1)).await;
+    group.restart(NodeId(3)).await;
+    group.restart(NodeId(1)).await;
+    assert!(group.elects_nobody().await);
+    assert!(group.node(3).handle().faults().recovering);
+    group.restart(NodeId(2)).await;
+    assert!(group.commit(NodeId(1)).await > committed);
+    group.recovered().await;
+    group.stop().await;
+}
+
+#[tokio::test]
+async fn a_leader_or_follower_that_is_rolled_back_or_wiped_beside_running_peers_catches_up() {
+    let mut group = Group::new(3, 3).await;
+    for (role, wiped) in [(0, false), (1, false), (0, true), (1, true)] {
+        let victim = group.roles().await[role];
+        let copy = group.node(victim.0).disk.fork();
+        let committed = group.commit(victim).await;
+        group.kill(victim, None).await;
+        match wiped {
+            true => group.node_mut(victim).disk = MemoryDisk::new(),
+            false => group.restore(victim, copy),
+        }
+        group.restart(victim).await;
+        assert!(group.commit(victim).await > committed);
+        group.recovered().await;
+    }
+    group.stop().await;
+}
+
+#[tokio::test]
+async fn a_leader_whose_files_rot_still_brings_up_a_new_member() {
+    let mut group = Group::new(1, 1).await;
+    // Empties the cache of recent entries.
+    group.kill(NodeId(1), None).await;
+    group.restart(NodeId(1)).await;
+    let disk = group.node(1).disk.clone();
+    disk.flip_bit(&segments::path(Path::new(DIR), 0), 70, 0);
+    group.join(2).await;
+    let dir = Path::new(DIR).join("snapshots");
+    disk.flip_bit(&dir.join(disk.list(&dir).expect("listed").pop().expect("one").name), 30, 0);
+    group.join(3).await;
+    group.recovered().await;
+    group.stop().await;
+}
+
+/// Whether a kill during the installation of a snapshot leaves the log purged without one.
+async fn purges_before_the_snapshot_is_durable() -> bool {
+    let mut group = Group::with_entries_kept(3, 3, 0).await;
+    let [leader, away, _] = group.roles().await;
+    super::sweep::snapshot(group.node(away.0)).await;
+    group.kill(away, None).await;
+    cut_the_log(group.node(leader.0).handle()).await;
+    group.node(away.0).delay.set(".snapshot.tmp", HUNG);
+    group.restart(away).await;
+    let node = group.node(away.0);
+    let installing = async || (node.delay.waiting.load(Ordering::Relaxed) > 0).then_some(());
+    wait("the installation", installing).await;
+    let early = wait("the purge to run or to wait", async || {
+        let found = Inspection::of(&node.disk.fork(), Path::new(DIR), node.owner()).expect("read");
+        let early = found.purged > found.snapshot.last;
+        (early || node.handle().faults().sync_overdue.is_some()).then_some(early)
+    })
+    .await;
+    group.kill(away, None).await;
+    group.restart(away).await;
+    group.recovered().await;
+    group.stop().await;
+    early
+}
+
+#[test]
+fn a_purge_waits_for_the_durable_snapshot() {
+    assert!(!block_on(purges_before_the_snapshot_is_durable()));
+    assert!(
+        Planted::PurgeBeforeSnapshot.with(|| block_on(purges_before_the_snapshot_is_durable()))
+    );
+}
+
+#[tokio::test]
+async fn slow_syncs_neither_depose_a_busy_controller_nor_prevent_an_election() {
+    let mut group = Group::new(3, 3).await;
+    let [leader, follower, _] = group.roles().await;
+    let term = |group: &Group| group.node(follower.0).handle().status().term;
+    let before = term(&group);
+    group.alive().for_each(|node| node.delay.set("", Duration::from_millis(250)));
+    futures::future::join_all((0..6).map(|_| group.commit(leader))).await;
+    assert_eq!(term(&group), before);
+    group.kill(leader, None).await;
+    group.commit(follower).await;
+    assert!(term(&group) <= before + 3, "{} elections", term(&group) - before);
+    group.alive().for_each(|node| node.delay.set("", Duration::ZERO));
+    group.stop().await;
+}
+
+#[tokio::test]
+async fn a_hung_or_full_voter_is_left_behind_and_returns_by_itself() {
+    let case = async |(role, hung): (usize, bool)| {
+        let group = Group::new(3, 3).await;
+        let roles = group.roles().await;
+        let (sick, healthy) = (group.node(roles[role].0), roles[2]);
+        match hung {
+            true => sick.delay.set("", HUNG),
+            false => sick.disk.set_capacity(1),
+        }
+        let reported = || match hung {
+            true => sick.handle().faults().sync_overdue.is_some(),
+            false => sick.handle().faults().disk_full,
+        };
+        wait("the fault to be reported", async || {
+            group.commit(healthy).await;
+            sleep(Duration::from_millis(20)).await;
+            reported().then_some(())
+        })
+        .await;
+        let committed = group.commit(healthy).await;
+        assert!(group.alive().all(|node| node.handle().status().controller != Some(sick.id)));
+        sick.delay.set("", Duration::ZERO);
+        sick.disk.set_capacity(u64::MAX);
+        assert!(group.commit(sick.id).await > committed);
+        wait("the fault to clear", async || (!reported()).then_some(())).await;
+        group.recovered().await;
+        group.stop().await;
+    };
+    futures::future::join_all([(0, true), (0, false), (1, true), (1, false)].map(|one| case(one)))
+        .await;
+}
+
+#[tokio::test]
+async fn a_voter_starts_on_a_full_disk() {
+    let mut group = Group::new(3, 3).await;
+    let [_, full, healthy] = group.roles().await;
+    group.kill(full, None).await;
+    group.node(full.0).disk.set_capacity(1);
+    group.restart(full).await;
+    let committed = group.commit(healthy).await;
+    group.node(full.0).disk.set_capacity(u64::MAX);
+    assert!(group.commit(full).await > committed);
+    group.stop().await;
+}

@@ -1,0 +1,48 @@
+//! Periodic reactions to the state of this member's storage.
+
+use super::voter::Voter;
+use crate::limits::METADATA_QUORUM_LOOK_MS;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+impl Voter {
+    /// Errors of the triggers are ignored: they mean that openraft has stopped.
+    pub(super) async fn upkeep(&self) {
+        loop {
+            let stalled = self.log().is_stalled();
+            // openraft cannot step down. A leader that falls silent is replaced.
+            let mute = stalled && self.membership().voter_ids().count() > 1;
+            match (self.network.switches.muted.swap(mute, Ordering::Relaxed), mute) {
+                (false, true) => tracing::error!("metadata writes are stalled; leaving the quorum"),
+                (true, false) => tracing::info!("metadata writes resumed; rejoining the quorum"),
+                _ => {}
+            }
+            if !stalled {
+                self.record_voters().await;
+                self.skip_unreadable().await;
+            }
+            tokio::time::sleep(Duration::from_millis(METADATA_QUORUM_LOOK_MS)).await;
+        }
+    }
+
+    /// Keeps the voters in a snapshot too, so that a member without its log knows its peers.
+    async fn record_voters(&self) {
+        let membership = self.membership();
+        let voters = membership.membership().get_joint_config();
+        let applied = self.raft.data_metrics().borrow().last_applied;
+        let recorded = self.log().snapshot_voters().unwrap_or_else(|| vec![[self.id].into()]);
+        if voters.len() == 1 && applied >= *membership.log_id() && recorded != *voters {
+            let _ = self.raft.trigger().snapshot().await;
+        }
+    }
+
+    /// Replaces entries that became unreadable with a snapshot of the state in memory.
+    async fn skip_unreadable(&self) {
+        let Some(index) = self.log().unreadable() else { return };
+        let snapshot = self.raft.data_metrics().borrow().snapshot;
+        let _ = match snapshot.filter(|snapshot| snapshot.index >= index) {
+            Some(snapshot) => self.raft.trigger().purge_log(snapshot.index).await,
+            None => self.raft.trigger().snapshot().await,
+        };
+    }
+}

@@ -1,0 +1,206 @@
+//! This member's part in the quorum beyond openraft: whether it trusts its storage and its leader.
+
+use super::super::RaftTiming;
+use super::log_store::LogView;
+use super::network::Network;
+use super::rules::{self, Standing, Trust, Voters};
+use super::types::{LogId, Membership, Raft, Vote, node_id};
+use crate::env::spawn;
+use crate::limits::quorum::{RESTART_LEASES, SURVEY_PAUSE_MS};
+use crate::types::NodeId;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// State shared by the RPC service and the background tasks of one member.
+pub(in crate::metadata) struct Voter {
+    pub(super) id: u64,
+    pub(super) raft: Raft,
+    pub(super) network: Network,
+    standing: Mutex<Standing>,
+    heard: Mutex<Heard>,
+    divergence: OnceLock<String>,
+}
+
+/// The last contact with a leader, or with a candidate that got this member's vote.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Heard {
+    pub(super) at: Instant,
+    /// The leader's connections have closed since.
+    pub(super) disconnected: bool,
+}
+
+impl Voter {
+    pub(super) fn new(id: u64, raft: Raft, network: Network, trust: Trust) -> Arc<Self> {
+        Arc::new(Self {
+            id,
+            raft,
+            network,
+            standing: Mutex::new(Standing { trust, target: None }),
+            heard: Mutex::new(Heard { at: Instant::now(), disconnected: false }),
+            divergence: OnceLock::new(),
+        })
+    }
+
+    /// Starts the background tasks, which end with openraft.
+    pub(in crate::metadata) fn start(self: &Arc<Self>) {
+        let this = Arc::clone(self);
+        spawn::spawn("metadata voter", async move {
+            let mut metrics = this.raft.server_metrics();
+            let work = async { tokio::join!(this.verify(), this.campaign(), this.upkeep()) };
+            tokio::select! {
+                _ = work => {}
+                () = async { while metrics.changed().await.is_ok() {} } => {}
+            }
+        });
+    }
+
+    pub(super) fn log(&self) -> &LogView {
+        &self.network.log
+    }
+
+    pub(super) fn timing(&self) -> RaftTiming {
+        self.network.timing
+    }
+
+    pub(super) fn membership(&self) -> Arc<Membership> {
+        Arc::clone(&self.raft.server_metrics().borrow().membership_config)
+    }
+
+    pub(super) fn voters(&self) -> Voters {
+        self.membership().membership().get_joint_config().clone()
+    }
+
+    pub(super) fn standing(&self) -> MutexGuard<'_, Standing> {
+        self.standing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn heard(&self) -> MutexGuard<'_, Heard> {
+        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Restarts the election timeout, unless the sender's vote is out of date.
+    pub(super) fn hear(&self, sender: Vote) {
+        if sender >= self.log().vote() {
+            *self.heard() = Heard { at: Instant::now(), disconnected: false };
+        }
+    }
+
+    /// The connections of a node closed. If it leads, only its lease has to be waited for.
+    pub(in crate::metadata) fn suspect(&self, node: NodeId) {
+        if node_id(self.log().vote().leader_id.node_id) == node {
+            self.heard().disconnected = true;
+        }
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        let vote = self.log().vote();
+        vote.committed && vote.leader_id.node_id == self.id
+    }
+
+    pub(super) fn knows_working_leader(&self) -> bool {
+        let lease = self.timing().lease();
+        if !self.leads() {
+            return self.heard().at.elapsed() <= lease;
+        }
+        // openraft sends no heartbeats while it waits for a sync.
+        let silent_ms = self.raft.data_metrics().borrow().millis_since_quorum_ack;
+        self.log().activity().wrote_within(lease)
+            || silent_ms.is_some_and(|ms| Duration::from_millis(ms) <= 2 * lease)
+    }
+
+    /// Whether a fault of its own keeps this member out of elections.
+    pub(super) fn is_faulty(&self) -> bool {
+        self.is_recovering() || self.log().is_stalled() || self.failure().is_some()
+    }
+
+    /// Whether this member lost state, and has not caught up yet.
+    pub(in crate::metadata) fn is_recovering(&self) -> bool {
+        self.standing().trust == Trust::Lost
+    }
+
+    /// Other members that came back with less than they had.
+    pub(in crate::metadata) fn rolled_back(&self) -> Vec<NodeId> {
+        self.log().progress().rolled_back().into_iter().map(node_id).collect()
+    }
+
+    /// Why this member has stopped for good, if it has.
+    pub(in crate::metadata) fn failure(&self) -> Option<String> {
+        let state = self.raft.metrics().borrow().running_state.clone();
+        self.divergence().or(state.err().map(|error| error.to_string()))
+    }
+
+    /// How the leader contradicted entries that were applied here, if it did.
+    pub(in crate::metadata) fn divergence(&self) -> Option<String> {
+        self.divergence.get().cloned()
+    }
+
+    /// Rejects a leader whose log contradicts applied entries, which openraft assumes impossible.
+    pub(super) fn check_history(
+        &self,
+        sender: Vote,
+        mut entries: impl Iterator<Item = LogId>,
+    ) -> Result<(), String> {
+        let applied = self.raft.data_metrics().borrow().last_applied;
+        if let Some(applied) = applied
+            && sender >= self.log().vote()
+            && let Some(other) = entries.find(|entry| rules::diverge(applied, *entry))
+        {
+            let reason = format!(
+                "this node applied metadata entry {applied}, but the controller has {other}: a \
+                 rollback went undetected and committed changes were lost. Keep this data \
+                 directory, which may hold the only copy of records; remove the node with `purlin \
+                 node remove` and join again with an empty one"
+            );
+            // A member that forgot its vote may be hearing from a deposed leader.
+            if !self.is_recovering() && self.divergence.set(reason.clone()).is_ok() {
+                tracing::error!("{reason}");
+            }
+            return Err(reason);
+        }
+        self.divergence().map_or(Ok(()), Err)
+    }
+
+    /// Restores full trust after a start.
+    async fn verify(&self) {
+        let trust = self.standing().trust;
+        match trust {
+            Trust::Full => {}
+            Trust::Restarted => {
+                // A voter that stays down must not keep the others from electing a leader.
+                let _ = timeout(self.timing().lease() * RESTART_LEASES, self.catch_up()).await;
+            }
+            Trust::Lost => {
+                self.catch_up().await;
+                let log = self.log().clone();
+                let ended = spawn::blocking("metadata recovery", move || log.end_recovery()).await;
+                if let Some(Err(error)) = ended {
+                    tracing::warn!(%error, "the next start repeats the metadata recovery");
+                }
+                tracing::info!("metadata recovered from the other nodes; voting again");
+            }
+        }
+        self.standing().trust = Trust::Full;
+    }
+
+    async fn catch_up(&self) {
+        loop {
+            let (voters, standing) = (self.voters(), self.standing().clone());
+            if standing.target.as_ref().is_none_or(|target| target.voters != voters) {
+                self.standing().target = None;
+                let enough = |survey: &_| standing.target_of(&voters, survey).is_some();
+                let survey = self.survey(Duration::ZERO, enough).await;
+                self.standing().target = standing.target_of(&voters, &survey);
+            } else if standing.is_caught_up(self.log().vote(), self.log().last()) {
+                // Runs behind the append in flight, so the entries are durable by then.
+                let current = self.raft.with_raft_state(|state| {
+                    state.membership_state.effective().membership().get_joint_config().clone()
+                });
+                if current.await.is_ok_and(|current| current == voters) {
+                    return;
+                }
+            }
+            sleep(Duration::from_millis(SURVEY_PAUSE_MS)).await;
+        }
+    }
+}
