@@ -1,13 +1,14 @@
 //! How many files and connections the process may have open.
 
+use crate::limits::quorum::{ADMIN_CONNECTIONS_MAX, WORKING_DESCRIPTORS_MAX};
+use crate::limits::{OPEN_SEGMENT_FILES_MAX, RPC_CONNECTIONS_MAX};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Raises the process's limit of open files and connections to what the system allows it, and
 /// gives that; `None` for no limit.
 ///
 /// Shells and service managers start processes with a soft limit of 1,024 for the sake of old
-/// programs. A node that meets it can neither take connections nor begin a segment, and the latter
-/// stops a partition.
+/// programs. A node that meets it can neither take connections nor begin a segment.
 pub fn raise_limit() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
     let wanted = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -20,9 +21,53 @@ pub fn raise_limit() -> Option<u64> {
     }
 }
 
+/// How the descriptor limit is divided, so that no kind of connection can starve the storage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Shares {
+    limit: usize,
+    /// Cached files of sealed segments.
+    pub(crate) sealed_segments: usize,
+    /// Connections from other nodes. As many again are set aside for connections to them.
+    pub(crate) rpc: usize,
+    /// Connections to the admin port.
+    pub(crate) admin: usize,
+}
+
+impl Shares {
+    /// The shares of the limit that the process has now.
+    pub(crate) fn current() -> Self {
+        let limit = getrlimit(Resource::Nofile).current;
+        Self::of(limit.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX))
+    }
+
+    fn of(limit: usize) -> Self {
+        Self {
+            limit,
+            sealed_segments: (limit / 8).min(OPEN_SEGMENT_FILES_MAX),
+            rpc: (limit / 16).clamp(16, RPC_CONNECTIONS_MAX),
+            admin: (limit / 64).clamp(4, ADMIN_CONNECTIONS_MAX),
+        }
+    }
+
+    /// Client connections: the rest, after one active segment for each partition. A few always
+    /// remain, so that an operator can still delete topics.
+    pub(crate) fn clients(self, partitions: usize) -> usize {
+        let working = (self.limit / 6).min(WORKING_DESCRIPTORS_MAX);
+        let others = self.sealed_segments + 2 * self.rpc + self.admin + working + partitions;
+        self.limit.saturating_sub(others).max(self.limit / 32)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn clients_get_what_the_other_uses_leave() {
+        let clients = [0, 100, 900].map(|partitions| Shares::of(1_024).clients(partitions));
+        assert_eq!(clients, [582, 482, 32]);
+        assert!(Shares::of(20_000).clients(4_000) > crate::limits::CLIENT_CONNECTIONS_MAX_DEFAULT);
+    }
 
     #[test]
     fn the_limit_is_raised_to_what_is_allowed() {

@@ -39,7 +39,8 @@ pub fn hold(path: &Path) -> io::Result<LockOutcome> {
         Ok(()) => {
             file.set_len(0)?;
             file.rewind()?;
-            writeln!(file, "process {}", std::process::id())?;
+            // The name is only for messages, and a full disk must not prevent a start.
+            let _ = writeln!(file, "process {}", std::process::id());
             Ok(LockOutcome::Held(FileLock { _file: file }))
         }
         Err(rustix::io::Errno::WOULDBLOCK) => {

@@ -35,6 +35,11 @@ impl Budget {
         Lease(permit.expect("invariant: the semaphore is never closed"))
     }
 
+    /// Takes `bytes` if that needs no wait.
+    pub(super) fn try_take(&self, bytes: usize) -> Option<Lease> {
+        Arc::clone(&self.units).try_acquire_many_owned(self.units_of(bytes)).ok().map(Lease)
+    }
+
     /// Takes `bytes`, or what is left if that is less, but at least `least`, for which it waits.
     pub(super) async fn take_some(&self, bytes: usize, least: usize) -> Lease {
         let mut units = self.units_of(bytes);
@@ -66,6 +71,11 @@ impl Lease {
     /// Bytes on this lease.
     pub(super) fn bytes(&self) -> usize {
         self.0.num_permits() * UNIT_BYTES
+    }
+
+    /// Adds another lease of the same budget.
+    pub(super) fn merge(&mut self, other: Self) {
+        self.0.merge(other.0);
     }
 
     /// Pays back all but `bytes`.

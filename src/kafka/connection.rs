@@ -31,6 +31,7 @@ use tokio::time::timeout;
 
 use super::budget::{Budget, Lease};
 use super::frame::{FrameBudgets, FrameError, FrameOptions, FrameReader};
+use super::intake::Intake;
 use crate::env::shutdown::Shutdown;
 use crate::limits;
 
@@ -79,6 +80,8 @@ pub(super) trait Service: Send + Sync {
 pub(super) struct ConnectionOptions {
     /// Budget of request bytes shared by all connections of the node.
     pub(super) request_budget: Budget,
+    /// The part of it that incomplete requests may take.
+    pub(super) intake: Intake,
     /// How large requests may be, and how slow.
     pub(super) frames: FrameOptions,
     /// Time without progress after which a reader is given up.
@@ -111,6 +114,7 @@ pub(super) async fn run(
     service.opened(&write_half);
     let budgets = FrameBudgets {
         node: options.request_budget.clone(),
+        intake: options.intake.clone(),
         connection: Budget::new(limits::CONNECTION_REQUEST_BYTES_IN_FLIGHT_MAX),
     };
     let mut frames = FrameReader::new(read_half, budgets, options.frames);

@@ -61,15 +61,25 @@ struct Setup {
 }
 
 async fn setup(script: Script, frames: FrameOptions) -> Setup {
+    let budget = Budget::new(limits::REQUEST_BYTES_IN_FLIGHT_MAX);
+    let intake = Intake::new(limits::quorum::INCOMPLETE_REQUEST_BYTES_MAX);
+    setup_sharing(script, frames, (budget, intake)).await
+}
+
+async fn setup_sharing(
+    script: Script,
+    frames: FrameOptions,
+    (budget, intake): (Budget, Intake),
+) -> Setup {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
     let client = TcpStream::connect(address).await.expect("connects");
     let (socket, peer) = listener.accept().await.expect("accepts");
     let script = Arc::new(script);
     let (trigger, shutdown) = shutdown::channel();
-    let budget = Budget::new(limits::REQUEST_BYTES_IN_FLIGHT_MAX);
     let options = ConnectionOptions {
         request_budget: budget.clone(),
+        intake,
         frames,
         write_stall_max: Duration::from_millis(300),
     };
@@ -265,4 +275,75 @@ async fn a_shutdown_writes_what_is_owed_and_ends() {
     setup.script.release.notify_one();
     assert_eq!(read_to_end(&mut setup.client).await, b"1");
     setup.ended.await.expect("no panic").expect("no panic");
+}
+
+const MIB: usize = 1024 * 1024;
+
+/// Budgets for requests of up to 4 MiB, in the proportions of a node's.
+fn small_budgets() -> (Budget, Intake) {
+    (Budget::new(10 * MIB), Intake::new(5 * MIB))
+}
+
+fn largest_frame() -> Vec<u8> {
+    frame(b's', &vec![1; 4 * MIB - 3])
+}
+
+#[test]
+fn a_stalled_request_holds_only_what_it_has_sent() {
+    let held = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.expect("a runtime").block_on(async {
+            let mut setup = setup(Script::default(), patient()).await;
+            let start = [&(90 * MIB as u32).to_be_bytes()[..], &vec![0; MIB]].concat();
+            setup.client.write_all(&start).await.expect("sent");
+            let held = || limits::REQUEST_BYTES_IN_FLIGHT_MAX - setup.budget.left();
+            while held() <= MIB {
+                assert!(!setup.ended.is_finished());
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            held()
+        })
+    };
+    assert_eq!(held(), MIB + limits::quorum::FRAME_STEP_BYTES);
+    assert!(crate::types::mutant::Planted::BudgetByAnnouncedLength.with(held) >= 90 * MIB);
+}
+
+#[tokio::test]
+async fn stalled_requests_give_way_when_their_memory_is_needed() {
+    let (budgets, request) = (small_budgets(), largest_frame());
+    let frames = FrameOptions { stall_max: Duration::from_secs(3_600), ..patient() };
+    let mut stalled = Vec::new();
+    for _ in 0..2 {
+        let mut setup = setup_sharing(Script::default(), frames, budgets.clone()).await;
+        setup.client.write_all(&request[..request.len() - 1]).await.expect("sent");
+        stalled.push(setup);
+    }
+    while budgets.0.left() > 2 * MIB {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    let mut other = setup_sharing(Script::default(), frames, budgets).await;
+    for (request, evicts) in [(frame(b's', b""), false), (request, true)] {
+        let served = async {
+            other.client.write_all(&request).await.expect("sent");
+            read_exact(&mut other.client, 1).await
+        };
+        timeout(Duration::from_secs(60), served).await.expect("served");
+        assert_eq!(stalled.iter().any(|setup| setup.ended.is_finished()), evicts);
+    }
+}
+
+#[tokio::test]
+async fn requests_that_together_exceed_the_budget_all_complete() {
+    let (budgets, request) = (small_budgets(), largest_frame());
+    let clients = (0..12).map(|_| async {
+        let mut setup = setup_sharing(Script::default(), patient(), budgets.clone()).await;
+        for piece in request.chunks(64 * 1024) {
+            setup.client.write_all(piece).await.expect("sent");
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(read_exact(&mut setup.client, 1).await, [1]);
+    });
+    timeout(Duration::from_secs(60), futures::future::join_all(clients))
+        .await
+        .expect("no deadlock");
 }

@@ -1,8 +1,8 @@
 //! Reading request frames: a 32-bit length, then that many bytes.
 //!
-//! Invariant: a peer costs no more than [`limits::FRAME_BYTES_FREE`] until a larger frame was paid
-//! for out of two budgets. Such a frame is alone in its memory, so that the records in it can be
-//! stamped and kept without a copy.
+//! Invariant: a peer costs no more than [`limits::FRAME_BYTES_FREE`] outside the budgets. A larger
+//! frame is budgeted as it arrives (`intake`), and is alone in its memory, so that the records in
+//! it can be stamped and kept without a copy.
 //!
 //! Must never: look further into a frame than its API key.
 
@@ -17,8 +17,11 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::budget::{Budget, Lease};
+use super::intake::{Arrival, Intake};
 use crate::limits;
+use crate::limits::quorum::{FRAME_CAPACITY_BYTES_MIN, FRAME_STEP_BYTES};
 use crate::protocol::ApiKey;
+use crate::types::mutant::Planted;
 
 /// Bytes that the first read of a request makes room for, unless the request before it was larger.
 const FIRST_READ_BYTES: usize = 4096;
@@ -41,6 +44,9 @@ pub(super) enum FrameError {
     /// The frame came too slowly.
     #[error("the request arrived too slowly")]
     TooSlow,
+    /// The frame stalled while others needed its memory.
+    #[error("the request stalled while other requests waited for memory")]
+    Evicted,
     /// The length is negative or larger than allowed.
     #[error("the request claims a length of {length} bytes; at most {max} are allowed")]
     Length {
@@ -68,6 +74,8 @@ pub(super) struct Frame {
 pub(super) struct FrameBudgets {
     /// Shared by all connections of the node.
     pub(super) node: Budget,
+    /// The part of it that incomplete frames may take.
+    pub(super) intake: Intake,
     /// Of this connection.
     pub(super) connection: Budget,
 }
@@ -127,32 +135,57 @@ impl FrameReader {
         self.fill(first, stalled_at).await?;
         self.ahead = (length + FIRST_READ_BYTES).min(limits::FRAME_BYTES_FREE);
 
-        let leases = [
-            self.budgets.connection.take(length * weight).await,
-            self.budgets.node.take(length * weight).await,
-        ];
-        let slowest = self.options.stall_max
-            + Duration::from_secs((length / limits::FRAME_BYTES_PER_SECOND_MIN) as u64);
-        let deadline = Instant::now() + slowest;
-        let bytes = if is_free {
-            self.buffer.split_to(length)
+        let connection = self.budgets.connection.take(length * weight).await;
+        let (bytes, node) = if is_free {
+            let node = self.budgets.node.take(length * weight).await;
+            (self.buffer.split_to(length), node)
         } else {
-            self.large(length, deadline).await?
+            self.large(length, weight).await?
         };
-        Ok(Frame { bytes: bytes.freeze(), leases })
+        Ok(Frame { bytes: bytes.freeze(), leases: [connection, node] })
     }
 
     /// A frame whose beginning is in the buffer, in memory of its own and of its size.
-    async fn large(&mut self, length: usize, deadline: Instant) -> Result<BytesMut, FrameError> {
-        let mut frame = BytesMut::with_capacity(length);
-        frame.put((&mut self.buffer).take(length));
+    async fn large(
+        &mut self,
+        length: usize,
+        weight: usize,
+    ) -> Result<(BytesMut, Lease), FrameError> {
+        let FrameBudgets { node, intake, .. } = &self.budgets;
+        let announced = Planted::BudgetByAnnouncedLength.is_active();
+        let mut lease = node.take(if announced { length * weight } else { 0 }).await;
+        // Waiting for the budget does not count against the client.
+        let mut time_left = self.options.stall_max
+            + Duration::from_secs((length / limits::FRAME_BYTES_PER_SECOND_MIN) as u64);
+        let (mut frame, mut arrival) = (BytesMut::new(), Arrival::default());
         while frame.len() < length {
-            let missing = length - frame.len();
-            let until = deadline.min(Instant::now() + self.options.stall_max);
-            let read = read(&mut self.socket, &mut frame, missing);
-            timeout_at(until, read).await.map_err(|_| FrameError::TooSlow)??;
+            let step = FRAME_STEP_BYTES.min(length - frame.len());
+            intake.admit(&mut arrival, step * weight).await;
+            lease.merge(node.take(step * weight).await);
+            let end = frame.len() + step;
+            if end > frame.capacity() {
+                // Capacity that is not written yet takes address space, but no memory.
+                let capacity = (4 * end).max(FRAME_CAPACITY_BYTES_MIN).min(length);
+                let received = std::mem::replace(&mut frame, BytesMut::with_capacity(capacity));
+                frame.put(received);
+            }
+            frame.put((&mut self.buffer).take(step));
+            let deadline = Instant::now() + time_left;
+            let mut eviction = pin!(intake.eviction());
+            while frame.len() < end {
+                let missing = end - frame.len();
+                let until = deadline.min(Instant::now() + self.options.stall_max);
+                tokio::select! {
+                    biased;
+                    read = timeout_at(until, read(&mut self.socket, &mut frame, missing)) => {
+                        read.map_err(|_| FrameError::TooSlow)??;
+                    }
+                    () = &mut eviction => return Err(FrameError::Evicted),
+                }
+            }
+            time_left = deadline.saturating_duration_since(Instant::now());
         }
-        Ok(frame)
+        Ok((frame, lease))
     }
 
     /// Waits until the peer is gone, reading ahead a little meanwhile.

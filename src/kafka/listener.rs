@@ -1,7 +1,7 @@
 //! Accepting connections, within their bounds.
 //!
-//! Invariant: the number of connections never exceeds the two caps (all, and per address); one
-//! that would is closed at once and counted.
+//! Invariant: the number of connections never exceeds the two caps (all, and per address), nor the
+//! clients' share of the descriptors; one that would is closed at once and counted.
 
 use std::collections::HashMap;
 use std::io;
@@ -10,11 +10,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::metrics::Metrics;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::limits::quorum::{KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S};
 
 /// Pause after an accept that failed, usually for want of descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
@@ -51,11 +53,11 @@ struct Counted {
 
 impl Census {
     /// Counts one more connection, unless a cap is reached.
-    fn admit(self: &Arc<Self>, peer: SocketAddr) -> Option<Counted> {
+    fn admit(self: &Arc<Self>, peer: SocketAddr, descriptors: usize) -> Option<Counted> {
         let address = peer.ip().to_canonical();
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let of_address = counts.by_address.get(&address).copied().unwrap_or(0);
-        if counts.total >= self.caps.total || of_address >= self.caps.per_address {
+        if counts.total >= self.caps.total.min(descriptors) || of_address >= self.caps.per_address {
             Metrics::add(&self.metrics.connections_refused, 1);
             return None;
         }
@@ -85,6 +87,7 @@ impl Drop for Counted {
 pub(super) async fn accept_all<F, S>(
     listener: TcpListener,
     caps: ConnectionCaps,
+    descriptors: impl Fn() -> usize,
     metrics: Arc<Metrics>,
     mut shutdown: Shutdown,
     serve: F,
@@ -108,17 +111,17 @@ pub(super) async fn accept_all<F, S>(
                 continue;
             }
         };
-        let Some(counted) = census.admit(peer) else {
+        let descriptors = descriptors();
+        let Some(counted) = census.admit(peer, descriptors) else {
             // Once per run of refusals: an attacker must not fill the log.
             if !refusal_told.swap(true, Ordering::Relaxed) {
-                tracing::warn!(%peer, ?caps, "connection refused: too many are open");
+                tracing::warn!(%peer, ?caps, descriptors, "connection refused: too many are open");
             }
             continue;
         };
         refusal_told.store(false, Ordering::Relaxed);
-        // Answers are written whole; waiting for more to fill a segment only adds delay.
-        if let Err(error) = socket.set_nodelay(true) {
-            tracing::debug!(%peer, %error, "TCP_NODELAY was refused");
+        if let Err(error) = configure(&socket) {
+            tracing::debug!(%peer, %error, "a socket option was refused");
         }
         let connection = serve(socket, peer);
         let alive = alive.clone();
@@ -129,6 +132,16 @@ pub(super) async fn accept_all<F, S>(
     }
     drop((listener, alive));
     let _ = all_ended.recv().await;
+}
+
+fn configure(socket: &TcpStream) -> io::Result<()> {
+    // Answers are written whole; waiting for more to fill a segment only adds delay.
+    socket.set_nodelay(true)?;
+    // A client whose machine vanished would hold its descriptor until the idle timeout.
+    let keepalive = TcpKeepalive::new()
+        .with_time(Duration::from_secs(KEEPALIVE_IDLE_S))
+        .with_interval(Duration::from_secs(KEEPALIVE_INTERVAL_S));
+    SockRef::from(socket).set_tcp_keepalive(&keepalive)
 }
 
 async fn pause_after(error: &io::Error) {
@@ -143,13 +156,27 @@ async fn pause_after(error: &io::Error) {
 mod tests {
     use super::*;
 
+    #[tokio::test]
+    async fn accepted_sockets_have_keepalive() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let _client = TcpStream::connect(listener.local_addr().expect("bound")).await;
+        let (trigger, shutdown) = crate::env::shutdown::channel();
+        let caps = ConnectionCaps { total: 1, per_address: 1 };
+        let serve = |socket: TcpStream, _| {
+            assert!(SockRef::from(&socket).keepalive().expect("readable"));
+            trigger.begin();
+            async {}
+        };
+        accept_all(listener, caps, || 1, Arc::default(), shutdown, serve).await;
+    }
+
     #[test]
     fn connections_are_counted_in_all_and_by_address() {
         let caps = ConnectionCaps { total: 3, per_address: 2 };
         let metrics = Arc::new(Metrics::default());
         let census =
             Arc::new(Census { caps, counts: Mutex::default(), metrics: Arc::clone(&metrics) });
-        let admit = |text: &str| census.admit(text.parse().expect("an address"));
+        let admit = |text: &str| census.admit(text.parse().expect("an address"), usize::MAX);
 
         let a = admit("10.0.0.1:1").expect("room");
         let b = admit("[::ffff:10.0.0.1]:2").expect("room");

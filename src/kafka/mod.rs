@@ -20,6 +20,7 @@ mod fetch_session;
 mod frame;
 mod handlers;
 mod hooks;
+mod intake;
 mod listener;
 mod metrics;
 mod producer_ids;
@@ -36,6 +37,7 @@ use std::time::Duration;
 
 use tokio::net::TcpListener;
 
+use crate::env::descriptors::Shares;
 use crate::env::shutdown::Shutdown;
 use crate::limits;
 
@@ -57,8 +59,11 @@ pub(crate) async fn serve_with(
         total: context.config.connections_max(),
         per_address: context.config.connections_per_address_max(),
     };
+    let partitions = Arc::clone(&context.partitions);
+    let descriptors = move || Shares::current().clients(partitions.len());
     let options = connection::ConnectionOptions {
         request_budget: budget::Budget::new(limits::REQUEST_BYTES_IN_FLIGHT_MAX),
+        intake: intake::Intake::new(limits::quorum::INCOMPLETE_REQUEST_BYTES_MAX),
         frames: frame::FrameOptions {
             bytes_max: context.config.request_bytes_max(),
             idle_max: Duration::from_millis(context.config.connection_idle_ms_max()),
@@ -68,10 +73,17 @@ pub(crate) async fn serve_with(
     };
     let metrics = Arc::clone(&context.metrics);
     let broker = Arc::new(dispatch::Broker::new(context, hooks));
-    listener::accept_all(listener, caps, metrics, shutdown.clone(), move |socket, peer| {
-        let service = dispatch::Requests::new(Arc::clone(&broker), peer.ip());
-        let (options, shutdown) = (options.clone(), shutdown.clone());
-        async move { connection::run(socket, peer, &options, &service, shutdown).await }
-    })
+    listener::accept_all(
+        listener,
+        caps,
+        descriptors,
+        metrics,
+        shutdown.clone(),
+        move |socket, peer| {
+            let service = dispatch::Requests::new(Arc::clone(&broker), peer.ip());
+            let (options, shutdown) = (options.clone(), shutdown.clone());
+            async move { connection::run(socket, peer, &options, &service, shutdown).await }
+        },
+    )
     .await;
 }

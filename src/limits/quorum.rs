@@ -35,3 +35,38 @@ pub(crate) const BIT_SEARCH_BYTES_MAX: usize = 16 * 1024;
 
 /// Free space below which a node runs without sled, which handles a full disk badly.
 pub(crate) const STATE_STORE_FREE_BYTES_MIN: u64 = 8 * 1024 * 1024;
+
+/// Disk space that a node holds back, to free it for the metadata when the disk is full.
+pub(crate) const RESERVE_FILE_BYTES: u64 = 4 * 1024 * 1024;
+
+/// Free space below which part of that reserve is released.
+pub(crate) const RESERVE_RELEASE_BYTES: u64 = 256 * 1024;
+
+/// Pause between two checks of the reserve.
+pub(crate) const RESERVE_CHECK_MS: u64 = 1_000;
+
+/// Bytes of a request that are budgeted ahead of their arrival.
+pub(crate) const FRAME_STEP_BYTES: usize = 256 * 1024;
+
+/// Time for one such step while other requests wait for memory.
+pub(crate) const FRAME_STEP_MS_MAX: u64 = 1_000;
+
+/// First capacity of a large request's buffer; typical produce requests never outgrow it.
+pub(crate) const FRAME_CAPACITY_BYTES_MIN: usize = 2 * 1024 * 1024;
+
+/// Bytes of incomplete requests on a node. The rest of the request budget covers one request that
+/// finishes regardless, and 8 MiB of complete ones.
+pub(crate) const INCOMPLETE_REQUEST_BYTES_MAX: usize =
+    super::REQUEST_BYTES_IN_FLIGHT_MAX - super::REQUEST_BYTES_MAX - 8 * 1024 * 1024;
+
+/// Idle time of a client socket before the first TCP keepalive probe.
+pub(crate) const KEEPALIVE_IDLE_S: u64 = 60;
+
+/// Time between two keepalive probes.
+pub(crate) const KEEPALIVE_INTERVAL_S: u64 = 10;
+
+/// Connections to the admin port.
+pub(crate) const ADMIN_CONNECTIONS_MAX: usize = 64;
+
+/// Descriptors kept for the metadata, segment rolls, checkpoints and new partitions.
+pub(crate) const WORKING_DESCRIPTORS_MAX: usize = 1_024;

@@ -1,5 +1,7 @@
 //! The admin port: `/livez`, `/readyz`, `/metrics`.
 
+mod listener;
+
 use super::broker::Broker;
 use super::health::{self, Conditions};
 use super::lag::Lags;
@@ -89,6 +91,7 @@ pub(super) async fn serve(listener: TcpListener, vitals: Arc<Vitals>, mut shutdo
         .route("/metrics", get(show_metrics))
         .with_state(vitals);
     let stop = async move { shutdown.wait().await };
+    let listener = listener::Bounded::new(listener);
     if let Err(error) = axum::serve(listener, routes).with_graceful_shutdown(stop).await {
         tracing::error!(%error, "the admin port stopped");
     }

@@ -7,10 +7,13 @@
 //! DIR/initialising      there from `node init` until the metadata group exists
 //! DIR/joining           there from `node join` until the node is registered: its directory id and
 //!                       the seeds, so that a join that was interrupted goes on as the same node
+//! DIR/reserve           zeros that make way for the metadata when the disk is full
 //! DIR/logs/             one directory `topic-partition` each, and Kafka's checkpoint files
 //! DIR/metadata/raft/    Raft log, votes, snapshots
 //! DIR/metadata/state/   applied metadata, which can be rebuilt
 //! ```
+
+pub(super) mod reserve;
 
 use super::Error;
 use crate::config::{HostPort, KEPT_SETTINGS_FILE, NODE_ID_DEFAULT, NodeConfig, StartMode};
@@ -88,6 +91,9 @@ impl DataDir {
             LockOutcome::Held(lock) => lock,
             LockOutcome::HeldByOther(holder) => return Err(Error::Locked { dir: root, holder }),
         };
+        if has_node && let Err(error) = reserve::release(&*disk, &root, 0) {
+            tracing::debug!(%error, "no reserved space was released");
+        }
         let (identity, joining) = match config.mode {
             StartMode::Init => (Some(Self::initialise(config, &disk)?), None),
             StartMode::Join => Self::begin_join(config, &disk)?,

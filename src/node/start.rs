@@ -19,7 +19,7 @@ use super::{Error, kafka_listener, version};
 use crate::config::{HostPort, NodeConfig, StartMode};
 use crate::coordinator::{self, Coordinators};
 use crate::env::clock::{Clock, SystemClock};
-use crate::env::descriptors;
+use crate::env::descriptors::{self, Shares};
 use crate::env::disk::{Disk, RealDisk};
 use crate::env::disk_watch::Activity;
 use crate::env::rng;
@@ -182,6 +182,9 @@ impl Startup {
         );
         {
             let _inside = self.control.enter();
+            let (disk, root) = (Arc::clone(&self.disk), self.dir.root().to_owned());
+            let reserving = data_dir::reserve::maintain(disk, root, stop_background.clone());
+            tasks.push(spawn::spawn("disk reserve", reserving));
             tasks.push(spawn::spawn("reconcile", following));
             tasks.push(spawn::spawn("heartbeats", beating));
             tasks.push(spawn::spawn("petitions", petitioning));
@@ -298,7 +301,8 @@ impl Startup {
         };
         let notices = Arc::new(NodeNotices::default());
         let page_window_bytes = self.config.broker.page_cache_bytes();
-        let bounds = SharedBounds { page_window_bytes, ..SharedBounds::default() };
+        let open_files_max = Shares::current().sealed_segments;
+        let bounds = SharedBounds { open_files_max, page_window_bytes, ..SharedBounds::default() };
         let reconciler = Arc::new(Reconciler {
             node,
             incarnation: self.incarnation,
@@ -339,8 +343,9 @@ impl Startup {
             replica: Arc::new(ReplicaService { server }),
         };
         let _inside = self.control.enter();
-        let server =
-            rpc::Server::new(membership.pool.clone(), handlers).bulk_on(self.data.handle().clone());
+        let server = rpc::Server::new(membership.pool.clone(), handlers)
+            .bulk_on(self.data.handle().clone())
+            .within_descriptors(Shares::current().rpc);
         vec![spawn::spawn("rpc port", server.serve(listener, stop.clone()))]
     }
 

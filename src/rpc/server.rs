@@ -56,6 +56,8 @@ struct Count {
 /// Who is connected, by number only.
 #[derive(Debug, Default)]
 struct Crowd {
+    /// The port's share of the descriptors, if it has one.
+    share: Option<usize>,
     all: Count,
     by_address: BTreeMap<IpAddr, Count>,
     /// When a stranger was last warned of.
@@ -77,8 +79,14 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
     pub fn bulk_on(self, runtime: runtime::Handle) -> Self {
         let Inner { pool, identity, handlers, .. } = &*self.0;
         let (pool, identity, handlers) = (pool.clone(), Arc::clone(identity), handlers.clone());
-        let crowd = Mutex::default();
+        let crowd = Mutex::new(Crowd { share: self.0.crowd().share, ..Crowd::default() });
         Self(Arc::new(Inner { pool, identity, handlers, bulk: Some(runtime), crowd }))
+    }
+
+    /// Accepts at most this many connections, and half as many that have not identified themselves.
+    pub(crate) fn within_descriptors(self, share: usize) -> Self {
+        self.0.crowd().share = Some(share);
+        self
     }
 
     /// Serves until the shutdown begins; then every connection is closed.
@@ -127,13 +135,14 @@ impl<R, C, P> Seat<R, C, P> {
     fn take(inner: &Arc<Inner<R, C, P>>, address: IpAddr) -> Result<Self, &'static str> {
         let mut crowd = inner.crowd();
         let here = crowd.by_address.get(&address).copied().unwrap_or_default();
-        if crowd.all.open >= RPC_CONNECTIONS_MAX {
+        let share = crowd.share.unwrap_or(RPC_CONNECTIONS_MAX);
+        if crowd.all.open >= share {
             return Err("there are too many connections of nodes");
         }
         if here.open >= RPC_CONNECTIONS_PER_ADDRESS_MAX {
             return Err("there are too many connections from this address");
         }
-        if crowd.all.nameless >= RPC_HANDSHAKES_MAX {
+        if crowd.all.nameless >= RPC_HANDSHAKES_MAX.min(share / 2) {
             return Err("too many connections have not said who they are");
         }
         if here.nameless >= RPC_HANDSHAKES_PER_ADDRESS_MAX {
