@@ -1,5 +1,11 @@
 //! How the rest of the node talks to the metadata group.
 
+mod serve;
+mod start;
+
+pub use start::start;
+
+use super::Error;
 use super::contact::Contact;
 use super::controller::{
     self, Admission, Admitted, Asker, ControlAnswer, ControlCall, Heartbeat, HeartbeatAnswer,
@@ -7,26 +13,19 @@ use super::controller::{
 };
 use super::doubt::Doubts;
 use super::image::Image;
-use super::peers::RaftCall;
 use super::proposer::{self, Proposer};
-use super::publisher::{Publisher, Subscription};
-use super::raft::{self, Peer, Running, Voter};
+use super::publisher::Subscription;
+use super::raft::{self, Running, Voter};
 use super::state::{Command, Refusal, RegisterBroker, Response};
-use super::{Error, MetadataOptions, StartAs, wire};
 use crate::env::clock::Clock;
-use crate::env::spawn;
-use crate::limits::{
-    CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS, METADATA_PROPOSALS_MAX,
-    METADATA_QUORUM_LOOK_MS, REGISTRATION_MS_MAX,
-};
-use crate::rpc::{Caller, ControlHandler, Declined, Disconnected, Payload, RaftHandler};
+use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS, REGISTRATION_MS_MAX};
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, Semaphore, broadcast};
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
 /// The metadata group, as seen from this node. Cheap to clone.
@@ -321,7 +320,7 @@ impl Handle {
 
     /// Whether this node belongs to the group: its log, which is durable, names it as voter or
     /// learner. A joiner becomes one when the controller has reached it; from then on its
-    /// directory must not be begun anew ([`StartAs::Member`]).
+    /// directory must not be begun anew ([`super::StartAs::Member`]).
     #[must_use]
     pub fn is_member(&self) -> bool {
         // The very metrics that `wait_member` waits for: the engine reports several kinds, one
@@ -345,53 +344,6 @@ impl Handle {
         };
         let late = || Error::Timeout(u64::try_from(within.as_millis()).unwrap_or(u64::MAX));
         tokio::time::timeout(within, member).await.map_err(|_| late())?
-    }
-
-    /// A node called; its handshake said who it is and where it is reached.
-    pub(super) fn heard_from(&self, caller: &Caller) {
-        if let Some(node) = caller.node.filter(|node| node.0 >= 0) {
-            self.0.contacts.heard_from(raft::raft_id(node), &caller.rpc);
-        }
-    }
-
-    /// Answers a Raft call of another member. An error means that nothing was done.
-    ///
-    /// # Errors
-    /// Why nothing was done.
-    pub async fn serve_raft(&self, call: RaftCall) -> Result<Payload, Declined> {
-        self.0.raft_service.serve(call).await
-    }
-
-    /// Answers a control call of another node. The payloads of both are the business of
-    /// `metadata::controller`.
-    ///
-    /// # Errors
-    /// Why nothing was done.
-    pub async fn serve_control(&self, call: &Payload) -> Result<Payload, Declined> {
-        let call: ControlCall = wire::unpack(call)?;
-        Ok(wire::pack(&self.0.control_service.answer(call).await))
-    }
-
-    /// Answers the admission call of a process that has no id yet: any member asks the controller
-    /// on its behalf. Nothing else can be asked for in this way.
-    ///
-    /// # Errors
-    /// Why nothing was done.
-    pub async fn serve_admission(&self, call: &Payload) -> Result<Payload, Declined> {
-        let call: ControlCall = wire::unpack(call)?;
-        let ControlCall::Admit(admission) = call else {
-            return Err(Declined("only admission can be asked for without an id".to_owned()));
-        };
-        // Until the first node has let itself in, its id is free: whoever asks comes again later.
-        if self.image().state().nodes().next().is_none() {
-            let nobody = Error::NotController { here: self.0.proposer.node_id, controller: None };
-            return Ok(wire::pack(&ControlAnswer::failed(&nobody)));
-        }
-        let answer = match self.admit(admission).await {
-            Ok(outcome) => ControlAnswer::Admitted(outcome),
-            Err(error) => ControlAnswer::failed(&error),
-        };
-        Ok(wire::pack(&answer))
     }
 
     /// Makes a snapshot now, rather than when the log has grown; returns once it has begun.
@@ -424,209 +376,6 @@ impl Handle {
     }
 }
 
-/// Starts this node's part of the group on the current runtime. In a group of one it returns once
-/// the node is its controller, with everything that was ever acknowledged applied.
-///
-/// # Errors
-/// [`Error::Failed`] when what is on disk can't be read, or belongs to another cluster.
-pub async fn start(options: MetadataOptions) -> Result<Handle, Error> {
-    let failed = |error: String| Error::Failed(error);
-    let publisher = Publisher::new(options.cluster_id);
-    let node = raft::raft_id(options.node_id);
-    let options = Arc::new(options);
-    let opening = {
-        let (options, publisher) = (Arc::clone(&options), Arc::clone(&publisher));
-        tokio::task::spawn_blocking(move || raft::open(&options, publisher))
-    };
-    let member = opening.await.map_err(|error| failed(error.to_string()))?;
-    let running = member.map_err(|error| failed(error.to_string()))?.run(&options).await;
-    let running = running.map_err(failed)?;
-    let raft = running.raft.clone();
-    let founder = options.start_as == StartAs::Founder;
-    if founder && !raft.is_initialized().await.map_err(|error| failed(error.to_string()))? {
-        let members = BTreeMap::from([(node, Peer { rpc: options.rpc.clone() })]);
-        raft.initialize(members).await.map_err(|error| failed(error.to_string()))?;
-    }
-    let handle = Handle::new(&options, running, publisher);
-    follow_controller(&handle.0.proposer);
-    handle.0.voter.start();
-    handle.follow_disconnections(&options);
-    handle.lead_if_alone().await?;
-    Ok(handle)
-}
-
 fn out_of_kind(answer: &ControlAnswer) -> Error {
     Error::Unknown(format!("the controller answered another question: {answer:?}"))
-}
-
-impl Handle {
-    fn new(options: &MetadataOptions, running: Running, publisher: Arc<Publisher>) -> Self {
-        let (cluster_id, node_id) = (options.cluster_id, options.node_id);
-        // As long as it takes a node that does not hear of the controller to count as isolated.
-        let quorum_ms_max = options.controller.session_timeout_ms.saturating_mul(2);
-        let (engine, log) = (running.raft.clone(), running.log());
-        let proposer = Proposer::new(cluster_id, node_id, engine, log, publisher, quorum_ms_max);
-        let proposer = Arc::new(proposer);
-        let control_service = Arc::new(controller::Service::start(
-            Arc::clone(&proposer),
-            Arc::clone(&running.contacts),
-            Arc::clone(&options.clock),
-            Arc::clone(&options.peers),
-            options.controller,
-        ));
-        let asker = Asker {
-            proposer: Arc::clone(&proposer),
-            service: Arc::clone(&control_service),
-            peers: Arc::clone(&options.peers),
-        };
-        Self(Arc::new(Inner {
-            proposer,
-            asker,
-            raft_service: raft::Service::new(Arc::clone(&running.voter), cluster_id),
-            voter: Arc::clone(&running.voter),
-            control_service,
-            contacts: Arc::clone(&running.contacts),
-            calls: Semaphore::new(METADATA_PROPOSALS_MAX),
-            contact: Contact::new(options.controller.session_timeout_ms),
-            doubts: Arc::default(),
-            clock: Arc::clone(&options.clock),
-            running: Mutex::new(Some(running)),
-        }))
-    }
-
-    /// Lost connections are suspicions: of the group's leader, and of a broker.
-    fn follow_disconnections(&self, options: &MetadataOptions) {
-        let Some(mut lost) = options.peers.disconnections() else { return };
-        let voter = Arc::clone(&self.0.voter);
-        let service = Arc::clone(&self.0.control_service);
-        let (doubts, clock) = (Arc::clone(&self.0.doubts), Arc::clone(&self.0.clock));
-        let mut metrics = self.0.proposer.raft.server_metrics();
-        spawn::spawn("metadata suspicions", async move {
-            loop {
-                let event = tokio::select! {
-                    changed = metrics.changed() => match changed {
-                        Ok(()) => continue,
-                        Err(_) => return,
-                    },
-                    event = lost.recv() => event,
-                };
-                match event {
-                    Ok(Disconnected { node, incarnation, .. }) => {
-                        doubts.raise(node, clock.monotonic_ms());
-                        service.suspect(node, incarnation);
-                        voter.suspect(node);
-                    }
-                    // What was missed, sessions and elections find out in time.
-                    Err(broadcast::error::RecvError::Lagged(_)) => {}
-                    Err(broadcast::error::RecvError::Closed) => return,
-                }
-            }
-        });
-    }
-}
-
-impl Handle {
-    /// In a group of one there is nobody to wait for: stand for election at once, and wait until
-    /// the log is applied up to its end.
-    async fn lead_if_alone(&self) -> Result<(), Error> {
-        let failed = |error: String| Error::Failed(error);
-        let raft = &self.0.proposer.raft;
-        let me = raft::raft_id(self.0.proposer.node_id);
-        // Asked of the engine itself: metrics may still be those of before it started.
-        let voters = raft
-            .with_raft_state(|state| {
-                state.membership_state.effective().membership().voter_ids().collect::<Vec<u64>>()
-            })
-            .await
-            .map_err(|error| failed(error.to_string()))?;
-        // A recovering member may be replaying the time when it was alone.
-        if voters != [me] || self.0.voter.is_recovering() {
-            return Ok(());
-        }
-        // Ignored by a leader: one that was leader before the restart goes on as one.
-        raft.trigger().elect().await.map_err(|error| failed(error.to_string()))?;
-        let last = self.0.proposer.log.last().map(|log_id| log_id.index);
-        let timeout = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-        raft.wait(Some(timeout))
-            .metrics(
-                |metrics| {
-                    // An entry of the leader's own term commits all that came before it.
-                    let own_term = |id: &openraft::LogId<u64>| {
-                        id.leader_id.term == metrics.current_term && Some(id.index) >= last
-                    };
-                    metrics.current_leader == Some(me)
-                        && metrics.last_applied.as_ref().is_some_and(own_term)
-                },
-                "leading, and everything applied",
-            )
-            .await
-            .map_err(|error| failed(error.to_string()))?;
-        // One task alone tells the image who the controller is; wait until it has.
-        let mut changes = self.subscribe();
-        let told = async {
-            while self.image().controller() != Some(self.0.proposer.node_id) {
-                if changes.next().await.is_none() {
-                    break;
-                }
-            }
-        };
-        tokio::time::timeout(timeout, told)
-            .await
-            .map_err(|_| Error::Timeout(METADATA_PROPOSAL_TIMEOUT_MS))
-    }
-}
-
-/// Keeps the image's controller up to date until the engine ends.
-fn follow_controller(proposer: &Arc<Proposer>) {
-    let mut metrics = proposer.raft.server_metrics();
-    let proposer = Arc::clone(proposer);
-    spawn::spawn("metadata-controller", async move {
-        loop {
-            metrics.borrow_and_update();
-            proposer.publisher.set_controller(proposer.controller());
-            // A leader that lost its quorum is told by nobody.
-            let look_again = Duration::from_millis(METADATA_QUORUM_LOOK_MS);
-            if let Ok(Err(_)) = tokio::time::timeout(look_again, metrics.changed()).await {
-                return;
-            }
-        }
-    });
-}
-
-impl RaftHandler for Handle {
-    async fn append_entries(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.heard_from(&caller);
-        self.serve_raft(RaftCall::Append(request)).await
-    }
-
-    async fn vote(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.heard_from(&caller);
-        self.serve_raft(RaftCall::Vote(request)).await
-    }
-
-    async fn install_snapshot(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.serve_raft(RaftCall::Snapshot(request)).await
-    }
-}
-
-impl ControlHandler for Handle {
-    async fn control(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.heard_from(&caller);
-        self.serve_control(&request).await
-    }
-
-    async fn admit(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.serve_admission(&request).await
-    }
-
-    fn refuses(&self, node: NodeId) -> Option<String> {
-        let image = self.image();
-        let removed = image.state().node(node).is_some_and(|known| known.removed);
-        removed.then(|| {
-            format!(
-                "node {node} was removed from the cluster; empty its data directory and join again \
-                 to get a new id"
-            )
-        })
-    }
 }

@@ -1,0 +1,94 @@
+//! Responds to the Raft and control calls of other nodes.
+
+use super::Handle;
+use crate::metadata::controller::{ControlAnswer, ControlCall};
+use crate::metadata::{Error, RaftCall, raft, wire};
+use crate::rpc::{Caller, ControlHandler, Declined, Payload, RaftHandler};
+use crate::types::NodeId;
+
+impl Handle {
+    /// A node called; its handshake said who it is and where it is reached.
+    pub(in crate::metadata) fn heard_from(&self, caller: &Caller) {
+        if let Some(node) = caller.node.filter(|node| node.0 >= 0) {
+            self.0.contacts.heard_from(raft::raft_id(node), &caller.rpc);
+        }
+    }
+
+    /// Answers a Raft call of another member. An error means that nothing was done.
+    ///
+    /// # Errors
+    /// Why nothing was done.
+    pub async fn serve_raft(&self, call: RaftCall) -> Result<Payload, Declined> {
+        self.0.raft_service.serve(call).await
+    }
+
+    /// Answers a control call of another node. The payloads of both are the business of
+    /// `metadata::controller`.
+    ///
+    /// # Errors
+    /// Why nothing was done.
+    pub async fn serve_control(&self, call: &Payload) -> Result<Payload, Declined> {
+        let call: ControlCall = wire::unpack(call)?;
+        Ok(wire::pack(&self.0.control_service.answer(call).await))
+    }
+
+    /// Answers the admission call of a process that has no id yet: any member asks the controller
+    /// on its behalf. Nothing else can be asked for in this way.
+    ///
+    /// # Errors
+    /// Why nothing was done.
+    pub async fn serve_admission(&self, call: &Payload) -> Result<Payload, Declined> {
+        let call: ControlCall = wire::unpack(call)?;
+        let ControlCall::Admit(admission) = call else {
+            return Err(Declined("only admission can be asked for without an id".to_owned()));
+        };
+        // Until the first node has let itself in, its id is free: whoever asks comes again later.
+        if self.image().state().nodes().next().is_none() {
+            let nobody = Error::NotController { here: self.0.proposer.node_id, controller: None };
+            return Ok(wire::pack(&ControlAnswer::failed(&nobody)));
+        }
+        let answer = match self.admit(admission).await {
+            Ok(outcome) => ControlAnswer::Admitted(outcome),
+            Err(error) => ControlAnswer::failed(&error),
+        };
+        Ok(wire::pack(&answer))
+    }
+}
+
+impl RaftHandler for Handle {
+    async fn append_entries(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.heard_from(&caller);
+        self.serve_raft(RaftCall::Append(request)).await
+    }
+
+    async fn vote(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.heard_from(&caller);
+        self.serve_raft(RaftCall::Vote(request)).await
+    }
+
+    async fn install_snapshot(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.serve_raft(RaftCall::Snapshot(request)).await
+    }
+}
+
+impl ControlHandler for Handle {
+    async fn control(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.heard_from(&caller);
+        self.serve_control(&request).await
+    }
+
+    async fn admit(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.serve_admission(&request).await
+    }
+
+    fn refuses(&self, node: NodeId) -> Option<String> {
+        let image = self.image();
+        let removed = image.state().node(node).is_some_and(|known| known.removed);
+        removed.then(|| {
+            format!(
+                "node {node} was removed from the cluster; empty its data directory and join again \
+                 to get a new id"
+            )
+        })
+    }
+}

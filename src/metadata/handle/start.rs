@@ -1,0 +1,181 @@
+//! Starts this node's member of the metadata quorum, and its background tasks.
+
+use super::{Handle, Inner};
+use crate::env::spawn;
+use crate::limits::{
+    METADATA_PROPOSAL_TIMEOUT_MS, METADATA_PROPOSALS_MAX, METADATA_QUORUM_LOOK_MS,
+};
+use crate::metadata::contact::Contact;
+use crate::metadata::controller::{self, Asker};
+use crate::metadata::proposer::Proposer;
+use crate::metadata::publisher::Publisher;
+use crate::metadata::raft::{self, Peer, Running};
+use crate::metadata::{Error, MetadataOptions, StartAs};
+use crate::rpc::Disconnected;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, Semaphore, broadcast};
+
+/// Starts this node's part of the group on the current runtime. In a group of one it returns once
+/// the node is its controller, with everything that was ever acknowledged applied.
+///
+/// # Errors
+/// [`Error::Failed`] when what is on disk can't be read, or belongs to another cluster.
+pub async fn start(options: MetadataOptions) -> Result<Handle, Error> {
+    let failed = |error: String| Error::Failed(error);
+    let publisher = Publisher::new(options.cluster_id);
+    let node = raft::raft_id(options.node_id);
+    let options = Arc::new(options);
+    let opening = {
+        let (options, publisher) = (Arc::clone(&options), Arc::clone(&publisher));
+        tokio::task::spawn_blocking(move || raft::open(&options, publisher))
+    };
+    let member = opening.await.map_err(|error| failed(error.to_string()))?;
+    let running = member.map_err(|error| failed(error.to_string()))?.run(&options).await;
+    let running = running.map_err(failed)?;
+    let raft = running.raft.clone();
+    let founder = options.start_as == StartAs::Founder;
+    if founder && !raft.is_initialized().await.map_err(|error| failed(error.to_string()))? {
+        let members = BTreeMap::from([(node, Peer { rpc: options.rpc.clone() })]);
+        raft.initialize(members).await.map_err(|error| failed(error.to_string()))?;
+    }
+    let handle = Handle::new(&options, running, publisher);
+    follow_controller(&handle.0.proposer);
+    handle.0.voter.start();
+    handle.follow_disconnections(&options);
+    handle.lead_if_alone().await?;
+    Ok(handle)
+}
+
+impl Handle {
+    fn new(options: &MetadataOptions, running: Running, publisher: Arc<Publisher>) -> Self {
+        let (cluster_id, node_id) = (options.cluster_id, options.node_id);
+        // As long as it takes a node that does not hear of the controller to count as isolated.
+        let quorum_ms_max = options.controller.session_timeout_ms.saturating_mul(2);
+        let (engine, log) = (running.raft.clone(), running.log());
+        let proposer = Proposer::new(cluster_id, node_id, engine, log, publisher, quorum_ms_max);
+        let proposer = Arc::new(proposer);
+        let control_service = Arc::new(controller::Service::start(
+            Arc::clone(&proposer),
+            Arc::clone(&running.contacts),
+            Arc::clone(&options.clock),
+            Arc::clone(&options.peers),
+            options.controller,
+        ));
+        let asker = Asker {
+            proposer: Arc::clone(&proposer),
+            service: Arc::clone(&control_service),
+            peers: Arc::clone(&options.peers),
+        };
+        Self(Arc::new(Inner {
+            proposer,
+            asker,
+            raft_service: raft::Service::new(Arc::clone(&running.voter), cluster_id),
+            voter: Arc::clone(&running.voter),
+            control_service,
+            contacts: Arc::clone(&running.contacts),
+            calls: Semaphore::new(METADATA_PROPOSALS_MAX),
+            contact: Contact::new(options.controller.session_timeout_ms),
+            doubts: Arc::default(),
+            clock: Arc::clone(&options.clock),
+            running: Mutex::new(Some(running)),
+        }))
+    }
+
+    /// Lost connections are suspicions: of the group's leader, and of a broker.
+    fn follow_disconnections(&self, options: &MetadataOptions) {
+        let Some(mut lost) = options.peers.disconnections() else { return };
+        let voter = Arc::clone(&self.0.voter);
+        let service = Arc::clone(&self.0.control_service);
+        let (doubts, clock) = (Arc::clone(&self.0.doubts), Arc::clone(&self.0.clock));
+        let mut metrics = self.0.proposer.raft.server_metrics();
+        spawn::spawn("metadata suspicions", async move {
+            loop {
+                let event = tokio::select! {
+                    changed = metrics.changed() => match changed {
+                        Ok(()) => continue,
+                        Err(_) => return,
+                    },
+                    event = lost.recv() => event,
+                };
+                match event {
+                    Ok(Disconnected { node, incarnation, .. }) => {
+                        doubts.raise(node, clock.monotonic_ms());
+                        service.suspect(node, incarnation);
+                        voter.suspect(node);
+                    }
+                    // What was missed, sessions and elections find out in time.
+                    Err(broadcast::error::RecvError::Lagged(_)) => {}
+                    Err(broadcast::error::RecvError::Closed) => return,
+                }
+            }
+        });
+    }
+
+    /// In a group of one there is nobody to wait for: stand for election at once, and wait until
+    /// the log is applied up to its end.
+    async fn lead_if_alone(&self) -> Result<(), Error> {
+        let failed = |error: String| Error::Failed(error);
+        let raft = &self.0.proposer.raft;
+        let me = raft::raft_id(self.0.proposer.node_id);
+        // Asked of the engine itself: metrics may still be those of before it started.
+        let voters = raft
+            .with_raft_state(|state| {
+                state.membership_state.effective().membership().voter_ids().collect::<Vec<u64>>()
+            })
+            .await
+            .map_err(|error| failed(error.to_string()))?;
+        // A recovering member may be replaying the time when it was alone.
+        if voters != [me] || self.0.voter.is_recovering() {
+            return Ok(());
+        }
+        // Ignored by a leader: one that was leader before the restart goes on as one.
+        raft.trigger().elect().await.map_err(|error| failed(error.to_string()))?;
+        let last = self.0.proposer.log.last().map(|log_id| log_id.index);
+        let timeout = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+        raft.wait(Some(timeout))
+            .metrics(
+                |metrics| {
+                    // An entry of the leader's own term commits all that came before it.
+                    let own_term = |id: &openraft::LogId<u64>| {
+                        id.leader_id.term == metrics.current_term && Some(id.index) >= last
+                    };
+                    metrics.current_leader == Some(me)
+                        && metrics.last_applied.as_ref().is_some_and(own_term)
+                },
+                "leading, and everything applied",
+            )
+            .await
+            .map_err(|error| failed(error.to_string()))?;
+        // One task alone tells the image who the controller is; wait until it has.
+        let mut changes = self.subscribe();
+        let told = async {
+            while self.image().controller() != Some(self.0.proposer.node_id) {
+                if changes.next().await.is_none() {
+                    break;
+                }
+            }
+        };
+        tokio::time::timeout(timeout, told)
+            .await
+            .map_err(|_| Error::Timeout(METADATA_PROPOSAL_TIMEOUT_MS))
+    }
+}
+
+/// Keeps the image's controller up to date until the engine ends.
+fn follow_controller(proposer: &Arc<Proposer>) {
+    let mut metrics = proposer.raft.server_metrics();
+    let proposer = Arc::clone(proposer);
+    spawn::spawn("metadata-controller", async move {
+        loop {
+            metrics.borrow_and_update();
+            proposer.publisher.set_controller(proposer.controller());
+            // A leader that lost its quorum is told by nobody.
+            let look_again = Duration::from_millis(METADATA_QUORUM_LOOK_MS);
+            if let Ok(Err(_)) = tokio::time::timeout(look_again, metrics.changed()).await {
+                return;
+            }
+        }
+    });
+}
