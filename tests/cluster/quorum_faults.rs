@@ -2,7 +2,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::direct::{self, Direct};
-use crate::common::tools::run;
+use crate::common::shell::run;
 use crate::common::{Node, Place, purlin, scratch};
 use std::collections::BTreeMap;
 use std::io::Write as _;

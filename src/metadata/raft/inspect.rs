@@ -138,11 +138,16 @@ impl Inspection {
         if let Some(applied) = applied
             && applied.index >= self.log.end
             && Some(applied) > self.snapshot.last
-            && (self.log.broken_at.is_some() || self.log.end == 0 || self.has_peers(own))
+            && (!self.log_looks_complete() || self.has_peers(own))
         {
             let end = self.log.end;
             self.faults.push(format!("entry {applied} was applied, but the log ends at {end}"));
         }
+    }
+
+    /// Whether the log ends with an intact entry, exactly at the flush mark.
+    pub(super) fn log_looks_complete(&self) -> bool {
+        self.log.broken_at.is_none() && self.log.last.is_some() && self.log.end == self.flushed
     }
 
     /// Whether the other voters can form a quorum, and so hold everything that was committed.

@@ -215,10 +215,7 @@ fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<Ope
     let open_store = || store::open(state_dir, owner).map_err(Error::foreign(state_dir, owner));
     let mut found = Inspection::of(&**disk, dir, owner)?;
     let lacks_snapshot = found.snapshot.last < found.purged;
-    let may_refuse = !found.faults.is_empty()
-        || found.log.broken_at.is_some()
-        || found.log.end == 0
-        || lacks_snapshot;
+    let may_refuse = !found.faults.is_empty() || !found.log_looks_complete() || lacks_snapshot;
     let (store, stored) = if may_refuse {
         // The copy fails on a full disk; the store is only additional evidence.
         let stored = store::peek(state_dir, owner).unwrap_or(Ok(None));
