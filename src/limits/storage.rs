@@ -1,1 +1,37 @@
 //! Bounds of log recovery, quarantine, scrubbing and repair.
+
+/// Bytes in a node's quarantine. The first bytes of a larger range are kept.
+pub(crate) const QUARANTINE_BYTES_MAX: u64 = 256 * 1024 * 1024;
+
+/// Files in a node's quarantine.
+pub(crate) const QUARANTINE_FILES_MAX: usize = 4096;
+
+/// A batch header that claims more bytes than this is corrupt: no request could have carried it.
+pub(crate) const STORED_BATCH_BYTES_MAX: usize = 2 * super::REQUEST_BYTES_MAX;
+
+/// Offsets that are skipped at most for a corrupt last batch, whose record count is unverified.
+pub(crate) const CORRUPT_BATCH_OFFSETS_MAX: i64 = 1 << 20;
+
+/// Newest rows of an unverified leader epoch checkpoint that are compared with the batches.
+pub(crate) const EPOCH_ROWS_CHECKED_MAX: usize = 16;
+
+/// Newest bytes of a log that recovery writes again, in case an earlier fsync of them failed.
+pub(crate) const RESYNC_BYTES_MAX: u64 = 2 * super::RECOVERY_POINT_BYTES;
+
+/// Record bytes in one response to a repair request, unless one batch is larger.
+pub(crate) const REPAIR_READ_BYTES_MAX: usize = 1024 * 1024;
+
+/// Time between two checks for partitions that need repair, a flush retry or reopening.
+pub(crate) const REPAIR_INTERVAL_MS: u64 = 500;
+
+/// Time between two syncs of `durable-offsets`: how far it can lag after a power loss.
+pub(crate) const DURABLE_OFFSETS_SYNC_MS: u64 = 1_000;
+
+/// Time from a node's start to its first scrub pass, and the shortest pause between passes.
+pub(crate) const SCRUB_PAUSE_MS_MIN: u64 = 15_000;
+
+/// The pause after a scrub pass, as a multiple of the time that the pass took.
+pub(crate) const SCRUB_PAUSE_FACTOR: u32 = 10;
+
+/// What opening a segment counts for against the scrub rate, so that many small logs are paced too.
+pub(crate) const SCRUB_SEGMENT_COST_BYTES: u64 = 64 * 1024;

@@ -5,7 +5,7 @@
 
 use super::config::{Appended, Origin};
 use super::core::Log;
-use super::error::{AppendError, Error};
+use super::error::{AppendError, Error, is_descriptor_shortage};
 use super::files::FileKind;
 use super::page_window::{Access, whole_steps};
 use super::producers;
@@ -272,7 +272,11 @@ impl Log {
         if roll {
             let span = first.header.last_offset().since(self.end);
             let base = if span > SEGMENT_SPAN_MAX { first.header.base_offset } else { self.end };
-            self.roll(base).map_err(|error| self.refused("rolling a segment", error))?;
+            match self.roll(base) {
+                // The next append rolls instead.
+                Err(error) if is_descriptor_shortage(&error) && self.can_overfill(bytes, run) => {}
+                rolled => rolled.map_err(|error| self.refused("rolling a segment", error))?,
+            }
         }
         let written = self.active().write(bytes);
         written.map_err(|error| self.refused("appending", error))?;
@@ -298,8 +302,16 @@ impl Log {
         Ok(())
     }
 
+    /// Whether the active segment's format can hold the run, whatever `segment.bytes` says.
+    fn can_overfill(&self, bytes: &Bytes, run: &[Planned]) -> bool {
+        self.segments.back().zip(run.last()).is_some_and(|(active, last)| {
+            active.size + bytes.len() as u64 <= SEGMENT_SPAN_MAX.unsigned_abs()
+                && last.header.last_offset().since(active.base()) <= SEGMENT_SPAN_MAX
+        })
+    }
+
     fn refused(&mut self, doing: &str, error: io::Error) -> AppendError {
-        if is_full(&error) {
+        if is_full(&error) || is_descriptor_shortage(&error) {
             return AppendError::DiskFull(format!("{doing}: {error}"));
         }
         let why = format!("{doing}: {error}");
@@ -321,6 +333,7 @@ impl Log {
             // The marker is on the log already, so this cannot be refused any more.
             Err(error) => {
                 let why = format!("writing the transaction index: {error}");
+                self.failed_for_shortage = is_descriptor_shortage(&error);
                 self.fail(&why);
                 Err(AppendError::Failed(why))
             }
@@ -329,6 +342,10 @@ impl Log {
 
     /// Seals the segment that is written to, and begins the next at `base`.
     pub(super) fn roll(&mut self, base: Offset) -> io::Result<()> {
+        // Opened first: once the next segment exists, sealing must not fail for lack of a descriptor.
+        if let Some(old) = self.segments.back() {
+            old.files.log_for_writing()?;
+        }
         let next = Segment::create(&self.disk, &self.shared, &self.dir, base, self.clock.now())?;
         self.names_changed = true;
         let old = self.segments.back_mut();

@@ -2,6 +2,8 @@
 
 use super::compact::Replaced;
 use super::config::{ActiveProducer, LogConfig};
+use super::damage::Ledger;
+use super::durable::Key;
 use super::epochs::Epochs;
 use super::error::Error;
 use super::page_window::Readers;
@@ -9,6 +11,7 @@ use super::producers::Producers;
 use super::segment::Segment;
 use super::shared::Shared;
 use super::tail::Tail;
+use super::walk::{End, Extent, Item, Walker};
 use crate::env::clock::Clock;
 use crate::env::disk::{Disk, DiskFile};
 use crate::types::{LeaderEpoch, Offset, TopicId};
@@ -97,7 +100,17 @@ pub struct Log {
     /// While a flush is under way: up to where it may count, which truncation lowers.
     pub(super) flush_limit: Option<Offset>,
     pub(super) failure: Option<String>,
-    pub(super) damaged_from: Option<Offset>,
+    /// Whether `failure` is only a lack of file descriptors, so that the log can be reopened.
+    pub(super) failed_for_shortage: bool,
+    pub(super) damage: Ledger,
+    /// What the file says of `damage`.
+    pub(super) saved_damage: Ledger,
+    /// The log's key in `durable-offsets`.
+    pub(super) key: Option<Key>,
+    /// Checksum of the leader epoch checkpoint on disk.
+    pub(super) epochs_crc: u32,
+    /// The lowest offset from which producer state was rebuilt from the segments.
+    pub(super) replayed_from: Offset,
     /// Before this offset compaction has dropped what was overtaken.
     pub(super) compacted: Offset,
     /// Old segments that compaction has replaced, while their files may still be there.
@@ -235,6 +248,38 @@ impl Log {
         self.segments.get(place + 1).map_or(self.end, Segment::base)
     }
 
+    pub(super) fn extent(&self, place: usize) -> Extent {
+        let next = self.segments.get(place + 1).map(Segment::base);
+        self.segments[place].extent(next.map_or(End::Active(self.end), End::Sealed))
+    }
+
+    /// The first batch or hole of the segment at `place` that ends after `offset`.
+    pub(super) fn item_at(&self, place: usize, offset: Offset) -> Result<Option<Item>, Error> {
+        let segment = &self.segments[place];
+        let seek = || {
+            // An index entry inside a hole must not hide the hole's start.
+            let hole =
+                self.damage.holes.range(..=offset).next_back().filter(|hole| offset < *hole.1);
+            let start = segment.scan_start(hole.map_or(offset, |hole| hole.0.plus(-1)))?;
+            Walker::at(&*segment.files.log()?, self.extent(place), start)?.seek(offset)
+        };
+        seek().map_err(segment.io())
+    }
+
+    /// The leader epochs that have records, each with its first offset.
+    pub(crate) fn epochs_with_records(&self) -> Vec<(LeaderEpoch, Offset)> {
+        self.epochs.between(self.start, self.end)
+    }
+
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.shared
+    }
+
+    /// Whether the log failed only for lack of file descriptors, so that it can be reopened.
+    pub(crate) fn failed_for_shortage(&self) -> bool {
+        self.failed_for_shortage
+    }
+
     pub(super) fn check_failure(&self) -> Result<(), Error> {
         self.failure.as_ref().map_or(Ok(()), |why| Err(Error::Failed(why.clone())))
     }
@@ -245,9 +290,19 @@ impl Log {
         self.failure.get_or_insert_with(|| why.to_owned());
     }
 
+    /// As [`Self::or_fail`], for a step that can be repeated once there are file descriptors again.
+    pub(super) fn or_retry<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
+        if result.as_ref().is_err_and(Error::is_descriptor_shortage) {
+            result
+        } else {
+            self.or_fail(result)
+        }
+    }
+
     /// Marks the log as failed if this is an error.
     pub(super) fn or_fail<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
         if let Err(error) = &result {
+            self.failed_for_shortage |= self.failure.is_none() && error.is_descriptor_shortage();
             self.fail(&error.to_string());
         }
         result

@@ -124,6 +124,25 @@ impl Epochs {
         self.assign(epoch, start);
     }
 
+    /// Records that `epoch` holds `offsets`, as repaired batches show.
+    pub(super) fn learn(&mut self, epoch: LeaderEpoch, offsets: std::ops::Range<Offset>) {
+        let start = offsets.start;
+        if !epoch.is_known()
+            || matches!(self.between(start, offsets.end)[..], [known] if known.0 == epoch && known.1 <= start)
+        {
+            return;
+        }
+        let mut entries = std::mem::take(&mut self.entries);
+        let later = entries.split_off(entries.partition_point(|entry| entry.0 <= epoch));
+        entries.retain(|entry| entry.1 < start);
+        self.entries = entries;
+        self.assign(epoch, start);
+        for (newer, from) in later {
+            self.assign(newer, from.max(offsets.end));
+        }
+        self.changed_from(start);
+    }
+
     /// Where the first epoch that is newer than `newest` begins.
     pub(super) fn first_after(&self, newest: LeaderEpoch) -> Option<Offset> {
         let later = self.entries.partition_point(|entry| entry.0 <= newest);

@@ -1,6 +1,7 @@
 //! What can go wrong in a log, by what the caller does next.
 
 use crate::types::Offset;
+use crate::types::mutant::Planted;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -64,7 +65,18 @@ pub(super) fn is_shortage(error: &io::Error) -> bool {
         .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
+/// Whether a file could not be opened for lack of descriptors. No write or sync fails that way.
+pub(super) fn is_descriptor_shortage(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+        && !Planted::ShortageFailsLog.is_active()
+}
+
 impl Error {
+    pub(crate) fn is_descriptor_shortage(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if is_descriptor_shortage(source))
+    }
+
     /// Whether the system was short of file descriptors or memory, so that nothing is known
     /// against the disk.
     #[must_use]
@@ -148,7 +160,7 @@ pub enum AppendError {
         /// Where the batches begin.
         got: Offset,
     },
-    /// Nothing was written, to keep the disk's reserve. Try again later.
+    /// Nothing was written, to keep the disk's reserve or for lack of file descriptors. Try again later.
     #[error("the disk is full: {0}")]
     DiskFull(String),
     /// A write or sync failed, now or before, and the log takes nothing any more.

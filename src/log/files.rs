@@ -7,6 +7,7 @@ use crate::types::Offset;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -174,6 +175,28 @@ pub fn read_small(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, Error
     let read = file.read_at(&mut bytes, 0).map_err(Error::io(path))?;
     bytes.truncate(read);
     Ok(Some(bytes))
+}
+
+/// Copies bytes to a position of `to`, and returns their count: fewer if `from` is too short.
+pub(super) fn copy_range(
+    from: &dyn DiskFile,
+    bytes: Range<u64>,
+    to: &dyn DiskFile,
+    position: u64,
+) -> io::Result<u64> {
+    let total = bytes.end.saturating_sub(bytes.start);
+    let mut buffer = Vec::new();
+    let mut copied = 0;
+    while copied < total {
+        buffer.resize((total - copied).min(limits::SCAN_BUFFER_BYTES as u64) as usize, 0);
+        let read = from.read_at(&mut buffer, bytes.start + copied)?;
+        if read == 0 {
+            break;
+        }
+        to.write_all_at(&buffer[..read], position + copied)?;
+        copied += read as u64;
+    }
+    Ok(copied)
 }
 
 /// Replaces a whole small file in one durable step: temporary file, sync, rename, directory sync.

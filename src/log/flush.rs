@@ -10,7 +10,7 @@
 //! - A failed sync fails its log for good; with `sync_file_system`, every log that it was for.
 
 use super::core::Log;
-use super::error::Error;
+use super::error::{Error, is_descriptor_shortage};
 use super::sync_costs::SyncCosts;
 use crate::env::disk::{Disk, DiskFile};
 use crate::env::spawn;
@@ -80,6 +80,7 @@ impl Log {
             }
         }
         if let Some(error) = unopened {
+            self.failed_for_shortage = is_descriptor_shortage(&error);
             self.fail(&format!("opening a segment to sync it: {error}"));
             return None;
         }
@@ -105,8 +106,14 @@ impl Log {
     ///
     /// # Errors
     /// [`Error::Failed`] when the sync failed: the log then takes no more writes, for good.
+    /// [`Error::Io`] when there was no file descriptor to sync the directory with: flush again.
     pub fn finish_flush(&mut self, job: FlushJob, result: io::Result<()>) -> Result<Offset, Error> {
         let limit = self.flush_limit.take().unwrap_or(Offset::ZERO);
+        if result.as_ref().is_err_and(is_descriptor_shortage) {
+            // The files were open already, and are synced.
+            self.names_changed = true;
+            return result.map(|()| self.flushed).map_err(Error::io(&self.dir));
+        }
         if let Err(error) = result
             && !Mutant::SyncErrorIgnored.is_active()
         {

@@ -48,6 +48,7 @@ impl Log {
     pub fn start_checkpoint(&mut self) -> Result<Option<CheckpointJob>, Error> {
         self.check_failure()?;
         self.active().write_waiting();
+        self.settle_damage()?;
         self.repair_indexes()?;
         let job = (self.epochs.dirty && !self.writing_epochs).then(|| CheckpointJob {
             disk: Arc::clone(&self.disk),
@@ -70,6 +71,7 @@ impl Log {
     ) -> Result<(), Error> {
         self.writing_epochs = false;
         result.map_err(Error::io(&job.path))?;
+        self.epochs_crc = crc32c::crc32c(job.text.as_bytes());
         self.epochs.saved(job.version);
         Ok(())
     }
@@ -88,6 +90,7 @@ impl Log {
         let path = self.dir.join(epochs::FILE);
         let text = self.epochs.encode();
         files::replace_small(&*self.disk, &path, text.as_bytes()).map_err(Error::io(&path))?;
+        self.epochs_crc = crc32c::crc32c(text.as_bytes());
         self.epochs.saved(self.epochs.version());
         Ok(())
     }
@@ -114,6 +117,8 @@ impl Log {
             self.write_epochs()?;
         }
         self.flush_now()?;
+        self.settle_damage()?;
+        self.record_flushed();
         for segment in &self.segments {
             segment.files.close();
         }

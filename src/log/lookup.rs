@@ -4,8 +4,8 @@ use super::config::TimestampedOffset;
 use super::core::Log;
 use super::error::Error;
 use super::records;
-use super::scan::{Scanner, Step};
 use super::segment::Segment;
+use super::walk::{Item, Walker};
 use crate::protocol::records::BatchHeader;
 use crate::types::{Offset, TimestampMs};
 
@@ -113,24 +113,21 @@ impl Log {
         mut look: impl FnMut(&BatchHeader, &[u8]) -> Result<Option<T>, Error>,
     ) -> Result<Option<T>, Error> {
         let file = segment.files.log().map_err(segment.io())?;
-        let mut scanner = Scanner::new(&*file, start, segment.size);
+        let extent = self.extent(self.segment_at(segment.base()));
+        let mut walker = Walker::at(&*file, extent, start).map_err(segment.io())?;
         loop {
-            match scanner.step().map_err(segment.io())? {
-                Step::Batch { header, .. } if header.base_offset < upto => {
-                    if header.last_offset() < self.start {
-                        continue;
-                    }
-                    let batch = scanner.batch().map_err(segment.io())?;
-                    BatchHeader::parse_checked(batch)
-                        .map_err(|error| segment.corrupt(header.base_offset, error.to_string()))?;
+            match walker.seek(self.start).map_err(segment.io())? {
+                Some(Item::Batch { position, header }) if header.base_offset < upto => {
+                    let batch =
+                        walker.bytes(position, header.total_bytes()).map_err(segment.io())?;
                     if let Some(found) = look(&header, batch)? {
                         return Ok(Some(found));
                     }
                 }
-                Step::Batch { .. } | Step::End => return Ok(None),
-                Step::Bad { error, .. } => {
-                    return Err(segment.corrupt(segment.base(), error.to_string()));
+                Some(Item::Hole(hole)) if hole.offsets.start < upto.min(hole.offsets.end) => {
+                    return Err(segment.corrupt(hole.offsets.start, hole.describe()));
                 }
+                _ => return Ok(None),
             }
         }
     }

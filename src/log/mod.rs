@@ -10,6 +10,7 @@
 //!   the records, and, where the topic asks for it, the append time.
 //! - Indexes and snapshots are hints: whatever they hold, a read gives the right batches or an
 //!   error. Batches are the truth, guarded by their checksums.
+//! - Corruption costs only the batches that it touches, and their offsets are not assigned again.
 //! - A failed sync is final for the log.
 //!
 //! Must never: serve bytes whose checksum is wrong, wait for another node, or touch a file other
@@ -24,6 +25,7 @@ mod config;
 mod core;
 mod damage;
 pub mod dump;
+mod durable;
 mod epochs;
 mod error;
 mod files;
@@ -31,38 +33,53 @@ pub mod flush;
 mod index;
 mod lifecycle;
 mod lookup;
+mod offline;
+mod open;
 mod page_window;
+mod placeholder;
 mod producers;
+mod quarantine;
 mod read;
 mod rebuild;
 mod records;
 mod recover;
+mod recover_epochs;
 mod removed;
+mod repair;
 mod retain;
 mod room;
 mod scan;
+mod scrub;
 mod segment;
 mod segment_files;
 mod shared;
 mod space;
+mod survey;
 mod sync_costs;
 mod tail;
 mod truncate;
 mod txn_index;
 mod validate;
+mod walk;
 
 pub use self::core::{Log, OpenHints, RecoveryReport, Removed};
 pub use ahead::{AheadPlan, Piece};
 pub use config::{
     AbortedTransaction, ActiveProducer, Appended, LogConfig, Origin, TimestampedOffset,
 };
+pub use damage::{Damage, DamageKind};
 pub use error::{AppendError, Error, RecordError};
 pub use files::{read_small, replace_small};
 pub use flush::FlushJob;
 pub use lifecycle::CheckpointJob;
+pub(crate) use offline::inspect;
+pub(crate) use placeholder::is_filler;
+pub use quarantine::{Quarantined, Reason};
 pub use read::ReadPlan;
 pub use removed::remove_dir;
-pub use shared::{Shared, SharedBounds};
+pub(crate) use repair::RepairJob;
+pub use shared::{Integrity, Shared, SharedBounds};
+pub use survey::Redundancy;
 
 #[cfg(test)]
 mod tests;

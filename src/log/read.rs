@@ -8,11 +8,13 @@ use super::error::Error;
 use super::files::FileKind;
 use super::index::PositionEntry;
 use super::page_window::{Access, Readers};
-use super::segment::Segment;
+use super::placeholder::is_placeholder;
 use super::segment_files::SegmentFiles;
 use super::txn_index;
+use super::walk::{Extent, Item, Walker};
 use crate::env::buffers::Buffers;
 use crate::env::disk::DiskFile;
+use crate::limits::storage::STORED_BATCH_BYTES_MAX;
 use crate::protocol::records::BatchHeader;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
@@ -24,7 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug)]
 struct View {
     files: Arc<SegmentFiles>,
-    size: u64,
+    extent: Extent,
     /// An index entry that is not in a file yet.
     hint: Option<PositionEntry>,
 }
@@ -101,13 +103,13 @@ impl Log {
     }
 
     fn views(&self, from: Offset) -> Vec<View> {
-        let view = |segment: &Segment| View {
-            files: Arc::clone(&segment.files),
-            size: segment.size,
-            hint: segment.positions.last_waiting(|entry| entry.offset <= from),
+        let view = |place: usize| View {
+            files: Arc::clone(&self.segments[place].files),
+            extent: self.extent(place),
+            hint: self.segments[place].positions.last_waiting(|entry| entry.offset <= from),
         };
-        let segments = self.segments.iter().skip(self.segment_at(from));
-        segments.filter(|segment| segment.size > 0).take(2).map(view).collect()
+        let has_offsets = |place: &usize| self.segment_end(*place) > self.segments[*place].base();
+        (self.segment_at(from)..self.segments.len()).filter(has_offsets).take(2).map(view).collect()
     }
 
     /// The aborted transactions that overlap `from` (inclusive) to `upto` (exclusive), by first
@@ -220,48 +222,72 @@ impl ReadPlan {
     fn read_view(&self, view: &View, entry: Option<PositionEntry>) -> Result<Option<Bytes>, Error> {
         let path = || view.files.path(FileKind::Log);
         let io = |source| Error::Io { path: path(), source };
-        let file = view.files.log().map_err(io)?;
-        let mut window = Window::new(&*file, view.size);
-        let mut at = entry.map_or(0, |entry| entry.position);
+        let corrupt = |offset, what| Error::Corrupt { offset, path: path(), what };
+        let file = match view.files.log() {
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound
+                    && !view.files.is_leaving.load(Ordering::Acquire) =>
+            {
+                return Err(corrupt(
+                    self.from.max(view.extent.base),
+                    "the file is missing".to_owned(),
+                ));
+            }
+            opened => opened.map_err(io)?,
+        };
+        let mut window = Window::new(&*file, view.extent.size);
+        let mut start = (0, view.extent.base);
         if let Some(entry) = entry {
-            let bytes = window.at_least(at, BatchHeader::SIZE, LOOK_BYTES).map_err(io)?;
-            let header = BatchHeader::parse(bytes);
-            if header.is_ok_and(|header| header.last_offset() != entry.offset) || at >= view.size {
-                view.files.distrust("an offset entry does not fit the log");
-                return self.read_view(view, None);
+            match window.header(entry.position).map_err(io)? {
+                Some(header) if header.last_offset() == entry.offset => {
+                    start = (entry.position, header.base_offset)
+                }
+                _ => view.files.distrust("an offset entry does not fit the log"),
             }
         }
-        let first = loop {
-            if at >= view.size {
-                return Ok(None);
+        if let Some((at, first)) = window.seek_contiguous(start, self.from).map_err(io)?
+            && let Some(bytes) = self.read_batches(view, &*file, at, &first).map_err(io)?
+        {
+            return Ok(Some(bytes));
+        }
+        // A gap from compaction, or corruption: unverified headers must not decide what is skipped.
+        match Walker::resume(&*file, view.extent, start).seek(self.from).map_err(io)? {
+            Some(Item::Batch { position, header }) => {
+                let bytes = self.read_batches(view, &*file, position, &header).map_err(io)?;
+                bytes
+                    .map(Some)
+                    .ok_or_else(|| corrupt(header.base_offset, "two reads differ".to_owned()))
             }
-            let bytes = window.at_least(at, BatchHeader::SIZE, LOOK_BYTES).map_err(io)?;
-            match BatchHeader::parse(bytes) {
-                Ok(header) if header.last_offset() >= self.from => break header,
-                Ok(header) => at += header.total_bytes() as u64,
-                Err(_) if entry.is_some() => {
-                    view.files.distrust("an offset entry does not fit the log");
-                    return self.read_view(view, None);
-                }
-                Err(error) => {
-                    let (offset, what) = (self.from, error.to_string());
-                    return Err(Error::Corrupt { offset, path: path(), what });
-                }
+            Some(Item::Hole(hole)) if !hole.offsets.is_empty() => {
+                Err(corrupt(hole.offsets.start, hole.describe()))
             }
-        };
+            _ => Ok(None),
+        }
+    }
+
+    /// The batches from `first` on, which begins at `at`; `None` if it is corrupt.
+    fn read_batches(
+        &self,
+        view: &View,
+        file: &dyn DiskFile,
+        at: u64,
+        first: &BatchHeader,
+    ) -> io::Result<Option<Bytes>> {
         let need = first.total_bytes();
         if need > self.bytes_max && !self.at_least_one {
             return Ok(Some(Bytes::new()));
         }
         let want = need.max(self.bytes_max);
-        let want = want.min(usize::try_from(view.size - at).unwrap_or(usize::MAX));
+        let want = want.min(usize::try_from(view.extent.size - at).unwrap_or(usize::MAX));
         let mut have = self.buffers.take(want).unwrap_or_else(|| vec![0; want]);
         if have.len() < want {
             have.resize(want, 0);
         }
         // Else what it had before is overwritten, or cut off.
-        let read = file.read_at(&mut have[..want], at).map_err(io)?;
-        let whole = self.whole_batches(&mut have[..read], &first, &path)?;
+        let read = file.read_at(&mut have[..want], at)?;
+        let Some(whole) = self.whole_batches(&mut have[..read], first, view) else {
+            return Ok(None);
+        };
         view.files.passed(at..at + whole as u64, Access::Read, &self.readers);
         Ok(Some(self.buffers.lend(have).slice(..whole)))
     }
@@ -273,24 +299,19 @@ impl ReadPlan {
         later.checked_sub(1).and_then(|index| epochs.get(index)).map(|entry| entry.0)
     }
 
-    /// Bytes of the batches that end before the bound, every checksum checked.
-    fn whole_batches(
-        &self,
-        bytes: &mut [u8],
-        first: &BatchHeader,
-        path: &dyn Fn() -> std::path::PathBuf,
-    ) -> Result<usize, Error> {
-        let mut taken = 0;
-        while let Some(rest) = bytes.get_mut(taken..).filter(|rest| !rest.is_empty()) {
+    /// Bytes of the batches that end before the bound, every checksum checked. `None` if the first
+    /// is corrupt.
+    fn whole_batches(&self, bytes: &mut [u8], first: &BatchHeader, view: &View) -> Option<usize> {
+        let path = || view.files.path(FileKind::Log);
+        let (mut taken, mut next) = (0, first.base_offset);
+        while let Some(rest) = bytes.get_mut(taken..) {
             let header = match BatchHeader::parse_checked(rest) {
-                Ok(header) => header,
-                Err(error) if taken == 0 => {
-                    let (offset, what) = (first.base_offset, error.to_string());
-                    return Err(Error::Corrupt { offset, path: path(), what });
-                }
+                Ok(header) if follows(next, &header, rest, view) => header,
+                _ if taken == 0 => return None,
                 // Cut short by the bound, or damaged: the next read begins here and will tell.
-                Err(_) => break,
+                _ => break,
             };
+            next = header.next_offset();
             if header.last_offset() >= self.upto {
                 break;
             }
@@ -303,7 +324,22 @@ impl ReadPlan {
             }
             taken += header.total_bytes();
         }
-        Ok(taken)
+        Some(taken)
+    }
+}
+
+/// Whether the base offset of the batch at the start of `bytes` is confirmed: by its predecessor,
+/// which ended at `next`, or after a gap by what follows it.
+fn follows(next: Offset, header: &BatchHeader, bytes: &[u8], view: &View) -> bool {
+    if header.base_offset <= next {
+        return header.base_offset == next;
+    }
+    match BatchHeader::parse(&bytes[header.total_bytes()..]) {
+        Ok(successor) => successor.base_offset >= header.next_offset(),
+        Err(_) => {
+            bytes.len() == header.total_bytes()
+                && view.extent.end.offset() == Some(header.next_offset())
+        }
     }
 }
 
@@ -345,9 +381,27 @@ impl<'a> Window<'a> {
         usize::try_from(at - self.at).unwrap_or(usize::MAX).min(self.bytes.len())
     }
 
-    /// The bytes from a position on: at least `need` of them, where the file has them.
-    fn at_least(&mut self, at: u64, need: usize, want: usize) -> io::Result<&[u8]> {
-        self.load(at, need, want)?;
-        Ok(&self.bytes[self.index(at)..])
+    fn header(&mut self, at: u64) -> io::Result<Option<BatchHeader>> {
+        self.load(at, BatchHeader::SIZE, LOOK_BYTES)?;
+        Ok(BatchHeader::parse(&self.bytes[self.index(at)..]).ok())
+    }
+
+    /// The batch that holds `target`, if each header from `start` to it continues the one before.
+    fn seek_contiguous(
+        &mut self,
+        start: (u64, Offset),
+        target: Offset,
+    ) -> io::Result<Option<(u64, BatchHeader)>> {
+        let (mut at, mut next) = start;
+        while let Some(header) = self.header(at)?
+            && header.base_offset == next
+            && header.total_bytes() as u64 <= (self.end - at).min(STORED_BATCH_BYTES_MAX as u64)
+        {
+            if header.last_offset() >= target {
+                return Ok((!is_placeholder(&header)).then_some((at, header)));
+            }
+            (at, next) = (at + header.total_bytes() as u64, header.next_offset());
+        }
+        Ok(None)
     }
 }

@@ -6,7 +6,6 @@ use super::core::Log;
 use super::error::Error;
 use super::files::{self, FileKind, parse_name, path_of};
 use super::producers::{self, Producers};
-use super::scan::{Scanner, Step};
 use super::segment::Segment;
 use super::{records, txn_index};
 use crate::limits;
@@ -62,6 +61,7 @@ impl Log {
             self.disk.remove_file(&path).map_err(Error::io(&path))?;
             self.names_changed = true;
         }
+        self.replayed_from = self.replayed_from.min(from);
         if !self.producers.is_empty() {
             self.fill_windows(from)?;
         }
@@ -87,15 +87,15 @@ impl Log {
             return Ok(());
         };
         let file = segment.files.log().map_err(segment.io())?;
-        let mut scanner = Scanner::new(&*file, start, segment.size);
+        let mut walker = segment.walk(&*file, start)?;
         let mut found: Vec<AbortedTransaction> = Vec::new();
-        while let Step::Batch { header, .. } = scanner.step().map_err(segment.io())? {
+        while let Some((position, header)) = walker.next_batch().map_err(segment.io())? {
             if !header.has_producer() {
                 continue;
             }
             let mut marker = None;
             if header.is_control() {
-                let batch = scanner.batch().map_err(segment.io())?;
+                let batch = walker.bytes(position, header.total_bytes()).map_err(segment.io())?;
                 // One that cannot be read was no marker when it was appended either.
                 marker = records::marker(&header, batch).ok().flatten();
             }
@@ -149,9 +149,11 @@ fn idempotent_before(
     }
     *left = left.saturating_sub(end - start);
     let file = segment.files.log().map_err(segment.io())?;
-    let mut scanner = Scanner::new(&*file, start, end);
+    let mut walker = segment.walk(&*file, start)?;
     let mut headers = Vec::new();
-    while let Step::Batch { header, .. } = scanner.step().map_err(segment.io())? {
+    while let Some((position, header)) = walker.next_batch().map_err(segment.io())?
+        && position < end
+    {
         if header.has_producer() && !header.is_control() {
             headers.push(header);
         }

@@ -22,7 +22,7 @@ impl Log {
         if offset <= self.start {
             return Ok(Vec::new());
         }
-        self.set_start(offset);
+        self.set_start(offset)?;
         let count = self.segments_below_start();
         self.remove_front(count)
     }
@@ -54,18 +54,21 @@ impl Log {
             let rolled = self.roll(self.end);
             let path = self.dir.clone();
             let rolled = rolled.map_err(Error::io(&path));
-            self.or_fail(rolled)?;
+            self.or_retry(rolled)?;
         }
         if let Some(first) = self.segments.get(count) {
-            self.set_start(first.base().max(self.start));
+            self.set_start(first.base().max(self.start))?;
         }
         self.remove_front(count)
     }
 
-    fn set_start(&mut self, start: Offset) {
+    fn set_start(&mut self, start: Offset) -> Result<(), Error> {
+        let recorded = self.raise_durable_start(start);
+        self.or_retry(recorded)?;
         self.start = start;
         self.epochs.truncate_from_start(start);
         self.tail.drop_before(start);
+        Ok(())
     }
 
     /// Segments at the front that end at or before the log start; the last is kept.
@@ -87,7 +90,13 @@ impl Log {
             if segment.size == 0 && place + 1 == self.segments.len() {
                 break;
             }
-            let newest = segment.max()?.timestamp;
+            let mut newest = segment.max()?.timestamp;
+            if self.damage.holes.values().any(|upto| *upto == self.segment_end(place)) {
+                // Its newest records are unreadable, and are about as old as the next ones.
+                let next = self.segments.get(place + 1).map(Segment::first_timestamp);
+                newest =
+                    next.transpose()?.flatten().map_or(TimestampMs::NONE, |next| next.max(newest));
+            }
             // Without timestamps, the time since the segment was made or the log was opened.
             let newest = if newest > TimestampMs::NONE { newest } else { segment.created };
             let old = now.since(newest).0 > self.config.retention_ms;
@@ -116,16 +125,24 @@ impl Log {
         count
     }
 
-    /// Removes segments at the front, and their producer snapshots.
+    /// Removes segments at the front, and their producer snapshots. Without file descriptors, the rest
+    /// is left to the next retention run.
     fn remove_front(&mut self, count: usize) -> Result<Vec<Removed>, Error> {
         let mut removed = Vec::new();
+        match self.remove_front_into(count, &mut removed) {
+            Err(error) if !error.is_descriptor_shortage() => Err(error),
+            _ => Ok(removed),
+        }
+    }
+
+    fn remove_front_into(&mut self, count: usize, removed: &mut Vec<Removed>) -> Result<(), Error> {
         if count > 0 {
             self.settle_replaced()?;
         }
         if count > 0 && self.names_changed {
             // Or a power cut could take what is left with it: names that were never synced.
             let synced = self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir));
-            self.or_fail(synced)?;
+            self.or_retry(synced)?;
         }
         for _ in 0..count {
             let Some(segment) = self.segments.pop_front() else {
@@ -133,15 +150,14 @@ impl Log {
             };
             let gone = remove_segment(&segment);
             self.names_changed = true;
-            removed.push(self.or_fail(gone)?);
+            removed.push(self.or_retry(gone)?);
         }
         if let Some(first) = self.segments.front().map(Segment::base)
             && !removed.is_empty()
         {
             self.remove_snapshots(|offset| offset < first)?;
-            self.settle_damage()?;
         }
-        Ok(removed)
+        self.settle_damage()
     }
 
     /// Builds anew the indexes that were found damaged.

@@ -2,7 +2,7 @@
 
 use crate::env::disk::DiskFile;
 use crate::limits;
-use crate::protocol::records::{BatchError, BatchHeader};
+use crate::protocol::records::BatchHeader;
 use std::io;
 
 /// What lies at the scanner's position.
@@ -12,8 +12,6 @@ pub(super) enum Step {
     End,
     /// A header with room for its batch. The checksum is not checked.
     Batch {
-        /// Where the batch begins.
-        position: u64,
         /// Its header.
         header: BatchHeader,
     },
@@ -21,8 +19,6 @@ pub(super) enum Step {
     Bad {
         /// Where.
         position: u64,
-        /// Why.
-        error: BatchError,
     },
 }
 
@@ -34,14 +30,12 @@ pub(super) struct Scanner<'a> {
     end: u64,
     buffer: Vec<u8>,
     buffer_at: u64,
-    /// The batch that was stepped over last.
-    last: (u64, usize),
 }
 
 impl<'a> Scanner<'a> {
     /// From one position, which must be the start of a batch, to another.
     pub(super) fn new(file: &'a dyn DiskFile, from: u64, end: u64) -> Self {
-        Self { file, next: from, end, buffer: Vec::new(), buffer_at: from, last: (from, 0) }
+        Self { file, next: from, end, buffer: Vec::new(), buffer_at: from }
     }
 
     /// Steps over one batch.
@@ -54,27 +48,15 @@ impl<'a> Scanner<'a> {
         let head = BatchHeader::SIZE.min(usize::try_from(left).unwrap_or(usize::MAX));
         match BatchHeader::parse(self.bytes(position, head)?) {
             Ok(header) if header.total_bytes() as u64 <= left => {
-                self.last = (position, header.total_bytes());
                 self.next = position + header.total_bytes() as u64;
-                Ok(Step::Batch { position, header })
+                Ok(Step::Batch { header })
             }
-            Ok(header) => {
-                let have = usize::try_from(left).unwrap_or(usize::MAX);
-                let error = BatchError::Truncated { need: header.total_bytes(), have };
-                Ok(Step::Bad { position, error })
-            }
-            Err(error) => Ok(Step::Bad { position, error }),
+            _ => Ok(Step::Bad { position }),
         }
     }
 
-    /// All bytes of the batch that was stepped over last.
-    pub(super) fn batch(&mut self) -> io::Result<&[u8]> {
-        let (position, count) = self.last;
-        self.bytes(position, count)
-    }
-
     /// `count` bytes at `position`, or fewer where the file ends.
-    fn bytes(&mut self, position: u64, count: usize) -> io::Result<&[u8]> {
+    pub(super) fn bytes(&mut self, position: u64, count: usize) -> io::Result<&[u8]> {
         let buffered = self.buffer_at + self.buffer.len() as u64;
         if position < self.buffer_at || position + count as u64 > buffered {
             let want = count.max(limits::SCAN_BUFFER_BYTES);

@@ -9,6 +9,7 @@ use super::room::blocks_ahead;
 use super::scan::{Scanner, Step};
 use super::segment_files::SegmentFiles;
 use super::shared::Shared;
+use super::walk::{End, Extent, Walker};
 use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::protocol::records::BatchHeader;
 use crate::types::{Offset, TimestampMs};
@@ -82,7 +83,7 @@ impl Indexed {
 }
 
 impl Segment {
-    fn with_files(files: SegmentFiles, size: u64, created: TimestampMs) -> Self {
+    pub(super) fn with_files(files: SegmentFiles, size: u64, created: TimestampMs) -> Self {
         Self {
             files: Arc::new(files),
             size,
@@ -166,6 +167,15 @@ impl Segment {
         self.files.base
     }
 
+    pub(super) fn extent(&self, end: End) -> Extent {
+        Extent { base: self.base(), size: self.size, end }
+    }
+
+    /// A verified walk over `file`, this segment's log, from zero or a confirmed batch position.
+    pub(super) fn walk<'a>(&self, file: &'a dyn DiskFile, start: u64) -> Result<Walker<'a>, Error> {
+        Walker::at(file, self.extent(End::UNKNOWN), start).map_err(self.io())
+    }
+
     pub(super) fn io(&self) -> impl FnOnce(io::Error) -> Error + use<> {
         let path = self.files.path(FileKind::Log);
         move |source| Error::Io { path, source }
@@ -247,12 +257,12 @@ impl Segment {
         Ok(())
     }
 
-    /// Builds the indexes anew from the batches, whose checksums are left to the reads.
+    /// Builds the indexes anew from the intact batches.
     pub(super) fn rebuild_indexes(&mut self, interval: u64) -> Result<(), Error> {
         let file = self.files.log().map_err(self.io())?;
-        let mut scanner = Scanner::new(&*file, 0, self.size);
+        let mut walker = self.walk(&*file, 0)?;
         let mut found = Indexed::default();
-        while let Step::Batch { position, header } = scanner.step().map_err(self.io())? {
+        while let Some((position, header)) = walker.next_batch().map_err(self.io())? {
             found.add(position, &header, header.max_timestamp, interval);
         }
         self.replace_indexes(found).map_err(self.io())
@@ -276,23 +286,17 @@ impl Segment {
         }
     }
 
-    /// The first batch that ends at `target` or later: where it begins, and its header.
+    /// The first intact batch that ends at `target` or later: where it begins, and its header.
     pub(super) fn locate(&self, target: Offset) -> Result<Option<(u64, BatchHeader)>, Error> {
         let file = self.files.log().map_err(self.io())?;
         let start = self.scan_start(target).map_err(self.io())?;
-        let mut scanner = Scanner::new(&*file, start, self.size);
-        loop {
-            match scanner.step().map_err(self.io())? {
-                Step::End => return Ok(None),
-                Step::Batch { position, header } if header.last_offset() >= target => {
-                    return Ok(Some((position, header)));
-                }
-                Step::Batch { .. } => {}
-                Step::Bad { error, .. } => {
-                    return Err(self.corrupt(target, error.to_string()));
-                }
+        let mut walker = self.walk(&*file, start)?;
+        while let Some((position, header)) = walker.next_batch().map_err(self.io())? {
+            if header.last_offset() >= target {
+                return Ok(Some((position, header)));
             }
         }
+        Ok(None)
     }
 
     pub(super) fn corrupt(&self, offset: Offset, what: String) -> Error {
@@ -340,8 +344,8 @@ impl Segment {
             start = position;
         }
         let file = self.files.log().map_err(self.io())?;
-        let mut scanner = Scanner::new(&*file, start, self.size);
-        while let Step::Batch { header, .. } = scanner.step().map_err(self.io())? {
+        let mut walker = self.walk(&*file, start)?;
+        while let Some((_, header)) = walker.next_batch().map_err(self.io())? {
             if header.last_offset() >= upto {
                 break;
             }

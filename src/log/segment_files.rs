@@ -27,6 +27,8 @@ pub(super) struct SegmentFiles {
     pinned: Mutex<Option<Arc<dyn DiskFile>>>,
     /// Whether the files were removed.
     is_removed: AtomicBool,
+    /// Whether removal has begun, so that a missing file is no fault.
+    pub(super) is_leaving: AtomicBool,
     /// Whether an index entry was found that does not fit the log.
     pub(super) suspect: AtomicBool,
 }
@@ -52,6 +54,7 @@ impl SegmentFiles {
             shared,
             pinned: Mutex::new(None),
             is_removed: AtomicBool::new(false),
+            is_leaving: AtomicBool::new(false),
             suspect: AtomicBool::new(false),
         }
     }
@@ -83,12 +86,17 @@ impl SegmentFiles {
         }
         let piece = Span { file: Arc::downgrade(self), base: self.base, bytes };
         for Span { file, bytes, .. } in self.shared.pages.pass(piece, access, by) {
-            if let Some(file) = file.upgrade().filter(|file| !file.is_removed())
-                && let Ok(log) = file.log()
-            {
-                // The system gives back whole folios, and one may reach over the start.
-                log.release_pages(bytes.start.saturating_sub(FOLIO_BYTES_MAX)..bytes.end);
+            if let Some(file) = file.upgrade().filter(|file| !file.is_removed()) {
+                file.release_pages(bytes);
             }
+        }
+    }
+
+    /// Lets the system drop bytes of the log file from its cache.
+    pub(super) fn release_pages(&self, bytes: Range<u64>) {
+        if let Ok(log) = self.log() {
+            // The system gives back whole folios, and one may reach over the start.
+            log.release_pages(bytes.start.saturating_sub(FOLIO_BYTES_MAX)..bytes.end);
         }
     }
 
@@ -168,7 +176,11 @@ impl SegmentFiles {
         self.shared.open_files.forget(self.id);
         // If it cannot be kept open, its room is freed at once.
         let _ = self.log_for_writing();
-        self.disk.remove_file(&self.path(FileKind::Log))?;
+        self.is_leaving.store(true, Ordering::Release);
+        match self.disk.remove_file(&self.path(FileKind::Log)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
         self.disk.sync_dir(&self.dir)?;
         // Not before: what a power cut can bring back must be whole.
         self.is_removed.store(true, Ordering::Relaxed);

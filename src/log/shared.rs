@@ -1,7 +1,10 @@
 //! What all logs of one data directory share.
 
+use super::durable::DurableOffsets;
+use super::error::Error;
 use super::files::OpenFiles;
 use super::page_window::PageWindow;
+use super::quarantine::{Quarantine, Quarantined};
 use super::removed::RemovedFiles;
 use super::segment_files::SegmentFiles;
 use super::space::Space;
@@ -9,9 +12,11 @@ use super::tail::TailBudget;
 use crate::env::buffers::Buffers;
 use crate::env::disk::Disk;
 use crate::limits;
+use crate::types::version::{Feature, VersionGate};
+use crate::types::{PartitionIndex, TopicId};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Semaphore;
 
 /// The bounds of [`Shared`].
@@ -38,6 +43,30 @@ impl Default for SharedBounds {
     }
 }
 
+/// The quarantine of a data directory, and counts since the node started.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Integrity {
+    /// The files in the quarantine.
+    pub quarantined: Vec<Quarantined>,
+    /// Bytes that the scrub has verified.
+    pub scrubbed_bytes: u64,
+    /// Scrub passes over all logs.
+    pub scrub_passes: u64,
+    /// Holes that were found.
+    pub corrupt_ranges: u64,
+    /// Holes that were repaired from a peer.
+    pub repaired_ranges: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Counts {
+    pub(super) scrubbed_bytes: AtomicU64,
+    scrub_passes: AtomicU64,
+    pub(super) corrupt_ranges: AtomicU64,
+    pub(super) repaired_ranges: AtomicU64,
+}
+
 /// What all logs of one data directory share: open files, what memory keeps of them, the room left.
 #[derive(Debug)]
 pub struct Shared {
@@ -50,6 +79,10 @@ pub struct Shared {
     pub(super) buffers: Arc<Buffers>,
     /// Room for bytes that are read before anybody asks.
     pub(super) ahead_bytes: Arc<Semaphore>,
+    pub(super) durable: DurableOffsets,
+    pub(super) quarantine: Quarantine,
+    pub(super) counts: Counts,
+    gate: OnceLock<VersionGate>,
     segments: AtomicU64,
     flushed_bytes: AtomicU64,
 }
@@ -68,6 +101,10 @@ impl Shared {
             open_files: OpenFiles::new(bounds.open_files_max),
             tails: TailBudget::new(bounds.tail_bytes_max),
             pages: PageWindow::new(bounds.page_window_bytes),
+            durable: DurableOffsets::new(Arc::clone(&disk), data_dir),
+            quarantine: Quarantine::new(Arc::clone(&disk), data_dir),
+            counts: Counts::default(),
+            gate: OnceLock::new(),
             space: Space::new(disk, data_dir, bounds.reserve_bytes),
             removed: RemovedFiles::new(),
             buffers: Buffers::new(limits::READ_BUFFER_BYTES_KEPT_MAX),
@@ -81,6 +118,47 @@ impl Shared {
     #[must_use]
     pub fn flushed_bytes(&self) -> u64 {
         self.flushed_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Lets the logs use what `gate` enables. Without one they stay at the first metadata version.
+    #[must_use]
+    pub fn gated(self: Arc<Self>, gate: VersionGate) -> Arc<Self> {
+        self.gate.get_or_init(|| gate);
+        self
+    }
+
+    pub(crate) fn supports(&self, feature: Feature) -> bool {
+        self.gate.get().is_some_and(|gate| gate.supports(feature))
+    }
+
+    /// The state of the quarantine, the scrub and repairs. Never waits for the disk.
+    #[must_use]
+    pub fn integrity(&self) -> Integrity {
+        Integrity {
+            quarantined: self.quarantine.files(),
+            scrubbed_bytes: self.counts.scrubbed_bytes.load(Ordering::Relaxed),
+            scrub_passes: self.counts.scrub_passes.load(Ordering::Relaxed),
+            corrupt_ranges: self.counts.corrupt_ranges.load(Ordering::Relaxed),
+            repaired_ranges: self.counts.repaired_ranges.load(Ordering::Relaxed),
+        }
+    }
+
+    pub(crate) fn note_scrub_pass(&self) {
+        self.counts.scrub_passes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Brings [`Integrity::quarantined`] up to date with the directory.
+    pub(crate) fn refresh_quarantine(&self) -> Result<(), Error> {
+        self.quarantine.refresh()
+    }
+
+    /// Drops the entries of `durable-offsets` whose partitions are not `assigned`, and syncs it.
+    pub(crate) fn sync_durable_offsets(
+        &self,
+        assigned: impl Fn(TopicId, PartitionIndex) -> bool,
+    ) -> Result<(), Error> {
+        self.durable.retain(|(topic, partition)| assigned(topic, partition))?;
+        self.durable.sync_if_dirty()
     }
 
     pub(super) fn note_flushed(&self, bytes: u64) {

@@ -8,9 +8,9 @@ use super::core::Log;
 use super::error::Error;
 use super::files::{FileKind, path_of};
 use super::retain::remove_segment;
-use super::scan::{Scanner, Step};
 use super::segment::Segment;
 use super::txn_index;
+use super::walk::Item;
 use crate::types::Offset;
 use crate::types::mutant::Mutant;
 use std::io;
@@ -32,12 +32,13 @@ impl Log {
         if offset < self.start {
             return self.reset_to(offset);
         }
-        self.epochs.truncate_from_end(offset);
         if offset >= self.end {
+            self.epochs.truncate_from_end(offset);
             return Ok(());
         }
         self.moves.fetch_add(1, Ordering::AcqRel);
         self.settle_replaced()?;
+        self.epochs.truncate_from_end(offset);
         let cut = self.cut_from(offset);
         self.or_fail(cut)?;
         if self.end < self.start {
@@ -48,34 +49,37 @@ impl Log {
         self.or_fail(settled)
     }
 
-    fn cut_from(&mut self, offset: Offset) -> Result<(), Error> {
-        while self.segments.len() > 1
-            && let Some(last) = self.segments.back()
-            && last.base() >= offset
-        {
-            let end = last.base();
-            remove_segment(last)?;
-            self.segments.pop_back();
-            self.end = end;
-            self.names_changed = true;
-        }
-        let found = self.segments.back().map(|last| last.locate(offset)).transpose()?.flatten();
-        if let Some((position, header)) = found {
-            let end = if header.base_offset > offset {
-                // Compaction leaves gaps, and so does a damaged offset, which no checksum covers. Above
-                // what was compacted the log ends with what is there, or records would be passed over.
-                self.end_before(position)?.max(self.compacted).min(offset)
-            } else {
-                header.base_offset
-            };
-            self.active().cut(position, end)?;
-            self.end = end;
-        } else {
+    /// The size of the segment at `place`, and the log end offset, after truncating to `offset`.
+    pub(super) fn truncation_point(
+        &self,
+        place: usize,
+        offset: Offset,
+    ) -> Result<(u64, Offset), Error> {
+        let segment = &self.segments[place];
+        Ok(match self.item_at(place, offset)? {
+            // Compaction leaves gaps. Above what was compacted the log ends with what is there, or
+            // records would be passed over.
+            Some(Item::Batch { position, header }) if header.base_offset > offset => {
+                (position, end_before(segment, position)?.max(self.compacted).min(offset))
+            }
+            Some(Item::Batch { position, header }) => (position, header.base_offset),
+            Some(Item::Hole(hole)) => (hole.bytes.start, hole.offsets.start),
             // The end lies in a gap that compaction left, or at a segment's end.
-            self.end = self.end.min(offset);
+            None => (segment.size, self.segment_end(place).min(offset)),
+        })
+    }
+
+    fn cut_from(&mut self, offset: Offset) -> Result<(), Error> {
+        let place = self.segment_at(offset.plus(-1));
+        let (position, end) = self.truncation_point(place, offset)?;
+        self.lower_durable(end)?;
+        self.remove_back_to(place + 1)?;
+        if position < self.active().size {
+            self.active().cut(position, end)?;
+        } else {
             self.active().load_for_writing()?;
         }
-        let end = self.end;
+        self.end = end;
         self.tail.truncate(end);
         self.compacted = self.compacted.min(end);
         self.flushed = self.flushed.min(end);
@@ -86,18 +90,6 @@ impl Log {
             self.rebuild_producers(end)?;
         }
         Ok(())
-    }
-
-    /// Where the last batch ends that lies before a position of the last segment.
-    fn end_before(&self, position: u64) -> Result<Offset, Error> {
-        let Some(last) = self.segments.back() else { return Ok(self.start) };
-        let file = last.files.log().map_err(last.io())?;
-        let mut scanner = Scanner::new(&*file, 0, position);
-        let mut end = last.base();
-        while let Step::Batch { header, .. } = scanner.step().map_err(last.io())? {
-            end = header.next_offset();
-        }
-        Ok(end)
     }
 
     fn cut_txn_index(&mut self, end: Offset) -> Result<(), Error> {
@@ -124,10 +116,13 @@ impl Log {
         self.moves.fetch_add(1, Ordering::AcqRel);
         self.settle_replaced()?;
         let reset = self.drop_all(offset).and_then(|()| self.settle_damage());
-        self.or_fail(reset)
+        self.or_fail(reset)?;
+        self.record_flushed();
+        Ok(())
     }
 
     fn drop_all(&mut self, offset: Offset) -> Result<(), Error> {
+        self.change_durable(|_| None)?;
         // First of all, or a crash in between could leave producers whose batches are gone.
         self.remove_snapshots(|_| true)?;
         self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
@@ -155,6 +150,7 @@ impl Log {
             }
             self.segments.push_back(fresh);
         }
+        self.damage.holes.clear();
         self.unsynced_files.clear();
         self.names_changed = true;
         self.start = offset;
@@ -197,4 +193,12 @@ impl Log {
         }
         Ok(())
     }
+}
+
+/// Where the last batch or hole before a position ends.
+fn end_before(segment: &Segment, position: u64) -> Result<Offset, Error> {
+    let file = segment.files.log().map_err(segment.io())?;
+    let mut walker = segment.walk(&*file, 0)?;
+    while walker.cursor().0 < position && walker.step().map_err(segment.io())?.is_some() {}
+    Ok(walker.cursor().1)
 }

@@ -71,7 +71,7 @@ impl Log {
     /// # Errors
     /// Those of the disk, and [`Error::Corrupt`].
     pub fn dirtiness(&self, stable: Offset) -> Result<Option<Dirtiness>, Error> {
-        if !self.config.compact || self.failure.is_some() || self.damaged_from.is_some() {
+        if !self.config.compact || self.failure.is_some() || self.damaged_from().is_some() {
             return Ok(None);
         }
         let count = self.compactable(stable)?;

@@ -14,8 +14,8 @@ use crate::env::disk::{Disk, OpenMode};
 use crate::log::core::Log;
 use crate::log::error::Error;
 use crate::log::files::{FileKind, parse_name, path_of};
-use crate::log::scan::{Scanner, Step};
 use crate::log::segment::Segment;
+use crate::log::walk::{End, Extent, Walker};
 use crate::types::Offset;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -152,7 +152,7 @@ impl Log {
             if replaced.covered.is_empty() { Ok(()) } else { sync() }
         };
         let settled = settle();
-        self.or_fail(settled)?;
+        self.or_retry(settled)?;
         self.forget_replaced()
     }
 
@@ -176,7 +176,7 @@ impl Log {
             if !bases.contains(&base) {
                 continue;
             }
-            let (end, has_markers) = self.end_of(base)?;
+            let (end, has_markers) = self.end_of(base, &bases)?;
             for covered in bases.iter().filter(|other| **other > base && **other < end) {
                 remove(&*self.disk, &path_of(&self.dir, *covered, FileKind::Log))?;
             }
@@ -190,17 +190,18 @@ impl Log {
     }
 
     /// Where the last batch of a segment's file ends, and whether there are control batches.
-    fn end_of(&self, base: Offset) -> Result<(Offset, bool), Error> {
+    fn end_of(&self, base: Offset, bases: &[Offset]) -> Result<(Offset, bool), Error> {
         let path = path_of(&self.dir, base, FileKind::Log);
         let file = self.disk.open(&path, OpenMode::Read).map_err(Error::io(&path))?;
         let length = file.len().map_err(Error::io(&path))?;
-        let mut scanner = Scanner::new(&*file, 0, length);
-        let (mut end, mut has_markers) = (base, false);
-        while let Step::Batch { header, .. } = scanner.step().map_err(Error::io(&path))? {
-            end = header.next_offset();
+        let mut walker = Walker::new(&*file, Extent { base, size: length, end: End::UNKNOWN });
+        let (mut confirmed, mut end, mut has_markers) = (base, base, false);
+        while let Some((_, header)) = walker.next_batch().map_err(Error::io(&path))? {
+            confirmed = std::mem::replace(&mut end, header.next_offset());
             has_markers |= header.is_control();
         }
-        Ok((end, has_markers))
+        // Segments are deleted by this offset, and only the next segment confirms the last batch's.
+        Ok((if bases.contains(&end) { end } else { confirmed }, has_markers))
     }
 
     /// Damages a transaction index on purpose, if there is one or may have to be one: it is then

@@ -9,7 +9,7 @@ use super::{Allowance, CompactTarget, Compacted};
 use crate::limits::{COMPACT_BATCH_BYTES_MAX, COMPACT_PACE_BYTES};
 use crate::log::error::Error;
 use crate::log::files::FileKind;
-use crate::log::scan::{Scanner, Step};
+use crate::log::walk::{End, Extent, Item, Walker};
 use crate::protocol::records::{BatchHeader, RawRecords, unpack_records};
 use crate::types::Offset;
 use std::io;
@@ -207,24 +207,25 @@ fn each_batch(
     let path = || source.files.path(FileKind::Log);
     let io = |error| Error::Io { path: path(), source: error };
     let file = source.files.log().map_err(io)?;
-    let mut scanner = Scanner::new(&*file, 0, source.size);
-    let mut next = source.files.base;
+    let extent =
+        Extent { base: source.files.base, size: source.size, end: End::Sealed(source.end) };
+    let mut walker = Walker::new(&*file, extent);
     loop {
         if plan.is_stale() || source.files.is_removed() {
             return Err(Error::Moved);
         }
-        let damaged = |what: String| Error::Corrupt { offset: next, path: path(), what };
-        let (position, header) = match scanner.step().map_err(io)? {
-            Step::End => return Ok(()),
-            Step::Bad { error, .. } => return Err(damaged(error.to_string())),
-            Step::Batch { position, header } => (position, header),
+        let (position, header) = match walker.step().map_err(io)? {
+            Some(Item::Batch { position, header }) => (position, header),
+            Some(Item::Hole(hole)) if !hole.offsets.is_empty() => {
+                return Err(Error::Corrupt {
+                    offset: hole.offsets.start,
+                    path: path(),
+                    what: hole.describe(),
+                });
+            }
+            _ => return Ok(()),
         };
-        let batch = scanner.batch().map_err(io)?;
-        BatchHeader::parse_checked(batch).map_err(|error| damaged(error.to_string()))?;
-        if header.base_offset < next || header.next_offset() > source.end {
-            return Err(damaged(format!("offset {} does not follow", header.base_offset)));
-        }
-        next = header.next_offset();
+        let batch = walker.bytes(position, header.total_bytes()).map_err(io)?;
         if !look(&header, batch, position)? {
             return Ok(());
         }
@@ -266,6 +267,7 @@ fn put_in_place(
 fn sync_names(target: &impl CompactTarget, plan: &Plan) -> Result<(), Error> {
     let synced = plan.disk.sync_dir(&plan.dir).map_err(Error::io(&plan.dir));
     if let Err(error) = &synced
+        && !error.is_descriptor_shortage()
         && !plan.is_stale()
     {
         // Nothing is known any more of which names would last.

@@ -271,7 +271,7 @@ fn records_are_not_passed_over_when_an_offset_is_damaged() {
 
     damage_offset(&room, 2 * bytes);
     let mut log = room.open();
-    assert!(log.log_end_offset() > Offset(1 << 28), "the last one might follow a gap");
+    assert_eq!(log.log_end_offset(), Offset(4), "the flushed offset contradicts the batch");
     log.truncate_to(Offset(40)).expect("truncate");
     assert_eq!(log.log_end_offset(), Offset(4), "the log ends with what it has");
     append(&mut log, plain(2));
@@ -280,7 +280,9 @@ fn records_are_not_passed_over_when_an_offset_is_damaged() {
 
     damage_offset(&room, bytes);
     let (log, report) = room.open_reporting();
-    assert_eq!(log.log_end_offset(), Offset(2));
-    assert!(report.lost_flushed, "the node has to tell");
-    assert_eq!(bases(&log), [0]);
+    assert_eq!(log.log_end_offset(), Offset(6));
+    assert_eq!(report.damaged_from, Some(Offset(2)), "the node has to tell");
+    let read = log.read(Offset(2), ALL, 10_000, true).expect("plan").execute();
+    assert!(matches!(read, Err(Error::Corrupt { offset: Offset(2), .. })));
+    assert_eq!(read_all(&log, Offset(4)).len(), 1);
 }

@@ -1,0 +1,205 @@
+//! Verifying a segment of an open log, and isolating the holes that are found.
+
+use super::core::Log;
+use super::error::Error;
+use super::files::FileKind;
+use super::placeholder::placeholder;
+use super::quarantine::Reason;
+use super::room::is_room;
+use super::segment::Segment;
+use super::segment_files::SegmentFiles;
+use super::walk::{End, Extent, HEADER_BYTES, Hole, Item, Walker};
+use crate::env::disk::OpenMode;
+use crate::limits::SCAN_BUFFER_BYTES;
+use crate::types::Offset;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// One segment to verify: made under the log's lock, run without it, and given back.
+#[derive(Debug)]
+pub(crate) struct ScrubJob {
+    files: Arc<SegmentFiles>,
+    extent: Extent,
+    moves_before: u64,
+    reported: Option<Offset>,
+    holes: Vec<Hole>,
+    file: FileState,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FileState {
+    Present,
+    /// Deleted or replaced from outside, but still open here.
+    Unlinked,
+    Missing,
+}
+
+impl ScrubJob {
+    /// The base offset of the next segment.
+    pub(crate) fn next(&self) -> Option<Offset> {
+        if let End::Sealed(next) = self.extent.end { Some(next) } else { None }
+    }
+
+    /// Reads the segment. `pace` is told the bytes read; it may wait, or cancel by returning false.
+    pub(crate) fn run(&mut self, pace: &mut dyn FnMut(u64) -> bool) -> Result<(), Error> {
+        let path = self.files.path(FileKind::Log);
+        let file = match self.files.log() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let Extent { base, end, .. } = self.extent;
+                let offsets = base..end.offset().unwrap_or(base);
+                self.holes.push(Hole { bytes: 0..0, offsets, has_placeholder: false });
+                self.file = FileState::Missing;
+                return Ok(());
+            }
+            opened => opened.map_err(Error::io(&path))?,
+        };
+        if !file.has_name().map_err(Error::io(&path))? {
+            self.file = FileState::Unlinked;
+        }
+        let mut walker = Walker::new(&*file, self.extent);
+        let mut paced = 0;
+        while let Some(item) = walker.step().map_err(Error::io(&path))? {
+            if let Item::Hole(hole) = item {
+                self.holes.push(hole);
+            }
+            let (position, _) = walker.cursor();
+            if position - paced >= SCAN_BUFFER_BYTES as u64 || position == self.extent.size {
+                if self.next().is_some() {
+                    // The next pass should test the device, and readers need the cache.
+                    self.files.release_pages(paced..position);
+                }
+                if !pace(position - std::mem::replace(&mut paced, position)) {
+                    return Err(Error::CalledOff);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Log {
+    /// Prepares to verify the segment that holds `offset`.
+    pub(crate) fn start_scrub(&self, offset: Offset) -> ScrubJob {
+        let place = self.segment_at(offset.max(self.start));
+        ScrubJob {
+            files: Arc::clone(&self.segments[place].files),
+            extent: self.extent(place),
+            moves_before: self.moves.load(Ordering::Acquire),
+            reported: self.damage.reported.filter(|from| self.segment_at(*from) == place),
+            holes: Vec::new(),
+            file: FileState::Present,
+        }
+    }
+
+    /// Isolates the holes that a completed job found. They replace all that was known of its segment.
+    ///
+    /// # Errors
+    /// [`Error::Moved`] if the segment changed in the meantime, and those of the disk.
+    pub(crate) fn finish_scrub(&mut self, job: &ScrubJob) -> Result<(), Error> {
+        let place = self.unchanged_place(&job.files, job.moves_before)?;
+        self.shared.counts.scrubbed_bytes.fetch_add(job.extent.size, Ordering::Relaxed);
+        match job.file {
+            FileState::Present => {}
+            FileState::Unlinked => self.restore_unlinked(place)?,
+            FileState::Missing => {
+                let segment = &mut self.segments[place];
+                let path = segment.files.path(FileKind::Log);
+                self.disk.open(&path, OpenMode::CreateNew).map_err(Error::io(&path))?;
+                (segment.size, segment.length) = (0, 0);
+                self.names_changed = true;
+            }
+        }
+        let base = job.extent.base;
+        for hole in &job.holes {
+            if !hole.offsets.is_empty() {
+                self.isolate(base, hole, Reason::Corrupt)?;
+            } else if job.next().is_some() {
+                self.trim_hole(base, hole)?;
+            }
+        }
+        let scrubbed = base..job.extent.end.offset().unwrap_or(base);
+        self.damage.holes.retain(|from, _| {
+            !scrubbed.contains(from) || job.holes.iter().any(|hole| hole.offsets.start == *from)
+        });
+        self.damage.reported.take_if(|from| Some(*from) == job.reported);
+        self.settle_damage()
+    }
+
+    /// The place of a segment that was read without the lock, if it is still as it was.
+    pub(super) fn unchanged_place(
+        &self,
+        files: &Arc<SegmentFiles>,
+        moves_before: u64,
+    ) -> Result<usize, Error> {
+        self.check_failure()?;
+        let place = self.segment_at(files.base);
+        let is_unchanged = self.moves.load(Ordering::Acquire) == moves_before
+            && Arc::ptr_eq(&self.segments[place].files, files);
+        if is_unchanged { Ok(place) } else { Err(Error::Moved) }
+    }
+
+    /// Records a hole of the segment at `base`, quarantines its bytes, and then writes its placeholder.
+    pub(super) fn isolate(
+        &mut self,
+        base: Offset,
+        hole: &Hole,
+        reason: Reason,
+    ) -> Result<(), Error> {
+        let (from, upto) = (hole.offsets.start, hole.offsets.end);
+        let is_new = self.damage.holes.insert(from, upto).is_none();
+        if hole.has_placeholder {
+            return Ok(());
+        }
+        self.shared.counts.corrupt_ranges.fetch_add(u64::from(is_new), Ordering::Relaxed);
+        tracing::error!(dir = %self.dir.display(), %from, %upto, ?reason, "found an unreadable range");
+        self.save_damage()?;
+        let (mut place, mut bytes) = (self.segment_at(base), hole.bytes.clone());
+        self.quarantine(from..upto, reason, &[(&self.segments[place].files, bytes.clone())])?;
+        self.moves.fetch_add(1, Ordering::AcqRel);
+        if bytes.is_empty() && from > base {
+            // Whole segments may be missing, whose batches would not fit into this one.
+            self.settle_replaced()?;
+            (place, bytes) = (place + 1, 0..0);
+            self.insert_segment(place, from)?;
+        }
+        // Only a hole at the end of the file can be shorter than a header.
+        bytes.end = bytes.end.max(bytes.start + HEADER_BYTES);
+        let segment = &mut self.segments[place];
+        let file = segment.files.log_for_writing().map_err(segment.io())?;
+        let header = placeholder(from..upto, bytes.end - bytes.start);
+        file.write_all_at(&header, bytes.start).map_err(segment.io())?;
+        if file.len().map_err(segment.io())? < bytes.end {
+            file.set_len(bytes.end).map_err(segment.io())?;
+        }
+        segment.size = segment.size.max(bytes.end);
+        segment.length = segment.length.max(segment.size);
+        // Left to the next flush: a sync here could consume an error that a running flush must see.
+        segment.dirty = true;
+        Ok(())
+    }
+
+    /// Removes bytes that follow the last batch of a complete segment.
+    pub(super) fn trim_hole(&mut self, base: Offset, hole: &Hole) -> Result<(), Error> {
+        let place = self.segment_at(base);
+        let segment = &self.segments[place];
+        let file = segment.files.log().map_err(segment.io())?;
+        if !is_room(&*file, hole.bytes.start, hole.bytes.end).map_err(segment.io())? {
+            self.quarantine(
+                hole.offsets.clone(),
+                Reason::Torn,
+                &[(&segment.files, hole.bytes.clone())],
+            )?;
+        }
+        let segment = &mut self.segments[place];
+        segment.size = hole.bytes.start;
+        segment.trim().map_err(segment.io())
+    }
+
+    pub(super) fn insert_segment(&mut self, place: usize, base: Offset) -> Result<(), Error> {
+        let segment = Segment::create(&self.disk, &self.shared, &self.dir, base, self.clock.now());
+        self.segments.insert(place, segment.map_err(Error::io(&self.dir))?);
+        self.names_changed = true;
+        Ok(())
+    }
+}

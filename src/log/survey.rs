@@ -1,0 +1,238 @@
+//! The read-only half of recovery: finds the holes of a log, and decides what becomes of each.
+//!
+//! A power loss leaves unsynced sectors as zeros or beyond the end of the file, in any order. It
+//! never touches bytes below the flushed offset, and it does not flip bits.
+
+use super::core::OpenHints;
+use super::damage::{Damage, DamageKind};
+use super::durable::Durable;
+use super::walk::{End, Extent, Hole, Item, MAGIC_AT, Walker};
+use crate::env::disk::DiskFile;
+use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
+use crate::protocol::records::{BatchHeader, Compression};
+use crate::types::Offset;
+use crate::types::mutant::Planted;
+use std::io;
+
+const SECTOR_BYTES: u64 = 512;
+
+/// Whether other copies of a log exist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum Redundancy {
+    /// Nothing is known about the log's owner. Recovery leaves no hole above the flushed offset.
+    #[default]
+    Unknown,
+    /// A partition's only replica. Recovery keeps every intact batch that may have been acknowledged.
+    Sole,
+    /// A replica with peers, which hold every acknowledged record that it truncates.
+    Replicated,
+}
+
+/// What is known from outside the segments.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Evidence {
+    /// Everything below was durable.
+    pub(super) flushed: Option<Offset>,
+    /// Whether `flushed` was recorded with every flush, rather than by a periodic checkpoint.
+    is_current: bool,
+    redundancy: Redundancy,
+    is_compacted: bool,
+}
+
+impl Evidence {
+    pub(super) fn new(
+        hints: &OpenHints,
+        durable: Option<Durable>,
+        redundancy: Redundancy,
+        is_compacted: bool,
+    ) -> Self {
+        let flushed = durable.map(|durable| durable.flushed).or(hints.flushed_checkpoint);
+        Self { flushed, is_current: durable.is_some(), redundancy, is_compacted }
+    }
+
+    /// How a segment ends, given the base offset of the next one.
+    pub(super) fn end(&self, next: Option<Offset>) -> End {
+        let dense = !self.is_compacted && self.redundancy != Redundancy::Unknown;
+        next.map_or(End::Unknown { flushed: self.flushed, dense }, End::Sealed)
+    }
+}
+
+/// A hole of the segment that begins at `base`.
+#[derive(Debug, Clone)]
+pub(super) struct Finding {
+    pub(super) base: Offset,
+    pub(super) hole: Hole,
+    shape: Shape,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Shape {
+    /// An interrupted write explains it.
+    Torn,
+    /// A batch that was written completely, and spanned about so many offsets.
+    Altered(i64),
+    /// Nothing like a batch.
+    Garbage,
+}
+
+/// What recovery does about one hole.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    /// Bytes after the last batch of a complete segment: remove them.
+    Trim,
+    /// Durable records are corrupt: keep their place until they are repaired.
+    Isolate,
+    /// They may never have been durable, and there is no peer to ask: let readers skip them.
+    Skip(DamageKind),
+    /// End the log here.
+    Truncate,
+}
+
+/// The outcome of a survey.
+#[derive(Debug)]
+pub(super) struct Plan {
+    /// In log order. Nothing follows [`Action::Truncate`].
+    pub(super) actions: Vec<(Finding, Action)>,
+    pub(super) end: Offset,
+    /// Offsets from `end` on that the log once had.
+    pub(super) missing: Option<Damage>,
+}
+
+/// Gathers holes, segment by segment.
+#[derive(Debug)]
+pub(super) struct Survey {
+    findings: Vec<Finding>,
+    /// The offset after the last intact batch.
+    intact_end: Offset,
+    last_base: Offset,
+    pub(super) intact_bytes: u64,
+}
+
+impl Survey {
+    pub(super) fn starting_at(base: Offset) -> Self {
+        Self { findings: Vec::new(), intact_end: base, last_base: base, intact_bytes: 0 }
+    }
+
+    /// Whether earlier segments reach beyond `base`, which makes the segment there a leftover.
+    pub(super) fn covers(&self, base: Offset) -> bool {
+        base < self.intact_end
+    }
+
+    /// Reads the next segment, and shows each item to `observe`.
+    pub(super) fn read(
+        &mut self,
+        file: &dyn DiskFile,
+        extent: Extent,
+        mut observe: impl FnMut(&Item),
+    ) -> io::Result<()> {
+        self.last_base = extent.base;
+        let mut walker = Walker::new(file, extent);
+        while let Some(item) = walker.step()? {
+            observe(&item);
+            match item {
+                Item::Batch { header, .. } => {
+                    self.intact_end = header.next_offset();
+                    self.intact_bytes += header.total_bytes() as u64;
+                }
+                Item::Hole(hole) => {
+                    let shape = shape_of(&mut walker, &hole, extent.size)?;
+                    self.findings.push(Finding { base: extent.base, hole, shape });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn decide(self, evidence: &Evidence) -> Plan {
+        let flushed = evidence.flushed.unwrap_or(Offset::ZERO);
+        let mut actions = Vec::new();
+        let mut end = self.intact_end.max(self.last_base);
+        let mut reached = self.intact_end.max(flushed);
+        let mut is_corrupt = false;
+        for finding in &self.findings {
+            let action = self.action(finding, evidence);
+            actions.push((finding.clone(), action));
+            if action == Action::Truncate {
+                end = finding.hole.offsets.start;
+                is_corrupt = finding.shape != Shape::Torn;
+                if let Shape::Altered(count) = finding.shape
+                    && reached <= end
+                {
+                    reached = end.plus(count);
+                }
+                break;
+            }
+        }
+        let kind =
+            if is_corrupt || end < flushed { DamageKind::Corrupt } else { DamageKind::Suspect };
+        let missing = (end < reached).then_some(Damage { from: end, upto: reached, kind });
+        Plan { actions, end, missing }
+    }
+
+    fn action(&self, finding: &Finding, evidence: &Evidence) -> Action {
+        let offsets = &finding.hole.offsets;
+        if offsets.is_empty() && finding.base < self.last_base {
+            Action::Trim
+        } else if offsets.start >= self.intact_end || Planted::RecoveryDropsTail.is_active() {
+            Action::Truncate
+        } else if evidence.flushed.is_some_and(|flushed| offsets.start < flushed) {
+            Action::Isolate
+        } else if evidence.redundancy != Redundancy::Sole {
+            Action::Truncate
+        } else if finding.shape != Shape::Torn {
+            Action::Skip(DamageKind::Corrupt)
+        } else if evidence.is_current {
+            // Unacknowledged. Keeping later batches would break their producers' order.
+            Action::Truncate
+        } else {
+            Action::Skip(DamageKind::Suspect)
+        }
+    }
+}
+
+/// Classifies a hole by the first batch in it.
+fn shape_of(walker: &mut Walker<'_>, hole: &Hole, file_size: u64) -> io::Result<Shape> {
+    if hole.has_placeholder {
+        return Ok(Shape::Altered(hole.offsets.end.since(hole.offsets.start)));
+    }
+    let start = hole.bytes.start;
+    let raw = walker.bytes(start, BatchHeader::SIZE)?.first_chunk::<{ BatchHeader::SIZE }>();
+    let Some(mut raw) = raw.copied() else { return Ok(Shape::Torn) };
+    let magic = std::mem::replace(&mut raw[MAGIC_AT], 2);
+    let header = BatchHeader::parse(&raw).ok();
+    let claimed_end = header.as_ref().map_or(hole.bytes.end, |h| start + h.total_bytes() as u64);
+    if claimed_end > file_size && hole.bytes.end == file_size {
+        return Ok(Shape::Torn);
+    }
+    let end = claimed_end.min(hole.bytes.end);
+    let has_offset = raw.starts_with(&hole.offsets.start.0.to_be_bytes());
+    // Uncompressed records normally end in one zero, their header count.
+    let is_plain = header.as_ref().is_some_and(|h| h.compression() == Ok(Compression::None));
+    let ending = 1 + u64::from(is_plain);
+    let mut is_zero = |from: u64, upto: u64| {
+        walker.bytes(from, (upto - from) as usize).map(|bytes| bytes.iter().all(|byte| *byte == 0))
+    };
+    if is_zero(end - ending, end)?
+        || is_zero(start + 8, start + BatchHeader::CRC_COVERS_FROM as u64)?
+    {
+        return Ok(Shape::Torn);
+    }
+    let mut at = start;
+    while at < end - ending {
+        let upto = (at + 1).next_multiple_of(SECTOR_BYTES).min(end);
+        // The leading bytes of a correct base offset are zeros too.
+        if !(has_offset && upto <= start + 8) && is_zero(at, upto)? {
+            return Ok(Shape::Torn);
+        }
+        at = upto;
+    }
+    let Some(header) = header else { return Ok(Shape::Garbage) };
+    let counts = [i64::from(header.last_offset_delta) + 1, i64::from(header.record_count)];
+    let signs = [has_offset, magic == 2, counts[0] == counts[1]];
+    if signs.into_iter().filter(|sign| *sign).count() < 2 {
+        return Ok(Shape::Garbage);
+    }
+    let plausible = counts.into_iter().filter(|count| *count <= CORRUPT_BATCH_OFFSETS_MAX);
+    Ok(Shape::Altered(plausible.fold(1, i64::max)))
+}

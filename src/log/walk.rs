@@ -1,0 +1,270 @@
+//! A verified walk over a segment that resynchronises after corruption.
+//!
+//! A batch is intact if its checksum is right and its base offset, which the checksum omits, agrees
+//! with its neighbours. Everything between two intact batches is a [`Hole`].
+
+use super::placeholder::is_placeholder;
+use super::scan::Scanner;
+use crate::env::disk::DiskFile;
+use crate::limits::SCAN_BUFFER_BYTES;
+use crate::limits::storage::STORED_BATCH_BYTES_MAX;
+use crate::protocol::records::BatchHeader;
+use crate::types::Offset;
+use std::io;
+use std::ops::Range;
+
+pub(super) const HEADER_BYTES: u64 = BatchHeader::SIZE as u64;
+/// Position of the format version in a batch header.
+pub(super) const MAGIC_AT: usize = 16;
+
+/// What is known about the offset at which a segment ends.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum End {
+    /// The next segment begins here, so the last batch ends here.
+    Sealed(Offset),
+    /// The open log ends here.
+    Active(Offset),
+    /// Recovery has yet to find out.
+    Unknown {
+        /// An offset at which a batch ended when the log was flushed.
+        flushed: Option<Offset>,
+        /// Whether the log is known to have no gaps from compaction.
+        dense: bool,
+    },
+}
+
+impl End {
+    pub(super) const UNKNOWN: Self = Self::Unknown { flushed: None, dense: false };
+
+    pub(super) fn offset(self) -> Option<Offset> {
+        match self {
+            Self::Sealed(end) | Self::Active(end) => Some(end),
+            Self::Unknown { .. } => None,
+        }
+    }
+}
+
+/// The bounds of one segment.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Extent {
+    pub(super) base: Offset,
+    pub(super) size: u64,
+    pub(super) end: End,
+}
+
+impl Extent {
+    /// No batch of the segment ends above this: indexes hold 31-bit relative offsets.
+    fn reach(&self) -> Offset {
+        Offset(self.base.0.saturating_add(1 << 31))
+    }
+}
+
+/// Bytes that are no intact batch, and the offsets that they may have held.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Hole {
+    /// Empty where the file is too short, or the next segment is missing.
+    pub(super) bytes: Range<u64>,
+    /// Empty for bytes after the last batch, unless the segment is known to reach further.
+    pub(super) offsets: Range<Offset>,
+    pub(super) has_placeholder: bool,
+}
+
+impl Hole {
+    /// For a reader's error message.
+    pub(super) fn describe(&self) -> String {
+        format!("records are corrupt or missing; the next readable offset is {}", self.offsets.end)
+    }
+}
+
+#[derive(Debug)]
+pub(super) enum Item {
+    Batch { position: u64, header: BatchHeader },
+    Hole(Hole),
+}
+
+pub(super) struct Walker<'a> {
+    source: Scanner<'a>,
+    extent: Extent,
+    position: u64,
+    /// The offset after the last item.
+    next: Offset,
+}
+
+impl<'a> Walker<'a> {
+    pub(super) fn new(file: &'a dyn DiskFile, extent: Extent) -> Self {
+        Self::resume(file, extent, (0, extent.base))
+    }
+
+    /// Continues from an earlier walk's [`Self::cursor`].
+    pub(super) fn resume(file: &'a dyn DiskFile, extent: Extent, cursor: (u64, Offset)) -> Self {
+        let (position, next) = cursor;
+        Self { source: Scanner::new(file, position, extent.size), extent, position, next }
+    }
+
+    /// Starts at zero, or at a batch whose offset an index entry has confirmed.
+    pub(super) fn at(file: &'a dyn DiskFile, extent: Extent, position: u64) -> io::Result<Self> {
+        let mut walker = Self::new(file, extent);
+        if position > 0
+            && let Some(header) = walker.header(position)?
+        {
+            (walker.position, walker.next) = (position, header.base_offset);
+        }
+        Ok(walker)
+    }
+
+    /// The position and the offset after the last item.
+    pub(super) fn cursor(&self) -> (u64, Offset) {
+        (self.position, self.next)
+    }
+
+    pub(super) fn step(&mut self) -> io::Result<Option<Item>> {
+        let (position, from) = self.cursor();
+        let mut has_placeholder = false;
+        if position >= self.extent.size {
+            match self.extent.end {
+                End::Sealed(end) if from < end && end <= self.extent.reach() => self.next = end,
+                _ => return Ok(None),
+            }
+        } else if let Some(header) = self.verified(position)? {
+            self.position += header.total_bytes() as u64;
+            self.next = header.next_offset();
+            has_placeholder = is_placeholder(&header);
+            if !has_placeholder {
+                return Ok(Some(Item::Batch { position, header }));
+            }
+        } else {
+            let end = self.extent.end.offset().unwrap_or(from).min(self.extent.reach()).max(from);
+            (self.position, self.next) = self.resynchronise()?.unwrap_or((self.extent.size, end));
+        }
+        let (bytes, offsets) = (position..self.position, from..self.next);
+        Ok(Some(Item::Hole(Hole { bytes, offsets, has_placeholder })))
+    }
+
+    /// The next intact batch and its position.
+    pub(super) fn next_batch(&mut self) -> io::Result<Option<(u64, BatchHeader)>> {
+        while let Some(item) = self.step()? {
+            if let Item::Batch { position, header } = item {
+                return Ok(Some((position, header)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first item that ends after `target`.
+    pub(super) fn seek(&mut self, target: Offset) -> io::Result<Option<Item>> {
+        while let Some(item) = self.step()? {
+            if self.next > target {
+                return Ok(Some(item));
+            }
+        }
+        Ok(None)
+    }
+
+    /// `count` bytes, or fewer where the segment ends.
+    pub(super) fn bytes(&mut self, position: u64, count: usize) -> io::Result<&[u8]> {
+        match self.extent.size.saturating_sub(position).min(count as u64) {
+            0 => Ok(&[]),
+            count => self.source.bytes(position, count as usize),
+        }
+    }
+
+    fn header(&mut self, position: u64) -> io::Result<Option<BatchHeader>> {
+        Ok(BatchHeader::parse(self.bytes(position, BatchHeader::SIZE)?).ok())
+    }
+
+    /// The header of the intact batch or placeholder at a position.
+    fn verified(&mut self, position: u64) -> io::Result<Option<BatchHeader>> {
+        let Some(header) = self.header(position)? else { return Ok(None) };
+        let bytes = header.total_bytes();
+        let after = position + bytes as u64;
+        let in_bounds = after <= self.extent.size
+            && header.base_offset >= self.next
+            && header.last_offset_delta >= 0
+            && header.next_offset() <= self.extent.reach();
+        let is_intact = in_bounds
+            && (is_placeholder(&header)
+                || (bytes <= STORED_BATCH_BYTES_MAX
+                    && BatchHeader::parse_checked(self.bytes(position, bytes)?).is_ok()
+                    && (header.base_offset == self.next || self.may_jump(&header, position)?)));
+        Ok(is_intact.then_some(header))
+    }
+
+    /// Whether a jump in offsets before this batch is real, rather than a corrupt base offset.
+    fn may_jump(&mut self, header: &BatchHeader, position: u64) -> io::Result<bool> {
+        let end = header.next_offset();
+        if self.extent.end.offset().is_some_and(|bound| end > bound) {
+            return Ok(false);
+        }
+        let end_without_jump = self.next.plus(end.since(header.base_offset));
+        if let Some(successor) = self.header(position + header.total_bytes() as u64)? {
+            return Ok(!(end_without_jump..end).contains(&successor.base_offset));
+        }
+        let follows_hole = position > self.position;
+        Ok(match self.extent.end {
+            End::Unknown { flushed, dense } if !follows_hole && flushed != Some(end) => {
+                !dense && (flushed != Some(end_without_jump) || flushed == Some(header.base_offset))
+            }
+            _ => true,
+        })
+    }
+
+    /// Position and base offset of the first intact batch after a bad one.
+    ///
+    /// A record's value may itself contain a batch. So if the bad batch still has its header, a
+    /// candidate inside it counts only if the checksum proves that its length field was wrong.
+    fn resynchronise(&mut self) -> io::Result<Option<(u64, Offset)>> {
+        let bad = self.header(self.position)?.filter(|header| header.base_offset == self.next);
+        let bad_end = self.position + bad.as_ref().map_or(0, |header| header.total_bytes() as u64);
+        let (mut crc, mut crc_upto) = (0, self.position + BatchHeader::CRC_COVERS_FROM as u64);
+        let mut at = self.position + HEADER_BYTES;
+        while let Some(candidate) = self.next_magic(at)? {
+            at = candidate + 1;
+            let Some(header) = self.verified(candidate)? else { continue };
+            if header.base_offset == self.next {
+                continue;
+            }
+            let is_real = match &bad {
+                Some(bad) if candidate < bad_end && bad.record_count > 0 => {
+                    crc = self.checksum(crc, crc_upto..candidate)?;
+                    crc_upto = candidate;
+                    crc == bad.crc
+                }
+                _ => candidate == bad_end || self.has_plausible_successor(candidate, &header)?,
+            };
+            if is_real {
+                return Ok(Some((candidate, header.base_offset)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first position from `at` on where a header would have the right format version.
+    fn next_magic(&mut self, mut at: u64) -> io::Result<Option<u64>> {
+        loop {
+            let window = self.bytes(at, SCAN_BUFFER_BYTES / 64)?;
+            if window.len() < BatchHeader::SIZE {
+                return Ok(None);
+            }
+            match window[MAGIC_AT..].iter().position(|byte| *byte == 2) {
+                Some(index) => return Ok(Some(at + index as u64)),
+                None => at += (window.len() - MAGIC_AT) as u64,
+            }
+        }
+    }
+
+    fn has_plausible_successor(&mut self, position: u64, header: &BatchHeader) -> io::Result<bool> {
+        let after = self.bytes(position + header.total_bytes() as u64, BatchHeader::SIZE)?;
+        Ok(after.len() < BatchHeader::SIZE
+            || after[MAGIC_AT] == 2
+            || after[8..=MAGIC_AT].iter().all(|byte| *byte == 0)
+            || after.starts_with(&header.next_offset().0.to_be_bytes()))
+    }
+
+    fn checksum(&mut self, mut crc: u32, bytes: Range<u64>) -> io::Result<u32> {
+        for at in bytes.clone().step_by(SCAN_BUFFER_BYTES) {
+            let count = (bytes.end - at).min(SCAN_BUFFER_BYTES as u64) as usize;
+            crc = crc32c::crc32c_append(crc, self.bytes(at, count)?);
+        }
+        Ok(crc)
+    }
+}
