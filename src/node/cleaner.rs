@@ -170,14 +170,14 @@ fn tell(partition: &Partition, done: &Compacted, took: Duration) {
 
 /// Keeps to a rate by sleeping.
 #[derive(Debug)]
-struct Throttle {
+pub(super) struct Throttle {
     bytes_per_second: f64,
     /// When all bytes so far are paid for.
     paid_at: Instant,
 }
 
 impl Throttle {
-    fn new(bytes_per_second: f64) -> Self {
+    pub(super) fn new(bytes_per_second: f64) -> Self {
         Self { bytes_per_second: bytes_per_second.max(1.0), paid_at: Instant::now() }
     }
 
@@ -187,7 +187,7 @@ impl Throttle {
     }
 
     /// Waits until more bytes may follow these. False when the node stops.
-    fn pass(&mut self, bytes: u64, stopping: &Shutdown) -> bool {
+    pub(super) fn pass(&mut self, bytes: u64, stopping: &Shutdown) -> bool {
         let cost = Duration::try_from_secs_f64(bytes as f64 / self.bytes_per_second);
         // Time in which nothing was done is not saved up.
         self.paid_at = self.paid_at.max(Instant::now()) + cost.unwrap_or(WAIT_MAX).min(WAIT_MAX);

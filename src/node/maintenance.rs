@@ -59,8 +59,8 @@ impl Notices for NodeNotices {
     fn storage_failed(&self, partition: &TopicPartition, topic_id: TopicId, reason: &str) {
         tracing::error!(
             %partition, reason,
-            "the partition is stopped on this node, and others take over; check the disk, then \
-             restart the node"
+            "the partition is stopped on this node, and others take over; unless it reopens by \
+             itself, check the disk and restart the node"
         );
         self.petitions.failed((topic_id, partition.partition));
     }

@@ -1,5 +1,8 @@
 //! Damaged bytes: never served, and repaired from another replica.
 //!
+//! Where the metadata version allows it, a replica keeps its role and [`super::repair`] replaces the
+//! damaged range. The rest of this page is the fallback.
+//!
 //! A leader that finds some gives up, if another in-sync replica has the records. A follower asks
 //! its leader from the damage on, which makes the leader take it out of ISR and ELR; once it is out,
 //! and the leader has answered that it counts no more than that, it cuts its log there, and copies.
@@ -7,12 +10,45 @@
 
 use super::follow::view_of;
 use super::{Aftermath, Inner, Partition};
-use crate::log::{self, Log, ReadPlan};
+use crate::log::{self, Damage, Log, ReadPlan, Reason};
+use crate::replica::{FlushReport, Input};
 use crate::rpc::replica::ReplicaError;
+use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use bytes::Bytes;
 
+/// What a replica's log holds, for elections and health.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogSummary {
+    /// The leader epoch of the last record; [`LeaderEpoch::NONE`] for an empty log.
+    pub last_epoch: LeaderEpoch,
+    /// The leader epochs that have records, each with its first offset.
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The log start offset.
+    pub start: Offset,
+    /// The log end offset.
+    pub end: Offset,
+    /// See [`Log::damage`].
+    pub damage: Vec<Damage>,
+}
+
 impl Partition {
+    /// The state of the log; `None` if the replica is stopped or closed.
+    #[must_use]
+    pub fn log_summary(&self) -> Option<LogSummary> {
+        let inner = self.lock();
+        let log = inner.log.as_ref().filter(|_| inner.failure.is_none())?;
+        let epochs = log.epochs_with_records();
+        Some(LogSummary {
+            last_epoch: epochs.last().map_or(LeaderEpoch::NONE, |last| last.0),
+            epochs,
+            start: log.log_start_offset(),
+            end: log.log_end_offset(),
+            damage: log.damage(),
+        })
+    }
+
     /// The first offset from which on this replica's bytes cannot be trusted, if there is one.
     #[must_use]
     pub fn damaged_from(&self) -> Option<Offset> {
@@ -36,6 +72,7 @@ impl Partition {
                 log.assign_epoch(newest, log.log_end_offset());
                 return;
             }
+            inner.must_refetch = true;
             inner.damaged_at(name, offset)
         };
         self.finish(aftermath);
@@ -68,30 +105,77 @@ impl Partition {
         }
     }
 
-    /// Remembers damage that a read has found, and gives up the leadership if another replica can
-    /// take it.
+    /// Remembers damage that a read has found.
     pub(super) fn found_damage(&self, error: &log::Error) {
         let log::Error::Corrupt { offset, .. } = error else { return };
-        tracing::error!(partition = %self.name, %error, "damaged bytes are not served");
-        let aftermath = self.lock().damaged_at(&self.name, *offset);
+        let aftermath = {
+            let mut inner = self.lock();
+            if !inner.log.as_ref().is_some_and(|log| log.knows_damage_at(*offset)) {
+                tracing::error!(partition = %self.name, %error, "damaged bytes are not served");
+            }
+            inner.damaged_at(&self.name, *offset)
+        };
         self.finish(aftermath);
     }
 }
 
 impl Inner {
-    /// Remembers damage. A leader gives up, if another in-sync replica has the records.
+    /// Remembers damage.
     fn damaged_at(&mut self, name: &TopicPartition, offset: Offset) -> Aftermath {
         let Some(log) = self.log.as_mut() else { return Aftermath::default() };
         if let Err(error) = log.mark_damaged(offset) {
             tracing::error!(partition = %name, %error, "the damage is not remembered");
         }
-        if self.replica.leader().is_some_and(|leader| leader.isr().len() > 1) {
-            self.fail(&format!(
-                "damaged at {offset}; another replica has the records: restart the node"
-            ))
-        } else {
-            Aftermath::default()
+        self.damage_changed()
+    }
+
+    /// Whether damage is repaired in place, rather than by truncating and fetching again.
+    pub(super) fn repairs_ranges(&self) -> bool {
+        !self.must_refetch
+            && self.log.as_ref().is_some_and(|log| log.shared().supports(Feature::RangeRepair))
+    }
+
+    /// Flushes new placeholders, and begins the fallback where it applies.
+    pub(super) fn damage_changed(&mut self) -> Aftermath {
+        let mut aftermath = Aftermath { flush: true, ..Aftermath::default() };
+        let from = self.log.as_ref().and_then(Log::damaged_from);
+        if let Some(from) = from.filter(|_| !self.repairs_ranges()) {
+            // An idle follower has no other reason to tell its leader a new position.
+            aftermath.report = self.replica.follower().map(|follower| FlushReport {
+                leader: follower.leader(),
+                leader_epoch: follower.epoch(),
+                end: from,
+                flushed: from,
+                agreed: false,
+            });
+            aftermath.merge(self.yield_leadership(from));
         }
+        aftermath
+    }
+
+    /// Stops a leader if another in-sync replica can take over. The node reopens it as a follower.
+    pub(super) fn yield_leadership(&mut self, damaged_at: Offset) -> Aftermath {
+        if self.replica.leader().is_none_or(|leader| leader.isr().len() == 1) {
+            return Aftermath::default();
+        }
+        self.has_yielded = true;
+        self.fail(&format!("damaged at {damaged_at}; another replica takes over"))
+    }
+
+    /// A replica that leads although its tail is missing was the best there was: it continues after
+    /// the missing offsets.
+    pub(super) fn skip_missing_tail(&mut self) -> Aftermath {
+        let (Some(leader), Some(log)) = (self.replica.leader(), self.log.as_mut()) else {
+            return Aftermath::default();
+        };
+        let before = log.log_end_offset();
+        if let Err(error) = log.skip_missing_tail(leader.epoch()) {
+            // It must not take writes at the missing offsets. Reopening tries again.
+            self.has_yielded = true;
+            return self.fail(&error.to_string());
+        }
+        let end = log.log_end_offset();
+        if end > before { self.step(Input::Appended { end }) } else { Aftermath::default() }
     }
 
     /// Where the log ends for the leader: at the damage, if the leader can do without this replica.
@@ -100,7 +184,7 @@ impl Inner {
         let needed = self.replica.settings().min_insync_replicas.min(self.replica_count).max(1);
         let spared = !self.isr.contains(&node) || self.isr.len() > needed;
         match log.damaged_from() {
-            Some(from) if spared => from.min(end),
+            Some(from) if spared && !self.repairs_ranges() => from.min(end),
             _ => end,
         }
     }
@@ -113,7 +197,7 @@ impl Inner {
         let safe = !self.isr.contains(&node) && !self.elr.contains(&node);
         let follows = self.replica.follower().is_some_and(|follower| follower.epoch() == epoch);
         let from = self.log.as_ref().and_then(Log::damaged_from);
-        let usable = self.failure.is_none() && !self.ending;
+        let usable = self.failure.is_none() && !self.ending && !self.repairs_ranges();
         let (Some(from), Some(log)) = (from, self.log.as_mut()) else {
             return Aftermath::default();
         };
@@ -123,12 +207,12 @@ impl Inner {
         }
         let dir = log.dir().display();
         tracing::warn!(%dir, %from, %end, "cutting damaged records, to copy them from the leader");
-        match log.truncate_to(from) {
+        match log.quarantine_from(from, Reason::Corrupt).and_then(|()| log.truncate_to(from)) {
             Ok(()) => {
                 let view = view_of(log);
                 self.was_cut(view)
             }
-            Err(error) => self.fail(&error.to_string()),
+            Err(error) => self.stop_or_retry(&error).1,
         }
     }
 }

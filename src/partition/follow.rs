@@ -1,7 +1,7 @@
 //! The follower's side of replication: what the leader's answers do to the local log.
 
 use super::{Aftermath, Inner, Order, Partition};
-use crate::log::{self, AppendError, Appended, Log, Origin};
+use crate::log::{self, AppendError, Appended, Log, Origin, Reason};
 use crate::protocol::records::BatchIter;
 use crate::replica::{Answer, Input, LogView};
 use crate::types::{LeaderEpoch, NodeId, Offset};
@@ -179,6 +179,11 @@ impl Inner {
         }
         if let Ok(Took::Records { behind, .. }) = &mut result {
             *behind = self.replica.follower().is_some_and(|f| f.told() > self.replica.log().end);
+            if let Some(log) = self.log.as_mut().filter(|_| !*behind && records.is_empty())
+                && let Err(error) = log.forget_missing_tail()
+            {
+                tracing::warn!(%error, "the record of a repaired loss was not removed");
+            }
         }
         (result, aftermath)
     }
@@ -190,6 +195,18 @@ impl Inner {
         records: &Bytes,
     ) -> (Result<Took, FollowError>, Aftermath) {
         let Some(log) = self.log.as_mut() else { return stopped("the partition is closed") };
+        // What the order removes, if that may have been acknowledged.
+        let at_risk = match order {
+            Order::Truncate { to, unclean: true } | Order::Restart { at: to, unclean: true } => {
+                Some((to, Reason::Committed))
+            }
+            Order::Truncate { to, .. } | Order::Restart { at: to, .. }
+                if to < self.recovered_end =>
+            {
+                Some((to, Reason::Divergent))
+            }
+            _ => None,
+        };
         let (to, unclean, is_reset) = match order {
             Order::Append => return self.append_answered(leader_epoch, records),
             Order::RaiseStart(start) => {
@@ -201,7 +218,7 @@ impl Inner {
                         // Says nothing new about the records.
                         (Ok(Took::Stale), aftermath)
                     }
-                    Err(error) => self.stop(&error.to_string()),
+                    Err(error) => self.stop_or_retry(&error),
                 };
             }
             Order::Truncate { to, .. } if to < log.compacted_offset() => {
@@ -221,9 +238,11 @@ impl Inner {
             return (Ok(Took::Cut), aftermath);
         }
         tell_cut(log, to, unclean);
-        let cut = if is_reset { log.reset_to(to) } else { log.truncate_to(to) };
+        let saved = at_risk.map_or(Ok(()), |(from, reason)| log.quarantine_from(from, reason));
+        let cut =
+            saved.and_then(|()| if is_reset { log.reset_to(to) } else { log.truncate_to(to) });
         if let Err(error) = cut {
-            return self.stop(&error.to_string());
+            return self.stop_or_retry(&error);
         }
         let view = view_of(log);
         (Ok(Took::Cut), self.was_cut(view))
@@ -232,6 +251,8 @@ impl Inner {
     /// The log was cut, and this is what is left.
     pub(super) fn was_cut(&mut self, view: LogView) -> Aftermath {
         self.cut_ahead = None;
+        self.recovered_end = self.recovered_end.min(view.end);
+        self.must_refetch &= self.log.as_ref().and_then(Log::damaged_from).is_some();
         let lowered = self.recovery_point() < self.checkpointed;
         let mut aftermath = self.step(Input::Cut(view));
         aftermath.recovery_point_lowered = lowered;
@@ -276,6 +297,19 @@ impl Inner {
             Err(AppendError::DiskFull(reason)) => (Err(FollowError::DiskFull(reason)), aftermath),
             Err(error) => (Err(FollowError::Refused(error.to_string())), aftermath),
         }
+    }
+
+    /// Stops the replica, unless the log only lacked a file descriptor and is unchanged.
+    pub(super) fn stop_or_retry(
+        &mut self,
+        error: &log::Error,
+    ) -> (Result<Took, FollowError>, Aftermath) {
+        if error.is_descriptor_shortage()
+            && self.log.as_ref().is_some_and(|log| log.failure().is_none())
+        {
+            return (Err(FollowError::Refused(error.to_string())), Aftermath::default());
+        }
+        self.stop(&error.to_string())
     }
 
     fn stop(&mut self, reason: &str) -> (Result<Took, FollowError>, Aftermath) {

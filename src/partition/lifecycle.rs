@@ -6,7 +6,7 @@ use super::{Aftermath, Error, Inner, Notices, Partition};
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::log::flush::Flusher;
-use crate::log::{Log, LogConfig, OpenHints, RecoveryReport, Removed};
+use crate::log::{Log, LogConfig, OpenHints, RecoveryReport, Redundancy, Removed};
 use crate::replica::{self, Input, LogView, Settings};
 use crate::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicId, TopicPartition,
@@ -85,9 +85,26 @@ impl Partition {
     /// # Errors
     /// Those of the disk, and a directory of another topic id.
     pub fn open(options: OpenOptions) -> Result<(Arc<Self>, RecoveryReport), Error> {
+        Self::open_with(options, Redundancy::Unknown)
+    }
+
+    /// As [`Self::open`], for a caller that knows whether the partition has other replicas.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_with(
+        options: OpenOptions,
+        redundancy: Redundancy,
+    ) -> Result<(Arc<Self>, RecoveryReport), Error> {
         let clock = Arc::clone(&options.clock);
-        let (log, report) =
-            Log::open(options.disk, &options.dir, options.config, clock, options.hints)?;
+        let (log, report) = Log::open_with(
+            options.disk,
+            &options.dir,
+            options.config,
+            clock,
+            options.hints,
+            redundancy,
+        )?;
         let view = LogView {
             start: log.log_start_offset(),
             end: log.log_end_offset(),
@@ -108,6 +125,10 @@ impl Partition {
             follower_starts: BTreeMap::new(),
             checkpointed: view.flushed,
             cut_ahead: None,
+            recovered_end: view.end,
+            must_refetch: false,
+            has_yielded: false,
+            is_flush_postponed: false,
         };
         let partition = Arc::new_cyclic(|myself| Self {
             name: options.name,
@@ -149,6 +170,7 @@ impl Partition {
                 (inner.isr, inner.elr) = (in_sync, eligible);
                 inner.replica_count = replica_count;
             }
+            aftermath.merge(inner.skip_missing_tail());
             // What sessions know of followers may have been reset.
             aftermath.followers = true;
             aftermath
@@ -179,6 +201,24 @@ impl Partition {
     /// and then, well more often than `replica.lag.time.max.ms`.
     pub fn tick(&self) {
         self.step(Input::Tick { now_ms: self.monotonic_ms() });
+        self.retry_flush();
+    }
+
+    /// Repeats a flush that found no file descriptor.
+    pub(crate) fn retry_flush(&self) {
+        let is_postponed = std::mem::take(&mut self.lock().is_flush_postponed);
+        if is_postponed {
+            self.request_flush();
+        }
+    }
+
+    /// Whether the replica is stopped although its disk works, so that reopening brings it back.
+    #[must_use]
+    pub fn can_reopen(&self) -> bool {
+        let inner = self.lock();
+        let works =
+            |log: &Log| log.failed_for_shortage() || (inner.has_yielded && log.failure().is_none());
+        inner.failure.is_some() && inner.log.as_ref().is_some_and(works)
     }
 
     /// Asks for a flush of everything appended so far. Topics with `write.caching` flush through
@@ -200,8 +240,11 @@ impl Partition {
             }
             let high_watermark = inner.replica.high_watermark();
             let Some(log) = inner.log.as_mut() else { return Ok(Vec::new()) };
+            let before = log.log_start_offset();
             match log.apply_retention(now, high_watermark) {
-                Ok(removed) if removed.is_empty() => (Ok(removed), Aftermath::default()),
+                Ok(removed) if log.log_start_offset() == before => {
+                    (Ok(removed), Aftermath::default())
+                }
                 Ok(removed) => {
                     let start = log.log_start_offset();
                     let mut aftermath = inner.step(Input::StartRaised { start });
@@ -250,6 +293,10 @@ impl Partition {
         });
         if let Err(error) = done {
             tracing::warn!(partition = %self.name, %error, "checkpoint not written; recovery takes longer");
+        }
+        let update = self.lock().log.as_ref().and_then(|log| log.durable_update(false));
+        if let Some(update) = update {
+            update.write();
         }
     }
 

@@ -25,12 +25,14 @@ mod lifecycle;
 mod offsets;
 mod read;
 mod rejected;
+mod repair;
 pub mod serve;
 mod supply;
 mod table;
 mod waiters;
 
 pub use append::{Acks, Appended};
+pub use damage::LogSummary;
 pub use error::Error;
 pub use follow::{FetchPosition, FollowError, LeaderAnswer, Took};
 pub use lifecycle::{Assignment, Checkpoint, OpenOptions};
@@ -114,6 +116,14 @@ struct Inner {
     checkpointed: Offset,
     /// Where the log is about to be cut, below what that file held.
     cut_ahead: Option<Offset>,
+    /// Records below this are from before the log was opened, and may be committed unknowingly.
+    recovered_end: Offset,
+    /// Whether the damage is of a kind that only truncating and fetching again repairs.
+    must_refetch: bool,
+    /// Whether `failure` only served to hand the leadership of a damaged log to a peer.
+    has_yielded: bool,
+    /// Whether a flush found no file descriptor, and has to be repeated.
+    is_flush_postponed: bool,
 }
 
 /// What is left to do once the lock is released.
@@ -414,12 +424,21 @@ impl FlushTarget for Partition {
     }
 
     fn finish_flush(&self, job: FlushJob, result: io::Result<()>) {
+        // Before the acknowledgement, and without the lock.
+        let update = self.lock().log.as_ref().and_then(|log| log.durable_update(result.is_ok()));
+        if let Some(update) = update {
+            update.write();
+        }
         let aftermath = {
             let mut inner = self.lock();
             // Closed or deleted meanwhile: nobody waits for this any more.
             let Some(log) = inner.log.as_mut() else { return };
             match log.finish_flush(job, result) {
                 Ok(upto) => inner.step(Input::Flushed { upto }),
+                Err(error) if error.is_descriptor_shortage() => {
+                    inner.is_flush_postponed = true;
+                    return;
+                }
                 Err(error) => inner.fail(&error.to_string()),
             }
         };

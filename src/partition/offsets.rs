@@ -191,6 +191,7 @@ impl Partition {
                     aftermath.wake = true;
                     (Ok(start), aftermath)
                 }
+                Err(error) if error.is_descriptor_shortage() => return Err(error.into()),
                 Err(error) => {
                     let aftermath = inner.fail(&error.to_string());
                     (Err(error.into()), aftermath)

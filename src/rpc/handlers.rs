@@ -1,8 +1,11 @@
 //! What the higher floors implement to answer calls.
 
-use super::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
+use super::replica::{
+    FetchRequest, FetchResponse, RangeRequest, ReplicaError, Report, ReportResponse,
+};
 use super::{Error, Payload};
 use crate::types::{IncarnationId, NodeId};
+use bytes::Bytes;
 use std::future::Future;
 use std::sync::Arc;
 
@@ -90,6 +93,15 @@ pub trait ReplicaHandler: Send + Sync + 'static {
     /// A follower flushed.
     fn report(&self, caller: Caller, report: Report)
     -> impl Future<Output = ReportResponse> + Send;
+
+    /// A peer repairs its copy. By default there is nothing to supply.
+    fn read_range(
+        &self,
+        _caller: Caller,
+        _request: RangeRequest,
+    ) -> impl Future<Output = Result<Bytes, ReplicaError>> + Send {
+        std::future::ready(Err(ReplicaError::UnknownPartition))
+    }
 }
 
 /// The handlers of a node.

@@ -139,6 +139,23 @@ pub struct ReportResponse {
     pub failed: Vec<(TopicId, PartitionIndex, ReplicaError)>,
 }
 
+/// A replica's request to any peer for the batches of a range that it cannot read. Sent only once
+/// the metadata version enables range repair.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RangeRequest {
+    /// The topic.
+    pub topic_id: TopicId,
+    /// The partition.
+    pub partition: PartitionIndex,
+    /// The epoch of the leader whose log both replicas must agree with.
+    pub leader_epoch: LeaderEpoch,
+    /// The first offset.
+    pub from: Offset,
+    /// The offset after the last.
+    pub upto: Offset,
+}
+
 /// Why a leader does not answer a follower, by what the follower does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum ReplicaError {

@@ -74,6 +74,8 @@ pub(super) trait Replica {
     async fn fetch(call: Call) -> Answer;
     /// This much is flushed.
     async fn report(call: Call) -> Answer;
+    /// Batches for a repair, from any replica.
+    async fn read_range(call: Call) -> Answer;
 }
 
 /// A service's requests on the wire.
@@ -113,7 +115,7 @@ macro_rules! numbered {
 
 numbered!(ClusterRequest, ClusterResponse, { 1 => Identify, 2 => Control, 3 => Admit, });
 numbered!(RaftRequest, RaftResponse, { 1 => AppendEntries, 2 => Vote, 3 => InstallSnapshot, });
-numbered!(ReplicaRequest, ReplicaResponse, { 1 => Fetch, 2 => Report, });
+numbered!(ReplicaRequest, ReplicaResponse, { 1 => Fetch, 2 => Report, 3 => ReadRange, });
 
 /// What a connection writes.
 pub(super) trait Outgoing {
@@ -283,5 +285,11 @@ impl<P: ReplicaHandler> Replica for Calls<P> {
     async fn report(self, _: Context, call: Call) -> Answer {
         let report: replica::Report = call.payload.decode()?;
         Ok(Payload::encode(&self.handler.report(self.caller, report).await))
+    }
+
+    async fn read_range(self, _: Context, call: Call) -> Answer {
+        let read = self.handler.read_range(self.caller, call.payload.decode()?).await;
+        let batches = read.map_err(|error| Declined(error.to_string()))?;
+        Ok(Payload::encode(&()).with_raw(vec![batches]))
     }
 }

@@ -25,7 +25,8 @@ use crate::limits::{
 };
 use crate::partition::{ReplicaAnswer, ReplicaRecords, Table};
 use crate::rpc::replica::{
-    FetchRequest, FetchResponse, Fetched, FetchedPartition, ReplicaError, Report, ReportResponse,
+    FetchRequest, FetchResponse, Fetched, FetchedPartition, RangeRequest, ReplicaError, Report,
+    ReportResponse,
 };
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use bytes::Bytes;
@@ -280,6 +281,17 @@ impl ReplicaServer {
             }
         }
         ReportResponse { error: None, failed }
+    }
+
+    /// Answers a peer that repairs its copy: see [`Partition::read_range`](super::Partition::read_range).
+    ///
+    /// # Errors
+    /// Why this node cannot supply the range.
+    pub async fn read_range(&self, request: RangeRequest) -> Result<Bytes, ReplicaError> {
+        let known = self.table.by_id(request.topic_id, request.partition);
+        let partition = known.ok_or(ReplicaError::UnknownPartition)?;
+        let read = spawn::blocking("range read", move || partition.read_range(&request));
+        read.await.unwrap_or(Err(ReplicaError::Busy))
     }
 
     /// Forgets the session of a follower, for instance when its connection was lost.

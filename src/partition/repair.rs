@@ -1,0 +1,186 @@
+//! Scrubbing a replica, and repairing its holes with batches from peers.
+//!
+//! Two replicas exchange a range only while both are known to be prefixes of the same leader's log,
+//! so a repair never mixes two histories. Everything here is synchronous and may wait for the disk.
+
+use super::{Error, Inner, Partition};
+use crate::limits::storage::{REPAIR_READ_BYTES_MAX, SCRUB_SEGMENT_COST_BYTES};
+use crate::log::{self, Log, RepairJob, is_filler};
+use crate::protocol::records::BatchIter;
+use crate::replica::Follower;
+use crate::rpc::replica::{RangeRequest, ReplicaError};
+use crate::types::{LeaderEpoch, Offset};
+use bytes::Bytes;
+
+impl Partition {
+    /// Verifies every segment, and isolates what is corrupt. `pace` is told the bytes that were read;
+    /// it may wait, or cancel by returning false.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] if a segment cannot be read.
+    pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<(), Error> {
+        let mut next = Some(Offset::ZERO);
+        while let Some(offset) = next.filter(|_| pace(SCRUB_SEGMENT_COST_BYTES)) {
+            next = self.scrub_segment(offset, pace)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the base offset of the next segment.
+    fn scrub_segment(
+        &self,
+        offset: Offset,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Option<Offset>, Error> {
+        let Ok(mut job) = self.change_log(|log| Ok(log.start_scrub(offset))) else {
+            return Ok(None);
+        };
+        match job.run(pace).and_then(|()| self.change_log(|log| log.finish_scrub(&job))) {
+            Ok(()) | Err(log::Error::Moved) => Ok(job.next()),
+            Err(log::Error::CalledOff) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Runs a step under the lock, and draws the consequences of what it found.
+    fn change_log<T>(
+        &self,
+        step: impl FnOnce(&mut Log) -> Result<T, log::Error>,
+    ) -> Result<T, log::Error> {
+        let (result, aftermath) = {
+            let mut inner = self.lock();
+            let is_usable = inner.failure.is_none() && !inner.ending && !inner.must_refetch;
+            let log = inner.log.as_mut().filter(|_| is_usable).ok_or(log::Error::CalledOff)?;
+            let before = log.damage();
+            let result = step(log);
+            let aftermath = match log.failure().map(str::to_owned) {
+                Some(reason) => inner.fail(&reason),
+                None if log.damage() != before => inner.damage_changed(),
+                None => return result,
+            };
+            (result, aftermath)
+        };
+        self.finish(aftermath);
+        result
+    }
+
+    /// Locates reported corruption, and repairs each hole for which `fetch` finds a peer to answer
+    /// with [`Self::read_range`]. Returns the number of holes that were repaired.
+    ///
+    /// # Errors
+    /// [`Error::Storage`]; the hole stays, and the repair can be repeated.
+    pub fn repair(
+        &self,
+        fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
+    ) -> Result<usize, Error> {
+        let reported = self.lock().log.as_ref().and_then(Log::reported_damage);
+        if let Some(offset) = reported {
+            self.scrub_segment(offset, &mut |_| true)?;
+        }
+        let (holes, epoch) = {
+            let inner = self.lock();
+            match inner.log.as_ref().zip(inner.agreed_epoch()) {
+                Some((log, epoch)) if inner.repairs_ranges() => {
+                    (log.holes().collect::<Vec<_>>(), epoch)
+                }
+                _ => return Ok(0),
+            }
+        };
+        let mut repaired = 0;
+        for hole in holes {
+            let request = RangeRequest {
+                topic_id: self.topic_id,
+                partition: self.name.partition,
+                leader_epoch: epoch,
+                from: hole.from,
+                upto: hole.upto,
+            };
+            let Some(batches) = fetch(&request) else {
+                self.yield_if_uncommitted(hole);
+                continue;
+            };
+            match self.repair_hole(request, batches, fetch) {
+                Ok(()) => repaired += 1,
+                Err(log::Error::Moved | log::Error::CalledOff) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(repaired)
+    }
+
+    fn repair_hole(
+        &self,
+        mut request: RangeRequest,
+        first: Bytes,
+        fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
+    ) -> Result<(), log::Error> {
+        let mut job: RepairJob = self.change_log(|log| log.start_repair(request.from))?;
+        // From here on, the job itself notices a truncation.
+        if self.leader_epoch() != request.leader_epoch {
+            return Err(log::Error::Moved);
+        }
+        if job.wanted() == Some(request.from..request.upto) {
+            job.add(&first)?;
+        }
+        while let Some(wanted) = job.wanted() {
+            (request.from, request.upto) = (wanted.start, wanted.end);
+            job.add(&fetch(&request).ok_or(log::Error::CalledOff)?)?;
+        }
+        job.copy_rest()?;
+        self.change_log(|log| log.finish_repair(job))
+    }
+
+    /// Followers cannot copy past a hole that none of them has, so nothing more would be committed.
+    fn yield_if_uncommitted(&self, hole: log::Damage) {
+        let aftermath = {
+            let mut inner = self.lock();
+            let Some(leader) = inner.replica.leader() else { return };
+            let mut in_sync = leader.followers().filter(|(node, _)| leader.isr().contains(node));
+            let none_has_it =
+                in_sync.all(|(_, progress)| progress.end.is_some_and(|end| end < hole.upto));
+            drop(in_sync);
+            // Records from before this leadership may be committed without this leader knowing.
+            if !none_has_it || hole.upto <= leader.epoch_start().max(inner.replica.high_watermark())
+            {
+                return;
+            }
+            inner.yield_leadership(hole.from)
+        };
+        self.finish(aftermath);
+    }
+
+    /// The first batches of a range, for a peer's repair. Empty if no records remain in the range.
+    ///
+    /// # Errors
+    /// Why this replica cannot supply the range.
+    pub fn read_range(&self, request: &RangeRequest) -> Result<Bytes, ReplicaError> {
+        let (plan, leads, is_compacted) = {
+            let inner = self.lock();
+            let agrees = inner.agreed_epoch() == Some(request.leader_epoch);
+            let log =
+                inner.log.as_ref().filter(|_| agrees).ok_or(ReplicaError::UnknownLeaderEpoch)?;
+            let (start, end) = (log.log_start_offset(), log.log_end_offset());
+            let plan = log.read(request.from, request.upto, REPAIR_READ_BYTES_MAX, true).ok();
+            let plan = plan.filter(|_| request.from < request.upto && request.upto <= end);
+            let plan = plan.ok_or(ReplicaError::OffsetOutOfRange { start, end })?;
+            (plan, inner.replica.leader().is_some(), log.config().compact)
+        };
+        let batches = plan.execute().map_err(|error| {
+            self.found_damage(&error);
+            ReplicaError::Storage
+        })?;
+        // Only the leader passes a loss on: what a follower gave up, another may still have.
+        let has_loss = (batches.is_empty() && !is_compacted)
+            || BatchIter::new(&batches).map_while(Result::ok).any(|(header, _)| is_filler(&header));
+        if has_loss && !leads { Err(ReplicaError::Storage) } else { Ok(batches) }
+    }
+}
+
+impl Inner {
+    /// The current leader epoch, if this log is known to be a prefix of that leader's.
+    fn agreed_epoch(&self) -> Option<LeaderEpoch> {
+        let agrees = self.replica.leader().is_some()
+            || self.replica.follower().is_some_and(Follower::is_matched);
+        agrees.then(|| self.replica.leader_epoch())
+    }
+}
