@@ -83,6 +83,21 @@ fn produce(node: &Node, name: &str, lines: &str) {
     assert!(producer.wait().expect("ends").success(), "produce: {}", node.log());
 }
 
+fn delete_records(node: &Node, name: &str, below: i64) {
+    use purlin::protocol::messages::delete_records::{
+        DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+    };
+    let (partition_index, offset) =
+        (purlin::types::PartitionIndex(0), purlin::types::Offset(below));
+    let partitions = vec![DeleteRecordsPartition { partition_index, offset, ..Default::default() }];
+    let topics = vec![DeleteRecordsTopic { name: name.into(), partitions, ..Default::default() }];
+    let request = DeleteRecordsRequest { topics, timeout_ms: 30_000, ..Default::default() };
+    let limit = std::time::Duration::from_secs(30);
+    let direct = crate::common::direct::Direct::connect(node.bootstrap(), limit);
+    let response = direct.expect("connects").call(&request, 2).expect("a response");
+    assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
+}
+
 /// Every record, one a line.
 fn consume(node: &Node, name: &str) -> String {
     let output =
@@ -228,10 +243,10 @@ fn checkpoints_of_a_deleted_topic_do_not_count_for_a_new_one_of_its_name() {
     let mut node = Node::init(&[]);
     topic(&node, "create", "orders", &[]);
     produce(&node, "orders", "one\ntwo\nthree\n");
+    delete_records(&node, "orders", 3);
     assert!(node.terminate().success(), "{}", node.log());
-    // As DeleteRecords leaves it.
     let checkpoint = logs(&node).join("log-start-offset-checkpoint");
-    std::fs::write(&checkpoint, "0\n1\norders 0 3\n").expect("written");
+    assert_eq!(std::fs::read_to_string(checkpoint).expect("there"), "0\n1\norders 0 3\n");
     node.restart();
     assert_eq!(consume(&node, "orders"), "", "all were deleted");
 
