@@ -11,8 +11,6 @@ mod harness;
 mod health;
 mod lifecycle;
 mod nodes;
-#[path = "../pipes.rs"]
-mod pipes;
 mod quorum_faults;
 mod recovery;
 #[path = "../common/seed.rs"]

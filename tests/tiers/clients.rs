@@ -22,5 +22,7 @@ mod many_members;
 mod many_topics;
 #[path = "../cluster/pause.rs"]
 mod pause;
+#[path = "../pipes.rs"]
+mod pipes;
 #[path = "../common/seed.rs"]
 mod seed;
