@@ -184,9 +184,7 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
     )?;
     let threads = Threads::default();
     threads.add(log_thread);
-    if trust != Trust::Full {
-        log.forget_leader();
-    }
+    log.forget_leader();
     let start = choose(&log, ends, newest, store.as_ref(), owner)?;
     log.view().progress().note_state(&start.state);
     let (writer, thread) = match store {

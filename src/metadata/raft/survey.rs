@@ -58,7 +58,8 @@ impl Voter {
         survey
     }
 
-    async fn ask(&self, id: u64, address: &str) -> Option<(u64, Option<Report>)> {
+    /// One member's report, if it responds.
+    pub(super) async fn ask(&self, id: u64, address: &str) -> Option<(u64, Option<Report>)> {
         let progress = self.log().progress();
         let held = progress.held(id);
         let call = RaftCall::Vote(wire::pack(&request()));

@@ -43,7 +43,8 @@ impl Voter {
     }
 
     /// Starts the background tasks, which end with openraft.
-    pub(in crate::metadata) fn start(self: &Arc<Self>) {
+    pub(in crate::metadata) async fn start(self: &Arc<Self>) {
+        self.compare_with_learners().await;
         let this = Arc::clone(self);
         spawn::spawn("metadata voter", async move {
             let mut metrics = this.raft.server_metrics();
@@ -159,6 +160,34 @@ impl Voter {
             return Err(reason);
         }
         self.divergence().map_or(Ok(()), Err)
+    }
+
+    /// A sole voter has every entry that its learners have. If one has more, this is an older
+    /// copy, perhaps from before the others became voters, and it must not lead.
+    async fn compare_with_learners(&self) {
+        // The metrics are valid once openraft responds.
+        let _ = self.raft.with_raft_state(|_| ()).await;
+        let membership = self.membership();
+        if !membership.voter_ids().eq([self.id]) {
+            return;
+        }
+        let learners = membership.nodes().filter(|(id, _)| **id != self.id);
+        let mut calls = Vec::new();
+        for (id, peer) in learners {
+            calls.push(timeout(self.timing().overdue(), self.ask(*id, &peer.rpc)));
+        }
+        for response in futures::future::join_all(calls).await {
+            if let Ok(Some((node, Some(report)))) = response
+                && report.last > self.log().last()
+            {
+                tracing::error!(
+                    node,
+                    "this node's metadata was rolled back: another node has later entries. \
+                     Waiting for a controller; if this node is the only voter, restore a newer copy"
+                );
+                self.standing().trust = Trust::Lost;
+            }
+        }
     }
 
     /// Restores full trust after a start.

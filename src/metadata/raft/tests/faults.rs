@@ -145,6 +145,21 @@ async fn a_leader_or_follower_that_is_rolled_back_or_wiped_beside_running_peers_
 }
 
 #[tokio::test]
+async fn a_copy_from_the_time_as_sole_voter_does_not_lead_alone() {
+    let mut group = Group::new(2, 3).await;
+    let copy = group.node(1).disk.fork();
+    group.join(3).await;
+    group.settle().await;
+    let committed = group.commit(NodeId(2)).await;
+    group.kill(NodeId(1), None).await;
+    group.restore(NodeId(1), copy);
+    group.restart(NodeId(1)).await;
+    assert!(group.commit(NodeId(1)).await > committed);
+    group.recovered().await;
+    group.stop().await;
+}
+
+#[tokio::test]
 async fn a_leader_whose_files_rot_still_brings_up_a_new_member() {
     let mut group = Group::new(1, 1).await;
     // Empties the cache of recent entries.
