@@ -27,6 +27,9 @@ pub(crate) const SURVEY_PAUSE_MS: u64 = 40;
 /// Pause between two checks for the snapshot that a purge waits for.
 pub(crate) const SNAPSHOT_POLL_MS: u64 = 5;
 
+/// Retries of a metadata flush that found no free descriptor; about a minute's worth.
+pub(crate) const FLUSH_RETRIES_MAX: u32 = 300;
+
 /// Corrupt metadata logs that are kept for inspection.
 pub(crate) const QUARANTINED_LOGS_MAX: usize = 3;
 

@@ -11,12 +11,14 @@
 use super::activity::Write;
 use super::types::TypeConfig;
 use crate::env::spawn;
-use crate::limits::METADATA_LOG_QUEUE_MAX;
+use crate::limits::quorum::FLUSH_RETRIES_MAX;
+use crate::limits::{METADATA_DISK_FULL_RETRY_MS, METADATA_LOG_QUEUE_MAX};
 use crate::log::Log;
 use crate::types::mutant::Mutant;
 use openraft::storage::LogFlushed;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// The log, with its lock: readers and appenders on one side, the writer thread on the other.
@@ -36,6 +38,18 @@ impl SharedLog {
 
     /// Syncs what was appended so far.
     pub(super) fn flush(&self) -> io::Result<()> {
+        for _ in 0..FLUSH_RETRIES_MAX {
+            match self.flush_once() {
+                // A failed sync fails the log, so this was a lack of descriptors.
+                Err(_) if self.lock().failure().is_none() => {}
+                result => return result,
+            }
+            std::thread::sleep(Duration::from_millis(METADATA_DISK_FULL_RETRY_MS));
+        }
+        self.flush_once()
+    }
+
+    fn flush_once(&self) -> io::Result<()> {
         let job = self.lock().start_flush();
         let Some(job) = job else {
             return match self.lock().failure() {
