@@ -139,6 +139,11 @@ impl BrokerConfig {
         .max(1)
     }
 
+    /// `purlin.scrub.bytes.per.second`: the read rate of the background scrub; 0 turns it off.
+    pub(crate) fn scrub_bytes_per_second(&self) -> u64 {
+        self.number("purlin.scrub.bytes.per.second", 16 * 1024 * 1024)
+    }
+
     /// `purlin.page.cache.bytes`: what of the log files is left in the system's page cache.
     #[must_use]
     pub fn page_cache_bytes(&self) -> u64 {

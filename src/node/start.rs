@@ -306,7 +306,8 @@ impl Startup {
         let reconciler = Arc::new(Reconciler {
             node,
             incarnation: self.incarnation,
-            shared: Shared::with_bounds(Arc::clone(&self.disk), self.dir.root(), bounds),
+            shared: Shared::with_bounds(Arc::clone(&self.disk), self.dir.root(), bounds)
+                .gated(self.dir.version_gate()),
             logs_dir: self.dir.logs_dir(),
             disk: Arc::clone(&self.disk),
             clock: Arc::clone(&self.clock),

@@ -472,4 +472,15 @@ impl BulkPeer {
         let report = Payload::encode(report);
         call!(self.0, report, deadline, ReplicaRequest, ReplicaResponse, Report)?.decode()
     }
+
+    /// Reads batches for a repair. A peer that cannot supply them declines.
+    pub(crate) async fn read_range(
+        &self,
+        request: &replica::RangeRequest,
+        deadline: Duration,
+    ) -> Result<bytes::Bytes, Error> {
+        let request = Payload::encode(request);
+        let answer = call!(self.0, request, deadline, ReplicaRequest, ReplicaResponse, ReadRange)?;
+        Ok(answer.into_raw().concat().into())
+    }
 }
