@@ -53,13 +53,13 @@ impl ConsumerContext for Listener {
     fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         if let Rebalance::Revoke(list) = rebalance {
             let lost = consumer.assignment_lost();
-            if lost {
-                let gone: Vec<i32> = list.elements().iter().map(|one| one.partition()).collect();
-                let mut handled = self.handled.0.lock().expect("not poisoned");
-                handled.retain(|partition, _| !gone.contains(partition));
-            } else {
+            if !lost {
                 self.commit(consumer);
             }
+            // Also after a failed commit: a later one would overwrite the next owner's offsets.
+            let gone: Vec<i32> = list.elements().iter().map(|one| one.partition()).collect();
+            let mut handled = self.handled.0.lock().expect("not poisoned");
+            handled.retain(|partition, _| !gone.contains(partition));
             say_partitions(if lost { "lost" } else { "revoked" }, list);
         }
     }
