@@ -32,14 +32,18 @@ GroupAnswersNotAwaited      groups     power                  all            3
 GroupsServedUnread          groups     kill                   leader         3
 HeldPartitionGiven          groups     pause,kill             one            3
 StaleEpochCommits           groups     kill                   one            3
+RestartedIsrTrusted         queue      outage-corrupt         -              3
+BadDiskKeepsLeading         queue      disk-hang              -              3
 '
 
 # Looks for one bug. Leaves its row of the table.
 look_for() {
-    local bug=$1 workload=$2 faults=$3 whom=$4 nodes=$5 try dir status found="" first=0
+    local bug=$1 workload=$2 faults=$3 whom=$4 nodes=$5 try dir status found="" first=0 aim=()
+    # Composed faults choose their own nodes.
+    [[ $whom == - ]] || aim=(--target "$whom")
     for ((try = 1; try <= tries; try++)); do
         dir=$work/$bug-$try status=0
-        "$binary" torture --mutant "$bug" --workload "$workload" --faults "$faults" --target "$whom" \
+        "$binary" torture --mutant "$bug" --workload "$workload" --faults "$faults" "${aim[@]}" \
             --time "$time" --interval 2 --nodes "$nodes" --rate 2000 --seed "$try" --dir "$dir" \
             >"$dir.out" 2>"$dir.err" || status=$?
         if ((status == 1)); then
