@@ -53,6 +53,8 @@ public final class Member implements ConsumerRebalanceListener {
     @Override
     public void onPartitionsRevoked(Collection<TopicPartition> partitions) {
         commit();
+        // Also after a failed commit: a later one would overwrite the next owner's offsets.
+        handled.keySet().removeAll(partitions);
         owned.removeAll(partitions);
         say("revoked", partitions);
     }
