@@ -125,3 +125,10 @@ fn wrong_uses_say_what_is_right_and_are_no_verdict() {
     assert_eq!(std::fs::read_to_string(folder("full/run.txt")).expect("there"), "notes");
     assert!(std::fs::exists(folder("full/node-1")).expect("known"));
 }
+
+#[test]
+fn a_leader_that_keeps_its_hung_disk_is_found() {
+    let (code, said) =
+        three_nodes("--mutant BadDiskKeepsLeading --faults disk-hang --workload queue --time 5");
+    assert!(code == 1 && said.contains("during disk-hang"), "{said}");
+}
