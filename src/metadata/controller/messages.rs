@@ -4,6 +4,7 @@
 //! variants and fields is the format (docs/FORMAT.md).
 
 use super::super::Error;
+use super::super::state::recovery::LogReports;
 use super::super::state::{Command, Refusal, RegisterBroker, Response};
 use crate::types::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -102,6 +103,8 @@ pub(crate) enum ControlCall {
     },
     /// Needs `Feature::MetadataDigest`.
     Digest,
+    /// Needs `Feature::RecoveryElections`.
+    ReportLogs(LogReports),
 }
 
 /// The answer to a [`ControlCall`], in kind.
@@ -126,6 +129,7 @@ pub(crate) enum ControlAnswer {
         applied_count: u64,
         digest: u64,
     },
+    LogsReported,
 }
 
 impl ControlAnswer {

@@ -12,6 +12,7 @@ mod ask;
 mod membership;
 mod messages;
 mod quorum;
+mod recovery;
 mod service;
 mod shell;
 mod validator;

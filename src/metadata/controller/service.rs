@@ -4,10 +4,11 @@
 use super::super::peers::Peers;
 use super::super::proposer::Proposer;
 use super::super::raft::Contacts;
-use super::super::state::{AdmitNode, Command, RegisterBroker, Response};
+use super::super::state::{AdmitNode, Command, ElectionKind, RegisterBroker, Response};
 use super::super::{ControllerOptions, Error};
 use super::messages::{Admission, Admitted, ControlAnswer, ControlCall, Failure};
 use super::quorum;
+use super::recovery::Elector;
 use super::shell::{Message, Reply, Shell};
 use super::validator::Validator;
 use crate::env::clock::Clock;
@@ -26,6 +27,7 @@ pub(in crate::metadata) struct Service {
     clock: Arc<dyn Clock>,
     shell: mpsc::Sender<Message>,
     validator: Validator,
+    elector: Arc<Elector>,
 }
 
 impl Service {
@@ -39,9 +41,10 @@ impl Service {
         options: ControllerOptions,
     ) -> Self {
         let (shell, messages) = mpsc::channel(CONTROLLER_QUEUE_MAX);
+        let elector = Elector::start(Arc::clone(&proposer), Arc::clone(&peers), Arc::clone(&clock));
         let task = Shell { proposer: Arc::clone(&proposer), peers, options, messages };
         spawn::spawn("controller", task.run());
-        Self { proposer, contacts, clock, shell, validator: Validator::default() }
+        Self { proposer, contacts, clock, shell, validator: Validator::default(), elector }
     }
 
     /// The connections of a process were closed or reset.
@@ -66,7 +69,12 @@ impl Service {
     async fn act(&self, call: ControlCall) -> Result<ControlAnswer, Error> {
         match call {
             ControlCall::Propose(command) => {
-                let written = self.validator.propose(&self.proposer, command).await?;
+                let written = match command {
+                    Command::ElectLeaders(elect) if elect.kind == ElectionKind::Unclean => {
+                        self.elector.force(elect).await?
+                    }
+                    command => self.validator.propose(&self.proposer, command).await?,
+                };
                 let (response, applied_count) = (written.response, written.applied_count);
                 Ok(ControlAnswer::Proposed { response, applied_count })
             }
@@ -75,6 +83,9 @@ impl Service {
                 let image = self.proposer.publisher.image();
                 let (applied_count, digest) = (image.applied_count(), image.digest().await?);
                 Ok(ControlAnswer::Digest { applied_count, digest })
+            }
+            ControlCall::ReportLogs(reports) => {
+                self.elector.report(reports).map(|()| ControlAnswer::LogsReported)
             }
             ControlCall::Quorum => {
                 let quorum = quorum::describe(&self.proposer, &self.contacts, self.clock.now());

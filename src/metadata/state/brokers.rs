@@ -125,6 +125,9 @@ fn change_one(
     broker.fenced = change.fenced;
     broker.in_controlled_shutdown = change.in_controlled_shutdown;
     state.brokers.insert_mut(change.node_id, Arc::new(broker));
+    if !change.fenced && state.holds_recovery_elections() {
+        state.served.insert_mut(change.node_id, change.broker_epoch);
+    }
     delta.brokers.insert(change.node_id);
     Ok(true)
 }

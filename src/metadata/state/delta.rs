@@ -109,7 +109,11 @@ impl Delta {
         let nodes = before.nodes().chain(after.nodes()).map(|node| node.id);
         delta.nodes = nodes.filter(|id| before.node(*id) != after.node(*id)).collect();
         let brokers = before.brokers().chain(after.brokers()).map(|broker| broker.id);
-        delta.brokers = brokers.filter(|id| before.broker(*id) != after.broker(*id)).collect();
+        let differs = |id: &NodeId| {
+            before.broker(*id) != after.broker(*id)
+                || before.last_served(*id) != after.last_served(*id)
+        };
+        delta.brokers = brokers.filter(differs).collect();
         delta
     }
 

@@ -9,6 +9,9 @@
 //! changes of the leader, and replicas that are taken away: a leader must forget what it knew of
 //! them, should they come back (case 14).
 //!
+//! From `Feature::RecoveryElections` on, a replicated partition with an empty ISR stays leaderless
+//! here, and [`super::recovery`] compares its replicas' logs.
+//!
 //! Invariants: ISR and ELR are disjoint parts of the replicas, in their order, without offline
 //! ones; the leader is in the ISR; nobody fenced is in the ISR; the ELR is empty while the ISR has
 //! `min.insync.replicas` members, and below that takes in everybody who leaves it, so that what was
@@ -40,7 +43,11 @@ impl Standing {
 
 /// The standing of every broker.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Standings(BTreeMap<NodeId, Standing>);
+pub(super) struct Standings {
+    brokers: BTreeMap<NodeId, Standing>,
+    /// Whether a replica outside the ISR must report its log before it may lead.
+    pub(super) need_reports: bool,
+}
 
 impl Standings {
     pub(super) fn of(state: &State) -> Self {
@@ -49,11 +56,12 @@ impl Standings {
             stopping: broker.in_controlled_shutdown,
             draining: state.is_draining(broker.id),
         };
-        Self(state.brokers().map(|broker| (broker.id, standing(broker))).collect())
+        let brokers = state.brokers().map(|broker| (broker.id, standing(broker))).collect();
+        Self { brokers, need_reports: state.holds_recovery_elections() }
     }
 
     pub(super) fn get(&self, id: NodeId) -> Standing {
-        self.0.get(&id).copied().unwrap_or_default()
+        self.brokers.get(&id).copied().unwrap_or_default()
     }
 
     pub(super) fn is_active(&self, id: NodeId) -> bool {
@@ -213,6 +221,9 @@ impl Election<'_> {
         if partition.leader.is_some() || !partition.isr.is_empty() {
             return;
         }
+        if self.standings.need_reports && partition.replicas.len() > 1 {
+            return;
+        }
         let online = |id: &NodeId| !partition.offline.contains(id);
         // Only an empty ISR lets the ELR lead: those in sync hold more.
         let eligible = self.standings.best(partition.elr.iter().copied().filter(online));
@@ -239,7 +250,7 @@ impl Election<'_> {
 }
 
 impl Partition {
-    fn lead_alone(&mut self, leader: NodeId) {
+    pub(super) fn lead_alone(&mut self, leader: NodeId) {
         self.leader = Some(leader);
         self.isr = vec![leader];
     }

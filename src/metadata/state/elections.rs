@@ -14,7 +14,9 @@ pub(super) fn elect(
     command: &ElectLeaders,
     delta: &mut Delta,
 ) -> Vec<ElectionResult> {
-    let standings = Standings::of(state);
+    let mut standings = Standings::of(state);
+    // The controller has already elected wherever a replica had reported.
+    standings.need_reports &= command.kind != ElectionKind::Unclean;
     let mut elect = |topic: &str, partition| ElectionResult {
         topic: topic.to_owned(),
         partition,

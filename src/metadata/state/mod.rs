@@ -29,6 +29,7 @@ mod producer_ids;
 pub(crate) mod proposal;
 mod reassignments;
 pub mod record;
+pub mod recovery;
 mod response;
 mod sweep;
 mod topics;

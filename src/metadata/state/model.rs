@@ -5,6 +5,7 @@
 
 use super::command::{Endpoint, LeaderRecoveryState};
 use super::configs::ConfigResource;
+use super::recovery::RiskyElection;
 use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex,
@@ -26,6 +27,8 @@ pub struct State {
     /// Who has a directory. Follows from `nodes`.
     pub(super) directories: RedBlackTreeMapSync<DirectoryId, NodeId>,
     pub(super) brokers: RedBlackTreeMapSync<NodeId, Arc<Broker>>,
+    /// Each broker's latest registration that was unfenced.
+    pub(super) served: RedBlackTreeMapSync<NodeId, BrokerEpoch>,
     pub(super) topics: RedBlackTreeMapSync<TopicName, Topic>,
     pub(super) topic_names: RedBlackTreeMapSync<TopicId, TopicName>,
     /// Which topic owns a name with `.` and `_` made alike. Follows from `topics`.
@@ -43,6 +46,7 @@ impl Default for State {
             nodes: RedBlackTreeMapSync::new_sync(),
             directories: RedBlackTreeMapSync::new_sync(),
             brokers: RedBlackTreeMapSync::new_sync(),
+            served: RedBlackTreeMapSync::new_sync(),
             topics: RedBlackTreeMapSync::new_sync(),
             topic_names: RedBlackTreeMapSync::new_sync(),
             collision_keys: RedBlackTreeMapSync::new_sync(),
@@ -105,6 +109,7 @@ pub struct Topic {
     /// When it was created.
     pub created_at: TimestampMs,
     pub(super) partitions: VectorSync<Arc<Partition>>,
+    pub(super) risky_elections: RedBlackTreeMapSync<PartitionIndex, RiskyElection>,
 }
 
 impl Topic {

@@ -177,6 +177,7 @@ pub(super) fn unregister(
     state.nodes.insert_mut(id, Arc::new(node));
     delta.nodes.insert(id);
     if state.brokers.remove_mut(&id) {
+        state.served.remove_mut(&id);
         delta.brokers.insert(id);
     }
     let configs = ConfigResource::Broker(id);

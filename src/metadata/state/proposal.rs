@@ -3,6 +3,7 @@
 //! `Command` is public and exhaustive, so it cannot grow. A `Proposal` encodes it byte for byte as
 //! before, and puts extensions under one variant index that `Command` does not use.
 
+use super::recovery::{self, ElectRecovered};
 use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate};
 use super::{Command, Delta, Response, State};
 use crate::types::mutant::Planted;
@@ -27,6 +28,7 @@ pub(crate) enum Extension {
     AddTopics(Vec<AddedTopic>),
     AddPartitions(Vec<AddedPartitions>),
     SetConfigs(Vec<ConfigUpdate>),
+    ElectRecovered(ElectRecovered),
 }
 
 impl Proposal {
@@ -37,11 +39,12 @@ impl Proposal {
             Extension::AddTopics(_) | Extension::AddPartitions(_) | Extension::SetConfigs(_) => {
                 Feature::ValidatedCommands
             }
+            Extension::ElectRecovered(_) => Feature::RecoveryElections,
         })
     }
 
     /// As [`super::apply`]. An extension responds with one outcome per item, in the shape of
-    /// [`Response::AlterConfigs`].
+    /// [`Response::AlterConfigs`], or of [`Response::ElectLeaders`] for elections.
     pub(crate) fn apply(self, state: &mut State, index: u64, delta: &mut Delta) -> Response {
         let extension = match self {
             Self::Command(command) => return super::apply(state, index, command, delta),
@@ -51,6 +54,9 @@ impl Proposal {
             Extension::AddTopics(topics) => validated::add_topics(state, topics, delta),
             Extension::AddPartitions(topics) => validated::add_partitions(state, &topics, delta),
             Extension::SetConfigs(updates) => super::configs::set(state, &updates, delta),
+            Extension::ElectRecovered(command) => {
+                return Response::ElectLeaders(recovery::elect(state, command, delta));
+            }
         })
     }
 }

@@ -8,6 +8,8 @@
 //! 'i'                                next producer id
 //! 'n' node id u32                    node: its directory, whether it was removed
 //! 'p' topic id 16, partition u32     partition
+//! 'r' topic id 16, partition u32     latest election that may have lost records
+//! 's' node id u32                    latest broker epoch that was unfenced
 //! 't' topic id 16                    name, creation time, number of partitions
 //! ```
 //!
@@ -21,9 +23,10 @@ use super::codec::{self, CodecError};
 use super::configs::ConfigResource;
 use super::delta::{Delta, TopicChange};
 use super::model::{Broker, ConfigMap, Node, Partition, State, Topic};
+use super::recovery::RiskyElection;
 use super::topics;
 use crate::types::{NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName};
-use rpds::VectorSync;
+use rpds::{RedBlackTreeMapSync, VectorSync};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -95,6 +98,14 @@ fn partition_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
     [&b"p"[..], &topic.0, &index.0.to_be_bytes()].concat()
 }
 
+fn risky_election_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
+    [&b"r"[..], &topic.0, &index.0.to_be_bytes()].concat()
+}
+
+fn served_key(id: NodeId) -> Vec<u8> {
+    [&b"s"[..], &id.0.to_be_bytes()].concat()
+}
+
 fn topic_key(topic: TopicId) -> Vec<u8> {
     [&b"t"[..], &topic.0].concat()
 }
@@ -114,10 +125,16 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
     for node in state.nodes() {
         each(node_key(node.id), codec::encode(VERSION, &**node));
     }
+    for (id, epoch) in &state.served {
+        each(served_key(*id), codec::encode(VERSION, epoch));
+    }
     for topic in state.topics() {
         each(topic_key(topic.id), codec::encode(VERSION, &TopicRecord::of(topic)));
         for (index, partition) in topic.partitions() {
             each(partition_key(topic.id, index), codec::encode(VERSION, partition));
+        }
+        for (index, election) in &topic.risky_elections {
+            each(risky_election_key(topic.id, *index), codec::encode(VERSION, election));
         }
     }
 }
@@ -148,6 +165,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
     for id in &delta.brokers {
         let of = |state: &State| value(state.broker(*id).map(|broker| &**broker));
         push(broker_key(*id), of(before), of(after));
+        let of = |state: &State| value(state.served.get(id));
+        push(served_key(*id), of(before), of(after));
     }
     for resource in &delta.configs {
         let of = |state: &State| value(state.configs(resource));
@@ -176,6 +195,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         let mut push_partition = |index: PartitionIndex| {
             let of = |topic: Option<&Topic>| value(topic.and_then(|topic| topic.partition(index)));
             push(partition_key(*id, index), of(old), of(new));
+            let of = |topic: Option<&Topic>| value(topic?.risky_elections.get(&index));
+            push(risky_election_key(*id, index), of(old), of(new));
         };
         match change {
             TopicChange::Changed(indexes) => {
@@ -216,6 +237,7 @@ pub struct Loader {
     state: State,
     topics: BTreeMap<TopicId, TopicRecord>,
     partitions: BTreeMap<TopicId, BTreeMap<PartitionIndex, Partition>>,
+    risky_elections: BTreeMap<TopicId, RedBlackTreeMapSync<PartitionIndex, RiskyElection>>,
 }
 
 impl Loader {
@@ -273,6 +295,17 @@ impl Loader {
                 let partitions = self.partitions.entry(TopicId(*id)).or_default();
                 partitions.insert(PartitionIndex(index), partition);
             }
+            b'r' => {
+                let (id, index) = rest.split_first_chunk::<16>().ok_or_else(unknown)?;
+                let index = i32::from_be_bytes(index.try_into().map_err(|_| unknown())?);
+                let election = codec::decode(VERSION, value).map_err(wrong)?;
+                let elections = self.risky_elections.entry(TopicId(*id)).or_default();
+                elections.insert_mut(PartitionIndex(index), election);
+            }
+            b's' => {
+                let id = NodeId(i32::from_be_bytes(rest.try_into().map_err(|_| unknown())?));
+                self.state.served.insert_mut(id, codec::decode(VERSION, value).map_err(wrong)?);
+            }
             b't' => {
                 let id = TopicId(rest.try_into().map_err(|_| unknown())?);
                 let topic: TopicRecord = codec::decode(VERSION, value).map_err(wrong)?;
@@ -303,13 +336,14 @@ impl Loader {
                 id,
                 created_at: record.created_at,
                 partitions: partitions.into_values().map(Arc::new).collect::<VectorSync<_>>(),
+                risky_elections: self.risky_elections.remove(&id).unwrap_or_default(),
             };
             if self.state.topic_by_name(topic.name.as_str()).is_some() {
                 return Err(RecordError::Mismatch(format!("topic {} is there twice", topic.name)));
             }
             topics::insert(&mut self.state, topic);
         }
-        match self.partitions.keys().next() {
+        match self.partitions.keys().chain(self.risky_elections.keys()).next() {
             Some(id) => Err(RecordError::Mismatch(format!("topic {id} has partitions only"))),
             None => Ok(self.state),
         }

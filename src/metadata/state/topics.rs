@@ -103,6 +103,7 @@ fn create_one(
         id: new.id,
         created_at: defaults.now,
         partitions: partitions.into_iter().map(Arc::new).collect::<VectorSync<_>>(),
+        risky_elections: Default::default(),
     };
     insert(state, topic.clone());
     if !configs.is_empty() {

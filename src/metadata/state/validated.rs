@@ -128,7 +128,8 @@ pub(super) fn add_topics(
         let partitions = partitions::on_replicas(state, &replicas, 0, None)?;
         let partitions = partitions.into_iter().map(Arc::new).collect();
         let resource = ConfigResource::Topic(name.clone());
-        topics::insert(state, Topic { name, id, created_at, partitions });
+        let risky_elections = Default::default();
+        topics::insert(state, Topic { name, id, created_at, partitions, risky_elections });
         delta.create_topic(id);
         if !Planted::TopicConfigsDropped.is_active() {
             super::configs::store(state, &resource, configs, delta);

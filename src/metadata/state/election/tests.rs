@@ -27,7 +27,8 @@ impl World {
             stopping: self.stopping.contains(&id),
             draining: self.draining.contains(&id),
         };
-        Standings((1..=9).map(|id| (NodeId(id), standing(id))).collect())
+        let brokers = (1..=9).map(|id| (NodeId(id), standing(id))).collect();
+        Standings { brokers, need_reports: false }
     }
 
     fn partition(&self, replicas: &[i32]) -> Partition {

@@ -61,7 +61,7 @@ fn check_partition(state: &State, topic: &TopicName, p: &Partition, what: &dyn F
     assert!(p.isr.len() < insync_min || p.elr.is_empty(), "{}", what());
     let only = p.replicas.len() == 1;
     assert!(only || p.elr.iter().all(online), "{}", what());
-    if p.leader.is_none() {
+    if p.leader.is_none() && (only || !state.holds_recovery_elections()) {
         assert!(!p.elr.iter().any(|id| active(id) && online(id)), "somebody may lead: {}", what());
         let last = p.leader_last_known.filter(|id| active(id) && online(id));
         assert!(last.is_none() || !p.elr.is_empty(), "who led last may lead: {}", what());

@@ -9,6 +9,7 @@ mod isr;
 mod nodes;
 mod reassignments;
 mod records;
+mod recovery;
 mod topics;
 mod versions;
 

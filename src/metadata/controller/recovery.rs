@@ -1,0 +1,183 @@
+//! The task that holds recovery elections while this node is the controller.
+//!
+//! It runs beside the heartbeat loop, so thousands of elections delay no session. An outdated image
+//! is harmless: applying an election checks the epochs that it was based on.
+
+use super::super::peers::Peers;
+use super::super::proposer::{Proposer, Written};
+use super::super::state::proposal::Extension;
+use super::super::state::recovery::{ElectRecovered, LogReports, Recovery};
+use super::super::state::{Command, ElectLeaders, ElectionResult, Response};
+use super::super::{Error, Handle};
+use super::messages::ControlCall;
+use crate::env::clock::Clock;
+use crate::env::spawn;
+use crate::limits::recovery::REPEAT_MS;
+use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
+use crate::rpc::Alive;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+const REPEAT: Duration = Duration::from_millis(REPEAT_MS);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+
+impl Handle {
+    /// Sends this node's reports on leaderless partitions to the controller.
+    pub(crate) async fn report_logs(&self, reports: LogReports) -> Result<(), Error> {
+        let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
+        self.ask(ControlCall::ReportLogs(reports), within).await.map(drop)
+    }
+}
+
+/// Feeds [`Recovery`] and proposes what it decides.
+#[derive(Debug)]
+pub(super) struct Elector {
+    proposer: Arc<Proposer>,
+    clock: Arc<dyn Clock>,
+    began: Instant,
+    recovery: Mutex<Recovery>,
+    reported: Notify,
+}
+
+impl Elector {
+    /// Starts the task, which ends with openraft.
+    pub(super) fn start(
+        proposer: Arc<Proposer>,
+        peers: Arc<dyn Peers>,
+        clock: Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        let (recovery, reported) = Default::default();
+        let elector = Arc::new(Self { proposer, clock, began: Instant::now(), recovery, reported });
+        let task = Arc::clone(&elector);
+        spawn::spawn("recovery elections", async move {
+            tokio::select! {
+                () = task.follow_terms() => {}
+                () = task.elect_when_due() => {}
+                () = task.probe_fenced(&*peers) => {}
+            }
+        });
+        elector
+    }
+
+    fn recovery(&self) -> MutexGuard<'_, Recovery> {
+        // Nodes repeat any report that a panic dropped.
+        self.recovery.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn report(&self, reports: LogReports) -> Result<(), Error> {
+        if !self.proposer.leads() {
+            return Err(self.proposer.not_controller());
+        }
+        self.recovery().report(self.now_ms(), self.proposer.publisher.image().state(), reports);
+        self.reported.notify_one();
+        Ok(())
+    }
+
+    /// Runs an operator's unclean election. The most complete log wins wherever one is reported.
+    pub(super) async fn force(&self, command: ElectLeaders) -> Result<Written, Error> {
+        let named: Option<BTreeSet<_>> = (command.partitions.as_ref())
+            .map(|all| all.iter().map(|(topic, index)| (topic.as_str(), *index)).collect());
+        let image = self.proposer.publisher.image();
+        let forced = self.recovery().forced(image.state(), self.clock.now(), |topic, index| {
+            named.as_ref().is_none_or(|named| named.contains(&(topic, index)))
+        });
+        let elected = match forced {
+            Some(forced) => self.propose(forced).await?,
+            None => Vec::new(),
+        };
+        let is_for_all = named.is_none();
+        let mut written =
+            self.proposer.write(Command::ElectLeaders(command), PROPOSAL_TIMEOUT).await?;
+        match &mut written.response {
+            Response::ElectLeaders(results) if is_for_all => results.extend(elected),
+            Response::ElectLeaders(results) => {
+                let done: BTreeSet<_> =
+                    elected.into_iter().map(|one| (one.topic, one.partition)).collect();
+                for result in results {
+                    if done.contains(&(result.topic.clone(), result.partition)) {
+                        result.outcome = Ok(());
+                    }
+                }
+            }
+            other => unreachable!("invariant: ElectLeaders is answered in kind, not {other:?}"),
+        }
+        Ok(written)
+    }
+
+    async fn propose(&self, command: ElectRecovered) -> Result<Vec<ElectionResult>, Error> {
+        let risky = command.risky_count();
+        if risky > 0 {
+            tracing::warn!(
+                partitions = risky,
+                "electing leaders that may lack acknowledged records; see `purlin cluster health`"
+            );
+        }
+        let proposal = Extension::ElectRecovered(command);
+        match self.proposer.write(proposal, PROPOSAL_TIMEOUT).await?.response {
+            Response::ElectLeaders(elected) => {
+                tracing::info!(partitions = elected.len(), "elected the most complete replicas");
+                Ok(elected)
+            }
+            other => unreachable!("invariant: ElectRecovered lists its elections, not {other:?}"),
+        }
+    }
+
+    /// Discards the reports and timers of an earlier term.
+    async fn follow_terms(&self) {
+        let mut metrics = self.proposer.raft.server_metrics();
+        let mut vote = metrics.borrow().vote;
+        while metrics.changed().await.is_ok() {
+            let before = std::mem::replace(&mut vote, metrics.borrow().vote);
+            if before != vote {
+                *self.recovery() = Recovery::default();
+            }
+        }
+    }
+
+    async fn elect_when_due(&self) {
+        loop {
+            if !self.proposer.leads() {
+                // Without a quorum no replica can report, so that time is not part of a wait.
+                *self.recovery() = Recovery::default();
+            }
+            let image = self.proposer.publisher.image();
+            let due = self.recovery().due(self.now_ms(), image.state(), self.clock.now());
+            let Some(due) = due else {
+                let _ = tokio::time::timeout(REPEAT, self.reported.notified()).await;
+                continue;
+            };
+            if let Err(error) = self.propose(due).await {
+                tracing::info!(%error, "recovery elections were not committed; retrying");
+            }
+            sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
+        }
+    }
+
+    /// Finds nodes that are still opening their logs: they send no heartbeats yet.
+    async fn probe_fenced(&self, peers: &dyn Peers) {
+        loop {
+            sleep(REPEAT).await;
+            if self.recovery().is_idle() {
+                continue;
+            }
+            let image = self.proposer.publisher.image();
+            let mut probes = Vec::new();
+            for broker in image.brokers().filter(|broker| broker.fenced) {
+                probes.push(async {
+                    if let Alive::Answers(found) = peers.probe(&broker.rpc).await {
+                        let now_ms = self.now_ms();
+                        self.recovery().probed(now_ms, image.state(), broker.id, found.incarnation);
+                    }
+                });
+            }
+            futures::future::join_all(probes).await;
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Ranks the reported logs of one partition.
+//!
+//! An eligible replica holds every committed record unless its storage is faulty. With one faulty
+//! node, a log that covers two eligible logs is therefore complete.
+//!
+//! The highest epoch alone does not decide: a leader can commit records of an earlier epoch, so
+//! an ineligible replica may hold a newer epoch that was never committed.
+
+use super::super::model::Partition;
+use super::report::{LogReport, Trust};
+use super::status::Risk;
+use crate::types::{NodeId, Offset};
+use std::cmp::Reverse;
+
+/// A replica that has reported.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Candidate<'a> {
+    pub(super) node: NodeId,
+    pub(super) log: &'a LogReport,
+    /// Whether the reporting process can lead now. Otherwise its report is only evidence.
+    pub(super) active: bool,
+    pub(super) draining: bool,
+}
+
+/// How long to wait for absent replicas before acting on a [`Choice`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wait {
+    None,
+    ForAll,
+    ForSecond,
+    /// An absent replica probably holds records that all present ones lack.
+    ForOperator,
+}
+
+/// The best leader among the replicas that have reported so far.
+#[derive(Debug)]
+pub(super) struct Choice {
+    pub(super) leader: NodeId,
+    pub(super) wait: Wait,
+    pub(super) risk: Option<Risk>,
+    pub(super) absent: Vec<NodeId>,
+}
+
+/// `reported` is in replica order. Returns `None` if no candidate can lead.
+pub(super) fn choose(partition: &Partition, reported: &[Candidate<'_>]) -> Option<Choice> {
+    let ballot = Ballot { partition, reported };
+    let continuous = ballot
+        .active()
+        .filter(|one| one.log.trust == Trust::Continuous && partition.elr.contains(&one.node))
+        .filter(|one| one.log.corrupt == 0);
+    if let Some(leader) = most_complete(continuous) {
+        return Some(ballot.choice(leader, Wait::None, None));
+    }
+    let trusted = || ballot.active().filter(|one| ballot.is_trusted(one));
+    let intact = most_complete(trusted().filter(|one| one.log.corrupt == 0));
+    match intact.or_else(|| most_complete(trusted())) {
+        Some(base) => Some(ballot.extend(base)),
+        None => ballot.salvage(),
+    }
+}
+
+struct Ballot<'a> {
+    partition: &'a Partition,
+    reported: &'a [Candidate<'a>],
+}
+
+impl<'a> Ballot<'a> {
+    fn active(&self) -> impl Iterator<Item = Candidate<'a>> {
+        self.reported.iter().copied().filter(|one| one.active)
+    }
+
+    /// Replicas with working storage that cannot be elected yet.
+    fn absent(&self) -> impl Iterator<Item = NodeId> {
+        self.partition.replicas.iter().copied().filter(|id| {
+            !self.partition.offline.contains(id) && !self.active().any(|one| one.node == *id)
+        })
+    }
+
+    /// The ELR or, once that is empty, the last leader.
+    fn eligible(&self) -> &[NodeId] {
+        if self.partition.elr.is_empty() {
+            self.partition.leader_last_known.as_slice()
+        } else {
+            &self.partition.elr
+        }
+    }
+
+    fn is_trusted(&self, one: &Candidate<'_>) -> bool {
+        self.claims_completeness(one) && !self.lacks_committed(one)
+    }
+
+    fn claims_completeness(&self, one: &Candidate<'_>) -> bool {
+        self.eligible().contains(&one.node) && one.log.trust != Trust::Incomplete
+    }
+
+    /// Whether another replica knows of committed records that `one` lacks.
+    fn lacks_committed(&self, one: &Candidate<'_>) -> bool {
+        self.reported.iter().any(|other| {
+            let committed = other.log.high_watermark;
+            // A stale replica's high watermark may predate an unclean election.
+            let current = self.claims_completeness(other)
+                || other.log.epoch_before(committed) >= one.log.last_epoch();
+            current && !one.log.contains(other.log, committed)
+        })
+    }
+
+    /// Elects the longest log that covers the trusted `base`, in case `base` was silently
+    /// truncated.
+    fn extend(&self, base: Candidate<'a>) -> Choice {
+        let covering = || {
+            self.active()
+                .filter(|one| one.log.covers(base.log) && one.log.corrupt <= base.log.corrupt)
+        };
+        let is_sound = |one: &Candidate<'_>| one.log.trust != Trust::Incomplete;
+        let is_alone = covering().filter(is_sound).count() < 2;
+        // A leader imposes its log start on the followers.
+        let fits =
+            |one: &Candidate<'_>| is_sound(one) || (is_alone && one.log.start <= base.log.start);
+        let leader = most_complete(covering().filter(fits)).unwrap_or(base);
+        let elr = &self.partition.elr;
+        let compared =
+            || self.reported.iter().filter(|one| one.active || leader.log.covers(one.log));
+        let from_elr = compared().filter(|one| elr.contains(&one.node)).count();
+        let confirmed = from_elr >= elr.len().clamp(1, 2) && compared().count() >= 2;
+        let (wait, risk) = match self.absent().next() {
+            None => (Wait::None, None),
+            Some(_) if confirmed => (Wait::ForAll, None),
+            Some(_) => (Wait::ForSecond, Some(Risk::Unconfirmed)),
+        };
+        self.choice(leader, wait, if elr.is_empty() { Some(Risk::NoEligibleLog) } else { risk })
+    }
+
+    /// No active replica is known to be complete: elects the one that loses least.
+    fn salvage(&self) -> Option<Choice> {
+        let leader = most_complete(self.active())?;
+        let ruled_out =
+            |id: &NodeId| self.reported.iter().any(|one| one.node == *id && !self.is_trusted(one));
+        let wait = if !self.eligible().iter().all(ruled_out) {
+            Wait::ForOperator
+        } else if self.absent().next().is_none() {
+            Wait::None
+        } else if leader.log.trust == Trust::Incomplete || self.lacks_committed(&leader) {
+            Wait::ForOperator
+        } else {
+            Wait::ForSecond
+        };
+        // A crash during topic creation leaves every replica without a directory.
+        let never_written = wait == Wait::None && leader.log.end == Offset::ZERO;
+        Some(self.choice(leader, wait, (!never_written).then_some(Risk::NoEligibleLog)))
+    }
+
+    fn choice(&self, leader: Candidate<'_>, wait: Wait, risk: Option<Risk>) -> Choice {
+        Choice { leader: leader.node, wait, risk, absent: self.absent().collect() }
+    }
+}
+
+/// Among equal logs the first wins, which is the preferred leader if it is present.
+fn most_complete<'a>(candidates: impl Iterator<Item = Candidate<'a>>) -> Option<Candidate<'a>> {
+    let all: Vec<_> = candidates.collect();
+    // A log that retention has emptied has no epoch, yet it extends an older copy.
+    let extended =
+        |log: &LogReport| all.iter().any(|one| one.log.end > log.end && one.log.covers(log));
+    all.iter().copied().filter(|one| !extended(one.log)).min_by_key(|one| {
+        let log = one.log;
+        let incomplete = log.trust == Trust::Incomplete;
+        (Reverse((log.last_epoch(), log.end)), log.corrupt, incomplete, one.draining)
+    })
+}

@@ -1,0 +1,83 @@
+//! The command that ends recovery elections. It is stored in the Raft log, so the order of fields
+//! is a format.
+
+use super::super::brokers::registered;
+use super::super::delta::Delta;
+use super::super::election::Standings;
+use super::super::model::State;
+use super::super::response::ElectionResult;
+use super::super::sweep;
+use super::status::{Risk, RiskyElection};
+use crate::types::{BrokerEpoch, NodeId, PartitionEpoch, PartitionIndex, TimestampMs, TopicId};
+use serde::{Deserialize, Serialize};
+
+/// The leaders that the controller chose by comparing logs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ElectRecovered {
+    pub(super) elections: Vec<Recovered>,
+    pub(super) at: TimestampMs,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Recovered {
+    pub(super) topic_id: TopicId,
+    pub(super) partition: PartitionIndex,
+    /// The partition state that the choice was based on.
+    pub(super) partition_epoch: PartitionEpoch,
+    pub(super) leader: NodeId,
+    /// The registration that reported. A later one may have another disk.
+    pub(super) broker_epoch: BrokerEpoch,
+    pub(super) risk: Option<Risk>,
+    pub(super) absent: Vec<NodeId>,
+}
+
+impl ElectRecovered {
+    /// How many of the elections may lose records.
+    pub(crate) fn risky_count(&self) -> usize {
+        self.elections.iter().filter(|one| one.risk.is_some()).count()
+    }
+}
+
+/// Applies the command and returns the elections that took effect. Outdated ones are skipped.
+pub fn elect(state: &mut State, command: ElectRecovered, delta: &mut Delta) -> Vec<ElectionResult> {
+    if !state.holds_recovery_elections() {
+        return Vec::new();
+    }
+    let standings = Standings::of(state);
+    let elect = |one| elect_one(state, &standings, one, command.at, delta);
+    command.elections.into_iter().filter_map(elect).collect()
+}
+
+fn elect_one(
+    state: &mut State,
+    standings: &Standings,
+    chosen: Recovered,
+    at: TimestampMs,
+    delta: &mut Delta,
+) -> Option<ElectionResult> {
+    let Recovered { leader, partition: index, absent, .. } = chosen;
+    let (topic, mut before) = sweep::by_id(state, chosen.topic_id, index).ok()?;
+    registered(state, leader, chosen.broker_epoch).ok()?;
+    if before.partition_epoch != chosen.partition_epoch || !standings.is_active(leader) {
+        return None;
+    }
+    let mut next = before.clone();
+    if chosen.risk == Some(Risk::NoEligibleLog) {
+        next.lead_uncleanly(leader);
+        // `settle` derives the new ELR from the old one.
+        before.elr.clear();
+    } else {
+        next.lead_alone(leader);
+    }
+    let config = sweep::shared_config(state, &topic.name);
+    sweep::election(&config, standings).settle(&mut next, &before, &[]);
+    let leader_epoch = next.leader_epoch;
+    sweep::put(state, delta, &topic, vec![(index, next)]);
+    if let Some(risk) = chosen.risk {
+        let risky = &mut state.topics.get_mut(&topic.name)?.risky_elections;
+        if !risky.get(&index).is_some_and(|worse| worse.risk > risk && worse.is_recent(at)) {
+            risky.insert_mut(index, RiskyElection { risk, leader, leader_epoch, absent, at });
+        }
+    }
+    Some(ElectionResult { topic: topic.name.to_string(), partition: index, outcome: Ok(()) })
+}

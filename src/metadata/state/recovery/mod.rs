@@ -1,0 +1,32 @@
+//! Recovery elections: choosing a leader by comparing logs once the ISR is empty (decision 010).
+//!
+//! Replicas of a leaderless partition send [`LogReports`]. The controller gathers them in a
+//! [`Recovery`], which yields an [`ElectRecovered`] command. Applying it only checks for conflicts,
+//! so the ranking and the waits can change between releases.
+//!
+//! Invariant: a report counts only in the leaderless epoch in which it was made. No replica
+//! appends or truncates in that epoch.
+
+mod choice;
+mod command;
+mod report;
+mod status;
+mod tracker;
+
+pub use command::{ElectRecovered, elect};
+pub use report::LogReports;
+pub(crate) use report::{LogReport, Trust};
+pub use status::{Risk, RiskyElection};
+pub use tracker::Recovery;
+
+use super::model::State;
+use crate::types::mutant::Planted;
+use crate::types::version::Feature;
+
+impl State {
+    /// Whether a replicated partition with an empty ISR waits for a recovery election.
+    pub(crate) fn holds_recovery_elections(&self) -> bool {
+        self.metadata_version().supports(Feature::RecoveryElections)
+            && !Planted::RestartedIsrTrusted.is_active()
+    }
+}

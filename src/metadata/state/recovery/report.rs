@@ -1,0 +1,68 @@
+//! A replica's description of its log, and how two of them compare.
+//!
+//! Reports travel between nodes, so the order of fields and variants is a format.
+
+use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use serde::{Deserialize, Serialize};
+
+/// One node's reports on leaderless partitions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogReports {
+    pub(crate) node_id: NodeId,
+    pub(crate) broker_epoch: BrokerEpoch,
+    pub(crate) logs: Vec<((TopicId, PartitionIndex), LogReport)>,
+}
+
+/// What a node knows about the history of its own replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Trust {
+    /// This process has been in the ISR, so the log was not replaced since.
+    Continuous,
+    /// The log looks intact, as a restored one would.
+    Restarted,
+    /// The log has lost durable records, or the disk was rolled back.
+    Incomplete,
+}
+
+/// One replica's log. All of it is flushed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LogReport {
+    /// The leaderless epoch in which the log was inspected.
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) start: Offset,
+    pub(crate) end: Offset,
+    /// A lower bound of the committed offset.
+    pub(crate) high_watermark: Offset,
+    /// The newest epochs that have records, oldest first, each with its first offset.
+    pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
+    /// Total length, in offsets, of the corrupt ranges below `end`.
+    pub(crate) corrupt: u64,
+    pub(crate) trust: Trust,
+}
+
+impl LogReport {
+    pub(super) fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.epoch_before(self.end)
+    }
+
+    /// The epoch of the record just before `offset`, if the report reaches back that far.
+    pub(super) fn epoch_before(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.epochs.iter().rev().find(|(_, start)| *start < offset).map(|(epoch, _)| *epoch)
+    }
+
+    /// Whether `other`'s records below `upto` are a prefix of this log. Two logs with the same
+    /// epoch at an offset are identical up to it.
+    pub(super) fn contains(&self, other: &Self, upto: Offset) -> bool {
+        self.end >= upto
+            && match (self.epoch_before(upto), other.epoch_before(upto)) {
+                (Some(ours), Some(theirs)) => ours == theirs,
+                (None, Some(theirs)) => self.epochs.first().is_none_or(|(ours, _)| *ours >= theirs),
+                (_, None) => true,
+            }
+    }
+
+    /// Whether `other` could follow this log without truncating.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        self.contains(other, other.end)
+    }
+}

@@ -1,0 +1,163 @@
+//! The controller's reports and timers. They last one term: nodes repeat their reports, and a new
+//! controller starts every wait again.
+
+use super::super::election::Standings;
+use super::super::model::{Partition, State, Topic};
+use super::super::sweep;
+use super::choice::{Candidate, Choice, Wait, choose};
+use super::command::{ElectRecovered, Recovered};
+use super::report::{LogReport, LogReports};
+use crate::limits::recovery::{
+    BATCH_PARTITIONS_MAX, STARTING_VALID_MS, WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS,
+    WAIT_FOR_STARTING_MS,
+};
+use crate::types::{
+    BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicId,
+};
+use std::collections::BTreeMap;
+
+type Place = (TopicId, PartitionIndex);
+
+/// The recovery elections in progress. Holds at most one report per replica.
+#[derive(Debug, Default)]
+pub struct Recovery {
+    rounds: BTreeMap<Place, Round>,
+    /// When each node was last seen starting.
+    starting_ms: BTreeMap<NodeId, u64>,
+}
+
+/// The reports on one partition in one leaderless epoch.
+#[derive(Debug)]
+struct Round {
+    leader_epoch: LeaderEpoch,
+    since_ms: u64,
+    reports: BTreeMap<NodeId, (BrokerEpoch, LogReport)>,
+}
+
+impl Recovery {
+    /// Records a node's reports, ignoring outdated ones. `now_ms` is monotonic.
+    pub fn report(&mut self, now_ms: u64, state: &State, reports: LogReports) {
+        let LogReports { node_id, broker_epoch, logs } = reports;
+        let registered = state.broker(node_id).is_some_and(|broker| broker.epoch == broker_epoch);
+        if !registered || !state.holds_recovery_elections() {
+            return;
+        }
+        for (place, log) in logs {
+            let leader_epoch = log.leader_epoch;
+            let found = leaderless(state, place, leader_epoch);
+            if !found.is_some_and(|(_, partition)| partition.replicas.contains(&node_id)) {
+                continue;
+            }
+            let fresh = || Round { leader_epoch, since_ms: now_ms, reports: BTreeMap::new() };
+            let round = self.rounds.entry(place).or_insert_with(fresh);
+            if round.leader_epoch != leader_epoch {
+                *round = fresh();
+            }
+            let before = round.reports.insert(node_id, (broker_epoch, log));
+            // A late arrival must not find the wait used up, nor a crash loop extend it forever.
+            let expired = now_ms.saturating_sub(round.since_ms) >= WAIT_FOR_SECOND_MS;
+            if before.is_none_or(|(epoch, _)| epoch != broker_epoch && expired) {
+                round.since_ms = now_ms;
+            }
+        }
+    }
+
+    /// Records that a probe found the process `incarnation` at a node's address.
+    pub(crate) fn probed(
+        &mut self,
+        now_ms: u64,
+        state: &State,
+        node: NodeId,
+        incarnation: IncarnationId,
+    ) {
+        let Some(broker) = state.broker(node) else { return };
+        if broker.incarnation != incarnation || state.last_served(node) != Some(broker.epoch) {
+            self.starting_ms.insert(node, now_ms);
+        }
+    }
+
+    /// Whether no election is in progress.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.rounds.is_empty()
+    }
+
+    /// The elections whose wait is over. They are returned again until `state` shows a leader.
+    pub fn due(&mut self, now_ms: u64, state: &State, at: TimestampMs) -> Option<ElectRecovered> {
+        self.rounds.retain(|place, round| leaderless(state, *place, round.leader_epoch).is_some());
+        self.starting_ms.retain(|_, seen_ms| now_ms.saturating_sub(*seen_ms) < STARTING_VALID_MS);
+        self.elections(state, at, BATCH_PARTITIONS_MAX, |topic, _, round, choice| {
+            let starting = || choice.absent.iter().any(|id| self.starting_ms.contains_key(id));
+            let unclean = || sweep::shared_config(state, &topic.name).unclean_leader_election;
+            let wait_ms = match choice.wait {
+                Wait::None => 0,
+                Wait::ForAll => WAIT_FOR_ALL_MS,
+                _ if unclean() => WAIT_FOR_ALL_MS,
+                Wait::ForSecond if starting() => WAIT_FOR_STARTING_MS,
+                Wait::ForSecond => WAIT_FOR_SECOND_MS,
+                Wait::ForOperator => return false,
+            };
+            now_ms.saturating_sub(round.since_ms) >= wait_ms
+        })
+    }
+
+    /// The elections that an operator has `requested`, without any wait.
+    pub(crate) fn forced(
+        &self,
+        state: &State,
+        at: TimestampMs,
+        requested: impl Fn(&str, PartitionIndex) -> bool,
+    ) -> Option<ElectRecovered> {
+        let all = self.rounds.len();
+        self.elections(state, at, all, |topic, index, _, _| requested(topic.name.as_str(), index))
+    }
+
+    fn elections(
+        &self,
+        state: &State,
+        at: TimestampMs,
+        count_max: usize,
+        is_due: impl Fn(&Topic, PartitionIndex, &Round, &Choice) -> bool,
+    ) -> Option<ElectRecovered> {
+        let standings = Standings::of(state);
+        let decide = |(place, round): (&Place, &Round)| {
+            let (topic, partition) = leaderless(state, *place, round.leader_epoch)?;
+            let choice = choose(partition, &round.candidates(state, &standings, partition))?;
+            let (broker_epoch, _) = round.reports.get(&choice.leader)?;
+            is_due(topic, place.1, round, &choice).then_some(Recovered {
+                topic_id: place.0,
+                partition: place.1,
+                partition_epoch: partition.partition_epoch,
+                leader: choice.leader,
+                broker_epoch: *broker_epoch,
+                risk: choice.risk,
+                absent: choice.absent,
+            })
+        };
+        let elections: Vec<_> = self.rounds.iter().filter_map(decide).take(count_max).collect();
+        (!elections.is_empty()).then_some(ElectRecovered { elections, at })
+    }
+}
+
+impl Round {
+    fn candidates(
+        &self,
+        state: &State,
+        standings: &Standings,
+        partition: &Partition,
+    ) -> Vec<Candidate<'_>> {
+        let candidate = |node: NodeId| {
+            let (epoch, log) = self.reports.get(&node)?;
+            let active = standings.is_active(node)
+                && state.broker(node).is_some_and(|broker| broker.epoch == *epoch)
+                && !partition.offline.contains(&node);
+            Some(Candidate { node, log, active, draining: standings.get(node).draining })
+        };
+        partition.replicas.iter().copied().filter_map(candidate).collect()
+    }
+}
+
+fn leaderless(state: &State, place: Place, epoch: LeaderEpoch) -> Option<(&Topic, &Partition)> {
+    let topic = state.topic_by_id(place.0)?;
+    let partition = topic.partition(place.1)?;
+    (partition.leader.is_none() && partition.leader_epoch == epoch).then_some((topic, partition))
+}

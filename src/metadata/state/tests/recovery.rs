@@ -1,0 +1,244 @@
+//! Recovery elections: who wins, and after which wait.
+
+use super::super::recovery::{LogReport, LogReports, Recovery, Risk, Trust};
+use super::*;
+use crate::limits::recovery::{WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS, WAIT_FOR_STARTING_MS};
+use crate::types::mutant::Planted;
+use crate::types::version::{FEATURE_NAME, MetadataVersion};
+use crate::types::{LeaderEpoch, Offset};
+
+const NOW: TimestampMs = TimestampMs(5);
+const LEVEL: i16 = MetadataVersion::LATEST.level();
+
+/// Topic `t` after its replicas went down in order, so that the last ones are in the ELR.
+struct Outage {
+    script: Script,
+    recovery: Recovery,
+    now_ms: u64,
+    starts: u8,
+}
+
+fn log(epochs: &[(i32, i64)], end: i64) -> LogReport {
+    LogReport {
+        leader_epoch: LeaderEpoch::NONE,
+        start: Offset::ZERO,
+        end: Offset(end),
+        high_watermark: Offset::ZERO,
+        epochs: epochs.iter().map(|(epoch, at)| (LeaderEpoch(*epoch), Offset(*at))).collect(),
+        corrupt: 0,
+        trust: Trust::Restarted,
+    }
+}
+
+fn upto(end: i64) -> LogReport {
+    log(&[(0, 0)], end)
+}
+
+fn wiped() -> LogReport {
+    LogReport { trust: Trust::Incomplete, ..log(&[], 0) }
+}
+
+impl Outage {
+    fn new(replicas: &[i32]) -> Self {
+        Self::with(replicas, 1, &[])
+    }
+
+    fn with(replicas: &[i32], partitions: usize, configs: &[(&str, &str)]) -> Self {
+        let mut script = Script::with_brokers(3);
+        script.by_hand("t", &vec![replicas; partitions], configs);
+        script.state.features.insert_mut(FEATURE_NAME.to_owned(), LEVEL);
+        replicas.iter().for_each(|id| script.fence(*id));
+        Self { script, recovery: Recovery::default(), now_ms: 0, starts: 1 }
+    }
+
+    fn restart(&mut self, id: i32) {
+        self.starts += 1;
+        let features = vec![(FEATURE_NAME.to_owned(), LEVEL)];
+        let command = RegisterBroker { features, ..registration(id, self.starts, false) };
+        self.script.apply(Command::RegisterBroker(command));
+        self.script.change(id, false, false).expect("unfences");
+    }
+
+    fn report(&mut self, id: i32, log: &LogReport) {
+        let topic = self.script.state.topic_by_name("t").expect("there");
+        let logs = topic.partitions().map(|(index, partition)| {
+            ((topic.id, index), LogReport { leader_epoch: partition.leader_epoch, ..log.clone() })
+        });
+        let broker_epoch = self.script.epoch(id);
+        let reports = LogReports { node_id: NodeId(id), broker_epoch, logs: logs.collect() };
+        self.recovery.report(self.now_ms, &self.script.state, reports);
+    }
+
+    /// Restarts a node with this log, and returns the leader.
+    fn returns(&mut self, id: i32, log: &LogReport) -> Option<i32> {
+        self.restart(id);
+        self.report(id, log);
+        self.after(0)
+    }
+
+    fn after(&mut self, ms: u64) -> Option<i32> {
+        self.now_ms += ms;
+        while let Some(due) = self.recovery.due(self.now_ms, &self.script.state, NOW) {
+            assert!(self.commit(due) > 0);
+        }
+        self.script.partition("t", 0).leader.map(|id| id.0)
+    }
+
+    fn commit(&mut self, command: super::super::recovery::ElectRecovered) -> usize {
+        let script = &mut self.script;
+        let elected = super::super::recovery::elect(&mut script.state, command, &mut script.delta);
+        invariants::check(&script.state);
+        elected.len()
+    }
+
+    fn risk(&self) -> Option<Risk> {
+        self.script.state.risky_elections(NOW).next().map(|(_, _, election)| election.risk)
+    }
+}
+
+#[test]
+fn a_bad_copy_never_wins_whichever_node_has_it_and_whenever_it_returns() {
+    let good = log(&[(0, 0), (1, 500)], 1_000);
+    let corrupt = LogReport { corrupt: 10, ..good.clone() };
+    let longer = LogReport { end: Offset(1_010), ..corrupt.clone() };
+    for copy in [upto(100), upto(2_000), log(&[], 0), wiped(), corrupt, longer] {
+        for bad in 1..=3 {
+            for order in [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]] {
+                let mut outage = Outage::new(&[1, 2, 3]);
+                for id in order {
+                    outage.returns(id, if id == bad { &copy } else { &good });
+                    outage.after(WAIT_FOR_ALL_MS);
+                }
+                assert!(outage.after(0).is_some_and(|id| id != bad), "{bad} {order:?} {copy:?}");
+                assert_eq!(outage.risk(), None);
+            }
+        }
+    }
+}
+
+#[test]
+fn the_old_rule_elects_the_first_eligible_replica_unseen() {
+    let first = || Outage::new(&[1, 2, 3]).returns(3, &upto(100));
+    assert_eq!(first(), None);
+    assert_eq!(Planted::RestartedIsrTrusted.with(first), Some(3));
+}
+
+#[test]
+fn a_sole_replica_and_a_replica_that_kept_running_do_not_wait() {
+    let mut outage = Outage::new(&[1]);
+    outage.restart(1);
+    assert_eq!(outage.after(0), Some(1));
+
+    let mut outage = Outage::new(&[1, 2, 3]);
+    for (id, leader) in [(1, None), (2, Some(2))] {
+        outage.script.change(id, false, false).expect("unfences");
+        outage.report(id, &LogReport { trust: Trust::Continuous, ..upto(10) });
+        assert_eq!(outage.after(0), leader, "only an eligible one");
+    }
+}
+
+#[test]
+fn two_eligible_reports_wait_briefly_for_the_rest() {
+    let mut outage = Outage::new(&[1, 2, 3]);
+    outage.returns(2, &upto(10));
+    outage.returns(3, &upto(20));
+    assert_eq!(outage.after(WAIT_FOR_ALL_MS - 1), None);
+    assert_eq!((outage.after(1), outage.risk()), (Some(3), None));
+}
+
+#[test]
+fn one_eligible_report_waits_longer_and_is_recorded_until_the_others_are_in_sync() {
+    let mut outage = Outage::new(&[1, 2, 3]);
+    outage.returns(1, &upto(5));
+    assert_eq!(outage.after(WAIT_FOR_STARTING_MS), None, "an ineligible replica never leads alone");
+    outage.returns(3, &upto(10));
+    let awaited: Vec<_> = outage.script.state.awaited_replicas().map(|one| one.2).collect();
+    assert_eq!(awaited, [[NodeId(2)]]);
+    assert_eq!(outage.after(WAIT_FOR_SECOND_MS - 1), None);
+    let before = outage.script.state.clone();
+    assert_eq!((outage.after(1), outage.risk()), (Some(3), Some(Risk::Unconfirmed)));
+
+    let state = &outage.script.state;
+    let mut loader = record::Loader::default();
+    record::visit(state, |key, value| loader.add(&key, &value).expect("a record"));
+    assert_eq!(loader.finish().as_ref(), Ok(state));
+    let changes = record::changes(&before, state, &outage.script.delta);
+    assert_eq!(changes.iter().map(|change| change.key[0]).collect::<Vec<_>>(), b"pr");
+
+    outage.restart(2);
+    outage.script.isr("t", 0, &[2, 3]);
+    assert_eq!(outage.risk(), None);
+}
+
+#[test]
+fn a_node_that_is_opening_its_logs_extends_the_wait_up_to_a_bound() {
+    let mut outage = Outage::new(&[1, 2, 3]);
+    outage.returns(3, &upto(10));
+    for (now_ms, leader) in [(WAIT_FOR_STARTING_MS - 1, None), (WAIT_FOR_STARTING_MS, Some(3))] {
+        outage.now_ms = now_ms;
+        outage.recovery.probed(now_ms, &outage.script.state, NodeId(2), IncarnationId([99; 16]));
+        assert_eq!(outage.after(0), leader);
+    }
+}
+
+#[test]
+fn a_replica_that_lost_records_waits_for_its_peer_or_an_operator() {
+    let mut outage = Outage::new(&[1, 2]);
+    outage.returns(2, &wiped());
+    assert_eq!(outage.after(10 * WAIT_FOR_STARTING_MS), None);
+    assert!(outage.recovery.forced(&outage.script.state, NOW, |_, _| true).is_some());
+    assert_eq!(outage.returns(1, &upto(1_000)), Some(1));
+    assert_eq!(outage.risk(), Some(Risk::NoEligibleLog));
+}
+
+#[test]
+fn an_unclean_election_picks_the_most_complete_replica() {
+    let configs = [("min.insync.replicas", "1"), ("unclean.leader.election.enable", "true")];
+    let mut outage = Outage::with(&[1, 2, 3], 1, &configs);
+    outage.returns(1, &upto(5));
+    outage.returns(2, &upto(9));
+    assert_eq!(outage.after(WAIT_FOR_ALL_MS), Some(2));
+    assert_eq!(outage.risk(), Some(Risk::NoEligibleLog));
+}
+
+#[test]
+fn a_newer_epoch_beats_an_eligible_log_only_if_it_was_committed() {
+    for (high_watermark, leader) in [(5, 2), (6, 1)] {
+        let mut outage = Outage::new(&[1, 2]);
+        let newer = log(&[(0, 0), (1, 5)], 6);
+        outage.returns(1, &LogReport { high_watermark: Offset(high_watermark), ..newer });
+        assert_eq!(outage.returns(2, &upto(6)), Some(leader));
+    }
+}
+
+#[test]
+fn a_log_emptied_by_retention_beats_an_older_copy() {
+    let mut outage = Outage::new(&[1, 2]);
+    outage.returns(1, &LogReport { start: Offset(1_000), ..log(&[], 1_000) });
+    assert_eq!(outage.returns(2, &upto(100)), Some(1));
+}
+
+#[test]
+fn a_deposed_controllers_choice_is_void_once_the_winner_has_restarted() {
+    let mut outage = Outage::new(&[1, 2]);
+    outage.returns(1, &upto(10));
+    outage.restart(2);
+    outage.report(2, &upto(10));
+    let late = outage.recovery.due(0, &outage.script.state, NOW).expect("all have reported");
+    outage.recovery = Recovery::default();
+    assert_eq!(outage.returns(1, &upto(1)), None);
+    assert_eq!(outage.commit(late), 0);
+    outage.report(2, &upto(10));
+    assert_eq!(outage.after(0), Some(2));
+}
+
+#[test]
+fn ten_thousand_partitions_get_their_preferred_leaders_back() {
+    let mut outage = Outage::with(&[1, 2, 3], 10_000, &[]);
+    for id in [3, 2, 1] {
+        outage.returns(id, &upto(10));
+    }
+    let topic = outage.script.state.topic_by_name("t").expect("there");
+    assert!(topic.partitions().all(|(_, partition)| partition.leader == Some(NodeId(1))));
+    assert!(outage.recovery.is_idle());
+}
