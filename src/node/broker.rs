@@ -18,6 +18,8 @@ use tokio::sync::{Notify, watch};
 
 /// One attempt to register: between two, what other nodes say is looked at.
 const ATTEMPT: Duration = Duration::from_secs(3);
+/// Leaves time for a long round trip, and for the controller to confirm its own leadership.
+const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_millis(800);
 /// Between two attempts to register.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long other nodes may refuse this one before it takes their word for it: a process that was
@@ -218,7 +220,7 @@ impl Broker {
     /// Tells the controller over and over that this node lives, until the shutdown.
     pub(super) async fn beat(self: Arc<Self>, interval: Duration, mut shutdown: Shutdown) {
         // An answer that takes longer than some intervals is not worth waiting for.
-        let patience = interval.saturating_mul(4);
+        let patience = interval.saturating_mul(4).max(HEARTBEAT_TIMEOUT_MIN);
         loop {
             match tokio::time::timeout(patience, self.metadata.heartbeat(self.heartbeat())).await {
                 Ok(Ok(HeartbeatAnswer::Known { fenced, may_stop })) => {

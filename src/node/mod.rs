@@ -15,6 +15,7 @@ mod cleaner;
 mod counts;
 mod data_dir;
 mod error;
+mod evidence;
 mod founding;
 mod health;
 mod join;
@@ -26,6 +27,8 @@ mod peers;
 mod petitions;
 mod reconcile;
 mod services;
+#[doc(hidden)]
+pub mod simulated;
 mod start;
 mod version;
 

@@ -9,6 +9,7 @@
 
 use super::broker::Broker;
 use super::counts::Counts;
+use super::evidence::{self, Evidence};
 use crate::env::shutdown::Shutdown;
 use crate::limits::ISR_CHANGES_PER_COMMAND_MAX;
 use crate::metadata::state::{
@@ -17,7 +18,7 @@ use crate::metadata::state::{
 use crate::metadata::{self, Handle, Image};
 use crate::partition::Table;
 use crate::replica::IsrProposal;
-use crate::types::{BrokerEpoch, PartitionIndex, TopicId};
+use crate::types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -38,6 +39,7 @@ pub(super) struct Petitions {
     /// Changes whenever failures were answered.
     told: watch::Sender<()>,
     pub(super) counts: Counts,
+    pub(super) evidence: Arc<Evidence>,
 }
 
 /// Bounded by the partitions of this node: a newer wish replaces the older one.
@@ -70,8 +72,33 @@ struct Batch {
     lost: Vec<Place>,
 }
 
+/// The part of a batch that goes into one command.
+#[derive(Debug)]
+pub(super) enum Request {
+    Failures { places: Vec<Place>, usable: bool },
+    Isrs(Vec<(Place, IsrProposal)>),
+}
+
+impl Request {
+    pub(super) fn command(&self, node_id: NodeId, broker_epoch: BrokerEpoch) -> Command {
+        match self {
+            Self::Failures { places, usable } => Command::ReplicasFailed(ReplicasFailed {
+                node_id,
+                broker_epoch,
+                partitions: places.clone(),
+                usable: *usable,
+            }),
+            Self::Isrs(wishes) => {
+                let asker = (node_id, broker_epoch);
+                let changes = wishes.iter().map(|(at, wish)| change(asker, *at, wish)).collect();
+                Command::AlterPartitions(AlterPartitions { node_id, broker_epoch, changes })
+            }
+        }
+    }
+}
+
 /// What came of a batch.
-enum Fate<T> {
+pub(super) enum Fate<T> {
     /// One outcome for each item.
     Answered(T),
     /// It certainly did not happen.
@@ -134,6 +161,39 @@ impl Petitions {
         Batch { isr, failed, lost }
     }
 
+    /// Takes the next batch. Its requests must be proposed in order, each followed by
+    /// [`Self::completed`].
+    pub(super) fn requests(&self) -> Vec<Request> {
+        let Batch { isr, failed, lost } = self.take();
+        // Failures first: they move leaderships, which settles the wishes of those partitions.
+        [(failed, false), (lost, true)]
+            .into_iter()
+            .filter(|(places, _)| !places.is_empty())
+            .map(|(places, usable)| Request::Failures { places, usable })
+            .chain((!isr.is_empty()).then_some(Request::Isrs(isr)))
+            .collect()
+    }
+
+    /// Handles the outcome of a request that was proposed at the image `before`. Returns false if
+    /// any of it was queued again.
+    pub(super) fn completed(
+        &self,
+        request: Request,
+        fate: Fate<Response>,
+        table: &Table,
+        before: &Image,
+    ) -> bool {
+        match request {
+            Request::Failures { places, usable } => {
+                let again = told_again(&places, fate);
+                let done = again.is_empty();
+                self.told(&places, usable, again);
+                done
+            }
+            Request::Isrs(wishes) => isrs_completed(self, wishes, fate, table, before),
+        }
+    }
+
     /// Puts wishes back, unless their partition has a newer one by now.
     fn put_back(&self, wishes: Vec<(Place, IsrProposal)>) {
         let mut waiting = self.waiting();
@@ -151,7 +211,9 @@ impl Petitions {
     fn told(&self, places: &[Place], usable: bool, again: Vec<Place>) {
         {
             let mut waiting = self.waiting();
-            waiting.telling.retain(|place| !places.contains(place));
+            for place in places {
+                waiting.telling.remove(place);
+            }
             for place in again {
                 if usable {
                     waiting.lose(place);
@@ -167,20 +229,12 @@ impl Petitions {
     /// Before that this node must not say that it is ready: it could be elected for what it lost.
     pub(super) async fn all_told(&self) {
         let mut news = self.told.subscribe();
-        loop {
-            {
-                let waiting = self.waiting();
-                if waiting.failed.is_empty()
-                    && waiting.lost.is_empty()
-                    && waiting.telling.is_empty()
-                {
-                    return;
-                }
-            }
-            if news.changed().await.is_err() {
-                return;
-            }
-        }
+        while !self.is_all_told() && news.changed().await.is_ok() {}
+    }
+
+    pub(super) fn is_all_told(&self) -> bool {
+        let waiting = self.waiting();
+        waiting.failed.is_empty() && waiting.lost.is_empty() && waiting.telling.is_empty()
     }
 }
 
@@ -194,11 +248,23 @@ fn first_of(places: &mut BTreeSet<Place>) -> Vec<Place> {
     first
 }
 
-/// Proposes what waits, batch by batch, until the shutdown.
+/// Proposes what waits, batch by batch, and reports leaderless logs, until the shutdown.
 pub(super) async fn carry(
     petitions: Arc<Petitions>,
     broker: Arc<Broker>,
     table: Arc<Table>,
+    shutdown: Shutdown,
+) {
+    tokio::join!(
+        evidence::report(&petitions.evidence, &broker, &table, shutdown.clone()),
+        propose_batches(&petitions, &broker, &table, shutdown),
+    );
+}
+
+async fn propose_batches(
+    petitions: &Petitions,
+    broker: &Broker,
+    table: &Table,
     mut shutdown: Shutdown,
 ) {
     loop {
@@ -208,11 +274,13 @@ pub(super) async fn carry(
                 () = petitions.soon.notified() => {}
             }
         }
-        let Batch { isr, failed, lost } = petitions.take();
-        // Failures first: they move leaderships, which settles the wishes of those partitions.
-        let mut again = !tell_failures(&petitions, &broker, failed, false).await;
-        again |= !tell_failures(&petitions, &broker, lost, true).await;
-        again |= !propose_isrs(&petitions, &broker, &table, isr).await;
+        let mut again = false;
+        for request in petitions.requests() {
+            let before = broker.metadata.image();
+            let command = request.command(broker.node_id(), broker.epoch());
+            let fate = propose(&broker.metadata, command).await;
+            again |= !petitions.completed(request, fate, table, &before);
+        }
         if again {
             tokio::select! {
                 () = shutdown.wait() => return,
@@ -223,33 +291,24 @@ pub(super) async fn carry(
 }
 
 /// Gives whether everything was answered.
-async fn propose_isrs(
+fn isrs_completed(
     petitions: &Petitions,
-    broker: &Broker,
-    table: &Table,
     wishes: Vec<(Place, IsrProposal)>,
+    fate: Fate<Response>,
+    table: &Table,
+    before: &Image,
 ) -> bool {
-    if wishes.is_empty() {
-        return true;
-    }
-    let before = broker.metadata.image();
-    let changes = wishes.iter().map(|(place, wish)| change(broker, *place, wish)).collect();
-    let command = Command::AlterPartitions(AlterPartitions {
-        node_id: broker.node_id(),
-        broker_epoch: broker.epoch(),
-        changes,
-    });
     let refuse = |(topic, partition): Place, wish: &IsrProposal| {
         if let Some(partition) = table.by_id(topic, partition) {
             partition.isr_refused(wish.partition_epoch);
         }
     };
-    match propose(&broker.metadata, command).await {
+    match fate {
         Fate::Answered(Response::AlterPartitions(results)) => {
             for ((place, wish), result) in wishes.iter().zip(results) {
                 match result {
                     // What was agreed comes with the metadata.
-                    Ok(_) => count(petitions, &before, *place, wish),
+                    Ok(_) => count(petitions, before, *place, wish),
                     Err(refusal) => {
                         tracing::debug!(topic = %place.0, partition = %place.1, %refusal, "no other ISR");
                         petitions.counts.isr_refused.add_one();
@@ -282,10 +341,13 @@ fn count(petitions: &Petitions, before: &Image, (topic, partition): Place, wish:
     }
 }
 
-fn change(broker: &Broker, (topic_id, partition): Place, wish: &IsrProposal) -> IsrChange {
-    let me = broker.node_id();
+fn change(
+    (me, own_epoch): (NodeId, BrokerEpoch),
+    (topic_id, partition): Place,
+    wish: &IsrProposal,
+) -> IsrChange {
     let member = |(node, epoch): &(_, Option<BrokerEpoch>)| {
-        let own = (*node == me).then(|| broker.epoch());
+        let own = (*node == me).then_some(own_epoch);
         // A member without a registration is refused, as it should be.
         (*node, own.or(*epoch).unwrap_or(BrokerEpoch(-1)))
     };
@@ -298,29 +360,6 @@ fn change(broker: &Broker, (topic_id, partition): Place, wish: &IsrProposal) -> 
         lost: wish.lost.clone(),
         recovery: LeaderRecoveryState::Recovered,
     }
-}
-
-/// Gives whether everything was answered.
-async fn tell_failures(
-    petitions: &Petitions,
-    broker: &Broker,
-    failed: Vec<Place>,
-    usable: bool,
-) -> bool {
-    if failed.is_empty() {
-        return true;
-    }
-    let command = Command::ReplicasFailed(ReplicasFailed {
-        node_id: broker.node_id(),
-        broker_epoch: broker.epoch(),
-        partitions: failed.clone(),
-        usable,
-    });
-    let fate = propose(&broker.metadata, command).await;
-    let again = told_again(&failed, fate);
-    let done = again.is_empty();
-    petitions.told(&failed, usable, again);
-    done
 }
 
 /// What has to be told again. Said twice it changes nothing more.

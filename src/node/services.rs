@@ -2,9 +2,12 @@
 
 use crate::metadata::{self, RaftCall};
 use crate::partition::serve::ReplicaServer;
-use crate::rpc::replica::{FetchRequest, FetchResponse, ReplicaError, Report, ReportResponse};
+use crate::rpc::replica::{
+    FetchRequest, FetchResponse, RangeRequest, ReplicaError, Report, ReportResponse,
+};
 use crate::rpc::{Caller, ControlHandler, Declined, Payload, RaftHandler, ReplicaHandler};
 use crate::types::NodeId;
+use bytes::Bytes;
 use std::sync::Arc;
 
 /// Answers the members of the Raft group.
@@ -61,6 +64,11 @@ impl ReplicaHandler for ReplicaService {
             Some(node) => self.server.fetch(node, request).await,
             None => FetchResponse::refused(ReplicaError::NotReplica),
         }
+    }
+
+    async fn read_range(&self, caller: Caller, range: RangeRequest) -> Result<Bytes, ReplicaError> {
+        caller.node.ok_or(ReplicaError::NotReplica)?;
+        self.server.read_range(range).await
     }
 
     async fn report(&self, caller: Caller, report: Report) -> ReportResponse {

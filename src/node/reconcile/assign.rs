@@ -1,0 +1,156 @@
+//! Passes roles and configs from the metadata to open partitions and their fetchers.
+
+use super::{Fetchers, Reconciler};
+use crate::log::LogConfig;
+use crate::metadata::state::configs::{ConfigResource, TopicConfig};
+use crate::metadata::state::{Topic, TopicChange};
+use crate::metadata::{Delta, Image};
+use crate::partition::{Assignment, Partition};
+use crate::protocol::records::TimestampKind;
+use crate::replica::Settings;
+use crate::types::{NodeId, PartitionIndex};
+use std::sync::Arc;
+
+/// The config for the speed of replicas that are far behind.
+const THROTTLED_RATE: &str = "follower.replication.throttled.rate";
+
+impl<F: Fetchers> Reconciler<F> {
+    pub(super) fn configure_changed(&self, image: &Image, delta: &Delta) {
+        let everywhere = delta.configs.contains(&ConfigResource::BrokerDefault)
+            || delta.configs.contains(&ConfigResource::Broker(self.node));
+        let changed = |topic: &&Topic| {
+            everywhere || delta.configs.contains(&ConfigResource::Topic(topic.name.clone()))
+        };
+        if delta.configs.is_empty() {
+            return;
+        }
+        if everywhere {
+            self.fetchers.set_throttled_rate(self.throttled_rate(image));
+        }
+        for topic in image.topics().filter(changed) {
+            let values = image.topic_config(topic, self.node, &self.statics);
+            for index in self.ours(topic) {
+                if let Some(partition) = self.table.by_id(topic.id, index) {
+                    let settings = self.settings(image, topic, index, &values);
+                    partition.configure(self.log_config(&values), settings);
+                }
+            }
+        }
+    }
+
+    /// Bytes a second for replicas that are far behind: what is set while the node runs, else what
+    /// it was started with.
+    fn throttled_rate(&self, image: &Image) -> u64 {
+        let layers = image.config_layers(None, self.node, &self.statics);
+        let set = [layers.broker, layers.broker_default].into_iter().flatten();
+        let rate = set.filter_map(|map| map.get(THROTTLED_RATE)?.parse::<u64>().ok()).next();
+        rate.unwrap_or_else(|| self.config.follower_throttled_rate()).max(1)
+    }
+
+    pub(super) fn assign_changed(&self, image: &Image, delta: &Delta) {
+        for topic in image.topics() {
+            let change = delta.topics.get(&topic.id);
+            for index in self.ours(topic) {
+                let concerned = match change {
+                    Some(TopicChange::Changed(changed)) => changed.contains(&index),
+                    Some(_) => true,
+                    None => false,
+                };
+                if (concerned || !delta.brokers.is_empty())
+                    && let Some(partition) = self.table.by_id(topic.id, index)
+                {
+                    if concerned {
+                        // The minimum of in-sync replicas follows the number of replicas.
+                        let values = image.topic_config(topic, self.node, &self.statics);
+                        let settings = self.settings(image, topic, index, &values);
+                        partition.configure(self.log_config(&values), settings);
+                    }
+                    self.assign(image, topic, &partition);
+                }
+            }
+        }
+    }
+
+    /// Tells a partition who leads it, and the fetchers whom to copy it from.
+    pub(super) fn assign(&self, image: &Image, topic: &Topic, partition: &Arc<Partition>) {
+        let index = partition.topic_partition().partition;
+        let Some(decided) = topic.partition(index) else { return };
+        if decided.leader == Some(self.node) && decided.leader_epoch > partition.leader_epoch() {
+            self.petitions.counts.leaderships.add_one();
+        }
+        let registration =
+            |id: &NodeId| image.broker(*id).filter(|broker| !broker.fenced).map(|b| b.epoch);
+        partition.assign(
+            self.node,
+            Assignment {
+                leader: decided.leader.unwrap_or(NodeId::NONE),
+                leader_epoch: decided.leader_epoch,
+                partition_epoch: decided.partition_epoch,
+                replicas: decided.replicas.iter().map(|id| (*id, registration(id))).collect(),
+                isr: decided.isr.iter().copied().collect(),
+                elr: decided.elr.iter().copied().collect(),
+            },
+        );
+        // The registration came after all that an earlier process has heard of, and written.
+        partition.distrust_epochs_after(decided.leader_epoch);
+        let electing = decided.leader.is_none()
+            && decided.replicas.len() > 1
+            && image.state().holds_recovery_elections();
+        let in_sync = decided.isr.contains(&self.node);
+        self.petitions.evidence.assigned((topic.id, index), in_sync, electing);
+        let leader = decided.leader.filter(|leader| *leader != self.node);
+        match leader.and_then(|leader| image.broker(leader)) {
+            Some(leader) => {
+                self.fetchers.assign(partition, leader.id, &leader.rpc, decided.leader_epoch);
+            }
+            None => self.fetchers.remove(topic.id, index),
+        }
+    }
+
+    /// The minimum of in-sync replicas is the group's, never this node's own: what may lead is
+    /// worked out with it.
+    pub(super) fn settings(
+        &self,
+        image: &Image,
+        topic: &Topic,
+        index: PartitionIndex,
+        values: &TopicConfig,
+    ) -> Settings {
+        let decided = topic.partition(index);
+        Settings {
+            min_insync_replicas: decided
+                .map_or(1, |partition| image.insync_replicas_min(topic, partition)),
+            write_caching: values.write_caching,
+            lag_ms_max: self.config.replica_lag_ms_max(),
+        }
+    }
+
+    pub(super) fn log_config(&self, values: &TopicConfig) -> LogConfig {
+        // Definitions keep these above zero.
+        let size = |value: i32| u32::try_from(value).unwrap_or(0);
+        LogConfig {
+            segment_bytes: size(values.segment_bytes),
+            segment_roll_ms: values.segment_ms,
+            index_interval_bytes: size(values.index_interval_bytes),
+            index_bytes_max: size(values.segment_index_bytes),
+            retention_ms: values.retention_ms,
+            retention_bytes: values.retention_bytes,
+            message_bytes_max: size(values.message_bytes_max),
+            timestamp_kind: if values.log_append_time {
+                TimestampKind::LogAppendTime
+            } else {
+                TimestampKind::CreateTime
+            },
+            timestamp_before_ms_max: values.timestamp_before_ms_max,
+            timestamp_after_ms_max: values.timestamp_after_ms_max,
+            compact: values.compact,
+            delete: values.delete,
+            dirty_ratio_min: values.cleanable_dirty_ratio_min,
+            compaction_lag_ms_min: values.compaction_lag_ms_min,
+            compaction_lag_ms_max: values.compaction_lag_ms_max,
+            delete_retention_ms: values.delete_retention_ms,
+            write_caching: values.write_caching,
+            producer_expiration_ms: self.config.producer_expiration_ms(),
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Writes the node's offset checkpoints.
+
+use super::checked::{Checked, Known};
+use super::{Fetchers, Reconciler};
+use crate::log::checkpoint::{self, COMPACTED, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
+use crate::metadata::Image;
+use crate::partition::{Checkpoint, Partition};
+use crate::types::version::Feature;
+use crate::types::{BrokerEpoch, Offset, TopicPartition};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, OnceLock, PoisonError};
+
+/// The state of the checkpoint writer.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Checkpoints {
+    /// Held while gathering and writing, so that older offsets never replace newer ones.
+    writing: Mutex<()>,
+    /// This process's registration; set once the checksummed file may be written.
+    checked_as: OnceLock<BrokerEpoch>,
+}
+
+impl<F: Fetchers> Reconciler<F> {
+    /// Enables the checksummed file if the metadata version allows it. True the first time.
+    pub(super) fn enable_checked_file(&self, image: &Image) -> bool {
+        let enable = |epoch| self.checkpoints.checked_as.set(epoch).is_ok();
+        image.state().metadata_version().supports(Feature::CheckedFiles)
+            && image.broker(self.node).is_some_and(|broker| enable(broker.epoch))
+    }
+
+    pub(super) fn known(&self, partition: &Partition, found: &Checkpoint) -> Known {
+        let (name, topic_id) = (partition.topic_partition(), partition.topic_id());
+        Known {
+            topic_id: Some(topic_id),
+            flushed: Some(found.flushed),
+            high_watermark: Some(found.high_watermark),
+            log_start: Some(found.log_start),
+            compacted: Some(found.compacted).filter(|offset| *offset > Offset::ZERO),
+            incomplete: self.petitions.evidence.is_incomplete((topic_id, name.partition)),
+        }
+    }
+
+    /// Replaces the checkpoint files by what is true now. When that fails, they stay as they are.
+    pub(in crate::node) fn write_checkpoints(&self) {
+        let _alone = self.checkpoints.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut found = BTreeMap::new();
+        for partition in self.table.all() {
+            // One that was deleted meanwhile has nothing to be remembered.
+            if let Some(checkpoint) = partition.checkpoint() {
+                found.insert(partition.topic_partition().clone(), checkpoint);
+            }
+        }
+        if let Err(error) = self.save_checkpoints(&found) {
+            tracing::warn!(%error, "checkpoints not written; recovery takes longer");
+        }
+    }
+
+    /// Replaces the checkpoint files. What did not open keeps what they said of it.
+    pub(in crate::node) fn save_checkpoints(
+        &self,
+        found: &BTreeMap<TopicPartition, Checkpoint>,
+    ) -> Result<(), crate::log::Error> {
+        let mut known: BTreeMap<_, _> =
+            self.failed().values().map(|one| (one.name.clone(), one.known)).collect();
+        for partition in self.table.all() {
+            let name = partition.topic_partition();
+            let Some(found) = found.get(name) else { continue };
+            known.insert(name.clone(), self.known(&partition, found));
+        }
+        if let Some(&broker_epoch) = self.checkpoints.checked_as.get() {
+            Checked { broker_epoch, rows: known.clone() }.write(&*self.disk, &self.logs_dir)?;
+        }
+        let write = |file: &str, column: fn(&Known) -> Option<Offset>| {
+            let rows = known.iter().filter_map(|(name, row)| Some((name.clone(), column(row)?)));
+            checkpoint::write_offsets(&self.disk, &self.logs_dir, file, &rows.collect())
+        };
+        write(RECOVERY_POINT, |row| row.flushed)?;
+        write(HIGH_WATERMARK, |row| row.high_watermark)?;
+        write(LOG_START, |row| row.log_start)?;
+        // Most nodes have nothing to say here, and then need no file.
+        let unused = known.values().all(|row| row.compacted.is_none());
+        if unused && matches!(self.disk.exists(&self.logs_dir.join(COMPACTED)), Ok(false)) {
+            return Ok(());
+        }
+        write(COMPACTED, |row| row.compacted)
+    }
+}

@@ -1,0 +1,166 @@
+//! Partition directories: whose they are, and setting them aside or removing them.
+
+use super::super::data_dir::rename_aside;
+use super::{Fetchers, Reconciler};
+use crate::env::chores::Chores;
+use crate::env::disk::Disk;
+use crate::log::checkpoint::{self, PARTITION_METADATA};
+use crate::log::{self, remove_dir};
+use crate::metadata::Image;
+use crate::metadata::state::Topic;
+use crate::partition::Partition;
+use crate::types::mutant::Planted;
+use crate::types::{TopicId, TopicPartition};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Suffix of directories whose partition was deleted, until they are gone.
+const DELETED: &str = "deleted";
+/// Suffix of directories that the metadata does not know.
+const STRAY: &str = "stray";
+
+/// Removes the directories of deleted partitions, in the background: what the metadata decides next
+/// must not wait for that. The next start goes on with what is left.
+pub(in crate::node) fn removal(disk: Arc<dyn Disk>) -> Arc<Chores<PathBuf>> {
+    Chores::new("remove partitions", move |dir: PathBuf| remove(&*disk, &dir))
+}
+
+fn remove(disk: &dyn Disk, dir: &Path) {
+    if let Err(error) = remove_dir(disk, dir) {
+        tracing::error!(%error, dir = %dir.display(), "cannot be removed; the next start tries again");
+    }
+}
+
+/// Whether `found` is a corrupt copy of `expected`. Ids are random, so two topics share this many
+/// bytes with negligible probability.
+fn resembles(found: TopicId, expected: TopicId) -> bool {
+    found.0.iter().zip(expected.0).filter(|(a, b)| **a == *b).count() >= 12
+}
+
+impl<F: Fetchers> Reconciler<F> {
+    /// Returns whether `dir` exists and belongs to `topic`, and sets it aside if it belongs to
+    /// another. `partition.metadata` has no checksum, so it is compared with the metadata and with
+    /// `checkpointed`, the owner according to the checksummed checkpoint.
+    pub(super) fn claim_directory(
+        &self,
+        topic: &Topic,
+        dir: &Path,
+        checkpointed: Option<TopicId>,
+    ) -> io::Result<bool> {
+        if !self.disk.exists(dir)? {
+            return Ok(false);
+        }
+        let checks = !Planted::CheckpointsTrusted.is_active();
+        let owner = match checkpoint::read_topic_id(&self.disk, dir) {
+            Ok(Some(found)) if found == topic.id => return Ok(true),
+            Ok(Some(found)) if !(checks && resembles(found, topic.id)) => found,
+            Ok(_) => checkpointed.unwrap_or(topic.id),
+            Err(log::Error::Malformed { .. }) if checks => checkpointed.unwrap_or(topic.id),
+            Err(error) => return Err(io::Error::other(error.to_string())),
+        };
+        if owner == topic.id {
+            let file = dir.join(PARTITION_METADATA);
+            if self.disk.exists(&file)? {
+                tracing::error!(file = %file.display(), "corrupt file; recreating it from the metadata");
+                // Opening the log writes it again.
+                self.disk.remove_file(&file)?;
+            }
+            return Ok(true);
+        }
+        let aside = rename_aside(&self.disk, dir, &owner.to_string(), STRAY)?;
+        self.sync_names();
+        tracing::warn!(
+            dir = %dir.display(), aside = %aside.display(),
+            "the directory belongs to an older topic of this name; it was set aside"
+        );
+        Ok(false)
+    }
+
+    /// Moves a stray back if the metadata knows its partition again, as after a start with
+    /// rolled-back metadata. A replica that is not needed for an election is copied from its leader.
+    fn restore_stray(&self, image: &Image, stray: &Path, stem: &str) -> Option<()> {
+        let (name, id) = stem.rsplit_once('.')?;
+        let partition = TopicPartition::parse(name)?;
+        let topic = image.topic_by_id(TopicId::parse(id)?)?;
+        let dir = self.logs_dir.join(name);
+        let needed = topic.name == partition.topic
+            && topic.partition(partition.partition)?.elr.contains(&self.node);
+        if needed && !self.disk.exists(&dir).ok()? {
+            match self.disk.rename(stray, &dir) {
+                Ok(()) => tracing::warn!(%partition, "restored a directory that was set aside"),
+                Err(error) => {
+                    tracing::error!(%partition, %error, "cannot restore a stray directory")
+                }
+            }
+        }
+        Some(())
+    }
+
+    pub(super) fn remove_directories(&self, dirs: Vec<PathBuf>) {
+        if F::THREADED {
+            self.removal.add(dirs);
+        } else {
+            dirs.iter().for_each(|dir| remove(&*self.disk, dir));
+        }
+    }
+
+    /// Sets aside the directories that the metadata does not know, and removes what an earlier
+    /// run began to remove.
+    pub(super) fn tidy_up(&self, image: &Image) {
+        let entries = match self.disk.list(&self.logs_dir) {
+            Ok(entries) => entries,
+            Err(error) => {
+                tracing::error!(%error, dir = %self.logs_dir.display(), "cannot be listed");
+                return;
+            }
+        };
+        for entry in entries.into_iter().filter(|entry| entry.is_dir) {
+            let dir = self.logs_dir.join(&entry.name);
+            if entry.name.ends_with(&format!(".{DELETED}")) {
+                self.remove_directories(vec![dir]);
+                continue;
+            }
+            if let Some(stem) = entry.name.strip_suffix(&format!(".{STRAY}")) {
+                self.restore_stray(image, &dir, stem);
+                continue;
+            }
+            let Some(name) = TopicPartition::parse(&entry.name) else { continue };
+            let known = image.topic_by_name(name.topic.as_str());
+            if known.is_some_and(|topic| self.is_ours(topic, name.partition)) {
+                continue;
+            }
+            let id = checkpoint::read_topic_id(&self.disk, &dir).ok().flatten();
+            let id = id.unwrap_or(TopicId::ZERO).to_string();
+            match rename_aside(&self.disk, &dir, &id, STRAY) {
+                Ok(aside) => tracing::warn!(
+                    dir = %dir.display(), aside = %aside.display(),
+                    "the metadata does not know this partition; its directory was set aside, \
+                     remove it by hand once you are sure"
+                ),
+                Err(error) => tracing::error!(%error, dir = %dir.display(), "cannot be set aside"),
+            }
+        }
+        self.sync_names();
+    }
+
+    /// Makes renames among the partitions' directories durable. When that fails, a crash may bring a
+    /// directory back under its old name; the next start then sets it aside.
+    pub(super) fn sync_names(&self) {
+        if let Err(error) = self.disk.sync_dir(&self.logs_dir) {
+            tracing::error!(%error, dir = %self.logs_dir.display(), "cannot be synced");
+        }
+    }
+
+    /// Renames a deleted partition's directory, so that its name is free.
+    pub(super) fn set_aside(&self, partition: &Partition) -> Option<PathBuf> {
+        let dir = self.logs_dir.join(partition.topic_partition().to_string());
+        match rename_aside(&self.disk, &dir, &partition.topic_id().to_string(), DELETED) {
+            Ok(aside) => Some(aside),
+            Err(error) => {
+                tracing::error!(%error, dir = %dir.display(), "a deleted partition's directory cannot be renamed");
+                None
+            }
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! The reconciler's interface to replica fetching, which a simulation replaces.
+
+use crate::partition::Partition;
+use crate::partition::fetcher::Manager;
+use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use std::sync::Arc;
+
+/// Copies partitions from their leaders. The methods are those of [`Manager`].
+pub(in crate::node) trait Fetchers: Send + Sync {
+    /// Whether the node may start threads. A deterministic simulation may not.
+    const THREADED: bool;
+
+    fn assign(&self, partition: &Arc<Partition>, leader: NodeId, address: &str, epoch: LeaderEpoch);
+    fn remove(&self, topic_id: TopicId, partition: PartitionIndex);
+    fn set_broker_epoch(&self, epoch: BrokerEpoch);
+    fn set_address(&self, leader: NodeId, address: &str);
+    fn set_throttled_rate(&self, bytes_per_second: u64);
+}
+
+impl Fetchers for Manager {
+    const THREADED: bool = true;
+
+    fn assign(
+        &self,
+        partition: &Arc<Partition>,
+        leader: NodeId,
+        address: &str,
+        epoch: LeaderEpoch,
+    ) {
+        Self::assign(self, partition, leader, address, epoch);
+    }
+
+    fn remove(&self, topic_id: TopicId, partition: PartitionIndex) {
+        Self::remove(self, topic_id, partition);
+    }
+
+    fn set_broker_epoch(&self, epoch: BrokerEpoch) {
+        Self::set_broker_epoch(self, epoch);
+    }
+
+    fn set_address(&self, leader: NodeId, address: &str) {
+        Self::set_address(self, leader, address);
+    }
+
+    fn set_throttled_rate(&self, bytes_per_second: u64) {
+        Self::set_throttled_rate(self, bytes_per_second);
+    }
+}

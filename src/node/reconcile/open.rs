@@ -1,0 +1,233 @@
+//! Opens partitions, and records which of them lost records or did not open.
+
+use super::checked::Known;
+use super::remembered::Remembered;
+use super::{Fetchers, Reconciler};
+use crate::env::spawn;
+use crate::limits::PARTITION_OPENERS_MAX;
+use crate::log::{OpenHints, Redundancy};
+use crate::metadata::Image;
+use crate::metadata::state::Topic;
+use crate::partition::{OpenOptions, Partition};
+use crate::types::{Offset, PartitionIndex, TopicPartition};
+use std::sync::{Arc, PoisonError};
+
+/// A partition that did not open.
+#[derive(Debug)]
+pub(in crate::node) struct Unopened {
+    pub(super) name: TopicPartition,
+    pub(super) known: Known,
+}
+
+/// When a partition is opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Moment {
+    Start { clean_shutdown: bool },
+    Running,
+}
+
+impl<F: Fetchers> Reconciler<F> {
+    /// Opens the partitions that the previous run left, and sets aside unknown directories.
+    pub(super) fn open_stored(&self, image: &Image, clean_shutdown: bool) {
+        let remembered = Remembered::read(&self.disk, &self.logs_dir);
+        let (stored, served) = (remembered.broker_epoch(), image.state().last_served(self.node));
+        let rolled_back = stored.is_some() && stored < served;
+        if rolled_back {
+            tracing::error!(
+                ?stored,
+                ?served,
+                "the partition data was rolled back to an earlier run; its replicas count as \
+                 incomplete until they are in sync again"
+            );
+        }
+        self.tidy_up(image);
+        let ours = |topic| self.ours(topic).map(move |index| (topic, index));
+        let openings: Vec<_> = image.topics().flat_map(ours).collect();
+        let count = openings.len();
+        self.open_each(image, openings, Moment::Start { clean_shutdown }, |name| {
+            let known = remembered.of(name);
+            Known { incomplete: known.incomplete || rolled_back, ..known }
+        });
+        self.enable_checked_file(image);
+        // Before anything is appended: a recovery point above what recovery left would vouch for
+        // bytes that are written only now, and rows of a topic that went meanwhile would be taken
+        // for those of the next one of its name.
+        self.write_checkpoints();
+        if count > 0 {
+            tracing::info!(partitions = count, clean_shutdown, "opened the partitions");
+        }
+    }
+
+    pub(super) fn open_each(
+        &self,
+        image: &Image,
+        openings: Vec<(&Topic, PartitionIndex)>,
+        moment: Moment,
+        known: impl Fn(&TopicPartition) -> Known + Sync,
+    ) {
+        let threads = if F::THREADED { PARTITION_OPENERS_MAX } else { 1 };
+        spawn::in_parallel("open partition", threads, openings, |(topic, index)| {
+            let known = known(&TopicPartition::new(topic.name.clone(), index));
+            self.open(image, topic, index, known, moment);
+        });
+    }
+
+    /// Tries again to open what did not open before. The image is asked for once nobody else opens
+    /// or deletes: an older one could bring a deleted topic back.
+    pub(in crate::node) fn retry_failed(&self, image: impl FnOnce() -> Arc<Image>) {
+        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let image = &*image();
+        if !self.is_current(image) {
+            return;
+        }
+        let failed: Vec<_> =
+            self.failed().iter().map(|(place, unopened)| (*place, unopened.known)).collect();
+        for ((topic_id, index), known) in failed {
+            let topic = image.topic_by_id(topic_id).filter(|topic| self.is_ours(topic, index));
+            let Some(topic) = topic else {
+                self.failed().remove(&(topic_id, index));
+                continue;
+            };
+            self.open(image, topic, index, known, Moment::Running);
+            if let Some(partition) = self.table.by_id(topic_id, index) {
+                self.assign(image, topic, &partition);
+            }
+        }
+    }
+
+    /// Opens a stopped replica again, once the metadata shows it offline. Before that it could resume
+    /// its old leadership with a shorter log.
+    pub(in crate::node) fn reopen(&self, image: &Image, stopped: &Partition) {
+        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let (topic_id, name) = (stopped.topic_id(), stopped.topic_partition());
+        let index = name.partition;
+        // It may have been deleted while this waited for its turn.
+        let current = self.table.by_id(topic_id, index).filter(|one| std::ptr::eq(&**one, stopped));
+        let found = current.and_then(|one| one.checkpoint());
+        let (Some(topic), Some(found)) = (image.topic_by_id(topic_id), found) else { return };
+        if !topic.partition(index).is_some_and(|decided| decided.offline.contains(&self.node)) {
+            return;
+        }
+        let known = self.known(stopped, &found);
+        self.failed().insert((topic_id, index), Unopened { name: name.clone(), known });
+        self.take_out(topic_id, |other| other == index);
+        self.open(image, topic, index, known, Moment::Running);
+        // It gets its role with the change that brings it back online.
+    }
+
+    fn open(
+        &self,
+        image: &Image,
+        topic: &Topic,
+        index: PartitionIndex,
+        known: Known,
+        moment: Moment,
+    ) {
+        let name = TopicPartition::new(topic.name.clone(), index);
+        // Noted first, so that even a panic leaves it to be tried again.
+        // A second attempt keeps the checkpoints of the first.
+        let unopened = Unopened { name: name.clone(), known };
+        let known = self.failed().entry((topic.id, index)).or_insert(unopened).known;
+        match self.try_open(image, topic, &name, known, moment) {
+            Ok(partition) => {
+                self.failed().remove(&(topic.id, index));
+                // A partition of an older topic id was taken out before.
+                let replaced = self.table.insert(partition);
+                if let Some(old) = replaced {
+                    old.retire();
+                }
+                self.petitions.opened((topic.id, index));
+            }
+            Err(error) => {
+                tracing::error!(partition = %name, error, "the partition cannot be opened; it is tried again");
+                // Others have to lead it meanwhile.
+                self.petitions.failed((topic.id, index));
+            }
+        }
+    }
+
+    fn try_open(
+        &self,
+        image: &Image,
+        topic: &Topic,
+        name: &TopicPartition,
+        known: Known,
+        moment: Moment,
+    ) -> Result<Arc<Partition>, String> {
+        let dir = self.logs_dir.join(name.to_string());
+        let is_its_own =
+            self.claim_directory(topic, &dir, known.topic_id).map_err(|error| error.to_string())?;
+        if !is_its_own && known.flushed.is_some_and(|flushed| flushed > Offset::ZERO) {
+            tracing::error!(
+                partition = %name, flushed = %known.flushed.unwrap_or(Offset::ZERO),
+                "no directory of this topic is here, although a checkpoint names the partition: \
+                 unless an older topic had the name, its records are lost; it begins empty"
+            );
+        }
+        if !is_its_own || known.incomplete {
+            self.tell_loss(image, topic, name.partition, moment);
+        }
+        // Offsets under the right topic id outlive the directory, and tell the log what it lost.
+        let applies = known.topic_id.map_or(is_its_own, |id| id == topic.id);
+        let known = if applies { known } else { Known::default() };
+        let hints = OpenHints {
+            topic_id: Some(topic.id),
+            flushed_checkpoint: known.flushed,
+            log_start_checkpoint: known.log_start,
+            clean_shutdown: is_its_own && moment == Moment::Start { clean_shutdown: true },
+            shared: Some(Arc::clone(&self.shared)),
+        };
+        let values = image.topic_config(topic, self.node, &self.statics);
+        let options = OpenOptions {
+            name: name.clone(),
+            topic_id: topic.id,
+            node: self.node,
+            dir,
+            disk: Arc::clone(&self.disk),
+            config: self.log_config(&values),
+            settings: self.settings(image, topic, name.partition, &values),
+            hints,
+            high_watermark: known.high_watermark.unwrap_or(Offset::ZERO),
+            clock: Arc::clone(&self.clock),
+            flusher: self.flusher.clone(),
+            notices: Arc::clone(&self.notices),
+        };
+        let is_sole = topic.partition(name.partition).is_some_and(|one| one.replicas.len() == 1);
+        let redundancy = if is_sole { Redundancy::Sole } else { Redundancy::Replicated };
+        let (partition, report) =
+            Partition::open_with(options, redundancy).map_err(|error| error.to_string())?;
+        if let Some(compacted) = known.compacted {
+            partition.restore_compacted_offset(compacted);
+        }
+        if report.lost_flushed || report.damaged_from.is_some() {
+            tracing::error!(
+                partition = %name, ?report,
+                "records that were durable before are damaged or gone: check the disk"
+            );
+            // A recovery election is told of corrupt ranges separately: peers can repair them.
+            if report.lost_flushed || !image.state().holds_recovery_elections() {
+                self.tell_loss(image, topic, name.partition, moment);
+            }
+        } else if report.cut_bytes > 0 || report.removed_segments > 0 {
+            tracing::warn!(partition = %name, ?report, "recovered after an unclean stop");
+        } else if report.scanned_bytes > 0 {
+            tracing::debug!(partition = %name, ?report, "recovered");
+        }
+        Ok(partition)
+    }
+
+    /// Keeps this replica from being elected for records that it lacks. On a running node, an ISR
+    /// member without a directory belongs to a new partition and has lost nothing.
+    fn tell_loss(&self, image: &Image, topic: &Topic, index: PartitionIndex, moment: Moment) {
+        let Some(decided) = topic.partition(index) else { return };
+        let is_new = moment == Moment::Running && decided.isr.contains(&self.node);
+        if is_new || decided.replicas.len() == 1 {
+            return;
+        }
+        if image.state().holds_recovery_elections() {
+            self.petitions.evidence.lost((topic.id, index));
+        } else if decided.elr.contains(&self.node) || decided.isr.contains(&self.node) {
+            self.petitions.lost((topic.id, index));
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! A node's reconciliation, ISR proposals and election reports, without tasks or sockets.
+//!
+//! The deterministic simulation drives the production code through this. It is not a stable API.
+
+use super::petitions::{Fate, Petitions, Request};
+use super::reconcile::{Fetchers, Reconciler, removal};
+use crate::config::BrokerConfig;
+use crate::env::clock::Clock;
+use crate::env::disk::Disk;
+use crate::log::flush::Flusher;
+use crate::log::{self, Shared, checkpoint};
+use crate::metadata::state::State;
+use crate::metadata::state::recovery::LogReports;
+use crate::metadata::{Command, Delta, Image, Response};
+use crate::partition::{Notices, Partition, Table};
+use crate::replica::{FlushReport, IsrProposal};
+use crate::types::version::VersionGate;
+use crate::types::{
+    BrokerEpoch, ClusterId, IncarnationId, LeaderEpoch, NodeId, PartitionIndex, TopicId,
+    TopicPartition,
+};
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+/// An instruction for the simulated fetchers.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum FetchOrder {
+    /// Copy the partition from this leader, and from no other.
+    Follow(Arc<Partition>, NodeId, LeaderEpoch),
+    /// Stop copying the partition.
+    Stop(TopicId, PartitionIndex),
+    /// Tell the leader of a flush.
+    Flushed(TopicId, PartitionIndex, FlushReport),
+}
+
+/// The partitions of one registered process.
+#[derive(Debug)]
+pub struct Host {
+    reconciler: Arc<Reconciler<Outbox>>,
+    image: Arc<Image>,
+    broker_epoch: BrokerEpoch,
+    /// The current batch. Its first request is the one in flight.
+    requests: VecDeque<Request>,
+}
+
+impl Host {
+    /// Opens the partitions in `dir`. `state` must contain the process's registration.
+    #[must_use]
+    pub fn start(
+        (node, incarnation): (NodeId, IncarnationId),
+        (disk, dir): (Arc<dyn Disk>, &Path),
+        clock: Arc<dyn Clock>,
+        flusher: Flusher,
+        table: Arc<Table>,
+        config: BrokerConfig,
+        state: &State,
+    ) -> Self {
+        let clean_shutdown = checkpoint::take_clean_shutdown(&disk, dir).unwrap_or(false);
+        let gate = VersionGate::new(state.metadata_version());
+        let reconciler = Arc::new_cyclic(|reconciler| {
+            let outbox =
+                Arc::new(Outbox { reconciler: reconciler.clone(), orders: Mutex::default() });
+            Reconciler {
+                node,
+                incarnation,
+                logs_dir: dir.to_owned(),
+                shared: Shared::new(Arc::clone(&disk), dir).gated(gate),
+                removal: removal(Arc::clone(&disk)),
+                disk,
+                clock,
+                flusher,
+                config: Arc::new(config),
+                statics: Arc::default(),
+                notices: Arc::<Outbox>::clone(&outbox),
+                petitions: Arc::default(),
+                fetchers: outbox,
+                table,
+                failed: Default::default(),
+                checkpoints: Default::default(),
+                turn: Default::default(),
+            }
+        });
+        let image = image_of(state);
+        reconciler.open_all(&image, clean_shutdown);
+        reconciler.apply(&image, &Delta::everything(state));
+        let broker_epoch = state.broker(node).map_or(BrokerEpoch::NONE, |broker| broker.epoch);
+        Self { reconciler, image, broker_epoch, requests: VecDeque::new() }
+    }
+
+    /// Reconciles the partitions with newer metadata.
+    pub fn apply(&mut self, state: &State) {
+        let delta = Delta::between(self.image.state(), state);
+        self.image = image_of(state);
+        self.reconciler.apply(&self.image, &delta);
+    }
+
+    /// Takes the instructions for the fetchers, oldest first.
+    #[must_use]
+    pub fn fetch_orders(&self) -> Vec<FetchOrder> {
+        std::mem::take(&mut self.reconciler.fetchers.orders())
+    }
+
+    /// The command to propose. It stays the same until [`Self::proposed`].
+    pub fn proposal(&mut self) -> Option<Command> {
+        if self.requests.is_empty() {
+            self.requests = self.reconciler.petitions.requests().into();
+        }
+        Some(self.requests.front()?.command(self.reconciler.node, self.broker_epoch))
+    }
+
+    /// Takes the response to [`Self::proposal`], or `None` if the outcome is indeterminate.
+    pub fn proposed(&mut self, response: Option<Response>) {
+        let Some(request) = self.requests.pop_front() else { return };
+        let fate = response.map_or(Fate::Unknown, Fate::Answered);
+        self.reconciler.petitions.completed(request, fate, &self.reconciler.table, &self.image);
+    }
+
+    /// Whether the controller knows of every failed replica, so that the node may be unfenced.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.reconciler.petitions.is_all_told()
+    }
+
+    /// How many partitions did not open.
+    #[must_use]
+    pub fn unopened_count(&self) -> usize {
+        self.reconciler.failed_count()
+    }
+
+    /// The reports for recovery elections.
+    #[must_use]
+    pub fn log_reports(&self) -> Vec<LogReports> {
+        let Reconciler { petitions, table, node, .. } = &*self.reconciler;
+        petitions.evidence.reports(table, *node, self.broker_epoch)
+    }
+
+    /// Reviews the ISRs, and retries partitions that stopped or did not open.
+    pub fn tick(&self) {
+        for partition in self.reconciler.table.all() {
+            partition.tick();
+            if partition.can_reopen() {
+                self.reconciler.reopen(&self.image, &partition);
+            }
+        }
+        self.reconciler.retry_failed(|| Arc::clone(&self.image));
+    }
+
+    /// Writes the checkpoint files.
+    pub fn checkpoint(&self) {
+        self.reconciler.table.all().iter().for_each(|one| one.advance_recovery_point());
+        self.reconciler.write_checkpoints();
+    }
+
+    /// Closes the logs, and marks the stop as clean if all of them closed.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn close(self) -> Result<(), log::Error> {
+        let mut found = BTreeMap::new();
+        for partition in self.reconciler.table.all() {
+            let closed =
+                partition.close().map_err(|error| log::Error::Failed(error.to_string()))?;
+            found.extend(closed.map(|closed| (partition.topic_partition().clone(), closed)));
+        }
+        self.reconciler.save_checkpoints(&found)?;
+        if self.unopened_count() > 0 {
+            return Ok(());
+        }
+        checkpoint::write_clean_shutdown(&self.reconciler.disk, &self.reconciler.logs_dir)
+    }
+}
+
+fn image_of(state: &State) -> Arc<Image> {
+    Arc::new(Image::of(ClusterId([0; 16]), state.clone(), 0, None))
+}
+
+/// Stands in for the fetcher tasks, and routes the partitions' notices.
+#[derive(Debug)]
+struct Outbox {
+    reconciler: Weak<Reconciler<Self>>,
+    orders: Mutex<Vec<FetchOrder>>,
+}
+
+impl Outbox {
+    fn orders(&self) -> MutexGuard<'_, Vec<FetchOrder>> {
+        self.orders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn petition(&self, add: impl FnOnce(&Petitions)) {
+        if let Some(reconciler) = self.reconciler.upgrade() {
+            add(&reconciler.petitions);
+        }
+    }
+}
+
+/// A simulated process has one registration, and its network has no addresses or bandwidth.
+impl Fetchers for Outbox {
+    const THREADED: bool = false;
+
+    fn assign(&self, partition: &Arc<Partition>, leader: NodeId, _: &str, epoch: LeaderEpoch) {
+        self.orders().push(FetchOrder::Follow(Arc::clone(partition), leader, epoch));
+    }
+
+    fn remove(&self, topic_id: TopicId, partition: PartitionIndex) {
+        self.orders().push(FetchOrder::Stop(topic_id, partition));
+    }
+
+    fn set_broker_epoch(&self, _: BrokerEpoch) {}
+
+    fn set_address(&self, _: NodeId, _: &str) {}
+
+    fn set_throttled_rate(&self, _: u64) {}
+}
+
+impl Notices for Outbox {
+    fn isr_wanted(&self, name: &TopicPartition, topic_id: TopicId, proposal: IsrProposal) {
+        self.petition(|petitions| petitions.isr((topic_id, name.partition), proposal));
+    }
+
+    fn storage_failed(&self, name: &TopicPartition, topic_id: TopicId, _: &str) {
+        self.petition(|petitions| petitions.failed((topic_id, name.partition)));
+    }
+
+    fn log_start_moved(&self, _: &TopicPartition) {}
+
+    fn flushed_as_follower(&self, name: &TopicPartition, topic_id: TopicId, report: FlushReport) {
+        self.orders().push(FetchOrder::Flushed(topic_id, name.partition, report));
+    }
+
+    fn recovery_point_lowered(&self, _: &TopicPartition) {
+        if let Some(reconciler) = self.reconciler.upgrade() {
+            reconciler.write_checkpoints();
+        }
+    }
+}
