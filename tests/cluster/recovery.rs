@@ -1,1 +1,234 @@
 //! Leader election after an outage, with real processes.
+//!
+//! Each topic has several partitions, so that the bad node is the preferred leader of one.
+
+use crate::common::cluster::Cluster;
+use crate::common::direct::Direct;
+use crate::common::{Node, purlin};
+use purlin::protocol::ErrorCode;
+use purlin::protocol::messages::elect_leaders::ElectLeadersRequest;
+use purlin::protocol::records::BatchIter;
+use std::io::Write as _;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+const LIMIT: Duration = Duration::from_secs(60);
+const PARTITIONS: i32 = 3;
+
+/// Writes these numbers to every partition.
+fn write(bootstrap: &str, numbers: Range<u32>) {
+    let lines: String = numbers.map(|number| format!("record-{number}\n")).collect();
+    for partition in 0..PARTITIONS {
+        let mut command = purlin();
+        command.args([
+            "produce",
+            "t",
+            "-q",
+            "--partition",
+            &partition.to_string(),
+            "-b",
+            bootstrap,
+        ]);
+        let mut producer = command.stdin(Stdio::piped()).spawn().expect("the binary runs");
+        producer.stdin.take().expect("piped").write_all(lines.as_bytes()).expect("written");
+        assert!(producer.wait().expect("ends").success());
+    }
+}
+
+/// Three nodes, and the first 100 records.
+fn cluster(replicas: i32) -> Cluster {
+    let cluster = Cluster::start(3);
+    cluster.create_topic("t", PARTITIONS, replicas, &[]);
+    write(&cluster.bootstrap(), 0..100);
+    cluster
+}
+
+fn segment(node: &Node, partition: i32) -> PathBuf {
+    node.data().join(format!("logs/t-{partition}/{:020}.log", 0))
+}
+
+/// A segment without its preallocated space.
+fn batches(path: &Path) -> Vec<u8> {
+    let bytes = std::fs::read(path).unwrap_or_default();
+    BatchIter::new(&bytes).map_while(Result::ok).flat_map(|(_, raw)| raw).copied().collect()
+}
+
+fn kill_all(cluster: &mut Cluster) {
+    cluster.nodes_mut().iter_mut().for_each(Node::kill_soon);
+    cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
+}
+
+/// Stops a node, copies its directory, and lets it catch up again.
+fn back_up(cluster: &mut Cluster, id: i32) -> PathBuf {
+    let node = cluster.node(id);
+    assert!(node.terminate().success());
+    let copy = node.data().with_extension("copy");
+    assert!(
+        Command::new("cp").arg("-a").arg(node.data()).arg(&copy).status().expect("cp").success()
+    );
+    node.restart();
+    cluster.wait_in_sync(LIMIT);
+    copy
+}
+
+fn restore(copy: &Path, to: &Path) {
+    std::fs::remove_dir_all(to).expect("removed");
+    std::fs::rename(copy, to).expect("restored");
+}
+
+/// Starts all nodes, one of them after the others have had time to elect without it.
+fn start_all(cluster: &mut Cluster, late: i32) {
+    std::thread::scope(|scope| {
+        for (id, node) in (1..).zip(cluster.nodes_mut()) {
+            scope.spawn(move || {
+                std::thread::sleep(Duration::from_secs(if id == late { 3 } else { 0 }));
+                node.restart();
+            });
+        }
+    });
+}
+
+/// All 1,000 records are served, and every replica stores the same bytes.
+fn assert_nothing_lost(cluster: &mut Cluster) {
+    cluster.wait_in_sync(LIMIT);
+    let began = Instant::now();
+    for ((_, partition), view) in cluster.view().expect("a view") {
+        let paths: Vec<_> =
+            view.replicas.iter().map(|id| segment(cluster.node(*id), partition)).collect();
+        while paths.iter().any(|path| batches(path) != batches(&paths[0])) {
+            assert!(began.elapsed() < LIMIT, "t-{partition} is not repaired\n{}", cluster.logs());
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        let read =
+            cluster.output(&format!("consume t --partition {partition} --offset earliest -e -q"));
+        assert_eq!(read.lines().count(), 1_000, "t-{partition}\n{}", cluster.logs());
+        assert!(read.lines().zip(0..).all(|(line, number)| line == format!("record-{number}")));
+    }
+    cluster.assert_alive();
+    assert!(!cluster.logs().contains("panicked"), "{}", cluster.logs());
+}
+
+#[test]
+fn a_bit_flip_in_one_copy_during_an_outage_loses_nothing() {
+    let mut cluster = cluster(3);
+    write(&cluster.bootstrap(), 100..1_000);
+    kill_all(&mut cluster);
+    // Each partition has its corrupt copy on another node, so the start order cannot avoid them all.
+    for partition in 0..PARTITIONS {
+        let path = segment(cluster.node(partition + 1), partition);
+        let mut bytes = std::fs::read(&path).expect("readable");
+        bytes[batches(&path).len() / 8] ^= 1;
+        std::fs::write(&path, bytes).expect("written");
+    }
+    cluster.restart_all();
+    assert_nothing_lost(&mut cluster);
+}
+
+#[test]
+fn a_node_restored_from_an_older_copy_during_an_outage_catches_up() {
+    let mut cluster = cluster(3);
+    let copy = back_up(&mut cluster, 3);
+    write(&cluster.bootstrap(), 100..1_000);
+    // With node 1 out of the ISR and node 2 late, the restored node is the first eligible one back.
+    cluster.node(1).kill_nine();
+    cluster.wait_until("node 1 leaves", LIMIT, |view| view.values().all(|one| one.isr == [2, 3]));
+    kill_all(&mut cluster);
+    restore(&copy, cluster.node(3).data());
+    start_all(&mut cluster, 2);
+    assert_nothing_lost(&mut cluster);
+}
+
+#[test]
+fn the_last_node_to_stop_is_rolled_back_and_the_only_complete_one_returns_late() {
+    let mut cluster = cluster(3);
+    let copy = back_up(&mut cluster, 3);
+    write(&cluster.bootstrap(), 100..500);
+    assert!(cluster.node(1).terminate().success());
+    write(&cluster.bootstrap_without(&[1]), 500..1_000);
+    for id in [2, 3] {
+        assert!(cluster.node(id).terminate().success());
+    }
+    restore(&copy, cluster.node(3).data());
+    start_all(&mut cluster, 2);
+    assert_nothing_lost(&mut cluster);
+    assert!(cluster.node(3).log().contains("rolled back"), "{}", cluster.logs());
+}
+
+/// Stops both replicas of `t-0` and removes the last leader's directory. Returns the node with the
+/// intact replica, and the last leader.
+fn wipe_last_leader(cluster: &mut Cluster) -> (i32, i32) {
+    write(&cluster.bootstrap(), 100..1_000);
+    let replicas = cluster.view().expect("a view")[&("t".to_owned(), 0)].replicas.clone();
+    for id in &replicas {
+        assert!(cluster.node(*id).terminate().success());
+    }
+    std::fs::remove_dir_all(cluster.node(replicas[1]).data().join("logs/t-0")).expect("removed");
+    (replicas[0], replicas[1])
+}
+
+#[test]
+fn the_intact_replica_leads_when_the_last_leader_lost_its_directory() {
+    let mut cluster = cluster(2);
+    let (intact, wiped) = wipe_last_leader(&mut cluster);
+    cluster.restart(wiped);
+    // The second start finds an empty directory, and must still know of the loss.
+    cluster.node(wiped).kill_nine();
+    cluster.restart(wiped);
+    cluster.restart(intact);
+    assert_nothing_lost(&mut cluster);
+}
+
+#[test]
+fn an_operator_ends_the_wait_with_an_unclean_election() {
+    let mut cluster = cluster(2);
+    let (_, wiped) = wipe_last_leader(&mut cluster);
+    cluster.restart(wiped);
+    let first = ("t".to_owned(), 0);
+    assert_eq!(cluster.view().expect("a view")[&first].leader, None);
+    let request =
+        ElectLeadersRequest { election_type: 1, timeout_ms: 30_000, ..Default::default() };
+    let mut node = Direct::connect(cluster.node(wiped).bootstrap(), LIMIT).expect("connects");
+    let response = node.call(&request, 2).expect("a response");
+    let results = &response.replica_election_results[0].partition_result;
+    assert!(results.iter().all(|one| one.error_code == ErrorCode::None), "{results:?}");
+    cluster.wait_until("a leader", LIMIT, |view| view[&first].leader == Some(wiped));
+}
+
+#[test]
+fn corrupt_text_files_neither_delete_records_nor_hide_a_partition() {
+    let mut cluster = Cluster::start(1);
+    cluster.create_topic("t", PARTITIONS, 1, &[]);
+    write(&cluster.bootstrap(), 0..1_000);
+    let logs = cluster.node(1).data().join("logs");
+    for has_checksummed_file in [true, false] {
+        assert!(cluster.node(1).terminate().success());
+        let starts = "0\n3\nt 0 8\nt 1 0\nt 2 0\n";
+        std::fs::write(logs.join("log-start-offset-checkpoint"), starts).expect("written");
+        let identity = logs.join("t-1/partition.metadata");
+        let mut text = std::fs::read(&identity).expect("readable");
+        text[30] = if text[30] == b'B' { b'C' } else { b'B' };
+        std::fs::write(identity, text).expect("written");
+        std::fs::write(logs.join("t-2/partition.metadata"), [0; 44]).expect("written");
+        if !has_checksummed_file {
+            std::fs::remove_file(logs.join("replica-checkpoint")).expect("removed");
+        }
+        cluster.restart(1);
+        assert_nothing_lost(&mut cluster);
+    }
+}
+
+#[test]
+fn a_directory_that_was_set_aside_returns_once_the_metadata_knows_it() {
+    let mut cluster = Cluster::start(1);
+    cluster.create_topic("t", PARTITIONS, 1, &[]);
+    write(&cluster.bootstrap(), 0..1_000);
+    assert!(cluster.node(1).terminate().success());
+    let dir = cluster.node(1).data().join("logs/t-0");
+    let identity = std::fs::read_to_string(dir.join("partition.metadata")).expect("readable");
+    let id = identity.split_whitespace().last().expect("a topic id");
+    std::fs::rename(&dir, dir.with_extension(format!("{id}.stray"))).expect("renamed");
+    cluster.restart(1);
+    assert_nothing_lost(&mut cluster);
+}

@@ -7,8 +7,10 @@ use purlin::env::disk_memory::OpKind;
 use purlin::metadata::state::{
     AlterReassignments, Command, ElectLeaders, ElectionKind, Reassignment,
 };
+use purlin::partition::Partition;
 use purlin::types::{NodeId, PartitionIndex};
 use std::path::Path;
+use std::sync::Arc;
 
 /// However few writes there are, a planned power cut comes by then.
 const CUT_AT_LAST_MS: i64 = 60;
@@ -20,9 +22,7 @@ impl Sim {
             FaultKind::PowerCut { node, changes, .. } => {
                 let node = self.node_mut(NodeId(*node));
                 if node.up && node.power_ends.is_none() {
-                    let end = node.disk.changes() + changes;
-                    node.disk.cut_power_at(end);
-                    node.power_ends = Some(i64::try_from(end).expect("few"));
+                    node.cut_power_after(*changes);
                 }
                 Some(CUT_AT_LAST_MS)
             }
@@ -31,9 +31,7 @@ impl Sim {
                 if self.node(id).power_ends.is_some() {
                     self.lose_power(id, *back_after_ms);
                 } else if self.node(id).up {
-                    self.node_mut(id).clean = false;
-                    self.stop(id);
-                    self.after(*back_after_ms, Event::Boot { node: id });
+                    self.kill(id, *back_after_ms);
                 }
                 None
             }
@@ -73,6 +71,18 @@ impl Sim {
                     disk.set_capacity(space.total_bytes - space.available_bytes + 150);
                 }
                 Some(*for_ms)
+            }
+            FaultKind::SyncHangs { node, for_ms } => {
+                self.node_mut(NodeId(*node)).hung_until_ms = self.now_ms + for_ms;
+                None
+            }
+            FaultKind::Backup { node } => {
+                self.back_up(NodeId(*node));
+                None
+            }
+            FaultKind::Damage(damage) => {
+                self.damage(*damage);
+                None
             }
             FaultKind::ControllerChanges => {
                 self.group.controller = None;
@@ -160,16 +170,24 @@ impl Sim {
     /// What an operator does about replicas whose storage failed: the disk is replaced, or its
     /// cable, and the node started again.
     pub fn replace_disks(&mut self) {
+        if self.plan.bad_node.is_some() {
+            // Corruption and rollback must heal unattended.
+            return;
+        }
         for id in (1..=self.plan.nodes).map(NodeId) {
             let node = self.node(id);
-            let broken = node.table.all().iter().any(|partition| partition.failure().is_some())
-                || !node.unopened.is_empty();
-            if node.up && broken && node.power_ends.is_none() {
-                self.node_mut(id).clean = false;
-                self.stop(id);
-                self.after(50, Event::Boot { node: id });
+            let failed = |one: &Arc<Partition>| one.failure().is_some() && !one.can_reopen();
+            if node.table.all().iter().any(failed) && node.power_ends.is_none() {
+                self.kill(id, 50);
             }
         }
+    }
+
+    /// Kills a process. Its page cache survives.
+    pub fn kill(&mut self, id: NodeId, back_after_ms: i64) {
+        self.node_mut(id).clean = false;
+        self.stop(id);
+        self.after(back_after_ms, Event::Boot { node: id });
     }
 
     fn pairs(&self, kind: &FaultKind) -> Vec<(i32, i32)> {

@@ -21,8 +21,11 @@ impl Sim {
             if !node.up {
                 return Some(format!("node {} is down", node.id));
             }
-            if let Some((index, why)) = node.unopened.first_key_value() {
-                return Some(format!("node {} did not open partition {index}: {why}", node.id));
+            if node.host.as_ref().is_none_or(|host| host.unopened_count() > 0) {
+                return Some(format!("node {} did not open its partitions", node.id));
+            }
+            if let Some(why) = node.table.all().iter().find_map(|one| one.failure()) {
+                return Some(format!("a replica of node {} is stopped: {why}", node.id));
             }
             if state.broker(node.id).is_none_or(|broker| broker.fenced) {
                 return Some(format!("broker {} is fenced", node.id));
@@ -48,12 +51,19 @@ impl Sim {
             for replica in &partition.replicas {
                 let found = offsets(*replica);
                 let equal = found.is_some_and(|found| {
-                    found.log_end == wanted.log_end && wanted.high_watermark == wanted.log_end
+                    found.log_start == Offset::ZERO
+                        && found.log_end == wanted.log_end
+                        && wanted.high_watermark == wanted.log_end
                 });
                 if !equal {
                     return Some(format!(
                         "partition {index}: leader {leader} has {wanted:?}, replica {replica} {found:?}"
                     ));
+                }
+                if self.damaged_files > 0
+                    && self.stored(*replica, index) != self.stored(leader, index)
+                {
+                    return Some(format!("partition {index}: the bad replica is not repaired"));
                 }
             }
         }

@@ -10,10 +10,12 @@ use super::{Event, Message, Sim, TOPIC, TOPIC_NAME};
 use purlin::metadata::liveness::{
     Beat, BrokerView, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
 };
+use purlin::metadata::state::recovery::{self, ElectRecovered, LogReports, Recovery};
 use purlin::metadata::state::{
     self, ChangeFencing, Command, CreateTopics, Delta, Endpoint, FencingChange, NewTopic,
     RegisterBroker, State,
 };
+use purlin::types::version::{FEATURE_NAME, MetadataVersion};
 use purlin::types::{BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs};
 
 const TICK_MS: i64 = 25;
@@ -32,6 +34,7 @@ pub struct Group {
     pub controller: Option<NodeId>,
     pub term: u64,
     liveness: Liveness,
+    recovery: Recovery,
     voters: Vec<NodeId>,
     elect_at_ms: Option<i64>,
 }
@@ -55,9 +58,13 @@ pub fn registration(id: NodeId, incarnation: IncarnationId, clean_shutdown: bool
         rack: None,
         directories: vec![directory(id)],
         clean_shutdown,
-        features: Vec::new(),
+        features: latest_version(),
         now: TimestampMs(0),
     })
+}
+
+fn latest_version() -> Vec<(String, i16)> {
+    vec![(FEATURE_NAME.to_owned(), MetadataVersion::LATEST.level())]
 }
 
 fn directory(id: NodeId) -> DirectoryId {
@@ -76,6 +83,7 @@ impl Group {
             controller: Some(NodeId(1)),
             term: 1,
             liveness: sessions(),
+            recovery: Recovery::default(),
             voters: (1..=voters).map(NodeId).collect(),
             elect_at_ms: None,
         }
@@ -118,6 +126,10 @@ impl Sim {
             }));
             commands.push(registration(id, incarnation, true));
         }
+        if self.plan.finalised {
+            let update = state::UpdateFeatures { levels: latest_version(), validate_only: false };
+            commands.push(Command::UpdateFeatures(update));
+        }
         for command in commands {
             self.apply(command);
         }
@@ -138,10 +150,11 @@ impl Sim {
                 partitions: -1,
                 replication_factor: -1,
                 assignments,
-                configs: vec![(
-                    "min.insync.replicas".into(),
-                    Some(self.plan.insync_min.to_string()),
-                )],
+                configs: vec![
+                    ("min.insync.replicas".into(), Some(self.plan.insync_min.to_string())),
+                    ("segment.bytes".into(), Some(self.plan.segment_bytes.to_string())),
+                    ("index.interval.bytes".into(), Some("200".into())),
+                ],
             }],
             partitions_default: 1,
             replication_factor_default: 3,
@@ -213,21 +226,13 @@ impl Sim {
         id: u64,
         command: Command,
     ) {
-        if self.group.controller != Some(controller)
-            || self.group.term != term
-            || !self.has_quorum(controller)
-        {
+        if !self.can_commit(controller, term) {
             return;
         }
         let (response, delta) = self.apply(command);
         let index = self.group.log.len() - 1;
         self.tell(|| format!("  entry {index}: {response:?}"));
-        for node in (1..=self.plan.nodes).map(NodeId) {
-            if self.passes(controller, node) {
-                let delay = 1 + self.below(self.plan.delay_ms_max * 2);
-                self.after(delay, Event::Learn { node, upto: index });
-            }
-        }
+        self.replicate(controller, index);
         for broker in delta.brokers {
             let view = self.group.view(broker);
             self.feed(Input::Registered(view));
@@ -235,6 +240,42 @@ impl Sim {
         if id != NO_CALL {
             let outcome = Some((index, Box::new(response)));
             self.send(controller, from, Message::Proposed { boot, id, outcome });
+        }
+    }
+
+    fn can_commit(&self, controller: NodeId, term: u64) -> bool {
+        self.group.controller == Some(controller)
+            && self.group.term == term
+            && self.has_quorum(controller)
+    }
+
+    fn replicate(&mut self, controller: NodeId, index: usize) {
+        for node in (1..=self.plan.nodes).map(NodeId) {
+            if self.passes(controller, node) {
+                let delay = 1 + self.below(self.plan.delay_ms_max * 2);
+                self.after(delay, Event::Learn { node, upto: index });
+            }
+        }
+    }
+
+    pub fn logs_reported(&mut self, to: NodeId, reports: LogReports) {
+        if self.group.controller != Some(to) {
+            return;
+        }
+        let (now_ms, state) = (self.now_ms.unsigned_abs(), self.group.newest().clone());
+        self.group.recovery.report(now_ms, &state, reports);
+        if let Some(command) = self.group.recovery.due(now_ms, &state, TimestampMs(0)) {
+            let (delay, term) = (1 + self.below(self.plan.delay_ms_max), self.group.term);
+            self.after(delay, Event::CommitElections { controller: to, term, command });
+        }
+    }
+
+    pub fn commit_elections(&mut self, controller: NodeId, term: u64, command: ElectRecovered) {
+        if self.can_commit(controller, term) {
+            let mut state = self.group.newest().clone();
+            recovery::elect(&mut state, command, &mut Delta::default());
+            self.group.log.push(Entry { state });
+            self.replicate(controller, self.group.log.len() - 1);
         }
     }
 
@@ -343,6 +384,7 @@ impl Sim {
         self.group.controller = able.get(pick).copied();
         self.group.term += 1;
         self.group.liveness = sessions();
+        self.group.recovery = Recovery::default();
         let views = self.group.views();
         self.feed(Input::TermStarted(views));
     }

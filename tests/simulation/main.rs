@@ -14,6 +14,7 @@ mod mutants;
 mod seed;
 #[path = "mod.rs"]
 mod simulation;
+mod sweep;
 
 use simulation::plan::{Mode, Plan};
 use simulation::{Outcome, run};
@@ -142,13 +143,20 @@ fn nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once() {
 }
 
 #[test]
+fn nothing_acknowledged_is_lost_with_one_bad_disk() {
+    seeds("nothing_acknowledged_is_lost_with_one_bad_disk", Mode::BadNode, 500);
+}
+
+#[test]
 fn a_calm_cluster_takes_everything() {
     seeds("a_calm_cluster_takes_everything", Mode::Calm, 100);
 }
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    for (seed, mode) in [(11, Mode::Mixed), (12, Mode::Mixed), (13, Mode::PowerLoss)] {
+    for (seed, mode) in
+        [(11, Mode::Mixed), (12, Mode::Mixed), (13, Mode::PowerLoss), (14, Mode::BadNode)]
+    {
         let first = run(seed, mode, &BTreeSet::new(), true);
         let second = run(seed, mode, &BTreeSet::new(), true);
         assert!(first.trace == second.trace, "seed {seed}: two runs differ");

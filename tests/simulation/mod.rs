@@ -4,7 +4,8 @@
 //! `env::disk_memory`, `purlin::metadata::state` and `purlin::metadata::liveness`. Simulated: the
 //! network, the clocks, the flusher's moments, and the metadata group as a replicated log with
 //! terms (openraft runs on a runtime of its own and cannot be made to do the same thing twice; it
-//! is tested in `src/metadata/raft/tests`). What joins them here does what `purlin::node` does.
+//! is tested in `src/metadata/raft/tests`). The node's reconciler, checkpoints and ISR proposals are
+//! real too, through `purlin::node::simulated`.
 //!
 //! Everything follows from the seed: one generator, ordered maps, no thread, no clock.
 
@@ -14,6 +15,7 @@ mod finish;
 mod group;
 mod node;
 pub mod plan;
+pub mod storage;
 
 use clients::{Producer, Reader};
 use group::Group;
@@ -21,6 +23,7 @@ use node::Node;
 use plan::{Mode, Plan};
 use purlin::env::rng::Seeded;
 use purlin::metadata::liveness::{Beat, BeatAnswer};
+use purlin::metadata::state::recovery::{ElectRecovered, LogReports};
 use purlin::metadata::state::{Command, Response};
 use purlin::rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
 use purlin::types::invariant::{EpochLeaders, Violation};
@@ -63,6 +66,7 @@ pub enum Message {
         response: ReportResponse,
     },
     Heartbeat(Beat),
+    LogReports(LogReports),
     HeartbeatAnswer {
         boot: u32,
         answer: BeatAnswer,
@@ -135,6 +139,11 @@ pub enum Event {
         id: u64,
         command: Box<Command>,
     },
+    CommitElections {
+        controller: NodeId,
+        term: u64,
+        command: ElectRecovered,
+    },
     GroupTick,
     Probe {
         controller: NodeId,
@@ -175,6 +184,7 @@ pub enum Event {
 pub struct Outcome {
     pub violation: Option<Violation>,
     pub acknowledged: usize,
+    pub damaged_files: usize,
     pub events: u64,
     pub simulated_ms: i64,
     /// Every event as a line, where that was asked for.
@@ -196,6 +206,7 @@ pub struct Sim {
     /// One-way cuts, counted, since they may overlap.
     pub cuts: BTreeMap<(i32, i32), u32>,
     pub calm: bool,
+    pub damaged_files: usize,
     /// Records that were ever shown to a reader or acknowledged, by partition and offset.
     pub shown: BTreeMap<(i32, i64), Id>,
     /// Offsets that acknowledged records were said to have.
@@ -231,6 +242,7 @@ pub fn run(seed: u64, mode: Mode, skip: &BTreeSet<usize>, traced: bool) -> Outco
     Outcome {
         violation: sim.violation,
         acknowledged: sim.acknowledged.len(),
+        damaged_files: sim.damaged_files,
         events: sim.events,
         simulated_ms: sim.now_ms,
         trace: sim.trace.unwrap_or_default(),
@@ -259,6 +271,7 @@ impl Sim {
             readers: Vec::new(),
             cuts: BTreeMap::new(),
             calm: false,
+            damaged_files: 0,
             shown: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
             leaders: BTreeMap::new(),
@@ -356,7 +369,10 @@ impl Sim {
         // A connection answers once; what asks may be sent again by who gets no answer.
         let asks = matches!(
             message,
-            Message::Fetch { .. } | Message::Report { .. } | Message::Heartbeat(_)
+            Message::Fetch { .. }
+                | Message::Report { .. }
+                | Message::Heartbeat(_)
+                | Message::LogReports(_)
         );
         if asks && !self.calm && self.rng.chance(self.plan.repeat_percent) {
             let later = delay + self.below(self.plan.delay_ms_max * 4 + 1);
@@ -402,6 +418,9 @@ impl Sim {
             Event::Commit { controller, term, from, boot, id, command } => {
                 self.commit(controller, term, from, boot, id, *command);
             }
+            Event::CommitElections { controller, term, command } => {
+                self.commit_elections(controller, term, command);
+            }
             Event::GroupTick => self.group_tick(),
             Event::Probe { controller, term, node, epoch } => {
                 self.probed(controller, term, node, epoch);
@@ -435,7 +454,9 @@ fn node_of(event: &Event) -> Option<NodeId> {
         | Event::Tick { node, .. }
         | Event::Learn { node, .. }
         | Event::Produce { node, .. } => Some(*node),
-        Event::Commit { controller, .. } | Event::Probe { controller, .. } => Some(*controller),
+        Event::Commit { controller, .. }
+        | Event::CommitElections { controller, .. }
+        | Event::Probe { controller, .. } => Some(*controller),
         _ => None,
     }
 }

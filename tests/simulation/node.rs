@@ -1,31 +1,26 @@
-//! One node: what `purlin::node` does with partitions, metadata and calls, without its tasks.
+//! One node: carries calls and time to the production reconciler, fetchers and replica server.
 
 use super::{Event, Message, Sim, TOPIC, TOPIC_NAME, Waiting};
-use purlin::env::clock::{Clock, ManualClock};
+use purlin::config::BrokerConfig;
+use purlin::env::clock::ManualClock;
 use purlin::env::disk::Disk;
 use purlin::env::disk_memory::MemoryDisk;
 use purlin::log::flush::Flusher;
-use purlin::log::{LogConfig, OpenHints, Shared};
 use purlin::metadata::liveness::Beat;
-use purlin::metadata::state::{
-    AlterPartitions, Command, IsrChange, LeaderRecoveryState, ReplicasFailed, Response,
-};
+use purlin::metadata::state::{Command, Response};
+use purlin::node::simulated::{FetchOrder, Host};
 use purlin::partition::fetcher::{Core, Options, Throttle};
 use purlin::partition::serve::{Fetching, ReplicaServer};
-use purlin::partition::{Assignment, Checkpoint, Notices, OpenOptions, Partition, Table};
-use purlin::replica::{FlushReport, IsrProposal, Settings};
+use purlin::partition::{Partition, Table};
 use purlin::rpc::replica::{FetchResponse, Report, ReportResponse};
 use purlin::types::invariant::{self as catalogue, Invariant};
-use purlin::types::{
-    BrokerEpoch, IncarnationId, NodeId, Offset, PartitionIndex, TimestampMs, TopicId, TopicName,
-    TopicPartition,
-};
+use purlin::types::{BrokerEpoch, IncarnationId, NodeId, PartitionIndex, TimestampMs};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
-const DATA: &str = "/d";
+pub const DATA: &str = "/d";
 const BEAT_MS: i64 = 100;
 const TICK_MS: i64 = 250;
 const LAG_MS_MAX: i64 = 600;
@@ -33,50 +28,11 @@ const CALL_MS: i64 = 400;
 const FETCH_WAIT_MS: u32 = 250;
 const WALL_MS: i64 = 1_700_000_000_000;
 
-/// What partitions said, until the node has looked.
-#[derive(Debug, Default)]
-struct Board(Mutex<Notes>);
-
-#[derive(Debug, Default)]
-struct Notes {
-    isr: BTreeMap<PartitionIndex, IsrProposal>,
-    failed: Vec<PartitionIndex>,
-    flushed: Vec<(PartitionIndex, FlushReport)>,
-    lowered: Vec<PartitionIndex>,
-}
-
-impl Board {
-    fn notes(&self) -> MutexGuard<'_, Notes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Notices for Board {
-    fn isr_wanted(&self, name: &TopicPartition, _: TopicId, proposal: IsrProposal) {
-        self.notes().isr.insert(name.partition, proposal);
-    }
-
-    fn storage_failed(&self, name: &TopicPartition, _: TopicId, _: &str) {
-        self.notes().failed.push(name.partition);
-    }
-
-    fn log_start_moved(&self, _: &TopicPartition) {}
-
-    fn flushed_as_follower(&self, name: &TopicPartition, _: TopicId, report: FlushReport) {
-        self.notes().flushed.push((name.partition, report));
-    }
-
-    fn recovery_point_lowered(&self, name: &TopicPartition) {
-        self.notes().lowered.push(name.partition);
-    }
-}
-
 /// A proposal that is under way.
 #[derive(Debug, Clone)]
 pub enum Asked {
     Register,
-    Isr(Vec<(PartitionIndex, IsrProposal)>),
-    Failed(Vec<PartitionIndex>),
+    Host,
 }
 
 /// One node.
@@ -86,10 +42,17 @@ pub struct Node {
     pub clock: ManualClock,
     clock_at_ms: i64,
     pub flusher: Flusher,
-    shared: Arc<Shared>,
     pub table: Arc<Table>,
     server: Arc<ReplicaServer>,
-    board: Arc<Board>,
+    /// There from the registration on.
+    pub host: Option<Host>,
+    ready: bool,
+    /// An earlier state of the disk.
+    pub backup: Option<MemoryDisk>,
+    /// The next boot loses power after so many changes to the disk.
+    pub boot_changes_max: Option<u64>,
+    /// No flush completes before this.
+    pub hung_until_ms: i64,
     cores: BTreeMap<NodeId, Core>,
     throttle: Arc<Mutex<Throttle>>,
     fetching: Vec<(NodeId, (u32, i32), u64, Fetching)>,
@@ -103,12 +66,7 @@ pub struct Node {
     /// How much of the metadata it has applied; durable.
     pub applied: usize,
     pub slow_until_ms: i64,
-    checkpoints: BTreeMap<PartitionIndex, Checkpoint>,
     pub waiting: Vec<Waiting>,
-    isr: BTreeMap<PartitionIndex, IsrProposal>,
-    failed: Vec<PartitionIndex>,
-    /// Partitions that did not open, and why.
-    pub unopened: BTreeMap<PartitionIndex, String>,
     asked: BTreeMap<u64, Asked>,
     answered: Vec<(u64, usize, Response)>,
     next_call: u64,
@@ -124,16 +82,12 @@ impl fmt::Debug for Node {
     }
 }
 
-fn on_disk(
-    disk: &MemoryDisk,
-    clock: &ManualClock,
-) -> (Flusher, Arc<Shared>, Arc<Table>, Arc<ReplicaServer>) {
+fn on_disk(disk: &MemoryDisk, clock: &ManualClock) -> (Flusher, Arc<Table>, Arc<ReplicaServer>) {
     let shared_disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    let flusher = Flusher::manual(Arc::clone(&shared_disk), Path::new(DATA));
-    let shared = Shared::new(shared_disk, Path::new(DATA));
+    let flusher = Flusher::manual(shared_disk, Path::new(DATA));
     let table = Arc::new(Table::new());
     let server = ReplicaServer::new(Arc::clone(&table), Arc::new(clock.clone()));
-    (flusher, shared, table, server)
+    (flusher, table, server)
 }
 
 impl Node {
@@ -142,17 +96,20 @@ impl Node {
         disk.create_dir_all(Path::new(DATA)).expect("an empty disk");
         disk.sync_dir(Path::new("/")).expect("an empty disk");
         let clock = ManualClock::at(TimestampMs(WALL_MS));
-        let (flusher, shared, table, server) = on_disk(&disk, &clock);
+        let (flusher, table, server) = on_disk(&disk, &clock);
         Self {
             id,
             disk,
             clock,
             clock_at_ms: 0,
             flusher,
-            shared,
             table,
             server,
-            board: Arc::default(),
+            host: None,
+            ready: false,
+            backup: None,
+            boot_changes_max: None,
+            hung_until_ms: 0,
             cores: BTreeMap::new(),
             throttle: Arc::new(Mutex::new(Throttle::new(u64::MAX / 2_000, 0))),
             fetching: Vec::new(),
@@ -164,11 +121,7 @@ impl Node {
             clean: true,
             applied: 0,
             slow_until_ms: 0,
-            checkpoints: BTreeMap::new(),
             waiting: Vec::new(),
-            isr: BTreeMap::new(),
-            failed: Vec::new(),
-            unopened: BTreeMap::new(),
             asked: BTreeMap::new(),
             answered: Vec::new(),
             next_call: 0,
@@ -196,58 +149,43 @@ impl Node {
         }
     }
 
-    fn open(&mut self, index: PartitionIndex, insync_min: i32) -> Option<Arc<Partition>> {
-        let checkpoint = self.checkpoints.get(&index).copied();
-        let options = OpenOptions {
-            name: name_of(index),
-            topic_id: TOPIC,
-            node: self.id,
-            dir: dir_of(index),
-            disk: Arc::new(self.disk.clone()),
-            config: LogConfig { segment_bytes: 1_500, ..LogConfig::default() },
-            settings: Settings {
-                min_insync_replicas: usize::try_from(insync_min).expect("small"),
-                write_caching: false,
-                lag_ms_max: LAG_MS_MAX,
-            },
-            hints: OpenHints {
-                topic_id: Some(TOPIC),
-                flushed_checkpoint: checkpoint.map(|c| c.flushed),
-                log_start_checkpoint: checkpoint.map(|c| c.log_start),
-                shared: Some(Arc::clone(&self.shared)),
-                ..OpenHints::default()
-            },
-            high_watermark: checkpoint.map_or(Offset::ZERO, |c| c.high_watermark),
-            clock: Arc::new(self.clock.clone()) as Arc<dyn Clock>,
-            flusher: self.flusher.clone(),
-            notices: Arc::clone(&self.board) as Arc<dyn Notices>,
-        };
-        match Partition::open(options) {
-            Ok((partition, _)) => {
-                self.table.insert(Arc::clone(&partition));
-                Some(partition)
-            }
-            // Reported as failed, and tried again at the next start.
-            Err(error) => {
-                self.unopened.insert(index, error.to_string());
-                self.failed.push(index);
-                None
+    /// Passes the reconciler's orders to the fetchers.
+    fn direct_fetchers(&mut self, broker_epoch: BrokerEpoch) {
+        for order in self.host.iter().flat_map(Host::fetch_orders) {
+            match order {
+                FetchOrder::Follow(partition, leader, epoch) => {
+                    for (_, core) in self.cores.iter_mut().filter(|(other, _)| **other != leader) {
+                        core.remove(TOPIC, partition.topic_partition().partition);
+                    }
+                    let core = self.cores.entry(leader).or_insert_with(|| {
+                        let throttle = Arc::clone(&self.throttle);
+                        let mut options = Options::new(self.id, broker_epoch, leader, throttle);
+                        options.wait_ms_max = FETCH_WAIT_MS;
+                        Core::new(options)
+                    });
+                    core.add(partition, epoch);
+                }
+                FetchOrder::Stop(topic, index) => {
+                    for core in self.cores.values_mut() {
+                        core.remove(topic, index);
+                    }
+                }
+                FetchOrder::Flushed(topic, index, report) => {
+                    if let Some(core) = self.cores.get_mut(&report.leader) {
+                        core.flushed(topic, index, report);
+                    }
+                }
+                other => panic!("not simulated: {other:?}"),
             }
         }
     }
 
-    fn write_checkpoints(&mut self) {
-        for partition in self.table.all() {
-            partition.advance_recovery_point();
-            if let Some(checkpoint) = partition.checkpoint() {
-                self.checkpoints.insert(partition.topic_partition().partition, checkpoint);
-            }
-        }
+    /// The power fails after so many more changes to the disk.
+    pub fn cut_power_after(&mut self, changes: u64) {
+        let end = self.disk.changes() + changes;
+        self.disk.cut_power_at(end);
+        self.power_ends = Some(i64::try_from(end).expect("few"));
     }
-}
-
-fn name_of(index: PartitionIndex) -> TopicPartition {
-    TopicPartition::new(TopicName::new(TOPIC_NAME).expect("valid"), index)
 }
 
 pub fn dir_of(index: PartitionIndex) -> PathBuf {
@@ -265,8 +203,10 @@ impl Sim {
         node.up = true;
         node.boot += 1;
         node.set_time(now_ms);
-        (node.flusher, node.shared, node.table, node.server) = on_disk(&node.disk, &node.clock);
-        node.board = Arc::default();
+        (node.flusher, node.table, node.server) = on_disk(&node.disk, &node.clock);
+        if let Some(changes) = node.boot_changes_max.take() {
+            node.cut_power_after(changes);
+        }
         node.broker_epoch = None;
         self.begin(id);
         self.register(id);
@@ -299,9 +239,8 @@ impl Sim {
         node.fetching.clear();
         node.reporting.clear();
         node.waiting.clear();
-        node.isr.clear();
-        node.failed.clear();
-        node.unopened.clear();
+        node.host = None;
+        node.ready = false;
         node.asked.clear();
         node.answered.clear();
         node.wakes_at_ms = None;
@@ -341,13 +280,7 @@ impl Sim {
             return;
         }
         match node.asked.remove(&call) {
-            // Whether it happened is not known: asked again, as it was.
-            Some(Asked::Isr(wishes)) => {
-                for (index, proposal) in wishes {
-                    node.isr.entry(index).or_insert(proposal);
-                }
-            }
-            Some(Asked::Failed(failed)) => node.failed.extend(failed),
+            Some(Asked::Host) => node.host.as_mut().expect("it proposed").proposed(None),
             Some(Asked::Register) => self.register(id),
             None => return,
         }
@@ -364,40 +297,34 @@ impl Sim {
                 }
                 self.reconcile(id);
             }
-            (Some(Asked::Isr(wishes)), Response::AlterPartitions(results)) => {
-                for ((index, wish), result) in wishes.into_iter().zip(results) {
-                    let Err(refusal) = result else { continue };
-                    if refusal.kind.settles_isr_change()
-                        && let Some(partition) = node.partition(index)
-                    {
-                        partition.isr_refused(wish.partition_epoch);
-                    }
-                }
+            (Some(Asked::Host), response) => {
+                node.host.as_mut().expect("it proposed").proposed(Some(response))
             }
             _ => {}
         }
     }
 
     pub fn beat(&mut self, id: NodeId, boot: u32) {
-        let node = self.node(id);
+        let node = self.node_mut(id);
         if !node.up || node.boot != boot {
             return;
         }
-        let ready = node.broker_epoch.is_some_and(|epoch| {
-            let state = &self.group.log[node.applied].state;
-            state.broker(id).is_some_and(|broker| broker.epoch == epoch)
-        });
+        node.ready |= node.host.as_ref().is_some_and(Host::is_ready);
+        let reports: Vec<_> = node.host.iter().flat_map(Host::log_reports).collect();
         let beat = Beat {
             node_id: id,
             broker_epoch: node.broker_epoch.unwrap_or(BrokerEpoch::NONE),
             incarnation: node.incarnation(),
             applied_index: node.applied as u64,
-            ready,
+            ready: node.ready,
             wants_shutdown: false,
         };
         if node.broker_epoch.is_some() {
             if let Some(controller) = self.group.controller {
                 self.send(id, controller, Message::Heartbeat(beat));
+                for reports in reports {
+                    self.send(id, controller, Message::LogReports(reports));
+                }
             }
         } else {
             self.register(id);
@@ -411,11 +338,12 @@ impl Sim {
         }
         let now_ms = self.now_ms;
         self.node_mut(id).set_time(now_ms);
-        for partition in self.node(id).table.all() {
-            partition.tick();
-        }
-        if self.rng.chance(30) {
-            self.node_mut(id).write_checkpoints();
+        self.node(id).host.iter().for_each(Host::tick);
+        if self.node(id).hung_until_ms <= now_ms {
+            self.scrub_and_repair(id);
+            if self.rng.chance(30) {
+                self.node(id).host.iter().for_each(Host::checkpoint);
+            }
         }
         self.after(TICK_MS, Event::Tick { node: id, boot });
         self.settle(id);
@@ -444,67 +372,23 @@ impl Sim {
     /// Makes the node's partitions what its applied metadata says.
     fn reconcile(&mut self, id: NodeId) {
         let now_ms = self.now_ms;
-        let insync_min = self.plan.insync_min;
         let state = self.group.log[self.node(id).applied].state.clone();
         let node = self.node_mut(id);
         node.set_time(now_ms);
-        // What was decided before this process registered is not for it.
-        let current = state.broker(id).map(|broker| broker.epoch);
-        let Some(broker_epoch) = node.broker_epoch.filter(|epoch| Some(*epoch) == current) else {
-            return;
-        };
-        let Some(topic) = state.topic_by_id(TOPIC) else { return };
-        for (index, wanted) in topic.partitions() {
-            if !wanted.replicas.contains(&id) {
-                if let Some(gone) = node.table.remove(TOPIC, index) {
-                    gone.retire();
-                    let _ = node.disk.remove_dir_all(&dir_of(index));
-                    let _ = node.disk.sync_dir(Path::new(DATA));
-                    node.checkpoints.remove(&index);
-                }
-                for core in node.cores.values_mut() {
-                    core.remove(TOPIC, index);
-                }
-                continue;
-            }
-            let partition = match node.partition(index) {
-                Some(partition) => partition,
-                None if node.unopened.contains_key(&index) => continue,
-                None => match node.open(index, insync_min) {
-                    Some(partition) => partition,
-                    None => continue,
-                },
-            };
-            let registration = |replica: &NodeId| {
-                let broker = state.broker(*replica).filter(|broker| !broker.fenced);
-                (*replica, broker.map(|broker| broker.epoch))
-            };
-            let leader = wanted.leader.unwrap_or(NodeId::NONE);
-            let assignment = Assignment {
-                leader,
-                leader_epoch: wanted.leader_epoch,
-                partition_epoch: wanted.partition_epoch,
-                replicas: wanted.replicas.iter().map(registration).collect(),
-                isr: wanted.isr.iter().copied().collect(),
-                elr: wanted.elr.iter().copied().collect(),
-            };
-            partition.assign(id, assignment);
-            for (other, core) in &mut node.cores {
-                if *other != leader {
-                    core.remove(TOPIC, index);
-                }
-            }
-            if leader != id && leader != NodeId::NONE {
-                let throttle = Arc::clone(&node.throttle);
-                let core = node.cores.entry(leader).or_insert_with(|| {
-                    let mut options = Options::new(id, broker_epoch, leader, throttle);
-                    options.wait_ms_max = FETCH_WAIT_MS;
-                    Core::new(options)
-                });
-                core.add(partition, wanted.leader_epoch);
-            } else if let Some(core) = node.cores.get_mut(&leader) {
-                core.remove(TOPIC, index);
-            }
+        if let Some(host) = &mut node.host {
+            host.apply(&state);
+        } else if node.broker_epoch.is_some() {
+            let mut config = BrokerConfig::default();
+            config.set("replica.lag.time.max.ms", &LAG_MS_MAX.to_string());
+            node.host = Some(Host::start(
+                (id, node.incarnation()),
+                (Arc::new(node.disk.clone()), Path::new(DATA)),
+                Arc::new(node.clock.clone()),
+                node.flusher.clone(),
+                Arc::clone(&node.table),
+                config,
+                &state,
+            ));
         }
     }
 
@@ -538,6 +422,7 @@ impl Sim {
                 self.reported(to, core, &report, Some(&response));
             }
             Message::Heartbeat(beat) => self.heartbeat(to, from, beat),
+            Message::LogReports(reports) => self.logs_reported(to, reports),
             Message::HeartbeatAnswer { boot, answer } => {
                 if node.boot == boot && answer.unknown && node.asked.is_empty() {
                     node.broker_epoch = None;
@@ -596,6 +481,10 @@ impl Sim {
         if !node.up || node.boot != boot {
             return;
         }
+        if node.hung_until_ms > now_ms {
+            let until = node.hung_until_ms;
+            return self.at(until, Event::Flush { node: id, boot });
+        }
         node.set_time(now_ms);
         node.flush_due = false;
         node.flusher.flush_waiting();
@@ -628,50 +517,11 @@ impl Sim {
 
     fn carry_notes(&mut self, id: NodeId) {
         let node = self.node_mut(id);
-        let notes = std::mem::take(&mut *node.board.notes());
-        node.isr.extend(notes.isr);
-        node.failed.extend(notes.failed);
-        for (index, report) in notes.flushed {
-            if let Some(core) = node.cores.get_mut(&report.leader) {
-                core.flushed(TOPIC, index, report);
-            }
-        }
-        if !notes.lowered.is_empty() {
-            node.write_checkpoints();
-        }
         let Some(broker_epoch) = node.broker_epoch else { return };
-        let busy = node.asked.values().any(|asked| !matches!(asked, Asked::Register));
-        if busy {
-            return;
-        }
-        if !node.failed.is_empty() {
-            let failed = std::mem::take(&mut node.failed);
-            let command = Command::ReplicasFailed(ReplicasFailed {
-                node_id: id,
-                broker_epoch,
-                partitions: failed.iter().map(|index| (TOPIC, *index)).collect(),
-                usable: false,
-            });
-            self.propose(id, command, Asked::Failed(failed));
-        } else if !node.isr.is_empty() {
-            let wishes: Vec<_> = std::mem::take(&mut node.isr).into_iter().collect();
-            let member = |(replica, epoch): &(NodeId, Option<BrokerEpoch>)| {
-                let own = (*replica == id).then_some(broker_epoch);
-                (*replica, own.or(*epoch).unwrap_or(BrokerEpoch::NONE))
-            };
-            let change = |(index, wish): &(PartitionIndex, IsrProposal)| IsrChange {
-                topic_id: TOPIC,
-                partition: *index,
-                leader_epoch: wish.leader_epoch,
-                partition_epoch: wish.partition_epoch,
-                isr: wish.isr.iter().map(member).collect(),
-                lost: wish.lost.clone(),
-                recovery: LeaderRecoveryState::Recovered,
-            };
-            let changes = wishes.iter().map(change).collect();
-            let command =
-                Command::AlterPartitions(AlterPartitions { node_id: id, broker_epoch, changes });
-            self.propose(id, command, Asked::Isr(wishes));
+        node.direct_fetchers(broker_epoch);
+        let busy = node.asked.values().any(|asked| matches!(asked, Asked::Host));
+        if !busy && let Some(command) = node.host.as_mut().and_then(Host::proposal) {
+            self.propose(id, command, Asked::Host);
         }
     }
 

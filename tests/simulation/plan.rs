@@ -1,6 +1,7 @@
 //! What one seed stands for: the size of the cluster, the weather on the network, the load, and the
 //! list of faults. All drawn before the run begins, so that faults can be left out one by one.
 
+use super::storage::Damage;
 use purlin::env::rng::Seeded;
 
 /// What kind of run a seed is for.
@@ -12,6 +13,10 @@ pub enum Mode {
     PowerLoss,
     /// No faults at all: what fails here is wrong without any.
     Calm,
+    /// Storage faults on one node, among crashes and network faults of all.
+    BadNode,
+    /// One storage fault under load, with node 1 as the leader.
+    One(Damage),
 }
 
 /// One fault, and when.
@@ -40,6 +45,12 @@ pub enum FaultKind {
     Split { side: Vec<i32>, for_ms: i64 },
     /// The next sync of a file fails for good.
     SyncFails { node: i32 },
+    /// No flush completes for a while.
+    SyncHangs { node: i32, for_ms: i64 },
+    /// The disk is copied, for a later rollback.
+    Backup { node: i32 },
+    /// Files are corrupted, deleted or rolled back.
+    Damage(Damage),
     /// The disk takes no more bytes for a while.
     DiskFull { node: i32, for_ms: i64 },
     /// The controller steps down.
@@ -61,6 +72,11 @@ pub struct Plan {
     pub nodes: i32,
     pub partitions: i32,
     pub insync_min: i32,
+    /// Whether the cluster is at the latest metadata version, or still at the first.
+    pub finalised: bool,
+    /// The one node whose files are damaged.
+    pub bad_node: Option<i32>,
+    pub segment_bytes: u32,
     pub producers: u32,
     pub batches_per_producer: u64,
     pub loss_percent: u64,
@@ -83,6 +99,9 @@ impl Plan {
             nodes,
             partitions,
             insync_min: if rng.chance(85) { 2 } else { 1 },
+            finalised: seed % 4 != 3,
+            bad_node: None,
+            segment_bytes: 1_500,
             producers: 1 + u32::try_from(rng.below(2)).expect("small"),
             batches_per_producer: 6 + rng.below(14),
             loss_percent: [0, 0, 1, 5][usize::try_from(rng.below(4)).expect("small")],
@@ -105,6 +124,13 @@ impl Plan {
                         .push(Fault { at_ms, kind: FaultKind::PowerCutAll { back_after_ms } });
                 }
             }
+            Mode::BadNode => plan.draw_bad_node(&mut rng),
+            Mode::One(damage) => {
+                plan.set_bad_node(damage.node, 300);
+                (plan.nodes, plan.partitions, plan.loss_percent) = (3, 1, 0);
+                (plan.producers, plan.batches_per_producer, plan.calm_from_ms) = (2, 12, 1_200);
+                plan.faults.push(Fault { at_ms: 800, kind: FaultKind::Damage(damage) });
+            }
             Mode::Mixed => {
                 for _ in 0..1 + rng.below(6) {
                     let at_ms = big(rng.below(1_500));
@@ -117,11 +143,39 @@ impl Plan {
         plan
     }
 
+    fn set_bad_node(&mut self, node: i32, backup_at_ms: i64) {
+        // Every acknowledged record has a second copy, and a log has several segments.
+        (self.finalised, self.insync_min, self.segment_bytes) = (true, 2, 600);
+        self.bad_node = Some(node);
+        self.faults.push(Fault { at_ms: backup_at_ms, kind: FaultKind::Backup { node } });
+    }
+
+    fn draw_bad_node(&mut self, rng: &mut Seeded) {
+        let node = 1 + small(rng.below(3));
+        self.set_bad_node(node, big(rng.below(700)));
+        let all = Damage::all(node);
+        for _ in 0..1 + rng.below(2) {
+            let damage = all[usize::try_from(rng.below(all.len() as u64)).expect("few")];
+            let at_ms = 300 + big(rng.below(1_500));
+            self.faults.push(Fault { at_ms, kind: FaultKind::Damage(damage) });
+        }
+        for _ in 0..rng.below(4) {
+            let kind = match self.draw_fault(rng) {
+                // These would make a second disk bad, or move the second copy away.
+                FaultKind::SyncFails { .. }
+                | FaultKind::DiskFull { .. }
+                | FaultKind::Reassign { .. } => FaultKind::SyncHangs { node, for_ms: 1_000 },
+                other => other,
+            };
+            self.faults.push(Fault { at_ms: big(rng.below(1_500)), kind });
+        }
+    }
+
     fn draw_fault(&self, rng: &mut Seeded) -> FaultKind {
         let node = 1 + small(rng.below(u64::try_from(self.nodes).expect("few")));
         let other = 1 + node % self.nodes;
         let span = 100 + big(rng.below(1_400));
-        match rng.below(20) {
+        match rng.below(21) {
             0..=3 => FaultKind::PowerCut { node, changes: rng.below(8), back_after_ms: span },
             4 | 5 => FaultKind::Kill { node, back_after_ms: span },
             6 => FaultKind::PowerCutAll { back_after_ms: 20 + span / 4 },
@@ -143,6 +197,7 @@ impl Plan {
                 FaultKind::Reassign { partition, replicas }
             }
             18 => FaultKind::PreferredLeaders,
+            19 => FaultKind::SyncHangs { node, for_ms: span },
             _ => FaultKind::ClockJump { node, by_ms: 3_600_000 * (1 - 2 * big(rng.below(2))) },
         }
     }

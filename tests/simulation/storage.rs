@@ -1,0 +1,216 @@
+//! Storage faults on one node: which file, what happens to it, and when.
+
+use super::node::{DATA, dir_of};
+use super::{Event, Sim};
+use purlin::env::disk::{Disk as _, OpenMode};
+use purlin::env::disk_memory::MemoryDisk;
+use purlin::log::read_small;
+use purlin::types::{NodeId, PartitionIndex};
+use std::path::{Path, PathBuf};
+
+const BLOCK_BYTES: usize = 128;
+
+/// The files that a fault hits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Target {
+    FirstSegment,
+    MiddleSegment,
+    LastSegment,
+    /// Every file whose name ends like this.
+    Files(&'static str),
+    PartitionDirectory,
+    Everything,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Harm {
+    BitFlip,
+    ZeroedBlock,
+    Truncation,
+    Deletion,
+    /// Restored from the node's backup.
+    OlderVersion,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Moment {
+    Running,
+    /// Only the bad node is killed, and it is back at once.
+    QuickRestart,
+    CleanStop,
+    KillAll,
+    /// All lose power, and the bad node loses it again while it opens its logs.
+    KillDuringBoot,
+}
+
+/// One storage fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Damage {
+    pub node: i32,
+    pub target: Target,
+    pub harm: Harm,
+    pub moment: Moment,
+}
+
+impl Damage {
+    /// Every combination on one node.
+    pub fn all(node: i32) -> Vec<Self> {
+        use {Harm::*, Moment::*, Target::*};
+        let files = [
+            ".index",
+            ".timeindex",
+            ".snapshot",
+            "leader-epoch-checkpoint",
+            "partition.metadata",
+            "recovery-point-offset-checkpoint",
+            "replication-offset-checkpoint",
+            "log-start-offset-checkpoint",
+            "replica-checkpoint",
+            "durable-offsets",
+        ];
+        let others = [FirstSegment, MiddleSegment, LastSegment, PartitionDirectory, Everything];
+        let mut all = Vec::new();
+        for target in others.into_iter().chain(files.map(Files)) {
+            for harm in [BitFlip, ZeroedBlock, Truncation, Deletion, OlderVersion] {
+                for moment in [Running, QuickRestart, CleanStop, KillAll, KillDuringBoot] {
+                    all.push(Self { node, target, harm, moment });
+                }
+            }
+        }
+        all
+    }
+}
+
+fn files_below(disk: &MemoryDisk, dir: &Path) -> Vec<PathBuf> {
+    let entries = disk.list(dir).unwrap_or_default().into_iter();
+    entries
+        .flat_map(|entry| {
+            let path = dir.join(&entry.name);
+            if entry.is_dir { files_below(disk, &path) } else { vec![path] }
+        })
+        .collect()
+}
+
+fn select(disk: &MemoryDisk, target: Target) -> Vec<PathBuf> {
+    let ending = |dir: &Path, end: &str| {
+        let mut files = files_below(disk, dir);
+        files.retain(|path| path.to_string_lossy().ends_with(end));
+        files
+    };
+    let partition = dir_of(PartitionIndex(0));
+    let segments = ending(&partition, ".log");
+    let segment = match target {
+        Target::FirstSegment => segments.first(),
+        Target::MiddleSegment => segments.get(segments.len() / 2),
+        Target::LastSegment => segments.last(),
+        Target::Files(end) => return ending(Path::new(DATA), end),
+        Target::PartitionDirectory => return ending(&partition, ""),
+        Target::Everything => return ending(Path::new(DATA), ""),
+    };
+    segment.cloned().into_iter().collect()
+}
+
+/// Overwrites the file in place, or removes it, durably.
+fn store(disk: &MemoryDisk, path: &Path, bytes: Option<Vec<u8>>) -> std::io::Result<()> {
+    let dir = path.parent().expect("a file has a directory");
+    if let Some(bytes) = bytes {
+        disk.create_dir_all(dir)?;
+        let file = disk.open(path, OpenMode::CreateOrTruncate)?;
+        file.write_all_at(&bytes, 0)?;
+        file.sync_data()?;
+    } else {
+        disk.remove_file(path)?;
+    }
+    disk.sync_dir(dir)
+}
+
+impl Sim {
+    /// Copies a node's disk, as a snapshot of its volume would.
+    pub fn back_up(&mut self, id: NodeId) {
+        let node = self.node_mut(id);
+        if node.power_ends.is_none() {
+            node.backup = Some(node.disk.fork());
+        }
+    }
+
+    pub fn damage(&mut self, damage: Damage) {
+        let bad = NodeId(damage.node);
+        for id in (1..=self.plan.nodes).map(NodeId) {
+            let back_after_ms = 20 + self.below(300);
+            let node = self.node_mut(id);
+            match damage.moment {
+                _ if !node.up => {}
+                _ if node.power_ends.is_some() => self.lose_power(id, back_after_ms),
+                Moment::QuickRestart if id == bad => self.kill(id, 1),
+                Moment::Running | Moment::QuickRestart => {}
+                Moment::CleanStop => {
+                    node.clean = node.host.take().is_some_and(|host| host.close().is_ok());
+                    self.stop(id);
+                    self.after(back_after_ms, Event::Boot { node: id });
+                }
+                Moment::KillAll => self.kill(id, back_after_ms),
+                Moment::KillDuringBoot => self.lose_power(id, back_after_ms),
+            }
+        }
+        if damage.moment == Moment::KillDuringBoot {
+            self.node_mut(bad).boot_changes_max = Some(self.rng.below(60));
+        }
+        self.harm(bad, damage);
+    }
+
+    fn harm(&mut self, id: NodeId, Damage { target, harm, .. }: Damage) {
+        let disk = self.node(id).disk.clone();
+        let backup = self.node(id).backup.clone().unwrap_or_default();
+        let mut paths = select(&disk, target);
+        let whole = matches!(target, Target::PartitionDirectory | Target::Everything);
+        if whole && harm == Harm::OlderVersion {
+            paths.extend(select(&backup, target));
+        }
+        for path in paths {
+            let mut bytes = read_small(&disk, &path).expect("readable").unwrap_or_default();
+            // Preallocated space follows the last batch of a segment.
+            let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+            let at = usize::try_from(self.rng.below(used.max(1) as u64)).expect("small");
+            let bytes = match harm {
+                Harm::Deletion => None,
+                Harm::OlderVersion => read_small(&backup, &path).expect("readable"),
+                _ if used == 0 => continue,
+                Harm::BitFlip => {
+                    bytes[at] ^= 1 << self.rng.below(8);
+                    Some(bytes)
+                }
+                Harm::ZeroedBlock => {
+                    bytes.chunks_mut(BLOCK_BYTES).nth(at / BLOCK_BYTES).expect("in use").fill(0);
+                    Some(bytes)
+                }
+                Harm::Truncation => Some(bytes[..at].to_vec()),
+            };
+            self.tell(|| format!("  {harm:?} of {} at byte {at} of {used}", path.display()));
+            store(&disk, &path, bytes).expect("the disk works");
+            self.damaged_files += 1;
+        }
+        let dir = dir_of(PartitionIndex(0));
+        if whole && harm == Harm::Deletion && disk.exists(&dir).expect("the disk works") {
+            disk.remove_dir_all(&dir).expect("the disk works");
+            disk.sync_dir(Path::new(DATA)).expect("the disk works");
+        }
+    }
+
+    /// Scrubs a node's replicas now and then, and repairs them from the peers that it reaches.
+    pub fn scrub_and_repair(&mut self, id: NodeId) {
+        let scrubs = self.plan.bad_node == Some(id.0) && (self.calm || self.rng.chance(20));
+        for partition in self.node(id).table.all() {
+            let index = partition.topic_partition().partition;
+            let scrubbed = if scrubs { partition.scrub(&mut |_| true) } else { Ok(()) };
+            let repaired = partition.repair(&mut |request| {
+                let reached =
+                    |peer: NodeId| peer != id && self.passes(id, peer) && self.passes(peer, id);
+                let mut peers = self.nodes.iter().filter(|peer| reached(peer.id));
+                peers.find_map(|peer| peer.partition(index)?.read_range(request).ok())
+            });
+            if let Err(error) = scrubbed.and(repaired) {
+                self.tell(|| format!("  node {id}: {error}"));
+            }
+        }
+    }
+}
