@@ -163,9 +163,7 @@ impl Log {
             log.disk.remove_file(&mark).map_err(Error::io(&mark))?;
         }
         // Or the recovery point would go back, and what lies above it could be lost unnoticed.
-        if let Err(error) = log.checkpoint() {
-            tracing::warn!(%error, dir = %log.dir.display(), "epochs not written; the next recovery takes longer");
-        }
+        unless_full(log.checkpoint())?;
         log.settle_damage()?;
         log.record_flushed();
         report.damaged_from = log.damaged_from();

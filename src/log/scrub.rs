@@ -99,6 +99,13 @@ impl Log {
     pub(crate) fn finish_scrub(&mut self, job: &ScrubJob) -> Result<(), Error> {
         let place = self.unchanged_place(&job.files, job.moves_before)?;
         self.shared.counts.scrubbed_bytes.fetch_add(job.extent.size, Ordering::Relaxed);
+        if job.file != FileState::Present {
+            // The whole directory may be gone.
+            self.disk.create_dir_all(&self.dir).map_err(Error::io(&self.dir))?;
+            if let Some(parent) = self.dir.parent() {
+                self.disk.sync_dir(parent).map_err(Error::io(parent))?;
+            }
+        }
         match job.file {
             FileState::Present => {}
             FileState::Unlinked => self.restore_unlinked(place)?,

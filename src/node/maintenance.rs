@@ -1,5 +1,7 @@
 //! What a node does by the clock: retention, checkpoints, ISR upkeep, second attempts, memory that is free.
 
+mod integrity;
+
 use super::petitions::Petitions;
 use super::reconcile::Reconciler;
 use crate::env::shutdown::Shutdown;
@@ -159,12 +161,19 @@ async fn flushed(bytes: u64, logs: &Shared) {
     }
 }
 
-/// Lets laggards leave their ISRs and opens what did not open, now and then, until the shutdown.
+/// Keeps the replicas in sync, open and intact, until the shutdown.
 pub(super) async fn keep_up(
     reconciler: Arc<Reconciler>,
     metadata: metadata::Handle,
-    mut shutdown: Shutdown,
+    shutdown: Shutdown,
 ) {
+    let integrity = integrity::guard(Arc::clone(&reconciler), metadata.clone(), shutdown.clone());
+    let _ =
+        tokio::join!(spawn::spawn("integrity", integrity), tick(reconciler, metadata, shutdown));
+}
+
+/// Lets laggards leave their ISRs and opens what did not open, now and then, until the shutdown.
+async fn tick(reconciler: Arc<Reconciler>, metadata: metadata::Handle, mut shutdown: Shutdown) {
     let lag_ms_max = u64::try_from(reconciler.config.replica_lag_ms_max()).unwrap_or(0);
     let interval = Duration::from_millis((lag_ms_max / LOOKS_PER_LAG_MAX).max(50));
     let interval = interval.min(UPKEEP_INTERVAL);

@@ -22,7 +22,7 @@ pub struct FetchPosition {
     pub flushed: Offset,
     /// Its log start offset.
     pub log_start: Offset,
-    /// The high watermark that it knows.
+    /// The high watermark that it knows; [`Offset::NONE`] to make an idle leader respond.
     pub high_watermark: Offset,
 }
 
@@ -102,6 +102,10 @@ impl Partition {
         } else {
             log.latest_epoch()
         };
+        // Repairs need the leader's word that the logs agree, and it responds only if it has news.
+        let needs_response = !follower.is_matched() && inner.repairs_ranges();
+        let high_watermark =
+            if needs_response { Offset::NONE } else { inner.replica.high_watermark() };
         Some(FetchPosition {
             leader: follower.leader(),
             leader_epoch: follower.epoch(),
@@ -109,7 +113,7 @@ impl Partition {
             last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE),
             flushed: log.flushed_offset().min(end),
             log_start: log.log_start_offset(),
-            high_watermark: inner.replica.high_watermark(),
+            high_watermark,
         })
     }
 

@@ -6,7 +6,7 @@ use crate::env::spawn;
 use crate::limits::REPLICA_CALL_MS_MAX;
 use crate::partition::Partition;
 use crate::replica::FlushReport;
-use crate::rpc::replica::{FetchResponse, Report, ReportResponse};
+use crate::rpc::replica::{FetchResponse, RangeRequest, Report, ReportResponse};
 use crate::rpc::{self, Pool};
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use futures::StreamExt as _;
@@ -181,6 +181,17 @@ impl Manager {
     pub fn behind_count(&self) -> usize {
         let workers: Vec<_> = lock(&self.inner).workers.values().cloned().collect();
         workers.iter().map(|worker| lock(&worker.state).core.behind_count()).sum()
+    }
+
+    /// Asks any replica for the batches of a range that is being repaired.
+    pub(crate) async fn read_range(
+        &self,
+        peer: NodeId,
+        address: &str,
+        request: &RangeRequest,
+    ) -> Result<bytes::Bytes, rpc::Error> {
+        let timeout = Duration::from_millis(REPLICA_CALL_MS_MAX);
+        self.pool.bulk(peer, address).read_range(request, timeout).await
     }
 
     /// Ends all tasks. Nothing is copied any more.

@@ -1,0 +1,153 @@
+//! Background work that keeps stored records intact: scrub, repair from peers, `durable-offsets`.
+
+use super::super::cleaner::Throttle;
+use super::super::reconcile::Reconciler;
+use super::sleep;
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::limits::storage::{
+    DURABLE_OFFSETS_SYNC_MS, REPAIR_INTERVAL_MS, SCRUB_PAUSE_FACTOR, SCRUB_PAUSE_MS_MIN,
+};
+use crate::metadata::{self, Image};
+use crate::partition::Partition;
+use crate::rpc::replica::RangeRequest;
+use crate::types::{PartitionIndex, TopicId};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Runs until the shutdown.
+pub(super) async fn guard(
+    reconciler: Arc<Reconciler>,
+    metadata: metadata::Handle,
+    shutdown: Shutdown,
+) {
+    tokio::join!(
+        scrub(&reconciler, shutdown.clone()),
+        repair(&reconciler, &metadata, shutdown.clone()),
+        resume(&reconciler, &metadata, shutdown.clone()),
+        sync_evidence(&reconciler, &metadata, shutdown),
+    );
+}
+
+/// Verifies all logs, pass after pass, at the configured rate.
+async fn scrub(reconciler: &Arc<Reconciler>, mut shutdown: Shutdown) {
+    let rate = reconciler.config.scrub_bytes_per_second();
+    let pause_min = Duration::from_millis(SCRUB_PAUSE_MS_MIN);
+    let mut pause = pause_min;
+    while rate > 0 && sleep(pause, &mut shutdown).await {
+        let (reconciler, stopping, began) =
+            (Arc::clone(reconciler), shutdown.clone(), Instant::now());
+        spawn::blocking("scrub", move || {
+            let mut throttle = Throttle::new(rate as f64);
+            for partition in reconciler.table.all() {
+                if let Err(error) = partition.scrub(&mut |bytes| throttle.pass(bytes, &stopping)) {
+                    tracing::error!(partition = %partition.topic_partition(), %error, "scrub failed");
+                }
+            }
+            reconciler.shared.note_scrub_pass();
+        })
+        .await;
+        pause = pause_min.max(began.elapsed() * SCRUB_PAUSE_FACTOR);
+    }
+}
+
+/// Repairs damaged replicas, one at a time.
+async fn repair(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut shutdown: Shutdown) {
+    while sleep(Duration::from_millis(REPAIR_INTERVAL_MS), &mut shutdown).await {
+        let (reconciler, metadata, stopping) =
+            (Arc::clone(reconciler), metadata.clone(), shutdown.clone());
+        spawn::blocking("repair", move || {
+            for partition in reconciler.table.all() {
+                if partition.damaged_from().is_some() && !stopping.has_begun() {
+                    repair_one(&reconciler, &metadata.image(), &partition, &stopping);
+                }
+            }
+        })
+        .await;
+    }
+}
+
+fn repair_one(reconciler: &Reconciler, image: &Image, partition: &Partition, stopping: &Shutdown) {
+    let name = partition.topic_partition();
+    let topic = image.topic_by_id(partition.topic_id());
+    let Some(decided) = topic.and_then(|topic| topic.partition(name.partition)) else { return };
+    let others = decided.replicas.iter().filter(|id| **id != reconciler.node);
+    let mut peers: Vec<_> =
+        others.filter_map(|id| image.broker(*id)).filter(|peer| !peer.fenced).collect();
+    // The leader is the busiest, and the only peer that would pass a loss on.
+    peers.sort_by_key(|peer| decided.leader == Some(peer.id));
+    let runtime = tokio::runtime::Handle::current();
+    let mut throttle = Throttle::new(reconciler.config.follower_throttled_rate() as f64);
+    let mut fetch = |request: &RangeRequest| {
+        let ask = async {
+            for (rank, peer) in peers.iter().enumerate() {
+                match reconciler.fetchers.read_range(peer.id, &peer.rpc, request).await {
+                    Ok(batches) => return Some((rank, batches)),
+                    Err(error) => {
+                        tracing::debug!(partition = %name, peer = %peer.id, %error, "a peer cannot supply a range")
+                    }
+                }
+            }
+            None
+        };
+        let mut shutdown = stopping.clone();
+        let (rank, batches) = runtime.block_on(async {
+            tokio::select! {
+                () = shutdown.wait() => None,
+                found = ask => found,
+            }
+        })?;
+        // A peer that timed out is not waited for with every request.
+        peers.rotate_left(rank);
+        throttle.pass(batches.len() as u64, stopping).then_some(batches)
+    };
+    if let Err(error) = partition.repair(&mut fetch) {
+        tracing::warn!(partition = %name, %error, "repair failed; it will be retried");
+    }
+}
+
+/// Retries postponed flushes, and reopens replicas that stopped although their disk works.
+async fn resume(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut shutdown: Shutdown) {
+    while sleep(Duration::from_millis(REPAIR_INTERVAL_MS), &mut shutdown).await {
+        let (reconciler, metadata) = (Arc::clone(reconciler), metadata.clone());
+        spawn::blocking("resume", move || {
+            for partition in reconciler.table.all() {
+                partition.retry_flush();
+                if partition.can_reopen() {
+                    reconciler.reopen(&metadata.image(), &partition);
+                }
+            }
+        })
+        .await;
+    }
+}
+
+async fn sync_evidence(
+    reconciler: &Arc<Reconciler>,
+    metadata: &metadata::Handle,
+    mut shutdown: Shutdown,
+) {
+    loop {
+        let (reconciler, image) = (Arc::clone(reconciler), metadata.image());
+        spawn::blocking("durable offsets", move || {
+            let node = reconciler.node;
+            let is_current =
+                image.broker(node).is_some_and(|own| own.incarnation == reconciler.incarnation);
+            let assigned = |topic: TopicId, index: PartitionIndex| {
+                let decided = image.topic_by_id(topic).and_then(|topic| topic.partition(index));
+                !is_current
+                    || decided.is_some_and(|decided| decided.replicas.contains(&node))
+                    || reconciler.table.by_id(topic, index).is_some()
+            };
+            let logs = &reconciler.shared;
+            if let Err(error) = logs.refresh_quarantine().and(logs.sync_durable_offsets(assigned)) {
+                tracing::warn!(%error, "storage bookkeeping failed; it will be retried");
+            }
+        })
+        .await;
+        if !sleep(Duration::from_millis(DURABLE_OFFSETS_SYNC_MS), &mut shutdown).await {
+            return;
+        }
+    }
+}
