@@ -1,5 +1,7 @@
 //! `purlin log …`.
 
+mod check;
+
 use super::failure::Failure;
 use super::json_record::text_of;
 use super::output::{Format, Output};
@@ -17,6 +19,10 @@ use std::path::{Path, PathBuf};
 pub(super) enum LogCommand {
     /// Show what is in segments, indexes, snapshots and checkpoints
     Dump(DumpArgs),
+    /// Check every batch of a stopped node's partition and metadata logs
+    Verify(check::VerifyArgs),
+    /// Give up damaged ranges that no peer can supply; a dry run without --apply
+    Repair(check::RepairArgs),
 }
 
 /// Flags of `log dump`.
@@ -38,7 +44,11 @@ pub(super) struct DumpArgs {
 }
 
 pub(super) fn run(command: LogCommand) -> Result<(), Failure> {
-    let LogCommand::Dump(args) = command;
+    let args = match command {
+        LogCommand::Dump(args) => args,
+        LogCommand::Verify(args) => return check::verify(&args),
+        LogCommand::Repair(args) => return check::repair(&args),
+    };
     for file in &args.files {
         let name = file.file_name().map(|name| name.to_string_lossy()).unwrap_or_default();
         if kind_of(&name).is_none() && describe_file(&RealDisk, file).is_none() {

@@ -72,7 +72,7 @@ pub use error::{AppendError, Error, RecordError};
 pub use files::{read_small, replace_small};
 pub use flush::FlushJob;
 pub use lifecycle::CheckpointJob;
-pub(crate) use offline::inspect;
+pub(crate) use offline::OfflineLogs;
 pub(crate) use placeholder::is_filler;
 pub use quarantine::{Quarantined, Reason};
 pub use read::ReadPlan;

@@ -1,5 +1,7 @@
 //! Verifying and repairing a log that no node has open.
 
+use super::checkpoint::{self, CLEAN_SHUTDOWN, HIGH_WATERMARK, RECOVERY_POINT};
+use super::config::LogConfig;
 use super::core::{Log, OpenHints};
 use super::damage::{Damage, DamageKind, Ledger};
 use super::durable::key_of;
@@ -9,9 +11,12 @@ use super::open::Listing;
 use super::shared::Shared;
 use super::survey::{Action, Evidence, Redundancy, Survey};
 use super::walk::Extent;
+use crate::env::clock::Clock;
 use crate::env::disk::{Disk, OpenMode};
-use crate::types::{LeaderEpoch, Offset};
-use std::path::Path;
+use crate::types::{LeaderEpoch, Offset, TopicPartition};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The state of a log directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,8 +29,74 @@ pub(crate) struct Inspection {
     pub(crate) damage: Vec<Damage>,
 }
 
+/// The partition logs of a stopped node.
+#[derive(Debug)]
+pub(crate) struct OfflineLogs {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    shared: Arc<Shared>,
+    partitions: Vec<TopicPartition>,
+    flushed: BTreeMap<TopicPartition, Offset>,
+    clean_shutdown: bool,
+}
+
+impl OfflineLogs {
+    pub(crate) fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<Self, Error> {
+        let dir = data_dir.join("logs");
+        let entries = disk.list(&dir).map_err(Error::io(&dir))?;
+        let dirs = entries.iter().filter(|entry| entry.is_dir);
+        // Neither file has a checksum, so the lower offset counts.
+        let mut flushed = checkpoint::read_offsets(&disk, &dir, RECOVERY_POINT)?;
+        for (name, committed) in checkpoint::read_offsets(&disk, &dir, HIGH_WATERMARK)? {
+            flushed.entry(name).and_modify(|offset| *offset = committed.min(*offset));
+        }
+        Ok(Self {
+            shared: Shared::new(Arc::clone(&disk), data_dir),
+            partitions: dirs.filter_map(|entry| TopicPartition::parse(&entry.name)).collect(),
+            clean_shutdown: entries.iter().any(|entry| entry.name == CLEAN_SHUTDOWN),
+            disk,
+            dir,
+            flushed,
+        })
+    }
+
+    pub(crate) fn partitions(&self) -> &[TopicPartition] {
+        &self.partitions
+    }
+
+    fn locate(&self, name: &TopicPartition) -> (PathBuf, OpenHints) {
+        let dir = self.dir.join(name.to_string());
+        let hints = OpenHints {
+            topic_id: checkpoint::read_topic_id(&self.disk, &dir).ok().flatten(),
+            flushed_checkpoint: self.flushed.get(name).copied(),
+            // Unchecked, it must not delete anything.
+            log_start_checkpoint: None,
+            clean_shutdown: self.clean_shutdown,
+            shared: Some(Arc::clone(&self.shared)),
+        };
+        (dir, hints)
+    }
+
+    /// Reads every batch of a log. Changes no file.
+    pub(crate) fn inspect(&self, name: &TopicPartition) -> Result<Inspection, Error> {
+        let (dir, hints) = self.locate(name);
+        inspect(&*self.disk, &self.shared, &dir, &hints)
+    }
+
+    /// Gives up the damaged ranges of a log.
+    pub(crate) fn repair(&self, name: &TopicPartition, clock: Arc<dyn Clock>) -> Result<(), Error> {
+        let (dir, hints) = self.locate(name);
+        // As in the inspection, gaps are allowed.
+        let config = LogConfig { compact: true, ..LogConfig::default() };
+        let (mut log, _) =
+            Log::open_with(Arc::clone(&self.disk), &dir, config, clock, hints, Redundancy::Sole)?;
+        log.accept_losses()?;
+        log.close().map(drop)
+    }
+}
+
 /// Reads every batch of the log in `dir`, as its only replica would. Changes no file.
-pub(crate) fn inspect(
+fn inspect(
     disk: &dyn Disk,
     shared: &Shared,
     dir: &Path,
@@ -73,8 +144,7 @@ pub(crate) fn inspect(
 }
 
 impl Log {
-    /// Verifies every segment, and gives up all damaged ranges: readers skip them from now on.
-    pub(crate) fn accept_losses(&mut self) -> Result<(), Error> {
+    pub(super) fn scrub_all(&mut self) -> Result<(), Error> {
         let mut next = Some(self.start);
         while let Some(offset) = next {
             let mut job = self.start_scrub(offset);
@@ -82,6 +152,12 @@ impl Log {
             self.finish_scrub(&job)?;
             next = job.next();
         }
+        Ok(())
+    }
+
+    /// Verifies every segment, and gives up all damaged ranges: readers skip them from now on.
+    pub(super) fn accept_losses(&mut self) -> Result<(), Error> {
+        self.scrub_all()?;
         for hole in self.holes().collect::<Vec<_>>() {
             self.skip_hole(hole.from, true)?;
         }

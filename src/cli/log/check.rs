@@ -1,0 +1,219 @@
+//! `purlin log verify` and `purlin log repair`: the logs of a stopped node.
+
+use super::super::failure::Failure;
+use super::super::output::Output;
+use super::super::progress::{StatusLine, note};
+use crate::env::clock::SystemClock;
+use crate::env::disk::{Disk, RealDisk};
+use crate::env::lock::{self, FileLock, LockOutcome};
+use crate::log::checkpoint::META_PROPERTIES;
+use crate::log::{self, DamageKind, OfflineLogs};
+use crate::metadata;
+use crate::types::TopicPartition;
+use serde::Serialize;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Flags of `log verify`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct VerifyArgs {
+    /// Data directory of a stopped node
+    #[arg(long, value_name = "DIR", env = "PURLIN_DATA_DIR")]
+    data_dir: PathBuf,
+    /// Only this partition, such as orders-0; may be repeated
+    #[arg(long, value_name = "TOPIC-N", value_parser = partition_name)]
+    partition: Vec<TopicPartition>,
+    /// Only the metadata log
+    #[arg(long, conflicts_with = "partition")]
+    metadata: bool,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Flags of `log repair`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct RepairArgs {
+    #[command(flatten)]
+    logs: VerifyArgs,
+    /// Make the changes, giving up the damaged records for good
+    #[arg(long)]
+    apply: bool,
+    /// Only show what would change (the default)
+    #[arg(long, conflicts_with = "apply")]
+    dry_run: bool,
+}
+
+fn partition_name(text: &str) -> Result<TopicPartition, &'static str> {
+    TopicPartition::parse(text).ok_or("expected a topic and a partition number, such as orders-0")
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Status {
+    Ok,
+    Corrupt,
+    Suspect,
+    Repaired,
+    Failed,
+}
+
+/// A healthy log, or one fault.
+#[derive(Debug, Serialize)]
+struct Row {
+    log: String,
+    status: Status,
+    first_offset: Option<i64>,
+    last_offset: Option<i64>,
+    detail: String,
+    repair: Option<String>,
+}
+
+impl Row {
+    fn new(log: &impl ToString, status: Status, detail: String) -> Self {
+        Self {
+            log: log.to_string(),
+            status,
+            first_offset: None,
+            last_offset: None,
+            detail,
+            repair: None,
+        }
+    }
+}
+
+const COLUMNS: [&str; 6] = ["log", "status", "first_offset", "last_offset", "detail", "repair"];
+const PREFER_PEERS: &str = "if another replica is healthy, start the node and it repairs itself";
+
+pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
+    let rows = check(args, false)?;
+    args.output.rows(&COLUMNS[..5], &rows)?;
+    if rows.iter().all(|row| row.status == Status::Ok) {
+        return Ok(());
+    }
+    let dir = args.data_dir.display();
+    let next = format!("{PREFER_PEERS}; otherwise run `purlin log repair --data-dir {dir}`");
+    Err(Failure::new("damage was found", next))
+}
+
+pub(super) fn repair(args: &RepairArgs) -> Result<(), Failure> {
+    let rows = check(&args.logs, args.apply)?;
+    args.logs.output.rows(&COLUMNS, &rows)?;
+    if rows.iter().any(|row| row.status == Status::Failed) {
+        return Err(Failure::new("a log cannot be repaired", "see its row in the output"));
+    }
+    if rows.iter().all(|row| row.status == Status::Ok) {
+        note("nothing to repair");
+    } else if !args.apply {
+        note(&format!("dry run: nothing was changed; {PREFER_PEERS}; otherwise add --apply"));
+    }
+    Ok(())
+}
+
+fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
+    let _lock = hold(&args.data_dir)?;
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    let logs = OfflineLogs::new(Arc::clone(&disk), &args.data_dir);
+    let logs = logs.map_err(|error| Failure::new(error.to_string(), "check the disk"))?;
+    if let Some(unknown) = args.partition.iter().find(|name| !logs.partitions().contains(name)) {
+        let cause = format!("{} holds no partition {unknown}", args.data_dir.display());
+        return Err(Failure::new(cause, "leave out --partition to list all logs"));
+    }
+    let (mut rows, status) = (Vec::new(), StatusLine::new());
+    if args.partition.is_empty() {
+        status.show("checking the metadata log");
+        rows.push(check_metadata(&disk, &args.data_dir, apply));
+    }
+    let names = if args.partition.is_empty() && !args.metadata {
+        logs.partitions()
+    } else {
+        &args.partition
+    };
+    for (done, name) in names.iter().enumerate() {
+        status.show(&format!("checking {name} ({} of {})", done + 1, names.len()));
+        match check_partition(&logs, name, apply) {
+            Ok(found) => rows.extend(found),
+            Err(error) => rows.push(Row::new(name, Status::Failed, error.to_string())),
+        }
+    }
+    status.finish();
+    Ok(rows)
+}
+
+/// Keeps a node from starting on the directory.
+fn hold(dir: &Path) -> Result<FileLock, Failure> {
+    let shown = dir.display();
+    if !dir.join(META_PROPERTIES).exists() {
+        return Err(Failure::new(
+            format!("{shown} has no {META_PROPERTIES}"),
+            "name a node's data directory",
+        ));
+    }
+    match lock::hold(&dir.join("lock")) {
+        Ok(LockOutcome::Held(lock)) => Ok(lock),
+        Ok(LockOutcome::HeldByOther(holder)) => Err(Failure::new(
+            format!("{shown} is in use by {holder}"),
+            "stop the node first; `purlin cluster health` shows what a running node has found",
+        )),
+        Err(error) => {
+            Err(Failure::new(format!("cannot lock {shown}: {error}"), "check its permissions"))
+        }
+    }
+}
+
+fn check_metadata(disk: &Arc<dyn Disk>, dir: &Path, apply: bool) -> Row {
+    let row = |status, detail| Row::new(&"metadata", status, detail);
+    match metadata::repair_log(disk, dir, apply) {
+        Ok(report) if report.faults.is_empty() => {
+            row(Status::Ok, format!("{} entries", report.entries))
+        }
+        Ok(report) => {
+            let status = if apply { Status::Repaired } else { Status::Corrupt };
+            let detail =
+                format!("{}; {} entries lost", report.faults.join("; "), report.lost_entries);
+            Row { repair: Some(report.actions.join("; ")), ..row(status, detail) }
+        }
+        Err(error) => row(Status::Failed, error),
+    }
+}
+
+fn check_partition(
+    logs: &OfflineLogs,
+    name: &TopicPartition,
+    apply: bool,
+) -> Result<Vec<Row>, log::Error> {
+    let found = logs.inspect(name)?;
+    let row = |status, detail, from: i64, upto: i64| Row {
+        first_offset: (from < upto).then_some(from),
+        last_offset: (from < upto).then_some(upto - 1),
+        ..Row::new(name, status, detail)
+    };
+    if found.damage.is_empty() {
+        return Ok(vec![row(
+            Status::Ok,
+            format!("{} bytes", found.intact_bytes),
+            found.start.0,
+            found.end.0,
+        )]);
+    }
+    if apply {
+        logs.repair(name, Arc::new(SystemClock))?;
+    }
+    let rows = found.damage.iter().map(|damage| {
+        let (status, detail, repair) = match damage.kind {
+            DamageKind::Corrupt => (
+                Status::Corrupt,
+                "records are corrupt or missing",
+                "quarantine the bytes and skip the offsets",
+            ),
+            DamageKind::Suspect => {
+                (Status::Suspect, "corrupt, or torn by a power loss", "quarantine the bytes")
+            }
+        };
+        let status = if apply { Status::Repaired } else { status };
+        Row {
+            repair: Some(repair.to_owned()),
+            ..row(status, detail.to_owned(), damage.from.0, damage.upto.0)
+        }
+    });
+    Ok(rows.collect())
+}
