@@ -1,1 +1,105 @@
 //! Corrupt and missing files, with real processes.
+
+use crate::cli::fed;
+use crate::common::cluster::Cluster;
+use crate::common::purlin;
+use crate::common::shell::{Output, run};
+use std::fs::{self, OpenOptions};
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+const LIMIT: Duration = Duration::from_secs(90);
+
+/// Writes each number as a record in a batch of its own.
+fn produce(cluster: &Cluster, numbers: Range<u32>) {
+    for number in numbers {
+        let mut command = purlin();
+        command.args(["produce", "t", "-b", &cluster.bootstrap()]);
+        fed(command, format!("record-{number}\n").as_bytes());
+    }
+}
+
+/// The offsets that a consumer reads. Each must hold the record of that number.
+fn consume(cluster: &Cluster, from: &str) -> Result<Vec<u32>, String> {
+    let text = cluster.command(&["consume", "t", "--offset", from, "-e", "-f", "%o %s\\n"])?;
+    let offset = |line: &str| {
+        let (offset, number) = line.split_once(" record-").expect("an offset and a record");
+        assert_eq!(offset, number, "an offset was reused");
+        offset.parse().expect("a number")
+    };
+    Ok(text.lines().map(offset).collect())
+}
+
+fn segment(cluster: &mut Cluster, id: i32) -> PathBuf {
+    cluster.node(id).data().join("logs/t-0/00000000000000000000.log")
+}
+
+/// Where the batch of a record ends, if it is intact.
+fn end_of(segment: &Path, number: u32) -> Option<u64> {
+    let (bytes, value) = (fs::read(segment).ok()?, format!("record-{number}\0"));
+    let at = bytes.windows(value.len()).position(|window| window == value.as_bytes())?;
+    Some((at + value.len()) as u64)
+}
+
+fn zero_batch(segment: &Path, number: u32) {
+    let [from, upto] = [number - 1, number].map(|number| end_of(segment, number).expect("stored"));
+    let file = OpenOptions::new().write(true).open(segment).expect("open");
+    file.write_all_at(&vec![0; (upto - from) as usize], from).expect("write");
+}
+
+fn log_command(dir: &Path, words: &[&str], code: i32) -> Output {
+    let output = run(purlin().arg("log").args(words).arg("--data-dir").arg(dir), LIMIT).unwrap();
+    assert_eq!(output.code, code, "{words:?}: {}", output.all());
+    output
+}
+
+#[test]
+fn a_single_replica_keeps_intact_batches_and_is_repaired_offline() {
+    let mut cluster = Cluster::start(1);
+    cluster.create_topic("t", 1, 1, &[]);
+    produce(&cluster, 0..6);
+    let (dir, segment) = (cluster.node(1).data().to_owned(), segment(&mut cluster, 1));
+    cluster.node(1).kill_nine();
+    zero_batch(&segment, 2);
+    zero_batch(&segment, 5);
+    cluster.restart(1);
+    produce(&cluster, 6..7);
+    assert_eq!(consume(&cluster, "3"), Ok(vec![3, 4, 6]));
+    assert!(consume(&cluster, "0").is_err(), "a corrupt range is not skipped unasked");
+    assert!(log_command(&dir, &["repair", "--apply"], 1).all().contains("in use"));
+
+    cluster.node(1).terminate();
+    let before = fs::read(&segment).unwrap();
+    let found = log_command(&dir, &["verify", "-o", "jsonl"], 1).text();
+    assert!(found.contains(r#""status":"corrupt","first_offset":2,"last_offset":2"#), "{found}");
+    assert!(log_command(&dir, &["repair"], 0).all().contains("dry run"));
+    log_command(&dir, &["verify", "--metadata"], 0);
+    log_command(&dir, &["repair", "--apply", "--partition", "other-0"], 1);
+    log_command(&dir.join("logs"), &["verify"], 1);
+    assert_eq!(fs::read(&segment).unwrap(), before);
+    log_command(&dir, &["repair", "--apply"], 0);
+    log_command(&dir, &["verify"], 0);
+    cluster.restart(1);
+    assert_eq!(consume(&cluster, "0"), Ok(vec![0, 1, 3, 4, 6]));
+}
+
+#[test]
+fn the_scrub_finds_corruption_on_every_replica_and_peers_repair_it_online() {
+    let mut cluster = Cluster::start(3);
+    cluster.create_topic("t", 1, 3, &[]);
+    produce(&cluster, 0..6);
+    let damaged = [(1, 1), (2, 3), (3, 5)].map(|(id, number)| (segment(&mut cluster, id), number));
+    for (segment, number) in &damaged {
+        zero_batch(segment, *number);
+    }
+    let began = Instant::now();
+    while damaged.iter().any(|(segment, number)| end_of(segment, *number).is_none()) {
+        assert!(began.elapsed() < LIMIT, "not repaired\n{}", cluster.logs());
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    produce(&cluster, 6..7);
+    assert_eq!(consume(&cluster, "0"), Ok((0..7).collect()));
+    cluster.wait_healthy();
+}

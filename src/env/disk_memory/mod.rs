@@ -107,6 +107,12 @@ impl MemoryDisk {
         self.state().capacity = Some(bytes);
     }
 
+    /// After `count` more of them, calls that need a file descriptor fail with `EMFILE`: opening a
+    /// file, and listing or syncing a directory. `None` lifts the limit.
+    pub fn limit_opens(&self, count: Option<u64>) {
+        self.state().opens_left = count;
+    }
+
     /// Flips one bit of a file, stored and cached, behind the back of whoever wrote it.
     ///
     /// # Panics
@@ -138,7 +144,7 @@ impl MemoryDisk {
 impl Disk for MemoryDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.state();
-        let inode = state.open(path, mode)?;
+        let inode = state.take_descriptor()?.open(path, mode)?;
         let boot = state.boot;
         Ok(Arc::new(MemoryFile { disk: self.clone(), inode, boot, path: path.to_owned() }))
     }
@@ -148,7 +154,7 @@ impl Disk for MemoryDisk {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        self.state().list(path)
+        self.state().take_descriptor()?.list(path)
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -168,7 +174,7 @@ impl Disk for MemoryDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.state().sync_dir(path)
+        self.state().take_descriptor()?.sync_dir(path)
     }
 
     fn sync_file_system(&self, path: &Path) -> io::Result<bool> {

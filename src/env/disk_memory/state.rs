@@ -102,6 +102,8 @@ pub(super) struct State {
     pub(super) cut_at: Option<u64>,
     power_off: bool,
     pub(super) faults: Vec<Fault>,
+    /// Opens that succeed before descriptors run out.
+    pub(super) opens_left: Option<u64>,
     pub(super) capacity: Option<u64>,
     pub(super) file_system_sync: bool,
     /// By `set_aside`.
@@ -121,6 +123,7 @@ impl Default for State {
             cut_at: None,
             power_off: false,
             faults: Vec::new(),
+            opens_left: None,
             capacity: None,
             file_system_sync: false,
             set_aside: Vec::new(),
@@ -155,6 +158,13 @@ enum Verdict {
 impl State {
     fn check_power(&self) -> io::Result<()> {
         if self.power_off { Err(power_cut()) } else { Ok(()) }
+    }
+
+    pub(super) fn take_descriptor(&mut self) -> io::Result<&mut Self> {
+        if let Some(left) = &mut self.opens_left {
+            *left = left.checked_sub(1).ok_or(rustix::io::Errno::MFILE)?;
+        }
+        Ok(self)
     }
 
     fn take_fault(&mut self, kind: OpKind, path: &Path) -> Option<io::Error> {

@@ -19,6 +19,7 @@ mod faults;
 mod files;
 mod flushing;
 mod lookups;
+mod salvage;
 
 const NOW: i64 = 1_700_000_000_000;
 const ALL: Offset = Offset(i64::MAX);

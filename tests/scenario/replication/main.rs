@@ -6,5 +6,6 @@ mod damage;
 mod epochs;
 mod isr;
 mod loss;
+mod repair;
 mod serving;
 mod trio;

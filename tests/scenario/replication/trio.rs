@@ -5,7 +5,7 @@ use purlin::env::clock::{Clock, ManualClock};
 use purlin::env::disk::Disk;
 use purlin::env::disk_memory::MemoryDisk;
 use purlin::log::flush::Flusher;
-use purlin::log::{LogConfig, OpenHints, RecoveryReport};
+use purlin::log::{LogConfig, OpenHints, RecoveryReport, Shared};
 use purlin::partition::fetcher::{Core, Options, Sent, Throttle};
 use purlin::partition::serve::ReplicaServer;
 use purlin::partition::{
@@ -15,6 +15,7 @@ use purlin::partition::{
 use purlin::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
 use purlin::replica::{FlushReport, IsrProposal, Settings};
 use purlin::rpc::replica::FetchResponse;
+use purlin::types::version::VersionGate;
 use purlin::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,
     ProducerId, Sequence, TimestampMs, TopicId, TopicName, TopicPartition,
@@ -59,6 +60,7 @@ pub struct Running {
     pub flusher: Flusher,
     pub server: Arc<ReplicaServer>,
     pub ears: Arc<Ears>,
+    pub logs: Arc<Shared>,
     pub report: RecoveryReport,
     core: Option<(NodeId, LeaderEpoch, Core)>,
 }
@@ -75,6 +77,7 @@ pub struct Trio {
     pub clock: ManualClock,
     pub settings: Settings,
     pub topic_id: TopicId,
+    pub gate: VersionGate,
     /// What the next decisions say of the ELR.
     pub elr: BTreeSet<NodeId>,
     nodes: BTreeMap<NodeId, Node>,
@@ -89,6 +92,7 @@ impl Trio {
             clock: ManualClock::at(NOW),
             settings: Settings { min_insync_replicas: 2, write_caching: false, lag_ms_max: 10_000 },
             topic_id: TOPIC,
+            gate: VersionGate::default(),
             elr: BTreeSet::new(),
             nodes: BTreeMap::new(),
             partition_epoch: 0,
@@ -134,10 +138,11 @@ impl Trio {
 
     pub fn start(&mut self, id: NodeId) {
         let clock = Arc::new(self.clock.clone()) as Arc<dyn Clock>;
-        let (settings, topic_id) = (self.settings, self.topic_id);
+        let (settings, topic_id, gate) = (self.settings, self.topic_id, self.gate.clone());
         let node = self.node(id);
         let disk = Arc::new(node.disk.clone()) as Arc<dyn Disk>;
         let flusher = Flusher::manual(Arc::clone(&disk), Path::new("/d"));
+        let logs = Shared::new(Arc::clone(&disk), Path::new("/d")).gated(gate);
         let ears = Arc::new(Ears::default());
         let checkpoint = node.checkpoint;
         let options = OpenOptions {
@@ -153,7 +158,7 @@ impl Trio {
                 flushed_checkpoint: checkpoint.map(|c| c.flushed),
                 log_start_checkpoint: checkpoint.map(|c| c.log_start),
                 clean_shutdown: false,
-                shared: None,
+                shared: Some(Arc::clone(&logs)),
             },
             high_watermark: checkpoint.map_or(Offset::ZERO, |c| c.high_watermark),
             clock: Arc::clone(&clock),
@@ -164,7 +169,7 @@ impl Trio {
         let table = Arc::new(Table::new());
         table.insert(Arc::clone(&partition));
         let server = ReplicaServer::new(table, clock);
-        node.running = Some(Running { partition, flusher, server, ears, report, core: None });
+        node.running = Some(Running { partition, flusher, server, ears, logs, report, core: None });
     }
 
     /// A power cut: what was not synced is gone. The next start is a new registration.

@@ -1,0 +1,447 @@
+//! Storage faults in a log without peers: nothing intact is destroyed, and every loss is reported.
+
+use super::*;
+use crate::env::disk_memory::OpKind;
+use crate::env::rng::Seeded;
+use crate::types::TopicPartition;
+use crate::types::mutant::Planted;
+use crate::types::version::{MetadataVersion, VersionGate};
+use std::collections::BTreeMap;
+
+const DIR: &str = "/data/logs/t-0";
+const VERSIONS: [MetadataVersion; 2] = [MetadataVersion::INITIAL, MetadataVersion::LATEST];
+
+/// A node with one log, and the batches that it has acknowledged.
+struct Node {
+    room: Room,
+    version: MetadataVersion,
+    acked: BTreeMap<Offset, Bytes>,
+}
+
+impl Node {
+    fn new(version: MetadataVersion) -> Self {
+        let mut room = Room::new();
+        room.disk.create_dir_all(Path::new("/data/logs")).expect("make");
+        room.disk.sync_dir(Path::new("/data")).expect("sync");
+        room.config.segment_bytes = 2000;
+        room.hints.topic_id = Some(TopicId([7; 16]));
+        Self { room, version, acked: BTreeMap::new() }
+    }
+
+    fn try_open(&self) -> Result<Log, Error> {
+        let disk: Arc<dyn Disk> = Arc::new(self.room.disk.clone());
+        let bounds =
+            SharedBounds { tail_bytes_max: 0, open_files_max: 2, ..SharedBounds::default() };
+        let shared = Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds);
+        let shared = Some(shared.gated(VersionGate::new(self.version)));
+        let hints = OpenHints { shared, ..self.room.hints.clone() };
+        let (config, clock) = (self.room.config.clone(), Arc::new(self.room.clock.clone()));
+        Ok(Log::open_with(disk, Path::new(DIR), config, clock, hints, Redundancy::Sole)?.0)
+    }
+
+    fn open(&self) -> Log {
+        self.try_open().expect("open")
+    }
+
+    fn produce(&mut self, log: &mut Log, batches: usize) {
+        for _ in 0..batches {
+            let number = i32::try_from(self.acked.len()).expect("few");
+            let done = append_in(log, idempotent(1, 2 * number, 2), 1 + number / 20);
+            flush(log);
+            log.record_flushed();
+            self.acked.insert(done.base_offset, done.bytes);
+        }
+    }
+
+    fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
+        let names = self.room.disk.list(Path::new(DIR)).expect("list").into_iter();
+        let paths = names.map(|entry| Path::new(DIR).join(entry.name));
+        let read = |path: PathBuf| {
+            Some((path.clone(), read_small(&self.room.disk, &path).expect("read")?))
+        };
+        paths.chain([PathBuf::from("/data/durable-offsets")]).filter_map(read).collect()
+    }
+
+    /// Changes a file in place, as a bad disk does.
+    fn alter(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+        let mut bytes = read_small(&self.room.disk, path).expect("read").expect("exists");
+        change(&mut bytes);
+        let file = self.room.disk.open(path, OpenMode::Write).expect("open");
+        file.write_all_at(&bytes, 0).expect("write");
+        file.set_len(bytes.len() as u64).expect("resize");
+        file.sync_data().expect("sync");
+    }
+
+    /// The acknowledged batches whose bytes are still in a segment.
+    fn intact(&self) -> Vec<Offset> {
+        let mut found = Vec::new();
+        for (path, bytes) in self.files() {
+            if path.extension().is_some_and(|extension| extension == "log") {
+                let known = |chunk: &[u8]| {
+                    let base = BatchHeader::parse(chunk).ok()?.base_offset;
+                    (self.acked.get(&base)? == chunk).then_some(base)
+                };
+                found.extend(bytes.chunks(batch_bytes()).filter_map(known));
+            }
+        }
+        found
+    }
+
+    /// The acknowledged batches that cannot be read. No read may return wrong records.
+    fn unreadable(&self, log: &Log) -> Vec<Offset> {
+        let is_served = |base: Offset| {
+            let read = log.read(base, ALL, 300, true).and_then(|plan| plan.execute());
+            let mut next = base;
+            for (header, bytes) in
+                BatchIter::new(&read.unwrap_or_default()).map(|batch| batch.expect("whole"))
+            {
+                if is_filler(&header) {
+                    break;
+                }
+                assert_eq!(header.base_offset, next, "records were skipped silently");
+                assert_eq!(bytes[16..], self.acked[&next][16..], "wrong records at {next}");
+                next = header.next_offset();
+            }
+            next > base
+        };
+        self.acked.keys().copied().filter(|base| !is_served(*base)).collect()
+    }
+
+    fn check(&self, log: &mut Log, intact: &[Offset]) {
+        let unreadable = self.unreadable(log);
+        assert!(
+            unreadable.iter().all(|base| !intact.contains(base)),
+            "intact, but among {unreadable:?}"
+        );
+        log.scrub_all().expect("scrub");
+        assert_eq!(self.unreadable(log), unreadable);
+        let mut reported: Vec<_> =
+            log.damage().iter().map(|damage| damage.from..damage.upto).collect();
+        reported.extend(quarantined(log).iter().map(|file| file.from..file.upto));
+        for base in self.acked.keys() {
+            let is_reported = reported.iter().any(|range| range.contains(base));
+            assert_eq!(
+                is_reported,
+                unreadable.contains(base),
+                "offset {base}, reported {reported:?}"
+            );
+        }
+        log.accept_losses().expect("repair");
+        assert_eq!((log.damage(), self.unreadable(log)), (vec![], unreadable.clone()));
+        let served =
+            read_all(log, Offset::ZERO).iter().filter(|batch| batch.record_count > 0).count();
+        assert_eq!(served + unreadable.len(), self.acked.len(), "a reader gets past every loss");
+        assert!(log.log_end_offset().0 >= 2 * self.acked.len() as i64, "offsets would be reused");
+    }
+}
+
+fn batch_bytes() -> usize {
+    plain(2).len()
+}
+
+fn first_segment() -> PathBuf {
+    Path::new(DIR).join("00000000000000000000.log")
+}
+
+fn quarantined(log: &Log) -> Vec<Quarantined> {
+    log.shared.refresh_quarantine().expect("list");
+    log.shared.integrity().quarantined
+}
+
+/// A node that was killed before its first checkpoint.
+fn killed(version: MetadataVersion, batches: usize) -> Node {
+    let mut node = Node::new(version);
+    let mut log = node.open();
+    node.produce(&mut log, batches);
+    node
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    BitFlip,
+    ZeroedBlock,
+    Truncation,
+    Deletion,
+    OlderVersion,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Moment {
+    Running,
+    CleanStop,
+    Kill,
+    KillDuringBoot,
+}
+
+/// Returns false when there is no file with that number.
+fn sweep_case(seed: u64, file: usize, fault: Fault, moment: Moment) -> bool {
+    let mut rng = Seeded::new(seed * 1000 + file as u64);
+    let mut node = Node::new(MetadataVersion::LATEST);
+    let mut log = node.open();
+    node.produce(&mut log, 30);
+    log.checkpoint().expect("checkpoint");
+    let older = node.files();
+    node.produce(&mut log, 20);
+    log.checkpoint().expect("checkpoint");
+    node.room.hints.flushed_checkpoint = Some(log.recovery_point());
+    node.produce(&mut log, 28);
+    let (shared, epochs, producers) =
+        (Arc::clone(&log.shared), log.epochs_with_records(), log.producers());
+    let running = if moment == Moment::CleanStop {
+        node.room.hints.flushed_checkpoint = Some(log.close().expect("close"));
+        node.room.hints.clean_shutdown = true;
+        None
+    } else {
+        (moment == Moment::Running).then_some(log)
+    };
+    shared.sync_durable_offsets(|_, _| true).expect("sync");
+    let Some((path, bytes)) = node.files().into_iter().nth(file) else { return false };
+    println!("PURLIN_TEST_SEED={seed}: {fault:?} of {} at {moment:?}", path.display());
+    let used = bytes.iter().rposition(|byte| *byte != 0).map_or(1, |last| last + 1);
+    let (at, bit) = (rng.below(used as u64) as usize, rng.below(8));
+    match fault {
+        Fault::BitFlip => node.alter(&path, |bytes| {
+            bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1 << bit)
+        }),
+        Fault::ZeroedBlock => node.alter(&path, |bytes| {
+            bytes.iter_mut().skip(at / 512 * 512).take(512).for_each(|byte| *byte = 0)
+        }),
+        Fault::Truncation => node.alter(&path, |bytes| bytes.truncate(at)),
+        Fault::OlderVersion => {
+            node.alter(&path, |bytes| *bytes = older.get(&path).cloned().unwrap_or_default())
+        }
+        Fault::Deletion => {
+            node.room.disk.remove_file(&path).expect("remove");
+            node.room.disk.sync_dir(path.parent().expect("a directory")).expect("sync");
+        }
+    }
+    let intact = node.intact();
+    if let Some(mut log) = running {
+        log.scrub_all().expect("scrub");
+        node.check(&mut log, &intact);
+    }
+    if moment == Moment::KillDuringBoot {
+        node.room.disk.cut_power_at(node.room.disk.changes() + rng.below(45));
+        drop(node.try_open());
+        node.room.disk.crash(seed);
+    }
+    let before = node.room.disk.changes();
+    let mut log = node.try_open().unwrap_or_else(|error| {
+        // Whether another topic id is a corrupt one is the node's decision, which removes the file.
+        assert!(path.ends_with("partition.metadata"), "{error}");
+        assert_eq!(node.room.disk.changes(), before, "a refusal changes no file");
+        node.room.disk.remove_file(&path).expect("remove");
+        node.open()
+    });
+    if intact.len() == node.acked.len() {
+        assert_eq!((log.epochs_with_records(), log.producers()), (epochs, producers));
+    }
+    node.check(&mut log, &intact);
+    true
+}
+
+#[test]
+fn no_fault_in_any_file_at_any_moment_costs_an_intact_batch() {
+    use {Fault::*, Moment::*};
+    for seed in crate::seed::range(0..2) {
+        for fault in [BitFlip, ZeroedBlock, Truncation, Deletion, OlderVersion] {
+            for moment in [Running, CleanStop, Kill, KillDuringBoot] {
+                let files = (0..).take_while(|file| sweep_case(seed, *file, fault, moment)).count();
+                assert!(files >= 18, "only {files} files");
+            }
+        }
+    }
+}
+
+#[test]
+fn any_flipped_header_bit_costs_one_batch_at_most() {
+    let cases = [(VERSIONS[0], 2), (VERSIONS[1], 0), (VERSIONS[1], 2), (VERSIONS[1], 4)];
+    for ((version, batch), bit) in
+        cases.into_iter().flat_map(|case| (0..8 * BatchHeader::SIZE).map(move |bit| (case, bit)))
+    {
+        println!("version {version}, batch {batch}, bit {bit}");
+        let mut node = Node::new(version);
+        let mut running = node.open();
+        node.produce(&mut running, 5);
+        node.alter(&first_segment(), |bytes| {
+            bytes[batch * batch_bytes() + bit / 8] ^= 1 << (bit % 8)
+        });
+        assert!(node.unreadable(&running).len() <= 1);
+        drop(running);
+        let intact = node.intact();
+        let mut log = node.open();
+        assert_eq!(log.latest_epoch(), Some(LeaderEpoch(1)));
+        node.check(&mut log, &intact);
+    }
+}
+
+#[test]
+fn batches_after_a_zeroed_block_survive_a_kill() {
+    for version in VERSIONS {
+        let recovered = || {
+            let node = killed(version, 40);
+            node.alter(&first_segment(), |bytes| bytes[512..1024].fill(0));
+            (node.intact(), node.open(), node)
+        };
+        let (intact, mut log, node) = recovered();
+        assert_eq!((log.log_end_offset(), intact.len()), (Offset(80), 33));
+        node.check(&mut log, &intact);
+        assert_eq!(Planted::RecoveryDropsTail.with(recovered).1.log_end_offset(), Offset(10));
+    }
+}
+
+#[test]
+fn a_power_loss_alone_needs_no_operator_and_reports_no_loss() {
+    for (seed, version) in
+        crate::seed::range(0..150).flat_map(|seed| VERSIONS.map(|version| (seed, version)))
+    {
+        println!("PURLIN_TEST_SEED={seed}, version {version}");
+        let mut node = Node::new(version);
+        let mut log = node.open();
+        node.produce(&mut log, 10);
+        log.shared.sync_durable_offsets(|_, _| true).expect("sync");
+        for count in 1..20 {
+            append_in(&mut log, plain(count), 1);
+        }
+        drop(log);
+        node.room.disk.crash(seed);
+        let mut log = node.open();
+        log.skip_missing_tail(LeaderEpoch(2)).expect("leads");
+        let batches = read_all(&log, Offset::ZERO);
+        assert!(batches[..10].iter().all(BatchHeader::has_producer));
+        assert!(version == VERSIONS[0] || !batches.iter().any(is_filler), "a prefix remains");
+        assert_eq!(log.damage(), []);
+        assert!(quarantined(&log).iter().all(|file| file.reason <= Reason::Suspect));
+    }
+}
+
+#[test]
+fn a_loss_stays_known_wherever_recovery_or_repair_is_interrupted() {
+    for cut in 0.. {
+        println!("power loss at change {cut}");
+        let node = killed(MetadataVersion::LATEST, 12);
+        node.alter(Path::new("/data/durable-offsets"), |_| {});
+        node.alter(&first_segment(), |bytes| {
+            bytes[200..300].fill(0);
+            bytes.truncate(900);
+        });
+        let intact = node.intact();
+        node.room.disk.cut_power_at(node.room.disk.changes() + cut);
+        let finished = node.try_open().and_then(|mut log| log.accept_losses()).is_ok();
+        node.room.disk.crash(cut);
+        node.check(&mut node.open(), &intact);
+        if finished {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_batch_inside_a_record_is_not_recovered_as_one() {
+    let node = Node::new(MetadataVersion::INITIAL);
+    let mut inner = builder(1, "inner");
+    inner.set_position(Offset(5), LeaderEpoch(0));
+    let mut outer = BatchBuilder::new(Compression::None);
+    outer.append(TimestampMs(NOW), None, Some(&[&inner.build()[..], &[0; 100]].concat()), &[]);
+    append(&mut node.open(), outer.build());
+    node.alter(&first_segment(), |bytes| bytes.truncate(bytes.len() - 10));
+    assert_eq!(node.open().log_end_offset(), Offset::ZERO);
+}
+
+#[test]
+fn a_restart_after_a_failed_fsync_stores_what_it_finds_in_the_page_cache() {
+    let survivors = || {
+        let node = killed(MetadataVersion::LATEST, 2);
+        let mut log = node.open();
+        append_in(&mut log, plain(2), 1);
+        node.room.disk.fail(OpKind::SyncData, ".log", 0, std::io::ErrorKind::Other);
+        assert!(log.flush_now().is_err());
+        drop(log);
+        assert_eq!(node.open().flushed_offset(), Offset(6));
+        node.room.disk.crash(1);
+        node.open().log_end_offset()
+    };
+    assert_eq!(survivors(), Offset(6));
+    assert_eq!(Planted::FailedSyncForgotten.with(survivors), Offset(4));
+}
+
+#[test]
+fn descriptor_exhaustion_at_any_step_is_temporary() {
+    type Step = fn(&mut Log) -> bool;
+    let roll: Step = |log| {
+        log.append_as_leader(plain(120), LeaderEpoch(9), Origin::Client).is_ok()
+            && log.flush_now().is_ok()
+    };
+    let steps: [(Step, bool); 6] = [
+        (roll, false),
+        (|log| log.raise_log_start(Offset(100)).is_ok(), false),
+        (|log| log.apply_retention(TimestampMs(2 * NOW), ALL).is_ok(), false),
+        (|log| log.checkpoint().and_then(|()| log.scrub_all()).is_ok(), false),
+        (|log| log.truncate_to(Offset(10)).is_ok(), true),
+        (|log| log.reset_to(Offset(500)).is_ok(), true),
+    ];
+    let exhausted = |step: Step, opens| {
+        let node = killed(MetadataVersion::LATEST, 60);
+        let mut log = node.open();
+        node.room.disk.limit_opens(Some(opens));
+        step(&mut log);
+        node.room.disk.limit_opens(None);
+        (node, log)
+    };
+    for (number, (step, may_reopen)) in steps.into_iter().enumerate() {
+        for opens in 0..16 {
+            println!("step {number} with {opens} descriptors");
+            let (node, mut log) = exhausted(step, opens);
+            if log.failure().is_some() {
+                assert!(may_reopen && log.failed_for_shortage(), "{:?}", log.failure());
+                log = node.open();
+            }
+            assert!(step(&mut log) && roll(&mut log));
+            let expected = bases(&log);
+            node.room.disk.crash(opens);
+            let log = node.open();
+            assert_eq!((bases(&log), log.damage()), (expected, vec![]));
+        }
+    }
+    assert!(Planted::ShortageFailsLog.with(|| exhausted(roll, 0)).1.failure().is_some());
+}
+
+#[test]
+fn inspection_changes_nothing_and_predicts_the_repair() {
+    let node = killed(MetadataVersion::LATEST, 40);
+    node.alter(&first_segment(), |bytes| bytes[batch_bytes() + 70] ^= 1);
+    let name = TopicPartition::parse("t-0").expect("valid");
+    let changes = node.room.disk.changes();
+    let logs =
+        OfflineLogs::new(Arc::new(node.room.disk.clone()), Path::new("/data")).expect("list");
+    let damage = Damage { from: Offset(2), upto: Offset(4), kind: DamageKind::Corrupt };
+    assert_eq!(logs.inspect(&name).expect("read").damage, [damage]);
+    assert_eq!(node.room.disk.changes(), changes);
+    logs.repair(&name, Arc::new(node.room.clock.clone())).expect("repair");
+    assert_eq!(logs.inspect(&name).expect("read").damage, []);
+    let log = node.open();
+    assert_eq!(node.unreadable(&log), [Offset(2)]);
+    let files: Vec<_> = quarantined(&log).iter().map(|file| (file.reason, file.bytes)).collect();
+    assert_eq!(files, [(Reason::Corrupt, batch_bytes() as u64), (Reason::Lost, 0)]);
+}
+
+#[test]
+fn a_full_quarantine_keeps_the_gravest_bytes_and_every_record_of_a_loss() {
+    let mut room = Room::new();
+    let mut shared = Shared::new(Arc::new(room.disk.clone()), Path::new("/data"));
+    Arc::get_mut(&mut shared).expect("unshared").quarantine.bytes_max = 100;
+    room.hints.shared = Some(shared);
+    let mut log = room.open();
+    append(&mut log, plain(20));
+    for reason in [Reason::Torn, Reason::Committed, Reason::Committed, Reason::Divergent] {
+        log.quarantine_from(Offset::ZERO, reason).expect("quarantine");
+    }
+    let files = quarantined(&log);
+    let size = |file: &Quarantined| {
+        read_small(&room.disk, &file.path).expect("read").expect("exists").len()
+    };
+    let sizes: Vec<_> = files.iter().map(|file| (file.reason, size(file))).collect();
+    assert_eq!(sizes, [(Reason::Committed, 0), (Reason::Committed, 100), (Reason::Divergent, 0)]);
+    room.disk.remove_file(&files[0].path).expect("remove");
+    assert_eq!(quarantined(&log), files[1..]);
+}

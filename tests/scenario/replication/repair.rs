@@ -1,0 +1,188 @@
+//! Online repair of corrupt ranges from peers, and the quarantine of truncated records.
+
+use super::trio::{ONE, THREE, TWO, Trio};
+use purlin::env::disk::{Disk, OpenMode};
+use purlin::log::{Reason, read_small};
+use purlin::types::version::MetadataVersion;
+use purlin::types::{LeaderEpoch, NodeId, Offset};
+use std::path::{Path, PathBuf};
+
+const ALL: [NodeId; 3] = [ONE, TWO, THREE];
+
+/// Three replicas with four segments and three leader epochs.
+fn filled() -> Trio {
+    let mut trio = Trio::new();
+    trio.gate.raise(MetadataVersion::LATEST);
+    for epoch in 1..=3 {
+        trio.elect(ONE, epoch, &ALL);
+        for number in 0..18 {
+            trio.produce(ONE, &format!("{epoch}-{number:02}")).expect("taken");
+        }
+        trio.settle();
+    }
+    trio
+}
+
+fn segments(trio: &mut Trio, id: NodeId) -> Vec<PathBuf> {
+    let dir = Path::new("/d/t-0");
+    let entries = trio.node(id).disk.list(dir).expect("listed").into_iter();
+    entries.filter(|entry| entry.name.ends_with(".log")).map(|entry| dir.join(entry.name)).collect()
+}
+
+fn flip(trio: &mut Trio, id: NodeId, segment: usize, byte: u64) {
+    let path = segments(trio, id).remove(segment);
+    trio.node(id).disk.flip_bit(&path, byte, 1);
+}
+
+/// Kills and starts the processes, which empties their caches.
+fn restart(trio: &mut Trio, leader: NodeId, epoch: i32) {
+    for id in ALL {
+        trio.node(id).running = None;
+        trio.start(id);
+    }
+    trio.elect(leader, epoch, &ALL);
+    trio.settle();
+}
+
+/// Does what a node's scrub and repair tasks do. Returns the number of repairs.
+fn repair(trio: &Trio, id: NodeId) -> usize {
+    let partition = trio.partition(id);
+    partition.scrub(&mut |_| true).expect("scrubbed");
+    let peers = || ALL.into_iter().filter(|peer| *peer != id).map(|peer| trio.partition(peer));
+    let round =
+        || partition.repair(&mut |range| peers().find_map(|peer| peer.read_range(range).ok()));
+    std::iter::repeat_with(|| round().expect("repaired")).take_while(|count| *count > 0).sum()
+}
+
+#[test]
+fn any_fault_in_any_segment_of_a_leader_or_follower_is_repaired() {
+    let faults: [fn(&dyn Disk, &Path) -> std::io::Result<()>; 5] = [
+        |disk, path| disk.open(path, OpenMode::Write)?.write_all_at(b"!", 140),
+        |disk, path| disk.open(path, OpenMode::Write)?.write_all_at(&[1], 72 + 5),
+        |disk, path| disk.open(path, OpenMode::Write)?.write_all_at(&[0; 512], 0),
+        |disk, path| disk.open(path, OpenMode::Write)?.set_len(200),
+        |disk, path| disk.remove_file(path),
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        for segment in 0..4 {
+            for (id, is_killed) in [(ONE, false), (TWO, false), (ONE, true), (TWO, true)] {
+                println!("fault {number} in segment {segment} of node {id}, killed: {is_killed}");
+                let mut trio = filled();
+                let expected = trio.shown(THREE);
+                let path = segments(&mut trio, id).remove(segment);
+                fault(&trio.node(id).disk, &path).expect("injected");
+                if is_killed {
+                    // An election would not choose the replica that lost its tail.
+                    restart(&mut trio, if segment == 3 { THREE } else { ONE }, 4);
+                }
+                repair(&trio, id);
+                assert_eq!(trio.partition(id).log_summary(), trio.partition(THREE).log_summary());
+                assert!(is_killed || trio.partition(ONE).is_leader());
+                trio.crash(id);
+                restart(&mut trio, id, 5);
+                assert_eq!(trio.shown(id), expected);
+            }
+        }
+    }
+}
+
+#[test]
+fn replicas_with_different_holes_repair_each_other() {
+    let mut trio = filled();
+    let expected = trio.shown(ONE);
+    for (id, byte) in [(ONE, 140), (TWO, 140), (TWO, 500), (THREE, 500), (ONE, 860)] {
+        flip(&mut trio, id, 1, byte);
+    }
+    restart(&mut trio, ONE, 4);
+    assert_eq!(ALL.map(|id| repair(&trio, id)), [2, 2, 1]);
+    for id in ALL {
+        assert_eq!(trio.shown(id), expected);
+    }
+}
+
+#[test]
+fn several_missing_segments_come_back_with_their_epochs() {
+    let mut trio = filled();
+    for path in &segments(&mut trio, ONE)[..3] {
+        trio.node(ONE).disk.remove_file(path).expect("removed");
+    }
+    restart(&mut trio, ONE, 4);
+    assert!(repair(&trio, ONE) > 0);
+    assert_eq!((trio.shown(ONE).len(), trio.shown(TWO).len()), (54, 54));
+    let end = trio.partition(ONE).epoch_end_offset(LeaderEpoch::NONE, LeaderEpoch(1));
+    assert_eq!(end.expect("leads"), (LeaderEpoch(1), Offset(18)));
+}
+
+#[test]
+fn a_directory_that_is_removed_while_running_comes_back() {
+    let mut trio = filled();
+    trio.node(TWO).disk.remove_dir_all(Path::new("/d/t-0")).expect("removed");
+    repair(&trio, TWO);
+    restart(&mut trio, TWO, 4);
+    assert_eq!(trio.shown(TWO).len(), 54);
+}
+
+#[test]
+fn records_appended_during_a_repair_are_kept() {
+    let mut trio = filled();
+    flip(&mut trio, ONE, 3, 140);
+    flip(&mut trio, ONE, 3, 212);
+    trio.partition(ONE).scrub(&mut |_| true).expect("scrubbed");
+    let repaired = trio.partition(ONE).repair(&mut |range| {
+        trio.produce(ONE, "more").expect("taken");
+        Some(trio.partition(TWO).read_range(range).ok()?.slice(..72))
+    });
+    assert_eq!(repaired.expect("repaired"), 1);
+    restart(&mut trio, ONE, 4);
+    assert_eq!(trio.values(ONE)[53..], ["3-17", "more", "more"]);
+}
+
+#[test]
+fn a_peer_that_may_have_diverged_supplies_nothing() {
+    let mut trio = filled();
+    flip(&mut trio, ONE, 0, 140);
+    trio.elect(ONE, 4, &ALL);
+    assert_eq!(repair(&trio, ONE), 0);
+    trio.settle();
+    assert_eq!(repair(&trio, ONE), 1);
+}
+
+#[test]
+fn a_leader_yields_when_no_follower_can_get_past_its_hole() {
+    let mut trio = filled();
+    trio.produce(ONE, "mine").expect("taken");
+    flip(&mut trio, ONE, 3, 12 * 72 + 68);
+    assert_eq!(repair(&trio, ONE), 0);
+    assert!(!trio.partition(ONE).is_leader() && trio.partition(ONE).can_reopen());
+    restart(&mut trio, TWO, 4);
+    assert_eq!(trio.partition(ONE).log_summary(), trio.partition(TWO).log_summary());
+}
+
+#[test]
+fn truncated_records_are_quarantined_unless_they_are_known_to_be_uncommitted() {
+    for reason in [None, Some(Reason::Divergent), Some(Reason::Committed)] {
+        let mut trio = filled();
+        trio.crash(THREE);
+        if reason == Some(Reason::Committed) {
+            trio.elect(ONE, 3, &[ONE, TWO]);
+        }
+        trio.produce_each(&["gone"]);
+        if reason == Some(Reason::Divergent) {
+            trio.crash(ONE);
+            trio.start(ONE);
+        }
+        trio.start(THREE);
+        trio.elect(THREE, 4, &[THREE]);
+        trio.settle();
+        assert_eq!(trio.offsets(ONE).log_end, Offset(54));
+        let files = trio.running(ONE).logs.integrity().quarantined;
+        assert_eq!(files.first().map(|file| file.reason), reason);
+        for file in files {
+            let bytes =
+                read_small(&trio.node(ONE).disk, &file.path).expect("read").expect("exists");
+            assert!(
+                bytes.ends_with(b"gone\0") && (file.from, file.upto) == (Offset(54), Offset(55))
+            );
+        }
+    }
+}
