@@ -57,6 +57,7 @@ pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
     if !vitals.conditions.is_disk_hung() {
         partitions(&mut out, vitals);
         follower_lag(&mut out, vitals);
+        integrity(&mut out, vitals);
     }
     compaction(&mut out, vitals);
     groups(&mut out, vitals);
@@ -87,6 +88,16 @@ fn health(out: &mut Exposition, findings: &[Finding]) {
     for finding in findings {
         out.sample("purlin_health_finding", &[("code", &finding.code)], 1);
     }
+}
+
+fn integrity(out: &mut Exposition, vitals: &Vitals) {
+    let counts = vitals.reconciler.shared.integrity();
+    out.counter("purlin_scrub_bytes_total", "Bytes verified by the scrub.", counts.scrubbed_bytes);
+    out.counter("purlin_scrub_passes_total", "Completed scrubs of all logs.", counts.scrub_passes);
+    out.counter("purlin_corrupt_ranges_total", "Corrupt ranges found.", counts.corrupt_ranges);
+    out.counter("purlin_repaired_ranges_total", "Ranges repaired.", counts.repaired_ranges);
+    let bytes: u64 = counts.quarantined.iter().map(|file| file.bytes).sum();
+    out.gauge("purlin_quarantine_bytes", "Size of the quarantine directory.", bytes);
 }
 
 fn clients(out: &mut Exposition, kafka: &kafka::Metrics) {

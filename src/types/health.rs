@@ -8,13 +8,19 @@ use serde::{Deserialize, Serialize};
 /// older releases ignore it.
 pub(crate) const REPORT_TAG: u32 = 10_000;
 
+/// Codes that `cluster health` states once for the cluster instead of once per node.
+pub(crate) const CLUSTER_WIDE: [&str; 3] = [OFFLINE, BELOW_MIN_ISR, UNDER_REPLICATED];
+pub(crate) const OFFLINE: &str = "offline";
+pub(crate) const BELOW_MIN_ISR: &str = "below_min_isr";
+pub(crate) const UNDER_REPLICATED: &str = "under_replicated";
+
 /// What a finding means for clients, least severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Impact {
     /// The node serves clients, but needs attention.
     Degraded,
-    /// The node serves clients, but some records are lost or cannot be read.
+    /// The node serves clients, but some records are lost or cannot be read or written.
     Impaired,
     /// Clients should use other nodes.
     Unready,

@@ -9,7 +9,7 @@ use crate::client::Admin;
 use crate::client::admin::{ClusterInfo, ConfigEntry, QuorumInfo, Resource};
 use crate::client::cluster::{PartitionInfo, Snapshot};
 use crate::types::NodeId;
-use crate::types::health::{Finding, Impact};
+use crate::types::health::{CLUSTER_WIDE, Finding, Impact};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -311,7 +311,9 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<String> {
         }
     }
     for NodeFinding { node, finding } in &health.findings {
-        if !(finding.code == "fenced" && health.fenced.contains(&node.0)) {
+        let fenced = finding.code == "fenced" && health.fenced.contains(&node.0);
+        let counted = CLUSTER_WIDE.contains(&&*finding.code) && !health.under_replicated.is_empty();
+        if !fenced && !counted {
             reasons.push(format!("node {node}: {}", printable(&finding.message)));
         }
     }

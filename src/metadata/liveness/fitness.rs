@@ -64,3 +64,60 @@ impl Fitness {
             })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::state::tests::Script;
+    use crate::metadata::state::tests::versions::upgraded;
+    use crate::types::IncarnationId;
+
+    fn beat(id: i32, applied_index: u64, ready: bool) -> Beat {
+        let (broker_epoch, incarnation) = (BrokerEpoch(1), IncarnationId([1; 16]));
+        Beat {
+            node_id: NodeId(id),
+            broker_epoch,
+            incarnation,
+            applied_index,
+            ready,
+            wants_shutdown: false,
+        }
+    }
+
+    #[test]
+    fn only_a_broker_that_is_behind_and_does_not_move_is_stalled() {
+        let mut fitness = Fitness::default();
+        let steps = [
+            (5, 5, false),
+            (5, 5, false),
+            (5, 9, false),
+            (6, 9, false),
+            (6, 9, true),
+            (7, 9, false),
+        ];
+        for (step, (applied, committed, stalled)) in (0..).zip(steps) {
+            fitness.observe(step * APPLY_STALL_MS, &beat(1, applied, true), committed);
+            assert_eq!(fitness.is_stalled(NodeId(1)), stalled, "step {step}");
+        }
+    }
+
+    #[test]
+    fn a_bad_disk_demotes_unless_no_peer_is_better_off() {
+        let (mut script, mut fitness) = (upgraded(), Fitness::default());
+        script.by_hand("t", &[&[1, 2, 3]], &[]);
+        script.by_hand("sole", &[&[1]], &[]);
+        fitness.observe(0, &beat(1, 0, false), 0);
+        assert!(fitness.demotes(&script.state, NodeId(1)));
+        assert!(!fitness.demotes(&Script::with_brokers(3).state, NodeId(1)), "gated");
+        script.change(1, false, true).unwrap();
+        assert_eq!(script.partition("t", 0).isr, [NodeId(2), NodeId(3)]);
+        assert_eq!(script.partition("sole", 0).leader, Some(NodeId(1)));
+
+        fitness.observe(0, &beat(2, 0, false), 0);
+        assert!(!fitness.demotes(&script.state, NodeId(1)), "most disks are bad");
+        fitness.observe(0, &beat(2, 0, true), 0);
+        script.change(1, true, true).unwrap();
+        script.change(1, false, true).unwrap();
+        assert!(!fitness.demotes(&script.state, NodeId(1)), "it must be elected first");
+    }
+}

@@ -23,7 +23,7 @@ use openraft::raft::{
 };
 use std::fmt;
 use std::io::Cursor;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -33,6 +33,8 @@ pub(in crate::metadata) struct Service {
     cluster_id: ClusterId,
     /// The snapshot that is arriving.
     gathered: Mutex<Gathered>,
+    /// The controller resends an entry many times a second; one log line is enough.
+    undecodable: Once,
 }
 
 impl fmt::Debug for Service {
@@ -60,7 +62,7 @@ fn declined(what: impl fmt::Display) -> Declined {
 
 impl Service {
     pub(in crate::metadata) fn new(voter: Arc<Voter>, cluster_id: ClusterId) -> Self {
-        Self { voter, cluster_id, gathered: Mutex::default() }
+        Self { voter, cluster_id, gathered: Mutex::default(), undecodable: Once::new() }
     }
 
     /// Answers one call. An error means that nothing was acknowledged.
@@ -68,7 +70,12 @@ impl Service {
         match call {
             RaftCall::Append(request) => {
                 self.gathered().drop_stale();
-                Ok(wire::pack(&self.append(wire::unpack(&request)?).await?))
+                let request = wire::unpack(&request).inspect_err(|error| {
+                    self.undecodable.call_once(|| {
+                        tracing::error!(%error, "cannot decode metadata from the controller; upgrade this node");
+                    });
+                })?;
+                Ok(wire::pack(&self.append(request).await?))
             }
             RaftCall::Vote(request) => Ok(wire::pack(&self.vote(wire::unpack(&request)?).await?)),
             RaftCall::Snapshot(request) => {

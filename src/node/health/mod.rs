@@ -6,8 +6,9 @@ pub(super) mod metadata_check;
 mod partitions;
 
 use super::admin::Vitals;
+use crate::env::descriptors::Shares;
 use crate::env::spawn;
-use crate::kafka::Reporter;
+use crate::kafka::{Metrics, Reporter};
 use crate::limits::health::PARTITION_SCAN_MS_MAX;
 use crate::metadata::state::features;
 use crate::types::health::{Finding, Impact, NodeVersions, Report};
@@ -76,6 +77,30 @@ pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
         add("fenced", Impact::Unready, "fenced by the controller");
     } else if vitals.metadata.is_isolated() {
         add("no_controller", Impact::Unready, "no controller has confirmed this node's session");
+    }
+    let faults = vitals.metadata.faults();
+    if found.disk.is_none() && (faults.sync_overdue.is_some() || faults.disk_full) {
+        let message =
+            "a metadata write is blocked; check disk latency, free space and the open file limit";
+        add("metadata_write_blocked", Impact::Degraded, message);
+    }
+    if faults.recovering {
+        let message = "it lost metadata and does not vote until it has caught up; start all voters";
+        add("metadata_recovering", Impact::Degraded, message);
+    }
+    if !faults.rolled_back.is_empty() {
+        let nodes: Vec<String> = faults.rolled_back.iter().map(|id| format!("node {id}")).collect();
+        let message =
+            format!("{} returned with older metadata and must catch up", nodes.join(", "));
+        add("peer_rolled_back", Impact::Degraded, &message);
+    }
+    let descriptors = Shares::current().clients(vitals.reconciler.table.len());
+    let limit = descriptors.min(vitals.reconciler.config.connections_max());
+    if Metrics::get(&vitals.kafka.connections_open) >= limit as u64 {
+        let message = format!(
+            "new clients are refused at {limit} connections; raise max.connections or the open file limit"
+        );
+        add("connections_exhausted", Impact::Degraded, &message);
     }
     let applied = vitals.metadata.image().applied_count();
     if found.stalled_at == Some(applied) {

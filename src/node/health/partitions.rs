@@ -3,24 +3,89 @@
 use super::super::admin::Vitals;
 use super::finding;
 use crate::limits::health::FINDING_ITEMS_MAX;
-use crate::types::health::{Finding, Impact};
+use crate::log::{DamageKind, Reason};
+use crate::metadata::Image;
+use crate::types::health::Impact::{self, Degraded, Impaired};
+use crate::types::health::{BELOW_MIN_ISR, Finding, OFFLINE, UNDER_REPLICATED};
+use crate::types::{NodeId, Offset};
+use std::fmt::Display;
 
 pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
-    let mut failed = Vec::new();
+    let mut all = storage(vitals);
+    // An isolated node's metadata may be out of date.
+    if !vitals.metadata.is_isolated() {
+        all.extend(replication(&vitals.metadata.image(), vitals.broker.node_id()));
+    }
+    all
+}
+
+fn storage(vitals: &Vitals) -> Vec<Finding> {
+    let range = |log: &dyn Display, from: Offset, upto: Offset| match upto.0 - 1 {
+        last if last > from.0 => format!("{log} offsets {from} to {last}"),
+        _ => format!("{log} offset {from}"),
+    };
+    let (mut failed, mut corrupt, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
     for partition in vitals.reconciler.table.all() {
         let name = partition.topic_partition();
         failed.extend(partition.failure().map(|reason| format!("{name} ({reason})")));
+        let damage = partition.log_summary().into_iter().flat_map(|log| log.damage);
+        for damage in damage.filter(|damage| damage.kind == DamageKind::Corrupt) {
+            let list = if partition.is_leader() { &mut unreadable } else { &mut corrupt };
+            list.push(range(name, damage.from, damage.upto));
+        }
     }
     let unopened = vitals.reconciler.failed_count();
     failed.extend((unopened > 0).then(|| format!("{unopened} that could not be opened")));
-    let all = [listing(
-        "replica_failed",
-        Impact::Degraded,
-        "failed replicas",
-        failed,
-        "check the disk and the node's log",
-    )];
+    let quarantined = vitals.reconciler.shared.integrity().quarantined;
+    let with = |reason: Reason| {
+        let files = quarantined.iter().filter(|file| file.reason == reason);
+        files.map(|file| range(&file.log, file.from, file.upto)).collect()
+    };
+    let repair = "if no replica has a good copy, stop the node and run `purlin log repair`";
+    let clear = "to acknowledge this, move the files out of the node's quarantine directory";
+    let all = [
+        listing(
+            "replica_failed",
+            Degraded,
+            "failed replicas",
+            failed,
+            "check the disk and the log",
+        ),
+        listing("replica_corrupt", Degraded, "corrupt ranges await repair", corrupt, repair),
+        listing("records_unreadable", Impaired, "corrupt ranges on the leader", unreadable, repair),
+        listing("records_lost", Impaired, "lost records", with(Reason::Lost), clear),
+        listing(
+            "committed_truncated",
+            Impaired,
+            "truncated committed records",
+            with(Reason::Committed),
+            clear,
+        ),
+    ];
     all.into_iter().flatten().collect()
+}
+
+/// The state of the partitions that have a replica on `node`.
+fn replication(image: &Image, node: NodeId) -> impl Iterator<Item = Finding> + use<> {
+    let (mut offline, mut below_min, mut under) = (Vec::new(), Vec::new(), Vec::new());
+    for topic in image.topics() {
+        for (index, partition) in topic.partitions().filter(|(_, p)| p.replicas.contains(&node)) {
+            let list = match partition.isr.len() {
+                _ if partition.leader.is_none() => &mut offline,
+                count if count == partition.replicas.len() => continue,
+                count if count < image.insync_replicas_min(topic, partition) => &mut below_min,
+                _ => &mut under,
+            };
+            list.push(format!("{}-{index}", topic.name));
+        }
+    }
+    let next = "run `purlin cluster health`";
+    let all = [
+        listing(OFFLINE, Impaired, "partitions without a leader", offline, next),
+        listing(BELOW_MIN_ISR, Impaired, "partitions below min.insync.replicas", below_min, next),
+        listing(UNDER_REPLICATED, Degraded, "under-replicated partitions", under, next),
+    ];
+    all.into_iter().flatten()
 }
 
 /// One finding for all `items` of a kind, if there are any.

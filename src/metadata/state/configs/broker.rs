@@ -203,7 +203,7 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "Every node is both."),
     define("producer.id.expiration.ms", Int, Some("86400000"), FROM_1, ClusterWide,
         "Milliseconds after which a silent producer's state is forgotten."),
-    define(super::DISK_TIMEOUT, Long, Some("4000"), Valid::AtLeast(500), ClusterWide,
+    define(super::DISK_TIMEOUT, Long, Some("3000"), Valid::AtLeast(500), ClusterWide,
         "Milliseconds that a disk operation may take before the node gives up leadership and leaves its ISRs."),
     define(super::DRAIN, Boolean, Some("false"), Valid::Any, PerBroker,
         "Whether this broker is being drained: it leads nothing that another in-sync replica can lead."),

@@ -11,7 +11,7 @@ mod reassignments;
 mod records;
 mod recovery;
 mod topics;
-mod versions;
+pub(crate) mod versions;
 
 use super::*;
 use crate::types::{
@@ -63,7 +63,7 @@ impl Script {
         }
     }
 
-    fn change(&mut self, id: i32, fenced: bool, stopping: bool) -> Result<(), Refusal> {
+    pub(crate) fn change(&mut self, id: i32, fenced: bool, stopping: bool) -> Result<(), Refusal> {
         let broker_epoch = self.state.broker(NodeId(id)).map_or(BrokerEpoch(-1), |b| b.epoch);
         let change = FencingChange {
             node_id: NodeId(id),
@@ -83,7 +83,7 @@ impl Script {
         self.change(id, false, false).expect("unfences");
     }
 
-    fn by_hand(&mut self, name: &str, replicas: &[&[i32]], configs: &[(&str, &str)]) {
+    pub(crate) fn by_hand(&mut self, name: &str, replicas: &[&[i32]], configs: &[(&str, &str)]) {
         let mut new = self.new_topic(name, -1, -1);
         let nodes = |ids: &&[i32]| ids.iter().copied().map(NodeId).collect();
         new.assignments = (0..).map(PartitionIndex).zip(replicas.iter().map(nodes)).collect();
@@ -92,7 +92,7 @@ impl Script {
         self.create(vec![new]).remove(0).expect("created");
     }
 
-    fn partition(&self, topic: &str, partition: i32) -> Partition {
+    pub(crate) fn partition(&self, topic: &str, partition: i32) -> Partition {
         let topic = self.state.topic_by_name(topic).expect("there");
         topic.partition(PartitionIndex(partition)).expect("there").clone()
     }

@@ -3,8 +3,6 @@
 use super::super::configs::{ConfigResource, DISK_TIMEOUT};
 use super::super::proposal::{Extension, Proposal};
 use super::*;
-use crate::limits::health::APPLY_STALL_MS;
-use crate::metadata::liveness::{Beat, Fitness};
 use crate::types::TopicName;
 use crate::types::version::MetadataVersion;
 
@@ -24,7 +22,7 @@ fn finalize(script: &mut Script, version: MetadataVersion) -> Result<(), String>
     Ok(())
 }
 
-fn upgraded() -> Script {
+pub(crate) fn upgraded() -> Script {
     let mut script = Script::with_brokers(3);
     (1..=3).for_each(|id| upgrade_binary(&mut script, id));
     finalize(&mut script, LATEST).unwrap();
@@ -119,47 +117,4 @@ fn a_topic_with_a_config_unknown_to_this_binary_is_applied_whole() {
         codec::encode(1, &Proposal::from(entry)).escape_ascii().to_string(),
         r"\x01\x80\x00\x01\x01tiiiiiiiiiiiiiiii\x02\x01\x01\x04\x01\x03new\x01x"
     );
-}
-
-fn beat(id: i32, applied_index: u64, ready: bool) -> Beat {
-    let (broker_epoch, incarnation) = (BrokerEpoch(1), IncarnationId([1; 16]));
-    Beat {
-        node_id: NodeId(id),
-        broker_epoch,
-        incarnation,
-        applied_index,
-        ready,
-        wants_shutdown: false,
-    }
-}
-
-#[test]
-fn only_a_broker_that_is_behind_and_does_not_move_is_stalled() {
-    let mut fitness = Fitness::default();
-    let steps =
-        [(5, 5, false), (5, 5, false), (5, 9, false), (6, 9, false), (6, 9, true), (7, 9, false)];
-    for (step, (applied, committed, stalled)) in (0..).zip(steps) {
-        fitness.observe(step * APPLY_STALL_MS, &beat(1, applied, true), committed);
-        assert_eq!(fitness.is_stalled(NodeId(1)), stalled, "step {step}");
-    }
-}
-
-#[test]
-fn a_bad_disk_demotes_unless_no_peer_is_better_off() {
-    let (mut script, mut fitness) = (upgraded(), Fitness::default());
-    script.by_hand("t", &[&[1, 2, 3]], &[]);
-    script.by_hand("sole", &[&[1]], &[]);
-    fitness.observe(0, &beat(1, 0, false), 0);
-    assert!(fitness.demotes(&script.state, NodeId(1)));
-    assert!(!fitness.demotes(&Script::with_brokers(3).state, NodeId(1)), "gated");
-    script.change(1, false, true).unwrap();
-    assert_eq!(script.partition("t", 0).isr, [NodeId(2), NodeId(3)]);
-    assert_eq!(script.partition("sole", 0).leader, Some(NodeId(1)));
-
-    fitness.observe(0, &beat(2, 0, false), 0);
-    assert!(!fitness.demotes(&script.state, NodeId(1)), "most disks are bad");
-    fitness.observe(0, &beat(2, 0, true), 0);
-    script.change(1, true, true).unwrap();
-    script.change(1, false, true).unwrap();
-    assert!(!fitness.demotes(&script.state, NodeId(1)), "it must be elected first");
 }
