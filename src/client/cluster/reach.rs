@@ -18,8 +18,12 @@ impl Cluster {
     /// Some connection that works: the last one that did, or the first broker that answers, of
     /// those that are known and of the bootstrap list, over and over until `reach_timeout_ms`.
     pub(crate) async fn any_connection(&self) -> Result<Connection, Error> {
-        if let Some(open) = self.lock().any.clone().filter(|open| !open.is_closed()) {
-            return Ok(open);
+        let last = self.lock().any.clone();
+        match last {
+            Some(open) if !open.is_closed() => return Ok(open),
+            // A broker with stale metadata closes connections to send clients elsewhere.
+            Some(closed) => self.avoid(closed.address()),
+            None => {}
         }
         let begun = Instant::now();
         let limit = Duration::from_millis(self.options.reach_timeout_ms);
