@@ -55,12 +55,17 @@ cargo_tool() {
     PATH=$PATH:$prefix/bin
 }
 
+# Sets `tree` to a copy of the release's source.
+released_tree() {
+    tree=$target/released-$released
+    mkdir -p "$tree"
+    git archive "$released" | tar -x -C "$tree"
+}
+
 # Sets PURLIN_TEST_RELEASED to a binary of the release, built from git unless the variable names one.
 released_binary() {
     if [[ -z ${PURLIN_TEST_RELEASED:-} ]]; then
-        local tree=$target/released-$released
-        mkdir -p "$tree"
-        git archive "$released" | tar -x -C "$tree"
+        released_tree
         cargo build --locked --manifest-path "$tree/Cargo.toml" --target-dir "$tree/target"
         PURLIN_TEST_RELEASED=$tree/target/debug/purlin
     fi
