@@ -6,7 +6,7 @@ use super::admin::Vitals;
 use crate::env::{spawn, usage};
 use crate::kafka;
 use crate::types::NodeId;
-use crate::types::health::{Finding, is_ready};
+use crate::types::health::{Finding, Impact, is_ready};
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
@@ -83,7 +83,8 @@ fn process(out: &mut Exposition, vitals: &Vitals) {
 
 fn health(out: &mut Exposition, findings: &[Finding]) {
     out.gauge("purlin_ready", "Whether /readyz reports ready.", u8::from(is_ready(findings)));
-    out.gauge("purlin_healthy", "Whether the node has no findings.", u8::from(findings.is_empty()));
+    let healthy = findings.iter().all(|finding| finding.impact == Impact::Notice);
+    out.gauge("purlin_healthy", "Whether the node has no problem.", u8::from(healthy));
     out.begin("purlin_health_finding", "gauge", "Current problems of this node, by code.");
     for finding in findings {
         out.sample("purlin_health_finding", &[("code", &finding.code)], 1);

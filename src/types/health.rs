@@ -18,6 +18,8 @@ pub(crate) const UNDER_REPLICATED: &str = "under_replicated";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Impact {
+    /// Worth knowing, but nothing is known to be wrong now.
+    Notice,
     /// The node serves clients, but needs attention.
     Degraded,
     /// The node serves clients, but some records are lost or cannot be read or written.

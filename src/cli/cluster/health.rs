@@ -313,7 +313,7 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<String> {
     for NodeFinding { node, finding } in &health.findings {
         let fenced = finding.code == "fenced" && health.fenced.contains(&node.0);
         let counted = CLUSTER_WIDE.contains(&&*finding.code) && !health.under_replicated.is_empty();
-        if !fenced && !counted {
+        if !fenced && !counted && finding.impact != Impact::Notice {
             reasons.push(format!("node {node}: {}", printable(&finding.message)));
         }
     }
@@ -398,6 +398,13 @@ fn as_text(health: &Health) -> String {
     );
     for reason in &health.reasons {
         text.push_str(&format!("  {reason}\n"));
+    }
+    for one in health.findings.iter().filter(|one| one.finding.impact == Impact::Notice) {
+        text.push_str(&format!(
+            "  warning: node {}: {}\n",
+            one.node,
+            printable(&one.finding.message)
+        ));
     }
     let head = if health.healthy { "" } else { "still works:\n" };
     text.push_str(head);
@@ -506,6 +513,7 @@ mod tests {
             assert!(text.contains("node 2: why") && !text.contains('\u{1b}'), "{text}");
             (health.status, written(&health))
         };
+        assert_eq!(with(&[1, 2, 3], Impact::Notice), ("healthy", 1));
         assert_eq!(with(&[1, 2, 3], Impact::Degraded), ("degraded", 1));
         assert_eq!(with(&[1, 2, 3], Impact::Impaired), ("impaired", 1));
         assert_eq!(with(&[1, 2, 3], Impact::Unwritable), ("impaired", 0));

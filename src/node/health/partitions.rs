@@ -5,16 +5,18 @@ use super::finding;
 use crate::limits::health::FINDING_ITEMS_MAX;
 use crate::log::{DamageKind, Reason};
 use crate::metadata::Image;
-use crate::types::health::Impact::{self, Degraded, Impaired};
+use crate::types::health::Impact::{self, Degraded, Impaired, Notice};
 use crate::types::health::{BELOW_MIN_ISR, Finding, OFFLINE, UNDER_REPLICATED};
-use crate::types::{NodeId, Offset};
+use crate::types::{NodeId, Offset, TimestampMs};
 use std::fmt::Display;
 
 pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
     let mut all = storage(vitals);
     // An isolated node's metadata may be out of date.
     if !vitals.metadata.is_isolated() {
-        all.extend(replication(&vitals.metadata.image(), vitals.broker.node_id()));
+        let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
+        all.extend(replication(&image, node));
+        all.extend(elections(&image, node, vitals.reconciler.clock.now()).into_iter().flatten());
     }
     all
 }
@@ -86,6 +88,23 @@ fn replication(image: &Image, node: NodeId) -> impl Iterator<Item = Finding> + u
         listing(UNDER_REPLICATED, Degraded, "under-replicated partitions", under, next),
     ];
     all.into_iter().flatten()
+}
+
+/// Elections of this node's partitions that wait for a replica, or that may have lost records.
+fn elections(image: &Image, node: NodeId, now: TimestampMs) -> [Option<Finding>; 2] {
+    let waiting = image.state().awaited_replicas().filter_map(|(topic, index, absent)| {
+        let is_replica = topic.partition(index)?.replicas.contains(&node);
+        let absent = absent.first().filter(|_| is_replica)?;
+        Some(format!("{}-{index} for node {absent}", topic.name))
+    });
+    let risky = image.state().risky_elections(now).filter(|(.., election)| election.leader == node);
+    let risky = risky.map(|(topic, index, _)| format!("{}-{index}", topic.name));
+    let start = "start it, or accept possible loss with unclean.leader.election.enable=true";
+    let check = "no log was confirmed complete, so the newest records may be lost";
+    [
+        listing("election_waiting", Impaired, "elections are waiting", waiting.collect(), start),
+        listing("possible_loss", Notice, "elected after an outage", risky.collect(), check),
+    ]
 }
 
 /// One finding for all `items` of a kind, if there are any.
