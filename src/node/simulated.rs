@@ -140,7 +140,7 @@ impl Host {
     pub fn tick(&self) {
         for partition in self.reconciler.table.all() {
             partition.tick();
-            if partition.can_reopen() {
+            if self.reconciler.can_reopen(&self.image, &partition) {
                 self.reconciler.reopen(&self.image, &partition);
             }
         }

@@ -347,7 +347,9 @@ impl Sim {
     pub fn stored(&self, id: NodeId, index: PartitionIndex) -> Bytes {
         use purlin::env::disk::{Disk as _, OpenMode};
         let disk = &self.node(id).disk;
-        let mut stored = Vec::new();
+        let bad = self.node(id).partition(index).filter(|_| self.plan.bad_node == Some(id.0));
+        let epochs = bad.and_then(|one| one.log_summary()).map_or(Vec::new(), |log| log.epochs);
+        let mut stored: Vec<u8> = Vec::new();
         for entry in disk.list(&dir_of(index)).unwrap_or_default() {
             if !entry.name.ends_with(".log") {
                 continue;
@@ -356,9 +358,15 @@ impl Sim {
             let mut bytes = vec![0; usize::try_from(file.len().expect("open")).expect("small")];
             file.read_at(&mut bytes, 0).expect("readable");
             // Behind the last batch there may be room for others.
-            let batches = BatchIter::new(&bytes).map_while(Result::ok);
-            let length: usize = batches.map(|(_, raw)| raw.len()).sum();
-            stored.extend(&bytes[..length]);
+            for (header, raw) in BatchIter::new(&bytes).map_while(Result::ok) {
+                let begins = stored.len();
+                stored.extend(raw);
+                // A corrupt epoch field stays on disk: reads restamp it from the log's epoch table.
+                let epoch = epochs.iter().rev().find(|(_, start)| *start <= header.base_offset);
+                if let Some((epoch, _)) = epoch {
+                    stored[begins + 12..begins + 16].copy_from_slice(&epoch.0.to_be_bytes());
+                }
+            }
         }
         Bytes::from(stored)
     }

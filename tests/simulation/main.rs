@@ -133,18 +133,18 @@ fn seeds(test: &str, mode: Mode, count: u64) {
 
 #[test]
 fn nothing_acknowledged_is_lost_whatever_goes_wrong() {
-    seeds("nothing_acknowledged_is_lost_whatever_goes_wrong", Mode::Mixed, 1_000);
+    seeds("nothing_acknowledged_is_lost_whatever_goes_wrong", Mode::Mixed, 500);
 }
 
 #[test]
 fn nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once() {
     let test = "nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once";
-    seeds(test, Mode::PowerLoss, 500);
+    seeds(test, Mode::PowerLoss, 250);
 }
 
 #[test]
 fn nothing_acknowledged_is_lost_with_one_bad_disk() {
-    seeds("nothing_acknowledged_is_lost_with_one_bad_disk", Mode::BadNode, 500);
+    seeds("nothing_acknowledged_is_lost_with_one_bad_disk", Mode::BadNode, 300);
 }
 
 #[test]

@@ -114,7 +114,7 @@ async fn resume(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut s
         spawn::blocking("resume", move || {
             for partition in reconciler.table.all() {
                 partition.retry_flush();
-                if partition.can_reopen() {
+                if reconciler.can_reopen(&metadata.image(), &partition) {
                     reconciler.reopen(&metadata.image(), &partition);
                 }
             }

@@ -95,6 +95,18 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
+    /// Whether a replica is stopped although its disk works: by its own account, or because its
+    /// directory was removed and peers can refill it.
+    pub(in crate::node) fn can_reopen(&self, image: &Image, partition: &Partition) -> bool {
+        let name = partition.topic_partition();
+        let is_gone = || {
+            matches!(self.disk.exists(&self.logs_dir), Ok(true))
+                && matches!(self.disk.exists(&self.logs_dir.join(name.to_string())), Ok(false))
+        };
+        let has_peers = || image.partition(name).is_some_and(|decided| decided.replicas.len() > 1);
+        partition.can_reopen() || (partition.failure().is_some() && has_peers() && is_gone())
+    }
+
     /// Opens a stopped replica again, once the metadata shows it offline. Before that it could resume
     /// its old leadership with a shorter log.
     pub(in crate::node) fn reopen(&self, image: &Image, stopped: &Partition) {
