@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// A running broker.
+#[expect(clippy::large_enum_variant, reason = "a test has only one")]
 pub enum Broker {
     /// Ours.
     Purlin(Node),

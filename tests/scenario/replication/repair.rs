@@ -56,7 +56,8 @@ fn repair(trio: &Trio, id: NodeId) -> usize {
 
 #[test]
 fn any_fault_in_any_segment_of_a_leader_or_follower_is_repaired() {
-    let faults: [fn(&dyn Disk, &Path) -> std::io::Result<()>; 5] = [
+    type Fault = fn(&dyn Disk, &Path) -> std::io::Result<()>;
+    let faults: [Fault; 5] = [
         |disk, path| disk.open(path, OpenMode::Write)?.write_all_at(b"!", 140),
         |disk, path| disk.open(path, OpenMode::Write)?.write_all_at(&[1], 72 + 5),
         |disk, path| disk.open(path, OpenMode::Write)?.write_all_at(&[0; 512], 0),

@@ -253,8 +253,7 @@ async fn a_hung_or_full_voter_is_left_behind_and_returns_by_itself() {
         group.recovered().await;
         group.stop().await;
     };
-    futures::future::join_all([(0, true), (0, false), (1, true), (1, false)].map(|one| case(one)))
-        .await;
+    futures::future::join_all([(0, true), (0, false), (1, true), (1, false)].map(&case)).await;
 }
 
 #[tokio::test]
