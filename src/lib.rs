@@ -7,6 +7,7 @@
 #![deny(unsafe_code)]
 #![warn(clippy::unwrap_used)]
 
+mod backup;
 pub mod bench;
 pub mod cli;
 pub mod client;

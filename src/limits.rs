@@ -4,10 +4,13 @@
 //! A queue, buffer, count or wait that is not bounded by a number from here (or by a setting whose
 //! default is here) is a bug.
 
+pub(crate) mod backup;
 pub(crate) mod health;
 pub(crate) mod quorum;
+pub(crate) mod rebalance;
 pub(crate) mod recovery;
 pub(crate) mod storage;
+pub(crate) mod txn;
 
 /// Bytes of one request frame on the client port (Kafka's `socket.request.max.bytes`).
 pub const REQUEST_BYTES_MAX: usize = 100 * 1024 * 1024;

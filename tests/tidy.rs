@@ -69,6 +69,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "client",
         ],
     ),
+    ("backup", &["types", "limits", "env", "protocol", "client"]),
     ("bench", &["types", "limits", "env", "protocol", "plot", "client"]),
     // rpc: its relays read who calls.
     ("torture", &["types", "limits", "env", "protocol", "plot", "config", "rpc", "client"]),
@@ -76,7 +77,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "cli",
         &[
             "types", "limits", "env", "protocol", "config", "log", "metadata", "client", "node",
-            "bench", "torture",
+            "backup", "bench", "torture",
         ],
     ),
     ("main", &["cli"]),
@@ -98,6 +99,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "kafka",
             "client",
             "node",
+            "backup",
             "bench",
             "torture",
             "cli",

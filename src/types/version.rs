@@ -34,6 +34,16 @@ pub enum Feature {
     RangeRepair,
     /// Checksummed files back the offsets that Kafka's formats leave unchecked.
     CheckedFiles,
+    /// `node recover` starts a new cluster generation from survivors.
+    ForcedRecovery,
+    /// Replicas are rebalanced, except those that were assigned explicitly.
+    Rebalance,
+    /// A backup is restored at its original offsets.
+    Restore,
+    /// The transaction coordinator and its APIs.
+    Transactions,
+    /// Kafka 4.4's topic configs, and configs of groups, loggers and client metrics.
+    KafkaConfigs,
 }
 
 impl Feature {
@@ -47,6 +57,8 @@ impl Feature {
             | Self::VoterProgress
             | Self::RangeRepair
             | Self::CheckedFiles => 3,
+            Self::ForcedRecovery | Self::Rebalance | Self::Restore => 4,
+            Self::Transactions | Self::KafkaConfigs => 5,
         })
     }
 }
@@ -55,7 +67,7 @@ impl MetadataVersion {
     /// The first release, which advertises no version.
     pub const INITIAL: Self = Self(1);
     /// The newest version that this binary supports. New clusters start here.
-    pub const LATEST: Self = Self(3);
+    pub const LATEST: Self = Self(5);
 
     /// The KIP-584 feature level.
     #[must_use]

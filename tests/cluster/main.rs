@@ -1,5 +1,6 @@
 //! Tests of the real binary that need neither root nor third-party software.
 
+mod backup;
 #[path = "../cli/main.rs"]
 mod cli;
 #[path = "../common/mod.rs"]
@@ -12,8 +13,11 @@ mod health;
 mod lifecycle;
 mod nodes;
 mod quorum_faults;
+mod read_only;
+mod rebalance;
 mod recovery;
 #[path = "../common/seed.rs"]
 mod seed;
 mod smoke;
 mod storage_faults;
+mod transactions;

@@ -10,8 +10,10 @@
 mod clients;
 mod cluster_round;
 mod cluster_tools;
+mod differential;
 mod dump;
 pub mod java;
+mod read_only;
 mod round;
 mod tools;
 

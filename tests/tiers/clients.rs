@@ -26,3 +26,5 @@ mod pause;
 mod pipes;
 #[path = "../common/seed.rs"]
 mod seed;
+#[path = "../conformance/transactions/main.rs"]
+mod transactions;

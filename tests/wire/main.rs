@@ -5,6 +5,7 @@
 //! other brokers fell into (docs/decisions/100-compat-differences.md).
 
 mod cluster;
+mod compat;
 #[path = "../fuzz/bounded.rs"]
 mod fuzz;
 mod harness;
@@ -13,6 +14,7 @@ mod hostile;
 mod protocol;
 #[path = "../common/seed.rs"]
 mod seed;
+mod transactions;
 mod traps_admin;
 mod traps_cluster;
 mod traps_connection;

@@ -1,0 +1,1 @@
+//! Transactions through the Rust client and the command line.

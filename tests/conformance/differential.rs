@@ -1,0 +1,1 @@
+//! The same requests to Purlin and to Apache Kafka.

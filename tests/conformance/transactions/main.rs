@@ -1,0 +1,1 @@
+//! Exactly-once processing with third-party clients.

@@ -1,0 +1,1 @@
+//! Behaviour confirmed against Kafka 4.4.

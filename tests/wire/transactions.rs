@@ -1,0 +1,1 @@
+//! Transaction scenarios on the wire.
