@@ -1,8 +1,10 @@
 //! The requests and responses, one module for each API, named as in Apache Kafka's schemas.
 //!
-//! [`SERVED`] is the table of the APIs that have a module here: what can be decoded, and what is
+//! [`all_served`] lists the APIs that have a module here: what can be decoded, and what is
 //! advertised.
 
+pub mod add_offsets_to_txn;
+pub mod add_partitions_to_txn;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
@@ -21,7 +23,9 @@ pub mod describe_log_dirs;
 pub mod describe_producers;
 pub mod describe_quorum;
 pub mod describe_topic_partitions;
+pub mod describe_transactions;
 pub mod elect_leaders;
+pub mod end_txn;
 pub mod fetch;
 pub mod find_coordinator;
 pub mod heartbeat;
@@ -33,6 +37,7 @@ pub mod list_config_resources;
 pub mod list_groups;
 pub mod list_offsets;
 pub mod list_partition_reassignments;
+pub mod list_transactions;
 pub mod metadata;
 pub mod offset_commit;
 pub mod offset_delete;
@@ -40,8 +45,10 @@ pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod produce;
 pub mod sync_group;
+pub mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod update_features;
+pub mod write_txn_markers;
 
 use super::ApiKey;
 use super::schema::Request;
@@ -67,7 +74,8 @@ const fn api<R: Request>() -> ServedApi {
     ServedApi { key: R::KEY, versions, advertised_min, flexible_from: R::FLEXIBLE_FROM }
 }
 
-/// Every API that is served, by ascending number.
+/// The APIs of the first release, by ascending number. The length is part of the public type, so
+/// later APIs are listed beside it: [`all_served`] gives both.
 ///
 /// Produce is advertised from version 0, though 3 is the lowest that is served: librdkafka before
 /// 2.11.1 looks for exact old versions there, and without them silently gives up compression
@@ -114,8 +122,24 @@ pub static SERVED: [ServedApi; 39] = [
     api::<describe_topic_partitions::DescribeTopicPartitionsRequest>(),
 ];
 
+/// The APIs added since the first release.
+static ADDED: &[ServedApi] = &[
+    api::<add_partitions_to_txn::AddPartitionsToTxnRequest>(),
+    api::<add_offsets_to_txn::AddOffsetsToTxnRequest>(),
+    api::<end_txn::EndTxnRequest>(),
+    api::<write_txn_markers::WriteTxnMarkersRequest>(),
+    api::<txn_offset_commit::TxnOffsetCommitRequest>(),
+    api::<describe_transactions::DescribeTransactionsRequest>(),
+    api::<list_transactions::ListTransactionsRequest>(),
+];
+
+/// Every API that is served.
+pub fn all_served() -> impl Iterator<Item = &'static ServedApi> + Clone {
+    SERVED.iter().chain(ADDED)
+}
+
 /// The served API with this key.
 #[must_use]
 pub fn served(key: ApiKey) -> Option<&'static ServedApi> {
-    SERVED.iter().find(|api| api.key == key)
+    all_served().find(|api| api.key == key)
 }

@@ -53,6 +53,20 @@ planted! {
     ExtensionsUndecodable,
     /// New topics are applied without their configs, so the metadata diverges.
     TopicConfigsDropped,
+    /// Aborted transactions get commit markers.
+    AbortMarkedAsCommit,
+    /// The last stable offset ignores open transactions.
+    OpenTransactionsStable,
+    /// One partition of a committed multi-partition transaction gets an abort marker.
+    CommitTorn,
+    /// A new coordinator aborts the transactions that it finds open, and still acknowledges commits.
+    FailoverAbortsSilently,
+    /// A new coordinator forgets the partitions of the transactions that it finds open.
+    FailoverForgetsPartitions,
+    /// Offsets of an aborted transaction take effect.
+    AbortedOffsetsApplied,
+    /// A leader appends transactional batches without asking the coordinator.
+    VerificationSkipped,
 }
 
 impl Planted {
