@@ -20,10 +20,10 @@ COLUMNS = [
     ("MB/s read", "read.mb_per_second", 1),
     ("broker CPU s/GB written", "broker_cpu_seconds_per_gb_written", 2),
     ("broker CPU s/GB read", "broker_cpu_seconds_per_gb_read", 2),
-    ("acks half, ms", "acknowledged.p50_ms", 2),
-    ("99 %", "acknowledged.p99_ms", 2),
-    ("99.9 %", "acknowledged.p999_ms", 2),
-    ("read, 99 %", "arrived.p99_ms", 2),
+    ("ack p50, ms", "acknowledged.p50_ms", 2),
+    ("ack p99, ms", "acknowledged.p99_ms", 2),
+    ("ack p99.9, ms", "acknowledged.p999_ms", 2),
+    ("end-to-end p99, ms", "arrived.p99_ms", 2),
     ("MB from the disk", "from_disk_mb", 0),
 ]
 
@@ -89,7 +89,8 @@ def measured(results):
             cells += [memory_mb(outcomes), client_cores(outcomes), bound(outcomes)]
             rows.append([name, what[name], title, policy, len(outcomes), *cells])
     titles = [title for title, _, _ in COLUMNS]
-    return table(["row", "what", "broker", "before acks", "times", *titles, "memory, MB", "client, cores", "limit"], rows)
+    header = ["row", "what", "broker", "before acks", "trials", *titles, "memory, MB", "client, cores", "limit"]
+    return table(header, rows)
 
 
 #: What the rows with numbers of their own are called.
@@ -99,9 +100,9 @@ WORDS = {
     "idle_mb": "memory, idle, MB",
     "idle_cpu_percent": "CPU, idle, %",
     "restart_s": "start with a large log, s",
-    "create_1000_s": "1,000 partitions made, the last one written to, s",
+    "create_1000_s": "1,000 partitions, create to first write, s",
     "partitions_1000_mb": "memory with them, MB",
-    "create_10000_s": "10,000 partitions made, the last one written to, s",
+    "create_10000_s": "10,000 partitions, create to first write, s",
     "partitions_10000_mb": "memory with them, MB",
     "write_mb_per_second": "written, MB/s",
     "read_mb_per_second": "read, MB/s",
@@ -168,19 +169,19 @@ def flattered(goal, mine, rivals):
     >>> def turns(*rates, **more):
     ...     return [{"written": {"records_per_second": rate}, **more} for rate in rates]
     >>> flattered(goal, turns(330), turns(100, 160, 200))
-    'the rival was still warming up; 1.65 of its best turn'
+    'the baseline was still warming up; 1.65 of its best trial'
     >>> flattered(goal, turns(500), turns(100, 160, 200)) or flattered(goal, turns(330), turns(160, 170, 150))
     >>> flattered(goal, turns(500), turns(100, doubts=["this client was the limit: ..."]))
-    'the client held the rival down'
+    'the client limited the baseline'
     """
     more_is_better = goal.sense == ">="
     if more_is_better and "client" in bound(rivals):
-        return "the client held the rival down"
+        return "the client limited the baseline"
     values = [value for one in rivals if (value := number(one, goal.number))]
     gain = values[-1] / values[0] if more_is_better else values[0] / values[-1]
     ratio = median(mine, goal.number) / (max if more_is_better else min)(values)
     if gain > WARM_GAIN_MAX and not goal.is_met_by(ratio):
-        return f"the rival was still warming up; {ratio:.2f} of its best turn"
+        return f"the baseline was still warming up; {ratio:.2f} of its best trial"
     return None
 
 
@@ -204,7 +205,7 @@ def goals(results, failures=(), mine="Purlin", rival="Apache Kafka"):
         elif not goal.other_is_self and (why := flattered(goal, results[goal.row][mine], results[goal.row][rival])):
             said = f"undecided: {why}"
         else:
-            said = "met" if len(values) >= TURNS_MIN else f"met, but in fewer than {TURNS_MIN} turns"
+            said = "met" if len(values) >= TURNS_MIN else f"met, but in fewer than {TURNS_MIN} trials"
         spread = f"{min(values):.2f} to {max(values):.2f}"
         rows.append([goal.row, goal.what, f"{goal.sense} {goal.bound}", f"{value:.2f}", spread, len(values), said])
     for kind, _ in FAILOVERS:
@@ -212,9 +213,9 @@ def goals(results, failures=(), mine="Purlin", rival="Apache Kafka"):
         if gaps:
             most = gaps[math.ceil(0.95 * len(gaps)) - 1]
             met = most <= GAP_MS_MAX and not failed[f"W9 {kind}", mine]
-            rows.append([f"W9 {kind}", "ms, 95 %", f"<= {GAP_MS_MAX}", f"{most:.0f}",
+            rows.append([f"W9 {kind}", "gap p95, ms", f"<= {GAP_MS_MAX}", f"{most:.0f}",
                          f"{gaps[0]:.0f} to {gaps[-1]:.0f}", len(gaps), "met" if met else "missed"])
-    return table(["row", "ratio", "goal", "median", "range", "times", ""], rows)
+    return table(["row", "ratio", "goal", "median", "range", "trials", ""], rows)
 
 
 def distances(machine, results, mine="Purlin"):
@@ -247,7 +248,7 @@ def all_tables(machine, results, failures):
 PICTURES = [
     ("records", "Records written each second", "written.records_per_second"),
     ("broker-cpu", "CPU seconds of the brokers for each GB written", "broker_cpu_seconds_per_gb_written"),
-    ("acks-99", "Acknowledgements, the slowest hundredth, ms", "acknowledged.p99_ms"),
+    ("acks-99", "Ack latency p99, ms", "acknowledged.p99_ms"),
 ]
 
 

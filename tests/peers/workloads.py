@@ -59,11 +59,11 @@ ROWS = [
     Row("W1 unsynced", "the same, no fsync before acks", 1, f"{LARGE} -p 1", "unsynced"),
     # Here, since it is compared with the one above.
     Row("W8", "W1, fsync before acks", 1, f"{LARGE} -p 1", "synced"),
-    Row("W2", "100 B, 6 partitions, 3 writers, 3 readers", 3,
+    Row("W2", "100 B, 6 partitions, 3 producers, 3 consumers", 3,
         "-s 100 -p 6 --producers 3 --consumers 3 --linger 5 --batch-bytes 16384"),
-    Row("W3", "1 KiB, 100 partitions, 4 writers, 4 readers", 3,
+    Row("W3", "1 KiB, 100 partitions, 4 producers, 4 consumers", 3,
         "-p 100 --producers 4 --consumers 4 --linger 1 --batch-bytes 131072"),
-    Row("W3 half", "the same, at half of what that broker took", 3,
+    Row("W3 half", "the same, at half of that broker's throughput", 3,
         "-p 100 --producers 4 --consumers 4 --linger 1 --batch-bytes 131072 --rate {half}"),
     *(Row(f"W4 {rate}/s x{nodes}", f"1 KiB, {rate} records a second, linger 0", nodes, f"{STEADY} --rate {rate}",
           # The slowest thousandth has a goal there, and takes more than a few records.
@@ -107,29 +107,29 @@ class Goal:
 CPU = "broker_cpu_seconds_per_gb_written"
 CPU_READ = "broker_cpu_seconds_per_gb_read"
 RATE = "written.records_per_second"
-LATENCIES = (("half", "acknowledged.p50_ms"), ("99 %", "acknowledged.p99_ms"), ("99.9 %", "acknowledged.p999_ms"))
+LATENCIES = (("p50", "acknowledged.p50_ms"), ("p99", "acknowledged.p99_ms"), ("p99.9", "acknowledged.p999_ms"))
 
 GOALS = [
-    Goal("W1", "broker CPU for each GB", CPU, "<=", 0.40),
-    Goal("W1 unsynced", "broker CPU for each GB", CPU, "<=", 0.30),
+    Goal("W1", "broker CPU per GB", CPU, "<=", 0.40),
+    Goal("W1 unsynced", "broker CPU per GB", CPU, "<=", 0.30),
     Goal("W2", "records a second", RATE, ">=", 2.0),
-    Goal("W2", "broker CPU for each GB", CPU, "<=", 0.5),
+    Goal("W2", "broker CPU per GB", CPU, "<=", 0.5),
     Goal("W3", "MB a second", RATE, ">=", 1.5),
-    *(Goal("W4 1000/s x3", f"acks, {name}", number, "<=", 0.5) for name, number in LATENCIES),
+    *(Goal("W4 1000/s x3", f"ack latency {name}", number, "<=", 0.5) for name, number in LATENCIES),
     Goal("W5 4", "MB a second read", "read.mb_per_second", ">=", 1.3),
-    Goal("W5 4", "broker CPU for each GB read", CPU_READ, "<=", 0.6),
+    Goal("W5 4", "broker CPU per GB read", CPU_READ, "<=", 0.6),
     Goal("W6", "MB a second read", "read.mb_per_second", ">=", 1.2),
-    Goal("W6", "acks of the live writer, 99 %", "acknowledged.p99_ms", "<=", 0.5),
-    *(Goal(f"W7 {codec}", "broker CPU for each GB, to that without a codec", CPU, "<=", 1.1, "W7 none", True)
+    Goal("W6", "ack latency p99 of the live producer", "acknowledged.p99_ms", "<=", 0.5),
+    *(Goal(f"W7 {codec}", "broker CPU per GB, relative to no codec", CPU, "<=", 1.1, "W7 none", True)
       for codec in CODECS[1:]),
     Goal("W8", "records a second, both with fsync", RATE, ">=", 5.0),
-    Goal("W8", "records a second, to that without fsync", RATE, ">=", 0.8, "W1 unsynced", True),
-    Goal("W8 1000", "records a second, to those of 10 partitions", RATE, ">=", 0.5, "W8 10", True),
+    Goal("W8", "records a second, relative to no fsync", RATE, ">=", 0.8, "W1 unsynced", True),
+    Goal("W8 1000", "records a second, relative to 10 partitions", RATE, ">=", 0.5, "W8 10", True),
     *(Goal(f"W9 {kind}", f"longest gap, kill -9 of {whom}", "silence_ms_max", "<=", 0.15) for kind, whom in FAILOVERS),
     Goal("W10", "start to first ack", "first_ack_s", "<=", 0.1),
     Goal("W10", "idle memory", "idle_mb", "<=", 0.06),
     Goal("W10", "memory with 1,000 partitions", "partitions_1000_mb", "<=", 0.15),
     Goal("W10", "memory with 10,000 partitions", "partitions_10000_mb", "<=", 0.15),
-    Goal("W10", "time to make 10,000 partitions", "create_10000_s", "<=", 0.5),
+    Goal("W10", "time to create 10,000 partitions", "create_10000_s", "<=", 0.5),
     Goal("W10 restart", "start after kill -9, with a log", "restart_s", "<=", 0.3),
 ]
