@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs the README's three-node tour outside the checkout, on the README's ports, with a real log file.
+# Runs the getting-started tutorial and the README's three-node tour outside the checkout, on their ports,
+# with a real log file. Fails if a page has a `$ ` command that this script did not run.
 #
 #   tests/install/tour.sh BINARY [LOG FILE]      the default is /var/log/dpkg.log
 set -euo pipefail
@@ -7,69 +8,124 @@ binary=$(realpath -e "${1:?usage: tour.sh BINARY [LOG FILE]}")
 log=$(realpath -e "${2:-/var/log/dpkg.log}")
 cd "$(dirname "$0")/../.."
 source tests/common/lib.sh
-readme=$PWD/README.md
+root=$PWD
 drop_test_variables
 enter_scratch
 [[ -s $log ]] || fail "$log is empty; name another log file"
-cp "$log" input.log
+cp "$log" app.log
+mkdir bin
+ln -s "$binary" bin/purlin
+PATH=$PWD/bin:$PATH
 
 documented() {
-    grep -qF -- "$*" "$readme" || fail "README.md does not say \`$*\`"
+    grep -qxF -- "\$ $1" "$root/$page" || fail "$page does not say \`$1\`"
+    printf '$ %s\n' "$1" >>"$scratch/ran"
 }
 
-purlin() {
-    documented purlin "$@"
-    "$binary" "$@"
+# Runs a command line of the page, as it stands there.
+run() {
+    documented "$1"
+    bash -o pipefail -c "$1"
+}
+
+# prints PATTERN LINE runs a command line of the page, whose output must match the regular expression.
+prints() {
+    local output
+    output=$(run "$2")
+    [[ $output =~ $1 ]] || fail "\`$2\` printed: $output"
 }
 
 serve() {
-    documented node "${@:2}"
-    start_node "node-$1" "$binary" node "${@:2}"
+    documented "purlin node ${*:2} &"
+    start_node "node-$1" purlin node "${@:2}"
+}
+
+# stop PID DIRECTORY [SIGNAL] runs the page's kill command, and waits for the node.
+stop() {
+    run "kill ${3:+$3 }\$(cut -d' ' -f2 $2/lock)"
+    wait "$1" 2>/dev/null || [[ -n ${3:-} ]] || fail "the node in $2 did not stop cleanly"
+}
+
+finish_page() {
+    local missed
+    missed=$(grep '^\$ ' "$root/$page" | grep -vxFf "$scratch/ran" || true)
+    [[ -z $missed ]] || fail "commands of $page that were not run:"$'\n'"$missed"
+    rm "$scratch/ran"
 }
 
 health_says() {
-    [[ $(purlin cluster health) == *"$1"* ]]
+    [[ $(run 'purlin cluster health') == *"$1"* ]]
 }
 
 three_vote() {
-    (($(purlin node list | grep -c voter) == 3))
+    (($(run 'purlin node list' | grep -c voter) == 3))
 }
 
-log_is_intact() {
-    purlin consume dpkg --from-beginning --exit-at-end | cmp - input.log
+is_compacted() {
+    local count
+    count=$(run 'purlin consume stock -e -q | wc -l') && ((count >= 100 && count < 300000))
 }
 
+log_is_intact='purlin consume logs --from-beginning --exit-at-end | cmp - app.log'
+
+page=docs/GETTING_STARTED.md
 serve 1 init --data-dir ./data
-purlin topic create dpkg
-purlin produce dpkg <input.log
-log_is_intact
-kill -9 $!
-wait $! 2>/dev/null || true
+run 'purlin topic create logs'
+run 'purlin produce logs < app.log'
+run "$log_is_intact"
+prints '"topic":"logs"' 'purlin consume logs --offset -1 -n 1 -o jsonl'
+prints '^logs/0@[0-9]+' "purlin consume logs --offset -1 -n 1 -f '%t/%p@%o  %s\\n'"
+stop $! data -9
 serve 1 start --data-dir ./data
-first=$!
-log_is_intact
+run "$log_is_intact"
+prints 'batch base_offset 0 ' 'purlin log dump data/logs/logs-0/00000000000000000000.log'
 
+run 'purlin topic create visits -p 6'
+run "seq 1200 | sed 's/.*/&,visit &/' | purlin produce visits -K , -q"
+prints '^1200$' 'purlin consume visits --group report --exit-at-end -q | wc -l'
+run "seq 30 | sed 's/.*/&,late &/' | purlin produce visits -K , -q"
+prints 'report .* 30' 'purlin group list'
+prints '^30$' 'purlin consume visits --group report --exit-at-end -q | wc -l'
+run 'purlin group describe report --members'
+run 'purlin group seek report --to earliest --topic visits:0,1'
+
+run 'purlin topic create stock -c cleanup.policy=compact -c segment.bytes=1048576 -c min.cleanable.dirty.ratio=0.1'
+run "seq 300000 | awk '{print \"item-\" \$1%100 \",\" \$1}' | purlin produce stock -K ,"
+eventually is_compacted
+prints '^item-0 300000$' "purlin consume stock -e -q -K ' ' | tail -1"
+run 'purlin bench --rate 1000 --linger 0 --warm-up 1 --time 3'
+stop $! data
+finish_page
+
+page=README.md
+rm -r data
+start_node node-1 purlin node init --data-dir ./data
+first=$!
+purlin topic create logs
+purlin produce logs <app.log
 serve 2 join --seed 127.0.0.1:9192 --data-dir ./data2 --kafka 127.0.0.1:9093 --rpc 127.0.0.1:9193 --admin 127.0.0.1:9645
 serve 3 join --seed 127.0.0.1:9192 --data-dir ./data3 --kafka 127.0.0.1:9094 --rpc 127.0.0.1:9194 --admin 127.0.0.1:9646
 third=$!
-purlin topic create orders -p 12 -r 3
-purlin produce orders -b 127.0.0.1:9092 <input.log
-purlin consume orders -b 127.0.0.1:9094 --from-beginning --exit-at-end -q | sort | cmp - <(sort input.log)
+run 'purlin topic create orders -p 12 -r 3'
+run 'seq 1000 | purlin produce orders -b 127.0.0.1:9092'
+prints '^1000$' 'purlin consume orders -b 127.0.0.1:9094 --from-beginning --exit-at-end -q | wc -l'
+purlin produce orders <app.log
+purlin consume orders -b 127.0.0.1:9094 --from-beginning --exit-at-end -q | sort | cmp - <(seq 1000 | sort - app.log)
 eventually three_vote
 eventually purlin cluster health
 
-kill -9 "$third"
-wait "$third" 2>/dev/null || true
+stop "$third" data3 -9
 eventually health_says "node 3 is down"
 eventually health_says "writes with acks=all: 13 of 13"
 serve 3 start --data-dir ./data3
 eventually purlin cluster health
 
 # With three replicas, the log outlives the node that it was written to.
-purlin topic alter --all --replication-factor 3
+run 'purlin topic alter --all --replication-factor 3'
 kill -9 "$first"
 wait "$first" 2>/dev/null || true
 export PURLIN_BOOTSTRAP=127.0.0.1:9093
 eventually health_says "writes with acks=all: 13 of 13"
-log_is_intact
-echo "the tour passed with $(wc -l <input.log) lines of $log"
+bash -o pipefail -c "$log_is_intact"
+finish_page
+echo "the tour passed with $(wc -l <app.log) lines of $log"
