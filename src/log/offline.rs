@@ -108,7 +108,7 @@ fn inspect(
     let listing = Listing::read(disk, dir)?;
     let recorded_start = super::open::recorded_start(hints, durable);
     let first = listing.bases.first().copied().unwrap_or(recorded_start);
-    let start = recorded_start.max(listing.missing_first(hints, durable).unwrap_or(first));
+    let start = recorded_start.max(listing.missing_first(hints, durable, false).unwrap_or(first));
     let mut survey = Survey::starting_at(first);
     for (place, base) in listing.bases.iter().copied().enumerate() {
         if !survey.covers(base) {

@@ -20,6 +20,7 @@ use super::tail::Tail;
 use super::walk::Hole;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
+use crate::types::version::Feature;
 use crate::types::{Offset, TopicId};
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
@@ -52,17 +53,21 @@ impl Listing {
     }
 
     /// The base offset of the first segment, if it is gone and retention cannot have removed it.
+    /// With `has_peers` a doubt counts as a loss: a leader imposes its log start on intact replicas.
     pub(super) fn missing_first(
         &self,
         hints: &OpenHints,
         durable: Option<Durable>,
+        has_peers: bool,
     ) -> Option<Offset> {
         let first = *self.bases.first()?;
         let start =
             recorded_start(hints, durable).max(hints.log_start_checkpoint.unwrap_or_default());
         let base = match durable {
             _ if first <= start => None,
-            Some(durable) => (durable.flushed > start).then_some(durable.first_base),
+            Some(durable) => (has_peers || durable.flushed > start).then_some(durable.first_base),
+            // A power loss can take back a new entry.
+            None if has_peers => Some(self.offsets_of(FileKind::Index).fold(start, Ord::min)),
             // The checkpoint lags behind retention, except after a clean stop.
             None => self.offsets_of(FileKind::Index).next().filter(|_| hints.clean_shutdown),
         };
@@ -143,7 +148,7 @@ impl Log {
         let mut report = RecoveryReport::default();
         let unwritten_id = log.check_identity(&hints)?;
         let marks = log.end_replacements()?;
-        log.load_segments(&hints, durable, &mut report)?;
+        log.load_segments(&hints, durable, redundancy, &mut report)?;
         log.recover(&hints, durable, &evidence, &mut report)?;
         log.settle_start()?;
         log.active().load_for_writing()?;
@@ -197,10 +202,13 @@ impl Log {
         &mut self,
         hints: &OpenHints,
         durable: Option<Durable>,
+        redundancy: Redundancy,
         report: &mut RecoveryReport,
     ) -> Result<(), Error> {
         let listing = Listing::read(&*self.disk, &self.dir)?;
-        let missing_first = listing.missing_first(hints, durable);
+        let has_peers =
+            redundancy == Redundancy::Replicated && self.shared.supports(Feature::CheckedFiles);
+        let missing_first = listing.missing_first(hints, durable, has_peers);
         let Listing { names, bases } = listing;
         for name in &names {
             match parse_name(name) {

@@ -98,6 +98,10 @@ impl<F: Fetchers> Reconciler<F> {
             && image.state().holds_recovery_elections();
         let in_sync = decided.isr.contains(&self.node);
         self.petitions.evidence.assigned((topic.id, index), in_sync, electing);
+        if decided.offline.contains(&self.node) {
+            // A retried failure report can overtake the one that the replica works again.
+            self.petitions.lost((topic.id, index));
+        }
         let leader = decided.leader.filter(|leader| *leader != self.node);
         match leader.and_then(|leader| image.broker(leader)) {
             Some(leader) => {
