@@ -2,6 +2,8 @@
 
 mod check;
 
+pub(super) use check::hold_stopped;
+
 use super::failure::Failure;
 use super::json_record::text_of;
 use super::output::{Format, Output};

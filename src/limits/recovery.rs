@@ -27,3 +27,22 @@ pub(crate) const RISK_REPORTED_MS: i64 = 24 * 60 * 60 * 1_000;
 const _: () = assert!(WAIT_FOR_ALL_MS < WAIT_FOR_SECOND_MS);
 const _: () = assert!(WAIT_FOR_SECOND_MS < WAIT_FOR_STARTING_MS);
 const _: () = assert!(REPEAT_MS < WAIT_FOR_ALL_MS && REPEAT_MS < STARTING_VALID_MS);
+
+/// A forced recovery skips this many leader and partition epochs, which the lost majority may have
+/// issued. It leaves space for 20,000 recoveries.
+pub(crate) const FORCED_EPOCH_GAP: i32 = 100_000;
+
+/// The same for producer ids.
+pub(crate) const FORCED_PRODUCER_ID_GAP: i64 = 1 << 32;
+
+/// The same for Raft indexes, which are the broker epochs.
+pub(crate) const FORCED_INDEX_GAP: u64 = 1 << 24;
+
+/// How long `node recover` waits for another node's response.
+pub(crate) const FORCED_CALL_MS_MAX: u64 = 3_000;
+
+/// Interval at which a node without a controller asks its seeds who they are.
+pub(crate) const DISCOVERY_MS: u64 = 300;
+
+/// Interval at which the controller restores replication factors after a forced recovery.
+pub(crate) const REPLENISH_MS: u64 = 1_000;

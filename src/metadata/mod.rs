@@ -36,6 +36,7 @@ pub use peers::{Answer, NoPeers, Peers, RaftCall};
 pub use publisher::Subscription;
 pub use raft::dump::{describe_entry, describe_file};
 pub(crate) use raft::repair::repair_log;
+pub(crate) use raft::survivor::{Compared, Survivor};
 pub use state::{Command, Delta, Response};
 
 use crate::env::clock::Clock;

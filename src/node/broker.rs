@@ -167,6 +167,9 @@ impl Broker {
                 }
                 Err(error) => last = error.to_string(),
             }
+            if let Some(gone) = self.standing.borrow().gone.clone() {
+                return Err(gone.into());
+            }
             if let Some(refusal) = self.peers.refusal()
                 && begun.elapsed() >= REFUSED_MAX
             {

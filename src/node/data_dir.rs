@@ -11,8 +11,11 @@
 //! DIR/logs/             one directory `topic-partition` each, and Kafka's checkpoint files
 //! DIR/metadata/raft/    Raft log, votes, snapshots
 //! DIR/metadata/state/   applied metadata, which can be rebuilt
+//! DIR/recovered/        the next generation's files, while `node recover` switches to them
+//! DIR/metadata.previous the metadata from before the last `node recover`
 //! ```
 
+pub(super) mod generation;
 pub(super) mod reserve;
 
 use super::Error;
@@ -94,6 +97,7 @@ impl DataDir {
         if has_node && let Err(error) = reserve::release(&*disk, &root, 0) {
             tracing::debug!(%error, "no reserved space was released");
         }
+        generation::finish(&*disk, &root).map_err(unusable)?;
         let (identity, joining) = match config.mode {
             StartMode::Init => (Some(Self::initialise(config, &disk)?), None),
             StartMode::Join => Self::begin_join(config, &disk)?,
@@ -302,18 +306,30 @@ impl DataDir {
 
     /// Where the partitions are.
     pub(super) fn logs_dir(&self) -> PathBuf {
-        self.root.join("logs")
+        logs_dir(&self.root)
     }
 
     /// Where the Raft log is.
     pub(super) fn raft_dir(&self) -> PathBuf {
-        self.root.join(METADATA).join("raft")
+        raft_dir(&self.root)
     }
 
     /// Where the applied metadata is.
     pub(super) fn state_dir(&self) -> PathBuf {
-        self.root.join(METADATA).join("state")
+        state_dir(&self.root)
     }
+}
+
+pub(super) fn logs_dir(root: &Path) -> PathBuf {
+    root.join("logs")
+}
+
+pub(super) fn raft_dir(root: &Path) -> PathBuf {
+    root.join(METADATA).join("raft")
+}
+
+pub(super) fn state_dir(root: &Path) -> PathBuf {
+    root.join(METADATA).join("state")
 }
 
 /// Whether a directory holds a whole node: one that `node init` or `node join` brought to its end.

@@ -14,6 +14,7 @@ mod broker;
 mod cleaner;
 mod counts;
 mod data_dir;
+mod discovery;
 mod error;
 mod evidence;
 mod founding;
@@ -26,6 +27,8 @@ mod metrics;
 mod peers;
 mod petitions;
 mod reconcile;
+pub(crate) mod recover;
+mod replenish;
 mod services;
 #[doc(hidden)]
 pub mod simulated;

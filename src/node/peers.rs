@@ -2,6 +2,7 @@
 //! on them: for people, and to find out that other nodes refuse this one.
 
 use super::broker::Gone;
+use super::discovery;
 use crate::metadata::{Answer, Peers, RaftCall};
 use crate::rpc::{self, Alive, Disconnected, Payload, Pool};
 use crate::types::NodeId;
@@ -25,6 +26,8 @@ struct Trouble {
     text: String,
     /// What that node said, if it refuses this one rather than being out of reach.
     refused: Option<Gone>,
+    /// Set if a later generation of the cluster responded.
+    superseded: Option<Gone>,
 }
 
 impl PoolPeers {
@@ -37,6 +40,12 @@ impl PoolPeers {
     pub(super) fn refusal(&self) -> Option<Gone> {
         let trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
         trouble.values().find_map(|one| one.refused.clone())
+    }
+
+    /// Why this node must stop, if the cluster was recovered without it.
+    pub(super) fn superseded(&self) -> Option<Gone> {
+        let trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
+        trouble.values().find_map(|one| one.superseded.clone())
     }
 
     /// Which nodes were tried in vain, and why it failed, for people.
@@ -69,7 +78,13 @@ impl PoolPeers {
                         rpc::Error::Refused { .. } => Some(Gone::for_now(text.clone())),
                         _ => None,
                     };
-                    trouble.insert(node, Trouble { text, refused });
+                    let superseded = match error {
+                        rpc::Error::OtherCluster { address, theirs, ours } => {
+                            discovery::superseded(address, *theirs, *ours)
+                        }
+                        _ => None,
+                    };
+                    trouble.insert(node, Trouble { text, refused, superseded });
                 }
             }
             result

@@ -17,11 +17,13 @@ pub(super) struct RaftService {
 }
 
 impl RaftHandler for RaftService {
-    async fn append_entries(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+    async fn append_entries(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.metadata.heard_from(&caller);
         self.metadata.serve_raft(RaftCall::Append(request)).await
     }
 
-    async fn vote(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+    async fn vote(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.metadata.heard_from(&caller);
         self.metadata.serve_raft(RaftCall::Vote(request)).await
     }
 

@@ -15,7 +15,7 @@ use super::peers::PoolPeers;
 use super::petitions::{self, Petitions};
 use super::reconcile::{Reconciler, removal};
 use super::services::{ControlService, RaftService, ReplicaService};
-use super::{Error, kafka_listener, version};
+use super::{Error, discovery, kafka_listener, replenish, version};
 use crate::config::{HostPort, NodeConfig, StartMode};
 use crate::coordinator::{self, Coordinators};
 use crate::env::clock::{Clock, SystemClock};
@@ -347,7 +347,13 @@ impl Startup {
         let server = rpc::Server::new(membership.pool.clone(), handlers)
             .bulk_on(self.data.handle().clone())
             .within_descriptors(Shares::current().rpc);
-        vec![spawn::spawn("rpc port", server.serve(listener, stop.clone()))]
+        let (broker, seeds) = (Arc::clone(&membership.broker), self.config.seeds.clone());
+        let replenishing = replenish::run(broker.node_id(), metadata.clone(), stop.clone());
+        vec![
+            spawn::spawn("rpc port", server.serve(listener, stop.clone())),
+            spawn::spawn("discovery", discovery::run(broker, seeds, stop.clone())),
+            spawn::spawn("replenish", replenishing),
+        ]
     }
 
     /// Makes this start of the node known to the cluster, as the node that the directory says.

@@ -8,6 +8,7 @@
 //! Must never: do I/O, read a clock, or import any other module of this crate.
 
 mod epochs;
+mod generation;
 pub(crate) mod health;
 mod ids;
 pub mod invariant;

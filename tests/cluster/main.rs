@@ -8,6 +8,7 @@ mod common;
 mod examples;
 #[path = "../upgrade/fixture.rs"]
 mod fixture;
+mod forced_recovery;
 mod harness;
 mod health;
 mod lifecycle;

@@ -114,7 +114,7 @@ impl Cluster {
 
     /// Three nodes outlive the loss of one as soon as three of them vote, which is a little after
     /// they are ready; until then the metadata hang on the first node alone.
-    fn wait_for_voters(&self) {
+    pub fn wait_for_voters(&self) {
         let voters = |node: &Node| metric(&node.ready().admin, "purlin_metadata_voters");
         let started = Instant::now();
         while self.nodes.len() >= 3 && !self.nodes.iter().all(|node| voters(node) >= Some(3)) {

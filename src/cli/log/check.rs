@@ -110,7 +110,7 @@ pub(super) fn repair(args: &RepairArgs) -> Result<(), Failure> {
 }
 
 fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
-    let _lock = hold(&args.data_dir)?;
+    let _lock = hold_stopped(&args.data_dir)?;
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let logs = OfflineLogs::new(Arc::clone(&disk), &args.data_dir);
     let logs = logs.map_err(|error| Failure::new(error.to_string(), "check the disk"))?;
@@ -140,7 +140,7 @@ fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
 }
 
 /// Keeps a node from starting on the directory.
-fn hold(dir: &Path) -> Result<FileLock, Failure> {
+pub(in crate::cli) fn hold_stopped(dir: &Path) -> Result<FileLock, Failure> {
     let shown = dir.display();
     if !dir.join(META_PROPERTIES).exists() {
         return Err(Failure::new(

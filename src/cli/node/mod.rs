@@ -2,6 +2,7 @@
 
 mod drain;
 mod list;
+mod recover;
 mod remove;
 
 pub(super) use drain::name_some;
@@ -27,6 +28,8 @@ pub(super) enum NodeCommand {
     Drain(drain::DrainArgs),
     /// Take a node out of the cluster for good, its replicas moved away first
     Remove(remove::RemoveArgs),
+    /// Rebuild a writable cluster from survivors after the majority is lost for good
+    Recover(recover::RecoverArgs),
 }
 
 /// What `node init` and `node join` have in common.
@@ -53,7 +56,8 @@ pub(super) struct InitFlags {
 /// Flags of `node join`.
 #[derive(Debug, clap::Args)]
 pub(super) struct JoinFlags {
-    /// Nodes of the cluster, by their rpc addresses, tried in turn [env: PURLIN_SEED]
+    /// Nodes of the cluster, by their rpc addresses, tried in turn; with --or-start they also
+    /// find members at new addresses [env: PURLIN_SEED]
     #[arg(long, value_name = "RPC_ADDR,…")]
     seed: Vec<String>,
     #[command(flatten)]
@@ -75,6 +79,7 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
         NodeCommand::List(args) => block_on(list::run(args)),
         NodeCommand::Drain(args) => block_on(drain::run(args)),
         NodeCommand::Remove(args) => block_on(remove::run(args)),
+        NodeCommand::Recover(args) => block_on(recover::run(args)),
     }
 }
 

@@ -5,7 +5,7 @@
 use super::super::Error;
 use super::super::peers::Peers;
 use super::super::proposer::Proposer;
-use super::super::raft::{node_id, raft_id};
+use super::super::raft::{Contacts, node_id, raft_id};
 use super::super::wire;
 use super::messages::{ControlAnswer, ControlCall, Failure};
 use super::service::Service;
@@ -22,6 +22,7 @@ pub(in crate::metadata) struct Asker {
     pub(in crate::metadata) proposer: Arc<Proposer>,
     pub(in crate::metadata) service: Arc<Service>,
     pub(in crate::metadata) peers: Arc<dyn Peers>,
+    pub(in crate::metadata) contacts: Arc<Contacts>,
 }
 
 /// A node to ask, and where: nothing for where this node knows it to be.
@@ -142,7 +143,7 @@ impl Asker {
         let unreached = || Miss::Unreached(self.proposer.not_controller());
         let node = target.node;
         let address = target.address.clone().or_else(|| self.proposer.address(node));
-        let address = address.ok_or_else(unreached)?;
+        let address = self.contacts.address(raft_id(node), &address.ok_or_else(unreached)?);
         // While nothing was sent, another controller may still be asked instead.
         let connecting = self.peers.connect(node, &address, patience);
         let connected = tokio::select! {
@@ -152,6 +153,7 @@ impl Asker {
             }
         };
         if let Err(error) = connected {
+            self.contacts.failed(raft_id(node), &address, &error);
             tracing::debug!(%node, %error, "the controller can't be reached");
             return Err(unreached());
         }

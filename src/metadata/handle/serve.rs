@@ -8,9 +8,16 @@ use crate::types::NodeId;
 
 impl Handle {
     /// A node called; its handshake said who it is and where it is reached.
-    pub(in crate::metadata) fn heard_from(&self, caller: &Caller) {
-        if let Some(node) = caller.node.filter(|node| node.0 >= 0) {
-            self.0.contacts.heard_from(raft::raft_id(node), &caller.rpc);
+    pub(crate) fn heard_from(&self, caller: &Caller) {
+        if let Some(node) = caller.node {
+            self.found_at(node, &caller.rpc);
+        }
+    }
+
+    /// Notes an address to try for a node that is not where the metadata says.
+    pub(crate) fn found_at(&self, node: NodeId, address: &str) {
+        if node.0 >= 0 {
+            self.0.contacts.heard_from(raft::raft_id(node), address);
         }
     }
 

@@ -67,6 +67,7 @@ impl Handle {
             proposer: Arc::clone(&proposer),
             service: Arc::clone(&control_service),
             peers: Arc::clone(&options.peers),
+            contacts: Arc::clone(&running.contacts),
         };
         Self(Arc::new(Inner {
             proposer,

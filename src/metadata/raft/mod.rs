@@ -35,6 +35,7 @@ mod serve;
 mod snapshots;
 mod store;
 mod survey;
+pub(super) mod survivor;
 mod types;
 mod upkeep;
 mod vote;

@@ -115,17 +115,22 @@ impl Contacts {
     }
 
     /// Where to try to reach a member that the membership has at `known`.
-    fn address(&self, member: u64, known: &str) -> String {
+    pub(in crate::metadata) fn address(&self, member: u64, known: &str) -> String {
         let ways = self.ways.lock().unwrap_or_else(PoisonError::into_inner);
         let way = ways.get(&member).filter(|way| way.preferred);
         way.map_or_else(|| known.to_owned(), |way| way.address.clone())
     }
 
-    /// The member was not reached where it was tried: the other way is next.
-    fn missed(&self, member: u64) {
+    /// Notes a failed call to `tried`. If the member was not there, the other address is next.
+    pub(in crate::metadata) fn failed(&self, member: u64, tried: &str, error: &rpc::Error) {
+        use rpc::Error::{NotANode, OtherCluster, OtherNode, Unreachable};
+        let absent = matches!(
+            error,
+            Unreachable { .. } | OtherNode { .. } | OtherCluster { .. } | NotANode { .. }
+        );
         let mut ways = self.ways.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(way) = ways.get_mut(&member) {
-            way.preferred = !way.preferred;
+        if let Some(way) = ways.get_mut(&member).filter(|_| absent) {
+            way.preferred = way.address != tried;
         }
     }
 }
@@ -188,11 +193,11 @@ impl Network {
         let response = tokio::select! {
             response = self.peers.raft(node_id(target), &address, call, within) => response,
             () = self.room.stopped() => {
-                Err(rpc::Error::Unknown { address, reason: "this node is stopping".to_owned() })
+                Err(rpc::Error::Unknown { address: address.clone(), reason: "this node is stopping".to_owned() })
             }
         };
-        if matches!(response, Err(rpc::Error::Unreachable { .. })) {
-            self.contacts.missed(target);
+        if let Err(error) = &response {
+            self.contacts.failed(target, &address, error);
         }
         response
     }

@@ -21,7 +21,7 @@ pub(super) fn request() -> VoteRequest<u64> {
 }
 
 /// No real vote of term 0 is committed.
-fn abstention() -> Vote {
+pub(super) fn abstention() -> Vote {
     Vote::new_committed(0, 0)
 }
 

@@ -19,6 +19,7 @@ mod delta;
 mod election;
 mod elections;
 pub(crate) mod features;
+pub(crate) mod forced;
 mod isr;
 mod model;
 mod nodes;

@@ -110,6 +110,8 @@ pub struct Topic {
     pub created_at: TimestampMs,
     pub(super) partitions: VectorSync<Arc<Partition>>,
     pub(super) risky_elections: RedBlackTreeMapSync<PartitionIndex, RiskyElection>,
+    /// Only from `Feature::ForcedRecovery` on.
+    pub(super) replenish_to: Option<i16>,
 }
 
 impl Topic {

@@ -11,6 +11,7 @@
 //! 'r' topic id 16, partition u32     latest election that may have lost records
 //! 's' node id u32                    latest broker epoch that was unfenced
 //! 't' topic id 16                    name, creation time, number of partitions
+//! 'w' topic id 16                    replication factor to restore after a forced recovery
 //! ```
 //!
 //! Numbers in keys are big-endian, so that keys sort as numbers do. Values are in the form of
@@ -110,6 +111,10 @@ fn topic_key(topic: TopicId) -> Vec<u8> {
     [&b"t"[..], &topic.0].concat()
 }
 
+fn replenish_key(topic: TopicId) -> Vec<u8> {
+    [&b"w"[..], &topic.0].concat()
+}
+
 /// Shows every record of a state, always in the same order.
 pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
     for broker in state.brokers() {
@@ -132,6 +137,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
         each(topic_key(topic.id), codec::encode(VERSION, &TopicRecord::of(topic)));
         for (index, partition) in topic.partitions() {
             each(partition_key(topic.id, index), codec::encode(VERSION, partition));
+        }
+        if let Some(factor) = &topic.replenish_to {
+            each(replenish_key(topic.id), codec::encode(VERSION, factor));
         }
         for (index, election) in &topic.risky_elections {
             each(risky_election_key(topic.id, *index), codec::encode(VERSION, election));
@@ -192,6 +200,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         let (old, new) = (before.topic_by_id(*id), after.topic_by_id(*id));
         let of = |topic: Option<&Topic>| value(topic.map(TopicRecord::of).as_ref());
         push(topic_key(*id), of(old), of(new));
+        let of = |topic: Option<&Topic>| value(topic?.replenish_to.as_ref());
+        push(replenish_key(*id), of(old), of(new));
         let mut push_partition = |index: PartitionIndex| {
             let of = |topic: Option<&Topic>| value(topic.and_then(|topic| topic.partition(index)));
             push(partition_key(*id, index), of(old), of(new));
@@ -238,6 +248,7 @@ pub struct Loader {
     topics: BTreeMap<TopicId, TopicRecord>,
     partitions: BTreeMap<TopicId, BTreeMap<PartitionIndex, Partition>>,
     risky_elections: BTreeMap<TopicId, RedBlackTreeMapSync<PartitionIndex, RiskyElection>>,
+    replenish_to: BTreeMap<TopicId, i16>,
 }
 
 impl Loader {
@@ -311,6 +322,10 @@ impl Loader {
                 let topic: TopicRecord = codec::decode(VERSION, value).map_err(wrong)?;
                 self.topics.insert(id, topic);
             }
+            b'w' => {
+                let id = TopicId(rest.try_into().map_err(|_| unknown())?);
+                self.replenish_to.insert(id, codec::decode(VERSION, value).map_err(wrong)?);
+            }
             _ => return Err(unknown()),
         }
         Ok(())
@@ -337,6 +352,7 @@ impl Loader {
                 created_at: record.created_at,
                 partitions: partitions.into_values().map(Arc::new).collect::<VectorSync<_>>(),
                 risky_elections: self.risky_elections.remove(&id).unwrap_or_default(),
+                replenish_to: self.replenish_to.remove(&id),
             };
             if self.state.topic_by_name(topic.name.as_str()).is_some() {
                 return Err(RecordError::Mismatch(format!("topic {} is there twice", topic.name)));

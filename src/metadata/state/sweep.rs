@@ -80,6 +80,7 @@ pub(super) fn put(
             let at = usize::try_from(index.0).unwrap_or(usize::MAX);
             topic.partitions.set_mut(at, Arc::new(partition));
         }
+        topic.note_replenished();
     }
 }
 

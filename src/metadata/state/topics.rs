@@ -104,6 +104,7 @@ fn create_one(
         created_at: defaults.now,
         partitions: partitions.into_iter().map(Arc::new).collect::<VectorSync<_>>(),
         risky_elections: Default::default(),
+        replenish_to: None,
     };
     insert(state, topic.clone());
     if !configs.is_empty() {

@@ -129,7 +129,10 @@ pub(super) fn add_topics(
         let partitions = partitions.into_iter().map(Arc::new).collect();
         let resource = ConfigResource::Topic(name.clone());
         let risky_elections = Default::default();
-        topics::insert(state, Topic { name, id, created_at, partitions, risky_elections });
+        topics::insert(
+            state,
+            Topic { name, id, created_at, partitions, risky_elections, replenish_to: None },
+        );
         delta.create_topic(id);
         if !Planted::TopicConfigsDropped.is_active() {
             super::configs::store(state, &resource, configs, delta);

@@ -4,6 +4,7 @@ mod brokers;
 mod config_changes;
 mod elections;
 mod encoding;
+mod forced;
 mod invariants;
 mod isr;
 mod nodes;

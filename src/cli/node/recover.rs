@@ -1,0 +1,150 @@
+//! `purlin node recover`.
+
+use super::super::failure::Failure;
+use super::super::log::hold_stopped;
+use super::super::output::{Output, printable, table};
+use crate::config::HostPort;
+use crate::node::recover::{Plan, Refused, Stopped, TopicPlan, list};
+use crate::types::NodeId;
+use serde::Serialize;
+use serde_json::json;
+use std::path::PathBuf;
+
+/// Flags of `node recover`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct RecoverArgs {
+    /// Data directory of a stopped survivor
+    #[arg(long, value_name = "DIR", env = "PURLIN_DATA_DIR")]
+    data_dir: PathBuf,
+    /// Other survivors that are stopped; running ones are found and kept
+    #[arg(long, value_name = "ID,…", value_delimiter = ',')]
+    keep: Vec<i32>,
+    /// Rejoin the cluster that was recovered on the node with this rpc address
+    #[arg(long, value_name = "RPC_ADDR", value_parser = address, conflicts_with = "keep")]
+    seed: Option<HostPort>,
+    /// Make the changes; without it, only show them
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    output: Output,
+}
+
+fn address(text: &str) -> Result<HostPort, &'static str> {
+    HostPort::parse(text.trim()).ok_or("expected HOST:PORT, such as 10.0.0.3:9192")
+}
+
+impl From<Refused> for Failure {
+    fn from(Refused(cause, next): Refused) -> Self {
+        Self::new(printable(&cause), next)
+    }
+}
+
+#[derive(Serialize)]
+struct Outcome {
+    #[serde(flatten)]
+    plan: Plan,
+    applied: bool,
+    new_cluster: Option<String>,
+}
+
+pub(super) async fn run(args: RecoverArgs) -> Result<(), Failure> {
+    let _lock = hold_stopped(&args.data_dir)?;
+    let node = Stopped::open(&args.data_dir)?;
+    if let Some(seed) = &args.seed {
+        return rejoin(&args, &node, seed).await;
+    }
+    let found = node.metadata()?;
+    let keep: Vec<NodeId> = args.keep.iter().copied().map(NodeId).collect();
+    let plan = node.plan(&found, &keep).await?;
+    let new_cluster = args.yes.then(|| node.recover(&found, &plan)).transpose()?;
+    let new_cluster = new_cluster.map(|id| id.to_string());
+    let outcome = Outcome { plan, applied: args.yes, new_cluster };
+    args.output.one(&outcome, |it| Ok(describe(&it.plan)? + "\n" + &next_steps(&args, it)))
+}
+
+async fn rejoin(args: &RecoverArgs, node: &Stopped, seed: &HostPort) -> Result<(), Failure> {
+    let recovered = node.find_recovered(seed).await?;
+    if args.yes {
+        node.rejoin(seed, recovered).await?;
+    }
+    let (id, old) = (node.identity().node_id, node.identity().cluster_id.to_string());
+    let text = format!(
+        "Node {id} moves from cluster {old} to the recovered cluster {recovered}.\n\
+         It keeps its records, and takes the metadata from there.\n\n{}\n",
+        if args.yes { start_command(args) } else { DRY_RUN.to_owned() }
+    );
+    let outcome = json!({
+        "node": id, "cluster": old, "new_cluster": recovered.to_string(), "applied": args.yes,
+    });
+    args.output.one(&outcome, |_| Ok(text))
+}
+
+const DRY_RUN: &str = "Nothing was changed. Add --yes to proceed; it cannot be undone.";
+
+fn start_command(args: &RecoverArgs) -> String {
+    format!("Start the node: purlin node start --data-dir {}", args.data_dir.display())
+}
+
+fn describe(plan: &Plan) -> Result<String, Failure> {
+    let or_none = |ids: &[NodeId]| if ids.is_empty() { "none".to_owned() } else { list(ids) };
+    let mut text = format!(
+        "Recovery of cluster {} from node {} (metadata term {}, index {})\n\
+         other survivors:  {}\n\
+         removed for good: {}\n\n",
+        plan.cluster,
+        plan.node,
+        plan.metadata_term,
+        plan.metadata_index,
+        or_none(&plan.survivors),
+        or_none(&plan.removed),
+    );
+    let row = |topic: &TopicPlan| {
+        let [kept, stale, lost] = [&topic.kept, &topic.stale, &topic.lost].map(|it| ranges(it));
+        json!({ "topic": topic.topic, "kept": kept, "stale": stale, "lost": lost })
+    };
+    let rows: Vec<_> = plan.topics.iter().map(row).collect();
+    text += &table(&["topic", "kept", "stale", "lost"], &rows)?;
+    text += "\nkept:  partitions with a surviving in-sync replica\n\
+             stale: only a lagging replica survives, so the newest records may be lost\n\
+             lost:  no replica survives, so the partition starts again empty\n\
+             All topics and configs remain. Group offsets share the fate of __consumer_offsets.\n\
+             Anything written or changed after this node last heard from the majority may be lost.\n";
+    for fault in &plan.metadata_faults {
+        text += &format!("Metadata changes may be missing: {fault}\n");
+    }
+    Ok(text)
+}
+
+fn next_steps(args: &RecoverArgs, outcome: &Outcome) -> String {
+    let plan = &outcome.plan;
+    let Some(cluster) = &outcome.new_cluster else {
+        let keep = "If a removed node still has its data, name it with --keep ID.\n";
+        return format!("{}{DRY_RUN}\n", if plan.removed.is_empty() { "" } else { keep });
+    };
+    let mut text = format!("Recovered as cluster {cluster}.\n{}\n", start_command(args));
+    if !plan.survivors.is_empty() {
+        text += &format!(
+            "Then stop each other survivor ({}), run this on it, and start it:\n  \
+             purlin node recover --data-dir DIR --seed RPC_ADDR_OF_NODE_{} --yes\n",
+            list(&plan.survivors),
+            plan.node
+        );
+    }
+    text += "Replace lost nodes with `purlin node join` on empty directories.\n";
+    text += match plan.restores_replication {
+        true => "Topics regain their replication factors as nodes join.\n",
+        false => {
+            "Then restore each topic with `purlin topic alter TOPIC --replication-factor N`.\n"
+        }
+    };
+    text
+}
+
+/// Ascending numbers as `0-2,5`.
+fn ranges(numbers: &[i32]) -> Vec<String> {
+    let range = |run: &[i32]| match run {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => run[0].to_string(),
+    };
+    numbers.chunk_by(|a, b| a + 1 == *b).map(range).collect()
+}

@@ -1,0 +1,127 @@
+//! The metadata of a stopped node as the source of a forced recovery.
+
+use super::super::peers::{Peers, RaftCall};
+use super::super::state::{Delta, State};
+use super::super::wire;
+use super::inspect::Inspection;
+use super::salvage::Salvage;
+use super::store::{self, Applied, Owner};
+use super::types::{LogId, Membership, Peer, Vote, node_id, raft_id};
+use super::{Error, machine, rules, survey};
+use crate::env::disk::Disk;
+use crate::limits::recovery::{FORCED_CALL_MS_MAX, FORCED_INDEX_GAP};
+use crate::log::checkpoint::MetaProperties;
+use crate::rpc;
+use crate::types::{ClusterId, NodeId};
+use openraft::LogIdOptionExt as _;
+use openraft::raft::VoteResponse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Everything that a node's metadata files hold.
+#[derive(Debug)]
+pub(crate) struct Survivor {
+    node: NodeId,
+    applied: Applied,
+    term: u64,
+    /// Evidence that some of its metadata is corrupt or missing.
+    pub(crate) faults: Vec<String>,
+}
+
+/// What a running node says of its own metadata.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Compared {
+    Newer,
+    NotNewer,
+    /// It has a storage fault, and does not vote.
+    Abstains,
+}
+
+impl Survivor {
+    /// Reads the files and changes none. Entries that are not known to be committed count too: the
+    /// lost majority may have committed them.
+    pub(crate) fn read(
+        disk: &dyn Disk,
+        raft_dir: &Path,
+        state_dir: &Path,
+        identity: &MetaProperties,
+    ) -> Result<Self, String> {
+        let owner = Owner { cluster_id: identity.cluster_id, node_id: identity.node_id };
+        Self::collect(disk, raft_dir, state_dir, owner).map_err(|error| error.to_string())
+    }
+
+    fn collect(disk: &dyn Disk, dir: &Path, state_dir: &Path, owner: Owner) -> Result<Self, Error> {
+        let mut found = Inspection::of(disk, dir, owner)?;
+        let stored = store::peek(state_dir, owner).map_err(Error::io(state_dir))?;
+        let stored = stored.map_err(Error::foreign(state_dir, owner))?;
+        found.compare(stored.as_ref(), raft_id(owner.node_id));
+        let Salvage { base: mut applied, entries, vote } =
+            Salvage::collect(disk, dir, &found, stored.as_ref()).map_err(Error::io(dir))?;
+        for entry in entries.into_values() {
+            machine::apply_entry(&mut applied, entry, &mut Delta::default());
+        }
+        Ok(Self { node: owner.node_id, applied, term: vote.leader_id.term, faults: found.faults })
+    }
+
+    pub(crate) fn state(&self) -> &State {
+        &self.applied.state
+    }
+
+    /// The term and index of the last entry. The greater pair is the newer metadata.
+    pub(crate) fn position(&self) -> (u64, u64) {
+        self.applied.last.map_or((0, 0), |last| (last.leader_id.term, last.index))
+    }
+
+    pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
+        self.applied.membership.voter_ids().map(node_id).collect()
+    }
+
+    pub(crate) fn is_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+        let voters = self.applied.membership.membership().get_joint_config();
+        rules::is_quorum(voters, |id| counts(node_id(id)))
+    }
+
+    /// Compares a running node's log with this one. Changes nothing there.
+    pub(crate) async fn compare(
+        &self,
+        peers: &dyn Peers,
+        node: NodeId,
+        address: &str,
+    ) -> Result<Compared, rpc::Error> {
+        let call = RaftCall::Vote(wire::pack(&survey::request()));
+        let within = Duration::from_millis(FORCED_CALL_MS_MAX);
+        let response: VoteResponse<u64> =
+            wire::unpack(&peers.raft(node, address, call, within).await?)?;
+        Ok(if response.vote == survey::abstention() {
+            Compared::Abstains
+        } else if response.last_log_id > self.applied.last {
+            Compared::Newer
+        } else {
+            Compared::NotNewer
+        })
+    }
+
+    /// Writes a new Raft directory in which this node is the only voter of `cluster_id`.
+    pub(crate) fn write_generation(
+        &self,
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        cluster_id: ClusterId,
+        state: State,
+    ) -> io::Result<()> {
+        let own = raft_id(self.node);
+        let vote = Vote::new(self.term + 1, own);
+        let last =
+            Some(LogId::new(vote.leader_id, self.applied.last.next_index() + FORCED_INDEX_GAP));
+        let rpc = state.node(self.node).map(|node| node.rpc.clone()).unwrap_or_default();
+        let members = BTreeMap::from([(own, Peer { rpc })]);
+        let membership =
+            Membership::new(last, openraft::Membership::new(vec![[own].into()], members));
+        let base = Applied { last, membership, state };
+        let owner = Owner { cluster_id, node_id: self.node };
+        Salvage { base, entries: BTreeMap::new(), vote }.install(disk, dir, owner)
+    }
+}

@@ -1,0 +1,151 @@
+//! Forced recovery: the state that a new cluster generation starts with.
+
+use super::command::Reassignment;
+use super::configs::ConfigResource;
+use super::election::in_order_of;
+use super::model::{Broker, Node, Partition, State, Topic};
+use super::plan::{Layout, plan_replication_factor};
+use crate::limits::recovery::{FORCED_EPOCH_GAP, FORCED_PRODUCER_ID_GAP};
+use crate::types::version::Feature;
+use crate::types::{LeaderEpoch, NodeId, PartitionEpoch};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// What remains of a partition's records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fate {
+    /// A replica survives that was in sync, or eligible to lead.
+    Kept,
+    /// Only replicas survive that had fallen behind.
+    Stale,
+    /// No replica survives.
+    Lost,
+}
+
+/// The fate of a partition of which only the replicas on `holders` remain.
+pub(crate) fn fate(partition: &Partition, holders: impl Fn(NodeId) -> bool) -> Fate {
+    let any = |ids: &[NodeId]| ids.iter().copied().any(&holders);
+    if any(&partition.isr) || any(&partition.elr) {
+        Fate::Kept
+    } else if any(&partition.replicas) {
+        Fate::Stale
+    } else {
+        Fate::Lost
+    }
+}
+
+/// Removes every node but the `survivors`, which include `own`, and fences those. Every partition
+/// is left leaderless, so that ordinary elections choose among the surviving logs.
+pub(crate) fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> State {
+    let mut state = before.clone();
+    for node in before.nodes().filter(|node| !survivors.contains(&node.id)) {
+        state.nodes.insert_mut(node.id, Arc::new(Node { removed: true, ..Node::clone(node) }));
+        state.brokers.remove_mut(&node.id);
+        state.served.remove_mut(&node.id);
+        state.configs.remove_mut(&ConfigResource::Broker(node.id));
+    }
+    for broker in before.brokers().filter(|broker| survivors.contains(&broker.id)) {
+        let fenced =
+            Broker { fenced: true, in_controlled_shutdown: false, ..Broker::clone(broker) };
+        state.brokers.insert_mut(broker.id, Arc::new(fenced));
+    }
+    let compares_logs = before.holds_recovery_elections();
+    let replenishes = before.metadata_version().supports(Feature::ForcedRecovery);
+    for topic in before.topics() {
+        let shrunk = |(_, partition)| Arc::new(shrink(partition, own, survivors, compares_logs));
+        let mut next = Topic {
+            partitions: topic.partitions().map(shrunk).collect(),
+            // An earlier recovery may not have been made up for yet.
+            replenish_to: topic.replenish_to.or(replenishes.then(|| topic.replication_factor())),
+            ..topic.clone()
+        };
+        next.note_replenished();
+        state.topics.insert_mut(topic.name.clone(), next);
+    }
+    state.producer_id_next.0 = state.producer_id_next.0.saturating_add(FORCED_PRODUCER_ID_GAP);
+    state
+}
+
+fn shrink(
+    before: &Partition,
+    own: NodeId,
+    survivors: &BTreeSet<NodeId>,
+    compares_logs: bool,
+) -> Partition {
+    let surviving = |ids: &[NodeId]| -> Vec<NodeId> {
+        ids.iter().copied().filter(|id| survivors.contains(id)).collect()
+    };
+    let mut replicas = surviving(&before.replicas);
+    if replicas.is_empty() {
+        replicas.push(own);
+    }
+    let elr = match replicas.len() {
+        1 => replicas.clone(),
+        _ => in_order_of(&replicas, &[&before.isr[..], &before.elr].concat()),
+    };
+    let (mut adding, mut removing) = (surviving(&before.adding), surviving(&before.removing));
+    // A reassignment needs both a source and a target.
+    if adding.len() == replicas.len() || removing.len() == replicas.len() {
+        (adding, removing) = (Vec::new(), Vec::new());
+    }
+    // Without a comparison of logs, and without an ELR, only the last leader can be elected.
+    let last = before.leader_last_known.filter(|id| replicas.contains(id));
+    let fallback = replicas.first().copied().filter(|_| !compares_logs);
+    Partition {
+        isr: Vec::new(),
+        elr,
+        leader: None,
+        leader_epoch: LeaderEpoch(before.leader_epoch.0.saturating_add(FORCED_EPOCH_GAP)),
+        partition_epoch: PartitionEpoch(before.partition_epoch.0.saturating_add(FORCED_EPOCH_GAP)),
+        adding,
+        removing,
+        offline: Vec::new(),
+        leader_last_known: last.or(fallback),
+        recovery: before.recovery,
+        replicas,
+    }
+}
+
+impl Topic {
+    /// The replication factor that a forced recovery reduced, until it is restored.
+    pub(crate) fn replenish_to(&self) -> Option<i16> {
+        self.replenish_to
+    }
+
+    /// Forgets the former replication factor once every partition has reached it.
+    pub(super) fn note_replenished(&mut self) {
+        let Some(factor) = self.replenish_to.and_then(|it| usize::try_from(it).ok()) else {
+            return;
+        };
+        let whole = |one: &Partition| !one.is_reassigning() && one.replicas.len() >= factor;
+        if self.partitions().all(|(_, partition)| whole(partition)) {
+            self.replenish_to = None;
+        }
+    }
+}
+
+/// Reassignments that restore reduced replication factors, as far as the active brokers allow.
+/// At most `count_max` are returned.
+pub(crate) fn replenish(state: &State, count_max: usize) -> Vec<Reassignment> {
+    let usable = |broker: &&Arc<Broker>| broker.is_active() && !state.is_draining(broker.id);
+    let brokers = state.brokers().filter(usable).count();
+    let due = |topic: &Topic| {
+        let factor = usize::try_from(topic.replenish_to?).ok()?.min(brokers);
+        let partitions = || topic.partitions().map(|(_, partition)| partition);
+        let short = partitions().any(|one| one.leader.is_some() && one.replicas.len() < factor);
+        (short && !partitions().any(Partition::is_reassigning)).then_some(factor)
+    };
+    let Some(factor) = state.topics().find_map(due) else { return Vec::new() };
+    let topics = state.topics().filter(|topic| due(topic) == Some(factor));
+    let names: Vec<String> = topics.map(|topic| topic.name.to_string()).collect();
+    let wanted = i16::try_from(factor).unwrap_or(i16::MAX);
+    let mut plan =
+        plan_replication_factor(&Layout::of(state), Some(&names), wanted).unwrap_or_default();
+    // A partition whose other survivors are down has more replicas than there are active brokers.
+    plan.retain(|step| {
+        let now = state.topic_by_name(&step.topic).and_then(|it| it.partition(step.partition));
+        now.is_some_and(|now| now.leader.is_some() && now.replicas.len() < factor)
+    });
+    plan.truncate(count_max);
+    plan
+}

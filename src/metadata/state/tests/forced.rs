@@ -1,0 +1,84 @@
+//! Forced recovery of the state.
+
+use super::super::forced::{Fate, fate, recover, replenish};
+use super::super::record::{Loader, visit};
+use super::*;
+use crate::types::version::MetadataVersion;
+use std::collections::BTreeSet;
+
+fn ids(ids: &[i32]) -> Vec<NodeId> {
+    ids.iter().copied().map(NodeId).collect()
+}
+
+fn force(script: &mut Script, survivors: &[i32]) {
+    let set: BTreeSet<NodeId> = ids(survivors).into_iter().collect();
+    script.state = recover(&script.state, NodeId(survivors[0]), &set);
+    invariants::check(&script.state);
+    let mut loader = Loader::default();
+    visit(&script.state, |key, value| loader.add(&key, &value).unwrap());
+    assert_eq!(loader.finish().unwrap(), script.state);
+}
+
+#[test]
+fn the_survivor_leads_everything_in_epochs_that_the_majority_never_reached() {
+    let mut script = Script::with_brokers(3);
+    script.by_hand("t", &[&[1, 3], &[1, 2], &[2, 3]], &[("retention.ms", "5")]);
+    script.isr("t", 2, &[2]);
+    let fates = [0, 1, 2].map(|index| fate(&script.partition("t", index), |id| id == NodeId(3)));
+    assert_eq!(fates, [Fate::Kept, Fate::Lost, Fate::Stale]);
+    let before = script.state.clone();
+    force(&mut script, &[3]);
+    script.start_broker(3, 2, false);
+    for index in 0..3 {
+        let partition = script.partition("t", index);
+        assert_eq!((partition.leader, partition.replicas), (Some(NodeId(3)), ids(&[3])));
+        assert!(partition.leader_epoch.0 > 100_000);
+    }
+    assert!(script.state.producer_id_next().0 > before.producer_id_next().0 + 1_000_000_000);
+    assert!(script.state.all_configs().eq(before.all_configs()));
+    assert!(script.register(1, 2, true).is_err(), "a former member is refused");
+}
+
+#[test]
+fn an_in_sync_survivor_is_awaited_and_a_stale_one_leads_only_without_any() {
+    let mut script = Script::with_brokers(5);
+    script.by_hand("t", &[&[1, 4, 5], &[1, 4, 5], &[1, 2, 3]], &[("min.insync.replicas", "1")]);
+    script.isr("t", 0, &[1, 5]);
+    script.isr("t", 1, &[1]);
+    script.reassign("t", 2, Some(&[1, 4, 5])).unwrap();
+    force(&mut script, &[4, 5]);
+    script.start_broker(4, 2, true);
+    let leaders = |script: &Script| [0, 1, 2].map(|i| script.partition("t", i).leader.map(|l| l.0));
+    assert_eq!(leaders(&script), [None, Some(4), Some(4)]);
+    script.start_broker(5, 2, true);
+    assert_eq!(leaders(&script), [Some(5), Some(4), Some(4)]);
+}
+
+#[test]
+fn the_replication_factor_returns_as_nodes_join_and_is_then_the_operators_again() {
+    let mut script = Script::with_brokers(3);
+    script.by_hand("t", &[&[1, 2, 3]], &[]);
+    let latest = MetadataVersion::LATEST.level();
+    let old = script.state.clone();
+    force(&mut script, &[3]);
+    assert_eq!(script.state.topics().next().unwrap().replenish_to(), None, "a newer format");
+    script.state = old;
+    script.state.features.insert_mut(crate::types::version::FEATURE_NAME.to_owned(), latest);
+    force(&mut script, &[3]);
+    force(&mut script, &[3]);
+    script.state.features.remove_mut(crate::types::version::FEATURE_NAME);
+    script.start_broker(3, 2, true);
+    assert_eq!(replenish(&script.state, 10), []);
+    for (joiner, isr) in [(4, &[3, 4][..]), (5, &[3, 4, 5])] {
+        script.start_broker(joiner, 1, true);
+        let partitions = replenish(&script.state, 10);
+        assert_eq!(partitions.len(), 1);
+        let command = AlterReassignments { partitions, allow_replication_factor_change: true };
+        script.apply(Command::AlterReassignments(command));
+        assert_eq!(replenish(&script.state, 10), []);
+        script.isr("t", 0, isr);
+    }
+    assert_eq!(script.partition("t", 0).replicas.len(), 3);
+    script.reassign("t", 0, Some(&[3])).unwrap();
+    assert_eq!(replenish(&script.state, 10), []);
+}

@@ -1,0 +1,54 @@
+//! Finds members that returned at new addresses, and notices a cluster that was recovered without
+//! this node.
+
+use super::broker::{Broker, Gone};
+use crate::config::HostPort;
+use crate::env::shutdown::Shutdown;
+use crate::limits::recovery::DISCOVERY_MS;
+use crate::rpc;
+use crate::types::ClusterId;
+use futures::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Asks the seeds who they are while no controller is in contact, until the shutdown.
+pub(super) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown: Shutdown) {
+    let seeds: Vec<String> = seeds.iter().map(HostPort::to_string).collect();
+    let searching = async {
+        loop {
+            if let Some(gone) = broker.peers.superseded() {
+                broker.gone(gone);
+            }
+            let unfenced = broker.standing().borrow().unfenced;
+            if !unfenced || broker.metadata.is_isolated() {
+                join_all(seeds.iter().map(|seed| ask(&broker, seed))).await;
+            }
+            tokio::time::sleep(Duration::from_millis(DISCOVERY_MS)).await;
+        }
+    };
+    tokio::select! {
+        () = shutdown.wait() => {}
+        () = searching => {}
+    }
+}
+
+async fn ask(broker: &Broker, seed: &str) {
+    let Ok(found) = rpc::identify(seed).await else { return };
+    let ours = broker.metadata.image().cluster_id();
+    if found.cluster_id == ours {
+        broker.metadata.found_at(found.node_id, seed);
+    } else if let Some(gone) = superseded(seed, found.cluster_id, ours) {
+        broker.gone(gone);
+    }
+}
+
+/// Why this node must stop, if the cluster at `address` is a later generation of its own.
+pub(super) fn superseded(address: &str, theirs: ClusterId, ours: ClusterId) -> Option<Gone> {
+    theirs.supersedes(ours).then(|| {
+        Gone::for_good(format!(
+            "the cluster was recovered as {theirs}, and this node belongs to the previous \
+             generation. If it was kept as a survivor, run `purlin node recover --data-dir DIR \
+             --seed {address}`; otherwise join with an empty directory"
+        ))
+    })
+}
