@@ -1,11 +1,13 @@
-//! Administration: topics, partitions, settings, groups, the cluster.
+//! Administration: topics, partitions, settings, groups, transactions, the cluster.
 
 mod groups;
 mod replicas;
 mod reports;
+mod transactions;
 
 pub use groups::{GroupInfo, GroupListing, GroupMember, TopicPartition};
 pub use replicas::{Move, Moving, PartitionState, QuorumInfo, QuorumMember, ReplicaUsage};
+pub use transactions::{OpenTransaction, TransactionFilter, TransactionInfo, TransactionListing};
 
 use super::cluster::{Cluster, Purpose, Snapshot, TopicInfo};
 use super::connection::Connection;

@@ -1,5 +1,6 @@
-//! A native Kafka client: producer, consumer alone or in a group, admin. The commands, `bench` and
-//! `torture` stand on it; it speaks to any Kafka broker. `docs/examples` has a program for each.
+//! A native Kafka client: producer with or without transactions, consumer alone or in a group, admin.
+//! The commands, `bench` and `torture` stand on it; it speaks to any Kafka broker. `docs/examples` has a
+//! program for each.
 //!
 //! Floor 5. It knows the wire (`protocol`) and nothing of how a broker works inside.
 //!
@@ -28,7 +29,10 @@ pub use cluster::{Cluster, ClusterOptions};
 pub use consumer::{Consumer, ConsumerOptions, StartAt};
 pub use error::Error;
 pub use group::{GroupConsumer, GroupOptions};
-pub use producer::{Producer, ProducerOptions, ProducerRecord};
+pub use producer::{
+    GroupOffsets, Producer, ProducerOptions, ProducerRecord, TransactionError, TransactionOptions,
+    TransactionalProducer,
+};
 
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
-//! The broker that coordinates a group: finding it, and following it when it moves.
+//! The broker that coordinates a group or a transactional id: finding it, and following it when it moves.
 
 use crate::client::Error;
-use crate::client::cluster::{Cluster, Purpose};
+use crate::client::cluster::{Backoff, Cluster, Purpose};
 use crate::client::connection::Connection;
 use crate::protocol::messages::find_coordinator::FindCoordinatorRequest;
 use crate::protocol::{ErrorCode, Request, Str};
@@ -14,11 +14,19 @@ use tokio::time::Instant;
 /// Key type of FindCoordinator: a group.
 const GROUP: i8 = 0;
 
+/// Key type of FindCoordinator: a transactional id.
+const TRANSACTION: i8 = 1;
+
+/// The first wait after CONCURRENT_TRANSACTIONS, which lasts only while markers are written.
+pub(crate) const BUSY_BACKOFF_MS: u64 = 3;
+
 /// Sends requests to a group's coordinator, whichever broker that is at the moment.
 #[derive(Debug)]
 pub(crate) struct Coordinator {
     pub(crate) cluster: Arc<Cluster>,
+    /// The group id, or the transactional id.
     pub(crate) group: Str,
+    key_type: i8,
     node: Mutex<Option<NodeId>>,
 }
 
@@ -34,7 +42,28 @@ fn has_moved(code: ErrorCode) -> bool {
 
 impl Coordinator {
     pub(crate) fn new(cluster: Arc<Cluster>, group: &str) -> Self {
-        Self { cluster, group: Str::from(group), node: Mutex::default() }
+        Self { cluster, group: Str::from(group), key_type: GROUP, node: Mutex::default() }
+    }
+
+    pub(crate) fn of_transaction(cluster: Arc<Cluster>, transactional_id: &str) -> Self {
+        Self { key_type: TRANSACTION, ..Self::new(cluster, transactional_id) }
+    }
+
+    /// The group or transactional id, for messages.
+    pub(crate) fn subject(&self) -> String {
+        match self.key_type {
+            GROUP => format!("group '{}'", self.group),
+            _ => format!("transactional id '{}'", self.group.escape_debug()),
+        }
+    }
+
+    /// Turns a response's code into a result.
+    pub(crate) fn check(&self, what: &str, code: ErrorCode) -> Result<(), Error> {
+        if code.is_ok() { Ok(()) } else { Err(self.refusal(what, code)) }
+    }
+
+    fn refusal(&self, what: &str, code: ErrorCode) -> Error {
+        Error::refused(format!("{what} of {}", self.subject()), code, None)
     }
 
     fn set(&self, node: Option<NodeId>) {
@@ -53,7 +82,7 @@ impl Coordinator {
     async fn find(&self) -> Result<NodeId, Error> {
         let request = FindCoordinatorRequest {
             key: self.group.clone(),
-            key_type: GROUP,
+            key_type: self.key_type,
             coordinator_keys: vec![self.group.clone()],
             ..FindCoordinatorRequest::default()
         };
@@ -64,7 +93,7 @@ impl Coordinator {
             None => (answer.error_code, &answer.error_message, answer.node_id),
         };
         if code.is_err() {
-            let what = format!("looking for the coordinator of group '{}'", self.group);
+            let what = format!("looking for the coordinator of {}", self.subject());
             return Err(Error::refused(what, code, message.as_deref()));
         }
         self.set(Some(node));
@@ -117,24 +146,37 @@ impl Coordinator {
         versions: RangeInclusive<i16>,
         code: impl Fn(&R::Response) -> ErrorCode,
     ) -> Result<R::Response, Error> {
+        self.call_noting_doubt(what, request, versions, code, &mut false).await
+    }
+
+    /// As [`Self::call`]. Sets `is_in_doubt` when an attempt fails that may still take effect.
+    pub(crate) async fn call_noting_doubt<R: Request>(
+        &self,
+        what: &str,
+        request: &R,
+        versions: RangeInclusive<i16>,
+        code: impl Fn(&R::Response) -> ErrorCode,
+        is_in_doubt: &mut bool,
+    ) -> Result<R::Response, Error> {
+        let mut busy = Backoff::new(BUSY_BACKOFF_MS);
         let patience = Duration::from_millis(self.cluster.options().request_timeout_ms);
         let begun = Instant::now();
         let mut backoff = self.cluster.backoff();
         loop {
             let error = match self.ask(request, versions.clone(), patience, &code).await {
                 Ok(answer) => match code(&answer) {
-                    code if code.is_retriable() => {
-                        Error::refused(format!("{what} of group '{}'", self.group), code, None)
-                    }
+                    code if code.is_retriable() => self.refusal(what, code),
                     _ => return Ok(answer),
                 },
                 Err(error) if may_pass(&error) => error,
                 Err(error) => return Err(error),
             };
+            let is_busy = error.code() == Some(ErrorCode::ConcurrentTransactions);
+            *is_in_doubt |= !is_busy;
             if begun.elapsed() >= patience {
                 return Err(error);
             }
-            backoff.wait().await;
+            if is_busy { &mut busy } else { &mut backoff }.wait().await;
         }
     }
 }

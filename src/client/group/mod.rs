@@ -12,7 +12,7 @@
 //! Must never: hold a lock across an await.
 
 mod commits;
-pub(super) mod coordinator;
+pub(crate) mod coordinator;
 mod ending;
 mod member;
 pub(super) mod offsets;
@@ -23,7 +23,7 @@ pub use offsets::Committed;
 
 use super::cluster::Cluster;
 use super::consumer::{Batch, Consumer, ConsumerOptions};
-use super::{Error, StartAt};
+use super::{Error, GroupOffsets, StartAt};
 use crate::env::shutdown::{self, Trigger};
 use crate::env::{rng, spawn};
 use crate::limits;
@@ -122,6 +122,10 @@ pub struct GroupConsumer {
     starting: Option<Starting>,
     /// Since when that fails.
     troubled_since: Option<Instant>,
+    /// The first offset handed out since [`Self::done`], by partition.
+    in_progress: BTreeMap<(Arc<str>, i32), Offset>,
+    /// Whether such a partition was given up, so that its next owner reads those records again.
+    has_lost_progress: bool,
     ending: Option<Ending>,
     extent: Extent,
     /// Dropping it ends the tasks.
@@ -213,6 +217,8 @@ impl GroupConsumer {
             warned: false,
             starting: None,
             troubled_since: None,
+            in_progress: BTreeMap::new(),
+            has_lost_progress: false,
             ending,
             extent: Arc::new(extent),
             options,
@@ -248,6 +254,7 @@ impl GroupConsumer {
                 starts = found(&mut self.starting), if may_begin => self.begin(starts)?,
                 batch = self.consumer.next(), if reads => {
                     if let Some(batch) = batch? {
+                        self.in_progress.entry(batch.place()).or_insert(batch.from());
                         return Ok(Next::Records(batch));
                     }
                 }
@@ -265,6 +272,8 @@ impl GroupConsumer {
 
     /// The application is done with every record that was handed out: their offsets may be committed.
     pub fn done(&mut self) {
+        self.in_progress.clear();
+        self.has_lost_progress = false;
         let mut state = self.shared.lock();
         for (partition, topic) in &self.held {
             if let Some((offset, leader_epoch)) = self.consumer.position(topic, partition.1) {
@@ -274,6 +283,40 @@ impl GroupConsumer {
         }
         drop(state);
         self.shared.commits_woken.notify_one();
+    }
+
+    /// The offsets after the records handed out since [`Self::done`], for a transaction. Call
+    /// [`Self::done`] once it has committed, or [`Self::rewind`] once it is aborted.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if some of those partitions now belong to other members: abort the
+    /// transaction. [`Error::Settings`] unless `commit_interval_ms` is `None`.
+    pub fn offsets(&self) -> Result<GroupOffsets, Error> {
+        if self.options.commit_interval_ms.is_some() {
+            let what = "to commit offsets in transactions, set commit_interval_ms to None";
+            return Err(Error::Settings(what.to_owned()));
+        }
+        let Some(membership) = self.membership().filter(|_| !self.has_lost_progress) else {
+            let message = Some("partitions were reassigned during the transaction");
+            let subject = self.coordinator.subject();
+            return Err(Error::refused(subject, ErrorCode::RebalanceInProgress, message));
+        };
+        let mut offsets = GroupOffsets::new(&self.options.group);
+        offsets.member = Some((membership.member, membership.epoch));
+        for (topic, partition) in self.in_progress.keys() {
+            if let Some(position) = self.consumer.position(topic, *partition) {
+                offsets.set_with_epoch(topic, *partition, position);
+            }
+        }
+        Ok(offsets)
+    }
+
+    /// Hands out again all records since the last [`Self::done`], after an aborted transaction.
+    pub fn rewind(&mut self) {
+        self.has_lost_progress = false;
+        for ((topic, partition), offset) in std::mem::take(&mut self.in_progress) {
+            self.consumer.seek(&topic, partition, offset);
+        }
     }
 
     /// What this member has; nothing while it is in no group, or has yet to learn that others have what
@@ -419,6 +462,8 @@ impl GroupConsumer {
             {
                 ending.has_read(topic, partition.1, offset);
             }
+            self.has_lost_progress |=
+                self.in_progress.remove(&(topic.clone(), partition.1)).is_some();
             self.consumer.unassign(topic, partition.1);
         }
     }

@@ -52,6 +52,19 @@ pub(crate) async fn fetch(
     member: Option<Identity>,
     places: Option<&[Place]>,
 ) -> Result<Vec<Found>, Error> {
+    // A member that started before a pending offset would process records twice. Observers need
+    // not wait for transactions.
+    let require_stable = member.is_some();
+    fetch_as(coordinator, member, places, require_stable).await
+}
+
+/// As [`fetch`]. With `require_stable`, waits while a transaction has offsets pending (KIP-447).
+pub(crate) async fn fetch_as(
+    coordinator: &Coordinator,
+    member: Option<Identity>,
+    places: Option<&[Place]>,
+    require_stable: bool,
+) -> Result<Vec<Found>, Error> {
     let (member_id, member_epoch) = match member {
         Some((id, epoch)) => (Some(id), epoch),
         None => (None, -1),
@@ -65,8 +78,7 @@ pub(crate) async fn fetch(
             topics: places.map(topics_to_fetch),
             ..OffsetFetchGroup::default()
         }],
-        // Offsets of a transaction that is open are not final.
-        require_stable: true,
+        require_stable,
         ..OffsetFetchRequest::default()
     };
     let versions = if by_id { FETCH } else { FETCH_BY_NAME };

@@ -9,6 +9,7 @@
 
 use super::batch::{Batch, Order, Stamp};
 use super::outcome::{Acknowledged, Delivery};
+use super::transaction::{Session, Transaction};
 use super::{ProducerOptions, ProducerRecord, Totals};
 use crate::client::cluster::TopicInfo;
 use crate::client::{Error, partitioner::Partitioner};
@@ -24,6 +25,8 @@ use tokio::time::Instant;
 #[derive(Debug)]
 pub(super) struct Accumulator {
     pub(super) options: ProducerOptions,
+    /// Set for a transactional producer.
+    pub(super) session: Option<Arc<Session>>,
     pub(super) state: Mutex<State>,
     /// Wakes the sender.
     pub(super) work: Notify,
@@ -45,6 +48,8 @@ pub(super) struct State {
     pub(super) totals: Totals,
     /// What partitions that have no producer id take next.
     pub(super) identity: Option<Identity>,
+    /// Stays empty without a [`Session`].
+    pub(super) transaction: Transaction,
 }
 
 /// A producer id and its epoch.
@@ -91,9 +96,14 @@ impl Drop for Starving<'_> {
 }
 
 impl Accumulator {
-    pub(super) fn new(options: ProducerOptions, memory: Arc<Semaphore>) -> Self {
+    pub(super) fn new(
+        options: ProducerOptions,
+        memory: Arc<Semaphore>,
+        session: Option<Arc<Session>>,
+    ) -> Self {
         Self {
             options,
+            session,
             state: Mutex::default(),
             work: Notify::new(),
             done: Notify::new(),
@@ -152,7 +162,9 @@ impl Accumulator {
             let number = state.batch_next;
             state.batch_next += 1;
             state.unresolved.insert(number, 1);
-            queue.waiting.push_back(Batch::open(number, self.options.compression, queue.room));
+            let mut batch = Batch::open(number, self.options.compression, queue.room);
+            batch.is_transactional = self.session.is_some();
+            queue.waiting.push_back(batch);
         }
         let batch = queue.waiting.back_mut().expect("invariant: one was pushed if there was none");
         let index = batch.append(&record, timestamp_ms, memory);
@@ -194,6 +206,23 @@ impl Accumulator {
         }
     }
 
+    /// Starts a transaction. Every batch of the previous one must be resolved.
+    pub(super) fn begin_transaction(&self, identity: Identity) {
+        let mut state = self.lock();
+        state.identity = Some(identity);
+        state.transaction = Transaction::default();
+    }
+
+    pub(super) fn transaction_failure(&self) -> Option<Error> {
+        self.lock().transaction.failure.clone()
+    }
+
+    /// Has the sender drop the transaction's unsent batches.
+    pub(super) fn fail_transaction(&self, error: Error) {
+        self.lock().transaction.failure.get_or_insert(error);
+        self.work.notify_one();
+    }
+
     pub(super) fn close(&self) {
         self.lock().closed = true;
         self.work.notify_one();
@@ -224,6 +253,13 @@ impl Accumulator {
             Err(error) => {
                 state.totals.failed += u64::from(count);
                 state.totals.first_error.get_or_insert_with(|| error.clone());
+                if let Some(session) = &self.session {
+                    state.transaction.failure.get_or_insert_with(|| error.clone());
+                    self.work.notify_one();
+                    if batch.stamp.is_some() {
+                        session.spend_epoch();
+                    }
+                }
             }
         }
         batch.outcome.resolve(batch.first_index, count, result);
@@ -284,6 +320,12 @@ impl PartitionQueue {
     pub(super) fn put_back(&mut self, batch: Batch) {
         let place = self.waiting.iter().position(|other| other.order() > batch.order());
         self.waiting.insert(place.unwrap_or(self.waiting.len()), batch);
+    }
+
+    /// Whether an earlier batch than this one is waiting or in flight.
+    pub(super) fn has_before(&self, batch: &Batch) -> bool {
+        self.under_way.first().is_some_and(|first| *first < batch.order())
+            || self.waiting.front().is_some_and(|front| front.order() < batch.order())
     }
 
     /// The next sequence for a batch of so many records.

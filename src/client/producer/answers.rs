@@ -5,6 +5,7 @@ use super::accumulator::State;
 use super::outcome::Acknowledged;
 use super::sender::{Sender, Sent, partition_queue};
 use super::{Acks, batch::Batch};
+use crate::client::group::coordinator::BUSY_BACKOFF_MS;
 use crate::client::{Address, Error};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::produce::{PartitionProduceResponse, ProduceResponse};
@@ -23,8 +24,10 @@ enum Verdict {
     Again(String),
     /// The same bytes again, at once: the broker said who leads by now.
     Elsewhere(String),
+    /// The same bytes again, soon: the producer's previous transaction is still completing.
+    Busy(String),
     /// It was not stored, and will not be under its sequence.
-    OutOfSequence(String),
+    OutOfSequence(Error),
     /// Too large as it is.
     Split,
     Refused(Error),
@@ -122,6 +125,10 @@ impl Sender {
         let Some(queue) = partition_queue(state, &topic, partition as usize) else { return };
         queue.under_way.remove(&batch.order());
         queue.alone = false;
+        let backoff_ms = match verdict {
+            Verdict::Busy(_) => BUSY_BACKOFF_MS,
+            _ => self.cluster.options().retry_backoff_ms,
+        };
         match verdict {
             Verdict::Stored { base_offset, append_time } => {
                 queue.paused_until = None;
@@ -130,8 +137,8 @@ impl Sender {
                 accumulator.resolve(state, batch, Ok(stored));
             }
             Verdict::Refused(error) => accumulator.resolve(state, batch, Err(error)),
-            Verdict::Again(cause) => {
-                let wait = self.backoff_after(batch.attempts);
+            Verdict::Again(cause) | Verdict::Busy(cause) => {
+                let wait = backoff_after(backoff_ms, batch.attempts);
                 queue.paused_until = Some(Instant::now() + wait);
                 batch.last_error = Some(cause.clone());
                 self.trouble = Some(cause);
@@ -142,8 +149,14 @@ impl Sender {
                 batch.last_error = Some(cause);
                 queue.put_back(batch);
             }
-            Verdict::OutOfSequence(cause) => {
-                batch.last_error = Some(cause);
+            // A transaction cannot change its producer id, so it fails.
+            Verdict::OutOfSequence(error)
+                if batch.is_transactional && !queue.has_before(&batch) =>
+            {
+                accumulator.resolve(state, batch, Err(error));
+            }
+            Verdict::OutOfSequence(error) => {
+                batch.last_error = Some(error.to_string());
                 out_of_sequence(state, &topic, partition as usize, batch);
             }
             Verdict::Split => match batch.split() {
@@ -160,12 +173,11 @@ impl Sender {
             },
         }
     }
+}
 
-    fn backoff_after(&self, attempts: u32) -> Duration {
-        let first_ms = self.cluster.options().retry_backoff_ms;
-        let doubled = first_ms.saturating_mul(1 << attempts.saturating_sub(1).min(10));
-        Duration::from_millis(doubled.min(first_ms.saturating_mul(10)))
-    }
+fn backoff_after(first_ms: u64, attempts: u32) -> Duration {
+    let doubled = first_ms.saturating_mul(1 << attempts.saturating_sub(1).min(10));
+    Duration::from_millis(doubled.min(first_ms.saturating_mul(10)))
 }
 
 /// The broker did not store the batch, because its sequence does not follow the last one there.
@@ -176,9 +188,7 @@ impl Sender {
 fn out_of_sequence(state: &mut State, topic: &str, partition: usize, mut batch: Batch) {
     let old = batch.stamp.map(|stamp| stamp.identity);
     let Some(queue) = partition_queue(state, topic, partition) else { return };
-    let earlier_under_way = queue.under_way.first().is_some_and(|first| *first < batch.order());
-    let earlier_waiting = queue.waiting.front().is_some_and(|front| front.order() < batch.order());
-    if earlier_under_way || earlier_waiting {
+    if queue.has_before(&batch) {
         queue.put_back(batch);
         return;
     }
@@ -199,6 +209,7 @@ fn judge(sent: &Sent, answer: &PartitionProduceResponse) -> Verdict {
         Some(message) if !message.is_empty() => format!("{}: {message}", code.name()),
         _ => code.name().to_owned(),
     };
+    let what = || format!("writing to {}-{}", sent.topic, sent.partition);
     match code {
         ErrorCode::None => {
             let time = answer.log_append_time_ms;
@@ -214,8 +225,9 @@ fn judge(sent: &Sent, answer: &PartitionProduceResponse) -> Verdict {
         | ErrorCode::InvalidProducerEpoch
             if sent.batch.stamp.is_some() =>
         {
-            Verdict::OutOfSequence(said())
+            Verdict::OutOfSequence(Error::refused(what(), code, answer.error_message.as_deref()))
         }
+        ErrorCode::ConcurrentTransactions => Verdict::Busy(said()),
         ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if sent.batch.count() > 1 => {
             Verdict::Split
         }
@@ -227,8 +239,7 @@ fn judge(sent: &Sent, answer: &PartitionProduceResponse) -> Verdict {
             if let Some(text) = first.and_then(|error| error.batch_index_error_message.as_ref()) {
                 message = Some(text.to_string());
             }
-            let what = format!("writing to {}-{}", sent.topic, sent.partition);
-            Verdict::Refused(Error::Refused { what, code, message })
+            Verdict::Refused(Error::Refused { what: what(), code, message })
         }
     }
 }

@@ -35,6 +35,7 @@ pub(super) struct Batch {
     pub(super) attempts: u32,
     pub(super) stamp: Option<Stamp>,
     pub(super) last_error: Option<String>,
+    pub(super) is_transactional: bool,
     compression: Compression,
     count: u32,
     records: Records,
@@ -60,6 +61,7 @@ impl Batch {
             attempts: 0,
             stamp: None,
             last_error: None,
+            is_transactional: false,
             compression,
             count: 0,
             records: Records::Open(BatchBuilder::with_capacity(compression, room)),
@@ -128,6 +130,7 @@ impl Batch {
                     let identity = stamp.identity;
                     builder.set_producer(identity.id, identity.epoch, stamp.sequence);
                 }
+                builder.set_transactional(self.is_transactional);
                 builder.build()
             }
             Records::Packed(bytes, stamp) if stamp == self.stamp => bytes,
@@ -184,6 +187,7 @@ impl Batch {
             attempts: self.attempts,
             stamp,
             last_error: None,
+            is_transactional: self.is_transactional,
             compression: self.compression,
             count: records.len() as u32,
             records: Records::Closed(builder),

@@ -12,8 +12,12 @@ mod answers;
 mod batch;
 mod outcome;
 mod sender;
+mod transaction;
 
 pub use outcome::{Acknowledged, Delivery};
+pub use transaction::{
+    GroupOffsets, TransactionError, TransactionOptions, TransactionVersion, TransactionalProducer,
+};
 
 use super::partitioner::Partitioner;
 use super::{Cluster, Error};
@@ -167,11 +171,24 @@ impl Producer {
     pub async fn start(cluster: Arc<Cluster>, options: ProducerOptions) -> Result<Self, Error> {
         check(&options)?;
         let memory = Arc::new(Semaphore::new(options.buffer_bytes));
-        let accumulator = Arc::new(Accumulator::new(options, memory.clone()));
+        let accumulator = Arc::new(Accumulator::new(options, memory.clone(), None));
         let mut sender = sender::Sender::new(cluster.clone(), accumulator.clone());
         sender.acquire_producer_id().await?;
         drop(spawn::spawn("client-producer", sender.run()));
         Ok(Self { accumulator, cluster, memory })
+    }
+
+    /// Starts a producer that gets its producer id with each transaction.
+    fn start_transactional(
+        cluster: Arc<Cluster>,
+        options: ProducerOptions,
+        session: Arc<transaction::Session>,
+    ) -> Self {
+        let memory = Arc::new(Semaphore::new(options.buffer_bytes));
+        let accumulator = Arc::new(Accumulator::new(options, memory.clone(), Some(session)));
+        let sender = sender::Sender::new(cluster.clone(), accumulator.clone());
+        drop(spawn::spawn("client-producer", sender.run()));
+        Self { accumulator, cluster, memory }
     }
 
     /// Takes a record. Waits while the buffer is full. The result says what becomes of it; it may
@@ -230,6 +247,10 @@ impl Producer {
 impl Drop for Producer {
     fn drop(&mut self) {
         self.accumulator.close();
+        if self.accumulator.session.is_some() {
+            // Nobody can commit these records any more.
+            self.accumulator.fail_transaction(Error::Closed);
+        }
     }
 }
 

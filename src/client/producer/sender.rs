@@ -4,6 +4,7 @@
 use super::Acks;
 use super::accumulator::{Accumulator, Identity, PartitionQueue, State};
 use super::batch::Batch;
+use super::transaction::{Partitions, TransactionVersion};
 use crate::client::cluster::{Cluster, Purpose, TopicInfo};
 use crate::client::connection::Connection;
 use crate::client::{Error, cluster::Backoff};
@@ -37,6 +38,8 @@ pub(super) struct Sender {
     pub(super) refresh_wanted: bool,
     refresh_not_before: Instant,
     identifying: bool,
+    /// Whether partitions are being added to the transaction.
+    registering: bool,
     /// What went wrong last, for batches that run out of time.
     pub(super) trouble: Option<String>,
 }
@@ -54,6 +57,7 @@ enum Event {
     Connected { node: NodeId, result: Result<(), Error> },
     Refreshed(Result<(), Error>),
     Identified(Result<Identity, Error>),
+    Registered(Result<Partitions, Error>),
 }
 
 /// What can be done at one moment.
@@ -63,6 +67,8 @@ struct Plan {
     connect: HashSet<NodeId>,
     leaderless: bool,
     identity_wanted: bool,
+    /// Partitions that have to join the transaction before they are written to.
+    register: Partitions,
     wake: Option<Instant>,
 }
 
@@ -91,6 +97,7 @@ impl Sender {
             refresh_wanted: false,
             refresh_not_before: Instant::now(),
             identifying: false,
+            registering: false,
             trouble: None,
         }
     }
@@ -142,10 +149,42 @@ impl Sender {
         // Oldest first: requests have only so much room, and in any fixed order the last would never get some.
         fronts.sort_unstable_by_key(|(order, ..)| *order);
         for (_, (name, info), partition) in fronts {
+            if !self.transaction_admits(&mut guard, &mut plan, name, partition) {
+                continue;
+            }
             self.expire(&mut guard, name, partition, now);
             self.plan_partition(&mut guard, &mut plan, name, partition, info.as_deref(), now);
         }
         plan
+    }
+
+    /// Whether the open transaction, if any, lets a partition's batches go. Drops them if it failed.
+    fn transaction_admits(
+        &self,
+        state: &mut State,
+        plan: &mut Plan,
+        topic: &Arc<str>,
+        partition: usize,
+    ) -> bool {
+        let Some(session) = &self.accumulator.session else { return true };
+        if let Some(error) = state.transaction.failure.clone() {
+            // The abort waits for these batches, and so cannot overtake a registration.
+            if !self.registering
+                && let Some(queue) = partition_queue(state, topic, partition)
+            {
+                for batch in std::mem::take(&mut queue.waiting) {
+                    self.accumulator.resolve(state, batch, Err(error.clone()));
+                }
+            }
+            return false;
+        }
+        let number = partition as i32;
+        let is_registered = session.version != TransactionVersion::V1
+            || state.transaction.registered.get(topic).is_some_and(|all| all.contains(&number));
+        if !is_registered {
+            plan.register.entry(topic.clone()).or_default().insert(number);
+        }
+        is_registered
     }
 
     /// Gives batches up that waited too long.
@@ -196,7 +235,9 @@ impl Sender {
         }
         let again = front.attempts > 0;
         if options.idempotence && front.stamp.is_none() {
-            let Some(identity) = queue.identity.or(shared_identity) else {
+            // All partitions of a transaction use its epoch.
+            let own = queue.identity.filter(|_| self.accumulator.session.is_none());
+            let Some(identity) = own.or(shared_identity) else {
                 plan.identity_wanted = true;
                 return;
             };
@@ -297,6 +338,21 @@ impl Sender {
             let cluster = self.cluster.clone();
             self.events.push(Box::pin(async move { Event::Identified(identify(cluster).await) }));
         }
+        if !plan.register.is_empty() && !self.registering {
+            self.register(plan.register);
+        }
+    }
+
+    fn register(&mut self, partitions: Partitions) {
+        let identity = self.accumulator.lock().identity;
+        let Some((session, identity)) = self.accumulator.session.clone().zip(identity) else {
+            return;
+        };
+        self.registering = true;
+        self.events.push(Box::pin(async move {
+            let result = session.register(identity, &partitions).await;
+            Event::Registered(result.map(|()| partitions))
+        }));
     }
 
     fn dispatch(&mut self, node: NodeId, mut sent: Vec<Sent>) {
@@ -322,6 +378,9 @@ impl Sender {
         // The broker keeps to the time limit by itself; a little more, and the connection is lost.
         let timeout = Duration::from_millis(options.request_timeout_ms + 1_000);
         let version_max = if by_name { VERSION_BY_NAME_MAX } else { i16::MAX };
+        let session = self.accumulator.session.as_ref();
+        let version_max =
+            session.map_or(version_max, |session| session.produce_version_max().min(version_max));
         // Begun here and not in the future: the order of requests is the order of this loop.
         let begun = connection.begin(&request, timeout, version_max);
         let cluster = self.cluster.clone();
@@ -372,6 +431,7 @@ impl Sender {
         self.accumulator.lock().totals.packing_ns += packing_ns;
         let options = &self.accumulator.options;
         let request = ProduceRequest {
+            transactional_id: self.accumulator.session.as_ref().map(|session| session.id()),
             acks: options.acks.to_i16(),
             timeout_ms: i32::try_from(options.request_timeout_ms).unwrap_or(i32::MAX),
             topic_data: topics,
@@ -409,6 +469,18 @@ impl Sender {
                 match result {
                     Ok(identity) => self.accumulator.lock().identity = Some(identity),
                     Err(error) => self.trouble = Some(error.to_string()),
+                }
+            }
+            Event::Registered(result) => {
+                self.registering = false;
+                match result {
+                    Ok(partitions) => {
+                        let registered = &mut self.accumulator.lock().transaction.registered;
+                        for (topic, numbers) in partitions {
+                            registered.entry(topic).or_default().extend(numbers);
+                        }
+                    }
+                    Err(error) => self.accumulator.fail_transaction(error),
                 }
             }
         }
