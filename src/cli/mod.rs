@@ -31,6 +31,7 @@ mod template;
 mod text;
 mod topic;
 mod torture;
+mod txn;
 
 use clap::{Parser, Subcommand};
 use std::io::{IsTerminal as _, Write as _};
@@ -73,6 +74,9 @@ enum Command {
     /// List, describe, move and delete consumer groups
     #[command(subcommand)]
     Group(group::GroupCommand),
+    /// List, describe and abort transactions
+    #[command(subcommand)]
+    Txn(txn::TxnCommand),
     /// Look into the files of a data directory
     #[command(subcommand)]
     Log(log::LogCommand),
@@ -111,6 +115,7 @@ pub fn run() -> ExitCode {
         Command::Produce(args) => produce::run(*args),
         Command::Consume(args) => consume::run(*args),
         Command::Group(command) => group::run(command),
+        Command::Txn(command) => txn::run(command),
         Command::Log(command) => log::run(command),
         Command::Cluster(command) => cluster::run(command),
         Command::Bench(args) => bench::run(&args),

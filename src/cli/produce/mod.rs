@@ -1,6 +1,7 @@
 //! `purlin produce`: a stream of bytes into a topic.
 
 mod input;
+mod transactional;
 
 use super::connect::{Connect, block_on};
 use super::failure::Failure;
@@ -29,6 +30,7 @@ use tokio::sync::mpsc;
     purlin produce logs < app.log\n  \
     purlin produce users -K : -z zstd users.txt\n  \
     purlin consume a -o jsonl --exit-at-end | purlin produce b -i jsonl\n  \
+    purlin produce orders --transactional-id import orders.txt\n  \
     find . -print0 | purlin produce paths -0")]
 pub(super) struct ProduceArgs {
     /// The topic
@@ -87,6 +89,8 @@ pub(super) struct ProduceArgs {
     /// Seconds until a record that is not acknowledged is given up
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
     timeout: u64,
+    #[command(flatten)]
+    transaction: transactional::TransactionArgs,
     /// Create the topic, with the cluster's defaults, if it does not exist
     #[arg(long)]
     create: bool,
@@ -207,9 +211,15 @@ async fn produce(
             return Err(crate::client::Error::UnknownPartition { topic, partition, count }.into());
         }
     }
-    let producer = Producer::start(cluster, args.options()).await?;
     let (sender, mut chunks) = mpsc::channel(limits::CLI_HANDOVERS_MAX);
-    drop(spawn::thread("read-input", move || input::read_all(inputs, &shape, &sender))?);
+    let read = || spawn::thread("read-input", move || input::read_all(inputs, &shape, &sender));
+    if let Some(options) = args.transaction.options(args.options()) {
+        let producer = transactional::init(cluster, options).await?;
+        drop(read()?);
+        return transactional::produce(&args, producer, chunks).await;
+    }
+    let producer = Producer::start(cluster, args.options()).await?;
+    drop(read()?);
     let mut progress = Progress::new(!args.quiet);
     let mut interrupts = Interrupts::listen()?;
     let first = interrupts.clone();

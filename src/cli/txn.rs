@@ -1,0 +1,278 @@
+//! `purlin txn …`.
+
+use super::connect::{Connect, block_on};
+use super::failure::{Failure, nearest};
+use super::output::{Output, printable, table};
+use super::topic::tell;
+use crate::client::Admin;
+use crate::client::admin::{TransactionFilter, TransactionInfo};
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::protocol::ErrorCode;
+use crate::types::{Offset, TimestampMs};
+use serde::Serialize;
+
+/// Kafka's names of the states of a transactional id.
+const STATES: [&str; 7] = [
+    "Empty",
+    ONGOING,
+    "PrepareCommit",
+    "PrepareAbort",
+    "PrepareEpochFence",
+    "CompleteCommit",
+    "CompleteAbort",
+];
+const ONGOING: &str = "Ongoing";
+
+/// Commands about transactions.
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum TxnCommand {
+    /// List transactional ids, or find hanging transactions
+    List(ListArgs),
+    /// Show the state of a transactional id and the partitions of its open transaction
+    Describe(DescribeArgs),
+    /// Abort an open or hanging transaction
+    Abort(AbortArgs),
+}
+
+/// Flags of `txn list`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    purlin txn list --state ongoing --older-than 60\n  \
+    purlin txn list --hanging")]
+pub(super) struct ListArgs {
+    /// Only ids in these states
+    #[arg(long, value_name = "STATE,…", value_delimiter = ',', value_parser = STATES, ignore_case = true)]
+    state: Vec<String>,
+    /// Only ids whose latest transaction began more than this long ago
+    #[arg(long, value_name = "SECONDS")]
+    older_than: Option<u64>,
+    /// List transactions that are open in a partition but unknown to their coordinator; they block
+    /// read_committed consumers until they are aborted
+    #[arg(long, conflicts_with_all = ["state", "older_than"])]
+    hanging: bool,
+    /// Search only this topic for hanging transactions
+    #[arg(short = 't', long, value_name = "TOPIC", requires = "hanging")]
+    topic: Option<String>,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Flags of `txn describe`.
+#[derive(Debug, clap::Args)]
+pub(super) struct DescribeArgs {
+    /// The transactional id
+    #[arg(value_name = "ID")]
+    id: String,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Flags of `txn abort`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    purlin txn abort billing-1\n  \
+    purlin txn abort --topic orders --partition 3 --start-offset 1200")]
+pub(super) struct AbortArgs {
+    /// The transactional id; its producer is fenced
+    #[arg(value_name = "ID", required_unless_present = "topic", conflicts_with_all = ["topic", "partition", "start_offset"])]
+    id: Option<String>,
+    /// The topic of a hanging transaction
+    #[arg(short = 't', long, value_name = "TOPIC", requires_all = ["partition", "start_offset"])]
+    topic: Option<String>,
+    /// Its partition
+    #[arg(short = 'p', long, value_name = "N", requires = "topic")]
+    partition: Option<i32>,
+    /// Its first offset, as shown by txn list --hanging
+    #[arg(long, value_name = "OFFSET", requires = "topic")]
+    start_offset: Option<i64>,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+pub(super) fn run(command: TxnCommand) -> Result<(), Failure> {
+    match command {
+        TxnCommand::List(args) if args.hanging => block_on(list_hanging(args)),
+        TxnCommand::List(args) => block_on(list(args)),
+        TxnCommand::Describe(args) => block_on(describe(args)),
+        TxnCommand::Abort(args) => block_on(abort(args)),
+    }
+}
+
+#[derive(Serialize)]
+struct IdRow {
+    transactional_id: String,
+    state: String,
+    producer_id: i64,
+    coordinator: i32,
+}
+
+async fn list(args: ListArgs) -> Result<(), Failure> {
+    let admin = Admin::new(args.connect.cluster().await?);
+    let is_wanted = |state: &&str| args.state.iter().any(|one| one.eq_ignore_ascii_case(state));
+    let filter = TransactionFilter {
+        states: STATES.into_iter().filter(is_wanted).map(str::to_owned).collect(),
+        older_than_ms: args.older_than.map(|seconds| seconds.saturating_mul(1000)),
+        ..TransactionFilter::default()
+    };
+    let rows = admin.list_transactions(&filter).await?.into_iter().map(|one| IdRow {
+        transactional_id: one.transactional_id,
+        state: one.state,
+        producer_id: one.producer_id.0,
+        coordinator: one.coordinator.0,
+    });
+    let columns = ["transactional_id", "state", "producer_id", "coordinator"];
+    args.output.rows(&columns, &rows.collect::<Vec<_>>())
+}
+
+#[derive(Serialize)]
+struct HangingRow {
+    topic: String,
+    partition: i32,
+    start_offset: i64,
+    producer_id: i64,
+    producer_epoch: i16,
+    /// The age of the producer's latest record.
+    idle_ms: Option<i64>,
+}
+
+async fn list_hanging(args: ListArgs) -> Result<(), Failure> {
+    let admin = Admin::new(args.connect.cluster().await?);
+    let hanging = admin.hanging_transactions(args.topic.as_deref()).await?;
+    let rows = hanging.into_iter().map(|one| HangingRow {
+        topic: one.topic,
+        partition: one.partition,
+        start_offset: one.start_offset.0,
+        producer_id: one.producer_id.0,
+        producer_epoch: one.producer_epoch.0,
+        idle_ms: one.last_timestamp.map(age_ms),
+    });
+    let columns =
+        ["topic", "partition", "start_offset", "producer_id", "producer_epoch", "idle_ms"];
+    args.output.rows(&columns, &rows.collect::<Vec<_>>())
+}
+
+fn age_ms(time: TimestampMs) -> i64 {
+    SystemClock.now().0.saturating_sub(time.0).max(0)
+}
+
+#[derive(Serialize)]
+struct Description {
+    transactional_id: String,
+    state: String,
+    producer_id: i64,
+    producer_epoch: i16,
+    coordinator: i32,
+    timeout_ms: i32,
+    /// When the latest transaction began, in milliseconds since 1970.
+    started_ms: Option<i64>,
+    open_ms: Option<i64>,
+    partitions: Vec<PartitionRow>,
+}
+
+#[derive(Serialize)]
+struct PartitionRow {
+    topic: String,
+    partition: i32,
+}
+
+async fn describe(args: DescribeArgs) -> Result<(), Failure> {
+    let admin = Admin::new(args.connect.cluster().await?);
+    let info = find(&admin, &args.id).await?;
+    let is_open = !info.partitions.is_empty();
+    let row = |(topic, partition)| PartitionRow { topic, partition };
+    let description = Description {
+        transactional_id: info.transactional_id,
+        state: info.state,
+        producer_id: info.producer_id.0,
+        producer_epoch: info.producer_epoch.0,
+        coordinator: info.coordinator.0,
+        timeout_ms: info.timeout_ms,
+        started_ms: info.started.map(|time| time.0),
+        open_ms: info.started.filter(|_| is_open).map(age_ms),
+        partitions: info.partitions.into_iter().map(row).collect(),
+    };
+    args.output.one(&description, |description| {
+        let columns = [
+            "transactional_id",
+            "state",
+            "producer_id",
+            "producer_epoch",
+            "coordinator",
+            "timeout_ms",
+            "open_ms",
+        ];
+        let mut text = table(&columns, &[description])?;
+        if is_open {
+            text.push('\n');
+            text.push_str(&table(&["topic", "partition"], &description.partitions)?);
+        }
+        Ok(text)
+    })
+}
+
+/// Describes an id, and suggests a similar one if it does not exist.
+async fn find(admin: &Admin, id: &str) -> Result<TransactionInfo, Failure> {
+    match admin.describe_transaction(id).await {
+        Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
+            let all = TransactionFilter::default();
+            let known = admin.list_transactions(&all).await.unwrap_or_default();
+            let near = nearest(id, known.iter().map(|one| one.transactional_id.as_str()));
+            let near = near.map(|near| format!("; did you mean '{near}'?")).unwrap_or_default();
+            let cause = format!("transactional id '{id}' does not exist{near}");
+            Err(Failure::new(printable(&cause), "purlin txn list"))
+        }
+        described => Ok(described?),
+    }
+}
+
+async fn abort(args: AbortArgs) -> Result<(), Failure> {
+    let admin = Admin::new(args.connect.cluster().await?);
+    match (args.id, args.topic, args.partition.zip(args.start_offset)) {
+        (Some(id), ..) => abort_by_id(&admin, &id).await,
+        (None, Some(topic), Some((partition, offset))) => {
+            abort_hanging(&admin, &topic, (partition, Offset(offset))).await
+        }
+        _ => Err(Failure::Usage("name an id, or --topic, --partition and --start-offset".into())),
+    }
+}
+
+async fn abort_by_id(admin: &Admin, id: &str) -> Result<(), Failure> {
+    let shown = printable(id);
+    let state = find(admin, id).await?.state;
+    if state != ONGOING {
+        tell(&format!("'{shown}' has no open transaction; its state is {state}"));
+        return Ok(());
+    }
+    let look = format!("purlin txn describe {shown}");
+    admin.fence_producer(id).await.map_err(|error| Failure::of_change(error, &look))?;
+    tell(&format!("fenced the producer of '{shown}'; its open transaction is aborted"));
+    Ok(())
+}
+
+async fn abort_hanging(admin: &Admin, topic: &str, place: (i32, Offset)) -> Result<(), Failure> {
+    let shown = format!("offset {} of {topic}-{}", place.1, place.0);
+    let look = format!("purlin txn list --hanging --topic {topic}");
+    let hanging = admin.hanging_transactions(Some(topic)).await?;
+    if let Some(one) = hanging.iter().find(|one| (one.partition, one.start_offset) == place) {
+        admin.abort_hanging(one).await.map_err(|error| Failure::of_change(error, &look))?;
+        tell(&format!("aborted the transaction at {shown}"));
+        return Ok(());
+    }
+    let open = admin.open_transactions(Some(topic)).await?;
+    let Some(one) = open.iter().find(|one| (one.partition, one.start_offset) == place) else {
+        return Err(Failure::new(format!("no open transaction starts at {shown}"), look));
+    };
+    let filter = TransactionFilter { producer_ids: vec![one.producer_id], ..Default::default() };
+    let owner = admin.list_transactions(&filter).await?.pop();
+    Err(Failure::new(
+        format!(
+            "the transaction at {shown} is not hanging; aborting it in one partition would break \
+             its atomicity"
+        ),
+        owner.map_or(look, |one| format!("purlin txn abort {}", printable(&one.transactional_id))),
+    ))
+}
