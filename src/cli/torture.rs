@@ -31,6 +31,9 @@ const ALL: &str = "all";
 /// Stands for all composed faults.
 const COMPOSED: &str = "composed";
 
+/// The workload that [`Workload`] has no variant for.
+const TXN: &str = "txn";
+
 /// Stands for no fault.
 const NONE: &str = "none";
 
@@ -56,6 +59,15 @@ fn fault_names() -> PossibleValuesParser {
     )
 }
 
+/// What `--workload` takes.
+fn workload_names() -> PossibleValuesParser {
+    let txn = PossibleValue::new(TXN)
+        .help("Transactions send, read and commit offsets; producers abort, crash and are fenced");
+    PossibleValuesParser::new(
+        Workload::ALL.iter().filter_map(Workload::to_possible_value).chain([txn]),
+    )
+}
+
 /// Flags of `torture`.
 #[derive(Debug, clap::Args)]
 #[command(
@@ -64,6 +76,7 @@ fn fault_names() -> PossibleValuesParser {
     sudo purlin torture --time 60\n  \
     sudo purlin torture --faults power --target all --workload queue --time 300\n  \
     sudo purlin torture --faults composed --nodes 3 --time 300\n  \
+    sudo purlin torture --workload txn --nodes 3 --time 300\n  \
     purlin torture --cluster broker1:9092 --time 60\n  \
     purlin torture check torture-7/history.jsonl\n\n\
     Exit codes: 0 nothing wrong was found, 1 something was, 2 used wrongly, 3 it could not tell."
@@ -81,8 +94,8 @@ pub(super) struct TortureArgs {
     #[arg(long, value_name = "HOST:PORT,…", conflicts_with_all = ["nodes", "faults", "target", "file_system", "unprivileged", "set"])]
     cluster: Option<String>,
     /// What clients do [default: all of it]
-    #[arg(long, value_enum, value_name = "WORKLOAD,…", value_delimiter = ',')]
-    workload: Vec<Workload>,
+    #[arg(long, value_name = "WORKLOAD,…", value_delimiter = ',', value_parser = workload_names())]
+    workload: Vec<String>,
     /// What goes wrong [default: all]
     #[arg(long, value_name = "FAULT,…", value_delimiter = ',', value_parser = fault_names())]
     faults: Vec<String>,
@@ -98,7 +111,8 @@ pub(super) struct TortureArgs {
     /// Seconds that a fault lasts, about
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     interval: u64,
-    /// Records that `queue` sends each second; other workloads have their own pace
+    /// Records that `queue` sends each second; `txn` attempts a tenth as many transactions, and
+    /// other workloads have their own pace
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
     rate: u64,
     /// Processes of `queue`, which send and read
@@ -366,7 +380,8 @@ impl TortureArgs {
     }
 
     fn extras(&self, target: &Target) -> Result<Extras, Failure> {
-        let Target::Own(own) = target else { return Ok(Extras::default()) };
+        let has_txn = self.workload.is_empty() || self.workload.iter().any(|name| name == TXN);
+        let Target::Own(own) = target else { return Ok(Extras { has_txn, ..Extras::default() }) };
         let has = |name: &str| self.faults.iter().any(|wanted| wanted == name);
         let mut scenarios = Scenario::value_variants().to_vec();
         scenarios.retain(|scenario| has(COMPOSED) || has(scenario.name()));
@@ -380,6 +395,7 @@ impl TortureArgs {
         };
         Ok(Extras {
             scenarios: self.possible(scenarios, Scenario::name, |scenario| scenario.lacks(own))?,
+            has_txn,
             binary: self.binary.as_ref().map(resolve).transpose()?,
         })
     }
@@ -427,7 +443,7 @@ impl TortureArgs {
             },
             workloads: match self.workload.as_slice() {
                 [] => Workload::ALL.to_vec(),
-                some => some.to_vec(),
+                some => some.iter().filter_map(|one| Workload::from_str(one, false).ok()).collect(),
             },
             time: Duration::from_secs(self.time),
             interval: Duration::from_secs(self.interval),

@@ -138,6 +138,8 @@ pub struct Options {
 pub(crate) struct Extras {
     /// Composed faults, beside [`Options::faults`].
     pub(crate) scenarios: Vec<Scenario>,
+    /// Whether the workload `txn` runs, beside [`Options::workloads`].
+    pub(crate) has_txn: bool,
     /// The program that the nodes run, instead of this one.
     pub(crate) binary: Option<PathBuf>,
 }
@@ -193,6 +195,7 @@ pub(crate) async fn run_with(
     };
     let load = Load {
         workloads: options.workloads.clone(),
+        has_txn: extras.has_txn,
         rate: options.rate,
         clients: options.clients,
         librdkafka: options.librdkafka,
@@ -264,10 +267,12 @@ pub(crate) async fn run_with(
 
 /// Says which workloads these brokers cannot have.
 fn is_worth_it(options: &Options, world: &World, tell: &mut impl FnMut(&str)) -> Result<(), Error> {
-    for workload in options.workloads.iter().filter(|one| !world.workloads().contains(one)) {
-        let what = format!("{workload:?}: these brokers lack the group protocol of KIP-848");
+    let missing = options.workloads.iter().filter(|one| !world.workloads().contains(one));
+    let missing =
+        missing.map(|one| format!("{one:?}: these brokers lack the group protocol of KIP-848"));
+    for what in missing.chain(world.txn_refusal.iter().map(|error| format!("Txn: {error}"))) {
         tell(&format!("left out: {what}"));
-        if world.workloads().is_empty() {
+        if world.workload_names().is_empty() {
             return Err(Error::Unsupported(what));
         }
     }
@@ -449,10 +454,7 @@ fn write_page(
     let faults = options.faults.iter().map(|one| one.name()).chain(scenarios);
     let about = [
         options.again.clone(),
-        format!(
-            "workloads: {}",
-            words(world.workloads().iter().map(|one| format!("{one:?}")).collect())
-        ),
+        format!("workloads: {}", words(world.workload_names())),
         world.layout(),
         format!("faults: {}", words(faults.map(str::to_owned).collect())),
     ];

@@ -76,6 +76,59 @@ const CASES: &[Case] = &[
          0 info send 1:5 2:6
          1 ok poll 1:5@0",
     ),
+    // A commit was acknowledged, and one partition aborted it.
+    (
+        Anomaly::Unseen,
+        "0 invoke txn send 1:5 2:6
+         0 ok txn send 1:5@0 2:6@0
+         1 ok poll 1:5@0",
+        "0 invoke txn send 1:5 2:6
+         0 ok txn send 1:5@0 2:6@0
+         1 ok poll 1:5@0 2:6@0",
+    ),
+    // The offsets of an aborted transaction and of its marker are gaps that a reader skips.
+    (
+        Anomaly::AbortedRead,
+        "0 invoke txn send 1:5
+         0 fail txn send 1:5@0
+         0 invoke txn send 1:6
+         0 ok txn send 1:6@2
+         1 ok poll 1:5@0 1:6@2",
+        "0 invoke txn send 1:5
+         0 fail txn send 1:5@0
+         0 invoke txn send 1:6
+         0 ok txn send 1:6@2
+         1 ok poll 1:6@2",
+    ),
+    // A transaction that failed reads the same records again.
+    (
+        Anomaly::PollSkip,
+        "0 invoke send 1:4 1:5 1:6
+         0 ok send 1:4@0 1:5@1 1:6@2
+         1 ok txn poll 1:4@0
+         1 fail txn poll 1:5@1
+         1 ok txn poll 1:6@2",
+        "0 invoke send 1:4 1:5 1:6
+         0 ok send 1:4@0 1:5@1 1:6@2
+         1 ok txn poll 1:4@0
+         1 fail txn poll 1:5@1
+         1 ok txn poll 1:5@1 1:6@2",
+    ),
+    // The offset of an aborted transaction was committed.
+    (
+        Anomaly::PhantomRead,
+        "0 invoke write offset 1
+         1 invoke read offset - 0
+         1 ok read offset 1 0
+         0 fail write offset 1",
+        "0 invoke write offset 1
+         1 invoke read offset - 0
+         1 ok read offset - 0
+         0 fail write offset 1",
+    ),
+    (Anomaly::LostWrite, "n begin unfenced", "n begin kill"),
+    (Anomaly::NonmonotonicPoll, "n begin reset", "n begin isolated-minority"),
+    (Anomaly::Unavailable, "n begin stranded", "n begin isolated-minority"),
     // Nothing follows from what is not there when not everything was read.
     (
         Anomaly::LostWrite,
@@ -659,6 +712,19 @@ fn judged(text: &str) -> BTreeSet<Anomaly> {
     let judge: BTreeSet<Anomaly> = check(&ops, Bounds::default()).counts.into_keys().collect();
     assert_eq!(judge, witness::check(&ops), "judge and witness on\n{text}");
     judge
+}
+
+#[test]
+fn a_torn_transaction_is_named_so() {
+    let is_torn = |outcome: &str, read: &str| {
+        let text = format!(
+            "0 invoke txn send 1:5 2:6\n0 {outcome} txn send 1:5@0 2:6@0\n1 ok poll {read}"
+        );
+        let findings = check(&notation::parse(&text), Bounds::default()).findings;
+        findings.iter().any(|finding| finding.what.starts_with("torn transaction: value 6 "))
+    };
+    assert!(is_torn("ok", "1:5@0") && is_torn("info", "1:5@0"));
+    assert!(!is_torn("ok", "") && !is_torn("info", ""), "lost or aborted as a whole");
 }
 
 #[test]

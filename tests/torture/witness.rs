@@ -723,6 +723,9 @@ impl World<'_> {
             ("down", Anomaly::NodeDown),
             ("unreadable", Anomaly::Unavailable),
             ("unsynced", Anomaly::Unavailable),
+            ("stranded", Anomaly::Unavailable),
+            ("reset", Anomaly::NonmonotonicPoll),
+            ("unfenced", Anomaly::LostWrite),
         ] {
             let is_it = |op: &Op| matches!(&op.action, Action::Fault(fault) if fault.name == name);
             if self.ops.iter().any(is_it) {

@@ -57,7 +57,9 @@ fn check_window(window: &[Op], fault: &str, verdict: &mut Verdict) {
     let mut acks: BTreeMap<Key, Vec<&Op>> = BTreeMap::new();
     let mut samples: Vec<(&Op, HealthSample)> = Vec::new();
     for op in window {
-        for (key, _, _) in op.steps().iter().filter_map(Step::sent) {
+        // A transaction may end long after its writes were acknowledged.
+        let steps = if let Action::Steps(steps) = &op.action { steps.as_slice() } else { &[] };
+        for (key, _, _) in steps.iter().filter_map(Step::sent) {
             acks.entry(key).or_default().extend((op.kind == Kind::Ok).then_some(op));
         }
         if let Action::Fault(entry) = &op.action

@@ -1,13 +1,13 @@
 //! What was acknowledged is there; what failed is not.
 
-use super::records::{Records, Sent};
+use super::records::Records;
 use super::{Anomaly, Verdict};
 use crate::torture::history::{Action, Key, Kind, Op, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(records: &Records, was_all_read: bool, verdict: &mut Verdict) {
     let bounds = read_bounds(records);
-    let spoken = spoken_for(records);
+    let visible = visible_transactions(records);
     for ((key, value), reader) in &records.readers {
         if !records.sent.contains_key(&(*key, *value)) {
             verdict.found(Anomaly::PhantomRead, &[*reader], || {
@@ -17,6 +17,8 @@ pub(super) fn check(records: &Records, was_all_read: bool, verdict: &mut Verdict
     }
     for ((key, value), sent) in &records.sent {
         let reader = records.readers.get(&(*key, *value));
+        let is_torn = reader.is_none() && visible.contains(&sent.invoked);
+        let torn = if is_torn { "torn transaction: " } else { "" };
         match (sent.outcome, reader) {
             (Kind::Fail, Some(reader)) => {
                 verdict.found(Anomaly::AbortedRead, &[sent.ended, *reader], || {
@@ -32,23 +34,23 @@ pub(super) fn check(records: &Records, was_all_read: bool, verdict: &mut Verdict
                 if let Some((_, (_, reader))) = passed {
                     verdict.found(Anomaly::LostWrite, &[sent.ended, *reader], || {
                         format!(
-                            "value {value} of key {key} was acknowledged{at} and never read, though \
+                            "{torn}value {value} of key {key} was acknowledged{at} and never read, though \
                              later ones were"
                         )
                     });
                 } else if was_all_read {
                     verdict.found(Anomaly::Unseen, &[sent.ended], || {
                         format!(
-                            "value {value} of key {key} was acknowledged{at}, and nobody read it"
+                            "{torn}value {value} of key {key} was acknowledged{at}, and nobody read it"
                         )
                     });
                 }
             }
             // Part of a transaction of which another part is there.
-            (Kind::Info, None) if was_all_read && spoken.contains(&sent.invoked) => {
+            (Kind::Info, None) if was_all_read && is_torn => {
                 verdict.found(Anomaly::LostWrite, &[sent.invoked], || {
                     format!(
-                        "value {value} of key {key} is not there, and others of its transaction are"
+                        "{torn}value {value} of key {key} is not there, and others of its transaction are"
                     )
                 });
             }
@@ -87,12 +89,10 @@ fn read_bounds(records: &Records) -> BTreeMap<Key, (usize, u64)> {
     bounds
 }
 
-/// Transactions of unknown outcome of which something was read: they took effect.
-fn spoken_for(records: &Records) -> BTreeSet<u64> {
-    let is_unknown = |sent: &Sent| sent.is_atomic && sent.outcome == Kind::Info;
-    let unknown = records.sent.iter().filter(|(_, sent)| is_unknown(sent));
-    unknown
-        .filter(|(of, _)| records.readers.contains_key(of))
+/// Transactions of which something was read, by their first entry: they took effect.
+fn visible_transactions(records: &Records) -> BTreeSet<u64> {
+    let sent = records.sent.iter();
+    sent.filter(|(of, sent)| sent.is_atomic && records.readers.contains_key(of))
         .map(|(_, sent)| sent.invoked)
         .collect()
 }

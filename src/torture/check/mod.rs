@@ -26,7 +26,8 @@ mod service;
 
 pub(super) use availability::{HEALTH, HealthSample, SERVING, STALL_MAX};
 pub(super) use service::{
-    ALL, DOUBT, DOWN, RUN, UNHEALTHY, UNREAD, UNREADABLE, UNSYNCED, WATCHED, injection, is_done,
+    ALL, DOUBT, DOWN, RESET, RUN, STRANDED, UNFENCED, UNHEALTHY, UNREAD, UNREADABLE, UNSYNCED,
+    WATCHED, injection, is_done,
 };
 
 use super::history::Op;

@@ -19,6 +19,30 @@ pub(in crate::torture) const UNSYNCED: &str = "unsynced";
 /// Nor this: the cluster did not become healthy after a composed fault.
 pub(in crate::torture) const UNHEALTHY: &str = "unhealthy";
 
+/// Nor this: a client stayed on an isolated minority, although it could reach the majority.
+pub(in crate::torture) const STRANDED: &str = "stranded";
+
+/// Nor this: a node called a committed offset out of range.
+pub(in crate::torture) const RESET: &str = "reset";
+
+/// Nor this: a commit was acknowledged after a newer producer had aborted the transaction.
+pub(in crate::torture) const UNFENCED: &str = "unfenced";
+
+/// Marks for violations that the run observed itself, and the anomaly that each stands for.
+const OBSERVED: [(&str, Anomaly); 7] = [
+    (DOWN, Anomaly::NodeDown),
+    (UNREADABLE, Anomaly::Unavailable),
+    (UNSYNCED, Anomaly::Unavailable),
+    (UNHEALTHY, Anomaly::Unavailable),
+    (STRANDED, Anomaly::Unavailable),
+    (RESET, Anomaly::NonmonotonicPoll),
+    (UNFENCED, Anomaly::LostWrite),
+];
+
+fn observed(fault: &Fault) -> Option<Anomaly> {
+    OBSERVED.iter().find(|(name, _)| *name == fault.name).map(|(_, anomaly)| *anomaly)
+}
+
 /// Not a fault either: what could not be read back in the end, so that nothing follows from its absence.
 pub(in crate::torture) const UNREAD: &str = "unread";
 
@@ -33,8 +57,8 @@ pub(in crate::torture) const WATCHED: &str = "watched";
 
 /// Whether something was done to the cluster, and not only told of it.
 pub(in crate::torture) fn is_done(fault: &Fault) -> bool {
-    ![DOWN, UNREADABLE, UNSYNCED, UNHEALTHY, UNREAD, DOUBT, RUN, WATCHED, SERVING, HEALTH]
-        .contains(&fault.name.as_str())
+    observed(fault).is_none()
+        && ![UNREAD, DOUBT, RUN, WATCHED, SERVING, HEALTH].contains(&fault.name.as_str())
 }
 
 /// What an entry begins to do to the cluster, if it does.
@@ -94,17 +118,14 @@ pub(super) fn check(ops: &[Op], bounds: Bounds, verdict: &mut Verdict) {
     let mut served: BTreeMap<Key, Option<&Op>> = BTreeMap::new();
     for op in ops {
         match &op.action {
-            Action::Fault(fault) if fault.name == DOWN => {
-                verdict.found(Anomaly::NodeDown, &[op.index], || fault.what.clone());
-            }
-            Action::Fault(fault)
-                if [UNREADABLE, UNSYNCED, UNHEALTHY].contains(&fault.name.as_str()) =>
-            {
-                verdict.found(Anomaly::Unavailable, &[op.index], || fault.what.clone());
-            }
             Action::Fault(fault) if fault.name == ALL && !fault.begins => {
                 mended = Some(op);
                 served.values_mut().for_each(|first| *first = None);
+            }
+            Action::Fault(fault) => {
+                if let Some(anomaly) = observed(fault) {
+                    verdict.found(anomaly, &[op.index], || fault.what.clone());
+                }
             }
             Action::Steps(steps) | Action::Txn(steps) => {
                 for (key, _, _) in steps.iter().filter_map(Step::sent) {

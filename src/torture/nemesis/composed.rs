@@ -6,6 +6,7 @@
 //! - A scenario starts on a healthy cluster, and no other fault overlaps it.
 //! - Stored data is lost only if every replica was in sync when the outage began.
 
+use super::minority::Isolated;
 use super::{FaultKind, NO_ROOM, Nemesis, SYNC_MAX, Scenario, corrupt, rollback};
 use crate::client::Admin;
 use crate::torture::check::{SERVING, STALL_MAX, UNHEALTHY};
@@ -34,7 +35,8 @@ impl Nemesis {
             tell(&format!("{name}: left out: {reason}"));
             return Ok(());
         }
-        let Some(what) = self.inject(scenario).await? else {
+        let mut isolated = None;
+        let Some(what) = self.inject(scenario, &mut isolated).await? else {
             tell(&format!("{name}: left out: replicas are missing"));
             return Ok(());
         };
@@ -49,7 +51,13 @@ impl Nemesis {
                 let crashes = 1 + self.chance.below(4);
                 self.boot(crashes).await?;
             }
-            _ => self.expect_service(&format!("{name} ({what})")).await,
+            _ => match isolated {
+                Some(isolated) => {
+                    let served = self.watch_minority(isolated).await?;
+                    tell(&format!("{name}: it served {served} fetches while behind the majority"));
+                }
+                None => self.expect_service(&format!("{name} ({what})")).await,
+            },
         }
         self.lift_all().await?;
         self.site.all_ready().await?;
@@ -72,7 +80,11 @@ impl Nemesis {
     }
 
     /// Starts the fault and describes it. `None` if it would exceed the fault model.
-    async fn inject(&mut self, scenario: Scenario) -> Result<Option<String>, Error> {
+    async fn inject(
+        &mut self,
+        scenario: Scenario,
+        isolated: &mut Option<Isolated>,
+    ) -> Result<Option<String>, Error> {
         let (victim, data) = self.victim();
         if let Ok(cluster) = self.world.cluster("torture-nemesis").await {
             // After earlier faults the victim leads nothing. A refusal only makes the fault milder.
@@ -97,6 +109,9 @@ impl Nemesis {
                 format!("{}: {delay:?} per sync", self.on_disk(|disk| disk.slow_syncs(delay)))
             }
             Scenario::NodeLoss => self.lose_node().await?,
+            Scenario::IsolatedMinority => {
+                format!("nodes {:?}", isolated.insert(self.isolate_minority().await?).nodes)
+            }
             Scenario::Latency => {
                 let round_trip = Duration::from_millis(70 + self.chance.below(131));
                 self.site.links.delay(round_trip)?;

@@ -16,6 +16,7 @@ mod composed;
 mod corrupt;
 mod health;
 mod kinds;
+mod minority;
 mod network;
 mod rollback;
 mod scenario;

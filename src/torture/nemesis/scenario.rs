@@ -20,6 +20,8 @@ pub(crate) enum Scenario {
     DiskFill,
     /// One node is killed, paused or isolated; writes must continue
     NodeLoss,
+    /// A minority is isolated; it serves only committed records, and its clients must find the majority
+    IsolatedMinority,
     /// Round trips between nodes take 70 to 200 ms; writes must continue
     Latency,
 }
@@ -35,6 +37,7 @@ impl Scenario {
             Self::DiskCrawl => "disk-crawl",
             Self::DiskFill => "disk-fill",
             Self::NodeLoss => "node-loss",
+            Self::IsolatedMinority => "isolated-minority",
             Self::Latency => "latency",
         }
     }

@@ -3,7 +3,7 @@
 use super::driver::Sender;
 use super::queue::{consumer_options, send, take};
 use super::{REST, Workload, World, compact, metadata, topics};
-use crate::client::consumer::{OffsetQuery, list_offsets};
+use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
 use crate::client::{Consumer, Error, Producer, ProducerOptions, StartAt};
 use crate::torture::history::{Action, Assign, Key, Kind, Process, Step};
 use std::collections::BTreeMap;
@@ -116,14 +116,19 @@ fn empty_poll() -> Action {
 /// A reader of whole partitions, up to where they end now.
 async fn to_the_end(world: &World, topics: &[(String, Vec<i32>)]) -> Result<Consumer, Error> {
     let cluster = world.cluster("torture-end").await?;
-    let options = consumer_options();
-    let isolation = options.isolation;
-    let mut consumer = Consumer::new(cluster.clone(), options);
+    let mut consumer = Consumer::new(cluster.clone(), consumer_options());
     for (topic, partitions) in topics {
         consumer.assign(topic, partitions, StartAt::Earliest).await?;
         let ends =
-            list_offsets(&cluster, topic, partitions, OffsetQuery::Latest, isolation).await?;
-        for (partition, end) in ends {
+            |isolation| list_offsets(&cluster, topic, partitions, OffsetQuery::Latest, isolation);
+        let high_watermarks = ends(Isolation::ReadUncommitted).await?;
+        for (partition, end) in ends(Isolation::ReadCommitted).await? {
+            // Markers follow a commit after a while, and abandoned transactions have to time out.
+            if high_watermarks.get(&partition).is_some_and(|mark| end < *mark) {
+                return Err(Error::Settings(format!(
+                    "a transaction is still open at offset {end} of {topic}-{partition}"
+                )));
+            }
             consumer.stop_at(topic, partition, end);
         }
     }

@@ -9,10 +9,12 @@
 //! | `idempotent` | batches are sent again that were stored before |
 //! | `driver` | the client that `queue` uses: ours, or librdkafka |
 //! | `groups`, `zombie` | members of groups read and commit, crash and come back; some do not know that they crashed |
+//! | `txn` | transactions send, read and commit offsets |
 //! | `compact` | the last value of each key of a compacted topic |
 //! | `metadata`, `topics` | settings are written, topics made and deleted, and every node is asked |
 //! | `watch` | questions beside: high watermarks, committed offsets |
 //! | `probe` | writes to every partition during a minority fault |
+//! | `minority` | clients and direct reads of nodes that are isolated from the majority |
 //! | `end` | after all faults: everything takes writes, and everything is read |
 //!
 //! Invariant: what a process does is in the history before it is done, and how it ended after.
@@ -25,10 +27,12 @@ mod end;
 mod groups;
 mod idempotent;
 mod metadata;
+pub(super) mod minority;
 mod probe;
 mod queue;
 mod recorder;
 mod topics;
+mod txn;
 mod watch;
 mod zombie;
 
@@ -88,6 +92,8 @@ impl Workload {
 #[derive(Debug, Clone)]
 pub(super) struct Load {
     pub(super) workloads: Vec<Workload>,
+    /// Whether the workload `txn` runs beside those.
+    pub(super) has_txn: bool,
     /// Records a second, all senders together.
     pub(super) rate: u64,
     /// Processes that send and read.
@@ -119,6 +125,10 @@ pub(super) struct World {
     processes: AtomicU32,
     /// By workload: whether anything of it succeeded.
     worked: [AtomicBool; Workload::ALL.len()],
+    /// Whether a transaction of the workload `txn` committed.
+    has_committed: AtomicBool,
+    /// Why the workload `txn` was left out.
+    pub(super) txn_refusal: Option<Error>,
     stopped: AtomicBool,
 }
 
@@ -143,6 +153,8 @@ impl World {
             topics_deleted: AtomicU64::new(0),
             processes: AtomicU32::new(0),
             worked: Default::default(),
+            has_committed: AtomicBool::new(false),
+            txn_refusal: None,
             stopped: AtomicBool::new(false),
         };
         let cluster = world.cluster("torture").await?;
@@ -158,6 +170,10 @@ impl World {
         if let Err(error) = world.make_topics(&Admin::new(cluster)).await {
             world.delete_topics().await;
             return Err(error);
+        }
+        if world.load.has_txn {
+            world.txn_refusal = txn::warm_up(&world).await.err();
+            world.load.has_txn = world.txn_refusal.is_none();
         }
         Ok(Arc::new(world))
     }
@@ -189,6 +205,12 @@ impl World {
     /// What is done to this cluster.
     pub(super) fn workloads(&self) -> &[Workload] {
         &self.load.workloads
+    }
+
+    /// The names of all workloads that run, for people.
+    pub(super) fn workload_names(&self) -> Vec<String> {
+        let names = self.load.workloads.iter().map(|one| format!("{one:?}"));
+        names.chain(self.load.has_txn.then(|| "Txn".to_owned())).collect()
     }
 
     /// What there is to be written to, for people.
@@ -240,6 +262,9 @@ impl World {
             let _ = admin.delete_topic(name).await;
         }
         let _ = admin.delete_group(&self.group()).await;
+        if self.load.has_txn {
+            let _ = admin.delete_group(&self.txn_group()).await;
+        }
     }
 
     /// A client of its own, with connections of its own.
@@ -251,6 +276,10 @@ impl World {
     async fn cluster_via(&self, first: usize, client_id: &str) -> Result<Arc<Cluster>, Error> {
         let mut bootstrap = self.bootstrap.clone();
         bootstrap.rotate_left(first % self.bootstrap.len().max(1));
+        Self::connect(bootstrap, client_id).await
+    }
+
+    async fn connect(bootstrap: Vec<Address>, client_id: &str) -> Result<Arc<Cluster>, Error> {
         let options = ClusterOptions {
             bootstrap,
             client_id: client_id.to_owned(),
@@ -279,6 +308,10 @@ impl World {
 
     fn group(&self) -> String {
         format!("{}-group", self.name)
+    }
+
+    fn txn_group(&self) -> String {
+        format!("{}-txn-group", self.name)
     }
 
     fn topics(&self) -> Vec<String> {
@@ -369,6 +402,9 @@ impl World {
                 }
             }
         }
+        for slot in (0..txn::SLOTS).filter(|_| self.load.has_txn) {
+            running.push(spawn::spawn("torture txn", txn::live(self.clone(), slot)));
+        }
         running
     }
 }
@@ -378,7 +414,9 @@ pub(super) fn idle(world: &World) -> Vec<String> {
     let has_worked =
         |workload: &&Workload| world.worked[**workload as usize].load(Ordering::Relaxed);
     let idle = world.load.workloads.iter().filter(|workload| !has_worked(workload));
-    idle.map(|workload| format!("the workload {workload:?} got nothing done")).collect()
+    let is_txn_idle = world.load.has_txn && !world.has_committed.load(Ordering::Relaxed);
+    let names = idle.map(|one| format!("{one:?}")).chain(is_txn_idle.then(|| "Txn".to_owned()));
+    names.map(|name| format!("the workload {name} got nothing done")).collect()
 }
 
 /// Rows by key, from places of which some belong to other workloads.

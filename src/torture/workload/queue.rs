@@ -213,10 +213,13 @@ pub(super) fn take(world: &World, batch: Batch, seen: &mut Seen) -> Result<usize
     let before = rows.len();
     for record in batch {
         let record = record?;
-        let text = record.value.as_deref().and_then(|value| std::str::from_utf8(value).ok());
-        // Nobody sends 0: bytes that are no number are a value that nobody wrote.
-        let value = text.and_then(|text| text.trim_end().parse().ok()).unwrap_or_default();
-        rows.push((record.offset.0, value));
+        rows.push((record.offset.0, value_of(record.value.as_deref())));
     }
     Ok(rows.len() - before)
+}
+
+pub(super) fn value_of(bytes: Option<&[u8]>) -> Value {
+    let text = bytes.and_then(|bytes| std::str::from_utf8(bytes).ok());
+    // Nobody sends 0: bytes that are no number are a value that nobody wrote.
+    text.and_then(|text| text.trim_end().parse().ok()).unwrap_or_default()
 }

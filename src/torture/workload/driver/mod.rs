@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long a record may be under way before nobody knows what became of it.
-const DELIVERY_MS_MAX: u64 = 8_000;
+pub(super) const DELIVERY_MS_MAX: u64 = 8_000;
 
 /// What is wrong where only librdkafka would do.
 #[cfg(not(feature = "librdkafka"))]

@@ -1,0 +1,102 @@
+//! Isolates a minority of the nodes, while clients can reach both sides.
+
+use super::{FaultKind, Nemesis, take};
+use crate::client::Address;
+use crate::torture::check::DOUBT;
+use crate::torture::site::Error;
+use crate::torture::workload::minority::{ESCAPE_MAX, Pinned, Probe, join_late};
+use futures::future::join_all;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// A node is in read-only mode within 5 s of losing the quorum. Late clients start after that.
+const READ_ONLY_AFTER: Duration = Duration::from_secs(6);
+
+/// The isolated nodes, and the clients that began on them.
+pub(super) struct Isolated {
+    pub(super) nodes: Vec<usize>,
+    addresses: Vec<Address>,
+    clients: Vec<Pinned>,
+    probes: Vec<Probe>,
+}
+
+impl Nemesis {
+    /// Connects clients to the largest possible minority, and cuts it off from the other nodes.
+    pub(super) async fn isolate_minority(&mut self) -> Result<Isolated, Error> {
+        let mut majority = self.site.numbers();
+        let count = (majority.len() - 1) / 2;
+        let (first, _) = self.targets(FaultKind::PartitionOne).await;
+        let mut nodes: Vec<usize> = first.into_iter().take(1).collect();
+        majority.retain(|node| !nodes.contains(node));
+        // Only three nodes are sure to vote, so a larger minority could hold the quorum.
+        let voters = self.voters().await;
+        let mut learners = majority.clone();
+        learners.retain(|node| !voters.is_empty() && !voters.contains(node));
+        let mut spare =
+            if voters.len() == self.site.nodes.len() { majority.clone() } else { learners };
+        while nodes.len() < count && !spare.is_empty() {
+            nodes.push(take(&mut spare, &mut self.chance));
+        }
+        majority.retain(|node| !nodes.contains(node));
+
+        let isolated = self.site.nodes.iter().filter(|node| nodes.contains(&node.number));
+        let addresses: Vec<Address> =
+            isolated.filter_map(|node| Address::parse(node.kafka()).ok()).collect();
+        let mut clients = Vec::new();
+        for address in &addresses {
+            match Pinned::connect(&self.world, address).await {
+                Ok(client) => clients.push(client),
+                Err(error) => {
+                    let what = format!("no client could start before the isolation: {error}");
+                    self.recorder.fault(DOUBT, what, true);
+                }
+            }
+        }
+        let probes = addresses.iter().map(|one| Probe::new(&self.world, one.clone())).collect();
+        for node in &nodes {
+            majority.iter().try_for_each(|other| self.site.links.cut(*node, *other))?;
+        }
+        Ok(Isolated { nodes, addresses, clients, probes })
+    }
+
+    /// The numbers of the nodes that vote; empty if nobody says.
+    async fn voters(&self) -> Vec<usize> {
+        let Ok(cluster) = self.world.cluster("torture-nemesis").await else { return Vec::new() };
+        let quorum = crate::client::Admin::new(cluster).describe_quorum().await;
+        let voters = quorum.map(|quorum| quorum.voters).unwrap_or_default();
+        voters.iter().filter_map(|voter| self.site.number_of(voter.id.0)).collect()
+    }
+
+    /// Holds the isolation until all clients have found the majority, with a restart of one isolated
+    /// node in half of the cases. Returns how many fetches the minority served.
+    pub(super) async fn watch_minority(&mut self, isolated: Isolated) -> Result<u64, Error> {
+        let Isolated { nodes, addresses, clients, mut probes } = isolated;
+        let world = self.world.clone();
+        let restarted = nodes.first().copied().filter(|_| self.chance.chance(50));
+        let until = Instant::now() + ESCAPE_MAX;
+        let late_clients = || {
+            let until = Instant::now() + ESCAPE_MAX;
+            let world = &world;
+            join_all(addresses.iter().map(move |address| join_late(world, address, until)))
+        };
+        let watching = async {
+            let early = join_all(clients.into_iter().map(|client| client.escape(&world, until)));
+            tokio::join!(early, async {
+                sleep(READ_ONLY_AFTER).await;
+                late_clients().await
+            });
+            if let Some(node) = restarted {
+                self.site.kill(&[node]).await?;
+                self.launch(&[node]).await?;
+                sleep(READ_ONLY_AFTER).await;
+                late_clients().await;
+            }
+            Ok::<(), Error>(())
+        };
+        tokio::select! {
+            result = watching => result?,
+            _ = join_all(probes.iter_mut().map(|probe| probe.run(&world))), if !addresses.is_empty() => {}
+        }
+        Ok(probes.iter().map(|probe| probe.served).sum())
+    }
+}

@@ -1,0 +1,292 @@
+//! Clients of nodes that are isolated from the majority, while clients can still reach all nodes.
+//!
+//! A probe reads directly from each isolated node. Its records go into the history, where the usual
+//! checks find any that were not committed. Other clients know only the isolated node at first, and
+//! have to find the majority.
+
+use super::driver::{DELIVERY_MS_MAX, Seen, Sender};
+use super::queue::{consumer_options, send, take, value_of};
+use super::{PATIENCE_MS, REST, World};
+use crate::client::connection::Connection;
+use crate::client::consumer::Isolation;
+use crate::client::{
+    Address, Cluster, Consumer, ConsumerOptions, Error, Producer, ProducerOptions, StartAt,
+};
+use crate::limits;
+use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use crate::protocol::records::{BatchIter, decode_records};
+use crate::protocol::{ErrorCode, Str};
+use crate::torture::check::{RESET, STRANDED};
+use crate::torture::history::{Action, Assign, Key, Kind, LogOffset, Op, Process, Step, Value};
+use crate::types::{LeaderEpoch, Offset, PartitionIndex};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+/// How long a client may need to write and read every key on the majority. The cluster has 10 s to
+/// react, a send may be stuck for 8 s, and an abandoned transaction may block readers.
+pub(in crate::torture) const ESCAPE_MAX: Duration = Duration::from_secs(40);
+
+/// Pause between two rounds of the probe.
+const PROBE_EVERY: Duration = Duration::from_millis(250);
+
+/// How long a read waits for records.
+const POLL_MAX: Duration = Duration::from_millis(200);
+
+/// The last Fetch version that names topics.
+const FETCH_BY_NAME_MAX: i16 = 12;
+
+/// A producer and a consumer that were given the address of one node only.
+pub(in crate::torture) struct Pinned {
+    address: Address,
+    cluster: Arc<Cluster>,
+    sender: Sender,
+    consumer: Consumer,
+    reader: Process,
+}
+
+impl Pinned {
+    pub(in crate::torture) async fn connect(
+        world: &World,
+        address: &Address,
+    ) -> Result<Self, Error> {
+        let cluster = World::connect(vec![address.clone()], "torture-minority").await?;
+        let options = ProducerOptions {
+            request_timeout_ms: PATIENCE_MS,
+            delivery_timeout_ms: DELIVERY_MS_MAX,
+            ..ProducerOptions::default()
+        };
+        let sender = Sender::Native(Producer::start(cluster.clone(), options).await?);
+        // A reset shows in the history as a reader that goes back.
+        let options = ConsumerOptions {
+            reset: Some(StartAt::Earliest),
+            patience_ms: u64::from(u32::MAX),
+            ..consumer_options()
+        };
+        // A separate client, so that the producer's errors do not refresh its metadata.
+        let own = World::connect(vec![address.clone()], "torture-minority").await?;
+        let mut consumer = Consumer::new(own, options);
+        for topic in world.topics() {
+            consumer.assign(&topic, &[], StartAt::Tail(10)).await?;
+        }
+        let reader = world.new_process();
+        assign(world, reader, world.keys());
+        Ok(Self { address: address.clone(), cluster, sender, consumer, reader })
+    }
+
+    /// Writes and reads until it has read a new record of every key, which only the majority has.
+    pub(in crate::torture) async fn escape(mut self, world: &World, until: Instant) {
+        let first_new: BTreeMap<Key, Value> =
+            world.keys().into_iter().map(|key| (key, world.next_value(key))).collect();
+        let sender = &self.sender;
+        let write = |key: Key| async move {
+            let process = world.new_process();
+            while !send(world, process, sender, vec![(key, world.next_value(key))]).await {
+                if Instant::now() >= until {
+                    return Some(key);
+                }
+                sleep(REST).await;
+            }
+            None
+        };
+        let writing = futures::future::join_all(world.keys().into_iter().map(write));
+        let reading = async {
+            let mut unread: BTreeSet<Key> = first_new.keys().copied().collect();
+            while !unread.is_empty() && Instant::now() < until {
+                for (key, rows) in poll(world, self.reader, &mut self.consumer).await {
+                    if rows.iter().any(|(_, value)| Some(value) > first_new.get(&key)) {
+                        unread.remove(&key);
+                    }
+                }
+            }
+            unread
+        };
+        let (unwritten, unread) = tokio::join!(writing, reading);
+        let numbers = |keys: &mut dyn Iterator<Item = Key>| keys.map(|key| key.0).collect();
+        let unwritten: Vec<u32> = numbers(&mut unwritten.into_iter().flatten());
+        let unread: Vec<u32> = numbers(&mut unread.into_iter());
+        if !unwritten.is_empty() || !unread.is_empty() {
+            let brokers: Vec<i32> = self.cluster.snapshot().brokers.keys().map(|id| id.0).collect();
+            let what = format!(
+                "a client that began at the isolated node {} could not write keys {unwritten:?} or \
+                 read new records of keys {unread:?}; it knows brokers {brokers:?}",
+                self.address
+            );
+            world.recorder.fault(STRANDED, what, true);
+        }
+    }
+}
+
+/// Starts a client on a node that is already isolated, as an application would: until it works.
+pub(in crate::torture) async fn join_late(world: &World, address: &Address, until: Instant) {
+    loop {
+        match Pinned::connect(world, address).await {
+            Ok(client) => return client.escape(world, until).await,
+            Err(error) if Instant::now() >= until => {
+                let what = format!("no client could start at the isolated node {address}: {error}");
+                return world.recorder.fault(STRANDED, what, true);
+            }
+            Err(_) => sleep(REST).await,
+        }
+    }
+}
+
+fn assign(world: &World, process: Process, keys: Vec<Key>) {
+    let action = Action::Assign(Assign { keys, from_start: false });
+    world.recorder.note(process, Kind::Invoke, action.clone(), None);
+    world.recorder.note(process, Kind::Ok, action, None);
+}
+
+fn note_poll(world: &World, process: Process, kind: Kind, seen: Seen, error: Option<String>) {
+    world.recorder.note(process, kind, Action::Steps(vec![Step::Poll(seen)]), error);
+}
+
+async fn poll(world: &World, process: Process, consumer: &mut Consumer) -> Seen {
+    note_poll(world, process, Kind::Invoke, Seen::new(), None);
+    let mut seen = Seen::new();
+    let error = match timeout(POLL_MAX, consumer.next()).await {
+        Ok(Ok(Some(batch))) => take(world, batch, &mut seen).err(),
+        Ok(Err(error)) => Some(error),
+        Ok(Ok(None)) | Err(_) => None,
+    };
+    let has_failed = error.is_some();
+    note_poll(world, process, Kind::Ok, seen.clone(), error.map(|error| error.to_string()));
+    if has_failed {
+        sleep(REST).await;
+    }
+    seen
+}
+
+/// Reads directly from an isolated node, without leader epochs, as a simple client does.
+pub(in crate::torture) struct Probe {
+    address: Address,
+    process: Process,
+    /// The next offset to read from the node, by key.
+    positions: BTreeMap<Key, LogOffset>,
+    /// The offset after the newest acknowledged record, by key.
+    ends: BTreeMap<Key, LogOffset>,
+    /// How much of the history [`Self::ends`] reflects.
+    entries: usize,
+    /// Keys for which a reset was reported.
+    reset: BTreeSet<Key>,
+    /// Fetches that the node served after the majority had moved on.
+    pub(in crate::torture) served: u64,
+}
+
+impl Probe {
+    pub(in crate::torture) fn new(world: &World, address: Address) -> Self {
+        let mut probe = Self {
+            address,
+            process: world.new_process(),
+            positions: BTreeMap::new(),
+            ends: BTreeMap::new(),
+            entries: 0,
+            reset: BTreeSet::new(),
+            served: 0,
+        };
+        world.recorder.look(|ops| probe.learn_ends(ops));
+        probe.positions = probe.ends.iter().map(|(key, end)| (*key, (end - 20).max(0))).collect();
+        assign(world, probe.process, world.keys());
+        probe
+    }
+
+    fn learn_ends(&mut self, ops: &[Op]) {
+        let acknowledged = ops.iter().skip(self.entries).filter(|op| op.kind == Kind::Ok);
+        for (key, _, offset) in acknowledged.flat_map(Op::steps).filter_map(Step::sent) {
+            let end = self.ends.entry(key).or_default();
+            *end = offset.map_or(*end, |offset| (offset + 1).max(*end));
+        }
+        self.entries = ops.len();
+    }
+
+    /// Runs until it is cancelled.
+    pub(in crate::torture) async fn run(&mut self, world: &World) {
+        loop {
+            // The node closes connections to send clients away, and may be restarting.
+            let _ = self.round(world).await;
+            sleep(PROBE_EVERY).await;
+        }
+    }
+
+    async fn round(&mut self, world: &World) -> Result<(), Error> {
+        let options = crate::client::connection::ConnectionOptions {
+            client_id: "torture-minority".to_owned(),
+            connect_timeout_ms: PATIENCE_MS,
+            request_timeout_ms: PATIENCE_MS,
+        };
+        let connection = Connection::open(&self.address, &options).await?;
+        world.recorder.look(|ops| self.learn_ends(ops));
+        for (key, end) in self.ends.clone() {
+            let position = self.positions.get(&key).copied().unwrap_or_default();
+            let data = fetch(world, &connection, key, position).await?;
+            if data.error_code.is_ok() {
+                self.served += u64::from(data.high_watermark.0 < end);
+                self.record(world, key, position, &data);
+            }
+            // A consumer that has followed the majority comes to this node.
+            let code = fetch(world, &connection, key, end).await?.error_code;
+            if code == ErrorCode::OffsetOutOfRange && self.reset.insert(key) {
+                let what = format!(
+                    "the isolated node {} returned OFFSET_OUT_OF_RANGE for the committed offset \
+                     {end} of key {key}, which resets consumers",
+                    self.address
+                );
+                world.recorder.fault(RESET, what, true);
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the non-transactional records of a response, each batch as a separate read.
+    fn record(&mut self, world: &World, key: Key, position: LogOffset, data: &PartitionData) {
+        let records = data.records.clone().unwrap_or_default();
+        let mut rest = records.clone();
+        for (header, _) in BatchIter::new(&records).map_while(Result::ok) {
+            let bytes = rest.split_to(header.total_bytes());
+            self.positions.insert(key, header.next_offset().0.max(position));
+            if header.is_transactional() {
+                continue;
+            }
+            let Ok(records) = decode_records(&bytes, limits::DECOMPRESSED_BYTES_MAX) else {
+                return;
+            };
+            let rows = records.map_while(Result::ok).map(|record| {
+                let offset = header.base_offset.0 + i64::from(record.offset_delta);
+                (offset, value_of(record.value.as_deref()))
+            });
+            // Skipping transactions is not a gap in the order.
+            assign(world, self.process, Vec::new());
+            note_poll(world, self.process, Kind::Invoke, Seen::new(), None);
+            note_poll(world, self.process, Kind::Ok, Seen::from([(key, rows.collect())]), None);
+        }
+    }
+}
+
+async fn fetch(
+    world: &World,
+    connection: &Connection,
+    key: Key,
+    offset: LogOffset,
+) -> Result<PartitionData, Error> {
+    let (topic, partition) = world.place(key);
+    let partition = FetchPartition {
+        partition: PartitionIndex(partition),
+        current_leader_epoch: LeaderEpoch::NONE,
+        fetch_offset: Offset(offset),
+        partition_max_bytes: 1 << 20,
+        ..FetchPartition::default()
+    };
+    let topic =
+        FetchTopic { topic: Str::from(topic), partitions: vec![partition], ..Default::default() };
+    let request = FetchRequest {
+        max_bytes: 1 << 20,
+        isolation_level: Isolation::ReadUncommitted.to_i8(),
+        topics: vec![topic],
+        ..FetchRequest::default()
+    };
+    let limit = Duration::from_millis(PATIENCE_MS);
+    let response = connection.call_within(&request, limit, FETCH_BY_NAME_MAX).await?;
+    let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+    data.ok_or_else(|| Error::refused("a fetch", response.error_code, None))
+}

@@ -1,0 +1,65 @@
+//! A group offset that transactions count up. In the history it is a register.
+
+use crate::client::{Admin, Error, GroupOffsets};
+use crate::torture::history::{Action, Key, Kind, Process, Register};
+use crate::torture::workload::World;
+use crate::types::Offset;
+
+/// The register's "node" for reads without `require_stable`, which may lag but never go back.
+const LAGGING: i32 = 0;
+
+pub(super) struct Counter {
+    /// Reads and writes overlap, so each has its own process.
+    reader: Process,
+    writer: Process,
+    place: (String, i32),
+    admin: Option<Admin>,
+    last: u64,
+}
+
+impl Counter {
+    pub(super) fn new(world: &World, slot: u32) -> Self {
+        let (reader, writer) = (world.new_process(), world.new_process());
+        Self { reader, writer, place: world.place(Key(slot)), admin: None, last: 0 }
+    }
+
+    fn register(&self, node: Option<i32>) -> Register {
+        Register {
+            name: format!("transactional offset of {}-{}", self.place.0, self.place.1),
+            node,
+        }
+    }
+
+    /// Records the start of a write, and returns its value and the offsets to send.
+    pub(super) fn next(&mut self, world: &World) -> (u64, GroupOffsets) {
+        self.last += 1;
+        self.record(world, Kind::Invoke, self.last);
+        let mut offsets = GroupOffsets::new(world.txn_group());
+        offsets.set(&self.place.0, self.place.1, Offset(self.last.cast_signed()));
+        (self.last, offsets)
+    }
+
+    pub(super) fn record(&self, world: &World, kind: Kind, count: u64) {
+        world.recorder.note(self.writer, kind, Action::Write(self.register(None), count), None);
+    }
+
+    /// Reads the committed offset, and records it.
+    pub(super) async fn read(&mut self, world: &World, stable: bool) -> Result<Option<u64>, Error> {
+        let admin = match self.admin.take() {
+            Some(admin) => admin,
+            None => Admin::new(world.cluster("torture-txn").await?),
+        };
+        let register = self.register((!stable).then_some(LAGGING));
+        world.recorder.note(self.reader, Kind::Invoke, Action::Read(register.clone(), None), None);
+        let place = (self.place.0.as_str(), self.place.1);
+        let result = admin.committed_offset(&world.txn_group(), place, stable).await;
+        let result = result.map(|offset| offset.map(|offset| offset.0.unsigned_abs()));
+        let (kind, value, error) = match &result {
+            Ok(value) => (Kind::Ok, *value, None),
+            Err(error) => (Kind::Fail, None, Some(error.to_string())),
+        };
+        world.recorder.note(self.reader, kind, Action::Read(register, value), error);
+        self.admin = result.is_ok().then_some(admin);
+        result
+    }
+}

@@ -1,0 +1,123 @@
+//! Transactions that send and read (Jepsen's `txn`), and commit offsets.
+//!
+//! Each slot is one transactional id, held by a succession of processes. Transactions commit, abort,
+//! time out, or lose their producer to a crash or to fencing.
+//!
+//! Invariant: a transaction is recorded as failed only if it must never become visible.
+
+mod counter;
+mod process;
+
+use super::driver::DELIVERY_MS_MAX;
+use super::{PATIENCE_MS, REST, World};
+use crate::client::group::coordinator::may_pass;
+use crate::client::producer::TransactionVersion;
+use crate::client::{Error, ProducerOptions, TransactionOptions, TransactionalProducer};
+use crate::torture::history::Kind;
+use counter::Counter;
+use process::{Client, Outcome};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Transactional ids that are in use at one time.
+pub(super) const SLOTS: u32 = 4;
+
+/// The transaction timeout. An abandoned transaction blocks all readers of its keys this long.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The least time between two transactions that are left to time out.
+const TIME_OUT_EVERY: Duration = Duration::from_secs(15);
+
+/// How long the cluster may take to create its internal topics.
+const WARM_UP_MAX: Duration = Duration::from_secs(30);
+
+/// The state that outlives the processes of one transactional id.
+struct Slot {
+    world: Arc<World>,
+    number: u32,
+    /// Raised to abandon the transactional id, so that nobody fences its last producer.
+    generation: u32,
+    counter: Counter,
+    /// When a transaction may next be left to time out. Only the first slot does that.
+    time_out_at: Option<Instant>,
+}
+
+/// Has the cluster create its internal topics before any fault. Fails if it has no transactions.
+pub(super) async fn warm_up(world: &World) -> Result<(), Error> {
+    let until = Instant::now() + WARM_UP_MAX;
+    let attempt = || async {
+        init(world, "first", TransactionVersion::V2).await?;
+        Counter::new(world, 0).read(world, true).await
+    };
+    loop {
+        match attempt().await {
+            Err(error) if !may_pass(&error) => return Err(error),
+            Err(_) if Instant::now() < until => tokio::time::sleep(REST).await,
+            // A cluster that stays unavailable shows as an idle workload.
+            _ => return Ok(()),
+        }
+    }
+}
+
+async fn init(
+    world: &World,
+    name: &str,
+    version_max: TransactionVersion,
+) -> Result<TransactionalProducer, Error> {
+    let options = TransactionOptions {
+        timeout_ms: TIMEOUT.as_millis() as u64,
+        version_max,
+        producer: ProducerOptions {
+            request_timeout_ms: PATIENCE_MS,
+            delivery_timeout_ms: DELIVERY_MS_MAX,
+            linger_ms: 0,
+            ..ProducerOptions::default()
+        },
+        ..TransactionOptions::new(format!("{}-txn-{name}", world.name))
+    };
+    TransactionalProducer::init(world.cluster("torture-txn").await?, options).await
+}
+
+/// Runs one slot until the run is over.
+pub(super) async fn live(world: Arc<World>, number: u32) {
+    let mut slot = Slot {
+        counter: Counter::new(&world, number),
+        world,
+        number,
+        generation: 0,
+        time_out_at: (number == 0).then(|| Instant::now() + TIME_OUT_EVERY / 2),
+    };
+    let mut in_doubt: Option<Outcome> = None;
+    while !slot.world.is_over() {
+        let Ok(client) = Client::start(&slot).await else {
+            tokio::time::sleep(REST).await;
+            continue;
+        };
+        if let Some(outcome) = in_doubt.take() {
+            slot.resolve(outcome).await;
+        }
+        in_doubt = client.live(&mut slot).await;
+    }
+    if let Some(outcome) = in_doubt {
+        outcome.record(&slot);
+    }
+}
+
+impl Slot {
+    /// A producer that fences the slot's earlier ones.
+    async fn producer(&self, version: TransactionVersion) -> Result<TransactionalProducer, Error> {
+        init(&self.world, &format!("{}-{}", self.number, self.generation), version).await
+    }
+
+    /// Decides a commit in doubt as an application would: by its offset, after fencing its producer.
+    /// Records and offsets that do not share one fate then show as a lost write or an aborted read.
+    async fn resolve(&mut self, mut outcome: Outcome) {
+        if let Some(count) = outcome.count
+            && let Ok(stored) = self.counter.read(&self.world, true).await
+        {
+            outcome.kind = if stored == Some(count) { Kind::Ok } else { Kind::Fail };
+            outcome.error = outcome.error.map(|error| format!("decided by its offset: {error}"));
+        }
+        outcome.record(self);
+    }
+}

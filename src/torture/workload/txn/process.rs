@@ -1,0 +1,288 @@
+//! One process of the `txn` workload: a transactional producer and a `read_committed` consumer.
+
+use super::{SLOTS, Slot, TIME_OUT_EVERY, TIMEOUT};
+use crate::client::producer::TransactionVersion;
+use crate::client::{
+    Consumer, Error, ProducerRecord, StartAt, TransactionError, TransactionalProducer,
+};
+use crate::env::rng::Seeded;
+use crate::torture::check::UNFENCED;
+use crate::torture::history::{Action, Assign, Key, Kind, Process, Step};
+use crate::torture::workload::World;
+use crate::torture::workload::driver::Seen;
+use crate::torture::workload::queue::{consumer_options, take};
+use crate::types::Offset;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+/// Sends and reads after a transaction's first send, at most.
+const STEPS_MAX: u64 = 5;
+
+/// How long a read waits for records.
+const POLL_MAX: Duration = Duration::from_millis(20);
+
+/// Records of one read, at most, roughly.
+const POLL_RECORDS_MAX: usize = 2_000;
+
+/// One transaction is attempted for every so many records of `--rate`.
+const RECORDS_PER_TRANSACTION: u32 = 10;
+
+/// How a transaction is meant to end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Commit,
+    Abort,
+    /// The producer is dropped, and its successor aborts the transaction.
+    Crash,
+    /// The producer is dropped while it commits.
+    CrashInCommit,
+    /// A successor fences the producer, which carries on and tries to commit.
+    Zombie,
+    /// The producer commits after its timeout.
+    Stall,
+    /// The producer is dropped and has no successor: only the timeout ends the transaction.
+    Abandon,
+}
+
+/// A transaction and its result.
+pub(super) struct Outcome {
+    process: Process,
+    steps: Vec<Step>,
+    pub(super) kind: Kind,
+    pub(super) error: Option<String>,
+    /// The counter value that it commits, if any.
+    pub(super) count: Option<u64>,
+}
+
+impl Outcome {
+    pub(super) fn record(self, slot: &Slot) {
+        if let Some(count) = self.count {
+            slot.counter.record(&slot.world, self.kind, count);
+        }
+        if self.kind == Kind::Ok {
+            slot.world.has_committed.store(true, Ordering::Relaxed);
+        }
+        slot.world.recorder.note(self.process, self.kind, Action::Txn(self.steps), self.error);
+    }
+}
+
+pub(super) struct Client {
+    world: Arc<World>,
+    process: Process,
+    chance: Seeded,
+    producer: TransactionalProducer,
+    consumer: Consumer,
+    /// Whether the process ends after the current transaction.
+    is_done: bool,
+}
+
+impl Client {
+    pub(super) async fn start(slot: &Slot) -> Result<Self, Error> {
+        let world = slot.world.clone();
+        let process = world.new_process();
+        let mut chance = world.chance(process);
+        let version =
+            if chance.chance(50) { TransactionVersion::V1 } else { TransactionVersion::V2 };
+        let producer = slot.producer(version).await?;
+        let mut consumer = Consumer::new(world.cluster("torture-txn").await?, consumer_options());
+        for topic in world.topics() {
+            // Only a reader at the end of the log can see an open transaction.
+            consumer.assign(&topic, &[], StartAt::Tail(50)).await?;
+        }
+        let assign = Action::Assign(Assign { keys: world.keys(), from_start: false });
+        world.recorder.note(process, Kind::Invoke, assign.clone(), None);
+        world.recorder.note(process, Kind::Ok, assign, None);
+        Ok(Self { world, process, chance, producer, consumer, is_done: false })
+    }
+
+    /// Runs transactions. Returns the last one, unrecorded, if its commit is in doubt.
+    pub(super) async fn live(mut self, slot: &mut Slot) -> Option<Outcome> {
+        let rate = u32::try_from(self.world.load.rate).unwrap_or(u32::MAX).max(1);
+        let period = Duration::from_secs(1) * SLOTS * RECORDS_PER_TRANSACTION / rate;
+        while !self.is_done && !self.world.is_over() {
+            let next = Instant::now() + period.min(TIMEOUT);
+            self.producer.begin().await.ok()?;
+            let outcome = self.transact(slot).await;
+            if outcome.kind == Kind::Info {
+                return Some(outcome);
+            }
+            if outcome.kind == Kind::Fail {
+                self.rewind(&outcome.steps);
+            }
+            let has_count = outcome.count.is_some();
+            outcome.record(slot);
+            if has_count && !self.is_done {
+                // A failed read is in the history.
+                let _ = slot.counter.read(&self.world, true).await;
+            }
+            tokio::time::sleep_until(next.into()).await;
+        }
+        None
+    }
+
+    async fn transact(&mut self, slot: &mut Slot) -> Outcome {
+        let ending = self.pick_ending(slot);
+        let steps = self.pick_steps(ending);
+        self.world.recorder.note(self.process, Kind::Invoke, Action::Txn(steps.clone()), None);
+        let mut outcome =
+            Outcome { process: self.process, steps, kind: Kind::Fail, error: None, count: None };
+        let result = match self.perform(slot, ending, &mut outcome).await {
+            Ok(()) => self.finish(slot, ending).await,
+            Err(error) => Err(error),
+        };
+        (outcome.kind, outcome.error) = match result {
+            Ok(Kind::Ok) => (Kind::Ok, None),
+            Ok(kind) => (kind, Some(format!("on purpose: {ending:?}"))),
+            Err(error) => {
+                let kind = match &error {
+                    TransactionError::Abortable(_) => {
+                        self.abort().await;
+                        Kind::Fail
+                    }
+                    TransactionError::Fenced(_) => {
+                        self.is_done = true;
+                        Kind::Fail
+                    }
+                    _ => Kind::Info,
+                };
+                (kind, Some(error.to_string()))
+            }
+        };
+        outcome
+    }
+
+    fn pick_ending(&mut self, slot: &mut Slot) -> Ending {
+        if let Some(due) = slot.time_out_at.as_mut().filter(|due| **due <= Instant::now()) {
+            *due = Instant::now() + TIME_OUT_EVERY;
+            return if self.chance.chance(50) { Ending::Stall } else { Ending::Abandon };
+        }
+        match self.chance.below(100) {
+            0 => Ending::Crash,
+            1..=2 => Ending::CrashInCommit,
+            3 => Ending::Zombie,
+            4..20 => Ending::Abort,
+            _ => Ending::Commit,
+        }
+    }
+
+    fn pick_steps(&mut self, ending: Ending) -> Vec<Step> {
+        let keys = self.world.keys().len() as u64;
+        let more = self.chance.below(STEPS_MAX + 1).max(u64::from(ending == Ending::Zombie));
+        let step = |place| {
+            if place > 0 && self.chance.chance(40) {
+                return Step::Poll(Seen::new());
+            }
+            let key = Key(u32::try_from(self.chance.below(keys)).unwrap_or_default());
+            Step::Send { key, value: self.world.next_value(key), offset: None }
+        };
+        (0..=more).map(step).collect()
+    }
+
+    /// Does the steps one after the other, and fills in their results.
+    async fn perform(
+        &mut self,
+        slot: &mut Slot,
+        ending: Ending,
+        outcome: &mut Outcome,
+    ) -> Result<(), TransactionError> {
+        for (place, step) in outcome.steps.iter_mut().enumerate() {
+            if ending == Ending::Zombie && place == 1 {
+                self.is_done = true;
+                let successor = slot.producer(self.producer.version()).await;
+                successor.map_err(TransactionError::Abortable)?;
+            }
+            match step {
+                Step::Send { key, value, offset } => {
+                    let (topic, partition) = self.world.place(*key);
+                    let record = ProducerRecord {
+                        partition: Some(partition),
+                        ..ProducerRecord::new(Arc::from(topic), value.to_string())
+                    };
+                    // Waiting lets the next read look for the record. If it failed, so does the commit.
+                    let stored = self.producer.send(record).await?.wait().await;
+                    *offset = stored.ok().map(|stored| stored.offset.0).filter(|at| *at >= 0);
+                }
+                Step::Poll(seen) => {
+                    if let Err(error) = self.poll(seen).await {
+                        // The consumer may have lost its position.
+                        self.is_done = true;
+                        return Err(TransactionError::Abortable(error));
+                    }
+                }
+            }
+        }
+        // The slot's next transaction does not wait for an abandoned one, so it could overtake it.
+        if ending != Ending::Abandon && self.chance.chance(50) {
+            let (count, offsets) = slot.counter.next(&self.world);
+            outcome.count = Some(count);
+            self.producer.send_offsets(&offsets).await?;
+            if self.chance.chance(30) {
+                // A failed read is in the history.
+                let _ = slot.counter.read(&self.world, false).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn poll(&mut self, seen: &mut Seen) -> Result<(), Error> {
+        let mut count = 0;
+        while count < POLL_RECORDS_MAX && (count == 0 || self.consumer.has_ready()) {
+            let Ok(next) = timeout(POLL_MAX, self.consumer.next()).await else { break };
+            let Some(batch) = next? else { break };
+            count += take(&self.world, batch, seen)?;
+        }
+        Ok(())
+    }
+
+    async fn finish(&mut self, slot: &mut Slot, ending: Ending) -> Result<Kind, TransactionError> {
+        match ending {
+            Ending::Commit => self.producer.commit().await.map(|()| Kind::Ok),
+            Ending::Stall => {
+                sleep(TIMEOUT + TIMEOUT / 2).await;
+                self.producer.commit().await.map(|()| Kind::Ok)
+            }
+            Ending::Abort => {
+                self.abort().await;
+                Ok(Kind::Fail)
+            }
+            Ending::Crash | Ending::Abandon => {
+                slot.generation += u32::from(ending == Ending::Abandon);
+                self.is_done = true;
+                Ok(Kind::Fail)
+            }
+            Ending::CrashInCommit => {
+                // One poll sends the request, or gets close to it.
+                let wait = Duration::from_millis(self.chance.below(3));
+                match timeout(wait, self.producer.commit()).await {
+                    Ok(result) => result.map(|()| Kind::Ok),
+                    Err(_) => Ok(Kind::Info),
+                }
+            }
+            Ending::Zombie => {
+                if self.producer.commit().await.is_ok() {
+                    let what = "the commit of a fenced producer was acknowledged";
+                    self.world.recorder.fault(UNFENCED, what, true);
+                }
+                Ok(Kind::Fail)
+            }
+        }
+    }
+
+    async fn abort(&mut self) {
+        self.is_done |= self.producer.abort().await.is_err();
+    }
+
+    /// Goes back to the first records that a failed transaction read.
+    fn rewind(&mut self, steps: &[Step]) {
+        for step in steps.iter().rev() {
+            let Step::Poll(seen) = step else { continue };
+            for (key, rows) in seen {
+                let Some((offset, _)) = rows.first() else { continue };
+                let (topic, partition) = self.world.place(*key);
+                self.consumer.seek(&Arc::from(topic), partition, Offset(*offset));
+            }
+        }
+    }
+}
