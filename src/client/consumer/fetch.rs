@@ -244,13 +244,15 @@ impl Fetched {
         }
         position.handed_out = next;
         position.leader_epoch = header.leader_epoch;
+        // Before markers too: a fetch can start at the marker of a transaction that it lists.
+        let is_aborted = header.is_transactional() && self.is_aborted(&header, position);
         if header.is_control() {
             if self.aborted.is_some() && is_abort(&bytes)? {
                 position.aborting.remove(&header.producer_id);
             }
             return Ok(None);
         }
-        if header.is_transactional() && self.is_aborted(&header, position) {
+        if is_aborted {
             return Ok(None);
         }
         if position.stop_at.is_some_and(|end| header.base_offset >= end) {
