@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub struct Settings {
     /// What the rules go by.
     pub groups: Arc<GroupConfig>,
-    /// Whether `group.initial.rebalance.delay.ms` was set; else a cluster of one node has none.
+    /// Whether `group.initial.rebalance.delay.ms` was set; else the cluster decides.
     pub delay_given: bool,
     /// How the offsets topic is made.
     pub topic: OffsetsTopic,
@@ -95,13 +95,12 @@ impl Settings {
         }
     }
 
-    /// What the rules go by in a cluster of so many nodes: alone, nobody waits for other members by
-    /// default.
+    /// The group settings of a shard. An unset initial delay follows the cluster as it grows.
     #[must_use]
-    pub(super) fn groups_for(&self, node_count: usize) -> Arc<GroupConfig> {
-        if self.delay_given || node_count > 1 {
+    pub(super) fn groups_for(&self, _node_count: usize) -> Arc<GroupConfig> {
+        if self.delay_given {
             return Arc::clone(&self.groups);
         }
-        Arc::new(GroupConfig { initial_rebalance_delay_ms: 0, ..GroupConfig::clone(&self.groups) })
+        Arc::new(GroupConfig { initial_rebalance_delay_ms: -1, ..GroupConfig::clone(&self.groups) })
     }
 }

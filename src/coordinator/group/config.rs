@@ -1,5 +1,11 @@
 //! The settings that the rules go by, under Kafka's names.
 
+use super::Topics;
+use crate::metadata::state::configs::named::{HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
+
+/// Kafka's default of `group.initial.rebalance.delay.ms`.
+const INITIAL_DELAY_MS: i32 = 3_000;
+
 /// Settings of all groups of a node. Times in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupConfig {
@@ -8,6 +14,7 @@ pub struct GroupConfig {
     /// `group.max.session.timeout.ms`: longest session of a classic member.
     pub session_timeout_ms_max: i32,
     /// `group.initial.rebalance.delay.ms`: how long an empty classic group waits for more members.
+    /// Negative if it was not set, and the cluster decides.
     pub initial_rebalance_delay_ms: i32,
     /// `group.max.size`: members of a classic group.
     pub size_max: usize,
@@ -32,6 +39,29 @@ pub struct GroupConfig {
 }
 
 impl GroupConfig {
+    /// How long the first rebalance of a classic group waits.
+    ///
+    /// By default a single node does not wait, unless a subscribed topic is missing: kafka-go
+    /// assigns once, and never notices a topic that appears later.
+    pub(super) fn initial_delay_ms(&self, cluster: &dyn Topics, misses_topic: bool) -> i64 {
+        i64::from(match self.initial_rebalance_delay_ms {
+            given @ 0.. => given,
+            _ if cluster.is_single_node() && !misses_topic => 0,
+            _ => INITIAL_DELAY_MS,
+        })
+    }
+
+    /// The session timeout of a consumer group's members.
+    pub(super) fn consumer_session_ms(&self, cluster: &dyn Topics, group: &str) -> i32 {
+        cluster.group_config(group, SESSION_TIMEOUT).unwrap_or(self.consumer_session_timeout_ms)
+    }
+
+    /// The heartbeat interval of a consumer group's members.
+    pub(super) fn consumer_heartbeat_ms(&self, cluster: &dyn Topics, group: &str) -> i32 {
+        let own = cluster.group_config(group, HEARTBEAT_INTERVAL);
+        own.unwrap_or(self.consumer_heartbeat_interval_ms)
+    }
+
     /// Members that a consumer group may have.
     pub(super) fn consumer_members_max(&self) -> usize {
         self.consumer_size_max.min(crate::limits::GROUP_MEMBERS_MAX)
@@ -44,7 +74,7 @@ impl Default for GroupConfig {
         Self {
             session_timeout_ms_min: 6_000,
             session_timeout_ms_max: 1_800_000,
-            initial_rebalance_delay_ms: 3_000,
+            initial_rebalance_delay_ms: INITIAL_DELAY_MS,
             size_max: usize::MAX,
             consumer_session_timeout_ms: 45_000,
             consumer_heartbeat_interval_ms: 5_000,

@@ -1,10 +1,13 @@
 //! DescribeConfigs: every config with its value, source and type (KIP-133, KIP-226, KIP-569).
 
-use super::resources::{self, Refused};
+mod in_force;
+
+use super::resources::{self, Refused, Target, loggers, named};
+use crate::kafka::context::Context;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::metadata::Image;
 use crate::metadata::state::configs::{
-    ConfigEntry, ConfigResource, ConfigSource, ConfigSynonymValue,
+    ConfigEntry, ConfigResource, ConfigSource, ConfigSynonymValue, canonical,
 };
 use crate::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -19,65 +22,80 @@ pub(in crate::kafka) async fn handle(
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let image = broker.context.metadata.image();
-    let results =
-        request.resources.iter().map(|resource| match entries(broker, &image, resource) {
-            Ok(entries) => DescribeConfigsResult {
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name.clone(),
-                configs: entries
-                    .into_iter()
-                    .filter(|entry| is_wanted(resource, entry))
-                    .map(|entry| {
-                        row(entry, request.include_synonyms, request.include_documentation)
-                    })
-                    .collect(),
-                ..Default::default()
-            },
-            Err(refused) => DescribeConfigsResult {
-                error_code: refused.code,
-                error_message: Some(Str::from(refused.message)),
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name.clone(),
-                ..Default::default()
-            },
-        });
+    let trim = |mut row: DescribeConfigsResourceResult| {
+        if !request.include_synonyms {
+            row.synonyms.clear();
+        }
+        row.documentation.take_if(|_| !request.include_documentation);
+        row
+    };
+    let results = request.resources.iter().map(|resource| {
+        let mut result = DescribeConfigsResult {
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.clone(),
+            ..Default::default()
+        };
+        match rows(&broker.context, &image, resource) {
+            Ok(rows) => {
+                let wanted = rows.into_iter().filter(|row| is_wanted(resource, &row.name));
+                result.configs = wanted.map(trim).collect();
+            }
+            Err(refused) => {
+                result.error_code = refused.code;
+                result.error_message = Some(Str::from(refused.message));
+            }
+        }
+        result
+    });
     DescribeConfigsResponse { results: results.collect(), ..Default::default() }
 }
 
 /// No list of keys, or an empty one, means all.
-fn is_wanted(resource: &DescribeConfigsResource, entry: &ConfigEntry) -> bool {
+fn is_wanted(resource: &DescribeConfigsResource, name: &Str) -> bool {
     match &resource.configuration_keys {
-        Some(keys) if !keys.is_empty() => keys.iter().any(|key| &**key == entry.name),
+        Some(keys) if !keys.is_empty() => keys.contains(name),
         _ => true,
     }
 }
 
-fn entries(
-    broker: &Broker,
+fn rows(
+    context: &Context,
     image: &Image,
     asked: &DescribeConfigsResource,
-) -> Result<Vec<ConfigEntry>, Refused> {
-    let context = &broker.context;
+) -> Result<Vec<DescribeConfigsResourceResult>, Refused> {
     let here = context.node_id;
-    let resource = resources::described_resource(asked.resource_type, &asked.resource_name, here)?;
+    let standard = |kind, name: &str| resources::described_resource(kind, name, here);
+    Ok(match resources::target(asked.resource_type, &asked.resource_name, here, standard)? {
+        Target::Standard(resource) => {
+            entries(context, image, resource)?.into_iter().map(row).collect()
+        }
+        Target::Named(resource) => named::describe(context, image, &resource),
+        Target::Loggers => loggers::describe(),
+    })
+}
+
+fn entries(
+    context: &Context,
+    image: &Image,
+    resource: ConfigResource,
+) -> Result<Vec<ConfigEntry>, Refused> {
+    let layers = |topic| image.config_layers(topic, context.node_id, &context.static_configs);
     match resource {
         ConfigResource::Topic(name) => {
             let topic = image.topic_by_name(name.as_str()).ok_or_else(|| {
                 let message = format!("there is no topic '{name}'");
                 Refused { code: ErrorCode::UnknownTopicOrPartition, message }
             })?;
-            let layers = image.config_layers(Some(topic), context.node_id, &context.static_configs);
-            Ok(layers.describe_topic())
+            Ok(layers(Some(topic)).describe_topic())
         }
         ConfigResource::Broker(_) => {
-            let layers = image.config_layers(None, context.node_id, &context.static_configs);
-            Ok(layers.describe_broker())
+            let mut entries = layers(None).describe_broker();
+            entries.iter_mut().for_each(|entry| in_force::correct(context, image, entry));
+            Ok(entries)
         }
         // Of the defaults of all brokers, only what was set is listed.
         ConfigResource::BrokerDefault => {
-            let layers = image.config_layers(None, context.node_id, &context.static_configs);
-            let set = layers.describe_broker().into_iter().filter_map(cluster_default);
-            Ok(set.collect())
+            Ok(layers(None).describe_broker().into_iter().filter_map(cluster_default).collect())
         }
     }
 }
@@ -91,30 +109,23 @@ fn cluster_default(mut entry: ConfigEntry) -> Option<ConfigEntry> {
     Some(entry)
 }
 
-fn row(
-    entry: ConfigEntry,
-    with_synonyms: bool,
-    with_documentation: bool,
-) -> DescribeConfigsResourceResult {
-    let synonyms = if with_synonyms { entry.synonyms } else { Vec::new() };
+fn row(entry: ConfigEntry) -> DescribeConfigsResourceResult {
+    let shown = |value: Option<String>| value.map(|value| Str::from(canonical(entry.kind, &value)));
+    let synonym = |synonym: ConfigSynonymValue| DescribeConfigsSynonym {
+        name: Str::from_static(synonym.name),
+        value: shown(synonym.value),
+        source: synonym.source as i8,
+        ..Default::default()
+    };
     DescribeConfigsResourceResult {
         name: Str::from_static(entry.name),
-        value: entry.value.filter(|_| !entry.sensitive).map(Str::from),
+        value: shown(entry.value.filter(|_| !entry.sensitive)),
         read_only: entry.read_only,
         config_source: entry.source as i8,
         is_sensitive: entry.sensitive,
-        synonyms: synonyms.into_iter().map(synonym).collect(),
+        synonyms: entry.synonyms.into_iter().map(synonym).collect(),
         config_type: entry.kind.wire(),
-        documentation: with_documentation.then(|| Str::from_static(entry.doc)),
-        ..Default::default()
-    }
-}
-
-fn synonym(value: ConfigSynonymValue) -> DescribeConfigsSynonym {
-    DescribeConfigsSynonym {
-        name: Str::from_static(value.name),
-        value: value.value.map(Str::from),
-        source: value.source as i8,
+        documentation: Some(Str::from_static(entry.doc)),
         ..Default::default()
     }
 }

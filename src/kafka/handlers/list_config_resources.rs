@@ -1,15 +1,14 @@
 //! ListConfigResources: what has configs (KIP-1142; version 0, KIP-714, asks for client metrics).
 
-use super::resources::{BROKER, TOPIC};
+use super::resources::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::kafka::dispatch::{Broker, Call};
+use crate::metadata::state::configs::named::Named;
 use crate::protocol::messages::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 use crate::protocol::{ErrorCode, Str};
 
-/// Loggers of a broker, subscriptions to client metrics, and groups: nothing of these has configs
-/// here, so none is listed.
-const WITHOUT_CONFIGS: [i8; 3] = [8, 16, 32];
+const KINDS: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 /// First version that asks for kinds.
 const KINDS_SINCE: i16 = 1;
 
@@ -19,26 +18,35 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
-    if call.version < KINDS_SINCE {
-        return ListConfigResourcesResponse::default();
-    }
-    let known = |kind: &i8| [TOPIC, BROKER].contains(kind) || WITHOUT_CONFIGS.contains(kind);
-    if !request.resource_types.iter().all(known) {
+    let kinds = match &request.resource_types[..] {
+        _ if call.version < KINDS_SINCE => &[CLIENT_METRICS],
+        [] => &KINDS[..],
+        kinds => kinds,
+    };
+    if !kinds.iter().all(|kind| KINDS.contains(kind)) {
         let error_code = ErrorCode::UnsupportedVersion;
         return ListConfigResourcesResponse { error_code, ..Default::default() };
     }
-    let wants = |kind| request.resource_types.is_empty() || request.resource_types.contains(&kind);
     let image = broker.context.metadata.image();
     let mut config_resources = Vec::new();
-    let mut list = |resource_type, resource_name| {
-        let row = ConfigResource { resource_name, resource_type, ..Default::default() };
-        config_resources.push(row);
+    let mut list = |resource_type, name: &str| {
+        if kinds.contains(&resource_type) {
+            let resource_name = Str::from(name);
+            config_resources.push(ConfigResource {
+                resource_name,
+                resource_type,
+                ..Default::default()
+            });
+        }
     };
-    if wants(TOPIC) {
-        image.topics().for_each(|topic| list(TOPIC, Str::from(topic.name.as_str())));
+    image.topics().for_each(|topic| list(TOPIC, topic.name.as_str()));
+    for broker in image.brokers() {
+        list(BROKER, &broker.id.to_string());
+        list(BROKER_LOGGER, &broker.id.to_string());
     }
-    if wants(BROKER) {
-        image.brokers().for_each(|broker| list(BROKER, Str::from(broker.id.to_string())));
+    for resource in image.state().named_resources() {
+        let kind = if matches!(resource, Named::Group(_)) { GROUP } else { CLIENT_METRICS };
+        list(kind, resource.name());
     }
     ListConfigResourcesResponse { config_resources, ..Default::default() }
 }

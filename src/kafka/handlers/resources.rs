@@ -1,17 +1,38 @@
 //! The resources that have configs, as the config APIs name them, and how their changes are
 //! proposed.
 
+pub(super) mod loggers;
+pub(super) mod named;
+
 use super::super::dispatch::Broker;
 use super::super::errors;
+use crate::metadata::state::Refusal;
 use crate::metadata::state::configs::ConfigResource;
+use crate::metadata::state::configs::named::Named;
 use crate::metadata::state::{AlterConfigs, Command, ConfigAlteration, ConfigChange, Response};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::{NodeId, TopicName};
+use std::collections::HashMap;
 
 /// Kafka's number for topics.
 pub(super) const TOPIC: i8 = 2;
 /// Kafka's number for brokers; an empty name stands for all of them.
 pub(super) const BROKER: i8 = 4;
+/// Kafka's number for the log levels of one broker.
+pub(super) const BROKER_LOGGER: i8 = 8;
+/// Kafka's number for subscriptions to client metrics.
+pub(super) const CLIENT_METRICS: i8 = 16;
+/// Kafka's number for groups.
+pub(super) const GROUP: i8 = 32;
+
+/// A resource of any type.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Target {
+    Standard(ConfigResource),
+    Named(Named),
+    /// The loggers of this node.
+    Loggers,
+}
 
 /// Why one resource was refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +41,24 @@ pub(super) struct Refused {
     pub(super) code: ErrorCode,
     /// For people.
     pub(super) message: String,
+}
+
+impl Refused {
+    pub(super) fn invalid_request(message: impl Into<String>) -> Self {
+        Self { code: ErrorCode::InvalidRequest, message: message.into() }
+    }
+}
+
+impl From<Refusal> for Refused {
+    fn from(refusal: Refusal) -> Self {
+        Self { code: errors::refusal_code(refusal.kind), message: refusal.message }
+    }
+}
+
+impl From<crate::metadata::Error> for Refused {
+    fn from(error: crate::metadata::Error) -> Self {
+        Self { code: errors::metadata_code(&error), message: error.to_string() }
+    }
 }
 
 /// One resource of a request: what it is, and how it is to change.
@@ -44,8 +83,29 @@ pub(super) struct Altered {
     pub(super) resource_name: Str,
 }
 
-/// Reads a resource.
-pub(super) fn resource(kind: i8, name: &str) -> Result<ConfigResource, Refused> {
+/// Reads a resource of any type; `standard` reads topics and brokers.
+pub(super) fn target(
+    kind: i8,
+    name: &str,
+    here: NodeId,
+    standard: impl FnOnce(i8, &str) -> Result<ConfigResource, Refused>,
+) -> Result<Target, Refused> {
+    match kind {
+        GROUP | CLIENT_METRICS if name.is_empty() => {
+            Err(Refused::invalid_request("the resource name must not be empty"))
+        }
+        GROUP => Ok(Target::Named(Named::Group(name.to_owned()))),
+        CLIENT_METRICS => Ok(Target::Named(Named::ClientMetrics(name.to_owned()))),
+        BROKER_LOGGER if name.parse() == Ok(here.0) => Ok(Target::Loggers),
+        BROKER_LOGGER => Err(Refused::invalid_request(format!(
+            "this is broker {here}, not {name:?}; each broker serves only its own loggers"
+        ))),
+        _ => standard(kind, name).map(Target::Standard),
+    }
+}
+
+/// Reads a topic or broker resource.
+fn resource(kind: i8, name: &str) -> Result<ConfigResource, Refused> {
     let refuse = |code, message| Err(Refused { code, message });
     match kind {
         TOPIC => match TopicName::new(name) {
@@ -60,10 +120,7 @@ pub(super) fn resource(kind: i8, name: &str) -> Result<ConfigResource, Refused> 
                 format!("a broker's name is its number, not '{name}'"),
             ),
         },
-        other => refuse(
-            ErrorCode::InvalidRequest,
-            format!("resources of type {other} have no configs here"),
-        ),
+        other => refuse(ErrorCode::InvalidRequest, format!("unknown resource type {other}")),
     }
 }
 
@@ -89,27 +146,42 @@ pub(super) fn described_resource(
 /// Proposes the alterations that were understood, and gives every resource its outcome, in the
 /// order asked.
 pub(super) async fn alter(broker: &Broker, asked: Vec<Asked>, validate_only: bool) -> Vec<Altered> {
+    let mut counts: HashMap<(i8, Str), usize> = HashMap::new();
+    for Asked { kind, name, .. } in &asked {
+        *counts.entry((*kind, name.clone())).or_default() += 1;
+    }
     let mut outcomes: Vec<Result<(), Refused>> = Vec::with_capacity(asked.len());
-    let mut places = Vec::new();
-    let mut resources: Vec<ConfigAlteration> = Vec::new();
+    let (mut places, mut resources) = (Vec::new(), Vec::new());
+    let (mut named_places, mut named) = (Vec::new(), Vec::new());
     let mut names = Vec::with_capacity(asked.len());
-    for Asked { kind, name, change } in asked {
-        let understood = resource(kind, &name).and_then(|resource| Ok((resource, change?)));
-        outcomes.push(match understood {
-            Ok((resource, _)) if resources.iter().any(|known| known.resource == resource) => {
-                let message = "the resource is named more than once in the request".to_owned();
-                Err(Refused { code: ErrorCode::InvalidRequest, message })
+    for (place, Asked { kind, name, change }) in asked.into_iter().enumerate() {
+        let understood = if counts[&(kind, name.clone())] > 1 {
+            Err(Refused::invalid_request("the resource is named more than once in the request"))
+        } else if kind == TOPIC && name.is_empty() {
+            Err(Refused::invalid_request("the resource name must not be empty"))
+        } else {
+            target(kind, &name, broker.context.node_id, resource)
+        };
+        outcomes.push(understood.and_then(|target| {
+            let change = change?;
+            match target {
+                Target::Standard(resource) => {
+                    places.push(place);
+                    resources.push(ConfigAlteration { resource, change });
+                }
+                Target::Named(resource) => {
+                    named_places.push(place);
+                    named.push((resource, change));
+                }
+                Target::Loggers => loggers::alter(&change, validate_only)?,
             }
-            Ok((resource, change)) => {
-                places.push(outcomes.len());
-                resources.push(ConfigAlteration { resource, change });
-                Ok(())
-            }
-            Err(refused) => Err(refused),
-        });
+            Ok(())
+        }));
         names.push((kind, name));
     }
-    for (place, result) in places.into_iter().zip(propose(broker, resources, validate_only).await) {
+    let mut results = propose(broker, resources, validate_only).await;
+    results.extend(named::alter(&broker.context, &named, validate_only).await);
+    for (place, result) in places.into_iter().chain(named_places).zip(results) {
         outcomes[place] = result;
     }
     let rows = names.into_iter().zip(outcomes).map(|((resource_type, resource_name), outcome)| {
@@ -136,21 +208,11 @@ async fn propose(
     }
     let command = Command::AlterConfigs(AlterConfigs { resources, validate_only });
     match broker.context.metadata.propose(command).await {
-        Ok(Response::AlterConfigs(results)) => results
-            .into_iter()
-            .map(|result| {
-                result.map_err(|refusal| Refused {
-                    code: errors::refusal_code(refusal.kind),
-                    message: refusal.message,
-                })
-            })
-            .collect(),
-        Ok(other) => unreachable!("AlterConfigs was answered with {other:?}"),
-        Err(error) => {
-            let refused =
-                Refused { code: errors::metadata_code(&error), message: error.to_string() };
-            vec![Err(refused); count]
+        Ok(Response::AlterConfigs(results)) => {
+            results.into_iter().map(|result| result.map_err(Refused::from)).collect()
         }
+        Ok(other) => unreachable!("AlterConfigs was answered with {other:?}"),
+        Err(error) => vec![Err(error.into()); count],
     }
 }
 

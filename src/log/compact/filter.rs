@@ -34,11 +34,14 @@ pub(super) struct Judged {
     pub(super) timestamp: TimestampMs,
 }
 
-/// The batches by which retries of a producer are recognised, by their last offsets.
+/// The state of an active producer that must stay recoverable from the log.
 #[derive(Debug)]
-struct Window {
+struct Active {
     epoch: ProducerEpoch,
-    last_offsets: Vec<Offset>,
+    /// Whether it has written data in this epoch.
+    has_batches: bool,
+    /// The last offset of its newest batch that no truncation can remove.
+    last_settled: Option<Offset>,
 }
 
 /// The aborted transactions that reach into a log's part, by producer and marker.
@@ -73,7 +76,7 @@ pub(super) struct Filter {
     upto: Offset,
     now: TimestampMs,
     delete_retention_ms: i64,
-    producers: HashMap<ProducerId, Window>,
+    producers: HashMap<ProducerId, Active>,
     aborted: Aborted,
     /// Producers of whose transaction records were seen, and no end yet.
     in_transaction: HashSet<ProducerId>,
@@ -89,19 +92,21 @@ impl Filter {
         keys: KeyMap,
         upto: Offset,
         (now, delete_retention_ms): (TimestampMs, i64),
-        producers: &Producers,
+        (producers, settled): (&Producers, Offset),
         aborted: Aborted,
     ) -> Self {
-        let window = |producer: &crate::log::producers::Producer| Window {
+        let active = |producer: &crate::log::producers::Producer| Active {
             epoch: producer.epoch,
-            last_offsets: producer.batches.iter().map(|seen| seen.last_offset).collect(),
+            has_batches: !producer.batches.is_empty(),
+            last_settled: (producer.batches.iter().map(|seen| seen.last_offset))
+                .rfind(|offset| *offset < settled),
         };
         Self {
             keys,
             upto,
             now,
             delete_retention_ms,
-            producers: producers.iter().map(|(id, producer)| (id, window(producer))).collect(),
+            producers: producers.iter().map(|(id, producer)| (id, active(producer))).collect(),
             aborted,
             in_transaction: HashSet::new(),
             last_epoch: None,
@@ -171,10 +176,10 @@ impl Filter {
         }
     }
 
-    /// Whether a retry would be recognised by this batch.
+    /// Whether this batch holds its producer's last sequence number.
     fn remembers(&self, header: &BatchHeader) -> bool {
-        let window = self.producers.get(&header.producer_id);
-        window.is_some_and(|window| window.last_offsets.contains(&header.last_offset()))
+        let active = self.producers.get(&header.producer_id);
+        active.is_some_and(|active| active.last_settled == Some(header.last_offset()))
     }
 
     /// Picks the records that stay; `None` when there are none.
@@ -257,9 +262,9 @@ impl Filter {
             self.still_aborted.extend(self.aborted.ended_by(header));
             return keep(header);
         }
-        let remembered = self.producers.get(&header.producer_id).is_some_and(|window| {
+        let remembered = self.producers.get(&header.producer_id).is_some_and(|active| {
             // Nothing else tells the producer's epoch, by which older ones are fenced.
-            window.last_offsets.is_empty() && window.epoch == header.producer_epoch
+            !active.has_batches && active.epoch == header.producer_epoch
         });
         match marker {
             _ if header.record_count == 0 && remembered => keep(header),

@@ -19,6 +19,7 @@
 
 mod filter;
 mod keys;
+pub(crate) mod occupied;
 mod output;
 mod plan;
 mod replace;

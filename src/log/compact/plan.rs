@@ -39,6 +39,8 @@ pub(super) struct Plan {
     pub(super) delete_retention_ms: i64,
     pub(super) now: TimestampMs,
     pub(super) producers: Producers,
+    /// Records before this offset are committed and flushed.
+    pub(super) settled: Offset,
     pub(super) aborted: Aborted,
     /// The log's count of truncations and replacements, and what it was.
     pub(super) moves: Arc<AtomicU64>,
@@ -169,6 +171,7 @@ impl Log {
             delete_retention_ms: self.config.delete_retention_ms,
             now: self.clock.now(),
             producers: self.producers.clone(),
+            settled: allowance.stable.min(self.flushed),
             aborted: Aborted::new(aborted),
             moves: Arc::clone(&self.moves),
             moves_seen: self.moves.load(Ordering::Acquire),

@@ -80,7 +80,7 @@ fn run(
     let mut done = Compacted { upto, keys: keys.len(), ..Compacted::default() };
     let aborted: Aborted = std::mem::take(&mut plan.aborted);
     let times = (plan.now, plan.delete_retention_ms);
-    let mut filter = Filter::new(keys, upto, times, &plan.producers, aborted);
+    let mut filter = Filter::new(keys, upto, times, (&plan.producers, plan.settled), aborted);
     let count = plan.sources.iter().take_while(|source| source.files.base < upto).count();
     let mut at = 0;
     while at < count {

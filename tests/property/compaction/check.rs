@@ -3,8 +3,10 @@
 use super::world::{Entry, PLAIN_PRODUCERS, World};
 use bytes::Bytes;
 use purlin::env::clock::Clock as _;
-use purlin::log::Origin;
-use purlin::protocol::records::{BatchIter, ControlKind, ControlRecord, decode_records};
+use purlin::log::{AppendError, Origin};
+use purlin::protocol::records::{
+    BatchHeader, BatchIter, ControlKind, ControlRecord, decode_records,
+};
 use purlin::types::{LeaderEpoch, Offset, TimestampMs};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -185,16 +187,25 @@ impl World {
         }
     }
 
-    /// The last batches of every idempotent producer are recognised when they come again.
+    /// The last batches of every idempotent producer are recognised when they come again. As in
+    /// Kafka, those up to one that compaction removed may be rejected instead, except the last.
     pub fn check_retries(&mut self) {
         for id in 0..PLAIN_PRODUCERS {
             let start = self.start;
             let mine = self.sent.iter().rev().filter(|sent| sent.producer == id).take(5);
             let mine: Vec<_> =
                 mine.take_while(|sent| sent.base >= start && !sent.forgotten).cloned().collect();
-            for sent in mine {
+            let mut is_removed = false;
+            for (age, sent) in mine.into_iter().enumerate() {
                 let epoch = self.log().latest_epoch().expect("there are records");
+                let stored = self.log().read(sent.base, sent.last.plus(1), 1, true).expect("plan");
+                let stored = BatchHeader::parse(&stored.execute().expect("read"));
+                is_removed |= !stored.is_ok_and(|header| header.has_producer());
                 let again = self.log().append_as_leader(sent.bytes, epoch, Origin::Client);
+                if age > 0 && is_removed && matches!(again, Err(AppendError::OutOfOrderSequence(_)))
+                {
+                    continue;
+                }
                 let again = again.unwrap_or_else(|error| panic!("{} again: {error}", sent.base));
                 assert!(again.duplicate, "the batch at {} was stored twice", sent.base);
                 assert_eq!((again.base_offset, again.last_offset), (sent.base, sent.last));

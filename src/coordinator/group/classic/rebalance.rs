@@ -45,9 +45,10 @@ impl Groups {
         let mut wait_ms = if group.have_all_joined() { 0 } else { timeout_ms };
         if was_empty {
             // More members may be on their way.
-            wait_ms = i64::from(self.config.initial_rebalance_delay_ms);
+            wait_ms = self.config.initial_delay_ms(step.topics, group.misses_topic(step.topics));
             let remaining_ms = (timeout_ms - wait_ms).max(0);
-            group.first = Some(FirstRebalance { remaining_ms, has_grown: false });
+            group.first =
+                Some(FirstRebalance { delay_ms: wait_ms, remaining_ms, has_grown: false });
         }
         if wait_ms <= 0 {
             return self.complete_join(step, name);
@@ -94,8 +95,7 @@ impl Groups {
             && first.has_grown
             && first.remaining_ms > 0
         {
-            let delay_ms =
-                i64::from(self.config.initial_rebalance_delay_ms).min(first.remaining_ms);
+            let delay_ms = first.delay_ms.min(first.remaining_ms);
             first.remaining_ms -= delay_ms;
             first.has_grown = false;
             let timer = Timer::Join { group: name.clone() };

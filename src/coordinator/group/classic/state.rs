@@ -1,6 +1,7 @@
 //! What is known of one classic group, and the rules that need nothing else.
 
 use super::member::Member;
+use crate::coordinator::group::Topics;
 use crate::coordinator::group::api::Ticket;
 use crate::coordinator::group::record::{ClassicGroupValue, ClassicMemberValue, ClassicProtocol};
 use crate::coordinator::group::subscription::{CONSUMER, Subscription};
@@ -44,6 +45,8 @@ pub(super) struct FirstRebalance {
     pub(super) remaining_ms: i64,
     /// Whether members have come since the present delay began.
     pub(super) has_grown: bool,
+    /// The length of one wait.
+    pub(super) delay_ms: i64,
 }
 
 /// A static member that came back while all was assigned, and waits until its new id is stored.
@@ -375,6 +378,14 @@ impl ClassicGroup {
             ..Default::default()
         };
         self.members.iter().map(member).collect()
+    }
+
+    /// Whether a member subscribes to a topic that does not exist.
+    pub(super) fn misses_topic(&self, cluster: &dyn Topics) -> bool {
+        let protocols = self.members.values().filter_map(|member| member.protocols.first());
+        let mut topics = protocols.filter_map(|own| Subscription::topics(&own.metadata)).flatten();
+        self.protocol_type.as_deref() == Some(CONSUMER)
+            && topics.any(|topic| cluster.by_name(&topic).is_none())
     }
 
     /// Finds out which topics the members read.

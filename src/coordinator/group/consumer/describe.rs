@@ -4,12 +4,12 @@ use super::member::Member;
 use super::partitions::{Partitions, by_topic};
 use crate::coordinator::group::api::Response;
 use crate::coordinator::group::step::{Step, Topics};
-use crate::coordinator::group::{Group, Groups};
+use crate::coordinator::group::{Group, Groups, no_group};
+use crate::protocol::Str;
 use crate::protocol::messages::consumer_group_describe::{
     DescribedAssignment, DescribedConsumerGroup, DescribedConsumerGroupMember,
     DescribedTopicPartitions,
 };
-use crate::protocol::{ErrorCode, Str};
 
 impl Groups {
     /// Answers ConsumerGroupDescribe for one group.
@@ -23,7 +23,7 @@ impl Groups {
             let is_known = self.groups.contains_key(name);
             let why = if is_known { "is not a consumer group" } else { "not found" };
             return Response::DescribeConsumerGroup(DescribedConsumerGroup {
-                error_code: ErrorCode::GroupIdNotFound,
+                error_code: no_group(name),
                 error_message: Some(format!("Group {name} {why}.").into()),
                 group_id,
                 ..Default::default()
@@ -43,7 +43,8 @@ impl Groups {
 }
 
 fn describe(id: &Str, member: &Member, topics: &dyn Topics) -> DescribedConsumerGroupMember {
-    let assigned = member.current.as_ref().map(|current| &current.assigned);
+    // A member owns what it must revoke until it confirms.
+    let assigned = member.current.as_ref().map(|current| current.held().copied().collect());
     let wish = &member.wish;
     DescribedConsumerGroupMember {
         member_id: id.clone(),
@@ -53,8 +54,8 @@ fn describe(id: &Str, member: &Member, topics: &dyn Topics) -> DescribedConsumer
         client_id: wish.client_id.clone(),
         client_host: wish.client_host.clone(),
         subscribed_topic_names: wish.topics.clone(),
-        subscribed_topic_regex: wish.pattern.clone(),
-        assignment: describe_partitions(assigned, topics),
+        subscribed_topic_regex: Some(wish.pattern.clone().unwrap_or_default()),
+        assignment: describe_partitions(assigned.as_ref(), topics),
         target_assignment: describe_partitions(member.target.as_ref(), topics),
         member_type: i8::from(!member.is_classic()),
         ..Default::default()

@@ -103,12 +103,14 @@ impl Groups {
             self.replace_member(step, &name, other, &id);
         }
         let is_reassigned = self.update_member(step, &name, &id, wish, owned.as_ref());
-        self.start_session(step, &name, &id, self.config.consumer_session_timeout_ms);
+        let session_ms = self.config.consumer_session_ms(step.topics, &name);
+        self.start_session(step, &name, &id, session_ms);
 
         // A member that says everything wants to hear everything: it is new, or has missed an answer.
         let is_full = joins
             || (request.rebalance_timeout_ms != -1
-                && request.subscribed_topic_names.is_some()
+                && (request.subscribed_topic_names.is_some()
+                    || request.subscribed_topic_regex.is_some())
                 && request.topic_partitions.is_some());
         let member = self.consumer_member(&name, &id);
         let current = member.and_then(|member| member.current.as_ref());
@@ -119,7 +121,7 @@ impl Groups {
         Ok(ConsumerGroupHeartbeatResponse {
             member_epoch: member.map_or(0, Member::epoch),
             member_id: Some(id),
-            heartbeat_interval_ms: self.config.consumer_heartbeat_interval_ms,
+            heartbeat_interval_ms: self.config.consumer_heartbeat_ms(step.topics, &name),
             assignment,
             ..Default::default()
         })
@@ -144,7 +146,6 @@ impl Groups {
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(id),
             member_epoch: request.member_epoch,
-            heartbeat_interval_ms: self.config.consumer_heartbeat_interval_ms,
             ..Default::default()
         })
     }

@@ -44,6 +44,7 @@ impl Groups {
             let is_other_pattern = old.is_none_or(|old| old.wish.pattern != wish.pattern);
             let is_other = is_other_pattern || old.is_none_or(|old| old.wish.topics != wish.topics);
             let has_pattern = wish.pattern.is_some();
+            let assignor = self.assignor_of(group);
             let (name, member) = (group.clone(), id.clone());
             self.write(step, &Record::Member { group: name, member, value: Some(wish) });
             if is_other_pattern && had_pattern {
@@ -52,13 +53,18 @@ impl Groups {
             if is_other_pattern && has_pattern {
                 self.look_up_new_patterns(step, group);
             }
-            if is_other {
+            if is_other || assignor != self.assignor_of(group) {
                 self.bump_epoch(step, group);
             }
         }
         self.refresh_topics(step, group);
         self.refresh_target(step, group);
         self.reconcile_member(step, group, id, owned).unwrap_or(false)
+    }
+
+    fn assignor_of(&self, group: &str) -> Option<String> {
+        let Group::Consumer(group) = self.groups.get(group)? else { return None };
+        Some(group.assignor(&self.config).to_owned())
     }
 
     fn reconcile_member(
@@ -223,15 +229,14 @@ impl Groups {
         let now_ms = step.now.monotonic_ms;
         for (name, group) in &self.groups {
             let Group::Consumer(group) = group else { continue };
+            let default_ms = self.config.consumer_session_ms(step.topics, name);
             for (id, member) in &group.members {
                 let (group, member_id) = (name.clone(), id.clone());
                 let session_ms = member
                     .wish
                     .classic
                     .as_ref()
-                    .map_or(self.config.consumer_session_timeout_ms, |classic| {
-                        classic.session_timeout_ms
-                    });
+                    .map_or(default_ms, |classic| classic.session_timeout_ms);
                 let timer = Timer::Session { group: group.clone(), member: member_id.clone() };
                 self.timers.set(timer, now_ms + i64::from(session_ms));
                 if member.is_revoking() && !member.is_classic() {

@@ -4,7 +4,7 @@
 //! stand behind topic configs. Some of these change nothing here, and their text says so.
 
 use super::definition::{ConfigDef, ConfigKind, Dynamic, Valid};
-use super::topic::{CLEANUP_POLICIES, COMPRESSION_TYPES};
+use super::topic::{CLEANUP_POLICIES, COMPRESSION_TYPES, RECORD_BYTES_UNLIMITED};
 use crate::limits::PAGE_WINDOW_BYTES;
 use ConfigKind::{Boolean, Double, Int, List, Long, Short, String as Text};
 use Dynamic::{ClusterWide, PerBroker, ReadOnly};
@@ -69,15 +69,23 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "How partitions can be spread over the members of consumer groups; the first is the default."),
     define("group.consumer.heartbeat.interval.ms", Int, Some("5000"), FROM_1, ReadOnly,
         "Milliseconds between two heartbeats of a member of a consumer group."),
+    define("group.consumer.max.heartbeat.interval.ms", Int, Some("15000"), FROM_1, ReadOnly,
+        "Upper bound of the group config consumer.heartbeat.interval.ms."),
+    define("group.consumer.max.session.timeout.ms", Int, Some("60000"), FROM_1, ReadOnly,
+        "Upper bound of the group config consumer.session.timeout.ms."),
     define("group.consumer.max.size", Int, Some("2147483647"), FROM_1, ReadOnly,
         "Members that one consumer group may have."),
     define("group.consumer.migration.policy", Text, Some("bidirectional"),
         Valid::OneOf(&["bidirectional", "upgrade", "downgrade", "disabled"]), ReadOnly,
         "Whether groups may change between the classic and the consumer protocol while they run."),
+    define("group.consumer.min.heartbeat.interval.ms", Int, Some("5000"), FROM_1, ReadOnly,
+        "Lower bound of the group config consumer.heartbeat.interval.ms."),
+    define("group.consumer.min.session.timeout.ms", Int, Some("45000"), FROM_1, ReadOnly,
+        "Lower bound of the group config consumer.session.timeout.ms."),
     define("group.consumer.session.timeout.ms", Int, Some("45000"), FROM_1, ReadOnly,
         "Milliseconds of silence after which a member is put out of a consumer group."),
     define("group.initial.rebalance.delay.ms", Int, Some("3000"), Valid::Any, ReadOnly,
-        "Milliseconds that a new group waits for more members; where it is not set, a single node waits for none."),
+        "Milliseconds that a new group waits for more members; if unset, a single node waits only when a subscribed topic does not exist yet."),
     define("group.max.session.timeout.ms", Int, Some("1800000"), Valid::Any, ReadOnly,
         "Longest session timeout that a group member may ask for, in milliseconds."),
     define("group.max.size", Int, Some("2147483647"), FROM_1, ReadOnly,
@@ -143,6 +151,10 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "Default of the topic config message.timestamp.type."),
     define("log.preallocate", Boolean, Some("false"), Valid::Any, ClusterWide,
         "Default of the topic config preallocate."),
+    define("log.remote.copy.lag.bytes", Long, Some("-1"), Valid::AtLeast(-1), ClusterWide,
+        "Default of the topic config remote.copy.lag.bytes."),
+    define("log.remote.copy.lag.ms", Long, Some("0"), Valid::AtLeast(-1), ClusterWide,
+        "Default of the topic config remote.copy.lag.ms."),
     define("log.retention.bytes", Long, Some("-1"), Valid::Any, ClusterWide,
         "Default of the topic config retention.bytes."),
     define("log.retention.check.interval.ms", Long, Some("300000"), FROM_1, ReadOnly,
@@ -166,9 +178,12 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
     define("log.segment.delete.delay.ms", Long, Some("60000"), FROM_0, ClusterWide,
         "Default of the topic config file.delete.delay.ms."),
     define("max.connections", Int, Some("2147483647"), FROM_0, ClusterWide,
-        "Client connections that this node takes."),
+        "Client connections that this node accepts; the open file limit may lower it."),
     define("max.connections.per.ip", Int, Some("2147483647"), FROM_0, ClusterWide,
         "Client connections that this node takes from one address."),
+    define("max.decompressed.message.bytes", Int, Some("2147483639"),
+        Valid::Between(1, RECORD_BYTES_UNLIMITED), ClusterWide,
+        "Default of the topic config of this name."),
     define("max.incremental.fetch.session.cache.slots", Int, Some("1000"), FROM_0, ReadOnly,
         "Fetch sessions that this node keeps. Taken, shown and not acted on."),
     define("message.max.bytes", Int, Some("1048588"), FROM_0, ClusterWide,

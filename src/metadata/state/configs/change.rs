@@ -122,24 +122,7 @@ pub(in super::super) fn changed(
     current: &ConfigMap,
     change: &ConfigChange,
 ) -> Result<ConfigMap, Refusal> {
-    check_keys(change)?;
-    let mut next = match change {
-        ConfigChange::Incremental(_) => current.clone(),
-        ConfigChange::Replace(_) => ConfigMap::new(),
-    };
-    match change {
-        ConfigChange::Incremental(ops) => {
-            for op in ops {
-                apply_op(resource, &mut next, op)?;
-            }
-        }
-        ConfigChange::Replace(all) => {
-            for (name, value) in all {
-                // `check_keys` has refused nulls.
-                next.insert(name.clone(), value.clone().unwrap_or_default());
-            }
-        }
-    }
+    let next = merged(current, change, |name| definition(resource, name))?;
     for (name, value) in &next {
         if current.get(name) != Some(value) {
             check_value(resource, name, value)?;
@@ -150,6 +133,33 @@ pub(in super::super) fn changed(
         }
     }
     check_together(resource, &next)?;
+    Ok(next)
+}
+
+/// The configs after a change, with their values still unchecked.
+pub(super) fn merged(
+    current: &ConfigMap,
+    change: &ConfigChange,
+    definition: impl Fn(&str) -> Result<&'static ConfigDef, Refusal>,
+) -> Result<ConfigMap, Refusal> {
+    check_keys(change)?;
+    let mut next = match change {
+        ConfigChange::Incremental(_) => current.clone(),
+        ConfigChange::Replace(_) => ConfigMap::new(),
+    };
+    match change {
+        ConfigChange::Incremental(ops) => {
+            for op in ops {
+                apply_op(&definition, &mut next, op)?;
+            }
+        }
+        ConfigChange::Replace(all) => {
+            for (name, value) in all {
+                // `check_keys` has refused nulls.
+                next.insert(name.clone(), value.clone().unwrap_or_default());
+            }
+        }
+    }
     Ok(next)
 }
 
@@ -177,7 +187,7 @@ fn check_keys(change: &ConfigChange) -> Result<(), Refusal> {
 }
 
 fn apply_op(
-    resource: &ConfigResource,
+    definition: impl Fn(&str) -> Result<&'static ConfigDef, Refusal>,
     configs: &mut ConfigMap,
     op: &ConfigOp,
 ) -> Result<(), Refusal> {
@@ -190,7 +200,7 @@ fn apply_op(
             configs.remove(&op.name);
         }
         ConfigOpKind::Append | ConfigOpKind::Subtract => {
-            let definition = definition(resource, &op.name)?;
+            let definition = definition(&op.name)?;
             let word = if op.kind == ConfigOpKind::Append { "APPEND" } else { "SUBTRACT" };
             if definition.kind != ConfigKind::List {
                 return Err(Refusal::new(

@@ -5,7 +5,8 @@ use super::super::model::ConfigMap;
 use super::broker::BROKER_CONFIGS;
 use super::definition::{ConfigDef, ConfigKind, Dynamic};
 use super::shared::{MIN_ISR, SHARED};
-use super::topic::TOPIC_CONFIGS;
+use super::topic::{INTERNAL_TOPIC_CONFIGS, TOPIC_CONFIGS};
+use crate::limits;
 use std::collections::BTreeMap;
 
 /// The settings of this process that stand behind the dynamic ones: broker config name to value.
@@ -80,7 +81,7 @@ pub struct ConfigLayers<'a> {
 
 /// The definition of a topic config.
 pub(super) fn topic_definition(name: &str) -> Option<&'static ConfigDef> {
-    find(TOPIC_CONFIGS, name)
+    find(TOPIC_CONFIGS, name).or_else(|| find(INTERNAL_TOPIC_CONFIGS, name))
 }
 
 /// The definition of a broker config.
@@ -88,7 +89,7 @@ pub(super) fn broker_definition(name: &str) -> Option<&'static ConfigDef> {
     find(BROKER_CONFIGS, name)
 }
 
-fn find(definitions: &'static [ConfigDef], name: &str) -> Option<&'static ConfigDef> {
+pub(super) fn find(definitions: &'static [ConfigDef], name: &str) -> Option<&'static ConfigDef> {
     let at = definitions.binary_search_by(|definition| definition.name.cmp(name)).ok()?;
     definitions.get(at)
 }
@@ -97,8 +98,11 @@ impl<'a> ConfigLayers<'a> {
     /// Every topic config with the value that counts, sorted by name.
     #[must_use]
     pub fn describe_topic(&self) -> Vec<ConfigEntry> {
-        TOPIC_CONFIGS
-            .iter()
+        let mut definitions: Vec<&ConfigDef> = TOPIC_CONFIGS.iter().collect();
+        definitions.extend(INTERNAL_TOPIC_CONFIGS.iter().filter(|one| self.topic_sets(one.name)));
+        definitions.sort_by_key(|definition| definition.name);
+        definitions
+            .into_iter()
             .map(|definition| {
                 let mut synonyms = Vec::new();
                 let own = self.topic.and_then(|map| map.get(definition.name));
@@ -181,8 +185,20 @@ impl<'a> ConfigLayers<'a> {
         Some(self.broker_value(name)?.trim().eq_ignore_ascii_case("true"))
     }
 
+    /// `max.connections` and `max.connections.per.ip`. At least 1, so that an operator can always
+    /// connect to undo a dynamic setting.
+    pub(crate) fn connection_limits(&self) -> (usize, usize) {
+        let limit = |name| self.broker_number(name).and_then(|n| usize::try_from(n).ok());
+        let limit = |name| limit(name).unwrap_or(usize::MAX).max(1);
+        (limit("max.connections"), limit("max.connections.per.ip"))
+    }
+
+    pub(super) fn topic_sets(&self, name: &str) -> bool {
+        self.topic.is_some_and(|map| map.contains_key(name))
+    }
+
     /// The value of one topic config; empty for one that is not known, which no caller asks for.
-    pub(super) fn topic_value(&self, name: &str) -> String {
+    pub(crate) fn topic_value(&self, name: &str) -> String {
         let value =
             topic_definition(name).and_then(|definition| self.topic_value_and_source(definition).0);
         debug_assert!(value.is_some(), "{name} is a topic config with a value");
@@ -200,11 +216,25 @@ impl<'a> ConfigLayers<'a> {
         ]
     }
 
-    /// The value of a config that is set nowhere. Two follow the size of the cluster.
+    /// The value of a config that is set nowhere. Several follow the size of the cluster, and
+    /// the connection limits are lower than Kafka's.
     fn default_of(&self, definition: &ConfigDef, replicas: usize) -> Option<String> {
+        let alone = self.brokers <= 1;
         match definition.name {
-            MIN_ISR => Some(insync_min_of(None, replicas).to_string()),
-            "default.replication.factor" => Some(self.brokers.clamp(1, 3).to_string()),
+            MIN_ISR | "transaction.state.log.min.isr" => {
+                Some(insync_min_of(None, replicas).to_string())
+            }
+            "default.replication.factor"
+            | "offsets.topic.replication.factor"
+            | "transaction.state.log.replication.factor" => {
+                Some(self.brokers.clamp(1, 3).to_string())
+            }
+            "group.initial.rebalance.delay.ms" if alone => Some("0".to_owned()),
+            "offsets.topic.num.partitions" if alone => Some(limits::GROUP_SHARDS_ALONE.to_string()),
+            "max.connections" => Some(limits::CLIENT_CONNECTIONS_MAX_DEFAULT.to_string()),
+            "max.connections.per.ip" => {
+                Some(limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT.to_string())
+            }
             _ => definition.default.map(str::to_owned),
         }
     }

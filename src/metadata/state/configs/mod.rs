@@ -1,10 +1,11 @@
-//! Topic and broker configs: their definitions, their checks, and the value that counts.
+//! Topic, broker, group and client metrics configs: their definitions, their checks, and the value that counts.
 
 mod broker;
 mod change;
 mod definition;
 mod effective;
 mod effects;
+pub(crate) mod named;
 mod shared;
 mod topic;
 mod value;
@@ -15,7 +16,9 @@ pub use broker::BROKER_CONFIGS;
 pub use definition::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
 pub use effective::{ConfigEntry, ConfigLayers, ConfigSource, ConfigSynonymValue, StaticConfigs};
 pub use shared::SharedConfig;
+pub(crate) use topic::RECORD_BYTES_UNLIMITED;
 pub use topic::{TOPIC_CONFIGS, TopicConfig};
+pub(crate) use value::canonical;
 
 use crate::types::version::Feature;
 use crate::types::{NodeId, TopicName};
@@ -31,9 +34,22 @@ pub const VERSION: &str = "purlin.version";
 /// The broker config that says when a disk counts as hung.
 pub(crate) const DISK_TIMEOUT: &str = "purlin.disk.timeout.ms";
 
+/// The topic config that marks a restore in progress.
+pub(crate) const RESTORE: &str = "purlin.restore";
+
 /// Configs that can be stored in the metadata only from a later version on. An older binary would
 /// reject the command that sets one.
-pub(super) const GATED: &[(&str, Feature)] = &[(DISK_TIMEOUT, Feature::DiskDemotion)];
+pub(super) const GATED: &[(&str, Feature)] = &[
+    (DISK_TIMEOUT, Feature::DiskDemotion),
+    (RESTORE, Feature::Restore),
+    ("errors.deadletterqueue.group.enable", Feature::KafkaConfigs),
+    ("internal.segment.bytes", Feature::KafkaConfigs),
+    ("log.remote.copy.lag.bytes", Feature::KafkaConfigs),
+    ("log.remote.copy.lag.ms", Feature::KafkaConfigs),
+    ("max.decompressed.message.bytes", Feature::KafkaConfigs),
+    ("remote.copy.lag.bytes", Feature::KafkaConfigs),
+    ("remote.copy.lag.ms", Feature::KafkaConfigs),
+];
 
 /// Whose configs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -37,6 +37,27 @@ pub(super) const COMPRESSION_TYPES: &[&str] =
 /// The policies that `cleanup.policy` takes.
 pub(super) const CLEANUP_POLICIES: &[&str] = &["compact", "delete"];
 
+/// The default and maximum of `max.decompressed.message.bytes`: the largest Java array.
+pub(crate) const RECORD_BYTES_UNLIMITED: i64 = 2_147_483_639;
+
+const INTERNAL_SEGMENT_BYTES: &str = "internal.segment.bytes";
+
+/// Topic configs that are listed only where they are set. Sorted by name.
+pub(super) static INTERNAL_TOPIC_CONFIGS: &[ConfigDef] = &[
+    ConfigDef {
+        default: None,
+        ..define(
+            INTERNAL_SEGMENT_BYTES,
+            Int,
+            "",
+            Valid::AtLeast(14),
+            &[],
+            "Overrides segment.bytes.",
+        )
+    },
+    define(super::RESTORE, Text, "", Valid::Any, &[], "Marks a topic that a restore is filling."),
+];
+
 /// Every topic config, sorted by name.
 pub static TOPIC_CONFIGS: &[ConfigDef] = &[
     define(
@@ -54,7 +75,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "-1",
         Valid::DefaultOrBetween(-1, 1, 9),
         &[same("compression.gzip.level")],
-        "Taken, shown and not acted on: batches stay as they were sent.",
+        "The level used when the leader recompresses a batch with gzip.",
     ),
     define(
         "compression.lz4.level",
@@ -62,7 +83,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "9",
         Valid::Between(1, 17),
         &[same("compression.lz4.level")],
-        "Taken, shown and not acted on: batches stay as they were sent.",
+        "Accepted, without effect: lz4 always uses its fast mode.",
     ),
     define(
         "compression.type",
@@ -70,7 +91,8 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "producer",
         Valid::OneOf(COMPRESSION_TYPES),
         &[same("compression.type")],
-        "Taken, shown and not acted on: batches stay as they were sent, as with 'producer'.",
+        "The codec of stored batches. The leader recompresses batches that arrive in another; \
+         'producer' stores them as sent.",
     ),
     define(
         "compression.zstd.level",
@@ -78,7 +100,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "3",
         Valid::Between(-131_072, 22),
         &[same("compression.zstd.level")],
-        "Taken, shown and not acted on: batches stay as they were sent.",
+        "The level used when the leader recompresses a batch with zstd.",
     ),
     define(
         "delete.retention.ms",
@@ -88,6 +110,14 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         &[same("log.cleaner.delete.retention.ms")],
         "How long a compacted topic keeps tombstones, in milliseconds, so that readers get to see \
          them.",
+    ),
+    define(
+        "errors.deadletterqueue.group.enable",
+        Boolean,
+        "false",
+        Valid::Any,
+        &[],
+        "Accepted, without effect: share groups are not supported.",
     ),
     define(
         "file.delete.delay.ms",
@@ -166,6 +196,15 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "The longest that a record may stay uncompacted, in milliseconds.",
     ),
     define(
+        "max.decompressed.message.bytes",
+        Int,
+        "2147483639",
+        Valid::Between(1, RECORD_BYTES_UNLIMITED),
+        &[same("max.decompressed.message.bytes")],
+        "The largest record that a compressed batch may hold, in decompressed bytes. Checked on \
+         produce.",
+    ),
+    define(
         "max.message.bytes",
         Int,
         "1048588",
@@ -232,6 +271,22 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         Valid::Any,
         &[same("log.preallocate")],
         "Taken, shown and not acted on.",
+    ),
+    define(
+        "remote.copy.lag.bytes",
+        Long,
+        "-1",
+        Valid::AtLeast(-1),
+        &[same("log.remote.copy.lag.bytes")],
+        "Accepted, without effect: remote storage is not supported.",
+    ),
+    define(
+        "remote.copy.lag.ms",
+        Long,
+        "0",
+        Valid::AtLeast(-1),
+        &[same("log.remote.copy.lag.ms")],
+        "Accepted, without effect: remote storage is not supported.",
     ),
     define(
         "remote.log.copy.disable",
@@ -408,7 +463,11 @@ impl TopicConfig {
             insync_replicas_min: shared.insync_replicas_min,
             retention_bytes: long("retention.bytes"),
             retention_ms: long("retention.ms"),
-            segment_bytes: int("segment.bytes"),
+            segment_bytes: int(if layers.topic_sets(INTERNAL_SEGMENT_BYTES) {
+                INTERNAL_SEGMENT_BYTES
+            } else {
+                "segment.bytes"
+            }),
             segment_index_bytes: int("segment.index.bytes"),
             segment_ms: long("segment.ms"),
             unclean_leader_election: shared.unclean_leader_election,

@@ -90,6 +90,20 @@ fn between(value: i64, least: i64, most: i64) -> Result<(), String> {
     if value > most { Err(format!("it is at most {most}")) } else { Ok(()) }
 }
 
+/// A stored value as Kafka reports it: without padding, and with booleans in lower case.
+pub(crate) fn canonical(kind: ConfigKind, value: &str) -> String {
+    let trimmed = value.trim();
+    match kind {
+        ConfigKind::Boolean => trimmed.to_ascii_lowercase(),
+        ConfigKind::Int | ConfigKind::Short | ConfigKind::Long => {
+            trimmed.parse::<i64>().map_or_else(|_| trimmed.to_owned(), |number| number.to_string())
+        }
+        ConfigKind::Double if trimmed.parse::<u32>().is_ok() => format!("{trimmed}.0"),
+        ConfigKind::List => entries(value).collect::<Vec<_>>().join(","),
+        ConfigKind::Double | ConfigKind::String | ConfigKind::Password => trimmed.to_owned(),
+    }
+}
+
 /// The entries of a list, as Kafka splits it.
 pub(super) fn entries(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|entry| !entry.is_empty())

@@ -1,0 +1,147 @@
+//! Applies a topic's `compression.type` and `max.decompressed.message.bytes` to a produced batch.
+//!
+//! With the defaults, a batch passes through without a copy or a wait. Otherwise the work runs on
+//! the blocking pool, a few batches at a time. Invalid batches pass through too: the log rejects
+//! them with the same errors on every topic.
+
+use crate::env::spawn;
+use crate::kafka::context::Context;
+use crate::kafka::errors::ProduceFailure;
+use crate::metadata::Image;
+use crate::metadata::state::configs::{ConfigLayers, RECORD_BYTES_UNLIMITED};
+use crate::protocol::ErrorCode;
+use crate::protocol::records::{
+    BatchError, BatchHeader, Compression, RawRecords, codec, unpack_records,
+};
+use crate::types::TopicName;
+use bytes::Bytes;
+use std::io::{self, Write as _};
+use tokio::sync::Semaphore;
+
+/// Decompressed size of a batch. With [`SLOTS`], this bounds the memory used here.
+const DECOMPRESSED_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// Batches in progress. Each waiter is a connection, so the queue is bounded as well.
+static SLOTS: Semaphore = Semaphore::const_new(4);
+
+/// The work that a topic's configs require for one batch.
+#[derive(Debug, Clone, Copy)]
+struct Job {
+    /// The codec to convert to, with its level.
+    target: Option<(Compression, i32)>,
+    record_bytes_max: Option<usize>,
+    batch_bytes_max: usize,
+}
+
+/// Returns the batch as the topic stores it.
+pub(super) async fn for_topic(
+    context: &Context,
+    image: &Image,
+    topic: &TopicName,
+    batch: Bytes,
+) -> Result<Bytes, ProduceFailure> {
+    let topic = image.topic_by_name(topic.as_str());
+    let layers = image.config_layers(topic, context.node_id, &context.static_configs);
+    let Some(job) = Job::of(&layers, &batch) else { return Ok(batch) };
+    let slot = SLOTS.acquire().await;
+    let work = move || {
+        let _slot = slot;
+        job.run(batch)
+    };
+    let done = spawn::blocking("recompression", work).await;
+    done.unwrap_or_else(|| Err(ErrorCode::NotLeaderOrFollower.into()))
+}
+
+fn rejected(code: ErrorCode, message: String) -> ProduceFailure {
+    ProduceFailure { message: Some(message), ..code.into() }
+}
+
+impl Job {
+    fn of(layers: &ConfigLayers<'_>, batch: &[u8]) -> Option<Self> {
+        let number = |name| layers.topic_value(name).trim().parse::<i32>().unwrap_or(0);
+        let size = |value| usize::try_from(value).unwrap_or(0);
+        let source = BatchHeader::parse(batch).ok()?.compression().ok()?;
+        let target = match layers.topic_value("compression.type").trim() {
+            "uncompressed" => Some((Compression::None, 0)),
+            "gzip" => Some((Compression::Gzip, number("compression.gzip.level"))),
+            "snappy" => Some((Compression::Snappy, 0)),
+            "lz4" => Some((Compression::Lz4, 0)),
+            "zstd" => Some((Compression::Zstd, number("compression.zstd.level"))),
+            _ => None,
+        };
+        let target = target.filter(|(codec, _)| *codec != source);
+        let record_bytes_max = (source != Compression::None)
+            .then(|| number("max.decompressed.message.bytes"))
+            .filter(|max| i64::from(*max) < RECORD_BYTES_UNLIMITED)
+            .map(size);
+        (target.is_some() || record_bytes_max.is_some()).then(|| Self {
+            target,
+            record_bytes_max,
+            batch_bytes_max: size(number("max.message.bytes")),
+        })
+    }
+
+    fn run(self, batch: Bytes) -> Result<Bytes, ProduceFailure> {
+        // A new checksum must not hide a wrong one, nor compression an oversized batch.
+        let header = match BatchHeader::parse_checked(&batch) {
+            Ok(header) if batch.len() <= self.batch_bytes_max => header,
+            _ => return Ok(batch),
+        };
+        let (records, count) = match unpack_records(&batch, DECOMPRESSED_BYTES_MAX) {
+            Ok(decompressed) => decompressed,
+            Err(BatchError::TooLarge(max)) => {
+                let message = format!("the batch decompresses to more than {max} bytes");
+                return Err(rejected(ErrorCode::MessageTooLarge, message));
+            }
+            Err(_) => return Ok(batch),
+        };
+        if let Some(max) = self.record_bytes_max {
+            check_sizes(RawRecords::new(&records, count), max)?;
+        }
+        let Some((target, level)) = self.target else { return Ok(batch.clone()) };
+        let body = compress(target, level, &records).map_err(|error| {
+            rejected(ErrorCode::UnknownServerError, format!("compression failed: {error}"))
+        })?;
+        Ok(assemble(header, target, &body))
+    }
+}
+
+/// As in Kafka, a record's size excludes its length prefix.
+fn check_sizes(records: RawRecords<'_>, max: usize) -> Result<(), ProduceFailure> {
+    for (index, record) in records.map_while(Result::ok).enumerate() {
+        let prefix = record.bytes.iter().take_while(|byte| **byte >= 0x80).count() + 1;
+        let size = record.bytes.len() - prefix;
+        if size > max {
+            let message = format!(
+                "record {index} has {size} bytes, and max.decompressed.message.bytes is {max}"
+            );
+            return Err(rejected(ErrorCode::InvalidRecord, message));
+        }
+    }
+    Ok(())
+}
+
+fn compress(target: Compression, level: i32, records: &[u8]) -> io::Result<Vec<u8>> {
+    match (target, u32::try_from(level)) {
+        (Compression::Zstd, _) => zstd::bulk::compress(records, level),
+        // Level -1 selects gzip's default.
+        (Compression::Gzip, Ok(level)) => {
+            let mut gzip =
+                flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(level));
+            gzip.write_all(records)?;
+            gzip.finish()
+        }
+        _ => Ok(codec::compress(target, records)),
+    }
+}
+
+/// A batch with the header's producer, sequence and timestamps around a new body.
+fn assemble(mut header: BatchHeader, target: Compression, body: &[u8]) -> Bytes {
+    const CODEC_BITS: i16 = 0b111;
+    header.attributes = header.attributes & !CODEC_BITS | target as i16;
+    let length = BatchHeader::SIZE - BatchHeader::LENGTH_PREFIX + body.len();
+    header.batch_length = i32::try_from(length).unwrap_or(i32::MAX);
+    let covered = crc32c::crc32c(&header.encode()[BatchHeader::CRC_COVERS_FROM..]);
+    header.crc = crc32c::crc32c_append(covered, body);
+    Bytes::from([&header.encode()[..], body].concat())
+}

@@ -1,0 +1,59 @@
+//! Describes and alters this node's log levels (KIP-412). Changes last until the node stops.
+
+use super::Refused;
+use crate::env::loggers::{self, LEVELS, ROOT};
+use crate::metadata::state::{ConfigChange, ConfigOp, ConfigOpKind};
+use crate::protocol::messages::describe_configs::DescribeConfigsResourceResult;
+use crate::protocol::{ErrorCode, Str};
+
+/// Kafka's number for the source of these configs.
+const SOURCE_BROKER_LOGGER: i8 = 6;
+
+/// Every logger with its level.
+pub(in super::super) fn describe() -> Vec<DescribeConfigsResourceResult> {
+    let row = |(name, level): (String, &'static str)| DescribeConfigsResourceResult {
+        name: Str::from(name),
+        value: Some(Str::from_static(level)),
+        config_source: SOURCE_BROKER_LOGGER,
+        ..Default::default()
+    };
+    loggers::levels().into_iter().map(row).collect()
+}
+
+/// Applies all operations, or none.
+pub(super) fn alter(change: &ConfigChange, validate_only: bool) -> Result<(), Refused> {
+    let ConfigChange::Incremental(ops) = change else {
+        return Err(Refused::invalid_request("log levels need IncrementalAlterConfigs"));
+    };
+    let known = loggers::levels();
+    let invalid_config = |message| Refused { code: ErrorCode::InvalidConfig, message };
+    let check = |op: &ConfigOp| {
+        if matches!(op.kind, ConfigOpKind::Set | ConfigOpKind::Delete)
+            && !known.contains_key(&op.name)
+        {
+            let names: Vec<&str> = known.keys().map(String::as_str).collect();
+            let message = format!("no logger {:?}; there are {}", op.name, names.join(", "));
+            return Err(invalid_config(message));
+        }
+        match (op.kind, op.value.as_deref()) {
+            (ConfigOpKind::Set, Some(level)) => {
+                match LEVELS.iter().find(|known| **known == level) {
+                    Some(level) => Ok((op.name.clone(), Some(*level))),
+                    None => Err(invalid_config(format!(
+                        "{level:?} is not a log level; use one of {}",
+                        LEVELS.join(", ")
+                    ))),
+                }
+            }
+            (ConfigOpKind::Delete, _) if op.name != ROOT => Ok((op.name.clone(), None)),
+            _ => Err(Refused::invalid_request(
+                "a logger can only be set to a level, or, except for root, deleted",
+            )),
+        }
+    };
+    let changes = ops.iter().map(check).collect::<Result<Vec<_>, _>>()?;
+    if !validate_only {
+        loggers::set(changes);
+    }
+    Ok(())
+}

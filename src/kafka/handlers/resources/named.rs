@@ -1,0 +1,104 @@
+//! Describes and alters the configs of groups and client metrics subscriptions.
+
+use super::Refused;
+use crate::kafka::context::Context;
+use crate::metadata::Image;
+use crate::metadata::state::configs::named::{self, Named};
+use crate::metadata::state::configs::{ConfigDef, ConfigSource, canonical};
+use crate::metadata::state::{ConfigChange, ConfigMap, RefusalKind};
+use crate::protocol::Str;
+use crate::protocol::messages::describe_configs::{
+    DescribeConfigsResourceResult, DescribeConfigsSynonym,
+};
+
+/// Kafka's numbers for the sources of these configs.
+const SOURCE_CLIENT_METRICS: i8 = 7;
+const SOURCE_GROUP: i8 = 8;
+
+/// Validation uses this node's image, which may be stale. A conflict brings it up to date.
+const ATTEMPTS: usize = 5;
+
+/// Every config of the resource, with its synonyms and documentation.
+pub(in super::super) fn describe(
+    context: &Context,
+    image: &Image,
+    resource: &Named,
+) -> Vec<DescribeConfigsResourceResult> {
+    let unset = ConfigMap::new();
+    let set = image.state().named_configs(resource).unwrap_or(&unset);
+    let own =
+        if matches!(resource, Named::Group(_)) { SOURCE_GROUP } else { SOURCE_CLIENT_METRICS };
+    let broker =
+        image.config_layers(None, context.node_id, &context.static_configs).describe_broker();
+    let row = |definition: &'static ConfigDef| {
+        let synonym = |name, value: Option<&str>, source| DescribeConfigsSynonym {
+            name: Str::from_static(name),
+            value: value.map(|value| Str::from(canonical(definition.kind, value))),
+            source,
+            ..Default::default()
+        };
+        let value =
+            set.get(definition.name).map(|value| synonym(definition.name, Some(value), own));
+        let inherited = broker
+            .iter()
+            .filter(|entry| definition.synonyms.iter().any(|synonym| synonym.name == entry.name))
+            .flat_map(|entry| &entry.synonyms)
+            .map(|layer| synonym(layer.name, layer.value.as_deref(), layer.source as i8));
+        let synonyms: Vec<_> = value.into_iter().chain(inherited).collect();
+        let default = synonym(definition.name, definition.default, ConfigSource::Default as i8);
+        let in_force = synonyms.first().cloned().unwrap_or(default);
+        DescribeConfigsResourceResult {
+            name: Str::from_static(definition.name),
+            value: in_force.value,
+            config_source: in_force.source,
+            synonyms,
+            config_type: definition.kind.wire(),
+            documentation: Some(Str::from_static(definition.doc)),
+            ..Default::default()
+        }
+    };
+    resource.definitions(set).map(row).collect()
+}
+
+/// Applies the changes, and returns one outcome for each.
+pub(super) async fn alter(
+    context: &Context,
+    changes: &[(Named, ConfigChange)],
+    validate_only: bool,
+) -> Vec<Result<(), Refused>> {
+    let mut outcomes = vec![Ok(()); changes.len()];
+    let mut pending: Vec<usize> = (0..changes.len()).collect();
+    for _ in 0..ATTEMPTS {
+        let image = context.metadata.image();
+        let broker = image.config_layers(None, context.node_id, &context.static_configs);
+        let (mut places, mut updates) = (Vec::new(), Vec::new());
+        for place in std::mem::take(&mut pending) {
+            let (resource, change) = &changes[place];
+            match named::validate(image.state(), &broker, resource, change) {
+                Ok(update) => {
+                    places.push(place);
+                    updates.push(update);
+                }
+                Err(refusal) => outcomes[place] = Err(refusal.into()),
+            }
+        }
+        if validate_only || updates.is_empty() {
+            break;
+        }
+        match context.metadata.set_named_configs(updates).await {
+            Ok(results) => {
+                for (place, result) in places.into_iter().zip(results) {
+                    if result.as_ref().is_err_and(|why| why.kind == RefusalKind::NotAttempted) {
+                        pending.push(place);
+                    }
+                    outcomes[place] = result.map_err(Refused::from);
+                }
+            }
+            Err(error) => {
+                let refused = Refused::from(error);
+                places.into_iter().for_each(|place| outcomes[place] = Err(refused.clone()));
+            }
+        }
+    }
+    outcomes
+}

@@ -1,0 +1,275 @@
+//! Configs of groups and of client metrics subscriptions.
+//!
+//! These resources exist only through their configs: a name is valid whether or not a group uses
+//! it. [`validate`] runs before proposing; [`set`] checks only for conflicts and capacity.
+
+mod definitions;
+
+pub(crate) use definitions::{HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
+
+use super::super::command::ConfigChange;
+use super::super::model::{ConfigMap, State};
+use super::super::response::{Refusal, RefusalKind};
+use super::super::validated::conflict;
+use super::definition::{ConfigDef, ConfigKind};
+use super::effective::{ConfigLayers, find};
+use super::{change, value};
+use crate::limits::{CONFIG_VALUE_BYTES_MAX, GROUP_NAME_BYTES_MAX};
+use crate::types::version::Feature;
+use definitions::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS, INTERNAL_GROUP_CONFIGS, MATCH_KEYS};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::sync::Arc;
+
+/// Named resources that may have configs. [`set`] reads it, so it never changes.
+const RESOURCES_MAX: usize = 10_000;
+
+/// A resource that is neither a topic nor a broker. The order of variants is the stored format.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) enum Named {
+    Group(String),
+    ClientMetrics(String),
+}
+
+/// A compare-and-set of all configs of one resource.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NamedUpdate {
+    resource: Named,
+    before: ConfigMap,
+    after: ConfigMap,
+}
+
+impl Named {
+    pub(crate) fn name(&self) -> &str {
+        let (Self::Group(name) | Self::ClientMetrics(name)) = self;
+        name
+    }
+
+    /// The configs to list, given those that are set.
+    pub(crate) fn definitions(&self, set: &ConfigMap) -> impl Iterator<Item = &'static ConfigDef> {
+        let (listed, internal) = self.tables();
+        listed.iter().chain(internal.iter().filter(|internal| set.contains_key(internal.name)))
+    }
+
+    /// The key of its record in snapshots and in the state store.
+    pub(in super::super) fn key(&self) -> Vec<u8> {
+        let kind = u8::from(matches!(self, Self::ClientMetrics(_)));
+        [&[b'g', kind], self.name().as_bytes()].concat()
+    }
+
+    /// Reads a [`Self::key`] without its first byte.
+    pub(in super::super) fn from_key(key: &[u8]) -> Option<Self> {
+        let (kind, name) = key.split_first()?;
+        let name = std::str::from_utf8(name).ok()?.to_owned();
+        match kind {
+            0 => Some(Self::Group(name)),
+            1 => Some(Self::ClientMetrics(name)),
+            _ => None,
+        }
+    }
+
+    fn tables(&self) -> (&'static [ConfigDef], &'static [ConfigDef]) {
+        match self {
+            Self::Group(_) => (GROUP_CONFIGS, INTERNAL_GROUP_CONFIGS),
+            Self::ClientMetrics(_) => (CLIENT_METRICS_CONFIGS, &[]),
+        }
+    }
+
+    fn definition(&self, name: &str) -> Option<&'static ConfigDef> {
+        let (listed, internal) = self.tables();
+        find(listed, name).or_else(|| find(internal, name))
+    }
+}
+
+impl fmt::Display for Named {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Group(name) => write!(f, "group {name:?}"),
+            Self::ClientMetrics(name) => write!(f, "client metrics subscription {name:?}"),
+        }
+    }
+}
+
+impl State {
+    /// The configs that are set for a resource.
+    pub(crate) fn named_configs(&self, resource: &Named) -> Option<&ConfigMap> {
+        self.named_configs.get(resource).map(Arc::as_ref)
+    }
+
+    /// The resources that have configs.
+    pub(crate) fn named_resources(&self) -> impl Iterator<Item = &Named> {
+        self.named_configs.keys()
+    }
+}
+
+fn invalid_config(message: String) -> Refusal {
+    Refusal::new(RefusalKind::InvalidConfig, message)
+}
+
+/// Checks a change against the state and the broker's bounds, with Kafka's error codes.
+pub(crate) fn validate(
+    state: &State,
+    broker: &ConfigLayers<'_>,
+    resource: &Named,
+    change: &ConfigChange,
+) -> Result<NamedUpdate, Refusal> {
+    let invalid_request = |message| Refusal::new(RefusalKind::InvalidRequest, message);
+    if resource.name().len() > GROUP_NAME_BYTES_MAX {
+        return Err(invalid_request(format!("the name is over {GROUP_NAME_BYTES_MAX} bytes")));
+    }
+    let subject = format!("configuring {resource}");
+    state.metadata_version().require(Feature::KafkaConfigs, &subject).map_err(invalid_config)?;
+    let unknown = |name: &str| format!("{resource} has no config named {name:?}");
+    let before = state.named_configs(resource).cloned().unwrap_or_default();
+    let after = change::merged(&before, change, |name| {
+        resource.definition(name).ok_or_else(|| invalid_config(unknown(name)))
+    })?;
+    let is_group = matches!(resource, Named::Group(_));
+    let rejected =
+        |message| if is_group { invalid_config(message) } else { invalid_request(message) };
+    for (name, text) in &after {
+        let definition = resource.definition(name).ok_or_else(|| rejected(unknown(name)))?;
+        if text.len() > CONFIG_VALUE_BYTES_MAX {
+            let message = format!("the value of {name} is over {CONFIG_VALUE_BYTES_MAX} bytes");
+            return Err(invalid_config(message));
+        }
+        let is_malformed =
+            definition.kind == ConfigKind::Int && text.trim().parse::<i32>().is_err();
+        definition.check(text).map_err(|message| {
+            if is_malformed { invalid_config(message) } else { rejected(message) }
+        })?;
+    }
+    if is_group { check_timeouts(broker, &after) } else { check_match(&after) }
+        .map_err(invalid_config)?;
+    Ok(NamedUpdate { resource: resource.clone(), before, after })
+}
+
+fn check_timeouts(broker: &ConfigLayers<'_>, configs: &ConfigMap) -> Result<(), String> {
+    let value = |name: &str| {
+        let setting = name.trim_start_matches("consumer.");
+        let of_broker = |bound: &str| {
+            let key = format!("group.consumer.{bound}{setting}");
+            (broker.broker_number(&key).unwrap_or(0), key)
+        };
+        let Some(own) = configs.get(name).and_then(|text| text.trim().parse::<i64>().ok()) else {
+            return Ok(of_broker("").0);
+        };
+        match (of_broker("min."), of_broker("max.")) {
+            ((min, key), _) if own < min => Err(format!("{name} must be at least {min} ({key})")),
+            (_, (max, key)) if own > max => Err(format!("{name} must be at most {max} ({key})")),
+            _ => Ok(own),
+        }
+    };
+    if value(SESSION_TIMEOUT)? <= value(HEARTBEAT_INTERVAL)? {
+        return Err(format!("{SESSION_TIMEOUT} must be greater than {HEARTBEAT_INTERVAL}"));
+    }
+    Ok(())
+}
+
+fn check_match(configs: &ConfigMap) -> Result<(), String> {
+    let is_valid = |entry: &&str| {
+        entry.split_once('=').is_some_and(|(key, _)| MATCH_KEYS.contains(&key.trim()))
+    };
+    let mut entries = configs.get("match").into_iter().flat_map(|list| value::entries(list));
+    match entries.find(|entry| !is_valid(entry)) {
+        Some(entry) => Err(format!(
+            "match entry {entry:?} must be KEY=PATTERN, with a key among {}",
+            MATCH_KEYS.join(", ")
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Stores validated configs. Readers look them up on use, so no delta names them.
+pub(in super::super) fn set(
+    state: &mut State,
+    updates: Vec<NamedUpdate>,
+) -> Vec<Result<(), Refusal>> {
+    let set_one = |NamedUpdate { resource, before, after }| {
+        if *state.named_configs(&resource).unwrap_or(&ConfigMap::new()) != before {
+            return Err(conflict(&resource.to_string()));
+        }
+        if after.is_empty() {
+            state.named_configs.remove_mut(&resource);
+        } else if before.is_empty() && state.named_configs.size() >= RESOURCES_MAX {
+            let message = format!(
+                "{RESOURCES_MAX} groups and subscriptions have configs already; delete unused ones"
+            );
+            return Err(Refusal::new(RefusalKind::PolicyViolation, message));
+        } else {
+            state.named_configs.insert_mut(resource, Arc::new(after));
+        }
+        Ok(())
+    };
+    updates.into_iter().map(set_one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::tests::{Script, versions::upgraded};
+    use super::super::super::{Delta, record};
+    use super::super::StaticConfigs;
+    use super::*;
+
+    fn update(
+        state: &State,
+        resource: &Named,
+        key: &str,
+        text: &str,
+    ) -> Result<NamedUpdate, Refusal> {
+        let statics = StaticConfigs::default();
+        let broker = ConfigLayers {
+            topic: None,
+            broker: None,
+            broker_default: None,
+            statics: &statics,
+            replicas: 1,
+            brokers: 1,
+        };
+        let change = ConfigChange::Replace(vec![(key.to_owned(), Some(text.to_owned()))]);
+        validate(state, &broker, resource, &change)
+    }
+
+    #[test]
+    fn tables_are_sorted_and_their_defaults_are_valid() {
+        for table in [GROUP_CONFIGS, INTERNAL_GROUP_CONFIGS, CLIENT_METRICS_CONFIGS] {
+            assert!(table.windows(2).all(|pair| pair[0].name < pair[1].name));
+            for definition in table {
+                assert_eq!(
+                    definition.default.map_or(Ok(()), |text| definition.check(text)),
+                    Ok(())
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn named_configs_need_their_metadata_version() {
+        let old = Script::with_brokers(1).state;
+        let refusal =
+            update(&old, &Named::Group("g".into()), SESSION_TIMEOUT, "50000").unwrap_err();
+        assert!(refusal.message.contains("purlin cluster upgrade finalize"), "{refusal:?}");
+    }
+
+    #[test]
+    fn updates_detect_conflicts_and_survive_as_records() {
+        let before = upgraded().state;
+        let (group, metrics) = (Named::Group("x".into()), Named::ClientMetrics("x".into()));
+        let updates = vec![
+            update(&before, &group, SESSION_TIMEOUT, "50000").unwrap(),
+            update(&before, &metrics, "interval.ms", "1000").unwrap(),
+            update(&before, &group, SESSION_TIMEOUT, "55000").unwrap(),
+        ];
+        let mut after = before.clone();
+        let accepted: Vec<bool> = set(&mut after, updates).iter().map(Result::is_ok).collect();
+        assert_eq!(accepted, [true, true, false]);
+        assert_eq!(after.named_configs(&group).unwrap()[SESSION_TIMEOUT], "50000");
+
+        let mut loader = record::Loader::default();
+        record::visit(&after, |key, value| loader.add(&key, &value).unwrap());
+        assert_eq!(loader.finish().unwrap(), after);
+        assert_eq!(record::changes(&before, &after, &Delta::default()).len(), 2);
+        let removed = record::changes(&after, &before, &Delta::default());
+        assert!(removed.len() == 2 && removed.iter().all(|change| change.after.is_none()));
+    }
+}
