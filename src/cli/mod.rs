@@ -170,12 +170,16 @@ fn show_logs(serves: bool) {
             }),
         _ => EnvFilter::new(default),
     };
-    tracing_subscriber::fmt()
+    let directives = filter.to_string();
+    let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())
         .with_target(serves)
         // A stderr that takes no more (a full disk) must not end the node.
         .log_internal_errors(false)
-        .init();
+        .with_filter_reloading();
+    let handle = subscriber.reload_handle();
+    subscriber.init();
+    crate::env::loggers::install(directives, move |new| drop(handle.reload(EnvFilter::new(new))));
 }

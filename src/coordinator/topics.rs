@@ -2,6 +2,7 @@
 
 use super::group::{Topic, Topics, TopicsChange};
 use crate::metadata::Image;
+use crate::metadata::state::configs::named::Named;
 use crate::metadata::state::{self, Delta, TopicChange};
 use crate::protocol::Str;
 use crate::types::TopicId;
@@ -29,6 +30,15 @@ impl Topics for ImageTopics<'_> {
 
     fn each_name(&self, each: &mut dyn FnMut(&str)) {
         self.0.topics().for_each(|topic| each(topic.name.as_str()));
+    }
+
+    fn is_single_node(&self) -> bool {
+        self.0.state().broker_count() <= 1
+    }
+
+    fn group_config(&self, group: &str, key: &str) -> Option<i32> {
+        let configs = self.0.state().named_configs(&Named::Group(group.to_owned()))?;
+        configs.get(key)?.trim().parse().ok()
     }
 }
 

@@ -17,6 +17,7 @@ pub mod disk;
 pub mod disk_memory;
 pub(crate) mod disk_watch;
 pub mod lock;
+pub(crate) mod loggers;
 pub mod memory;
 pub mod page_cache;
 pub mod rng;

@@ -33,7 +33,6 @@ pub(super) struct ConnectionCaps {
 /// Counts connections by address.
 #[derive(Debug)]
 struct Census {
-    caps: ConnectionCaps,
     counts: Mutex<Counts>,
     metrics: Arc<Metrics>,
 }
@@ -53,11 +52,16 @@ struct Counted {
 
 impl Census {
     /// Counts one more connection, unless a cap is reached.
-    fn admit(self: &Arc<Self>, peer: SocketAddr, descriptors: usize) -> Option<Counted> {
+    fn admit(
+        self: &Arc<Self>,
+        peer: SocketAddr,
+        caps: ConnectionCaps,
+        descriptors: usize,
+    ) -> Option<Counted> {
         let address = peer.ip().to_canonical();
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let of_address = counts.by_address.get(&address).copied().unwrap_or(0);
-        if counts.total >= self.caps.total.min(descriptors) || of_address >= self.caps.per_address {
+        if counts.total >= caps.total.min(descriptors) || of_address >= caps.per_address {
             Metrics::add(&self.metrics.connections_refused, 1);
             return None;
         }
@@ -86,7 +90,7 @@ impl Drop for Counted {
 /// once the last of them ended.
 pub(super) async fn accept_all<F, S>(
     listener: TcpListener,
-    caps: ConnectionCaps,
+    caps: impl Fn() -> ConnectionCaps,
     descriptors: impl Fn() -> usize,
     metrics: Arc<Metrics>,
     mut shutdown: Shutdown,
@@ -95,7 +99,7 @@ pub(super) async fn accept_all<F, S>(
     F: Fn(TcpStream, SocketAddr) -> S,
     S: Future<Output = ()> + Send + 'static,
 {
-    let census = Arc::new(Census { caps, counts: Mutex::default(), metrics });
+    let census = Arc::new(Census { counts: Mutex::default(), metrics });
     // Closed once every connection dropped its end.
     let (alive, mut all_ended) = tokio::sync::mpsc::channel::<()>(1);
     let refusal_told = AtomicBool::new(false);
@@ -111,8 +115,8 @@ pub(super) async fn accept_all<F, S>(
                 continue;
             }
         };
-        let descriptors = descriptors();
-        let Some(counted) = census.admit(peer, descriptors) else {
+        let (caps, descriptors) = (caps(), descriptors());
+        let Some(counted) = census.admit(peer, caps, descriptors) else {
             // Once per run of refusals: an attacker must not fill the log.
             if !refusal_told.swap(true, Ordering::Relaxed) {
                 tracing::warn!(%peer, ?caps, descriptors, "connection refused: too many are open");
@@ -167,16 +171,15 @@ mod tests {
             trigger.begin();
             async {}
         };
-        accept_all(listener, caps, || 1, Arc::default(), shutdown, serve).await;
+        accept_all(listener, || caps, || 1, Arc::default(), shutdown, serve).await;
     }
 
     #[test]
     fn connections_are_counted_in_all_and_by_address() {
         let caps = ConnectionCaps { total: 3, per_address: 2 };
         let metrics = Arc::new(Metrics::default());
-        let census =
-            Arc::new(Census { caps, counts: Mutex::default(), metrics: Arc::clone(&metrics) });
-        let admit = |text: &str| census.admit(text.parse().expect("an address"), usize::MAX);
+        let census = Arc::new(Census { counts: Mutex::default(), metrics: Arc::clone(&metrics) });
+        let admit = |text: &str| census.admit(text.parse().expect("an address"), caps, usize::MAX);
 
         let a = admit("10.0.0.1:1").expect("room");
         let b = admit("[::ffff:10.0.0.1]:2").expect("room");

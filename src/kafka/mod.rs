@@ -55,9 +55,12 @@ pub(crate) async fn serve_with(
     listener: TcpListener,
     shutdown: Shutdown,
 ) {
-    let caps = listener::ConnectionCaps {
-        total: context.config.connections_max(),
-        per_address: context.config.connections_per_address_max(),
+    let of_caps = context.clone();
+    let caps = move || {
+        let image = of_caps.metadata.image();
+        let configs = image.config_layers(None, of_caps.node_id, &of_caps.static_configs);
+        let (total, per_address) = configs.connection_limits();
+        listener::ConnectionCaps { total, per_address }
     };
     let partitions = Arc::clone(&context.partitions);
     let descriptors = move || Shares::current().clients(partitions.len());

@@ -136,6 +136,27 @@ impl Handle {
         }
     }
 
+    /// As [`Self::propose`], for validated configs of groups and client metrics. A repeated call
+    /// conflicts with its first attempt, so retries are safe.
+    pub(crate) async fn set_named_configs(
+        &self,
+        updates: Vec<super::state::configs::named::NamedUpdate>,
+    ) -> Result<Vec<Result<(), Refusal>>, Error> {
+        let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+        let deadline = Instant::now() + within;
+        proposer::check_size(&updates)?;
+        match self.ask(ControlCall::SetNamedConfigs(updates), within).await? {
+            ControlAnswer::Proposed {
+                response: Response::AlterConfigs(results),
+                applied_count,
+            } => {
+                self.wait_applied(applied_count, deadline).await?;
+                Ok(results)
+            }
+            other => Err(out_of_kind(&other)),
+        }
+    }
+
     pub(in crate::metadata) async fn ask(
         &self,
         call: ControlCall,

@@ -2,8 +2,8 @@
 
 use super::{Error, Inner, Partition};
 use crate::env::spawn;
+use crate::log::compact::occupied::{Occupied, occupied};
 use crate::log::{self, Log, ReadPlan};
-use crate::protocol::records::BatchIter;
 use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, NodeId, Offset, ProducerId};
 use bytes::Bytes;
@@ -178,8 +178,8 @@ impl Partition {
                 Some(bytes) => (plan, bytes),
                 None => self.load_cold(plan).await?,
             };
-            let next = match occupied(&bytes) {
-                Occupied::None { next } => next,
+            let (bytes, next) = match occupied(&bytes) {
+                Occupied::None { last, next } => (last, next),
                 Occupied::Some { batches, next } => {
                     self.read_ahead(&done, next);
                     return Ok(batches);
@@ -224,34 +224,6 @@ impl Partition {
     }
 }
 
-/// What batches are to a consumer.
-enum Occupied {
-    /// There are none.
-    Nothing,
-    /// Those up to the last one with records. Whoever has read them goes on at `next`.
-    Some { batches: Bytes, next: Offset },
-    /// No batch has records; the next one begins here.
-    None { next: Offset },
-}
-
-/// Looks for the last batch with records. Compaction leaves some without, and there are clients that
-/// never get past an answer which ends with such a one (kafkajs, Sarama before 1.46).
-fn occupied(batches: &Bytes) -> Occupied {
-    let (mut at, mut next, mut last) = (0, Offset::ZERO, None);
-    for (header, batch) in BatchIter::new(batches).map_while(Result::ok) {
-        at += batch.len();
-        next = header.next_offset();
-        if header.record_count > 0 {
-            last = Some((at, next));
-        }
-    }
-    match last {
-        Some((end, next)) => Occupied::Some { batches: batches.slice(..end), next },
-        None if at == 0 => Occupied::Nothing,
-        None => Occupied::None { next },
-    }
-}
-
 impl Inner {
     /// Reads below the high watermark.
     fn read(&self, log: &Log, request: ReadRequest) -> Result<ReadAnswer, Error> {
@@ -270,8 +242,8 @@ impl Inner {
             let mut without_records = Bytes::new();
             loop {
                 let Some(bytes) = plan.bytes_if_cached() else { break Records::Cold(plan) };
-                let next = match occupied(&bytes) {
-                    Occupied::None { next } => next,
+                let (bytes, next) = match occupied(&bytes) {
+                    Occupied::None { last, next } => (last, next),
                     Occupied::Some { batches, .. } => break Records::Ready(batches),
                     Occupied::Nothing => break Records::Ready(without_records),
                 };

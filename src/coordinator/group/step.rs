@@ -42,6 +42,14 @@ pub trait Topics {
     fn by_id(&self, id: TopicId) -> Option<Topic>;
     /// Calls `each` with every topic's name, in order.
     fn each_name(&self, each: &mut dyn FnMut(&str));
+    /// Whether the cluster has one node.
+    fn is_single_node(&self) -> bool {
+        false
+    }
+    /// A numeric config that is set for this group.
+    fn group_config(&self, _group: &str, _key: &str) -> Option<i32> {
+        None
+    }
 }
 
 /// What a step decided.

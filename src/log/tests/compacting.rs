@@ -119,7 +119,7 @@ fn a_batch_that_keeps_all_its_records_keeps_its_bytes() {
 
 /// Section 4: a producer that wrote long ago still has its retries recognised.
 #[test]
-fn trap_4_state_compaction_keeps_the_last_batches() {
+fn trap_4_state_compaction_keeps_the_last_batch() {
     let room = compacted_room();
     let mut log = room.open();
     let send = |sequence| {
@@ -131,13 +131,17 @@ fn trap_4_state_compaction_keeps_the_last_batches() {
     append(&mut log, keyed(&[("a", Some("new"))]).build());
     let log = round(log);
     assert_eq!(offsets(&log), [8]);
-    // The epoch's first batch, and five of the producer.
-    assert_eq!(bases(&log), [0, 3, 4, 5, 6, 7, 8]);
+    // The epoch's first batch, and the producer's last, as in Kafka.
+    assert_eq!(bases(&log), [0, 7, 8]);
     drop(log);
     let mut log = room.open();
     for sequence in 3..8 {
-        let again = append(&mut log, send(sequence));
-        assert!(again.duplicate && again.base_offset == Offset(i64::from(sequence)));
+        match log.append_as_leader(send(sequence), LeaderEpoch(0), Origin::Client) {
+            Ok(again) => assert!(again.duplicate && again.base_offset.0 == i64::from(sequence)),
+            Err(error) => {
+                assert!(sequence < 7 && matches!(error, AppendError::OutOfOrderSequence(_)));
+            }
+        }
     }
     assert!(!append(&mut log, send(8)).duplicate, "and it goes on");
 }
@@ -376,4 +380,59 @@ fn records_that_do_not_unpack_are_left_alone() {
     append(&mut log, keyed(&[("b", Some("2"))]).build());
     let log = round(log);
     assert_eq!(bases(&log), [0, 1, 3]);
+}
+
+/// A truncation may remove a producer's newest batch, so its last committed one stays too.
+#[test]
+fn an_uncommitted_batch_does_not_replace_the_last_committed_one() {
+    let room = compacted_room();
+    let mut log = room.open();
+    let send = |sequence| {
+        let mut batch = keyed(&[("a", Some("old"))]);
+        batch.set_producer(ProducerId(5), ProducerEpoch(0), Sequence(sequence));
+        batch.build()
+    };
+    (0..3).for_each(|sequence| drop(append(&mut log, send(sequence))));
+    append(&mut log, keyed(&[("a", Some("new"))]).build());
+    seal(&mut log);
+    append(&mut log, send(3));
+    assert_eq!(bases(&try_round(log).0), [0, 2, 3, 4]);
+}
+
+/// Transactions that are open, span segments, or end beyond what one round covers.
+#[test]
+fn scenario_22_compaction_keeps_transactions_whole() {
+    let room = compacted_room();
+    let mut log = room.open();
+    append(&mut log, keyed(&[("a", Some("committed"))]).build());
+    append(&mut log, in_transaction(1, 0, "a"));
+    seal(&mut log);
+    append(&mut log, in_transaction(1, 1, "b"));
+    seal(&mut log);
+    let (mut log, done) = try_round(log);
+    assert!(done.expect("compacts").is_none(), "it stops at the last stable offset");
+
+    for key in ["c", "d", "e"] {
+        append(&mut log, keyed(&[(key, Some("1")), ("f", Some(key))]).build());
+    }
+    append(&mut log, in_transaction(1, 2, "c"));
+    end_transaction(&mut log, 1, ControlKind::Abort);
+    seal(&mut log);
+    let stable = log.last_stable_offset(log.flushed_offset());
+    let held = Held(RefCell::new(log));
+    let mut rounds = 0;
+    // So few keys fit that rounds end in the middle of a segment.
+    let allowance = Allowance { stable, keys_bytes_max: 1 };
+    while compact(&held, &allowance, &mut |_| true).expect("compacts").is_some() {
+        rounds += 1;
+        room.clock.advance(2_000);
+        let log = held.0.borrow();
+        assert_eq!(markers(&log), (vec![10], vec![]));
+        let aborted = log.aborted_transactions(Offset(0), ALL).expect("read");
+        let aborted: Vec<_> =
+            aborted.iter().map(|one| (one.first_offset, one.last_offset)).collect();
+        assert_eq!(aborted, [(Offset(1), Offset(10))]);
+    }
+    assert!(rounds > 1);
+    assert_eq!(offsets(&held.0.borrow()), [0, 3, 5, 7, 8], "aborted records replace nothing");
 }

@@ -4,6 +4,7 @@
 //! variants and fields is the format (docs/FORMAT.md).
 
 use super::super::Error;
+use super::super::state::configs::named::NamedUpdate;
 use super::super::state::recovery::LogReports;
 use super::super::state::{Command, Refusal, RegisterBroker, Response};
 use crate::types::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId};
@@ -105,6 +106,8 @@ pub(crate) enum ControlCall {
     Digest,
     /// Needs `Feature::RecoveryElections`.
     ReportLogs(LogReports),
+    /// Needs `Feature::KafkaConfigs`.
+    SetNamedConfigs(Vec<NamedUpdate>),
 }
 
 /// The answer to a [`ControlCall`], in kind.

@@ -4,6 +4,7 @@
 use super::super::peers::Peers;
 use super::super::proposer::Proposer;
 use super::super::raft::Contacts;
+use super::super::state::proposal::Extension;
 use super::super::state::{AdmitNode, Command, ElectionKind, RegisterBroker, Response};
 use super::super::{ControllerOptions, Error};
 use super::messages::{Admission, Admitted, ControlAnswer, ControlCall, Failure};
@@ -75,6 +76,13 @@ impl Service {
                     }
                     command => self.validator.propose(&self.proposer, command).await?,
                 };
+                let (response, applied_count) = (written.response, written.applied_count);
+                Ok(ControlAnswer::Proposed { response, applied_count })
+            }
+            ControlCall::SetNamedConfigs(updates) => {
+                let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
+                let written =
+                    self.proposer.write(Extension::SetNamedConfigs(updates), within).await?;
                 let (response, applied_count) = (written.response, written.applied_count);
                 Ok(ControlAnswer::Proposed { response, applied_count })
             }

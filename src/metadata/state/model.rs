@@ -5,6 +5,7 @@
 
 use super::command::{Endpoint, LeaderRecoveryState};
 use super::configs::ConfigResource;
+use super::configs::named::Named;
 use super::recovery::RiskyElection;
 use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{
@@ -34,6 +35,7 @@ pub struct State {
     /// Which topic owns a name with `.` and `_` made alike. Follows from `topics`.
     pub(super) collision_keys: RedBlackTreeMapSync<String, TopicName>,
     pub(super) configs: RedBlackTreeMapSync<ConfigResource, Arc<ConfigMap>>,
+    pub(super) named_configs: RedBlackTreeMapSync<Named, Arc<ConfigMap>>,
     pub(super) features: RedBlackTreeMapSync<String, i16>,
     pub(super) producer_id_next: ProducerId,
     /// Partitions of all topics together. Follows from `topics`.
@@ -51,6 +53,7 @@ impl Default for State {
             topic_names: RedBlackTreeMapSync::new_sync(),
             collision_keys: RedBlackTreeMapSync::new_sync(),
             configs: RedBlackTreeMapSync::new_sync(),
+            named_configs: RedBlackTreeMapSync::new_sync(),
             features: RedBlackTreeMapSync::new_sync(),
             producer_id_next: ProducerId(0),
             partition_count: 0,

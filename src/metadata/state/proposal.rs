@@ -3,6 +3,7 @@
 //! `Command` is public and exhaustive, so it cannot grow. A `Proposal` encodes it byte for byte as
 //! before, and puts extensions under one variant index that `Command` does not use.
 
+use super::configs::named::{self, NamedUpdate};
 use super::recovery::{self, ElectRecovered};
 use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate};
 use super::{Command, Delta, Response, State};
@@ -29,6 +30,7 @@ pub(crate) enum Extension {
     AddPartitions(Vec<AddedPartitions>),
     SetConfigs(Vec<ConfigUpdate>),
     ElectRecovered(ElectRecovered),
+    SetNamedConfigs(Vec<NamedUpdate>),
 }
 
 impl Proposal {
@@ -40,6 +42,7 @@ impl Proposal {
                 Feature::ValidatedCommands
             }
             Extension::ElectRecovered(_) => Feature::RecoveryElections,
+            Extension::SetNamedConfigs(_) => Feature::KafkaConfigs,
         })
     }
 
@@ -54,6 +57,7 @@ impl Proposal {
             Extension::AddTopics(topics) => validated::add_topics(state, topics, delta),
             Extension::AddPartitions(topics) => validated::add_partitions(state, &topics, delta),
             Extension::SetConfigs(updates) => super::configs::set(state, &updates, delta),
+            Extension::SetNamedConfigs(updates) => named::set(state, updates),
             Extension::ElectRecovered(command) => {
                 return Response::ElectLeaders(recovery::elect(state, command, delta));
             }

@@ -5,6 +5,7 @@
 //! 'b' node id u32                    broker
 //! 'c' 0 name | 1 node id u32 | 2     configs of a topic, of a broker, of all brokers
 //! 'f' name                           level of a feature
+//! 'g' 0 name | 1 name                configs of a group, of a client metrics subscription
 //! 'i'                                next producer id
 //! 'n' node id u32                    node: its directory, whether it was removed
 //! 'p' topic id 16, partition u32     partition
@@ -22,6 +23,7 @@
 
 use super::codec::{self, CodecError};
 use super::configs::ConfigResource;
+use super::configs::named::Named;
 use super::delta::{Delta, TopicChange};
 use super::model::{Broker, ConfigMap, Node, Partition, State, Topic};
 use super::recovery::RiskyElection;
@@ -126,6 +128,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
     for (name, level) in state.features() {
         each(feature_key(name), codec::encode(VERSION, &level));
     }
+    for (resource, configs) in &state.named_configs {
+        each(resource.key(), codec::encode(VERSION, &**configs));
+    }
     each(producer_ids_key(), codec::encode(VERSION, &state.producer_id_next));
     for node in state.nodes() {
         each(node_key(node.id), codec::encode(VERSION, &**node));
@@ -186,6 +191,16 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         for name in names {
             let of = |state: &State| value(state.features.get(name));
             push(feature_key(name), of(before), of(after));
+        }
+    }
+    // `Delta` is public and exhaustive, so it cannot name these.
+    if !before.named_configs.ptr_eq(&after.named_configs) {
+        let added = after.named_resources().filter(|name| before.named_configs(name).is_none());
+        for resource in before.named_resources().chain(added) {
+            let (old, new) = (before.named_configs(resource), after.named_configs(resource));
+            if old != new {
+                push(resource.key(), value(old), value(new));
+            }
         }
     }
     if delta.producer_ids {
@@ -281,6 +296,11 @@ impl Loader {
                 let name = std::str::from_utf8(rest).map_err(|_| unknown())?;
                 let level: i16 = codec::decode(VERSION, value).map_err(wrong)?;
                 self.state.features.insert_mut(name.to_owned(), level);
+            }
+            b'g' => {
+                let resource = Named::from_key(rest).ok_or_else(unknown)?;
+                let configs: ConfigMap = codec::decode(VERSION, value).map_err(wrong)?;
+                self.state.named_configs.insert_mut(resource, Arc::new(configs));
             }
             b'i' if rest.is_empty() => {
                 let next: ProducerId = codec::decode(VERSION, value).map_err(wrong)?;

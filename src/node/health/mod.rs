@@ -95,7 +95,9 @@ pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
         add("peer_rolled_back", Impact::Degraded, &message);
     }
     let descriptors = Shares::current().clients(vitals.reconciler.table.len());
-    let limit = descriptors.min(vitals.reconciler.config.connections_max());
+    let image = vitals.metadata.image();
+    let configs = image.config_layers(None, vitals.reconciler.node, &vitals.reconciler.statics);
+    let limit = descriptors.min(configs.connection_limits().0);
     if Metrics::get(&vitals.kafka.connections_open) >= limit as u64 {
         let message = format!(
             "new clients are refused at {limit} connections; raise max.connections or the open file limit"

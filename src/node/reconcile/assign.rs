@@ -32,7 +32,7 @@ impl<F: Fetchers> Reconciler<F> {
             for index in self.ours(topic) {
                 if let Some(partition) = self.table.by_id(topic.id, index) {
                     let settings = self.settings(image, topic, index, &values);
-                    partition.configure(self.log_config(&values), settings);
+                    partition.configure(self.log_config(image, &values), settings);
                 }
             }
         }
@@ -43,7 +43,7 @@ impl<F: Fetchers> Reconciler<F> {
     fn throttled_rate(&self, image: &Image) -> u64 {
         let layers = image.config_layers(None, self.node, &self.statics);
         let set = [layers.broker, layers.broker_default].into_iter().flatten();
-        let rate = set.filter_map(|map| map.get(THROTTLED_RATE)?.parse::<u64>().ok()).next();
+        let rate = set.filter_map(|map| map.get(THROTTLED_RATE)?.trim().parse::<u64>().ok()).next();
         rate.unwrap_or_else(|| self.config.follower_throttled_rate()).max(1)
     }
 
@@ -63,7 +63,7 @@ impl<F: Fetchers> Reconciler<F> {
                         // The minimum of in-sync replicas follows the number of replicas.
                         let values = image.topic_config(topic, self.node, &self.statics);
                         let settings = self.settings(image, topic, index, &values);
-                        partition.configure(self.log_config(&values), settings);
+                        partition.configure(self.log_config(image, &values), settings);
                     }
                     self.assign(image, topic, &partition);
                 }
@@ -129,7 +129,8 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    pub(super) fn log_config(&self, values: &TopicConfig) -> LogConfig {
+    pub(super) fn log_config(&self, image: &Image, values: &TopicConfig) -> LogConfig {
+        let broker = image.config_layers(None, self.node, &self.statics);
         // Definitions keep these above zero.
         let size = |value: i32| u32::try_from(value).unwrap_or(0);
         LogConfig {
@@ -154,7 +155,9 @@ impl<F: Fetchers> Reconciler<F> {
             compaction_lag_ms_max: values.compaction_lag_ms_max,
             delete_retention_ms: values.delete_retention_ms,
             write_caching: values.write_caching,
-            producer_expiration_ms: self.config.producer_expiration_ms(),
+            producer_expiration_ms: broker
+                .broker_number("producer.id.expiration.ms")
+                .unwrap_or_else(|| self.config.producer_expiration_ms()),
         }
     }
 }

@@ -196,7 +196,7 @@ impl<F: Fetchers> Reconciler<F> {
             node: self.node,
             dir,
             disk: Arc::clone(&self.disk),
-            config: self.log_config(&values),
+            config: self.log_config(image, &values),
             settings: self.settings(image, topic, name.partition, &values),
             hints,
             high_watermark: known.high_watermark.unwrap_or(Offset::ZERO),

@@ -109,7 +109,7 @@ async fn followers_copy_gaps_and_lead_readers_past_them() {
     fixture.copy(5, &[without_records(0, 9, 3), stamped(20, 3), without_records(30, 39, 5)], 40);
     let position = fixture.partition.fetch_position().expect("follows");
     assert_eq!((position.end, position.last_epoch), (Offset(40), LeaderEpoch(5)));
-    assert_eq!(fixture.records_from(0, 1 << 20).await, [(0, 0), (20, 1)]);
+    assert_eq!(fixture.records_from(0, 1 << 20).await, [(20, 1)]);
     assert_eq!(fixture.records_from(4, 1).await, [(20, 1)]);
     assert_eq!(fixture.records_from(15, 1).await, [(20, 1)], "from within a gap");
     assert_eq!(fixture.records_from(21, 1 << 20).await, [(30, 0)], "the end is near");

@@ -28,15 +28,16 @@ impl Groups {
             return Response::OffsetDelete(response);
         }
         let result = |topic: &OffsetDeleteTopic| {
-            let error_code = if step.topics.by_name(&topic.name).is_none() {
-                no_topic(false)
-            } else if self.is_subscribed(&request.group_id, &topic.name) {
+            let known = step.topics.by_name(&topic.name);
+            let error_code = if self.is_subscribed(&request.group_id, &topic.name) {
                 ErrorCode::GroupSubscribedToTopic
             } else {
                 ErrorCode::None
             };
             let mut row = |row: &OffsetDeletePartition| {
                 let partition_index = row.partition_index;
+                let exists = known.as_ref().is_some_and(|known| known.has(partition_index));
+                let error_code = if exists { error_code } else { no_topic(false) };
                 if error_code == ErrorCode::None {
                     self.forget_offset(step, &request.group_id, &topic.name, partition_index);
                 }

@@ -160,7 +160,7 @@ fn definitions_are_sorted_valid_and_their_synonyms_exist() {
         }
     }
     // Every default is a value that could be set.
-    let mut script = Script::with_brokers(1);
+    let mut script = super::versions::upgraded();
     script.topic("t", 1, 1, &[]);
     let ops: Vec<ConfigOp> = TOPIC_CONFIGS
         .iter()
