@@ -1,1 +1,454 @@
 //! Transactions through the Rust client and the command line.
+//!
+//! With `PURLIN_TEST_AGAINST=kafka`, the tests that start a [`Broker`] run against Apache Kafka.
+
+#[path = "../../docs/examples/transactions.rs"]
+#[allow(dead_code, reason = "the example's `main` is not called here")]
+mod example;
+
+use crate::common::broker::Broker;
+use crate::common::cluster::{Cluster, block_on};
+use crate::common::commands::{LIMIT, finish, purlin_at, well_text};
+use crate::common::load::native::connect;
+use crate::common::scratch;
+use crate::common::shell::{Guard, Output};
+use purlin::client::admin::NewTopic;
+use purlin::client::consumer::{Isolation, OffsetQuery, list_offsets};
+use purlin::client::group::Next;
+use purlin::client::producer::TransactionVersion::{self, V1, V2};
+use purlin::client::{
+    self, Admin, Consumer, ConsumerOptions, GroupConsumer, GroupOffsets, GroupOptions,
+    ProducerRecord, StartAt, TransactionError, TransactionOptions, TransactionalProducer,
+};
+use purlin::protocol::ErrorCode;
+use purlin::types::Offset;
+use serde_json::{Value, json};
+use std::io::Write as _;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const PARTITIONS: [i32; 2] = [0, 1];
+
+/// A client, and a topic with two partitions.
+struct Topic {
+    cluster: Arc<client::Cluster>,
+    name: String,
+}
+
+impl Topic {
+    async fn create(bootstrap: &str, name: &str) -> Self {
+        let cluster = connect(bootstrap, Duration::from_secs(60)).await;
+        let topic = NewTopic { name: name.into(), partitions: Some(2), ..NewTopic::default() };
+        Admin::new(cluster.clone()).create_topic(&topic, false).await.expect("created");
+        let started = Instant::now();
+        while let Err(error) = cluster.require_topic(name).await {
+            assert!(started.elapsed() < LIMIT, "{error}");
+        }
+        Self { cluster, name: name.to_owned() }
+    }
+
+    fn admin(&self) -> Admin {
+        Admin::new(self.cluster.clone())
+    }
+
+    /// A producer whose transactional id is the topic's name.
+    async fn producer(&self, version: TransactionVersion) -> TransactionalProducer {
+        self.producer_with_timeout(version, 600_000).await
+    }
+
+    async fn producer_with_timeout(
+        &self,
+        version: TransactionVersion,
+        timeout_ms: u64,
+    ) -> TransactionalProducer {
+        let mut options = TransactionOptions::new(&self.name);
+        (options.version_max, options.timeout_ms) = (version, timeout_ms);
+        let producer = TransactionalProducer::init(self.cluster.clone(), options).await;
+        let producer = producer.expect("initialized");
+        assert_eq!(producer.version(), version);
+        producer
+    }
+
+    fn record(&self, partition: i32, value: &str) -> ProducerRecord {
+        let record = ProducerRecord::new(self.name.as_str().into(), value.to_owned());
+        ProducerRecord { partition: Some(partition), ..record }
+    }
+
+    /// Begins a transaction, and stores the value in both partitions.
+    async fn open(&self, producer: &mut TransactionalProducer, value: &str) {
+        producer.begin().await.expect("begun");
+        for partition in PARTITIONS {
+            let delivery = producer.send(self.record(partition, value)).await.expect("taken");
+            delivery.wait().await.expect("stored");
+        }
+    }
+
+    async fn ends(&self, isolation: Isolation) -> Vec<Offset> {
+        let ends =
+            list_offsets(&self.cluster, &self.name, &PARTITIONS, OffsetQuery::Latest, isolation);
+        ends.await.expect("the ends").into_values().collect()
+    }
+
+    /// Waits until no transaction is open.
+    async fn settle(&self) {
+        let started = Instant::now();
+        while self.ends(Isolation::ReadCommitted).await
+            != self.ends(Isolation::ReadUncommitted).await
+        {
+            assert!(started.elapsed() < LIMIT, "a transaction stays open in {}", self.name);
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// The values of both partitions, sorted.
+    async fn read(&self, isolation: Isolation) -> Vec<String> {
+        let options = ConsumerOptions { isolation, ..ConsumerOptions::default() };
+        let mut consumer = Consumer::new(self.cluster.clone(), options);
+        consumer.assign(&self.name, &[], StartAt::Earliest).await.expect("assigned");
+        for (partition, end) in PARTITIONS.into_iter().zip(self.ends(isolation).await) {
+            consumer.stop_at(&self.name, partition, end);
+        }
+        let mut values = Vec::new();
+        while let Some(batch) = consumer.next().await.expect("read") {
+            let value = |record: Result<client::consumer::ConsumerRecord, _>| {
+                String::from_utf8_lossy(&record.expect("valid").value.expect("set")).into_owned()
+            };
+            values.extend(batch.map(value));
+        }
+        values.sort();
+        values
+    }
+
+    async fn committed(&self) -> Vec<String> {
+        self.settle().await;
+        self.read(Isolation::ReadCommitted).await
+    }
+
+    async fn member(&self) -> GroupConsumer {
+        let options = GroupOptions {
+            group: self.name.clone(),
+            topics: vec![self.name.clone()],
+            commit_interval_ms: None,
+            ..GroupOptions::default()
+        };
+        GroupConsumer::join(self.cluster.clone(), options).await.expect("joined")
+    }
+}
+
+/// Runs a test with each protocol version, on a topic of its own.
+fn with_each_version(test: impl AsyncFn(&Topic, TransactionVersion)) {
+    let broker = Broker::start();
+    block_on(async {
+        for version in [V1, V2] {
+            eprintln!("protocol {version:?}");
+            test(&Topic::create(broker.bootstrap(), &format!("{version:?}")).await, version).await;
+        }
+    });
+}
+
+#[test]
+fn only_committed_transactions_become_visible() {
+    with_each_version(async |topic, version| {
+        let mut producer = topic.producer(version).await;
+        let early = producer.send(topic.record(0, "early")).await;
+        assert!(matches!(early, Err(TransactionError::State(_))), "{early:?}");
+        topic.open(&mut producer, "a").await;
+        assert!(matches!(producer.begin().await, Err(TransactionError::State(_))));
+        assert!(topic.read(Isolation::ReadCommitted).await.is_empty());
+        producer.commit().await.expect("committed");
+        topic.open(&mut producer, "b").await;
+        producer.abort().await.expect("aborted");
+        producer.begin().await.expect("begun");
+        producer.commit().await.expect("an empty transaction commits");
+        topic.open(&mut producer, "c").await;
+        producer.commit().await.expect("committed");
+        assert_eq!(topic.committed().await, ["a", "a", "c", "c"]);
+        assert_eq!(topic.read(Isolation::ReadUncommitted).await, ["a", "a", "b", "b", "c", "c"]);
+        // Offset 3 is the abort marker. The same producer's next transaction is not aborted.
+        let mut consumer = Consumer::new(topic.cluster.clone(), ConsumerOptions::default());
+        consumer.assign(&topic.name, &[0], StartAt::Offset(Offset(3))).await.expect("assigned");
+        consumer.stop_at(&topic.name, 0, Offset(6));
+        let batch = consumer.next().await.expect("read").expect("the record after the marker");
+        assert_eq!(batch.map(|record| record.expect("valid").offset.0).collect::<Vec<_>>(), [4]);
+        assert_eq!(producer.producer_id().1.0, if version == V1 { 0 } else { 3 });
+    });
+}
+
+#[test]
+fn a_rejected_record_fails_the_commit_and_the_producer_recovers() {
+    with_each_version(async |topic, version| {
+        let mut producer = topic.producer(version).await;
+        topic.open(&mut producer, "a").await;
+        producer.send(topic.record(0, &"x".repeat(2 << 20))).await.expect("taken");
+        let error = producer.commit().await.expect_err("a record is too large");
+        assert!(matches!(error, TransactionError::Abortable(_)), "{error}");
+        assert_eq!(error.cause().and_then(client::Error::code), Some(ErrorCode::MessageTooLarge));
+        assert_eq!(producer.commit().await, Err(error), "it stays failed");
+        producer.abort().await.expect("aborted");
+        // An abort with unsent records.
+        producer.begin().await.expect("begun");
+        producer.send(topic.record(1, "b")).await.expect("taken");
+        producer.abort().await.expect("aborted");
+        topic.open(&mut producer, "c").await;
+        producer.commit().await.expect("committed");
+        assert_eq!(topic.committed().await, ["c", "c"]);
+    });
+}
+
+#[test]
+fn a_new_producer_fences_the_old_one() {
+    with_each_version(async |topic, version| {
+        for writes_on in [false, true] {
+            let mut zombie = topic.producer(version).await;
+            topic.open(&mut zombie, "zombie").await;
+            let mut successor = topic.producer(version).await;
+            if writes_on {
+                zombie.send(topic.record(0, "late")).await.expect("taken");
+            }
+            let error = zombie.commit().await.expect_err("fenced");
+            assert!(matches!(error, TransactionError::Fenced(_)), "{error}");
+            assert_eq!(zombie.begin().await, Err(error));
+            topic.open(&mut successor, "new").await;
+            successor.commit().await.expect("committed");
+        }
+        assert_eq!(topic.committed().await, ["new"; 4]);
+    });
+}
+
+#[test]
+fn a_producer_continues_after_its_transaction_timed_out() {
+    with_each_version(async |topic, version| {
+        let mut producer = topic.producer_with_timeout(version, 2_000).await;
+        producer.begin().await.expect("begun");
+        producer.send(topic.record(0, "slow")).await.expect("taken");
+        producer.flush().await;
+        topic.settle().await;
+        let error = producer.commit().await.expect_err("timed out");
+        assert!(matches!(error, TransactionError::Abortable(_)), "{error}");
+        // On a busy machine the next transaction may time out too.
+        let started = Instant::now();
+        let mut result = Err(error);
+        while let Err(error) = result {
+            assert!(matches!(error, TransactionError::Abortable(_)), "{error}");
+            assert!(started.elapsed() < LIMIT, "{error}");
+            producer.abort().await.expect("aborted");
+            producer.begin().await.expect("begun");
+            producer.send(topic.record(0, "quick")).await.expect("taken");
+            result = producer.commit().await;
+        }
+        assert_eq!(topic.committed().await, ["quick"]);
+    });
+}
+
+async fn next_offsets(member: &mut GroupConsumer) -> Vec<i64> {
+    let next = tokio::time::timeout(LIMIT, member.next()).await.expect("in time");
+    let Ok(Next::Records(batch)) = next else { panic!("{next:?}") };
+    batch.map(|record| record.expect("valid").offset.0).collect()
+}
+
+#[test]
+fn offsets_share_the_fate_of_their_transaction() {
+    with_each_version(async |topic, version| {
+        let mut producer = topic.producer(version).await;
+        producer.begin().await.expect("begun");
+        for value in ["a", "b"] {
+            producer.send(topic.record(0, value)).await.expect("taken");
+            producer.flush().await;
+        }
+        producer.commit().await.expect("committed");
+
+        let mut member = topic.member().await;
+        assert_eq!(next_offsets(&mut member).await, [0]);
+        producer.begin().await.expect("begun");
+        producer.send_offsets(&member.offsets().expect("a member")).await.expect("sent");
+        producer.abort().await.expect("aborted");
+        member.rewind();
+        assert_eq!(next_offsets(&mut member).await, [0]);
+
+        let offsets = member.offsets().expect("a member");
+        producer.begin().await.expect("begun");
+        producer.send_offsets(&offsets).await.expect("sent");
+        let committed = topic.admin().committed(&topic.name).await;
+        assert!(committed.expect("an observer does not wait").is_empty());
+        member.close().await.expect("left");
+        let mut heir = topic.member().await;
+        let early = tokio::time::timeout(Duration::from_secs(1), heir.next()).await;
+        assert!(early.is_err(), "a new owner waits for pending offsets: {early:?}");
+        producer.commit().await.expect("committed");
+        assert_eq!(next_offsets(&mut heir).await, [1]);
+
+        producer.begin().await.expect("begun");
+        let error = producer.send_offsets(&offsets).await.expect_err("a former member");
+        assert!(matches!(error, TransactionError::Abortable(_)), "{error}");
+        producer.abort().await.expect("aborted");
+    });
+}
+
+/// `purlin WORDS`, with the words separated by spaces.
+fn command(bootstrap: &str, line: &str) -> std::process::Command {
+    purlin_at(bootstrap, &line.split(' ').collect::<Vec<_>>())
+}
+
+fn json_of(bootstrap: &str, line: &str) -> Value {
+    serde_json::from_str(&well_text(&mut command(bootstrap, &format!("{line} -o json")))).unwrap()
+}
+
+fn produce(bootstrap: &str, flags: &str, input: &str) -> Output {
+    let folder = scratch("input-");
+    let file = folder.path().join("input");
+    std::fs::write(&file, input).expect("written");
+    finish(command(bootstrap, &format!("produce {flags}")).arg(file))
+}
+
+#[track_caller]
+fn assert_ends(output: &Output, code: i32, text: &str) {
+    assert!(output.code == code && output.all().contains(text), "{} {}", output.code, output.all());
+}
+
+#[test]
+fn the_example_processes_each_record_once() {
+    let broker = Broker::start();
+    let at = broker.bootstrap();
+    block_on(async {
+        Topic::create(at, "greetings").await;
+        let output = Topic::create(at, "shouts").await;
+        for (input, expected) in [("a\nb\n", &["A", "B"][..]), ("c\n", &["A", "B", "C"])] {
+            assert_ends(&produce(at, "greetings", input), 0, "");
+            example::run(at).await.expect("the example");
+            assert_eq!(output.committed().await, expected);
+        }
+    });
+}
+
+#[test]
+fn produce_commits_its_input_or_aborts_it() {
+    let broker = Broker::start();
+    let at = broker.bootstrap();
+    block_on(async {
+        let topic = Topic::create(at, "t").await;
+        let flags = "t --transactional-id import";
+        assert_ends(&produce(at, flags, "a\nb\n"), 0, "in 1 transaction");
+        let bad = "{\"value\":\"c\"}\n{\"value\":\"d\"}\n{\"value\":\"e\"}\n{\n";
+        let output = produce(at, &format!("{flags} -i jsonl"), bad);
+        assert_ends(&output, 1, "(0 records committed, 3 aborted)");
+        let output = produce(at, &format!("{flags} -i jsonl --commit-every 2"), bad);
+        assert_ends(&output, 1, "(2 records committed, 1 aborted)");
+        assert_ends(&produce(at, &format!("{flags} --acks 1"), ""), 2, "acks=all");
+        assert_ends(&produce(at, "t --commit-every 2", ""), 2, "--transactional-id");
+        let output = produce(at, &format!("{flags} --transaction-timeout 100000"), "");
+        assert_ends(&output, 1, "transaction.max.timeout.ms");
+
+        let mut open = command(at, &format!("produce {flags} --transaction-timeout 600"));
+        let mut open = Guard(open.stdin(Stdio::piped()).spawn().expect("started"));
+        open.0.stdin.as_mut().expect("piped").write_all(b"f\n").expect("written");
+        let started = Instant::now();
+        while !topic.read(Isolation::ReadUncommitted).await.contains(&"f".to_owned()) {
+            assert!(started.elapsed() < LIMIT, "the record does not arrive");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        crate::common::send_signal(open.0.id(), rustix::process::Signal::INT);
+        assert_eq!(topic.committed().await, ["a", "b", "c", "d"]);
+        assert_eq!(open.0.wait().expect("ended").code(), Some(1));
+    });
+}
+
+#[test]
+fn an_operator_lists_describes_and_aborts_a_transaction() {
+    let broker = Broker::start();
+    let at = broker.bootstrap();
+    let run = |line: &str| finish(&mut command(at, line));
+    block_on(async {
+        let topic = Topic::create(at, "billing").await;
+        let _idle = Topic::create(at, "idle").await.producer(V2).await;
+        let mut producer = topic.producer(V2).await;
+        topic.open(&mut producer, "a").await;
+
+        assert_eq!(json_of(at, "txn list").as_array().map(Vec::len), Some(2));
+        let id = producer.producer_id().0.0;
+        let ongoing = json!([
+            {"transactional_id": "billing", "state": "Ongoing", "producer_id": id, "coordinator": 1}
+        ]);
+        assert_eq!(json_of(at, "txn list --state ongoing"), ongoing);
+        assert_eq!(json_of(at, "txn list --state ongoing --older-than 3600"), json!([]));
+        assert_eq!(json_of(at, "txn list --hanging"), json!([]));
+        let described = json_of(at, "txn describe billing");
+        let partitions = PARTITIONS.map(|number| json!({"topic": "billing", "partition": number}));
+        assert_eq!(described["partitions"], json!(partitions));
+        assert_eq!(described["timeout_ms"], 600_000);
+        assert_ends(&run("txn describe biling"), 1, "did you mean 'billing'?");
+        assert_ends(&run("txn abort biling"), 1, "does not exist");
+        assert_ends(&run("txn abort"), 2, "");
+        assert_ends(&run("txn abort idle"), 0, "no open transaction");
+        let output = run("txn abort -t billing -p 0 --start-offset 0");
+        assert_ends(&output, 1, "try: purlin txn abort billing");
+        assert_ends(&run("txn abort -t billing -p 0 --start-offset 7"), 1, "no open transaction");
+
+        assert_ends(&run("txn abort billing"), 0, "aborted");
+        assert!(topic.committed().await.is_empty());
+        assert!(matches!(producer.commit().await, Err(TransactionError::Fenced(_))));
+    });
+}
+
+/// A node with the planted bug accepts a write that no coordinator knows of.
+#[cfg(debug_assertions)]
+#[test]
+fn a_hanging_transaction_is_found_and_aborted() {
+    use crate::common::direct::{self, Direct};
+    use crate::common::{Node, Place};
+    use purlin::protocol::records::{BatchBuilder, Compression};
+    use purlin::types::{Sequence, TimestampMs};
+
+    let folder = scratch("hanging-");
+    let within = ["env", "PURLIN_MUTANT=VerificationSkipped"].map(str::to_owned).into();
+    let place = Place { within, ..Place::loopback(&folder.path().join("data")) };
+    let node = Node::start_at(place, &["init"], Vec::new());
+    let at = node.bootstrap();
+    block_on(async {
+        let topic = Topic::create(at, "t").await;
+        let (id, epoch) = topic.producer(V1).await.producer_id();
+        let mut batch = BatchBuilder::new(Compression::None);
+        batch.set_producer(id, epoch, Sequence(0));
+        batch.set_transactional(true);
+        batch.append(TimestampMs(crate::common::now_ms()), None, Some(b"hangs"), &[]);
+        let mut request = direct::produce("t", 1, "", 60_000);
+        request.transactional_id = Some("t".into());
+        request.topic_data[0].partition_data[0].records = Some(batch.build());
+        let response = Direct::connect(at, LIMIT).unwrap().call(&request, 11).unwrap();
+        assert_eq!(response.responses[0].partition_responses[0].error_code, ErrorCode::None);
+        assert_ends(&produce(at, "t -p 1", "blocked\n"), 0, "");
+        assert!(topic.read(Isolation::ReadCommitted).await.is_empty());
+
+        let hanging = json_of(at, "txn list --hanging");
+        assert_eq!(hanging.as_array().map(Vec::len), Some(1), "{hanging}");
+        let found = ["topic", "partition", "start_offset", "producer_id"].map(|k| &hanging[0][k]);
+        assert_eq!(json!(found), json!(["t", 1, 0, id.0]));
+        well_text(&mut command(at, "txn abort -t t -p 1 --start-offset 0"));
+        assert_eq!(topic.committed().await, ["blocked"]);
+        assert_eq!(json_of(at, "txn list --hanging -t t"), json!([]));
+    });
+}
+
+#[test]
+fn an_open_transaction_commits_after_its_coordinator_is_killed() {
+    let mut cluster = Cluster::start(3);
+    block_on(async {
+        let topic = Topic::create(&cluster.bootstrap(), "t").await;
+        let mut producer = topic.producer(V2).await;
+        topic.open(&mut producer, "a").await;
+        let mut offsets = GroupOffsets::new("g");
+        offsets.set("t", 0, Offset(7));
+        producer.send_offsets(&offsets).await.expect("sent");
+        let info = topic.admin().describe_transaction("t").await.expect("described");
+        cluster.wait_in_sync(LIMIT);
+        cluster.node(info.coordinator.0).kill_nine();
+
+        producer.send(topic.record(0, "b")).await.expect("taken");
+        producer.commit().await.expect("committed");
+        assert_eq!(topic.committed().await, ["a", "a", "b"]);
+        // A new producer waits until all markers are written.
+        topic.producer(V2).await;
+        let committed = topic.admin().committed("g").await.expect("offsets");
+        assert_eq!(committed[&("t".to_owned(), 0)].offset, Offset(7));
+    });
+}

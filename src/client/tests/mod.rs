@@ -5,6 +5,7 @@ mod fetching;
 mod grouping;
 mod producing;
 mod speaking;
+mod transacting;
 
 use super::{Cluster, ClusterOptions};
 use fake::Fake;

@@ -55,7 +55,12 @@ fn store(asked: &Asked, request: &ProduceRequest, store: &Store) -> Answer {
     answer(asked, request, ErrorCode::None, base)
 }
 
-fn answer(asked: &Asked, request: &ProduceRequest, code: ErrorCode, base: i64) -> Answer {
+pub(super) fn answer(
+    asked: &Asked,
+    request: &ProduceRequest,
+    code: ErrorCode,
+    base: i64,
+) -> Answer {
     let topic = &request.topic_data[0];
     asked.answer::<ProduceRequest>(&ProduceResponse {
         responses: vec![TopicProduceResponse {

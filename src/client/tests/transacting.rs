@@ -1,0 +1,123 @@
+//! A transactional producer against brokers that offer less, or lose responses.
+
+use super::cluster;
+use super::fake::{Answer, Asked, Fake, USUAL, versions};
+use crate::client::{
+    Error, ProducerRecord, TransactionError, TransactionOptions, TransactionalProducer,
+};
+use crate::protocol::messages::add_partitions_to_txn::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopicResult,
+};
+use crate::protocol::messages::api_versions::{ApiVersion, ApiVersionsRequest};
+use crate::protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
+use crate::protocol::messages::find_coordinator::{
+    FindCoordinatorRequest, FindCoordinatorResponse,
+};
+use crate::protocol::messages::produce::ProduceRequest;
+use crate::protocol::{ApiKey, ErrorCode};
+use crate::types::NodeId;
+use std::sync::{Arc, Mutex};
+
+type Requests = Arc<Mutex<Vec<(ApiKey, i16)>>>;
+
+/// A broker without `transaction.version`, which responds to EndTxn with these codes in turn.
+fn broker(end_codes: &'static [ErrorCode]) -> (Fake, Requests) {
+    let requests = Requests::default();
+    let log = requests.clone();
+    let mut end_codes = end_codes.iter().copied();
+    let fake = Fake::start(USUAL, move |asked: &mut Asked| {
+        if ![ApiKey::ApiVersions, ApiKey::Metadata, ApiKey::FindCoordinator].contains(&asked.api) {
+            log.lock().unwrap().push((asked.api, asked.version));
+        }
+        match asked.api {
+            ApiKey::ApiVersions => {
+                let mut offer = versions();
+                offer.api_keys.extend([ApiKey::AddPartitionsToTxn, ApiKey::EndTxn].map(|api| {
+                    ApiVersion { api_key: api.to_i16(), max_version: 5, ..Default::default() }
+                }));
+                asked.answer::<ApiVersionsRequest>(&offer)
+            }
+            ApiKey::FindCoordinator => {
+                let mut found = FindCoordinatorResponse::default();
+                found.coordinators.push(Default::default());
+                found.coordinators[0].node_id = NodeId(1);
+                asked.answer::<FindCoordinatorRequest>(&found)
+            }
+            ApiKey::AddPartitionsToTxn => {
+                asked.answer::<AddPartitionsToTxnRequest>(&AddPartitionsToTxnResponse {
+                    results_by_topic_v3_and_below: vec![AddPartitionsToTxnTopicResult {
+                        results_by_partition: vec![Default::default()],
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                })
+            }
+            ApiKey::Produce => {
+                let request: ProduceRequest = asked.read();
+                super::producing::answer(asked, &request, ErrorCode::None, 0)
+            }
+            ApiKey::EndTxn => {
+                let error_code = end_codes.next().unwrap_or(ErrorCode::None);
+                asked.answer::<EndTxnRequest>(&EndTxnResponse { error_code, ..Default::default() })
+            }
+            _ => Answer::Usual,
+        }
+    });
+    (fake, requests)
+}
+
+async fn init(fake: &Fake) -> Result<TransactionalProducer, Error> {
+    TransactionalProducer::init(cluster(fake).await, TransactionOptions::new("id")).await
+}
+
+async fn transact(producer: &mut TransactionalProducer) -> Result<(), TransactionError> {
+    producer.begin().await?;
+    producer.send(ProducerRecord::new(Arc::from("t"), "v")).await?;
+    producer.commit().await
+}
+
+#[tokio::test]
+async fn without_the_feature_each_transaction_registers_its_partitions_first() {
+    let (fake, requests) = broker(&[]);
+    let mut producer = init(&fake).await.unwrap();
+    transact(&mut producer).await.unwrap();
+    transact(&mut producer).await.unwrap();
+    let one = [(ApiKey::AddPartitionsToTxn, 3), (ApiKey::Produce, 11), (ApiKey::EndTxn, 4)];
+    assert_eq!(
+        *requests.lock().unwrap(),
+        [&[(ApiKey::InitProducerId, 5)][..], &one, &one].concat()
+    );
+}
+
+/// Otherwise a delayed first attempt could commit the next transaction (KAFKA-17754).
+#[tokio::test]
+async fn a_retried_commit_is_followed_by_a_new_epoch() {
+    for (codes, inits) in
+        [(&[ErrorCode::NotCoordinator], 2), (&[ErrorCode::ConcurrentTransactions], 1)]
+    {
+        let (fake, requests) = broker(codes);
+        let mut producer = init(&fake).await.unwrap();
+        transact(&mut producer).await.unwrap();
+        transact(&mut producer).await.unwrap();
+        let requests = requests.lock().unwrap();
+        assert_eq!(
+            requests.iter().filter(|(api, _)| *api == ApiKey::InitProducerId).count(),
+            inits
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_commit_that_may_have_succeeded_is_never_reported_as_aborted() {
+    let (fake, _) = broker(&[ErrorCode::NotCoordinator, ErrorCode::ProducerFenced]);
+    let mut producer = init(&fake).await.unwrap();
+    let error = transact(&mut producer).await.unwrap_err();
+    assert!(matches!(error, TransactionError::Indeterminate(_)), "{error}");
+    assert_eq!(producer.abort().await, Err(error));
+}
+
+#[tokio::test]
+async fn a_cluster_without_transactions_is_an_error_at_once() {
+    let fake = Fake::start(USUAL, |_| Answer::Usual);
+    assert!(matches!(init(&fake).await, Err(Error::Unsupported { what: "EndTxn", .. })));
+}
