@@ -34,6 +34,12 @@ HeldPartitionGiven          groups     pause,kill             one            3
 StaleEpochCommits           groups     kill                   one            3
 RestartedIsrTrusted         queue      outage-corrupt         -              3
 BadDiskKeepsLeading         queue      disk-hang              -              3
+AbortMarkedAsCommit         txn        kill                   one            3
+OpenTransactionsStable      txn        kill                   one            3
+CommitTorn                  txn        kill                   one            3
+AbortedOffsetsApplied       txn        kill                   one            3
+FailoverAbortsSilently      txn        kill                   one,majority   3
+FailoverForgetsPartitions   txn        kill                   one,majority   3
 '
 
 # Looks for one bug. Leaves its row of the table.

@@ -132,3 +132,25 @@ fn a_leader_that_keeps_its_hung_disk_is_found() {
         three_nodes("--mutant BadDiskKeepsLeading --faults disk-hang --workload queue --time 5");
     assert!(code == 1 && said.contains("during disk-hang"), "{said}");
 }
+
+#[test]
+fn transactions_stay_atomic_through_kills_and_partitions() {
+    let (code, said) = three_nodes("--workload txn --faults kill,partition --time 15 --interval 2");
+    assert_eq!(code, 0, "{said}");
+    let unchecked = said.lines().find(|line| line.starts_with("not checked")).unwrap_or_default();
+    for anomaly in ["precommitted-read", "G0", "G1c"] {
+        assert!(!unchecked.contains(anomaly), "{said}");
+    }
+}
+
+#[test]
+fn a_torn_commit_is_found() {
+    let (code, said) = three_nodes("--mutant CommitTorn --workload txn --faults none --time 5");
+    assert!(code == 1 && said.contains("torn transaction"), "{said}");
+}
+
+#[test]
+fn an_isolated_minority_misleads_and_strands_no_client() {
+    let (code, said) = three_nodes("--faults isolated-minority --workload queue --time 3");
+    assert!(code == 0 && said.contains("faults: isolated-minority"), "{said}");
+}
