@@ -14,7 +14,7 @@ pub(super) struct Checked {
     pub(super) max_timestamp: TimestampMs,
 }
 
-fn invalid(message: impl Into<String>) -> AppendError {
+pub(super) fn invalid(message: impl Into<String>) -> AppendError {
     AppendError::InvalidRecord { message: message.into(), records: Vec::new() }
 }
 
