@@ -1,1 +1,40 @@
-//! Backup and restore of a running cluster, as an ordinary client.
+//! Backup and restore of a running cluster, as an ordinary client (docs/BACKUP.md).
+//!
+//! A directory holds snapshots. Each is a manifest that names immutable chunk files, most of which
+//! it shares with the snapshot before it.
+//!
+//! Invariants:
+//! - A snapshot exists only once all of its files are durable.
+//! - A restore changes nothing before it has verified the whole snapshot and checked the target.
+//! - Memory holds the manifest and a bounded number of requests, never a whole chunk.
+
+mod chunk;
+mod configs;
+mod copy;
+mod cut;
+mod error;
+mod format;
+mod groups;
+mod load;
+mod meter;
+mod plan;
+mod restore;
+mod rewrite;
+mod session;
+mod source;
+mod store;
+mod take;
+mod transactions;
+mod verify;
+
+pub(crate) use error::Error;
+pub(crate) use format::Summary;
+pub(crate) use meter::{Meter, Progress};
+pub(crate) use restore::{RestoreOptions, restore};
+pub(crate) use session::Session;
+pub(crate) use store::Store;
+pub(crate) use take::{BackupOptions, backup};
+pub(crate) use verify::verify;
+
+#[cfg(test)]
+mod tests;

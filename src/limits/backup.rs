@@ -1,1 +1,43 @@
 //! Bounds of backup and restore.
+
+/// Partitions that are copied at a time, each with one request in flight.
+pub(crate) const CONCURRENCY: usize = 8;
+
+/// Record bytes in one request or response, unless a single batch is larger.
+pub(crate) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
+
+/// A chunk file is closed at this size. An interrupted backup loses its open chunks.
+pub(crate) const CHUNK_BYTES: u64 = 64 * 1024 * 1024;
+
+/// A chunk file is also closed at this age, so that a slow backup can resume.
+pub(crate) const CHUNK_MS: u64 = 10_000;
+
+/// Bytes that are read from a chunk file at a time.
+pub(crate) const READ_BYTES: usize = 1024 * 1024;
+
+/// Shortest time between two checkpoints of a running backup.
+pub(crate) const CHECKPOINT_MS: u64 = 500;
+
+/// Largest manifest that is read or written.
+pub(crate) const MANIFEST_BYTES_MAX: u64 = 1024 * 1024 * 1024;
+
+/// Largest offset in a backup. It bounds the empty batches that fill a gap to 32 MB.
+pub(crate) const OFFSET_MAX: i64 = 1 << 50;
+
+/// Config resources in one request.
+pub(crate) const RESOURCES_PER_REQUEST: usize = 200;
+
+/// Partitions, or transactional ids, in one request.
+pub(crate) const PARTITIONS_PER_REQUEST: usize = 1_000;
+
+/// Consecutive metadata responses without a topic after which it counts as deleted.
+pub(crate) const TOPIC_MISSES: u32 = 3;
+
+/// Warnings that one command reports.
+pub(crate) const WARNINGS_MAX: usize = 100;
+
+/// How long a backup looks for a moment in which no transaction commits.
+pub(crate) const ATOMIC_CUT_MS: u64 = 5_000;
+
+/// How long one attempt waits for the markers of a commit that preceded the backup.
+pub(crate) const COMMIT_WAIT_MS: u64 = 10_000;

@@ -1,1 +1,443 @@
-//! Backup and restore.
+//! `purlin cluster backup` and `restore`, between clusters of real processes.
+
+use crate::common::cluster::{Cluster, block_on};
+use crate::common::commands::{finish, purlin_at, well_text};
+use crate::common::direct::{self, Direct, PRODUCE_VERSION};
+use crate::common::load::{Load, Plan, Start, Watch, native};
+use crate::common::shell::Guard;
+use crate::common::{Node, scratch};
+use bytes::Bytes;
+use purlin::client::admin::{Admin, ConfigChange, Resource};
+use purlin::protocol::messages::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use purlin::protocol::messages::produce::ProduceRequest;
+use purlin::protocol::{ErrorCode, Str};
+use purlin::types::{LeaderEpoch, Offset, PartitionIndex};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+const LIMIT: Duration = Duration::from_secs(90);
+
+/// Records by partition and offset, with timestamp, key, headers and value.
+type Records = BTreeMap<(i64, i64), Value>;
+
+fn command(bootstrap: &str, line: &str) -> Command {
+    purlin_at(bootstrap, &line.split(' ').collect::<Vec<_>>())
+}
+
+fn text(cluster: &Cluster, line: &str) -> String {
+    well_text(&mut command(&cluster.bootstrap(), line))
+}
+
+/// `purlin cluster VERB [FLAGS] DIR`.
+fn transfer(cluster: &Cluster, line: &str, dir: &Path) -> Command {
+    let mut command = command(&cluster.bootstrap(), &format!("cluster {line} -o json"));
+    command.arg(dir);
+    command
+}
+
+fn report(cluster: &Cluster, line: &str, dir: &Path) -> Value {
+    serde_json::from_str(&well_text(&mut transfer(cluster, line, dir))).expect("JSON")
+}
+
+fn assert_refused(cluster: &Cluster, line: &str, dir: &Path, reason: &str) {
+    let output = finish(&mut transfer(cluster, line, dir));
+    assert!(output.code == 1 && output.all().contains(reason), "{line}: {}", output.all());
+}
+
+fn spawn(cluster: &Cluster, line: &str, dir: &Path) -> Guard {
+    Guard(transfer(cluster, line, dir).stdout(Stdio::null()).spawn().expect("the binary runs"))
+}
+
+fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !done() {
+        assert!(begun.elapsed() < LIMIT, "not within {LIMIT:?}: {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn assert_succeeds(mut child: Guard) {
+    wait_for("the command ends", || child.0.try_wait().expect("a child").is_some());
+    assert!(child.0.wait().expect("a child").success());
+}
+
+fn admin<T>(cluster: &Cluster, work: impl AsyncFnOnce(Admin) -> T) -> T {
+    block_on(async { work(Admin::new(native::connect(&cluster.bootstrap(), LIMIT).await)).await })
+}
+
+fn produce(cluster: &Cluster, line: &str, lines: impl Iterator<Item = String>) {
+    let dir = scratch("backup-input-");
+    let file = dir.path().join("input");
+    std::fs::write(&file, lines.map(|line| line + "\n").collect::<String>()).expect("written");
+    well_text(command(&cluster.bootstrap(), &format!("produce -q {line}")).arg(file));
+}
+
+fn numbered(numbers: Range<u32>) -> impl Iterator<Item = String> {
+    numbers.map(|number| format!("key-{number}:{number:0100}"))
+}
+
+fn parse(jsonl: &str) -> Records {
+    let record = |line| {
+        let record: Value = serde_json::from_str(line).expect("JSON");
+        let number = |key| record[key].as_i64().expect("a number");
+        ((number("partition"), number("offset")), record.clone())
+    };
+    jsonl.lines().map(record).collect()
+}
+
+fn records(cluster: &Cluster, topic: &str) -> Records {
+    parse(&text(cluster, &format!("consume {topic} --from-beginning -e -q -o jsonl")))
+}
+
+/// The log start and end of each partition.
+fn bounds(cluster: &Cluster, topic: &str) -> BTreeMap<i32, (Offset, Offset)> {
+    admin(cluster, async |admin| admin.offsets(topic).await).expect("offsets")
+}
+
+fn configs(cluster: &Cluster, resource: &Resource) -> Vec<(String, Option<String>)> {
+    let all = admin(cluster, async |admin| admin.describe_configs(resource, false).await);
+    let source = if *resource == Resource::Broker(None) { "cluster" } else { "topic" };
+    let set = all.expect("configs").into_iter().filter(|entry| entry.source == source);
+    set.map(|entry| (entry.name, entry.value)).collect()
+}
+
+fn topics(cluster: &Cluster) -> Vec<String> {
+    let all = admin(cluster, async |admin| admin.all_topics().await).expect("metadata").topics;
+    all.into_keys().filter(|name| !name.starts_with("__")).collect()
+}
+
+fn assert_same_topics(source: &Cluster, target: &Cluster) {
+    assert_eq!(topics(source), topics(target));
+    for topic in topics(source) {
+        assert_eq!(bounds(source, &topic), bounds(target, &topic), "{topic}");
+        assert!(records(source, &topic) == records(target, &topic), "{topic}: the records differ");
+        let resource = Resource::Topic(topic);
+        assert_eq!(configs(source, &resource), configs(target, &resource));
+    }
+}
+
+fn direct(cluster: &Cluster) -> Direct {
+    Direct::connect(cluster.nodes()[0].bootstrap(), LIMIT).expect("connected")
+}
+
+/// On a single node.
+fn delete_records(cluster: &Cluster, topic: &str, partition: i32, offset: i64) {
+    let (partition_index, offset) = (PartitionIndex(partition), Offset(offset));
+    let partitions = vec![DeleteRecordsPartition { partition_index, offset, ..Default::default() }];
+    let topics =
+        vec![DeleteRecordsTopic { name: Str::from(topic), partitions, ..Default::default() }];
+    let request = DeleteRecordsRequest { topics, timeout_ms: 60_000, ..Default::default() };
+    let response = direct(cluster).call(&request, 2).expect("a response");
+    assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::None);
+}
+
+fn chunk_files(dir: &Path) -> Vec<PathBuf> {
+    let list = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let files = list(dir.join("records")).flat_map(|topic| list(topic.path()));
+    files.map(|file| file.path()).collect()
+}
+
+#[test]
+fn a_backup_under_load_restores_identically_and_its_group_skips_nothing() {
+    let (mut source, dir) = (Cluster::start(3), scratch("backup-"));
+    source.create_topic("t", 4, 3, &[("min.insync.replicas", "2")]);
+    let bootstrap = source.bootstrap();
+    let load = Load::start(&bootstrap, Plan { rate: 300, ..Plan::native("t", 4) }, Start::now());
+    // Commits right behind the producer, so offsets that were read after the records would be ahead.
+    let group = Watch::start(move |stop| {
+        block_on(async {
+            let admin = Admin::new(native::connect(&bootstrap, LIMIT).await);
+            while !stop.load(Ordering::SeqCst) {
+                if let Ok(bounds) = admin.offsets("t").await {
+                    let ends = bounds.iter().map(|(index, it)| (("t".to_owned(), *index), it.1));
+                    let _ = admin.commit("fast", &ends.collect()).await;
+                }
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        });
+    });
+    load.wait_for_more(400, LIMIT);
+    let consume = "consume t -g g --from-beginning -q -o jsonl";
+    let mut seen = parse(&text(&source, &format!("{consume} -n 150")));
+    let acknowledged = load.acknowledged();
+
+    // A broker fails in the middle of the first run.
+    let first = spawn(&source, "backup --max-rate 100000", dir.path());
+    wait_for("a chunk file", || !chunk_files(dir.path()).is_empty());
+    let leader = source.view().expect("metadata")[&("t".to_owned(), 0)].leader.expect("a leader");
+    source.node(leader).kill_nine();
+    assert_succeeds(first);
+    load.wait_for_more(100, LIMIT);
+    let second = report(&source, "backup", dir.path());
+    load.wait_for_more(20, LIMIT);
+    load.stop();
+    group.stop();
+    assert_eq!((&second["snapshot"], &second["groups"]), (&2.into(), &2.into()), "{second}");
+    let count = |key: &str| second[key].as_u64().expect("a count");
+    assert!(count("copied_records") + acknowledged <= count("records"), "incremental: {second}");
+
+    let target = Cluster::start(1);
+    report(&target, "restore", dir.path());
+    let (restored, ends) = (records(&target, "t"), bounds(&target, "t"));
+    let mut expected = records(&source, "t");
+    assert!(expected.len() > restored.len(), "the load outlasted the backup");
+    expected.retain(|(partition, offset), _| *offset < ends[&(*partition as i32)].1.0);
+    assert!(restored == expected, "the records differ");
+    assert_eq!(restored.len() as u64, count("records"));
+
+    let committed = admin(&target, async |admin| admin.committed("g").await).expect("offsets");
+    assert!(committed.values().all(|entry| entry.leader_epoch == LeaderEpoch::NONE));
+    let rest = parse(&text(&target, &format!("{consume} -e")));
+    assert_eq!(rest.len(), restored.len() - 150, "the group resumes where it was");
+    seen.extend(rest);
+    assert!(seen == restored, "the group skipped records");
+
+    // The target allocates the source's producer id again. Its sequences must not be duplicates.
+    produce(&target, "t -p 0", numbered(0..3));
+    assert_eq!(bounds(&target, "t")[&0].1, ends[&0].1.plus(3));
+    let fast = text(&target, "consume t -g fast -e -q -o jsonl");
+    assert!(parse(&fast).contains_key(&(0, ends[&0].1.0)), "the group skipped a new record");
+}
+
+#[test]
+fn increments_follow_every_change_and_restore_durably_on_more_nodes() {
+    let source = Cluster::start_with(1, &["--set", "log.cleaner.backoff.ms=20"]);
+    let dir = scratch("backup-");
+    let change = [ConfigChange::Set("message.max.bytes".to_owned(), "2000000".to_owned())];
+    admin(&source, async |admin| {
+        admin.alter_configs(&Resource::Broker(None), &change, false).await
+    })
+    .expect("set");
+    source.create_topic("plain", 3, 1, &[("retention.ms", "-1")]);
+    source.create_topic("stamped", 1, 1, &[("message.timestamp.type", "LogAppendTime")]);
+    source.create_topic("recreated", 2, 1, &[("write.caching", "true")]);
+    source.create_topic("dropped", 1, 1, &[]);
+    let compacted = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "50"),
+        ("delete.retention.ms", "0"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    source.create_topic("table", 1, 1, &compacted);
+    for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
+        let line = format!("plain -p 0 -K : -H codec={codec} -z {codec} --timestamp 2020-01-02");
+        produce(&source, &line, numbered(0..20));
+    }
+    for topic in ["plain -p 1", "stamped", "recreated -p 1", "dropped", "table"] {
+        produce(&source, &format!("{topic} -K :"), numbered(0..30));
+    }
+    report(&source, "backup", dir.path());
+    let dropped = records(&source, "dropped");
+
+    // The log starts within a batch, and at the end.
+    delete_records(&source, "plain", 0, 27);
+    produce(&source, "plain -p 1", numbered(30..40));
+    delete_records(&source, "plain", 1, 40);
+    admin(&source, async |admin| {
+        admin.add_partitions("plain", 4).await.expect("added");
+        admin.delete_topic("dropped").await.expect("deleted");
+        admin.delete_topic("recreated").await.expect("deleted");
+    });
+    source.create_topic("recreated", 2, 1, &[("write.caching", "true")]);
+    produce(&source, "recreated -p 1", numbered(100..150));
+    produce(&source, "plain -p 3", numbered(0..5));
+    // The backup never sees this tombstone, but has the record that it deletes.
+    produce(&source, "table -K : -Z", ["key-3:".to_owned(), "key-5:new".to_owned()].into_iter());
+    let mut round = 100;
+    wait_for("compaction removes the tombstone", || {
+        round += 1;
+        produce(&source, "table -K :", numbered(round..round + 1));
+        records(&source, "table").values().all(|record| record["key"] != "key-3")
+    });
+    report(&source, "backup", dir.path());
+    assert_eq!(report(&source, "backup", dir.path())["copied_bytes"], 0);
+
+    let mut target = Cluster::start(3);
+    report(&target, "restore -r 3", dir.path());
+    target.nodes_mut().iter_mut().for_each(Node::kill_soon);
+    target.nodes_mut().iter_mut().for_each(Node::kill_nine);
+    target.restart_all();
+    target.wait_in_sync(LIMIT);
+    assert!(target.view().expect("metadata").values().all(|it| it.replicas.len() == 3));
+    assert_same_topics(&source, &target);
+    let cluster_wide = Resource::Broker(None);
+    assert_eq!(configs(&source, &cluster_wide), configs(&target, &cluster_wide));
+    // A follower has the records and the log start too.
+    let leader = target.view().expect("metadata")[&("plain".to_owned(), 0)].leader.expect("led");
+    target.node(leader).kill_nine();
+    let others = target.bootstrap_without(&[leader]);
+    target.wait_until_at(&others, "a failover", LIMIT, |view| {
+        view.values().all(|it| it.leader.is_some_and(|node| node != leader))
+    });
+    assert_eq!(bounds(&target, "plain"), bounds(&source, "plain"));
+    assert!(records(&target, "plain") == records(&source, "plain"));
+    drop(target);
+
+    let earlier = Cluster::start(1);
+    report(&earlier, "restore --snapshot 1", dir.path());
+    assert!(records(&earlier, "dropped") == dropped);
+
+    let files = chunk_files(dir.path()).len();
+    report(&source, "backup --keep 1", dir.path());
+    assert!(chunk_files(dir.path()).len() < files);
+    let verified = report(&source, "backup --verify", dir.path());
+    assert_eq!(verified["snapshots"].as_array().expect("a list").len(), 1);
+}
+
+#[test]
+fn both_commands_resume_after_kill_nine() {
+    let (source, dir) = (Cluster::start(1), scratch("backup-"));
+    source.create_topic("a", 1, 1, &[]);
+    source.create_topic("b", 1, 1, &[("cleanup.policy", "compact")]);
+    produce(&source, "a -K : --batch-bytes 2000", numbered(0..300));
+    produce(&source, "b -K : --batch-bytes 2000", numbered(0..20_000));
+    text(&source, "consume a -g g --from-beginning -q -n 10");
+
+    // At this rate `a` takes a second, and `b` a minute.
+    let backup = spawn(&source, "backup --max-rate 40000", dir.path());
+    let pending = || std::fs::read_to_string(dir.path().join("pending")).unwrap_or_default();
+    wait_for("a checkpoint with a chunk", || pending().contains("crc32c"));
+    assert_refused(&source, "backup", dir.path(), "is in use by process");
+    assert_refused(&source, "restore", dir.path(), "is in use by process");
+    drop(backup);
+    let mut target = Cluster::start(3);
+    assert_refused(&target, "restore", dir.path(), "is incomplete");
+    let resumed = report(&source, "backup", dir.path());
+    assert_eq!((&resumed["resumed"], &resumed["records"]), (&true.into(), &20_300.into()));
+    assert!(resumed["copied_records"].as_u64() < Some(20_300), "{resumed}");
+
+    let end = |target: &Cluster| {
+        let bounds = admin(target, async |admin| admin.offsets("b").await);
+        bounds.ok().and_then(|bounds| bounds.get(&0).map(|it| it.1.0)).unwrap_or(0)
+    };
+    let restore = spawn(&target, "restore -r 3 --max-rate 40000", dir.path());
+    wait_for("restored records", || end(&target) > 0);
+    // The restore outlives its partition's leader.
+    let leader = target.view().expect("metadata")[&("b".to_owned(), 0)].leader.expect("a leader");
+    target.node(leader).kill_nine();
+    let others = target.bootstrap_without(&[leader]);
+    target.wait_until_at(&others, "a failover", LIMIT, |view| {
+        view[&("b".to_owned(), 0)].leader.is_some_and(|node| node != leader)
+    });
+    let before = end(&target);
+    wait_for("more restored records", || end(&target) > before);
+    drop(restore);
+    target.restart(leader);
+
+    let input = scratch("backup-input-");
+    std::fs::write(input.path().join("input"), "value\n").expect("written");
+    let mut producer = command(&target.bootstrap(), "produce b -k key");
+    let rejected = finish(producer.arg(input.path().join("input")));
+    assert!(rejected.all().contains("read-only until"), "{}", rejected.all());
+    assert_refused(&target, "backup", scratch("backup-").path(), "is being restored");
+    report(&source, "backup", dir.path());
+    assert_refused(&target, "restore", dir.path(), "--snapshot 1");
+
+    let resumed = report(&target, "restore --snapshot 1", dir.path());
+    assert_eq!(resumed["resumed"], true);
+    assert!(resumed["sent_bytes"].as_u64() < resumed["bytes"].as_u64(), "{resumed}");
+    assert_same_topics(&source, &target);
+    assert_eq!(parse(&text(&target, "consume a -g g -e -q -o jsonl")).len(), 290);
+    produce(&target, "b -K :", numbered(0..1));
+}
+
+#[test]
+fn a_bad_backup_or_a_conflict_is_refused_before_anything_changes() {
+    let (source, target, dir) = (Cluster::start(1), Cluster::start(1), scratch("backup-"));
+    let dir = dir.path();
+    for topic in ["a", "b"] {
+        source.create_topic(topic, 1, 1, &[]);
+        produce(&source, topic, numbered(0..50));
+    }
+    let change = [ConfigChange::Set("message.max.bytes".to_owned(), "2000000".to_owned())];
+    admin(&source, async |admin| {
+        admin.alter_configs(&Resource::Broker(None), &change, false).await
+    })
+    .expect("set");
+    assert_refused(&target, "restore", dir, "there is no backup");
+    std::fs::write(dir.join("notes"), "mine").expect("written");
+    assert_refused(&source, "backup", dir, "is not empty");
+    std::fs::remove_file(dir.join("notes")).expect("removed");
+    report(&source, "backup", dir);
+    assert_refused(&target, "backup", dir, "holds a backup of cluster");
+    assert_refused(&source, "restore", dir, "already has topics of the backup: 'a', 'b'");
+
+    let untouched = configs(&target, &Resource::Broker(None));
+    let manifests = [dir.join("index"), dir.join("snapshots/000001")];
+    for file in chunk_files(dir).into_iter().chain(manifests) {
+        let intact = std::fs::read(&file).expect("read");
+        let mut flipped = intact.clone();
+        flipped[intact.len() / 2] ^= 1;
+        for bytes in [&flipped[..], &intact[..intact.len() - 1]] {
+            std::fs::write(&file, bytes).expect("written");
+            assert_refused(&target, "restore", dir, "the backup is corrupt");
+        }
+        std::fs::remove_file(&file).expect("removed");
+        assert_refused(&target, "restore", dir, "the file is missing");
+        assert_refused(&target, "backup --verify", dir, "the file is missing");
+        std::fs::write(&file, intact).expect("written");
+    }
+    assert_refused(&target, "restore --snapshot 7", dir, "has no snapshot 7");
+    assert_refused(&target, "restore -r 2", dir, "INVALID_REPLICATION_FACTOR");
+    assert_refused(&target, "restore -c retention.ms=soon", dir, "INVALID_CONFIG");
+    assert_eq!(report(&target, "restore --dry-run", dir)["records"], 100);
+    assert_eq!(topics(&target), [""; 0]);
+    target.create_topic("b", 1, 1, &[]);
+    assert_refused(&target, "restore", dir, "already has topics of the backup: 'b'");
+    assert_eq!(topics(&target), ["b"]);
+    assert_eq!(configs(&target, &Resource::Broker(None)), untouched);
+
+    // Only a topic that a restore has marked accepts batches with their own offsets.
+    let info = admin(&target, async |admin| admin.topic("b").await).expect("metadata");
+    let mut request: ProduceRequest = direct::produce("b", 0, "value", 60_000);
+    request.topic_data[0].topic_id = info.id;
+    request.unknown_tagged_fields.push(10_001, Bytes::new());
+    let response = direct(&target).call(&request, PRODUCE_VERSION + 1).expect("a response");
+    let code = response.responses[0].partition_responses[0].error_code;
+    assert_eq!(code, ErrorCode::PolicyViolation);
+
+    // The next backup replaces a lost file.
+    std::fs::remove_file(&chunk_files(dir)[0]).expect("removed");
+    assert_eq!(report(&source, "backup", dir)["copied_records"], 50);
+    assert_eq!(report(&source, "backup --full", dir)["copied_records"], 100);
+    admin(&target, async |admin| admin.delete_topic("b").await).expect("deleted");
+    report(&target, "restore --snapshot 2", dir);
+    assert_same_topics(&source, &target);
+}
+
+#[test]
+fn a_partition_that_lost_records_is_copied_again() {
+    let (mut source, dir) = (Cluster::start(3), scratch("backup-"));
+    let unclean = [("unclean.leader.election.enable", "true"), ("min.insync.replicas", "1")];
+    source.create_topic("t", 1, 2, &unclean);
+    let key = ("t".to_owned(), 0);
+    let state = source.view().expect("metadata").remove(&key).expect("the partition");
+    let leader = state.leader.expect("a leader");
+    let follower = *state.replicas.iter().find(|node| **node != leader).expect("a follower");
+    produce(&source, "t", numbered(0..10));
+    source.node(follower).terminate();
+    produce(&source, "t", numbered(10..20));
+    report(&source, "backup", dir.path());
+
+    source.node(leader).kill_nine();
+    source.restart(follower);
+    let others = source.bootstrap_without(&[leader]);
+    source.wait_until_at(&others, "an unclean election", LIMIT, |view| {
+        view[&key].leader == Some(follower)
+    });
+    produce(&source, "t", numbered(100..130));
+    let second = report(&source, "backup", dir.path());
+    assert!(second["warnings"].to_string().contains("t-0 has lost records"), "{second}");
+
+    let target = Cluster::start(1);
+    report(&target, "restore", dir.path());
+    assert_eq!(records(&target, "t").len(), 40);
+    assert_same_topics(&source, &target);
+}

@@ -32,7 +32,7 @@ fn restore_id(request: &ProduceRequest) -> Option<&[u8]> {
 }
 
 fn running_restore<'a>(image: &'a Image, topic: &TopicName) -> Option<&'a str> {
-    let configs = image.configs(&ConfigResource::Topic(topic.clone()))?;
+    let configs = image.state().configs(&ConfigResource::Topic(topic.clone()))?;
     configs.get(RESTORE_CONFIG).map(String::as_str).filter(|id| !id.is_empty())
 }
 
@@ -79,7 +79,7 @@ fn append(
     request: &ProduceRequest,
 ) -> Result<(Arc<Partition>, Appended), ProduceFailure> {
     let image = broker.context.metadata.image();
-    let enabled = image.metadata_version().require(Feature::Restore, "a restore");
+    let enabled = image.state().metadata_version().require(Feature::Restore, "a restore");
     enabled.map_err(|message| failure(ErrorCode::UnsupportedVersion, message))?;
     let (topic, data) = match &request.topic_data[..] {
         [topic] if topic.partition_data.len() == 1 && request.acks == -1 => {

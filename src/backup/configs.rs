@@ -1,0 +1,181 @@
+//! Reading and changing configs, many resources to a request.
+
+use super::Session;
+use super::format::{Configs, Resource, ResourceConfigs};
+use super::session::{check, omitted};
+use crate::client::Error;
+use crate::limits::backup::RESOURCES_PER_REQUEST;
+use crate::protocol::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
+};
+use crate::protocol::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use crate::protocol::messages::list_config_resources::ListConfigResourcesRequest;
+use crate::protocol::{ErrorCode, Str};
+use std::collections::BTreeMap;
+
+/// Kafka's config sources for a broker's own dynamic and static settings.
+const BROKER_SOURCES: [i8; 2] = [2, 4];
+
+/// The configs of one resource, by where their values come from.
+#[derive(Debug, Default)]
+pub(super) struct Described {
+    /// Set on the resource itself.
+    pub(super) own: Configs,
+    /// Set for the broker that responded.
+    pub(super) of_broker: Configs,
+    pub(super) effective: Configs,
+}
+
+/// Keys to set, or to delete, on one resource.
+#[derive(Debug)]
+pub(super) struct Change {
+    pub(super) resource: Resource,
+    pub(super) name: String,
+    pub(super) values: Vec<(String, Option<String>)>,
+}
+
+impl Resource {
+    /// Kafka's resource type, and the config source of a value that is set on the resource.
+    fn on_wire(self) -> (i8, i8) {
+        match self {
+            Self::Topic => (2, 1),
+            Self::Cluster => (4, 3),
+            Self::ClientMetrics => (16, 7),
+            Self::Group => (32, 8),
+        }
+    }
+
+    pub(super) fn label(self, name: &str) -> String {
+        match self {
+            Self::Topic => format!("topic '{name}'"),
+            Self::Cluster => "the cluster".to_owned(),
+            Self::ClientMetrics => format!("client metrics subscription '{name}'"),
+            Self::Group => format!("group '{name}'"),
+        }
+    }
+}
+
+/// Describes all keys of the resources.
+pub(super) fn describe_request(resource: Resource, names: &[&str]) -> DescribeConfigsRequest {
+    let resources = names.iter().map(|name| DescribeConfigsResource {
+        resource_type: resource.on_wire().0,
+        resource_name: Str::from(*name),
+        configuration_keys: None,
+        ..Default::default()
+    });
+    DescribeConfigsRequest { resources: resources.collect(), ..Default::default() }
+}
+
+/// The configs by resource name. Topics that do not exist are left out.
+pub(super) fn described(
+    resource: Resource,
+    response: DescribeConfigsResponse,
+) -> Result<BTreeMap<String, Described>, Error> {
+    let mut all = BTreeMap::new();
+    for result in response.results {
+        if result.error_code == ErrorCode::UnknownTopicOrPartition {
+            continue;
+        }
+        let what = || format!("the configs of {}", resource.label(&result.resource_name));
+        check(result.error_code, result.error_message.as_deref(), what)?;
+        let mut configs = Described::default();
+        for config in &result.configs {
+            let Some(value) = &config.value else { continue };
+            let entry = (config.name.to_string(), value.to_string());
+            if config.config_source == resource.on_wire().1 {
+                configs.own.extend([entry.clone()]);
+            } else if BROKER_SOURCES.contains(&config.config_source) {
+                configs.of_broker.extend([entry.clone()]);
+            }
+            configs.effective.extend([entry]);
+        }
+        all.insert(result.resource_name.to_string(), configs);
+    }
+    Ok(all)
+}
+
+impl Session<'_> {
+    /// Describes the resources, and keeps what `reduce` makes of each.
+    pub(super) async fn describe<T>(
+        &self,
+        resource: Resource,
+        names: &[&str],
+        reduce: impl Fn(Described) -> T,
+    ) -> Result<BTreeMap<String, T>, Error> {
+        let mut all = BTreeMap::new();
+        for names in names.chunks(RESOURCES_PER_REQUEST) {
+            let request = describe_request(resource, names);
+            let ask = async || described(resource, self.cluster.ask_any(&request).await?);
+            let found = self.retrying(Some(&[]), ask).await?;
+            all.extend(found.into_iter().map(|(name, configs)| (name, reduce(configs))));
+        }
+        Ok(all)
+    }
+
+    /// The dynamic configs of the cluster, of groups and of client metrics subscriptions.
+    pub(super) async fn resource_configs(&self) -> Result<Vec<ResourceConfigs>, Error> {
+        let mut all = Vec::new();
+        for resource in [Resource::Cluster, Resource::Group, Resource::ClientMetrics] {
+            let names = match resource {
+                Resource::Cluster => vec![String::new()],
+                _ => self.retrying(Some(&[]), async || self.resource_names(resource).await).await?,
+            };
+            let names: Vec<&str> = names.iter().map(String::as_str).collect();
+            let found = self.describe(resource, &names, |configs| configs.own).await?;
+            let set = found.into_iter().filter(|(_, values)| !values.is_empty());
+            all.extend(set.map(|(name, values)| ResourceConfigs { resource, name, values }));
+        }
+        Ok(all)
+    }
+
+    async fn resource_names(&self, resource: Resource) -> Result<Vec<String>, Error> {
+        let resource_types = vec![resource.on_wire().0];
+        let request = ListConfigResourcesRequest { resource_types, ..Default::default() };
+        let response = self.cluster.ask_any(&request).await?;
+        check(response.error_code, None, || "listing config resources".to_owned())?;
+        Ok(response.config_resources.iter().map(|row| row.resource_name.to_string()).collect())
+    }
+
+    /// Applies the changes, or only validates them.
+    pub(super) async fn alter(&self, changes: &[Change], validate_only: bool) -> Result<(), Error> {
+        for changes in changes.chunks(RESOURCES_PER_REQUEST) {
+            let resources = changes.iter().map(Change::on_wire).collect();
+            let request =
+                IncrementalAlterConfigsRequest { resources, validate_only, ..Default::default() };
+            let ask = async || {
+                let responses = self.cluster.ask_any(&request).await?.responses;
+                if responses.len() != changes.len() {
+                    return Err(omitted("setting configs".to_owned()));
+                }
+                changes.iter().zip(&responses).try_for_each(|(change, row)| {
+                    let what = || {
+                        format!("setting the configs of {}", change.resource.label(&change.name))
+                    };
+                    check(row.error_code, row.error_message.as_deref(), what)
+                })
+            };
+            self.retrying(Some(&[]), ask).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Change {
+    fn on_wire(&self) -> AlterConfigsResource {
+        let configs = self.values.iter().map(|(key, value)| AlterableConfig {
+            name: Str::from(key),
+            // 0 sets, 1 deletes.
+            config_operation: i8::from(value.is_none()),
+            value: value.as_ref().map(Str::from),
+            ..Default::default()
+        });
+        AlterConfigsResource {
+            resource_type: self.resource.on_wire().0,
+            resource_name: Str::from(&self.name),
+            configs: configs.collect(),
+            ..Default::default()
+        }
+    }
+}

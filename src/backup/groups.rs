@@ -1,0 +1,106 @@
+//! Reading and committing the offsets of groups.
+
+use super::Session;
+use super::format::{Group, GroupOffset};
+use super::session::{check, concurrently, omitted};
+use crate::client::Error;
+use crate::client::admin::GroupListing;
+use crate::client::group::coordinator::Coordinator;
+use crate::limits::backup::PARTITIONS_PER_REQUEST;
+use crate::protocol::messages::offset_commit::{
+    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
+};
+use crate::protocol::messages::offset_fetch::{
+    OffsetFetchGroup, OffsetFetchRequest, OffsetFetchResponse,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::types::{Offset, PartitionIndex};
+use std::sync::Arc;
+
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+impl Session<'_> {
+    /// Every group.
+    pub(super) async fn list_groups(&self) -> Result<Vec<GroupListing>, Error> {
+        let list = async |_| self.admin.list_groups().await;
+        self.retrying(Some(&[]), async || self.ask_coordinators(OFFSETS_TOPIC, &list).await).await
+    }
+
+    /// The committed offsets of every group, by name.
+    pub(super) async fn read_groups(&self) -> Result<Vec<Group>, Error> {
+        let listed = self.list_groups().await?;
+        let jobs = listed.iter().map(|listing| {
+            self.retrying(Some(&[]), async move || self.read_group(&listing.group).await)
+        });
+        let mut groups = concurrently(jobs).await?;
+        groups.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(groups)
+    }
+
+    async fn read_group(&self, name: &str) -> Result<Group, Error> {
+        let coordinator = Coordinator::new(Arc::clone(&self.cluster), name);
+        let group = OffsetFetchGroup { group_id: name.into(), topics: None, ..Default::default() };
+        // Without `require_stable`, an open transaction leaves the previous offset in place.
+        let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
+        let code = |response: &OffsetFetchResponse| {
+            response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
+        };
+        let response = coordinator.call("reading the offsets", &request, 8..=9, code).await?;
+        let what = || format!("reading the offsets of group '{name}'");
+        let group = response.groups.first().ok_or_else(|| omitted(what()))?;
+        if group.error_code != ErrorCode::GroupIdNotFound {
+            check(group.error_code, None, what)?;
+        }
+        let mut offsets = Vec::new();
+        for topic in &group.topics {
+            for row in &topic.partitions {
+                check(row.error_code, None, what)?;
+                if row.committed_offset >= Offset::ZERO {
+                    offsets.push(GroupOffset {
+                        topic: topic.name.to_string(),
+                        partition: row.partition_index.0,
+                        offset: row.committed_offset,
+                        metadata: row.metadata.as_deref().unwrap_or_default().to_owned(),
+                    });
+                }
+            }
+        }
+        Ok(Group { name: name.to_owned(), offsets })
+    }
+
+    /// Commits offsets without leader epochs: those of the source mean nothing here, and would
+    /// make a consumer suspect a truncated log.
+    pub(super) async fn commit(&self, group: &str, offsets: &[&GroupOffset]) -> Result<(), Error> {
+        let coordinator = Coordinator::new(Arc::clone(&self.cluster), group);
+        let row = |entry: &&GroupOffset| OffsetCommitPartition {
+            partition_index: PartitionIndex(entry.partition),
+            committed_offset: entry.offset,
+            committed_metadata: Some(Str::from(&entry.metadata)),
+            ..Default::default()
+        };
+        let code = |response: &OffsetCommitResponse| {
+            let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
+            rows.map(|row| row.error_code).find(|code| code.is_err()).unwrap_or(ErrorCode::None)
+        };
+        for offsets in offsets.chunks(PARTITIONS_PER_REQUEST) {
+            let topics =
+                offsets.chunk_by(|a, b| a.topic == b.topic).map(|same| OffsetCommitTopic {
+                    name: Str::from(&same[0].topic),
+                    partitions: same.iter().map(row).collect(),
+                    ..Default::default()
+                });
+            let request = OffsetCommitRequest {
+                group_id: group.into(),
+                topics: topics.collect(),
+                ..Default::default()
+            };
+            let commit = async || {
+                let response =
+                    coordinator.call("committing offsets", &request, 2..=9, code).await?;
+                check(code(&response), None, || format!("committing offsets of group '{group}'"))
+            };
+            self.retrying(Some(&[]), commit).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,128 @@
+//! Loading one partition into the target, from where its log ends.
+
+use super::chunk::ChunkReader;
+use super::format::{Partition, Topic};
+use super::rewrite::Rewriter;
+use super::session::{BROKER_TIMEOUT_MS, check, omitted};
+use super::{Error, Session, Store};
+use crate::client;
+use crate::protocol::Str;
+use crate::protocol::messages::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use crate::protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use crate::types::restore::RESTORE_TAG;
+use crate::types::{Offset, PartitionIndex, TopicId};
+use bytes::Bytes;
+
+/// What a run did for one partition.
+#[derive(Debug, Default)]
+pub(super) struct Loaded {
+    pub(super) sent_bytes: u64,
+    pub(super) aborted_transactions: usize,
+}
+
+/// One partition of the target.
+pub(super) struct Loader<'a> {
+    pub(super) session: &'a Session<'a>,
+    /// The value of the topic's `purlin.restore`.
+    pub(super) marker: &'a str,
+    pub(super) topic: &'a Topic,
+    /// The topic's id in the target.
+    pub(super) target_id: TopicId,
+    pub(super) index: i32,
+}
+
+impl Loader<'_> {
+    /// Sends what follows `restored`, then sets the log start offset.
+    pub(super) async fn run(
+        self,
+        store: &Store,
+        partition: &Partition,
+        restored: Offset,
+    ) -> Result<Loaded, Error> {
+        let mut loaded = Loaded::default();
+        let mut rewriter = Rewriter::new(partition.start, restored);
+        // Restored chunks are read too, to find the transactions that they leave open.
+        for chunk in &partition.chunks {
+            let mut reader = ChunkReader::open(store, self.topic.id, self.index, chunk)?;
+            while let Some((header, batch)) = reader.next_batch()? {
+                if rewriter.buffered() + batch.len() > self.session.request_bytes() {
+                    loaded.sent_bytes += self.send(rewriter.take()).await?;
+                }
+                rewriter.push(&header, &batch);
+                self.session.meter.advance(batch.len() as u64, batch.len() as u64);
+            }
+            // Nothing above waits while restored batches are skipped.
+            tokio::task::yield_now().await;
+        }
+        loaded.aborted_transactions = rewriter.finish(partition.end);
+        loaded.sent_bytes += self.send(rewriter.take()).await?;
+        if partition.start > Offset::ZERO {
+            let raise = async || self.raise_start(partition.start).await;
+            self.session.retrying(Some(&[&self.topic.name]), raise).await?;
+        }
+        Ok(loaded)
+    }
+
+    fn what(&self) -> String {
+        format!("restoring {}-{}", self.topic.name, self.index)
+    }
+
+    /// Returns the size of the batches once they are committed.
+    async fn send(&self, batches: Vec<u8>) -> Result<u64, client::Error> {
+        let bytes = batches.len();
+        if bytes == 0 {
+            return Ok(0);
+        }
+        let data = PartitionProduceData {
+            index: PartitionIndex(self.index),
+            records: Some(Bytes::from(batches)),
+            ..Default::default()
+        };
+        let topic = TopicProduceData {
+            topic_id: self.target_id,
+            partition_data: vec![data],
+            ..Default::default()
+        };
+        let mut request = ProduceRequest {
+            acks: -1,
+            timeout_ms: BROKER_TIMEOUT_MS,
+            topic_data: vec![topic],
+            ..Default::default()
+        };
+        request.unknown_tagged_fields.push(RESTORE_TAG, Bytes::from(self.marker.to_owned()));
+        let produce = async || {
+            let (node, _) = self.session.leader(&self.topic.name, self.index)?;
+            let response = self.session.call(node, &request).await?;
+            let row = response.responses.first().and_then(|it| it.partition_responses.first());
+            let row = row.ok_or_else(|| omitted(self.what()))?;
+            check(row.error_code, row.error_message.as_deref(), || self.what())
+        };
+        self.session.retrying(Some(&[&self.topic.name]), produce).await?;
+        self.session.throttle(bytes).await;
+        Ok(bytes as u64)
+    }
+
+    async fn raise_start(&self, offset: Offset) -> Result<(), client::Error> {
+        let partition_index = PartitionIndex(self.index);
+        let topic = DeleteRecordsTopic {
+            name: Str::from(&self.topic.name),
+            partitions: vec![DeleteRecordsPartition {
+                partition_index,
+                offset,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let request = DeleteRecordsRequest {
+            topics: vec![topic],
+            timeout_ms: BROKER_TIMEOUT_MS,
+            ..Default::default()
+        };
+        let (node, _) = self.session.leader(&self.topic.name, self.index)?;
+        let response = self.session.call(node, &request).await?;
+        let row = response.topics.first().and_then(|topic| topic.partitions.first());
+        check(row.ok_or_else(|| omitted(self.what()))?.error_code, None, || self.what())
+    }
+}

@@ -1,0 +1,229 @@
+//! Comparing a snapshot with the target cluster, without changing it.
+
+use super::configs::Change;
+use super::format::{Configs, Resource, Snapshot, Topic};
+use super::session::{Bound, Offsets, concurrently, offset_of};
+use super::{Error, RestoreOptions, Session};
+use crate::client::{self, admin::NewTopic};
+use crate::types::TopicId;
+use crate::types::restore::RESTORE_CONFIG;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// In force while a topic is loaded. Nothing expires or is compacted, the log start can be set,
+/// and an acknowledged batch is on disk.
+const LOADING_CONFIGS: [(&str, &str); 4] = [
+    ("cleanup.policy", "delete"),
+    ("retention.bytes", "-1"),
+    ("retention.ms", "-1"),
+    ("write.caching", "false"),
+];
+
+/// Names that an error lists.
+const LISTED_MAX: usize = 5;
+
+/// A snapshot with the choices for its restore.
+pub(super) struct Job<'a> {
+    pub(super) session: &'a Session<'a>,
+    pub(super) snapshot: &'a Snapshot,
+    pub(super) options: &'a RestoreOptions,
+    /// The value of `purlin.restore`: the snapshot's number and id.
+    pub(super) marker: String,
+}
+
+/// The snapshot's topics, by their state in the target.
+#[derive(Debug, Default)]
+pub(super) struct Survey<'a> {
+    pub(super) missing: Vec<&'a Topic>,
+    /// Marked by this restore, with their ids in the target.
+    pub(super) loading: Vec<(&'a Topic, TopicId)>,
+}
+
+/// What a restore will do.
+#[derive(Debug)]
+pub(super) struct Plan<'a> {
+    pub(super) survey: Survey<'a>,
+    pub(super) target_cluster: String,
+    pub(super) brokers: i16,
+    pub(super) configs: Vec<Change>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// `'a', 'b' and 3 more`.
+pub(super) fn listed(names: &[&str]) -> String {
+    let shown: Vec<_> = names.iter().take(LISTED_MAX).map(|name| format!("'{name}'")).collect();
+    match names.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+impl<'a> Job<'a> {
+    /// Refuses a conflicting target, and has the brokers validate every topic and config.
+    pub(super) async fn plan(&self) -> Result<Plan<'a>, Error> {
+        let session = self.session;
+        session.meter.begin("checking the target", 0);
+        let describe = async || session.admin.describe_cluster().await;
+        let target = session.retrying(Some(&[]), describe).await?;
+        let brokers = i16::try_from(target.brokers.len()).unwrap_or(i16::MAX);
+        let survey = self.survey().await?;
+        self.check_groups().await?;
+        concurrently(survey.missing.iter().map(|topic| {
+            let mut configs = self.final_configs(topic);
+            configs.insert(RESTORE_CONFIG.to_owned(), self.marker.clone());
+            let topic = self.new_topic(topic, brokers, configs);
+            session
+                .retrying(Some(&[]), async move || session.admin.create_topic(&topic, true).await)
+        }))
+        .await?;
+        let releases: Vec<_> =
+            survey.loading.iter().map(|(topic, _)| self.release(topic)).collect();
+        session.alter(&releases, true).await?;
+        let mut warnings = Vec::new();
+        let configs = self.config_changes(&mut warnings).await?;
+        session.alter(&configs, true).await?;
+        Ok(Plan { survey, target_cluster: target.id, brokers, configs, warnings })
+    }
+
+    /// Sorts the snapshot's topics, and refuses those that this restore did not create.
+    pub(super) async fn survey(&self) -> Result<Survey<'a>, Error> {
+        let session = self.session;
+        let target = session.retrying(Some(&[]), async || session.admin.all_topics().await).await?;
+        let names = self.snapshot.topics.iter().map(|topic| topic.name.as_str());
+        let existing: Vec<&str> = names.filter(|name| target.topics.contains_key(*name)).collect();
+        let markers = session
+            .describe(Resource::Topic, &existing, |mut configs| configs.own.remove(RESTORE_CONFIG))
+            .await?;
+        let mut survey = Survey::default();
+        let (mut unmarked, mut resized) = (Vec::new(), false);
+        for topic in &self.snapshot.topics {
+            let (Some(info), Some(marker)) =
+                (target.topics.get(&topic.name), markers.get(&topic.name))
+            else {
+                survey.missing.push(topic);
+                continue;
+            };
+            let is_smaller = info.partitions.len() < topic.partitions.len();
+            resized |= is_smaller;
+            match marker {
+                Some(marker) if *marker != self.marker => {
+                    let number = marker.split(':').next().unwrap_or_default();
+                    return Err(Error::refused(
+                        format!("topic '{}' is being restored from another snapshot", topic.name),
+                        format!(
+                            "resume that restore with --snapshot {number}, or delete its topics"
+                        ),
+                    ));
+                }
+                Some(_) if !is_smaller => survey.loading.push((topic, info.id)),
+                _ => unmarked.push(topic.name.as_str()),
+            }
+        }
+        // Markers are removed last, in several requests. A restore may have stopped between two.
+        let may_be_releasing = survey.missing.is_empty() && !survey.loading.is_empty() && !resized;
+        if unmarked.is_empty() || (may_be_releasing && self.is_loaded().await?) {
+            return Ok(survey);
+        }
+        Err(Error::refused(
+            format!("the target already has topics of the backup: {}", listed(&unmarked)),
+            "restore into a new cluster, or delete these topics first",
+        ))
+    }
+
+    /// The high watermarks of the topics in the target.
+    pub(super) async fn ends(&self, topics: &[&Topic]) -> Result<Offsets, client::Error> {
+        let partitions = || {
+            topics.iter().flat_map(|topic| {
+                (0..).take(topic.partitions.len()).map(|index| (topic.name.as_str(), index))
+            })
+        };
+        let read = async || self.session.offsets(partitions(), Bound::HighWatermark).await;
+        self.session.retrying(None, read).await
+    }
+
+    async fn is_loaded(&self) -> Result<bool, client::Error> {
+        let ends = self.ends(&self.snapshot.topics.iter().collect::<Vec<_>>()).await?;
+        Ok(self.snapshot.partitions().all(|(topic, index, partition)| {
+            offset_of(&ends, &topic.name, index).is_ok_and(|end| end >= partition.end)
+        }))
+    }
+
+    /// Offsets can be committed only for a group without members.
+    async fn check_groups(&self) -> Result<(), Error> {
+        let saved: BTreeSet<&String> = self.snapshot.groups.iter().map(|it| &it.name).collect();
+        let groups = self.session.list_groups().await?;
+        let active: Vec<&str> = groups
+            .iter()
+            .filter(|it| !matches!(it.state.as_deref(), Some("Empty" | "Dead")))
+            .filter(|it| saved.contains(&it.group))
+            .map(|it| it.group.as_str())
+            .collect();
+        if active.is_empty() {
+            return Ok(());
+        }
+        Err(Error::refused(
+            format!("groups of the backup have members in the target: {}", listed(&active)),
+            "stop these consumers, then run this command again",
+        ))
+    }
+
+    /// The saved configs that the target has not set itself.
+    async fn config_changes(&self, warnings: &mut Vec<String>) -> Result<Vec<Change>, Error> {
+        let mut changes = Vec::new();
+        for saved in &self.snapshot.configs {
+            let (resource, name) = (saved.resource, saved.name.clone());
+            let current: BTreeMap<String, Configs> =
+                self.session.describe(resource, &[&name], |configs| configs.own).await?;
+            let mut values = Vec::new();
+            for (key, value) in &saved.values {
+                match current.get(&name).and_then(|current| current.get(key)) {
+                    None => values.push((key.clone(), Some(value.clone()))),
+                    Some(kept) if kept == value => {}
+                    Some(kept) => warnings.push(format!(
+                        "{} keeps {key}={kept}; the backup has {value}",
+                        resource.label(&name)
+                    )),
+                }
+            }
+            if !values.is_empty() {
+                changes.push(Change { resource, name, values });
+            }
+        }
+        Ok(changes)
+    }
+
+    pub(super) fn replication_factor(&self, topic: &Topic, brokers: i16) -> i16 {
+        self.options.replication_factor.unwrap_or(topic.replication_factor.min(brokers))
+    }
+
+    fn final_configs(&self, topic: &Topic) -> Configs {
+        let mut configs = topic.configs.clone();
+        configs.extend(self.options.topic_configs.iter().cloned());
+        configs
+    }
+
+    fn new_topic(&self, topic: &Topic, brokers: i16, configs: Configs) -> NewTopic {
+        NewTopic {
+            name: topic.name.clone(),
+            partitions: Some(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)),
+            replication_factor: Some(self.replication_factor(topic, brokers)),
+            configs: configs.into_iter().collect(),
+        }
+    }
+
+    /// The topic as it is created: marked, and with the configs for loading.
+    pub(super) fn marked_topic(&self, topic: &Topic, brokers: i16) -> NewTopic {
+        let mut configs = self.final_configs(topic);
+        configs.extend(LOADING_CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        configs.insert(RESTORE_CONFIG.to_owned(), self.marker.clone());
+        self.new_topic(topic, brokers, configs)
+    }
+
+    /// The change that gives a loaded topic its own configs, and opens it to producers.
+    pub(super) fn release(&self, topic: &Topic) -> Change {
+        let temporary = LOADING_CONFIGS.iter().map(|(key, _)| *key).chain([RESTORE_CONFIG]);
+        let mut values: BTreeMap<_, _> = temporary.map(|key| (key.to_owned(), None)).collect();
+        values.extend(self.final_configs(topic).into_iter().map(|(key, value)| (key, Some(value))));
+        let values = values.into_iter().collect();
+        Change { resource: Resource::Topic, name: topic.name.clone(), values }
+    }
+}

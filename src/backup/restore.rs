@@ -1,0 +1,201 @@
+//! A restore run: check everything, create marked topics, load them, commit offsets, release them.
+//!
+//! The target holds all state of a run: the markers say which topics belong to it, and the log ends
+//! say how far it is. Every step can be repeated.
+
+use super::configs::{describe_request, described};
+use super::format::{Resource, Summary, Topic};
+use super::load::{Loaded, Loader};
+use super::plan::{Job, Plan, listed};
+use super::session::{concurrently, offset_of};
+use super::transactions::warn_unless_atomic;
+use super::verify::{verify_snapshot, warn_of_pending};
+use super::{Error, Session, Store};
+use crate::client;
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::protocol::ErrorCode;
+use crate::types::restore::RESTORE_CONFIG;
+use crate::types::{TimestampMs, TopicId};
+use serde::Serialize;
+use std::collections::{BTreeSet, HashSet};
+
+/// How to restore.
+#[derive(Debug)]
+pub(crate) struct RestoreOptions {
+    /// `None` selects the newest.
+    pub(crate) snapshot: Option<u32>,
+    /// `None` keeps each topic's, up to the number of brokers.
+    pub(crate) replication_factor: Option<i16>,
+    /// Set on every topic, over the saved configs.
+    pub(crate) topic_configs: Vec<(String, String)>,
+    /// Check the backup and the target, and change nothing.
+    pub(crate) dry_run: bool,
+}
+
+/// A finished restore.
+#[derive(Debug, Serialize)]
+pub(crate) struct RestoreReport {
+    #[serde(flatten)]
+    pub(crate) summary: Summary,
+    pub(crate) target_cluster: String,
+    pub(crate) sent_bytes: u64,
+    /// Transactions that were open in the snapshot, counted in each of their partitions.
+    pub(crate) aborted_transactions: usize,
+    /// An interrupted run was continued.
+    pub(crate) resumed: bool,
+    pub(crate) dry_run: bool,
+}
+
+/// Loads a snapshot into the cluster.
+pub(crate) async fn restore(
+    session: &Session<'_>,
+    store: &Store,
+    options: &RestoreOptions,
+) -> Result<RestoreReport, Error> {
+    let snapshot = store.select(options.snapshot)?;
+    let marker = format!("{}:{}", snapshot.number, snapshot.id);
+    let job = Job { session, snapshot: &snapshot, options, marker };
+    // Verifying may take hours: report a conflict before, and look again after.
+    job.plan().await?;
+    verify_snapshot(store, &snapshot, session.meter, &mut HashSet::new())?;
+    let plan = job.plan().await?;
+    warn_of_pending(store, session.meter);
+    job.warn(&plan);
+    let loaded = if options.dry_run { Vec::new() } else { job.run(store, &plan).await? };
+    Ok(RestoreReport {
+        summary: snapshot.summary(),
+        sent_bytes: loaded.iter().map(|it| it.sent_bytes).sum(),
+        aborted_transactions: loaded.iter().map(|it| it.aborted_transactions).sum(),
+        resumed: !plan.survey.loading.is_empty(),
+        target_cluster: plan.target_cluster,
+        dry_run: options.dry_run,
+    })
+}
+
+impl<'a> Job<'a> {
+    fn warn(&self, plan: &Plan<'_>) {
+        let meter = self.session.meter;
+        plan.warnings.iter().for_each(|warning| meter.warn(warning.clone()));
+        let names = |filter: &dyn Fn(&Topic) -> bool| -> Vec<&str> {
+            let topics = self.snapshot.topics.iter().filter(|topic| filter(topic));
+            topics.map(|topic| topic.name.as_str()).collect()
+        };
+        let reduced =
+            names(&|topic| self.replication_factor(topic, plan.brokers) < topic.replication_factor);
+        if !reduced.is_empty() {
+            meter.warn(format!("fewer replicas than in the source: {}", listed(&reduced)));
+        }
+        let now = SystemClock.now();
+        let expired = names(&|topic| {
+            let mut chunks = topic.partitions.iter().flat_map(|partition| &partition.chunks);
+            let is_old = |time: TimestampMs| time.0 >= 0 && now.since(time).0 > topic.retention_ms;
+            topic.retention_ms >= 0 && chunks.any(|chunk| is_old(chunk.max_timestamp))
+        });
+        let is_overridden = self.options.topic_configs.iter().any(|(key, _)| key == "retention.ms");
+        if !expired.is_empty() && !is_overridden {
+            meter.warn(format!(
+                "records are older than retention.ms, and will be deleted unless it is raised \
+                 (--config retention.ms=-1): {}",
+                listed(&expired)
+            ));
+        }
+        warn_unless_atomic(self.snapshot, meter);
+    }
+
+    async fn run(&self, store: &Store, plan: &Plan<'a>) -> Result<Vec<Loaded>, Error> {
+        let session = self.session;
+        session.alter(&plan.configs, false).await?;
+        let loading = self.create_topics(plan).await?;
+        let topics: Vec<&Topic> = loading.iter().map(|(topic, _)| *topic).collect();
+        let ends = self.ends(&topics).await?;
+
+        session.meter.begin("restoring", self.snapshot.summary().bytes);
+        let (marker, ends) = (self.marker.as_str(), &ends);
+        let loaded = concurrently(loading.iter().flat_map(|&(topic, target_id)| {
+            (0..).zip(&topic.partitions).map(move |(index, partition)| async move {
+                let restored = offset_of(ends, &topic.name, index)?;
+                let loader = Loader { session, marker, topic, target_id, index };
+                loader.run(store, partition, restored).await
+            })
+        }))
+        .await?;
+
+        self.commit_groups(&topics).await?;
+        session.meter.begin("opening the topics", 0);
+        let releases: Vec<_> = topics.iter().map(|topic| self.release(topic)).collect();
+        session.alter(&releases, false).await?;
+        if let Some(last) = topics.last() {
+            self.wait_released(&last.name).await;
+        }
+        Ok(loaded)
+    }
+
+    /// Returns all marked topics, once the metadata has them.
+    async fn create_topics(&self, plan: &Plan<'a>) -> Result<Vec<(&'a Topic, TopicId)>, Error> {
+        let session = self.session;
+        session.meter.begin("creating topics", plan.survey.missing.len() as u64);
+        concurrently(plan.survey.missing.iter().map(|topic| {
+            let topic = self.marked_topic(topic, plan.brokers);
+            session.retrying(Some(&[]), async move || {
+                match session.admin.create_topic(&topic, false).await {
+                    // An earlier attempt may have succeeded. The survey checks the marker.
+                    Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(error),
+                    _ => {
+                        session.meter.advance(1, 0);
+                        Ok(())
+                    }
+                }
+            })
+        }))
+        .await?;
+        let survey = async || match self.survey().await {
+            Ok(survey) if !survey.missing.is_empty() => {
+                let what = format!("topic '{}'", survey.missing[0].name);
+                Err(client::Error::refused(what, ErrorCode::UnknownTopicOrPartition, None))
+            }
+            result => Ok(result),
+        };
+        Ok(session.retrying(Some(&[]), survey).await??.loading)
+    }
+
+    /// Topics that are released already may have newer offsets, and are left alone.
+    async fn commit_groups(&self, topics: &[&Topic]) -> Result<(), Error> {
+        let session = self.session;
+        session.meter.begin("committing group offsets", self.snapshot.groups.len() as u64);
+        let names: &BTreeSet<&String> = &topics.iter().map(|topic| &topic.name).collect();
+        concurrently(self.snapshot.groups.iter().map(|group| async move {
+            let offsets: Vec<_> =
+                group.offsets.iter().filter(|entry| names.contains(&entry.topic)).collect();
+            session.commit(&group.name, &offsets).await.map_err(|error| match error.code() {
+                Some(ErrorCode::UnknownMemberId) => Error::refused(
+                    format!("group '{}' got members during the restore", group.name),
+                    "stop these consumers, then run this command again",
+                ),
+                _ => error.into(),
+            })?;
+            session.meter.advance(1, 0);
+            Ok::<(), Error>(())
+        }))
+        .await?;
+        Ok(())
+    }
+
+    /// Waits until the live brokers have applied the last release, and so accept producers.
+    async fn wait_released(&self, topic: &str) {
+        let session = self.session;
+        let request = describe_request(Resource::Topic, &[topic]);
+        let applied = async || {
+            for node in session.cluster.snapshot().brokers.into_keys() {
+                let configs = described(Resource::Topic, session.call(node, &request).await?)?;
+                if configs.values().any(|configs| configs.own.contains_key(RESTORE_CONFIG)) {
+                    let what = format!("waiting for broker {node}");
+                    return Err(client::Error::refused(what, ErrorCode::RequestTimedOut, None));
+                }
+            }
+            Ok(())
+        };
+        if let Err(error) = session.retrying(Some(&[]), applied).await {
+            session.meter.warn(format!("a broker may reject producers a little longer: {error}"));
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Turning a partition's saved batches into the log of another cluster. Records and their offsets
+//! stay the same.
+//!
+//! - Empty batches fill every gap, so the log is contiguous from offset 0.
+//! - Producer ids are removed, because the target allocates the same ones again. Transactions need
+//!   theirs, and get ids from a range that no cluster allocates.
+//! - A transaction that is open at the end is aborted there. No coordinator would ever end it.
+//!
+//! Invariant: the output depends only on the input, so a restore can resume at any batch.
+
+use crate::protocol::records::{
+    BatchBuilder, BatchHeader, Compression, ControlKind, ControlRecord,
+};
+use crate::types::restore::RESTORED_PRODUCER_MIN;
+use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use std::collections::BTreeMap;
+
+/// Offsets that one empty batch spans at most: a segment's relative offsets have 31 bits.
+const FILLER_SPAN_MAX: i32 = i32::MAX;
+
+/// The rewrite of one partition.
+#[derive(Debug, Default)]
+pub(super) struct Rewriter {
+    /// The log start offset. Batches below it are left out.
+    start: Offset,
+    /// The target's log end. Earlier batches are not output, except the last: sending that one
+    /// again lets the broker check the partition.
+    restored: Offset,
+    /// The offset after the last batch.
+    next: Offset,
+    /// The epoch and last timestamp of each open transaction.
+    open: BTreeMap<ProducerId, (ProducerEpoch, TimestampMs)>,
+    output: Vec<u8>,
+}
+
+impl Rewriter {
+    pub(super) fn new(start: Offset, restored: Offset) -> Self {
+        Self { start, restored, ..Self::default() }
+    }
+
+    /// Adds the next saved batch, whose checksum was verified.
+    pub(super) fn push(&mut self, header: &BatchHeader, batch: &[u8]) {
+        let in_transaction = header.is_transactional() && header.has_producer();
+        if header.next_offset() <= self.start
+            || header.record_count == 0
+            || (header.is_control() && !in_transaction)
+        {
+            return;
+        }
+        self.fill(header.base_offset);
+        let mut header = header.clone();
+        if in_transaction {
+            header.producer_id = ProducerId(header.producer_id.0 | RESTORED_PRODUCER_MIN.0);
+            if header.is_control() {
+                self.open.remove(&header.producer_id);
+            } else {
+                self.open.insert(header.producer_id, (header.producer_epoch, header.max_timestamp));
+            }
+        } else {
+            header.attributes &= !BatchHeader::TRANSACTIONAL_BIT;
+            header.producer_id = ProducerId::NONE;
+            header.producer_epoch = ProducerEpoch::NONE;
+            header.base_sequence = Sequence::NONE;
+        }
+        self.emit(&header, &batch[BatchHeader::SIZE..]);
+    }
+
+    /// Extends the log to `end` and aborts the open transactions. Returns their number.
+    pub(super) fn finish(&mut self, end: Offset) -> usize {
+        self.fill(end);
+        let open = std::mem::take(&mut self.open);
+        let abort = ControlRecord { kind: ControlKind::Abort, coordinator_epoch: 0 };
+        for (id, (epoch, timestamp)) in &open {
+            let mut builder = BatchBuilder::new(Compression::None);
+            builder.set_position(self.next, LeaderEpoch::NONE);
+            builder.set_producer(*id, *epoch, Sequence::NONE);
+            builder.set_transactional(true);
+            builder.set_control(true);
+            builder.append(*timestamp, Some(&abort.key()), Some(&abort.value()), &[]);
+            let marker = builder.build();
+            let header = BatchHeader::parse(&marker).expect("invariant: it was just built");
+            self.emit(&header, &marker[BatchHeader::SIZE..]);
+        }
+        open.len()
+    }
+
+    /// Bytes of output that were not taken yet.
+    pub(super) fn buffered(&self) -> usize {
+        self.output.len()
+    }
+
+    /// The batches since the last call.
+    pub(super) fn take(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.output)
+    }
+
+    fn fill(&mut self, until: Offset) {
+        while self.next < until {
+            let span = i32::try_from(until.since(self.next)).unwrap_or(FILLER_SPAN_MAX);
+            let header = BatchHeader {
+                base_offset: self.next,
+                batch_length: (BatchHeader::SIZE - BatchHeader::LENGTH_PREFIX) as i32,
+                leader_epoch: LeaderEpoch::NONE,
+                crc: 0,
+                attributes: 0,
+                last_offset_delta: span - 1,
+                base_timestamp: TimestampMs::NONE,
+                max_timestamp: TimestampMs::NONE,
+                producer_id: ProducerId::NONE,
+                producer_epoch: ProducerEpoch::NONE,
+                base_sequence: Sequence::NONE,
+                record_count: 0,
+            };
+            self.emit(&header, &[]);
+        }
+    }
+
+    fn emit(&mut self, header: &BatchHeader, records: &[u8]) {
+        self.next = header.next_offset();
+        if self.next < self.restored {
+            return;
+        }
+        let crc = crc32c::crc32c(&header.encode()[BatchHeader::CRC_COVERS_FROM..]);
+        let crc = crc32c::crc32c_append(crc, records);
+        self.output.extend_from_slice(&BatchHeader { crc, ..header.clone() }.encode());
+        self.output.extend_from_slice(records);
+    }
+}

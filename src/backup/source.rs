@@ -1,0 +1,151 @@
+//! Fetching one partition's batches from its leader, across leader changes.
+
+use super::Session;
+use super::format::Topic;
+use super::session::{Bound, check, offset_of, omitted};
+use crate::client::Error;
+use crate::limits::backup::TOPIC_MISSES;
+use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use crate::protocol::messages::offset_for_leader_epoch::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use bytes::Bytes;
+
+/// The leader epoch of the last saved batch, and the offset after it.
+pub(super) type Tail = (LeaderEpoch, Offset);
+
+/// What the leader has at an offset.
+#[derive(Debug)]
+pub(super) enum Fetched {
+    /// At least one batch. The last may be cut short.
+    Batches(Bytes),
+    /// Nothing was asked for, and the saved batches match the log.
+    Unchanged,
+    /// The log no longer continues the saved batches: it lost committed records.
+    Diverged,
+    /// The offset is outside of the log, which starts here.
+    OutOfRange(Offset),
+    /// The topic was deleted.
+    Deleted,
+}
+
+/// One partition of the source cluster.
+pub(super) struct Source<'a> {
+    session: &'a Session<'a>,
+    topic: &'a Topic,
+    index: i32,
+    /// The epoch of the leader whose log is known to continue the saved batches.
+    validated: Option<LeaderEpoch>,
+    misses: u32,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn new(session: &'a Session<'a>, topic: &'a Topic, index: i32) -> Self {
+        Self { session, topic, index, validated: None, misses: 0 }
+    }
+
+    /// Checks `tail` against each new leader (KIP-320), then fetches from `offset`, if given.
+    pub(super) async fn fetch(
+        &mut self,
+        tail: Option<Tail>,
+        offset: Option<Offset>,
+    ) -> Result<Fetched, Error> {
+        let (session, name) = (self.session, self.topic.name.as_str());
+        session.retrying(Some(&[name]), async || self.try_fetch(tail, offset).await).await
+    }
+
+    fn what(&self) -> String {
+        format!("reading {}-{}", self.topic.name, self.index)
+    }
+
+    async fn try_fetch(
+        &mut self,
+        tail: Option<Tail>,
+        offset: Option<Offset>,
+    ) -> Result<Fetched, Error> {
+        let name = self.topic.name.as_str();
+        if self.session.cluster.topic(name).is_none_or(|current| current.id != self.topic.id) {
+            self.misses += 1;
+            if self.misses >= TOPIC_MISSES {
+                return Ok(Fetched::Deleted);
+            }
+            return Err(Error::refused(self.what(), ErrorCode::UnknownTopicId, None));
+        }
+        self.misses = 0;
+        let (node, epoch) = self.session.leader(name, self.index)?;
+        if let Some(tail) = tail.filter(|_| self.validated != Some(epoch))
+            && !self.continues(node, epoch, tail).await?
+        {
+            return Ok(Fetched::Diverged);
+        }
+        self.validated = Some(epoch);
+        match offset {
+            Some(offset) => self.read(node, epoch, offset).await,
+            None => Ok(Fetched::Unchanged),
+        }
+    }
+
+    async fn continues(&self, node: NodeId, epoch: LeaderEpoch, tail: Tail) -> Result<bool, Error> {
+        let partition = OffsetForLeaderPartition {
+            partition: PartitionIndex(self.index),
+            current_leader_epoch: epoch,
+            leader_epoch: tail.0,
+            ..Default::default()
+        };
+        let topic = OffsetForLeaderTopic {
+            topic: Str::from(&self.topic.name),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request = OffsetForLeaderEpochRequest {
+            replica_id: NodeId::NONE,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let response = self.session.call(node, &request).await?;
+        let row = response.topics.first().and_then(|topic| topic.partitions.first());
+        let row = row.ok_or_else(|| omitted(self.what()))?;
+        check(row.error_code, None, || self.what())?;
+        Ok(row.leader_epoch == tail.0 && row.end_offset >= tail.1)
+    }
+
+    async fn read(
+        &self,
+        node: NodeId,
+        epoch: LeaderEpoch,
+        offset: Offset,
+    ) -> Result<Fetched, Error> {
+        let max_bytes = i32::try_from(self.session.request_bytes()).unwrap_or(i32::MAX);
+        let partition = FetchPartition {
+            partition: PartitionIndex(self.index),
+            current_leader_epoch: epoch,
+            fetch_offset: offset,
+            partition_max_bytes: max_bytes,
+            ..Default::default()
+        };
+        let topic = FetchTopic {
+            topic: Str::from(&self.topic.name),
+            topic_id: self.topic.id,
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request = FetchRequest { max_bytes, topics: vec![topic], ..Default::default() };
+        let response = self.session.call(node, &request).await?;
+        check(response.error_code, None, || self.what())?;
+        let row = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        let row = row.ok_or_else(|| omitted(self.what()))?;
+        if row.error_code == ErrorCode::OffsetOutOfRange {
+            let name = self.topic.name.as_str();
+            let starts = self.session.offsets([(name, self.index)], Bound::Start).await?;
+            return offset_of(&starts, name, self.index).map(Fetched::OutOfRange);
+        }
+        check(row.error_code, None, || self.what())?;
+        // A new leader's high watermark may lag for a moment.
+        let batches = row.records.filter(|bytes| !bytes.is_empty());
+        batches
+            .map(Fetched::Batches)
+            .ok_or_else(|| Error::refused(self.what(), ErrorCode::OffsetNotAvailable, None))
+    }
+}

@@ -1,0 +1,168 @@
+//! A backup run: cut a snapshot, reuse what the directory has, copy the rest, commit.
+
+use super::copy::{Copier, diverged};
+use super::format::{Index, Partition, Snapshot, Summary};
+use super::session::concurrently;
+use super::transactions::warn_unless_atomic;
+use super::{Error, Meter, Session, Store, cut};
+use crate::env::rng;
+use crate::limits::backup::CHECKPOINT_MS;
+use crate::types::TopicId;
+use serde::Serialize;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// How to take a backup.
+#[derive(Debug)]
+pub(crate) struct BackupOptions {
+    /// Reuse no earlier snapshot's files.
+    pub(crate) full: bool,
+    /// Snapshots to keep, including the new one. `None` keeps all.
+    pub(crate) keep: Option<usize>,
+}
+
+/// A finished backup.
+#[derive(Debug, Serialize)]
+pub(crate) struct BackupReport {
+    #[serde(flatten)]
+    pub(crate) summary: Summary,
+    pub(crate) copied_records: u64,
+    pub(crate) copied_bytes: u64,
+    /// An interrupted run was continued.
+    pub(crate) resumed: bool,
+}
+
+/// The snapshot under construction, checkpointed as partitions advance.
+struct Pending<'a> {
+    store: &'a Store,
+    snapshot: Snapshot,
+    checkpoint_due: Instant,
+}
+
+impl Pending<'_> {
+    fn update(&mut self, topic: usize, index: usize, partition: &Partition) -> Result<(), Error> {
+        self.snapshot.topics[topic].partitions[index] = partition.clone();
+        if Instant::now() >= self.checkpoint_due { self.checkpoint() } else { Ok(()) }
+    }
+
+    fn checkpoint(&mut self) -> Result<(), Error> {
+        let begun = Instant::now();
+        self.store.checkpoint(&self.snapshot)?;
+        // Checkpoints of a large manifest take at most a tenth of the time.
+        let pause = (begun.elapsed() * 10).max(Duration::from_millis(CHECKPOINT_MS));
+        self.checkpoint_due = Instant::now() + pause;
+        Ok(())
+    }
+}
+
+/// Adds a snapshot of the cluster to the directory.
+pub(crate) async fn backup(
+    session: &Session<'_>,
+    store: &Store,
+    options: &BackupOptions,
+) -> Result<BackupReport, Error> {
+    let meter = session.meter;
+    meter.begin("reading metadata", 0);
+    let describe = async || session.admin.describe_cluster().await;
+    let cluster = session.retrying(Some(&[]), describe).await?.id;
+    let mut index = store.index_for(&cluster)?;
+    let interrupted = store.pending(&index).filter(|pending| pending.full || !options.full);
+    let resumed = interrupted.is_some();
+    let base = match interrupted {
+        None if !options.full => newest(store, &index, meter)?,
+        base => base,
+    };
+    let mut plan = Snapshot {
+        number: index.snapshots.last().map_or(1, |last| last.number.saturating_add(1)),
+        id: TopicId(rng::id_bytes()).to_string(),
+        cluster,
+        full: options.full || base.as_ref().is_none_or(|base| resumed && base.full),
+        ..cut::cut(session).await?
+    };
+    if let Some(base) = base {
+        inherit(&mut plan, base, store, meter);
+    }
+    store.prepare(&plan)?;
+    let (snapshot, copied_records, copied_bytes) = copy_all(session, store, &plan).await?;
+    store.commit(&mut index, &snapshot, options.keep)?;
+    warn_unless_atomic(&snapshot, meter);
+    if let Err(error) = store.sweep(&index) {
+        meter.warn(format!("unused files were not removed: {error}"));
+    }
+    Ok(BackupReport { summary: snapshot.summary(), copied_records, copied_bytes, resumed })
+}
+
+fn newest(store: &Store, index: &Index, meter: &Meter<'_>) -> Result<Option<Snapshot>, Error> {
+    match index.snapshots.last().map(|entry| store.snapshot(entry)).transpose() {
+        Err(error @ Error::Corrupt { .. }) => {
+            meter.warn(format!("{error}; everything was copied again"));
+            Ok(None)
+        }
+        result => result,
+    }
+}
+
+/// Takes over the chunks of `base` that are still within their logs. Topics are matched by id, so
+/// a recreated topic starts afresh.
+pub(super) fn inherit(plan: &mut Snapshot, base: Snapshot, store: &Store, meter: &Meter<'_>) {
+    let mut saved: BTreeMap<TopicId, Vec<Partition>> =
+        base.topics.into_iter().map(|topic| (topic.id, topic.partitions)).collect();
+    for topic in &mut plan.topics {
+        let saved = saved.remove(&topic.id).unwrap_or_default();
+        for ((index, partition), mut old) in (0..).zip(&mut topic.partitions).zip(saved) {
+            old.chunks.retain(|chunk| chunk.next > partition.start);
+            if old.copied > partition.end {
+                meter.warn(diverged(&topic.name, index));
+            } else if !old.chunks.iter().all(|chunk| store.has_chunk(topic.id, index, chunk)) {
+                meter.warn(format!(
+                    "files of {}-{index} are missing or truncated; it was copied again",
+                    topic.name
+                ));
+            } else if old.start <= partition.start && !old.chunks.is_empty() {
+                *partition = Partition { start: partition.start, end: partition.end, ..old };
+            }
+        }
+    }
+}
+
+/// Returns the complete snapshot, and the records and bytes that were copied.
+async fn copy_all(
+    session: &Session<'_>,
+    store: &Store,
+    plan: &Snapshot,
+) -> Result<(Snapshot, u64, u64), Error> {
+    let missing = plan.partitions().map(|(_, _, it)| it.end.since(it.copied).unsigned_abs());
+    session.meter.begin("copying", missing.sum());
+    let mut pending = Pending { store, snapshot: plan.clone(), checkpoint_due: Instant::now() };
+    pending.checkpoint()?;
+    let pending = RefCell::new(pending);
+    let shared = &pending;
+    let jobs = plan.topics.iter().enumerate().flat_map(|(place, topic)| {
+        (0..).zip(&topic.partitions).map(move |(index, partition): (i32, _)| async move {
+            let publish = |state: &Partition| {
+                shared.borrow_mut().update(place, index.unsigned_abs() as usize, state)
+            };
+            let copier = Copier::new(session, store, (topic, index, partition));
+            copier.run(plan.taken_ms, publish).await.map(|copied| (topic, copied))
+        })
+    });
+    let result = concurrently(jobs).await;
+    let mut pending = pending.into_inner();
+    let results = result.inspect_err(|_| {
+        // The first error is the one to report; without this checkpoint a resume copies more.
+        let _ = pending.checkpoint();
+    })?;
+
+    let deleted = results.iter().filter(|(_, copied)| copied.deleted);
+    let deleted: BTreeSet<&String> = deleted.map(|(topic, _)| &topic.name).collect();
+    for name in &deleted {
+        session.meter.warn(format!("topic '{name}' was deleted during the backup"));
+    }
+    let mut snapshot = pending.snapshot;
+    snapshot.topics.retain(|topic| !deleted.contains(&topic.name));
+    snapshot.fit_groups();
+    let records = results.iter().map(|(_, copied)| copied.records).sum();
+    let bytes = results.iter().map(|(_, copied)| copied.bytes).sum();
+    Ok((snapshot, records, bytes))
+}

@@ -1,0 +1,116 @@
+//! Reading the end offsets at a moment when no transaction is committing.
+//!
+//! A commit writes a marker to each of its partitions. End offsets that are read meanwhile include
+//! some of the markers, and a restore aborts the transaction where its marker is missing.
+
+use super::format::Snapshot;
+use super::session::check;
+use super::{Meter, Session};
+use crate::client::Error;
+use crate::limits::backup::{ATOMIC_CUT_MS, COMMIT_WAIT_MS, PARTITIONS_PER_REQUEST};
+use crate::protocol::messages::describe_transactions::DescribeTransactionsRequest;
+use crate::protocol::messages::list_transactions::ListTransactionsRequest;
+use crate::protocol::{ErrorCode, Str};
+use crate::types::{NodeId, ProducerEpoch, ProducerId};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+pub(super) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+
+/// Between two attempts.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// The latest transaction of a transactional id. Any commit changes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Status {
+    producer: (ProducerId, ProducerEpoch),
+    state: String,
+    start_ms: i64,
+}
+
+impl Status {
+    fn is_committing(&self) -> bool {
+        self.state == "PrepareCommit"
+    }
+}
+
+type Statuses = BTreeMap<String, Status>;
+
+pub(super) fn warn_unless_atomic(snapshot: &Snapshot, meter: &Meter<'_>) {
+    if !snapshot.atomic {
+        meter.warn(format!(
+            "transactions were active while snapshot {} was taken; it may hold a commit in only \
+             some of a transaction's partitions",
+            snapshot.number
+        ));
+    }
+}
+
+impl Session<'_> {
+    /// Repeats `read` until no commit overlaps it, for a limited time. Returns the last result, and
+    /// whether that succeeded. Either way, it follows all markers of earlier commits.
+    pub(super) async fn between_commits<T>(
+        &self,
+        read: impl AsyncFn() -> Result<T, Error>,
+    ) -> Result<(T, bool), Error> {
+        let begun = Instant::now();
+        let mut before = self.statuses().await?;
+        let mut earlier = before.clone();
+        earlier.retain(|_, status| status.is_committing());
+        loop {
+            let result = read().await?;
+            let after = self.statuses().await?;
+            let atomic = before == after && !after.values().any(Status::is_committing);
+            match earlier.keys().next() {
+                None if atomic || begun.elapsed() >= Duration::from_millis(ATOMIC_CUT_MS) => {
+                    return Ok((result, atomic));
+                }
+                Some(id) if begun.elapsed() >= Duration::from_millis(COMMIT_WAIT_MS) => {
+                    let what = format!("waiting for transaction '{id}' to finish its commit");
+                    return Err(Error::refused(what, ErrorCode::RequestTimedOut, None));
+                }
+                _ => {}
+            }
+            tokio::time::sleep(PAUSE).await;
+            before = self.statuses().await?;
+            earlier.retain(|id, status| before.get(id) == Some(status));
+        }
+    }
+
+    async fn statuses(&self) -> Result<Statuses, Error> {
+        let list = async |coordinators: Vec<NodeId>| {
+            let lists = coordinators.into_iter().map(|node| self.statuses_at(node));
+            Ok(futures::future::try_join_all(lists).await?.into_iter().flatten().collect())
+        };
+        self.ask_coordinators(TRANSACTIONS_TOPIC, list).await
+    }
+
+    async fn statuses_at(&self, node: NodeId) -> Result<Statuses, Error> {
+        let what = || format!("listing the transactions of broker {node}");
+        let listed = match self.call(node, &ListTransactionsRequest::default()).await {
+            // A release without transactions.
+            Err(Error::Unsupported { .. }) => return Ok(Statuses::new()),
+            listed => listed?,
+        };
+        check(listed.error_code, None, what)?;
+        let mut statuses = Statuses::new();
+        for rows in listed.transaction_states.chunks(PARTITIONS_PER_REQUEST) {
+            let ids: Vec<Str> = rows.iter().map(|row| row.transactional_id.clone()).collect();
+            let request =
+                DescribeTransactionsRequest { transactional_ids: ids, ..Default::default() };
+            for row in self.call(node, &request).await?.transaction_states {
+                if row.error_code == ErrorCode::TransactionalIdNotFound {
+                    continue;
+                }
+                check(row.error_code, None, what)?;
+                let status = Status {
+                    producer: (row.producer_id, row.producer_epoch),
+                    state: row.transaction_state.to_string(),
+                    start_ms: row.transaction_start_time_ms,
+                };
+                statuses.insert(row.transactional_id.to_string(), status);
+            }
+        }
+        Ok(statuses)
+    }
+}

@@ -1,0 +1,58 @@
+//! Checking every byte of a snapshot.
+
+use super::chunk::ChunkReader;
+use super::format::{Snapshot, Summary};
+use super::{Error, Meter, Store};
+use std::collections::HashSet;
+use std::path::PathBuf;
+
+/// Reads the snapshot's chunks, except those in `verified`, and adds them there.
+pub(super) fn verify_snapshot(
+    store: &Store,
+    snapshot: &Snapshot,
+    meter: &Meter<'_>,
+    verified: &mut HashSet<PathBuf>,
+) -> Result<(), Error> {
+    meter.begin("verifying", snapshot.summary().bytes);
+    for (topic, index, partition) in snapshot.partitions() {
+        for chunk in &partition.chunks {
+            if !verified.insert(store.chunk_path(topic.id, index, chunk)) {
+                meter.advance(chunk.bytes, 0);
+                continue;
+            }
+            let mut reader = ChunkReader::open(store, topic.id, index, chunk)?;
+            while let Some((_, batch)) = reader.next_batch()? {
+                meter.advance(batch.len() as u64, batch.len() as u64);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Warns if a run after the newest snapshot did not finish.
+pub(super) fn warn_of_pending(store: &Store, meter: &Meter<'_>) {
+    if let Some(pending) = store.index().ok().and_then(|index| store.pending(&index)) {
+        meter.warn(format!("snapshot {} is incomplete, and was ignored", pending.number));
+    }
+}
+
+/// Checks one snapshot, or all of them, oldest first. Needs no cluster.
+pub(crate) fn verify(
+    store: &Store,
+    number: Option<u32>,
+    meter: &Meter<'_>,
+) -> Result<Vec<Summary>, Error> {
+    let selected = store.select(number)?.number;
+    let numbers = match number {
+        Some(_) => vec![selected],
+        None => store.index()?.snapshots.iter().map(|entry| entry.number).collect(),
+    };
+    warn_of_pending(store, meter);
+    let mut verified = HashSet::new();
+    let check = |number| {
+        let snapshot = store.select(Some(number))?;
+        verify_snapshot(store, &snapshot, meter, &mut verified)?;
+        Ok(snapshot.summary())
+    };
+    numbers.into_iter().map(check).collect()
+}

@@ -1,0 +1,193 @@
+//! `purlin cluster backup`, and what it shares with `restore`.
+
+use super::ClusterArgs;
+use crate::backup::{self, BackupOptions, Error, Meter, Progress, Session, Store, Summary};
+use crate::cli::failure::Failure;
+use crate::cli::output::{Output, printable, table};
+use crate::cli::progress::{StatusLine, note};
+use crate::cli::text::{bytes_for_people, counted};
+use crate::env::clock::{Clock as _, SystemClock};
+use serde::Serialize;
+use std::cell::Cell;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+const RUN_AGAIN: &str = "purlin cluster health; then run this command again, and it resumes";
+
+/// Shortest time between two updates of the progress line.
+const DRAW_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Flags of `cluster backup`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct BackupArgs {
+    /// The backup directory: new, empty, or holding earlier backups of this cluster
+    dir: PathBuf,
+    /// Copy every record again instead of reusing earlier snapshots' files
+    #[arg(long)]
+    full: bool,
+    /// Afterwards, delete all but the newest N snapshots [default: keep all]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    keep: Option<u32>,
+    /// Take no backup; check every byte of the existing snapshots and list them
+    #[arg(long, conflicts_with_all = ["full", "keep", "max_rate"])]
+    verify: bool,
+    /// With --verify, check only this snapshot
+    #[arg(long, value_name = "N", requires = "verify")]
+    snapshot: Option<u32>,
+    #[command(flatten)]
+    transfer: TransferArgs,
+}
+
+/// Flags of both `backup` and `restore`.
+#[derive(Debug, clap::Args)]
+pub(super) struct TransferArgs {
+    /// Limit the transfer to this many bytes per second
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(1024..))]
+    max_rate: Option<u64>,
+    /// Seconds to retry a failing request, for example during a failover
+    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    retry_timeout: u32,
+    #[command(flatten)]
+    pub(super) cluster: ClusterArgs,
+}
+
+impl TransferArgs {
+    pub(super) async fn session<'a>(&self, meter: &'a Meter<'a>) -> Result<Session<'a>, Failure> {
+        let retry_timeout = Duration::from_secs(self.retry_timeout.into());
+        Ok(Session::new(self.cluster.connect.cluster().await?, meter, retry_timeout, self.max_rate))
+    }
+}
+
+/// A command's result with its warnings.
+#[derive(Serialize)]
+struct Outcome<T> {
+    #[serde(flatten)]
+    report: T,
+    warnings: Vec<String>,
+}
+
+/// Runs `work` with a progress line, then prints its warnings and its report.
+pub(super) async fn with_progress<T: Serialize>(
+    output: &Output,
+    work: impl AsyncFnOnce(&Meter<'_>) -> Result<T, Failure>,
+    as_text: impl FnOnce(&T) -> Result<String, Failure>,
+) -> Result<(), Failure> {
+    let line = StatusLine::new();
+    let (phase, drawn) = (Cell::new(("", Instant::now())), Cell::new(Instant::now()));
+    let observer = |progress: Progress| {
+        let is_new = phase.get().0 != progress.phase;
+        if is_new {
+            phase.set((progress.phase, Instant::now()));
+        }
+        if is_new || drawn.get().elapsed() >= DRAW_INTERVAL {
+            line.show(&progress_text(progress, phase.get().1.elapsed()));
+            drawn.set(Instant::now());
+        }
+    };
+    let meter = Meter::new(&observer);
+    let result = work(&meter).await;
+    line.finish();
+    let warnings = meter.warnings();
+    warnings.iter().for_each(|warning| note(&format!("warning: {}", printable(warning))));
+    output.one(&Outcome { report: result?, warnings }, |outcome| as_text(&outcome.report))
+}
+
+fn progress_text(Progress { phase, done, total, bytes }: Progress, elapsed: Duration) -> String {
+    let mut text = phase.to_owned();
+    if total > 0 {
+        text += &format!(": {:.0}%", (done as f64 / total as f64 * 100.0).min(100.0));
+    }
+    if bytes > 0 {
+        let rate = (bytes as f64 / elapsed.as_secs_f64().max(0.001)) as u64;
+        text += &format!(", {} ({}/s)", bytes_for_people(bytes), bytes_for_people(rate));
+    }
+    text
+}
+
+/// `2 topics, 6 partitions, 1 group, 900 records, 1.2 MB`.
+pub(super) fn contents(summary: &Summary) -> String {
+    format!(
+        "{}, {}, {}, {}, {}",
+        counted(summary.topics, "topic"),
+        counted(summary.partitions, "partition"),
+        counted(summary.groups, "group"),
+        counted(summary.records as usize, "record"),
+        bytes_for_people(summary.bytes)
+    )
+}
+
+pub(super) async fn run(args: BackupArgs) -> Result<(), Failure> {
+    let output = &args.transfer.cluster.output;
+    if args.verify {
+        let store = Store::for_reading(&args.dir)?;
+        let work = async |meter: &Meter<'_>| {
+            Ok(Verified { snapshots: backup::verify(&store, args.snapshot, meter)? })
+        };
+        return with_progress(output, work, Verified::as_text).await;
+    }
+    let options = BackupOptions { full: args.full, keep: args.keep.map(|keep| keep as usize) };
+    let work = async |meter: &Meter<'_>| {
+        let session = args.transfer.session(meter).await?;
+        Ok(backup::backup(&session, &Store::for_writing(&args.dir)?, &options).await?)
+    };
+    with_progress(output, work, |report| {
+        Ok(format!(
+            "snapshot {} is complete: {}\n{} {}, {}\n",
+            report.summary.snapshot,
+            contents(&report.summary),
+            if report.resumed { "resumed and copied" } else { "copied" },
+            counted(report.copied_records as usize, "record"),
+            bytes_for_people(report.copied_bytes)
+        ))
+    })
+    .await
+}
+
+#[derive(Serialize)]
+struct Verified {
+    snapshots: Vec<Summary>,
+}
+
+impl Verified {
+    fn as_text(&self) -> Result<String, Failure> {
+        #[derive(Serialize)]
+        struct Row {
+            #[serde(flatten)]
+            summary: Summary,
+            age: String,
+            size: String,
+        }
+
+        let row = |summary: &Summary| {
+            let age = match SystemClock.now().since(summary.taken_ms).0.max(0) / 60_000 {
+                minutes @ ..120 => format!("{minutes} min"),
+                minutes @ ..2_880 => format!("{} h", minutes / 60),
+                minutes => format!("{} d", minutes / 1_440),
+            };
+            Row { summary: summary.clone(), age, size: bytes_for_people(summary.bytes) }
+        };
+        let rows: Vec<Row> = self.snapshots.iter().map(row).collect();
+        let columns =
+            ["snapshot", "age", "topics", "partitions", "groups", "records", "size", "atomic"];
+        Ok(format!("{}\n{} intact\n", table(&columns, &rows)?, counted(rows.len(), "snapshot")))
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let cause = printable(&error.to_string());
+        let next = match &error {
+            Error::Cluster(error) if !error.is_retriable() => return Self::plain(cause),
+            Error::Cluster(_) | Error::Interrupted(_) => RUN_AGAIN,
+            Error::Io { .. } => "fix the cause; then run this command again, and it resumes",
+            Error::Corrupt { .. } => {
+                "another copy of the backup, or an earlier --snapshot; \
+                 purlin cluster backup --full takes a new one"
+            }
+            Error::TooNew { .. } => "the release that wrote the backup, or a later one",
+            Error::Locked { .. } => "wait until that command ends",
+            Error::Refused { next, .. } => next,
+        };
+        Self::new(cause, printable(next))
+    }
+}

@@ -1,0 +1,65 @@
+//! `purlin cluster restore`.
+
+use super::backup::{TransferArgs, contents, with_progress};
+use crate::backup::{self, Meter, RestoreOptions, Store};
+use crate::cli::failure::Failure;
+use crate::cli::output::printable;
+use crate::cli::text::counted;
+use crate::types::restore::RESTORE_CONFIG;
+use std::path::PathBuf;
+
+/// Flags of `cluster restore`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct RestoreArgs {
+    /// The directory that `purlin cluster backup` wrote
+    dir: PathBuf,
+    /// The snapshot to restore [default: the newest]
+    #[arg(long, value_name = "N")]
+    snapshot: Option<u32>,
+    /// Replicas of every topic [default: as in the backup, at most one per broker]
+    #[arg(short = 'r', long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// A config for every topic, instead of the saved value; may be repeated
+    #[arg(short = 'c', long = "config", value_name = "KEY=VALUE", value_parser = topic_config)]
+    configs: Vec<(String, String)>,
+    /// Check the backup and the cluster, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    transfer: TransferArgs,
+}
+
+fn topic_config(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((RESTORE_CONFIG, _)) => Err(format!("{RESTORE_CONFIG} is set by the restore itself")),
+        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        _ => Err("expected KEY=VALUE".to_owned()),
+    }
+}
+
+pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
+    let RestoreArgs { dir, snapshot, replication_factor, configs, dry_run, transfer } = args;
+    let options = RestoreOptions { snapshot, replication_factor, topic_configs: configs, dry_run };
+    let store = Store::for_reading(&dir)?;
+    let work = async |meter: &Meter<'_>| {
+        Ok(backup::restore(&transfer.session(meter).await?, &store, &options).await?)
+    };
+    with_progress(&transfer.cluster.output, work, |report| {
+        let (number, contents) = (report.summary.snapshot, contents(&report.summary));
+        let target = printable(&report.target_cluster);
+        if report.dry_run {
+            return Ok(format!(
+                "snapshot {number} can be restored into cluster {target}: {contents}\n\
+                 nothing was changed\n"
+            ));
+        }
+        let verb = if report.resumed { "resumed and restored" } else { "restored" };
+        let mut text = format!("{verb} snapshot {number} into cluster {target}: {contents}\n");
+        if report.aborted_transactions > 0 {
+            let count = counted(report.aborted_transactions, "open transaction");
+            text += &format!("aborted {count}, counted per partition\n");
+        }
+        Ok(text)
+    })
+    .await
+}
