@@ -46,6 +46,7 @@ mod recover;
 mod recover_epochs;
 mod removed;
 mod repair;
+mod restore;
 mod retain;
 mod room;
 mod scan;
@@ -78,6 +79,7 @@ pub use quarantine::{Quarantined, Reason};
 pub use read::ReadPlan;
 pub use removed::remove_dir;
 pub(crate) use repair::RepairJob;
+pub(crate) use restore::RestoredBatches;
 pub use shared::{Integrity, Shared, SharedBounds};
 pub use survey::Redundancy;
 

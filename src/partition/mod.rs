@@ -26,6 +26,7 @@ mod offsets;
 mod read;
 mod rejected;
 mod repair;
+mod restore;
 pub mod serve;
 mod supply;
 mod table;

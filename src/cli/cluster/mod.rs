@@ -1,6 +1,8 @@
 //! `purlin cluster …`.
 
+mod backup;
 mod health;
+mod restore;
 mod upgrade;
 
 use super::connect::{Connect, block_on};
@@ -18,6 +20,10 @@ pub(super) enum ClusterCommand {
     Describe(ClusterArgs),
     /// Say whether all is well; if not, what is degraded and what still works; then exit code 1
     Health(ClusterArgs),
+    /// Add an incremental snapshot of topics, records and group offsets to a directory
+    Backup(backup::BackupArgs),
+    /// Load a backup into a new cluster, with the original offsets
+    Restore(restore::RestoreArgs),
     /// Show or raise the metadata version after a rolling upgrade
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeCommand),
@@ -36,6 +42,8 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Describe(args) => block_on(describe(args)),
         ClusterCommand::Health(args) => block_on(health::run(args)),
+        ClusterCommand::Backup(args) => block_on(backup::run(args)),
+        ClusterCommand::Restore(args) => block_on(restore::run(args)),
         ClusterCommand::Upgrade(command) => block_on(upgrade::run(command)),
     }
 }

@@ -42,6 +42,7 @@ pub(super) mod offset_fetch;
 pub(super) mod offset_for_leader_epoch;
 pub(super) mod produce;
 mod resources;
+mod restore;
 pub(super) mod sync_group;
 pub(super) mod unregister_broker;
 pub(super) mod update_features;

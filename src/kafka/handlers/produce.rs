@@ -13,7 +13,7 @@ use futures::FutureExt as _;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::common;
+use super::{common, restore};
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::{self, ProduceFailure};
@@ -58,6 +58,9 @@ pub(in crate::kafka) fn handle(
     call: &Call,
     request: ProduceRequest,
 ) -> Outcome {
+    if restore::is_restore(&request) {
+        return restore::handle(broker, call, request);
+    }
     let acks = Acks::from_wire(request.acks);
     let image = broker.context.metadata.image();
     let topics: Vec<TopicRows> = request
@@ -158,6 +161,9 @@ fn append(
         Ok(partition) => partition,
         Err(code) => return Row::Failed(code.into()),
     };
+    if let Err(failure) = restore::check_writable(image, &name.topic) {
+        return Row::Failed(failure);
+    }
     let batch = match one_batch(records, call.version) {
         Ok(batch) => batch,
         Err(failure) => return Row::Failed(failure),

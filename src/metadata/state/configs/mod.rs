@@ -35,7 +35,7 @@ pub const VERSION: &str = "purlin.version";
 pub(crate) const DISK_TIMEOUT: &str = "purlin.disk.timeout.ms";
 
 /// The topic config that marks a restore in progress.
-pub(crate) const RESTORE: &str = "purlin.restore";
+pub(crate) const RESTORE: &str = crate::types::restore::RESTORE_CONFIG;
 
 /// Configs that can be stored in the metadata only from a later version on. An older binary would
 /// reject the command that sets one.
