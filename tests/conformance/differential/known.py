@@ -1,0 +1,40 @@
+"""Differences by design. Each is named by the first cell of its row in docs/COMPATIBILITY.md."""
+
+import re
+from collections.abc import Callable
+
+from pair import Difference
+
+
+def codes(one: Difference, api: str, kafka: int, purlin: int) -> bool:
+    return one.api.startswith(api) and one.path.endswith("ErrorCode") and (one.kafka, one.purlin) == (kafka, purlin)
+
+
+KNOWN: dict[str, Callable[[Difference], bool]] = {
+    "Invalid input that Kafka does not expect": lambda one: (
+        one.path.endswith("ErrorCode") and one.kafka == -1 and one.purlin != 0
+    ),
+    "Several faults in one request": lambda one: (
+        codes(one, "Produce", 3, 21) or codes(one, "Produce", 100, 21) or codes(one, "IncrementalAlter", 40, 42)
+    ),
+    "Timestamp in the response to a duplicate batch": lambda one: (
+        one.path.endswith("LogAppendTimeMs") and one.purlin == -1 and "ProducerId" in str(one.request)
+    ),
+    "Topic id when CreateTopics only validates": lambda one: (
+        one.path.endswith("TopicId") and one.request.get("validateOnly", False)
+    ),
+    "Config synonyms": lambda one: bool(
+        re.search(r"Synonyms\[(log\.[\w.]+\.hours|log\.flush\.scheduler|group\.(share|streams)|errors\.)", one.path)
+    ),
+    "Assignment interval and offloading": lambda one: bool(
+        re.search(r"Configs\[consumer\.assign(ment\.interval|or\.offload)", one.path)
+    ),
+    "`write.caching`": lambda one: "[write.caching]" in one.path,
+    "Default of `min.insync.replicas`": lambda one: "[min.insync.replicas]" in one.path and (
+        (one.kafka, one.purlin) == (3, 5) or "Synonyms" in one.path
+    ),
+}
+
+
+def explain(difference: Difference) -> str | None:
+    return next((name for name, matches in KNOWN.items() if matches(difference)), None)
