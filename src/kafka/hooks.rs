@@ -12,6 +12,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 #[derive(Debug, Default)]
 pub(crate) struct Hooks {
     pub(crate) sockets: Arc<ClientSockets>,
+    pub(crate) read_only: Arc<super::ReadOnly>,
     pub(crate) reporter: Option<Arc<dyn Reporter>>,
 }
 

@@ -24,6 +24,7 @@ mod intake;
 mod listener;
 mod metrics;
 mod producer_ids;
+mod read_only;
 #[cfg(test)]
 mod testing;
 mod view;
@@ -31,6 +32,7 @@ mod view;
 pub use context::Context;
 pub(crate) use hooks::{ClientSockets, Hooks, Reporter};
 pub use metrics::Metrics;
+pub(crate) use read_only::{Outage, ReadOnly};
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,19 +6,20 @@ use super::broker::Broker;
 use super::health::{self, Conditions};
 use super::lag::Lags;
 use super::metrics;
+use super::outage;
 use super::reconcile::Reconciler;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::kafka;
 use crate::metadata;
-use crate::types::health::is_ready;
+use crate::types::health::{Finding, is_ready};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -44,10 +45,10 @@ pub(super) struct Vitals {
     pub(super) reconciler: Arc<Reconciler>,
     pub(super) metadata: metadata::Handle,
     pub(super) broker: Arc<Broker>,
-    pub(super) data: Handle,
     /// How far groups are behind.
     pub(super) lags: Arc<Lags>,
     pub(super) conditions: Conditions,
+    pub(super) outage: outage::State,
 }
 
 impl Vitals {
@@ -56,7 +57,6 @@ impl Vitals {
         kafka: Arc<kafka::Metrics>,
         reconciler: Arc<Reconciler>,
         broker: Arc<Broker>,
-        data: Handle,
     ) -> Self {
         let metadata = broker.metadata.clone();
         let phase = AtomicU8::new(Phase::Starting as u8);
@@ -68,9 +68,9 @@ impl Vitals {
             reconciler,
             metadata,
             broker,
-            data,
             lags,
             conditions: Conditions::default(),
+            outage: outage::State::default(),
         }
     }
 
@@ -78,18 +78,38 @@ impl Vitals {
         self.phase.store(phase as u8, Ordering::Relaxed);
     }
 
+    pub(super) fn is_starting(&self) -> bool {
+        self.phase.load(Ordering::Relaxed) == Phase::Starting as u8
+    }
+
     pub(super) fn is_serving(&self) -> bool {
         self.phase.load(Ordering::Relaxed) == Phase::Ready as u8
     }
 }
 
+/// The state of the admin port, which responds before the rest of the node exists.
+#[derive(Debug)]
+pub(super) struct Probes {
+    pub(super) started: Instant,
+    pub(super) data: Handle,
+    /// Why the node is not ready until it has `vitals`.
+    pub(super) stage: &'static str,
+    pub(super) vitals: OnceLock<Arc<Vitals>>,
+}
+
+impl Probes {
+    fn starting(&self) -> Vec<Finding> {
+        vec![health::not_serving(self.stage)]
+    }
+}
+
 /// Serves the admin port until the shutdown begins.
-pub(super) async fn serve(listener: TcpListener, vitals: Arc<Vitals>, mut shutdown: Shutdown) {
+pub(super) async fn serve(listener: TcpListener, probes: Arc<Probes>, mut shutdown: Shutdown) {
     let routes = Router::new()
         .route("/livez", get(live))
         .route("/readyz", get(ready))
         .route("/metrics", get(show_metrics))
-        .with_state(vitals);
+        .with_state(probes);
     let stop = async move { shutdown.wait().await };
     let listener = listener::Bounded::new(listener);
     if let Err(error) = axum::serve(listener, routes).with_graceful_shutdown(stop).await {
@@ -97,9 +117,9 @@ pub(super) async fn serve(listener: TcpListener, vitals: Arc<Vitals>, mut shutdo
     }
 }
 
-async fn live(State(vitals): State<Arc<Vitals>>) -> Response {
+async fn live(State(probes): State<Arc<Probes>>) -> Response {
     let turn = {
-        let _inside = vitals.data.enter();
+        let _inside = probes.data.enter();
         spawn::spawn("liveliness", async {})
     };
     match tokio::time::timeout(LIVELINESS_MAX, turn).await {
@@ -108,8 +128,11 @@ async fn live(State(vitals): State<Arc<Vitals>>) -> Response {
     }
 }
 
-async fn ready(State(vitals): State<Arc<Vitals>>) -> Response {
-    let findings = health::node_findings(&vitals);
+async fn ready(State(probes): State<Arc<Probes>>) -> Response {
+    let findings = probes
+        .vitals
+        .get()
+        .map_or_else(|| probes.starting(), |vitals| health::node_findings(vitals));
     if is_ready(&findings) {
         return "ready\n".into_response();
     }
@@ -117,8 +140,12 @@ async fn ready(State(vitals): State<Arc<Vitals>>) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
 }
 
-async fn show_metrics(State(vitals): State<Arc<Vitals>>) -> Response {
+async fn show_metrics(State(probes): State<Arc<Probes>>) -> Response {
     let content_type = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+    let Some(vitals) = probes.vitals.get().cloned() else {
+        let text = metrics::render_starting(probes.started, &probes.starting());
+        return (content_type, text).into_response();
+    };
     let findings = health::findings(&vitals).await;
     match spawn::blocking("metrics", move || metrics::render(&vitals, &findings)).await {
         Some(text) => (content_type, text).into_response(),

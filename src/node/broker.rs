@@ -7,12 +7,12 @@ use super::Error;
 use super::peers::PoolPeers;
 use crate::env::clock::Clock;
 use crate::env::shutdown::Shutdown;
-use crate::limits::{LEAVE_MS_MAX, REGISTRATION_MS_MAX};
+use crate::limits::LEAVE_MS_MAX;
 use crate::metadata::state::{RefusalKind, RegisterBroker};
 use crate::metadata::{self, Heartbeat, HeartbeatAnswer};
 use crate::types::{BrokerEpoch, NodeId};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
@@ -82,6 +82,8 @@ pub(super) struct Broker {
     /// What is registered; the time is put in anew each time.
     pub(super) registration: RegisterBroker,
     epoch: AtomicI64,
+    /// Counts the controller's responses.
+    responses: AtomicU64,
     ready: AtomicBool,
     disk_healthy: AtomicBool,
     leaving: AtomicBool,
@@ -102,6 +104,7 @@ impl Broker {
             clock,
             registration,
             epoch: AtomicI64::new(-1),
+            responses: AtomicU64::new(0),
             ready: AtomicBool::new(false),
             disk_healthy: AtomicBool::new(true),
             leaving: AtomicBool::new(false),
@@ -120,6 +123,11 @@ impl Broker {
         BrokerEpoch(self.epoch.load(Ordering::Acquire))
     }
 
+    /// A number that changes whenever a controller responds.
+    pub(super) fn responses(&self) -> u64 {
+        self.responses.load(Ordering::Relaxed)
+    }
+
     /// How this node stands with the controller.
     pub(super) fn standing(&self) -> watch::Receiver<Standing> {
         self.standing.subscribe()
@@ -134,10 +142,9 @@ impl Broker {
         });
     }
 
-    /// Announces this start of the node, and asks until there is an answer, for a while.
-    pub(super) async fn register(&self) -> Result<BrokerEpoch, Error> {
+    /// Announces this start of the node, and retries until a controller responds or `limit` is over.
+    pub(super) async fn register(&self, limit: Option<Duration>) -> Result<BrokerEpoch, Error> {
         let begun = Instant::now();
-        let limit = Duration::from_millis(REGISTRATION_MS_MAX);
         let mut told = Instant::now();
         let mut last;
         loop {
@@ -145,6 +152,9 @@ impl Broker {
             let registering = self.metadata.register(command);
             let answer = tokio::time::timeout(ATTEMPT, registering).await;
             let late = || metadata::Error::Timeout(ATTEMPT.as_millis() as u64);
+            if matches!(answer, Ok(Ok(_))) {
+                self.responses.fetch_add(1, Ordering::Relaxed);
+            }
             match answer.unwrap_or_else(|_| Err(late())) {
                 Ok(Ok(epoch)) => {
                     self.epoch.store(epoch.0, Ordering::Release);
@@ -175,7 +185,7 @@ impl Broker {
             {
                 return Err(refusal.into());
             }
-            if begun.elapsed() >= limit {
+            if limit.is_some_and(|limit| begun.elapsed() >= limit) {
                 return Err(self.no_controller(last, begun.elapsed()));
             }
             if told.elapsed() > Duration::from_secs(5) {
@@ -207,17 +217,17 @@ impl Broker {
     }
 
     /// Waits until the controller lets this node lead.
-    pub(super) async fn unfenced(&self) -> Result<(), Error> {
+    pub(super) async fn unfenced(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.standing().wait_for(|now| now.unfenced).await;
+    }
+
+    /// Waits until this node must end, and returns why.
+    pub(super) async fn ended(&self) -> Error {
         let mut standing = self.standing();
-        let limit = Duration::from_millis(REGISTRATION_MS_MAX);
-        let waiting = standing.wait_for(|now| now.unfenced || now.gone.is_some());
-        match tokio::time::timeout(limit, waiting).await {
-            Ok(Ok(now)) => match &now.gone {
-                None => Ok(()),
-                Some(gone) => Err(gone.clone().into()),
-            },
-            _ => Err(self.no_controller("no heartbeat was answered".to_owned(), limit)),
-        }
+        let gone = standing.wait_for(|now| now.gone.is_some()).await;
+        let unknown = || Gone::for_now("its heartbeats ended".to_owned());
+        gone.ok().and_then(|now| now.gone.clone()).unwrap_or_else(unknown).into()
     }
 
     /// Tells the controller over and over that this node lives, until the shutdown.
@@ -225,7 +235,12 @@ impl Broker {
         // An answer that takes longer than some intervals is not worth waiting for.
         let patience = interval.saturating_mul(4).max(HEARTBEAT_TIMEOUT_MIN);
         loop {
-            match tokio::time::timeout(patience, self.metadata.heartbeat(self.heartbeat())).await {
+            let response =
+                tokio::time::timeout(patience, self.metadata.heartbeat(self.heartbeat())).await;
+            if matches!(response, Ok(Ok(_))) {
+                self.responses.fetch_add(1, Ordering::Relaxed);
+            }
+            match response {
                 Ok(Ok(HeartbeatAnswer::Known { fenced, may_stop })) => {
                     self.standing.send_if_modified(|standing| {
                         let next =
@@ -242,7 +257,7 @@ impl Broker {
                     tracing::info!("the controller does not know this registration; again");
                     tokio::select! {
                         () = shutdown.wait() => return,
-                        result = self.register() => if let Err(error) = result {
+                        result = self.register(None) => if let Err(error) = result {
                             self.gone(error.into());
                         },
                     }

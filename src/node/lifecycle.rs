@@ -2,13 +2,12 @@
 
 use super::Error;
 use super::admin::{Phase, Vitals};
-use super::broker::{Broker, Gone};
+use super::broker::Broker;
 use super::data_dir::DataDir;
 use super::maintenance::NodeNotices;
 use super::reconcile::Reconciler;
 use crate::env::shutdown::{Shutdown, Trigger};
 use crate::env::spawn;
-use crate::kafka;
 use crate::limits::{PARTITION_OPENERS_MAX, STOP_MS_MAX};
 use crate::log::checkpoint;
 use crate::metadata;
@@ -36,7 +35,6 @@ pub(super) struct Parts {
     pub(super) metadata: metadata::Handle,
     pub(super) broker: Arc<Broker>,
     pub(super) vitals: Arc<Vitals>,
-    pub(super) kafka_metrics: Arc<kafka::Metrics>,
     pub(super) background: Trigger,
     pub(super) stop_background: Shutdown,
     pub(super) tasks: Vec<Task>,
@@ -70,7 +68,16 @@ pub struct Signals {
 }
 
 impl Signals {
-    async fn next(&mut self) -> &'static str {
+    /// Must be called within a runtime.
+    pub(super) fn listen() -> Result<Self, Error> {
+        let refused = |error| Error::System { what: "signal handlers", error };
+        Ok(Self {
+            terminate: signal(SignalKind::terminate()).map_err(refused)?,
+            interrupt: signal(SignalKind::interrupt()).map_err(refused)?,
+        })
+    }
+
+    pub(super) async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",
@@ -141,11 +148,7 @@ impl RunningNode {
     /// When the system refuses the handlers.
     pub fn listen_for_signals(&self) -> Result<Signals, Error> {
         let _inside = self.control.enter();
-        let refused = |error| Error::System { what: "signal handlers", error };
-        Ok(Signals {
-            terminate: signal(SignalKind::terminate()).map_err(refused)?,
-            interrupt: signal(SignalKind::interrupt()).map_err(refused)?,
-        })
+        Signals::listen()
     }
 
     /// Blocks until a signal comes or the node can no longer serve, then stops cleanly. A second
@@ -154,18 +157,13 @@ impl RunningNode {
     /// # Errors
     /// When something could not be flushed or closed, or the node failed by itself.
     pub fn wait(mut self, mut signals: Signals) -> Result<(), Error> {
-        let mut standing = self.parts.broker.standing();
         let failed = self.control.block_on(async {
             tokio::select! {
                 name = signals.next() => {
                     tracing::info!(signal = name, "stopping");
                     None
                 }
-                gone = standing.wait_for(|now| now.gone.is_some()) => {
-                    let unknown = || Gone::for_now("its heartbeats ended".to_owned());
-                    let gone = gone.ok().and_then(|now| now.gone.clone());
-                    Some(gone.unwrap_or_else(unknown).into())
-                }
+                error = self.parts.broker.ended() => Some(error),
                 what = first_to_end(&mut self.serving, &mut self.parts.tasks) => {
                     Some(Error::Unclean(format!("the {what} ended by itself")))
                 }
@@ -210,9 +208,12 @@ impl RunningNode {
     /// When something could not be flushed or closed; the next start then recovers.
     pub fn stop(self) -> Result<(), Error> {
         let Self { dir, control, data, parts, clients, serving, .. } = self;
+        let can_hand_over = parts.vitals.is_serving() && !parts.vitals.is_without_quorum();
         parts.vitals.enter(Phase::Stopping);
         // Others lead before the clients are sent away, so that they have somewhere to go.
-        control.block_on(parts.broker.leave());
+        if can_hand_over {
+            control.block_on(parts.broker.leave());
+        }
         clients.begin();
         let patience = Duration::from_millis(STOP_MS_MAX);
         control.block_on(async {
@@ -228,11 +229,12 @@ impl RunningNode {
             }
         });
         parts.reconciler.fetchers.stop();
+        let can_stop_cleanly = parts.reconciler.can_stop_cleanly();
         let mut trouble = close_logs(&parts.reconciler);
         if let Err(error) = control.block_on(parts.metadata.shutdown()) {
             trouble.push(format!("metadata: {error}"));
         }
-        if trouble.is_empty() {
+        if trouble.is_empty() && can_stop_cleanly {
             let disk = &parts.reconciler.disk;
             if let Err(error) = checkpoint::write_clean_shutdown(disk, &parts.reconciler.logs_dir) {
                 trouble.push(error.to_string());

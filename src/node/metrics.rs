@@ -9,6 +9,7 @@ use crate::types::NodeId;
 use crate::types::health::{Finding, Impact, is_ready};
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
+use std::time::Instant;
 
 /// Collects samples and writes them as text.
 #[derive(Debug, Default)]
@@ -50,7 +51,7 @@ impl Exposition {
 /// Everything, as text.
 pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
     let mut out = Exposition::default();
-    process(&mut out, vitals);
+    process(&mut out, vitals.started);
     clients(&mut out, &vitals.kafka);
     health(&mut out, findings);
     // A hung disk can hold partition locks, and the scrape must still report it.
@@ -66,10 +67,18 @@ pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
     out.0
 }
 
-fn process(out: &mut Exposition, vitals: &Vitals) {
+/// The metrics of a node that has not loaded its metadata yet.
+pub(super) fn render_starting(started: Instant, findings: &[Finding]) -> String {
+    let mut out = Exposition::default();
+    process(&mut out, started);
+    health(&mut out, findings);
+    out.0
+}
+
+fn process(out: &mut Exposition, started: Instant) {
     out.begin("purlin_build_info", "gauge", "The release that runs.");
     out.sample("purlin_build_info", &[("version", env!("CARGO_PKG_VERSION"))], 1);
-    let uptime = vitals.started.elapsed().as_secs_f64();
+    let uptime = started.elapsed().as_secs_f64();
     out.gauge("purlin_uptime_seconds", "Time since the start of the process.", uptime);
     out.counter(
         "purlin_panics_caught_total",
@@ -238,7 +247,8 @@ fn replication(out: &mut Exposition, vitals: &Vitals) {
     );
     let image = vitals.metadata.image();
     let offline = image.topics().flat_map(|topic| topic.partitions());
-    let offline = offline.filter(|(_, partition)| partition.leader.is_none()).count();
+    let is_lost = |leader| vitals.is_without_quorum() && !vitals.is_alive(leader);
+    let offline = offline.filter(|(_, partition)| partition.leader.is_none_or(is_lost)).count();
     out.gauge("purlin_partitions_offline", "Partitions of the cluster without a leader.", offline);
 }
 
@@ -282,8 +292,13 @@ fn metadata(out: &mut Exposition, vitals: &Vitals) {
     out.gauge("purlin_topics", "Topics of the cluster.", image.state().topic_count());
     out.gauge(
         "purlin_brokers_alive",
-        "Brokers that are not fenced.",
-        image.brokers_alive().count(),
+        "Brokers that are not fenced; without a quorum, those that this node reaches.",
+        image.brokers().filter(|broker| vitals.is_alive(broker.id)).count(),
+    );
+    out.gauge(
+        "purlin_read_only",
+        "Whether this node serves reads without a quorum.",
+        u8::from(vitals.is_read_only()),
     );
 }
 

@@ -24,6 +24,7 @@ mod lag;
 mod lifecycle;
 mod maintenance;
 mod metrics;
+mod outage;
 mod peers;
 mod petitions;
 mod reconcile;
@@ -111,13 +112,12 @@ pub fn holds_node(data_dir: &std::path::Path) -> Result<bool, Error> {
 }
 
 /// Starts a node, says `ready …` on stdout once it serves, and blocks until SIGTERM or SIGINT; then
-/// stops cleanly. What `purlin node init` and `purlin node start` do.
+/// stops cleanly, also while it still waits for its quorum. What `purlin node init` and `purlin node start` do.
 ///
 /// # Errors
 /// As [`start`] and [`RunningNode::wait`].
 pub fn run(config: NodeConfig) -> Result<(), Error> {
-    let node = start(config)?;
-    let signals = node.listen_for_signals()?;
+    let Some((node, signals)) = start::start_unless_signalled(config)? else { return Ok(()) };
     // Whoever waits for this line may be gone; the node serves all the same.
     let mut stdout = std::io::stdout().lock();
     let _ = std::io::Write::write_all(&mut stdout, format!("{}\n", node.ready_line()).as_bytes());

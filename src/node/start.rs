@@ -1,6 +1,6 @@
 //! The start: directory, listeners, metadata, registration, partitions, clients.
 
-use super::admin::{self, Phase, Vitals};
+use super::admin::{self, Phase, Probes, Vitals};
 use super::advertise;
 use super::broker::{Broker, Gone};
 use super::cleaner;
@@ -9,10 +9,11 @@ use super::founding;
 use super::health;
 use super::join::{self, Joiner};
 use super::lag;
-use super::lifecycle::{Parts, RunningNode, Task};
+use super::lifecycle::{Parts, RunningNode, Signals, Task};
 use super::maintenance::{self, NodeNotices};
+use super::outage;
 use super::peers::PoolPeers;
-use super::petitions::{self, Petitions};
+use super::petitions;
 use super::reconcile::{Reconciler, removal};
 use super::services::{ControlService, RaftService, ReplicaService};
 use super::{Error, discovery, kafka_listener, replenish, version};
@@ -23,7 +24,7 @@ use crate::env::descriptors::{self, Shares};
 use crate::env::disk::{Disk, RealDisk};
 use crate::env::disk_watch::Activity;
 use crate::env::rng;
-use crate::env::shutdown::{self, Shutdown};
+use crate::env::shutdown::{self, Shutdown, Trigger};
 use crate::env::spawn;
 use crate::kafka;
 use crate::limits::{
@@ -44,13 +45,14 @@ use crate::rpc::{self, Own, Pool};
 use crate::types::IncarnationId;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
-/// Starts a node, and returns once it serves clients. The `ready` line is left to the caller
+/// Starts a node, and returns once it is ready. Without a quorum it waits indefinitely, and serves
+/// reads meanwhile. The `ready` line is left to the caller
 /// ([`RunningNode::ready_line`]), so that tests and `purlin dev` can start several in a process.
 ///
 /// Must not be called from within an async task: it builds the node's own runtimes.
@@ -58,6 +60,29 @@ use tokio::sync::watch;
 /// # Errors
 /// Everything that people meet at a start, each with its cause and the next step.
 pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
+    let mut node = launch(config)?;
+    node.become_ready(std::future::pending())?;
+    Ok(node.into_running())
+}
+
+/// As [`start`], but SIGTERM or SIGINT stops a node that is not ready yet, which gives `None`.
+pub(super) fn start_unless_signalled(
+    config: NodeConfig,
+) -> Result<Option<(RunningNode, Signals)>, Error> {
+    let mut node = launch(config)?;
+    let mut signals = node.startup.control.block_on(async { Signals::listen() })?;
+    let signalled = async {
+        let signal = signals.next().await;
+        tracing::info!(signal, "stopping");
+    };
+    match node.become_ready(signalled)? {
+        Outcome::Ready => Ok(Some((node.into_running(), signals))),
+        Outcome::Interrupted => node.into_running().stop().map(|()| None),
+    }
+}
+
+/// Starts everything that needs no controller.
+fn launch(config: NodeConfig) -> Result<Launched, Error> {
     let started = Instant::now();
     descriptors::raise_limit();
     let disk_activity = Arc::new(Activity::default());
@@ -90,11 +115,8 @@ pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
         control,
         data,
     };
-    startup.run(Listeners { kafka: kafka.socket, rpc: rpc.socket, admin: admin.socket })
+    startup.launch(Listeners { kafka: kafka.socket, rpc: rpc.socket, admin: admin.socket })
 }
-
-const UNTOLD: &str = "no controller was told which replicas lost their records; start the node again \
-                      once a majority of the metadata voters runs";
 
 struct Listeners {
     kafka: TcpListener,
@@ -122,6 +144,21 @@ struct Startup {
     started: Instant,
     control: Runtime,
     data: Runtime,
+}
+
+/// A node that runs, and is not ready yet.
+struct Launched {
+    startup: Startup,
+    parts: Parts,
+    coordinators: Arc<Coordinators>,
+    sockets: Arc<kafka::ClientSockets>,
+    clients: Trigger,
+    serving: Task,
+}
+
+enum Outcome {
+    Ready,
+    Interrupted,
 }
 
 /// The node's part of the cluster, before it holds any partition.
@@ -152,66 +189,57 @@ async fn listen(wanted: &HostPort, flag: &'static str) -> Result<Listener, Error
 }
 
 impl Startup {
-    /// From the directory to a node that serves.
-    fn run(mut self, listeners: Listeners) -> Result<RunningNode, Error> {
-        if self.dir.joining().is_some() {
+    fn launch(mut self, listeners: Listeners) -> Result<Launched, Error> {
+        let (background, stop_background) = shutdown::channel();
+        let is_joining = self.dir.joining().is_some();
+        let probes = Arc::new(Probes {
+            started: self.started,
+            data: self.data.handle().clone(),
+            stage: if is_joining {
+                "starting: waiting for a seed to admit this node"
+            } else {
+                "starting: loading the metadata"
+            },
+            vitals: OnceLock::new(),
+        });
+        let probed = admin::serve(listeners.admin, Arc::clone(&probes), stop_background.clone());
+        let mut tasks = vec![self.spawn_control("admin port", probed)];
+        if is_joining {
             self.be_admitted()?;
         }
-        let (background, stop_background) = shutdown::channel();
         let membership = self.become_member()?;
-        let clean_shutdown = membership.broker.registration.clean_shutdown;
         let table = Arc::new(Table::new());
-        let mut tasks = self.serve_nodes(listeners.rpc, &membership, &table, &stop_background);
+        tasks.extend(self.serve_nodes(listeners.rpc, &membership, &table, &stop_background));
         let Membership { metadata, broker, pool } = membership;
-        self.register(&metadata, &broker)?;
-        let recorder = version::Recorder::new(&self.dir, Arc::clone(&self.disk), metadata.clone());
-        recorder.record();
         let (reconciler, notices) = self.reconciler(table, &broker, pool)?;
-        reconciler.open_all(&metadata.image(), clean_shutdown);
+        // Deferred until the metadata contains this process's registration.
+        reconciler.open_all(&metadata.image(), broker.registration.clean_shutdown);
 
-        let (taken, taking) = watch::channel(None);
-        let following =
-            follow(Arc::clone(&reconciler), Arc::clone(&broker), taken, stop_background.clone());
-        let interval = Duration::from_millis(self.config.broker.heartbeat_interval_ms());
-        let beating = Arc::clone(&broker).beat(interval, stop_background.clone());
-        let petitioning = petitions::carry(
-            Arc::clone(&notices.petitions),
-            Arc::clone(&broker),
-            Arc::clone(&reconciler.table),
-            stop_background.clone(),
-        );
-        {
-            let _inside = self.control.enter();
-            let (disk, root) = (Arc::clone(&self.disk), self.dir.root().to_owned());
-            let reserving = data_dir::reserve::maintain(disk, root, stop_background.clone());
-            tasks.push(spawn::spawn("disk reserve", reserving));
-            tasks.push(spawn::spawn("reconcile", following));
-            tasks.push(spawn::spawn("heartbeats", beating));
-            tasks.push(spawn::spawn("petitions", petitioning));
-            tasks.push(spawn::spawn("metadata version", recorder.follow(stop_background.clone())));
-        }
-        self.take_up(&broker, &notices.petitions, taking)?;
-
-        let kafka_metrics = Arc::new(kafka::Metrics::default());
-        let vitals = Arc::new(Vitals::new(
-            self.started,
-            Arc::clone(&kafka_metrics),
-            Arc::clone(&reconciler),
-            Arc::clone(&broker),
-            self.data.handle().clone(),
-        ));
+        let vitals =
+            Vitals::new(self.started, Arc::default(), Arc::clone(&reconciler), Arc::clone(&broker));
+        let vitals = Arc::clone(probes.vitals.get_or_init(|| Arc::new(vitals)));
+        let monitoring = outage::monitor(Arc::clone(&vitals), stop_background.clone());
+        tasks.push(self.spawn_control("quorum monitor", monitoring));
         let parts = Parts {
             reconciler,
             notices,
             metadata,
             broker,
             vitals,
-            kafka_metrics,
             background,
             stop_background,
             tasks,
         };
-        self.serve(listeners.kafka, listeners.admin, parts)
+        Ok(self.serve_clients(listeners.kafka, parts))
+    }
+
+    fn spawn_control(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> Task {
+        let _inside = self.control.enter();
+        spawn::spawn(name, task)
     }
 
     /// Asks the seeds until the cluster has let this directory in.
@@ -357,69 +385,69 @@ impl Startup {
     }
 
     /// Makes this start of the node known to the cluster, as the node that the directory says.
-    fn register(&mut self, metadata: &metadata::Handle, broker: &Broker) -> Result<(), Error> {
-        let identity = self.dir.identity().clone();
-        self.control.block_on(async {
-            if self.dir.is_initialising() {
-                version::bootstrap(metadata).await?;
-                // The first node lets itself in.
-                let admission = Admission {
-                    directory: identity.directory_id,
-                    wanted: Some(identity.node_id),
-                    rpc: self.advertised_rpc.clone(),
-                };
-                let admitted = metadata.admit(admission).await;
-                let outcome = admitted.map_err(|error| Error::Metadata(error.to_string()))?;
-                outcome.map_err(|refusal| Error::NotRegistered(refusal.message))?;
-            }
-            broker.register().await
-        })?;
-        self.dir.initialised()?;
-        self.dir.joined()
+    async fn register(&self, metadata: &metadata::Handle, broker: &Broker) -> Result<(), Error> {
+        let identity = self.dir.identity();
+        if self.dir.is_initialising() {
+            version::bootstrap(metadata).await?;
+            // The first node lets itself in.
+            let admission = Admission {
+                directory: identity.directory_id,
+                wanted: Some(identity.node_id),
+                rpc: self.advertised_rpc.clone(),
+            };
+            let admitted = metadata.admit(admission).await;
+            let outcome = admitted.map_err(|error| Error::Metadata(error.to_string()))?;
+            outcome.map_err(|refusal| Error::NotRegistered(refusal.message))?;
+        }
+        // A member waits indefinitely. A first registration that fails suggests a wrong address.
+        let is_new = self.dir.is_initialising() || self.dir.joining().is_some();
+        broker
+            .register(is_new.then_some(Duration::from_millis(REGISTRATION_MS_MAX)))
+            .await
+            .map(drop)
     }
 
-    /// Waits until this node holds what it should, the controller lets it lead, and that has been
-    /// taken up here.
-    fn take_up(
-        &self,
-        broker: &Broker,
-        petitions: &Petitions,
-        mut taken: watch::Receiver<Option<Taken>>,
-    ) -> Result<(), Error> {
-        let ended = |_| Error::Metadata("the partitions could not be taken up".to_owned());
-        self.control.block_on(async {
-            // The first image that is taken up is as new as the registration.
-            taken.wait_for(Option::is_some).await.map_err(ended)?;
-            // Else it could be elected for records that were lost here.
-            tokio::time::timeout(Duration::from_millis(REGISTRATION_MS_MAX), petitions.all_told())
-                .await
-                .map_err(|_| Error::Metadata(UNTOLD.to_owned()))?;
-            broker.set_ready();
-            broker.unfenced().await?;
-            // The word of the controller runs ahead of what is applied here.
-            taken.wait_for(|taken| taken.is_some_and(|one| one.alive)).await.map_err(ended)?;
-            Ok(())
-        })
+    /// Starts the tasks of a registered broker. The result shows the last reconciled image.
+    fn follow_metadata(&self, parts: &mut Parts) -> watch::Receiver<Option<Taken>> {
+        let Parts { reconciler, notices, metadata, broker, stop_background, tasks, .. } = parts;
+        let stop = || stop_background.clone();
+        reconciler.fetchers.set_broker_epoch(broker.epoch());
+        let interval = Duration::from_millis(self.config.broker.heartbeat_interval_ms());
+        tasks.push(self.spawn_control("heartbeats", Arc::clone(broker).beat(interval, stop())));
+        let recorder = version::Recorder::new(&self.dir, Arc::clone(&self.disk), metadata.clone());
+        recorder.record();
+
+        let (taken, taking) = watch::channel(None);
+        let following = follow(Arc::clone(reconciler), Arc::clone(broker), taken, stop());
+        let petitioning = petitions::carry(
+            Arc::clone(&notices.petitions),
+            Arc::clone(broker),
+            Arc::clone(&reconciler.table),
+            stop(),
+        );
+        let (disk, root) = (Arc::clone(&self.disk), self.dir.root().to_owned());
+        tasks.extend([
+            self.spawn_control("disk reserve", data_dir::reserve::maintain(disk, root, stop())),
+            self.spawn_control("reconcile", following),
+            self.spawn_control("petitions", petitioning),
+            self.spawn_control("metadata version", recorder.follow(stop())),
+        ]);
+        taking
     }
 
-    /// Starts the listeners for clients and probes, and the clockwork.
-    fn serve(
-        self,
-        kafka: TcpListener,
-        admin: TcpListener,
-        mut parts: Parts,
-    ) -> Result<RunningNode, Error> {
-        let identity = self.dir.identity().clone();
-        let (clients, stop_clients) = shutdown::channel();
+    /// Starts the client port. It accepts connections once the node is ready or read-only.
+    fn serve_clients(self, listener: TcpListener, parts: Parts) -> Launched {
+        let node_id = self.dir.identity().node_id;
+        let (clients, mut stop_clients) = shutdown::channel();
         let coordinators = Coordinators::new(
-            identity.node_id,
+            node_id,
             parts.metadata.clone(),
             Arc::clone(&parts.reconciler.table),
             Arc::clone(&self.clock),
             coordinator::Settings::of(&parts.reconciler.config),
         );
         let context = kafka::Context {
-            node_id: identity.node_id,
+            node_id,
             listener_name: kafka_listener::NAME.into(),
             metadata: parts.metadata.clone(),
             partitions: Arc::clone(&parts.reconciler.table),
@@ -430,57 +458,44 @@ impl Startup {
             data_dir: std::path::absolute(&parts.reconciler.logs_dir)
                 .unwrap_or_else(|_| parts.reconciler.logs_dir.clone()),
             disk: Arc::clone(&self.disk),
-            metrics: Arc::clone(&parts.kafka_metrics),
+            metrics: Arc::clone(&parts.vitals.kafka),
         };
-        let hooks = self.monitor_health(&mut parts)?;
+        let sockets = Arc::new(kafka::ClientSockets::default());
+        let hooks = kafka::Hooks {
+            sockets: Arc::clone(&sockets),
+            read_only: Arc::clone(&parts.vitals.outage.read_only),
+            reporter: Some(Arc::<Vitals>::clone(&parts.vitals)),
+        };
+        let mut accepts = parts.vitals.outage.accepts_clients.subscribe();
         let serving = {
             let _inside = self.data.enter();
-            let maintaining = self.maintenance(&parts);
-            parts.tasks.extend(maintaining);
-            let watching = lag::watch(
-                Arc::clone(&parts.vitals.lags),
-                Arc::clone(&coordinators),
-                Arc::clone(&parts.reconciler.table),
-                parts.metadata.clone(),
-                parts.stop_background.clone(),
-            );
-            parts.tasks.push(spawn::spawn("group lags", watching));
-            let overseeing = coordinators.oversee(parts.stop_background.clone());
-            parts.tasks.push(spawn::spawn("groups", overseeing));
-            spawn::spawn("client port", kafka::serve_with(context, hooks, kafka, stop_clients))
+            spawn::spawn("client port", async move {
+                tokio::select! {
+                    () = stop_clients.wait() => return,
+                    _ = accepts.wait_for(|accepts| *accepts) => {}
+                }
+                kafka::serve_with(context, hooks, listener, stop_clients).await;
+            })
         };
-        {
-            let _inside = self.control.enter();
-            let probed =
-                admin::serve(admin, Arc::clone(&parts.vitals), parts.stop_background.clone());
-            parts.tasks.push(spawn::spawn("admin port", probed));
-            spawn::spawn("advertised address", advertise::check(self.advertised.clone()));
-        }
-        parts.vitals.enter(Phase::Ready);
-        tracing::info!(
-            node = %identity.node_id, cluster = %identity.cluster_id,
-            advertised = %self.advertised, rpc = self.advertised_rpc,
-            settings = self.config.broker.summary(), took_ms = self.started.elapsed().as_millis(),
-            "the node serves"
-        );
-        let Self { dir, addresses, control, data, .. } = self;
-        Ok(RunningNode::new(dir, addresses, control, data, parts, clients, serving))
+        Launched { startup: self, parts, coordinators, sockets, clients, serving }
     }
 
-    /// Starts the background health checks, and connects them to the client port.
-    fn monitor_health(&self, parts: &mut Parts) -> Result<kafka::Hooks, Error> {
+    /// Starts the background health checks.
+    fn monitor_health(
+        &self,
+        parts: &mut Parts,
+        sockets: Arc<kafka::ClientSockets>,
+    ) -> Result<(), Error> {
         let (vitals, stop) = (Arc::clone(&parts.vitals), parts.stop_background.clone());
-        let sockets = Arc::new(kafka::ClientSockets::default());
         let (root, activity) = (self.dir.root().to_owned(), Arc::clone(&self.disk_activity));
-        health::disk_monitor::start(&vitals, root, activity, Arc::clone(&sockets), stop.clone())
+        health::disk_monitor::start(&vitals, root, activity, sockets, stop.clone())
             .map_err(|error| Error::System { what: "the disk monitor's threads", error })?;
-        let _inside = self.control.enter();
-        let checking = health::metadata_check::run(Arc::clone(&vitals), stop);
-        parts.tasks.push(spawn::spawn("metadata check", checking));
-        Ok(kafka::Hooks { sockets, reporter: Some(vitals) })
+        let checking = health::metadata_check::run(vitals, stop);
+        parts.tasks.push(self.spawn_control("metadata check", checking));
+        Ok(())
     }
 
-    fn maintenance(&self, parts: &Parts) -> [Task; 5] {
+    fn maintenance(&self, parts: &Parts) -> [Task; 6] {
         let stop = || parts.stop_background.clone();
         let broker = &parts.reconciler.config;
         let retain = maintenance::retain(
@@ -501,6 +516,10 @@ impl Startup {
             spawn::spawn("compaction", clean),
             spawn::spawn("retention", retain),
             spawn::spawn("checkpoints", checkpoint),
+            spawn::spawn(
+                "high watermarks",
+                outage::record_watermarks(Arc::clone(&parts.vitals), stop()),
+            ),
             spawn::spawn("upkeep", keep_up),
             spawn::spawn("memory", maintenance::give_memory_back(stop())),
         ]
@@ -546,6 +565,93 @@ impl Startup {
             now: self.clock.now(),
         }
     }
+}
+
+impl Launched {
+    /// Registers, opens the partitions and starts serving, unless `interrupt` completes first.
+    fn become_ready(&mut self, interrupt: impl Future<Output = ()>) -> Result<Outcome, Error> {
+        let Self { startup, parts, .. } = self;
+        let mut interrupt = std::pin::pin!(interrupt);
+        let registered = startup.control.block_on(async {
+            tokio::select! {
+                () = &mut interrupt => Ok(false),
+                result = startup.register(&parts.metadata, &parts.broker) => result.map(|()| true),
+            }
+        })?;
+        if !registered {
+            return Ok(Outcome::Interrupted);
+        }
+        startup.dir.initialised()?;
+        startup.dir.joined()?;
+        let taken = startup.follow_metadata(parts);
+        let outcome = startup.control.block_on(async {
+            tokio::select! {
+                () = &mut interrupt => Ok(Outcome::Interrupted),
+                error = parts.broker.ended() => Err(error),
+                result = take_up(parts, taken) => result.map(|()| Outcome::Ready),
+            }
+        })?;
+        if matches!(outcome, Outcome::Ready) {
+            self.serve()?;
+        }
+        Ok(outcome)
+    }
+
+    /// Starts the periodic work, and lets clients in.
+    fn serve(&mut self) -> Result<(), Error> {
+        let Self { startup, parts, coordinators, sockets, .. } = self;
+        startup.monitor_health(parts, Arc::clone(sockets))?;
+        {
+            let _inside = startup.data.enter();
+            let maintaining = startup.maintenance(parts);
+            parts.tasks.extend(maintaining);
+            let watching = lag::watch(
+                Arc::clone(&parts.vitals.lags),
+                Arc::clone(coordinators),
+                Arc::clone(&parts.reconciler.table),
+                parts.metadata.clone(),
+                parts.stop_background.clone(),
+            );
+            parts.tasks.push(spawn::spawn("group lags", watching));
+            let overseeing = Arc::clone(coordinators).oversee(parts.stop_background.clone());
+            parts.tasks.push(spawn::spawn("groups", overseeing));
+        }
+        drop(
+            startup
+                .spawn_control("advertised address", advertise::check(startup.advertised.clone())),
+        );
+        parts.vitals.outage.accepts_clients.send_replace(true);
+        parts.vitals.enter(Phase::Ready);
+        let identity = startup.dir.identity();
+        tracing::info!(
+            node = %identity.node_id, cluster = %identity.cluster_id,
+            advertised = %startup.advertised, rpc = startup.advertised_rpc,
+            settings = startup.config.broker.summary(),
+            took_ms = startup.started.elapsed().as_millis(),
+            "the node serves"
+        );
+        Ok(())
+    }
+
+    fn into_running(self) -> RunningNode {
+        let Startup { dir, addresses, control, data, .. } = self.startup;
+        RunningNode::new(dir, addresses, control, data, self.parts, self.clients, self.serving)
+    }
+}
+
+/// Waits until the partitions are open, the controller has unfenced this node, and the partitions
+/// reflect that.
+async fn take_up(parts: &Parts, mut taken: watch::Receiver<Option<Taken>>) -> Result<(), Error> {
+    let ended = |_| Error::Metadata("the partitions could not be taken up".to_owned());
+    // The first image that is taken up is as new as the registration.
+    taken.wait_for(Option::is_some).await.map_err(ended)?;
+    // Else it could be elected for records that were lost here.
+    parts.notices.petitions.all_told().await;
+    parts.broker.set_ready();
+    parts.broker.unfenced().await;
+    // The word of the controller runs ahead of what is applied here.
+    taken.wait_for(|taken| taken.is_some_and(|one| one.alive)).await.map_err(ended)?;
+    Ok(())
 }
 
 /// What was made of the newest image.

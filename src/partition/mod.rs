@@ -15,6 +15,7 @@
 
 mod ahead;
 mod append;
+mod committed;
 mod compact;
 mod coordinate;
 mod damage;
@@ -33,11 +34,13 @@ mod table;
 mod waiters;
 
 pub use append::{Acks, Appended};
+pub(crate) use committed::Watermark;
 pub use damage::LogSummary;
 pub use error::Error;
 pub use follow::{FetchPosition, FollowError, LeaderAnswer, Took};
 pub use lifecycle::{Assignment, Checkpoint, OpenOptions};
 pub use offsets::{ListedOffset, OffsetSpec, Offsets};
+pub(crate) use read::next_offset;
 pub use read::{Isolation, ReadAnswer, ReadRequest, Records};
 pub use supply::{ReplicaAnswer, ReplicaFetch, ReplicaRecords};
 pub use table::Table;

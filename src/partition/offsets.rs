@@ -214,16 +214,26 @@ impl Inner {
         current_leader_epoch: LeaderEpoch,
     ) -> Result<ListedOffset, Error> {
         let log = self.led_log(current_leader_epoch)?;
-        let high_watermark = self.replica.high_watermark();
-        let readable_to = match isolation {
-            Isolation::ReadUncommitted => high_watermark,
-            Isolation::ReadCommitted => log.last_stable_offset(high_watermark),
-        };
         if matches!(spec, OffsetSpec::Latest | OffsetSpec::MaxTimestamp | OffsetSpec::Timestamp(_))
             && !self.replica.knows_high_watermark()
         {
             return Err(Error::OffsetNotAvailable);
         }
+        self.find_offset(log, spec, isolation)
+    }
+
+    /// Looks up a position below the local high watermark.
+    pub(super) fn find_offset(
+        &self,
+        log: &Log,
+        spec: OffsetSpec,
+        isolation: Isolation,
+    ) -> Result<ListedOffset, Error> {
+        let high_watermark = self.replica.high_watermark();
+        let readable_to = match isolation {
+            Isolation::ReadUncommitted => high_watermark,
+            Isolation::ReadCommitted => log.last_stable_offset(high_watermark),
+        };
         match spec {
             OffsetSpec::Earliest | OffsetSpec::EarliestLocal => {
                 Ok(self.at(log, log.log_start_offset()))

@@ -4,6 +4,7 @@ use super::{Error, Inner, Partition};
 use crate::env::spawn;
 use crate::log::compact::occupied::{Occupied, occupied};
 use crate::log::{self, Log, ReadPlan};
+use crate::protocol::records::BatchIter;
 use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, NodeId, Offset, ProducerId};
 use bytes::Bytes;
@@ -224,9 +225,14 @@ impl Partition {
     }
 }
 
+/// The offset after the last of these batches.
+pub(crate) fn next_offset(batches: &Bytes) -> Option<Offset> {
+    BatchIter::new(batches).map_while(Result::ok).last().map(|(header, _)| header.next_offset())
+}
+
 impl Inner {
     /// Reads below the high watermark.
-    fn read(&self, log: &Log, request: ReadRequest) -> Result<ReadAnswer, Error> {
+    pub(super) fn read(&self, log: &Log, request: ReadRequest) -> Result<ReadAnswer, Error> {
         let high_watermark = self.replica.high_watermark();
         let last_stable_offset = log.last_stable_offset(high_watermark);
         let upto = match request.isolation {
@@ -253,6 +259,11 @@ impl Inner {
                 }
             }
         };
+        // Later transactions are listed by the fetch that returns their records.
+        let upto = match &records {
+            Records::Ready(bytes) => next_offset(bytes).unwrap_or(upto),
+            Records::Cold(_) => upto,
+        };
         let aborted = match request.isolation {
             Isolation::ReadUncommitted => None,
             Isolation::ReadCommitted if records.is_empty() => Some(Vec::new()),
@@ -274,7 +285,7 @@ impl Inner {
     }
 
     /// The log, if this node follows and agrees with the caller about the epoch (KIP-320).
-    fn copied_log(&self, current_leader_epoch: LeaderEpoch) -> Result<&Log, Error> {
+    pub(super) fn copied_log(&self, current_leader_epoch: LeaderEpoch) -> Result<&Log, Error> {
         match self.check_leader(current_leader_epoch) {
             Ok(()) | Err(Error::NotLeader) => {}
             Err(error) => return Err(error),

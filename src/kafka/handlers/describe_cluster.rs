@@ -4,7 +4,8 @@
 //! with (`bootstrap.controllers`) is served like any other. The controllers are the nodes that vote.
 
 use crate::kafka::dispatch::{Broker, Call};
-use crate::kafka::view::View;
+use crate::kafka::read_only::Mode;
+use crate::kafka::view::{NodeAddress, View};
 use crate::metadata::state;
 use crate::protocol::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
@@ -23,7 +24,7 @@ const CONTROLLERS: i8 = 2;
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
-    _: &Call,
+    call: &Call,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     let image = broker.context.metadata.image();
@@ -35,6 +36,15 @@ pub(in crate::kafka) async fn handle(
         }
         _ => describe(view, &request, None),
     };
+    if request.endpoint_type == BROKERS
+        && let Some(addresses) = Mode::of(broker, call).and_then(|mode| mode.brokers(view))
+    {
+        let rows = addresses.into_iter().map(|address| {
+            let is_fenced = !image.is_alive(address.node_id);
+            row(address, is_fenced && request.include_fenced_brokers)
+        });
+        response.brokers = rows.collect();
+    }
     if request.unknown_tagged_fields.as_slice().iter().any(|(tag, _)| *tag == REPORT_TAG)
         && let Some(reporter) = broker.hooks.reporter.clone()
         && let Ok(json) = serde_json::to_vec(&reporter.report().await)
@@ -42,6 +52,17 @@ pub(in crate::kafka) async fn handle(
         response.unknown_tagged_fields.push(REPORT_TAG, json.into());
     }
     response
+}
+
+fn row(address: NodeAddress, is_fenced: bool) -> DescribeClusterBroker {
+    DescribeClusterBroker {
+        broker_id: address.node_id,
+        host: address.host,
+        port: address.port,
+        rack: address.rack,
+        is_fenced,
+        ..Default::default()
+    }
 }
 
 /// The answer; with the voters if those were asked for.
@@ -86,17 +107,8 @@ fn describe(
             return refuse(ErrorCode::UnsupportedEndpointType, message);
         }
     };
-    let rows = brokers.into_iter().filter_map(|known| {
-        let address = view.address(known)?;
-        Some(DescribeClusterBroker {
-            broker_id: address.node_id,
-            host: address.host,
-            port: address.port,
-            rack: address.rack,
-            is_fenced: known.fenced,
-            ..Default::default()
-        })
-    });
+    let rows =
+        brokers.into_iter().filter_map(|known| Some(row(view.address(known)?, known.fenced)));
     DescribeClusterResponse {
         endpoint_type: request.endpoint_type,
         brokers: rows.collect(),

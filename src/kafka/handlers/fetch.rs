@@ -72,6 +72,8 @@ struct Row {
     data: PartitionData,
     /// Where the client should go instead.
     endpoint: Option<NodeAddress>,
+    /// The partition's byte limit, if it has more readable records than were returned.
+    backlog: Option<usize>,
 }
 
 impl Row {
@@ -83,7 +85,7 @@ impl Row {
             high_watermark: Offset::NONE,
             ..Default::default()
         };
-        Self { data, endpoint: None }
+        Self { data, endpoint: None, backlog: None }
     }
 
     fn record_bytes(&self) -> usize {
@@ -177,11 +179,12 @@ async fn fetch(
     let deadline = Instant::now() + Duration::from_millis(u64::from(wait_ms));
     let isolation = Isolation::from_wire(request.isolation_level);
     let rack = &*request.rack_id;
-    let reader = Reader { broker, version: call.version, isolation, rack, plan };
+    let reader = Reader { broker, call, version: call.version, isolation, rack, plan };
     let limits =
         Limits { bytes_max, memory_deadline: deadline.max(Instant::now() + MEMORY_WAIT_MIN) };
 
     let mut pass = reader.read(&limits).await;
+    reader.refer_idle(&mut pass);
     if pass.is_enough(bytes_min) || wait_ms == 0 {
         return (pass.rows, pass.lease);
     }

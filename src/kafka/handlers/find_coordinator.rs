@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::common;
 use crate::coordinator::OFFSETS_TOPIC;
 use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::read_only::{self, Mode};
 use crate::kafka::view::{NodeAddress, View};
 use crate::limits::GROUP_TOPIC_WAIT_MS;
 use crate::protocol::messages::find_coordinator::{
@@ -32,11 +33,12 @@ pub(in crate::kafka) async fn handle(
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let key_type = request.key_type;
-    if key_type == GROUP {
+    let turn = Mode::of(broker, call).filter(Mode::is_without_quorum).map(|mode| mode.next_turn());
+    if key_type == GROUP && turn.is_none() {
         make_topic(broker).await;
     }
     if call.version < BATCHED_SINCE {
-        let found = row(broker, key_type, request.key);
+        let found = row(broker, key_type, request.key, turn);
         return FindCoordinatorResponse {
             error_code: found.error_code,
             error_message: found.error_message,
@@ -47,7 +49,7 @@ pub(in crate::kafka) async fn handle(
         };
     }
     let keys = request.coordinator_keys.into_iter();
-    let coordinators = keys.map(|key| row(broker, key_type, key)).collect();
+    let coordinators = keys.map(|key| row(broker, key_type, key, turn)).collect();
     FindCoordinatorResponse { coordinators, ..Default::default() }
 }
 
@@ -67,8 +69,8 @@ async fn make_topic(broker: &Broker) {
     }
 }
 
-fn row(broker: &Broker, key_type: i8, key: Str) -> Coordinator {
-    match find(broker, key_type, &key) {
+fn row(broker: &Broker, key_type: i8, key: Str, turn: Option<usize>) -> Coordinator {
+    match find(broker, key_type, &key, turn) {
         Ok(address) => Coordinator {
             key,
             node_id: address.node_id,
@@ -88,7 +90,14 @@ fn row(broker: &Broker, key_type: i8, key: Str) -> Coordinator {
     }
 }
 
-fn find(broker: &Broker, key_type: i8, key: &str) -> Result<NodeAddress, ErrorCode> {
+/// `turn` is set without a quorum: any other replica may be the coordinator then, so each is named in
+/// turn.
+fn find(
+    broker: &Broker,
+    key_type: i8,
+    key: &str,
+    turn: Option<usize>,
+) -> Result<NodeAddress, ErrorCode> {
     if !KEY_TYPES.contains(&key_type) {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -102,7 +111,11 @@ fn find(broker: &Broker, key_type: i8, key: &str) -> Result<NodeAddress, ErrorCo
     let view = View::of(context, &image);
     let topic = TopicName::new(OFFSETS_TOPIC).map_err(|_| unavailable)?;
     let state = image.partition(&TopicPartition::new(topic, index)).ok_or(unavailable)?;
-    let leader = view.reachable_leader(state).map_err(|_| unavailable)?;
+    let leader = match turn {
+        Some(turn) => read_only::other_replica(state, context.node_id, turn),
+        None => view.reachable_leader(state).ok(),
+    };
+    let leader = leader.ok_or(unavailable)?;
     let address = image.broker(leader).and_then(|leader| view.address(leader));
     address.ok_or(unavailable)
 }

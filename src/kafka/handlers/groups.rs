@@ -3,7 +3,7 @@
 use crate::coordinator::{Caller, Error, Request, Response};
 use crate::env::rng;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::kafka::errors;
+use crate::kafka::{errors, read_only};
 use crate::limits::{GROUP_ANSWER_BYTES_MAX, GROUPS_PER_TURN};
 use crate::protocol::schema::{Layout, Wire};
 use crate::protocol::{ErrorCode, Str, Writer};
@@ -42,6 +42,10 @@ pub(super) async fn ask<T>(
     request: Request,
     open: impl FnOnce(Response) -> Option<T>,
 ) -> Result<T, ErrorCode> {
+    if read_only::is_without_quorum(broker) {
+        // The group may have moved on with a coordinator in the majority.
+        return Err(ErrorCode::NotCoordinator);
+    }
     let answer = broker.context.coordinators.call(group, caller(call), request).await;
     // A response of another kind cannot be; if it were, the client had better look again.
     let response = answer.map_err(|error| errors::coordinator_code(&error))?;

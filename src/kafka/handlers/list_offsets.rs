@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use super::common;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
+use crate::kafka::read_only::Mode;
 use crate::metadata::Image;
 use crate::partition::{Isolation, ListedOffset, OffsetSpec};
 use crate::protocol::ErrorCode;
@@ -36,7 +37,7 @@ pub(in crate::kafka) async fn handle(
             let listed = if repeated {
                 Err(ErrorCode::InvalidRequest)
             } else {
-                look_up(broker, call.version, &image, &topic.name, partition, isolation).await
+                look_up(broker, call, &image, &topic.name, partition, isolation).await
             };
             partitions.push(row(partition.partition_index, listed));
         }
@@ -66,16 +67,24 @@ fn row(
 
 async fn look_up(
     broker: &Broker,
-    version: i16,
+    call: &Call,
     image: &Image,
     name: &str,
     asked: &ListOffsetsPartition,
     isolation: Isolation,
 ) -> Result<ListedOffset, ErrorCode> {
+    let version = call.version;
     let spec = OffsetSpec::from_wire(asked.timestamp)
         .filter(|spec| version >= first_version(*spec))
         .ok_or(ErrorCode::UnsupportedVersion)?;
     let partition = common::hosted_by_name(&broker.context, image, name, asked.partition_index)?;
+    if let Some(mode) = Mode::of(broker, call).filter(|mode| mode.covers(&partition)) {
+        mode.check_epoch(image, &partition, asked.current_leader_epoch)?;
+        return partition.list_known_offset(spec, isolation).await.map_err(|error| {
+            mode.refer(partition.topic_partition());
+            errors::list_offsets_code(&error, version)
+        });
+    }
     if broker.context.metadata.is_isolated() {
         // Another may lead by now, and be ahead: positions must never go back.
         return Err(ErrorCode::NotLeaderOrFollower);

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use super::common::{self, CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
 use crate::env::{rng, spawn};
 use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::read_only::Mode;
 use crate::kafka::view::View;
 use crate::limits;
 use crate::metadata;
@@ -37,10 +38,13 @@ pub(in crate::kafka) async fn handle(
 ) -> MetadataResponse {
     let context = &broker.context;
     let deadline = Instant::now() + DOUBT;
+    let mode = Mode::of(broker, call);
+    let turn = mode.as_ref().map_or(0, Mode::next_turn);
     let (image, mut topics) = loop {
         let image = context.metadata.image();
         let view = View::of(context, &image);
-        let topics = Lookup { broker, view, version: call.version }.topics(&request);
+        let topics = Lookup { broker, view, mode: mode.as_ref(), turn, version: call.version };
+        let topics = topics.topics(&request);
         // A leader that may be gone: better told a moment later than wrong.
         let in_doubt = context.metadata.in_doubt();
         let left = deadline.saturating_duration_since(Instant::now());
@@ -59,7 +63,7 @@ pub(in crate::kafka) async fn handle(
     let cluster_authorized_operations =
         if request.include_cluster_authorized_operations { CLUSTER_OPERATIONS } else { i32::MIN };
     MetadataResponse {
-        brokers: brokers(view),
+        brokers: brokers(view, mode.as_ref().filter(|_| !is_all_unknown(&topics))),
         cluster_id: Some(Str::from(image.cluster_id().to_string())),
         controller_id: view.controller(),
         topics,
@@ -74,10 +78,18 @@ fn names_leader(topics: &[MetadataResponseTopic], nodes: &BTreeSet<NodeId>) -> b
     !nodes.is_empty() && partitions.any(|partition| nodes.contains(&partition.leader_id))
 }
 
-fn brokers(view: View<'_>) -> Vec<MetadataResponseBroker> {
-    let addresses =
-        view.brokers_and_departed().into_iter().filter_map(|broker| view.address(broker));
+/// Whether only unknown topics were requested. A read-only node then omits itself, so that the client
+/// asks brokers with newer metadata.
+fn is_all_unknown(topics: &[MetadataResponseTopic]) -> bool {
+    !topics.is_empty() && topics.iter().all(|topic| topic.error_code.is_err())
+}
+
+fn brokers(view: View<'_>, mode: Option<&Mode<'_>>) -> Vec<MetadataResponseBroker> {
+    let addresses = mode.and_then(|mode| mode.brokers(view)).unwrap_or_else(|| {
+        view.brokers_and_departed().into_iter().filter_map(|broker| view.address(broker)).collect()
+    });
     addresses
+        .into_iter()
         .map(|address| MetadataResponseBroker {
             node_id: address.node_id,
             host: address.host,
@@ -91,6 +103,9 @@ fn brokers(view: View<'_>) -> Vec<MetadataResponseBroker> {
 struct Lookup<'a> {
     broker: &'a Arc<Broker>,
     view: View<'a>,
+    mode: Option<&'a Mode<'a>>,
+    /// See [`Mode::next_turn`].
+    turn: usize,
     version: i16,
 }
 
@@ -163,9 +178,17 @@ impl Lookup<'_> {
     }
 
     fn found(&self, topic: &Topic) -> MetadataResponseTopic {
-        let rows = topic
-            .partitions()
-            .map(|(index, state)| partition(self.view, self.version, index, state));
+        let rows = topic.partitions().map(|(index, state)| {
+            let mut row = partition(self.view, self.version, index, state);
+            if let Some(mode) = self.mode
+                && let held = self.broker.context.partitions.by_id(topic.id, index)
+                && let Some(stand_in) = mode.stand_in(state, held.as_deref(), self.turn)
+            {
+                (row.error_code, row.leader_id) = (ErrorCode::None, stand_in);
+                row.offline_replicas = mode.offline(state, stand_in);
+            }
+            row
+        });
         MetadataResponseTopic {
             name: Some(Str::from(topic.name.as_str())),
             topic_id: topic.id,

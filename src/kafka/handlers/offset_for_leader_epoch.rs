@@ -3,6 +3,7 @@
 use super::common;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
+use crate::kafka::read_only::Mode;
 use crate::metadata::Image;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_for_leader_epoch::{
@@ -14,12 +15,12 @@ use crate::types::{LeaderEpoch, Offset};
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
-    _: &Call,
+    call: &Call,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let image = broker.context.metadata.image();
     let topics = request.topics.into_iter().map(|topic| {
-        let row = |asked: &OffsetForLeaderPartition| row(broker, &image, &topic.topic, asked);
+        let row = |asked: &OffsetForLeaderPartition| row(broker, call, &image, &topic.topic, asked);
         OffsetForLeaderTopicResult {
             partitions: topic.partitions.iter().map(row).collect(),
             topic: topic.topic.clone(),
@@ -31,11 +32,12 @@ pub(in crate::kafka) async fn handle(
 
 fn row(
     broker: &Broker,
+    call: &Call,
     image: &Image,
     name: &str,
     asked: &OffsetForLeaderPartition,
 ) -> EpochEndOffset {
-    match look_up(broker, image, name, asked) {
+    match look_up(broker, call, image, name, asked) {
         Ok((leader_epoch, end_offset)) => EpochEndOffset {
             partition: asked.partition,
             leader_epoch,
@@ -50,11 +52,20 @@ fn row(
 
 fn look_up(
     broker: &Broker,
+    call: &Call,
     image: &Image,
     name: &str,
     asked: &OffsetForLeaderPartition,
 ) -> Result<(LeaderEpoch, Offset), ErrorCode> {
     let partition = common::hosted_by_name(&broker.context, image, name, asked.partition)?;
+    if let Some(mode) = Mode::of(broker, call).filter(|mode| mode.covers(&partition)) {
+        mode.check_epoch(image, &partition, asked.current_leader_epoch)?;
+        let end = partition.known_epoch_end(asked.leader_epoch);
+        // The local end would make a client that is further ahead rewind, and an error would keep
+        // every client from reading. Clients validate again when the leader changes.
+        let still_open = (asked.leader_epoch, Offset(i64::MAX));
+        return Ok(end.map_err(|error| errors::partition_code(&error))?.unwrap_or(still_open));
+    }
     if broker.context.metadata.may_be_fenced() {
         // Whoever leads by now may have more: the client would take that for lost.
         return Err(ErrorCode::NotLeaderOrFollower);

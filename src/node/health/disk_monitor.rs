@@ -99,7 +99,7 @@ impl Monitor {
         // Requests that wait here for partitions that others now lead would only time out.
         let standing = vitals.broker.standing().borrow().clone();
         let replaced = standing.may_stop || !standing.unfenced;
-        let unaware = replaced && image.state().is_active(node);
+        let unaware = replaced && image.state().is_active(node) && !vitals.is_read_only();
         let blocked = fault == Some(DiskFault::Hung)
             && image.state().broker_count() > 1
             && (replaced || vitals.metadata.is_isolated());

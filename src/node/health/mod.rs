@@ -11,7 +11,8 @@ use crate::env::spawn;
 use crate::kafka::{Metrics, Reporter};
 use crate::limits::health::PARTITION_SCAN_MS_MAX;
 use crate::metadata::state::features;
-use crate::types::health::{Finding, Impact, NodeVersions, Report};
+use crate::types::BrokerEpoch;
+use crate::types::health::{Finding, Impact, NO_CONTROLLER, NodeVersions, READ_ONLY, Report};
 use disk_state::DiskFault;
 use futures::future::BoxFuture;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -48,14 +49,36 @@ fn finding(code: &str, impact: Impact, message: impl Into<String>) -> Finding {
     Finding { code: code.to_owned(), impact, message: message.into() }
 }
 
+/// The finding of a node that is starting or stopping.
+pub(super) fn not_serving(message: &str) -> Finding {
+    finding("not_serving", Impact::Unready, message)
+}
+
+/// Why no controller responds, as far as this node can tell.
+fn no_quorum(vitals: &Vitals) -> String {
+    let tried = match vitals.broker.peers.tried() {
+        tried if tried.is_empty() => tried,
+        tried => format!(" ({tried})"),
+    };
+    format!(
+        "no controller responds{tried}; waiting for the quorum: start a majority of the voters, or \
+         run `purlin node recover` if they are lost for good"
+    )
+}
+
 /// The findings about the node as a whole, which alone decide readiness. Never blocks.
 pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
     let mut all = Vec::new();
+    let is_registered = vitals.broker.epoch() != BrokerEpoch::NONE;
+    if !vitals.is_serving() {
+        all.push(not_serving(match (vitals.is_starting(), is_registered) {
+            (true, false) => "starting: waiting for a controller to register this node",
+            (true, true) => "starting: opening partitions and catching up with the metadata",
+            (false, _) => "stopping",
+        }));
+    }
     let mut add = |code, impact, message: &str| all.push(finding(code, impact, message));
     let found = *vitals.conditions.lock();
-    if !vitals.is_serving() {
-        add("not_serving", Impact::Unready, "starting or stopping");
-    }
     match found.disk {
         Some(DiskFault::Hung) => add(
             "disk_hung",
@@ -73,10 +96,18 @@ pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
     if let Some(reason) = vitals.metadata.status().failure {
         let message = format!("the metadata quorum member failed: {reason}; restart the node");
         add("metadata_failed", Impact::Unready, &message);
+    } else if vitals.is_without_quorum() {
+        add(NO_CONTROLLER, Impact::Unready, &no_quorum(vitals));
+    } else if !is_registered {
+        // `not_serving` has the reason.
     } else if !standing.unfenced {
         add("fenced", Impact::Unready, "fenced by the controller");
     } else if vitals.metadata.is_isolated() {
-        add("no_controller", Impact::Unready, "no controller has confirmed this node's session");
+        add(NO_CONTROLLER, Impact::Unready, "no controller has confirmed this node's session");
+    }
+    if vitals.is_read_only() {
+        let message = "read-only: serving the records known to be committed; newer ones may exist";
+        add(READ_ONLY, Impact::Unready, message);
     }
     let faults = vitals.metadata.faults();
     if found.disk.is_none() && (faults.sync_overdue.is_some() || faults.disk_full) {

@@ -8,6 +8,7 @@ use crate::partition::{Checkpoint, Partition};
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, Offset, TopicPartition};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// The state of the checkpoint writer.
@@ -17,6 +18,18 @@ pub(in crate::node) struct Checkpoints {
     writing: Mutex<()>,
     /// This process's registration; set once the checksummed file may be written.
     checked_as: OnceLock<BrokerEpoch>,
+    /// Set until all stored partitions are open, because a write would drop the rows of the others.
+    suspended: AtomicBool,
+}
+
+impl Checkpoints {
+    pub(super) fn suspend(&self, suspended: bool) {
+        self.suspended.store(suspended, Ordering::Release);
+    }
+
+    pub(super) fn is_suspended(&self) -> bool {
+        self.suspended.load(Ordering::Acquire)
+    }
 }
 
 impl<F: Fetchers> Reconciler<F> {
@@ -59,6 +72,9 @@ impl<F: Fetchers> Reconciler<F> {
         &self,
         found: &BTreeMap<TopicPartition, Checkpoint>,
     ) -> Result<(), crate::log::Error> {
+        if self.checkpoints.is_suspended() {
+            return Ok(());
+        }
         let mut known: BTreeMap<_, _> =
             self.failed().values().map(|one| (one.name.clone(), one.known)).collect();
         for partition in self.table.all() {

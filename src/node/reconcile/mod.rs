@@ -9,7 +9,8 @@
 //!   which know names alone, never say of a topic what was true of an older one of that name.
 //! - Nothing is deleted but what the metadata says was deleted: a directory that the metadata
 //!   does not know is renamed aside and reported.
-//! - Metadata from before this process registered changes nothing: it may be rolled back.
+//! - Metadata from before this process registered changes nothing: it may be rolled back. It only
+//!   selects the directories that are opened for reading.
 
 mod assign;
 mod checked;
@@ -18,9 +19,11 @@ mod directories;
 mod fetchers;
 mod open;
 mod remembered;
+mod watermarks;
 
 pub(super) use directories::removal;
 pub(super) use fetchers::Fetchers;
+pub(super) use watermarks::Watermarks;
 
 use super::petitions::Petitions;
 use crate::config::BrokerConfig;
@@ -88,7 +91,24 @@ impl<F: Fetchers> Reconciler<F> {
             self.open_stored(image, clean_shutdown);
         } else {
             deferred.start = Some(clean_shutdown);
+            self.checkpoints.suspend(true);
         }
+    }
+
+    /// Opens the stored partitions that outdated metadata knows, unless current metadata has opened
+    /// them already. They stay idle, and are kept if current metadata confirms them.
+    pub(super) fn open_for_reading(&self, image: &Image) {
+        let deferred = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(clean_shutdown) = deferred.start {
+            self.open_unconfirmed(image, clean_shutdown);
+        }
+    }
+
+    /// Whether closing the open logs makes a clean stop. Before current metadata has opened them
+    /// all, that depends on the previous run.
+    pub(super) fn can_stop_cleanly(&self) -> bool {
+        !self.checkpoints.is_suspended()
+            || self.turn.try_lock().is_ok_and(|deferred| deferred.start == Some(true))
     }
 
     /// Whether the image contains this process's registration, and so everything that an earlier

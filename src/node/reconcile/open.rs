@@ -2,10 +2,10 @@
 
 use super::checked::Known;
 use super::remembered::Remembered;
-use super::{Fetchers, Reconciler};
+use super::{Fetchers, Reconciler, watermarks};
 use crate::env::spawn;
 use crate::limits::PARTITION_OPENERS_MAX;
-use crate::log::{OpenHints, Redundancy};
+use crate::log::{OpenHints, Redundancy, checkpoint};
 use crate::metadata::Image;
 use crate::metadata::state::Topic;
 use crate::partition::{OpenOptions, Partition};
@@ -22,8 +22,20 @@ pub(in crate::node) struct Unopened {
 /// When a partition is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Moment {
-    Start { clean_shutdown: bool },
+    /// At the start, with metadata from before this process registered.
+    Unconfirmed {
+        clean_shutdown: bool,
+    },
+    Start {
+        clean_shutdown: bool,
+    },
     Running,
+}
+
+impl Moment {
+    fn follows_clean_shutdown(self) -> bool {
+        matches!(self, Self::Start { clean_shutdown } | Self::Unconfirmed { clean_shutdown } if clean_shutdown)
+    }
 }
 
 impl<F: Fetchers> Reconciler<F> {
@@ -40,14 +52,18 @@ impl<F: Fetchers> Reconciler<F> {
                  incomplete until they are in sync again"
             );
         }
+        let moment = Moment::Start { clean_shutdown };
+        self.confirm_open(image, moment, rolled_back);
         self.tidy_up(image);
-        let ours = |topic| self.ours(topic).map(move |index| (topic, index));
-        let openings: Vec<_> = image.topics().flat_map(ours).collect();
+        let mut openings = self.assigned(image);
         let count = openings.len();
-        self.open_each(image, openings, Moment::Start { clean_shutdown }, |name| {
+        openings.retain(|(topic, index)| self.table.by_id(topic.id, *index).is_none());
+        self.open_each(image, openings, moment, |name| {
             let known = remembered.of(name);
             Known { incomplete: known.incomplete || rolled_back, ..known }
         });
+        self.restore_watermarks();
+        self.checkpoints.suspend(false);
         self.enable_checked_file(image);
         // Before anything is appended: a recovery point above what recovery left would vouch for
         // bytes that are written only now, and rows of a topic that went meanwhile would be taken
@@ -55,6 +71,59 @@ impl<F: Fetchers> Reconciler<F> {
         self.write_checkpoints();
         if count > 0 {
             tracing::info!(partitions = count, clean_shutdown, "opened the partitions");
+        }
+    }
+
+    /// Opens the directories that `image` assigns to this node and that carry the right topic id.
+    /// Creates, renames and deletes none.
+    pub(super) fn open_unconfirmed(&self, image: &Image, clean_shutdown: bool) {
+        let remembered = Remembered::read(&self.disk, &self.logs_dir);
+        let moment = Moment::Unconfirmed { clean_shutdown };
+        let (threads, openings) = (PARTITION_OPENERS_MAX, self.assigned(image));
+        spawn::in_parallel("open partition", threads, openings, |(topic, index)| {
+            let name = TopicPartition::new(topic.name.clone(), index);
+            let owner =
+                checkpoint::read_topic_id(&self.disk, &self.logs_dir.join(name.to_string()));
+            if !owner.is_ok_and(|owner| owner == Some(topic.id)) {
+                return;
+            }
+            match self.try_open(image, topic, &name, remembered.of(&name), moment) {
+                Ok(partition) => drop(self.table.insert(partition)),
+                Err(error) => {
+                    tracing::error!(partition = %name, error, "cannot open it for reading")
+                }
+            }
+        });
+        self.restore_watermarks();
+        tracing::info!(partitions = self.table.len(), "opened the partitions for reading");
+    }
+
+    /// Checks the partitions that were opened for reading against current metadata.
+    fn confirm_open(&self, image: &Image, moment: Moment, rolled_back: bool) {
+        let evidence = &self.petitions.evidence;
+        for partition in self.table.all() {
+            let (topic_id, index) = (partition.topic_id(), partition.topic_partition().partition);
+            match image.topic_by_id(topic_id).filter(|topic| self.is_ours(topic, index)) {
+                None => drop(self.take_out(topic_id, |other| other == index)),
+                Some(topic) if rolled_back || evidence.is_incomplete((topic_id, index)) => {
+                    evidence.forget((topic_id, index));
+                    self.tell_loss(image, topic, index, moment);
+                }
+                Some(_) => {}
+            }
+        }
+    }
+
+    fn assigned<'a>(&self, image: &'a Image) -> Vec<(&'a Topic, PartitionIndex)> {
+        let ours = |topic| self.ours(topic).map(move |index| (topic, index));
+        image.topics().flat_map(ours).collect()
+    }
+
+    fn restore_watermarks(&self) {
+        for ((topic_id, index), watermark) in watermarks::read(&*self.disk, &self.logs_dir) {
+            if let Some(partition) = self.table.by_id(topic_id, index) {
+                partition.restore_watermark(watermark);
+            }
         }
     }
 
@@ -186,7 +255,7 @@ impl<F: Fetchers> Reconciler<F> {
             topic_id: Some(topic.id),
             flushed_checkpoint: known.flushed,
             log_start_checkpoint: known.log_start,
-            clean_shutdown: is_its_own && moment == Moment::Start { clean_shutdown: true },
+            clean_shutdown: is_its_own && moment.follows_clean_shutdown(),
             shared: Some(Arc::clone(&self.shared)),
         };
         let values = image.topic_config(topic, self.node, &self.statics);
@@ -231,6 +300,10 @@ impl<F: Fetchers> Reconciler<F> {
     /// Keeps this replica from being elected for records that it lacks. On a running node, an ISR
     /// member without a directory belongs to a new partition and has lost nothing.
     fn tell_loss(&self, image: &Image, topic: &Topic, index: PartitionIndex, moment: Moment) {
+        if matches!(moment, Moment::Unconfirmed { .. }) {
+            // Reported by `confirm_open`, which has the current replica sets.
+            return self.petitions.evidence.lost((topic.id, index));
+        }
         let Some(decided) = topic.partition(index) else { return };
         let is_new = moment == Moment::Running && decided.isr.contains(&self.node);
         if is_new || decided.replicas.len() == 1 {

@@ -9,14 +9,17 @@ use tokio::time::{Instant, timeout_at};
 use super::super::common;
 use super::Row;
 use crate::kafka::budget::Lease;
-use crate::kafka::dispatch::Broker;
+use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::kafka::fetch_session::{PartitionKey, Plan, TopicRef, Wanted};
+use crate::kafka::read_only::{self, Mode};
 use crate::kafka::view::{LeaderHint, View};
 use crate::limits;
 use crate::metadata::Image;
 use crate::metadata::state;
-use crate::partition::{Error, Isolation, Partition, ReadRequest};
+use crate::partition::{
+    Error, Isolation, Partition, ReadAnswer, ReadRequest, Records, next_offset,
+};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
@@ -50,14 +53,25 @@ impl Pass {
     /// Whether this must be answered now: enough records, or something that cannot wait.
     pub(super) fn is_enough(&self, bytes_min: usize) -> bool {
         let bytes: usize = self.rows.iter().map(|(_, row)| row.record_bytes()).sum();
+        // Whole batches seldom fill a limit exactly, and a read ends with its segment. So the backlog
+        // counts too: waiting would not add it to the response.
+        let available = |row: &Row| row.backlog.unwrap_or(0).max(row.record_bytes());
+        let available =
+            self.rows.iter().map(|(_, row)| available(row)).fold(0, usize::saturating_add);
+        let is_full = self.rows.iter().all(|(_, row)| row.backlog.is_some());
+        let has_enough = bytes >= bytes_min || (bytes > 0 && (available >= bytes_min || is_full));
         let urgent = |row: &Row| row.data.error_code.is_err() || row.diverges() || row.leads_away();
-        self.rows.is_empty() || bytes >= bytes_min || self.rows.iter().any(|(_, row)| urgent(row))
+        self.rows.is_empty() || has_enough || self.rows.iter().any(|(_, row)| urgent(row))
     }
 }
+
+/// One partition's data, and the offset after its records if it has any.
+type Found = (PartitionData, Option<Offset>);
 
 /// Reads for one fetch.
 pub(super) struct Reader<'a> {
     pub(super) broker: &'a Broker,
+    pub(super) call: &'a Call,
     pub(super) version: i16,
     pub(super) isolation: Isolation,
     /// Where the client is; empty if it does not say.
@@ -73,6 +87,30 @@ impl Reader<'_> {
             let name = resolve(&image, key).ok()?;
             common::hosted(&self.broker.context, &image, &name).ok()
         })
+    }
+
+    /// Without a quorum, fails the partitions at whose end the client has waited for a while, so
+    /// that it looks for a replica with more. Called once per request.
+    pub(super) fn refer_idle(&self, pass: &mut Pass) {
+        let Some(mode) = Mode::of(self.broker, self.call) else { return };
+        let image = self.broker.context.metadata.image();
+        for ((key, row), (_, wanted)) in pass.rows.iter_mut().zip(&self.plan.wanted) {
+            if row.data.error_code.is_ok()
+                && wanted.fetch_offset >= self.readable_end(&row.data)
+                && let Ok(name) = resolve(&image, key)
+                && mode.has_lingered(&name, wanted.fetch_offset)
+            {
+                mode.refer(&name);
+                *row = Row::failed(key, ErrorCode::NotLeaderOrFollower);
+            }
+        }
+    }
+
+    fn readable_end(&self, data: &PartitionData) -> Offset {
+        match self.isolation {
+            Isolation::ReadUncommitted => data.high_watermark,
+            Isolation::ReadCommitted => data.last_stable_offset,
+        }
     }
 
     /// Reads every partition once.
@@ -94,9 +132,11 @@ impl Reader<'_> {
         let paid = lease.as_ref().map_or(0, Lease::bytes);
         let mut left = limits.bytes_max.min(paid);
         let mut at_least_one = lease.is_some();
+        let mode = Mode::of(self.broker, self.call);
         let mut rows = Vec::with_capacity(self.plan.wanted.len());
         for (key, wanted) in &self.plan.wanted {
-            let row = self.read_partition(&image, key, wanted, left, at_least_one).await;
+            let row =
+                self.read_partition(&image, mode.as_ref(), key, wanted, left, at_least_one).await;
             let bytes = row.record_bytes();
             at_least_one &= bytes == 0;
             left = left.saturating_sub(bytes);
@@ -112,6 +152,7 @@ impl Reader<'_> {
     async fn read_partition(
         &self,
         image: &Image,
+        mode: Option<&Mode<'_>>,
         key: &PartitionKey,
         wanted: &Wanted,
         left: usize,
@@ -121,17 +162,53 @@ impl Reader<'_> {
             Ok(name) => name,
             Err(code) => return Row::failed(key, code),
         };
-        let read = match common::hosted(&self.broker.context, image, &name) {
-            Ok(partition) => {
-                let elsewhere = self.preferred(image, &name, &partition, wanted);
-                self.read_hosted(&partition, key, wanted, left, at_least_one, elsewhere).await
+        let limit = usize::try_from(wanted.bytes_max).unwrap_or(0);
+        let request = ReadRequest {
+            offset: wanted.fetch_offset,
+            bytes_max: limit.min(left),
+            at_least_one,
+            isolation: self.isolation,
+            current_leader_epoch: wanted.current_leader_epoch,
+        };
+        let read = match (common::hosted(&self.broker.context, image, &name), mode) {
+            (Ok(partition), Some(mode)) if mode.covers(&partition) => {
+                self.read_known(image, mode, &partition, wanted, request).await
             }
-            Err(code) => Err(code),
+            (Ok(partition), _) => {
+                let elsewhere = self.preferred(image, &name, &partition, wanted);
+                self.read_hosted(&partition, key, wanted, request, elsewhere).await
+            }
+            (Err(code), _) => Err(code),
         };
         match read {
-            Ok(data) => Row { data, endpoint: None },
+            Ok((data, next)) => {
+                let has_more = next.unwrap_or(wanted.fetch_offset) < self.readable_end(&data);
+                Row { data, endpoint: None, backlog: has_more.then_some(limit) }
+            }
             Err(code) => self.failed(image, key, &name, code),
         }
+    }
+
+    /// Reads in read-only mode.
+    async fn read_known(
+        &self,
+        image: &Image,
+        mode: &Mode<'_>,
+        partition: &Partition,
+        wanted: &Wanted,
+        request: ReadRequest,
+    ) -> Result<Found, ErrorCode> {
+        mode.check_epoch(image, partition, wanted.current_leader_epoch)?;
+        let read = partition.known_epoch_end(wanted.last_fetched_epoch).and_then(|ended| {
+            // Only a leader may tell a client that it has diverged.
+            let diverges = ended.is_some_and(|(_, end)| end < wanted.fetch_offset);
+            if diverges { Err(Error::NotLeader) } else { partition.read_known(request) }
+        });
+        let answer = read.map_err(|error| {
+            mode.refer(partition.topic_partition());
+            errors::fetch_code(&error, self.version)
+        })?;
+        self.load(partition, answer).await
     }
 
     async fn read_hosted(
@@ -139,13 +216,11 @@ impl Reader<'_> {
         partition: &Partition,
         key: &PartitionKey,
         wanted: &Wanted,
-        left: usize,
-        at_least_one: bool,
+        mut request: ReadRequest,
         elsewhere: Option<NodeId>,
-    ) -> Result<PartitionData, ErrorCode> {
+    ) -> Result<Found, ErrorCode> {
         let code = |error: Error| errors::fetch_code(&error, self.version);
         let diverging = self.diverging_epoch(partition, wanted).map_err(code)?;
-        let bytes_max = usize::try_from(wanted.bytes_max).unwrap_or(0).min(left);
         let diverges = diverging.is_some();
         // A node that may have been replaced may be behind whoever leads now. What it lacks is not gone, and
         // a client that believed so would begin anew.
@@ -154,64 +229,68 @@ impl Reader<'_> {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let without_records = diverges || elsewhere.is_some();
-        let request = ReadRequest {
-            offset: wanted.fetch_offset,
-            bytes_max: if without_records { 0 } else { bytes_max },
-            at_least_one: at_least_one && !without_records,
-            isolation: self.isolation,
-            current_leader_epoch: wanted.current_leader_epoch,
-        };
+        if without_records {
+            (request.bytes_max, request.at_least_one) = (0, false);
+        }
         let read = if self.version >= NEARBY_SINCE {
             partition.read_from_any(request)
         } else {
             partition.read(request)
         };
-        let answer = match read {
+        let mut answer = match read {
             Ok(answer) => answer,
             // What diverged may also lie beyond the end of the log: the divergence says it all.
             Err(Error::OffsetOutOfRange { .. }) if diverges => {
                 let offsets = partition.offsets().map_err(code)?;
-                return Ok(PartitionData {
+                let data = PartitionData {
                     partition_index: key.1,
                     high_watermark: offsets.high_watermark,
                     last_stable_offset: offsets.last_stable,
                     log_start_offset: offsets.log_start,
                     diverging_epoch: diverging.unwrap_or_default(),
                     ..Default::default()
-                });
+                };
+                return Ok((data, None));
             }
             Err(Error::OffsetOutOfRange { .. }) if may_be_behind() => {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
             Err(error) => return Err(code(error)),
         };
-        let records = if without_records {
-            Bytes::new()
-        } else {
-            partition.load(answer.records).await.map_err(code)?
-        };
+        if without_records {
+            answer.records = Records::Ready(Bytes::new());
+        }
+        let (mut data, next) = self.load(partition, answer).await?;
+        data.diverging_epoch = diverging.unwrap_or_default();
+        data.preferred_read_replica = elsewhere.unwrap_or(NodeId::NONE);
+        Ok((data, next))
+    }
+
+    async fn load(&self, partition: &Partition, answer: ReadAnswer) -> Result<Found, ErrorCode> {
+        let records = partition.load(answer.records).await;
+        let records = records.map_err(|error| errors::fetch_code(&error, self.version))?;
         if self.version < ZSTD_SINCE && has_zstd(&records) {
             return Err(ErrorCode::UnsupportedCompressionType);
         }
+        let next = next_offset(&records);
         let aborted = answer.aborted.map(|aborted| {
             let row = |(producer_id, first_offset)| AbortedTransaction {
                 producer_id,
                 first_offset,
                 ..Default::default()
             };
-            aborted.into_iter().map(row).collect()
+            aborted.into_iter().filter(|(_, first)| Some(*first) < next).map(row).collect()
         });
-        Ok(PartitionData {
-            partition_index: key.1,
+        let data = PartitionData {
+            partition_index: partition.topic_partition().partition,
             high_watermark: answer.high_watermark,
             last_stable_offset: answer.last_stable_offset,
             log_start_offset: answer.log_start_offset,
-            diverging_epoch: diverging.unwrap_or_default(),
-            preferred_read_replica: elsewhere.unwrap_or(NodeId::NONE),
             aborted_transactions: aborted,
             records: Some(records),
             ..Default::default()
-        })
+        };
+        Ok((data, next))
     }
 
     /// The follower that this client should read from: the one in its rack that is furthest ahead,
@@ -268,7 +347,10 @@ impl Reader<'_> {
         let mut row = Row::failed(key, code);
         let leads_elsewhere =
             matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
-        if self.version >= LEADER_HINTS_SINCE && leads_elsewhere {
+        if self.version >= LEADER_HINTS_SINCE
+            && leads_elsewhere
+            && !read_only::is_without_quorum(self.broker)
+        {
             let LeaderHint { leader, epoch, endpoint } =
                 View::of(&self.broker.context, image).leader_hint(name);
             row.data.current_leader =

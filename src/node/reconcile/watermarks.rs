@@ -1,0 +1,95 @@
+//! `high-watermarks`: the replicas' high watermarks, recorded far more often than the checkpoints,
+//! so that a node that restarts alone knows which records are committed.
+//!
+//! The file is overwritten in place and never synced. Each row has its own checksum and is verified
+//! against the log, so a torn, outdated or missing row only hides the newest records.
+
+use super::{Fetchers, Reconciler};
+use crate::env::disk::{Disk, OpenMode};
+use crate::log::read_small;
+use crate::partition::Watermark;
+use crate::types::version::Feature;
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use bytes::{Buf as _, BufMut as _};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+const FILE: &str = "high-watermarks";
+const ROW_BYTES: usize = 36;
+const CHECKED_BYTES: usize = ROW_BYTES - 4;
+
+pub(in crate::node) type Watermarks = BTreeMap<(TopicId, PartitionIndex), Watermark>;
+
+impl<F: Fetchers> Reconciler<F> {
+    /// The current high watermarks; none while the metadata version forbids the file.
+    pub(in crate::node) fn watermarks(&self) -> Watermarks {
+        if !self.shared.supports(Feature::ForcedRecovery) {
+            return Watermarks::new();
+        }
+        let rows = self.table.all().into_iter().filter_map(|partition| {
+            let place = (partition.topic_id(), partition.topic_partition().partition);
+            Some((place, partition.watermark()?))
+        });
+        rows.collect()
+    }
+
+    pub(in crate::node) fn write_watermarks(&self, rows: &Watermarks) -> io::Result<()> {
+        let bytes = encode(rows);
+        let file = self.disk.open(&self.logs_dir.join(FILE), OpenMode::CreateOrWrite)?;
+        file.write_all_at(&bytes, 0)?;
+        let length = bytes.len() as u64;
+        if file.len()? > length { file.set_len(length) } else { Ok(()) }
+    }
+}
+
+/// The intact rows of the file.
+pub(super) fn read(disk: &dyn Disk, logs_dir: &Path) -> Watermarks {
+    decode(&read_small(disk, &logs_dir.join(FILE)).ok().flatten().unwrap_or_default())
+}
+
+fn encode(rows: &Watermarks) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(rows.len() * ROW_BYTES);
+    for ((topic, partition), watermark) in rows {
+        bytes.put_slice(&topic.0);
+        bytes.put_i32_le(partition.0);
+        bytes.put_i64_le(watermark.offset.0);
+        bytes.put_i32_le(watermark.epoch.0);
+        bytes.put_u32_le(crc32c::crc32c(&bytes[bytes.len() - CHECKED_BYTES..]));
+    }
+    bytes
+}
+
+fn decode(bytes: &[u8]) -> Watermarks {
+    let rows = bytes.as_chunks::<ROW_BYTES>().0.iter().filter_map(|row| {
+        let (topic, mut rest) = row.split_first_chunk::<16>()?;
+        let place = (TopicId(*topic), PartitionIndex(rest.get_i32_le()));
+        let (offset, epoch) = (Offset(rest.get_i64_le()), LeaderEpoch(rest.get_i32_le()));
+        let is_intact = rest.get_u32_le() == crc32c::crc32c(&row[..CHECKED_BYTES]);
+        (is_intact && offset > Offset::ZERO).then_some((place, Watermark { offset, epoch }))
+    });
+    rows.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flipped_bit_or_a_truncation_loses_only_its_own_row() {
+        let row = |n: u8| {
+            let watermark = Watermark { offset: Offset(i64::from(n)), epoch: LeaderEpoch(3) };
+            ((TopicId([n; 16]), PartitionIndex(2)), watermark)
+        };
+        let rows = Watermarks::from([row(1), row(9)]);
+        let bytes = encode(&rows);
+        assert_eq!(bytes[16..32], [2, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0]);
+        assert_eq!(decode(&bytes), rows);
+        for bit in ROW_BYTES * 8..bytes.len() * 8 {
+            let mut flipped = bytes.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(decode(&flipped), Watermarks::from([row(1)]), "bit {bit}");
+            assert_eq!(decode(&bytes[..bit / 8]), Watermarks::from([row(1)]));
+        }
+    }
+}

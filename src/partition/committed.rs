@@ -1,0 +1,105 @@
+//! The committed prefix of a replica, whatever its role: what a node without a quorum may serve.
+//!
+//! Invariant: nothing is said about offsets above the local high watermark. Another replica may have
+//! committed more.
+
+use super::{Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition};
+use super::{ReadAnswer, ReadRequest};
+use crate::env::spawn;
+use crate::log::Log;
+use crate::replica::{self, Role};
+use crate::types::{LeaderEpoch, Offset};
+use std::sync::Arc;
+
+/// A high watermark with the leader epoch of the record before it. The epoch shows whether a log
+/// still holds the same records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Watermark {
+    pub(crate) offset: Offset,
+    pub(crate) epoch: LeaderEpoch,
+}
+
+impl Partition {
+    /// Whether this node leads, and has committed everything from before its election.
+    pub(crate) fn knows_high_watermark(&self) -> bool {
+        self.lock().replica.knows_high_watermark()
+    }
+
+    /// As [`Self::read`] in any role, without a leader epoch check. An offset outside the committed
+    /// prefix gives [`Error::NotLeader`], since another replica may hold it.
+    pub(crate) fn read_known(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
+        let inner = self.lock();
+        let log = inner.readable_log()?;
+        if !(log.log_start_offset()..=inner.replica.high_watermark()).contains(&request.offset) {
+            return Err(Error::NotLeader);
+        }
+        inner.read(log, request)
+    }
+
+    /// As [`Self::list_offset`] in any role. A result that later records could change gives
+    /// [`Error::OffsetNotAvailable`].
+    pub(crate) async fn list_known_offset(
+        self: &Arc<Self>,
+        spec: OffsetSpec,
+        isolation: Isolation,
+    ) -> Result<ListedOffset, Error> {
+        let partition = Arc::clone(self);
+        let look_up = move || {
+            let inner = partition.lock();
+            let log = inner.readable_log()?;
+            match spec {
+                OffsetSpec::Latest | OffsetSpec::MaxTimestamp => Err(Error::OffsetNotAvailable),
+                OffsetSpec::Timestamp(_) => {
+                    let found = inner.find_offset(log, spec, isolation)?;
+                    (found != ListedOffset::NOTHING)
+                        .then_some(found)
+                        .ok_or(Error::OffsetNotAvailable)
+                }
+                _ => inner.find_offset(log, spec, isolation),
+            }
+        };
+        spawn::blocking("offset without a quorum", look_up).await.unwrap_or(Err(Error::NotLeader))
+    }
+
+    /// As [`Self::epoch_end_offset`] in any role; `None` unless a committed record of a later epoch
+    /// proves where `epoch` ended.
+    pub(crate) fn known_epoch_end(
+        &self,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<(LeaderEpoch, Offset)>, Error> {
+        let inner = self.lock();
+        let (found, end) = inner.readable_log()?.epoch_end_offset(epoch);
+        Ok((found.is_known() && end < inner.replica.high_watermark()).then_some((found, end)))
+    }
+
+    /// The high watermark, unless no committed record is stored.
+    pub(crate) fn watermark(&self) -> Option<Watermark> {
+        let inner = self.lock();
+        let (log, offset) = (inner.log.as_ref()?, inner.replica.high_watermark());
+        let epoch = log.epoch_for_offset(offset.plus(-1))?;
+        (offset > log.log_start_offset()).then_some(Watermark { offset, epoch })
+    }
+
+    /// Raises the high watermark of a newly opened replica, as far as its log matches `stored`.
+    pub(crate) fn restore_watermark(&self, stored: Watermark) {
+        let mut inner = self.lock();
+        let (Some(log), Role::Idle { epoch: LeaderEpoch::NONE }) =
+            (&inner.log, inner.replica.role())
+        else {
+            return;
+        };
+        // Logs with the same epoch at an offset are equal up to that offset.
+        let offset = stored.offset.min(log.log_end_offset());
+        let matches = log.epoch_for_offset(offset.plus(-1)) == Some(stored.epoch);
+        if matches && offset > inner.replica.high_watermark() {
+            let (settings, view) = (inner.replica.settings(), inner.replica.log());
+            inner.replica = replica::State::new(self.node, settings, view, offset);
+        }
+    }
+}
+
+impl Inner {
+    fn readable_log(&self) -> Result<&Log, Error> {
+        self.copied_log(LeaderEpoch::NONE)
+    }
+}
