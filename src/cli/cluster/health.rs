@@ -43,6 +43,8 @@ struct Health {
     stalled: Vec<String>,
     /// Partitions with an in-sync replica on a hung or full disk: `acks=all` fails.
     disk_blocked: Vec<String>,
+    /// Partitions that a replica serves in read-only mode.
+    read_only: Vec<String>,
     /// Partitions without a leader: neither read nor written.
     offline: Vec<String>,
     /// Partitions whose leader does not answer here: neither read nor written.
@@ -101,8 +103,9 @@ pub(super) async fn run(args: ClusterArgs) -> Result<(), Failure> {
 }
 
 async fn gather(admin: &Admin) -> Result<Facts, Failure> {
-    let cluster = admin.describe_cluster().await?;
+    // First, because it moves the client from a read-only node to the majority, if there is one.
     let topics = admin.all_topics().await?;
+    let cluster = admin.describe_cluster().await?;
     let reports = admin.reports(&cluster.brokers).await;
     let ids = cluster.brokers.iter().map(|broker| broker.id);
     let unreachable: BTreeSet<NodeId> = ids.filter(|id| !reports.contains_key(id)).collect();
@@ -155,6 +158,8 @@ enum Access {
     Stalled,
     /// Reads; too few living replicas are in sync for `acks=all`.
     BelowMinIsr,
+    /// Reads of the records that one replica knows to be committed.
+    ReadOnly,
     /// Nothing: its leader does not answer here.
     LeaderUnreachable,
     /// Nothing: it has no leader.
@@ -173,6 +178,9 @@ fn access(
     let Some(leader) = one.leader else { return Access::Offline };
     if unreachable.contains(&leader) {
         return Access::LeaderUnreachable;
+    }
+    if one.is_read_only() {
+        return Access::ReadOnly;
     }
     let alive = one.isr.iter().filter(|id| !gone.contains(id)).count();
     // A partition with fewer replicas than that needs all it has.
@@ -211,6 +219,7 @@ fn judge(facts: Facts) -> Health {
         below_min_isr: Vec::new(),
         stalled: Vec::new(),
         disk_blocked: Vec::new(),
+        read_only: Vec::new(),
         offline: Vec::new(),
         leader_unreachable: Vec::new(),
         quorum,
@@ -235,6 +244,7 @@ fn judge(facts: Facts) -> Health {
                 Access::Stalled => health.stalled.push(name()),
                 Access::BelowMinIsr => health.below_min_isr.push(name()),
                 Access::LeaderUnreachable => health.leader_unreachable.push(name()),
+                Access::ReadOnly => health.read_only.push(name()),
                 Access::Offline => health.offline.push(name()),
             }
         }
@@ -332,6 +342,7 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<String> {
         &health.leader_unreachable,
         "have a leader that does not answer (neither read nor written)",
     );
+    count(&health.read_only, "are read-only (newer records may exist on other replicas)");
     count(
         &health.below_min_isr,
         "have fewer living replicas in sync than min.insync.replicas (reads work, acks=all does not)",
@@ -364,7 +375,11 @@ fn read(health: &Health) -> usize {
 
 /// Partitions that take writes with `acks=all`.
 fn written(health: &Health) -> usize {
-    read(health) - health.below_min_isr.len() - health.stalled.len() - health.disk_blocked.len()
+    read(health)
+        - health.read_only.len()
+        - health.below_min_isr.len()
+        - health.stalled.len()
+        - health.disk_blocked.len()
 }
 
 /// What can be relied on now.

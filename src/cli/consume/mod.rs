@@ -76,8 +76,11 @@ pub(super) struct ConsumeArgs {
     /// Print null keys and values as NULL
     #[arg(short = 'Z', long)]
     null: bool,
-    /// Read records of transactions that are not committed too
-    #[arg(long)]
+    /// Which records of transactions to read
+    #[arg(long, value_enum, value_name = "LEVEL", default_value_t = IsolationLevel::ReadCommitted)]
+    isolation_level: IsolationLevel,
+    /// The same as --isolation-level read_uncommitted
+    #[arg(long, conflicts_with = "isolation_level")]
     read_uncommitted: bool,
     /// No progress
     #[arg(short = 'q', long)]
@@ -90,6 +93,18 @@ pub(super) struct ConsumeArgs {
 enum JsonForm {
     Json,
     Jsonl,
+}
+
+/// Named as in Kafka's `isolation.level`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[value(rename_all = "snake_case")]
+enum IsolationLevel {
+    /// Skip aborted transactions, and stop before the first open one
+    #[value(alias = "read-committed")]
+    ReadCommitted,
+    /// Include open and aborted transactions
+    #[value(alias = "read-uncommitted")]
+    ReadUncommitted,
 }
 
 /// When a group takes note of what was printed.
@@ -162,7 +177,11 @@ impl ConsumeArgs {
     }
 
     fn isolation(&self) -> Isolation {
-        if self.read_uncommitted { Isolation::ReadUncommitted } else { Isolation::ReadCommitted }
+        if self.read_uncommitted || self.isolation_level == IsolationLevel::ReadUncommitted {
+            Isolation::ReadUncommitted
+        } else {
+            Isolation::ReadCommitted
+        }
     }
 }
 

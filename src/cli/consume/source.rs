@@ -3,7 +3,8 @@
 use super::{CommitWhen, ConsumeArgs};
 use crate::cli::failure::Failure;
 use crate::cli::interrupt::Interrupts;
-use crate::client::consumer::{OffsetQuery, list_offsets};
+use crate::cli::node::name_some;
+use crate::client::consumer::Lookup;
 use crate::client::group::Next;
 use crate::client::{Cluster, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, StartAt};
 use crate::types::Offset;
@@ -58,17 +59,31 @@ impl Source {
         for topic in &args.topics {
             consumer.assign(topic, &args.partition, start).await?;
         }
-        if args.exit_at_end {
-            for topic in &args.topics {
-                let all = consumer.progress();
-                let chosen: Vec<i32> =
-                    all.iter().filter(|at| *at.topic == **topic).map(|at| at.partition).collect();
-                let latest = OffsetQuery::Latest;
-                let ends = list_offsets(cluster, topic, &chosen, latest, args.isolation()).await?;
-                for (partition, end) in ends {
-                    consumer.stop_at(topic, partition, end);
-                }
+        let mut read_only = Vec::new();
+        for topic in &args.topics {
+            let all = consumer.progress();
+            let chosen: Vec<i32> =
+                all.iter().filter(|at| *at.topic == **topic).map(|at| at.partition).collect();
+            let name = |partition| format!("{topic}-{partition}");
+            if !args.exit_at_end {
+                let found = chosen.into_iter().filter(|one| cluster.is_read_only(topic, *one));
+                read_only.extend(found.map(name));
+                continue;
             }
+            let isolation = args.isolation();
+            let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
+            for (partition, end) in lookup.ends(&chosen).await? {
+                consumer.stop_at(topic, partition, end.offset);
+                read_only.extend(end.is_provisional.then(|| name(partition)));
+            }
+        }
+        if !read_only.is_empty() {
+            let _ = writeln!(
+                std::io::stderr(),
+                "warning: reading {} from a read-only replica, because no leader with a quorum \
+                 is available; newer records may exist",
+                name_some(&read_only)
+            );
         }
         Ok(Self::Alone(Box::new(consumer)))
     }

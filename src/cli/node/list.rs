@@ -6,7 +6,7 @@ use crate::cli::output::Output;
 use crate::client::admin::{ClusterBroker, ConfigEntry, QuorumInfo, Resource};
 use crate::client::{Admin, cluster::Snapshot};
 use crate::metadata::state::configs::{DRAIN, VERSION};
-use crate::types::health::is_ready;
+use crate::types::health::{NO_CONTROLLER, READ_ONLY, is_ready};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub(in crate::cli) struct NodeRow {
     pub(in crate::cli) node: i32,
     pub(in crate::cli) address: String,
     pub(in crate::cli) rack: Option<String>,
-    /// `active`, `draining`, `fenced`, `unready` or `unreachable`.
+    /// `active`, `draining`, `fenced`, `read-only`, `unready` or `unreachable`.
     pub(in crate::cli) state: &'static str,
     pub(in crate::cli) controller: bool,
     /// `voter` or `learner` of the metadata group.
@@ -62,17 +62,26 @@ pub(super) async fn run(args: ListArgs) -> Result<(), Failure> {
 
 /// Every node of the cluster, with what it tells of itself.
 pub(in crate::cli) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure> {
-    let cluster = admin.describe_cluster().await?;
+    // First, because it moves the client from a read-only node to the majority, if there is one.
     let topics = admin.all_topics().await?;
+    let cluster = admin.describe_cluster().await?;
     let quorum = tokio::time::timeout(TELL_MAX, admin.describe_quorum()).await;
     let quorum = quorum.ok().and_then(Result::ok);
     // Apache Kafka names any living broker as the controller: all of them pass changes on.
-    let controller = quorum.as_ref().and_then(|quorum| quorum.leader).or(cluster.controller);
+    let leader = quorum.as_ref().and_then(|quorum| quorum.leader);
+    let controller = leader.or(cluster.controller);
     let all = cluster
         .brokers
         .iter()
         .map(|broker| row(admin, broker, controller == Some(broker.id), quorum.as_ref(), &topics));
-    Ok(futures::future::join_all(all).await)
+    let mut rows = futures::future::join_all(all).await;
+    if leader.is_none()
+        && rows.iter().any(|row| row.findings.iter().any(|code| code == NO_CONTROLLER))
+    {
+        // Brokers always name some controller, because Java's admin client needs one.
+        rows.iter_mut().for_each(|row| row.controller = false);
+    }
+    Ok(rows)
 }
 
 async fn row(
@@ -111,6 +120,7 @@ async fn row(
         address: broker.address.to_string(),
         rack: broker.rack.clone(),
         state: match config(DRAIN).as_deref() {
+            _ if findings.iter().any(|finding| finding.code == READ_ONLY) => "read-only",
             _ if broker.fenced => "fenced",
             _ if !reachable => "unreachable",
             _ if !is_ready(&findings) => "unready",
@@ -120,7 +130,9 @@ async fn row(
         controller,
         role,
         version: config(VERSION),
-        leaders: partitions().filter(|one| one.leader == Some(broker.id)).count(),
+        leaders: partitions()
+            .filter(|one| one.leader == Some(broker.id) && !one.is_read_only())
+            .count(),
         replicas: partitions().filter(|one| one.replicas.contains(&broker.id)).count(),
         lag: usage.map(|usage| usage.values().map(|one| one.lag).sum()),
         findings: findings.into_iter().map(|finding| finding.code).collect(),

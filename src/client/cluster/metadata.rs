@@ -60,6 +60,13 @@ pub struct Snapshot {
     pub topics: BTreeMap<String, Arc<TopicInfo>>,
 }
 
+impl PartitionInfo {
+    /// Whether `leader` only stands in for reads. Such a node lists itself as offline.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.leader.is_some_and(|leader| self.offline.contains(&leader))
+    }
+}
+
 impl TopicInfo {
     /// One partition by number.
     #[must_use]
@@ -150,6 +157,7 @@ impl Snapshot {
         let mut changed = TopicInfo::clone(info);
         if let Some(partition) = changed.partitions.get_mut(place) {
             (partition.leader, partition.leader_epoch) = (Some(leader), epoch);
+            partition.offline.retain(|node| *node != leader);
         }
         *info = Arc::new(changed);
         true
@@ -171,7 +179,8 @@ fn topic_info(topic: &MetadataResponseTopic, known: Option<&TopicInfo>) -> Topic
             // A broker that lags may name a leader that was replaced: the newer epoch stays.
             match known.and_then(|known| known.partitions.get(place)) {
                 Some(old) if old.leader_epoch > fresh.leader_epoch && old.leader.is_some() => {
-                    PartitionInfo { leader: old.leader, leader_epoch: old.leader_epoch, ..fresh }
+                    let PartitionInfo { leader, leader_epoch, offline, .. } = old.clone();
+                    PartitionInfo { leader, leader_epoch, offline, ..fresh }
                 }
                 _ => fresh,
             }

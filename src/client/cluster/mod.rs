@@ -3,6 +3,7 @@
 //! Starts from a bootstrap list, follows what metadata says, and goes back to the list when no
 //! broker it knows can be reached (KIP-899).
 
+mod majority;
 mod metadata;
 mod reach;
 
@@ -82,6 +83,8 @@ struct State {
     any: Option<Connection>,
     /// Who was waited for in vain, most recently: others are asked before it.
     silent: Option<Address>,
+    /// When no broker with a quorum was last found.
+    searched: Option<Instant>,
 }
 
 impl Cluster {
@@ -122,6 +125,12 @@ impl Cluster {
         let info = self.topic(topic)?;
         let partition = info.partition(partition)?;
         Some((partition.leader?, partition.leader_epoch))
+    }
+
+    /// Whether a partition is served by a read-only stand-in, as far as known.
+    pub(crate) fn is_read_only(&self, topic: &str, partition: i32) -> bool {
+        self.topic(topic)
+            .is_some_and(|info| info.partition(partition).is_some_and(PartitionInfo::is_read_only))
     }
 
     /// Takes a broker's word for who leads a partition by now (KIP-951). Gives whether there is
@@ -214,6 +223,7 @@ impl Cluster {
             ..MetadataRequest::default()
         };
         let answer = self.ask_any(&request).await?;
+        let answer = self.prefer_majority(&request, answer).await;
         let mut state = self.lock();
         state.snapshot.absorb(&answer, topics);
         state.refreshed = Some(Instant::now());

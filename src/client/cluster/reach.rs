@@ -158,7 +158,9 @@ impl Cluster {
             }
         }
         let silent = self.lock().silent.clone();
-        all.sort_by_key(|address| Some(address) == silent.as_ref());
+        // Rotated, so that two brokers of a minority cannot pass a client back and forth.
+        let after = all.iter().position(|address| Some(address) == silent.as_ref());
+        all.rotate_left(after.map_or(0, |place| place + 1));
         all
     }
 }

@@ -12,9 +12,9 @@ use crate::protocol::records::{
     BatchError, BatchHeader, BatchIter, ControlKind, ControlRecord, decode_records,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, TopicId};
 use bytes::Bytes;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,6 +47,8 @@ pub(super) struct Fetched {
     rest: Bytes,
     /// Aborted transactions, by first offset, that are still to come. None without isolation.
     aborted: Option<Vec<AbortedTransaction>>,
+    /// Producers whose open transaction at this point was aborted.
+    aborting: BTreeSet<ProducerId>,
 }
 
 /// Errors of a fetch that fresh metadata or a little time may cure, besides those that every
@@ -196,6 +198,7 @@ fn fetched(one: &Asked, data: PartitionData, isolation: Isolation) -> Result<Fet
         bytes: rest.len(),
         rest,
         aborted,
+        aborting: BTreeSet::new(),
     })
 }
 
@@ -239,20 +242,13 @@ impl Fetched {
         let bytes = self.rest.split_to(header.total_bytes());
         let from = position.handed_out;
         let next = header.next_offset();
+        let is_aborted = self.track_aborts(&header, &bytes)?;
         if next <= from {
             return Ok(None);
         }
         position.handed_out = next;
         position.leader_epoch = header.leader_epoch;
-        // Before markers too: a fetch can start at the marker of a transaction that it lists.
-        let is_aborted = header.is_transactional() && self.is_aborted(&header, position);
-        if header.is_control() {
-            if self.aborted.is_some() && is_abort(&bytes)? {
-                position.aborting.remove(&header.producer_id);
-            }
-            return Ok(None);
-        }
-        if is_aborted {
+        if header.is_control() || is_aborted {
             return Ok(None);
         }
         if position.stop_at.is_some_and(|end| header.base_offset >= end) {
@@ -268,16 +264,17 @@ impl Fetched {
         }))
     }
 
-    /// Whether the batch belongs to a transaction that was aborted.
-    fn is_aborted(&mut self, header: &BatchHeader, position: &mut Position) -> bool {
-        let Some(aborted) = &mut self.aborted else { return false };
-        while let Some(next) = aborted.last()
-            && next.first_offset <= header.last_offset()
-        {
-            position.aborting.insert(next.producer_id);
-            aborted.pop();
+    /// Returns whether the batch belongs to an aborted transaction. Must see every batch: a fetch
+    /// may begin at the marker of a transaction whose records came earlier.
+    fn track_aborts(&mut self, header: &BatchHeader, bytes: &Bytes) -> Result<bool, BatchError> {
+        let Some(aborted) = &mut self.aborted else { return Ok(false) };
+        while let Some(next) = aborted.pop_if(|next| next.first_offset <= header.last_offset()) {
+            self.aborting.insert(next.producer_id);
         }
-        position.aborting.contains(&header.producer_id)
+        if header.is_control() && is_abort(bytes)? {
+            self.aborting.remove(&header.producer_id);
+        }
+        Ok(header.is_transactional() && self.aborting.contains(&header.producer_id))
     }
 }
 

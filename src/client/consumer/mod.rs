@@ -9,6 +9,7 @@ pub(super) mod fetch;
 pub(super) mod offsets;
 mod partition;
 
+pub(crate) use offsets::Lookup;
 pub use offsets::{OffsetQuery, list_offsets};
 
 use super::cluster::Cluster;
@@ -280,8 +281,9 @@ impl Consumer {
             [] => (0..count as i32).collect(),
             some => some.to_vec(),
         };
-        let starts =
-            offsets::resolve(&self.cluster, topic, &chosen, start, self.options.isolation).await?;
+        let (cluster, isolation) = (&*self.cluster, self.options.isolation);
+        let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
+        let starts = lookup.resolve(&chosen, start).await?;
         let name: Arc<str> = Arc::from(topic);
         for (partition, offset) in starts {
             self.positions.insert((name.clone(), partition), Position::new(offset));

@@ -1,6 +1,6 @@
 //! Offsets by place or time (ListOffsets), asked of the leaders.
 
-use super::{Isolation, StartAt};
+use super::{Asked, ConsumerOptions, Isolation, StartAt, fetch};
 use crate::client::Error;
 use crate::client::cluster::{Cluster, Purpose};
 use crate::protocol::messages::list_offsets::{
@@ -8,7 +8,9 @@ use crate::protocol::messages::list_offsets::{
 };
 use crate::protocol::{ErrorCode, Str};
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
+use futures::future::join_all;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -45,47 +47,177 @@ pub async fn list_offsets(
     query: OffsetQuery,
     isolation: Isolation,
 ) -> Result<BTreeMap<i32, Offset>, Error> {
-    let mut found = BTreeMap::new();
-    let mut backoff = cluster.backoff();
-    let patience = Duration::from_millis(cluster.options().request_timeout_ms);
-    let begun = Instant::now();
-    loop {
-        let mut last = None;
-        let mut by_leader: BTreeMap<NodeId, Vec<(i32, LeaderEpoch)>> = BTreeMap::new();
-        for partition in partitions.iter().filter(|one| !found.contains_key(*one)) {
-            match cluster.leader(topic, *partition) {
-                Some((node, epoch)) => by_leader.entry(node).or_default().push((*partition, epoch)),
-                None => {
-                    let what = format!("partition {topic}-{partition}");
-                    last = Some(Error::refused(what, ErrorCode::LeaderNotAvailable, None));
+    Lookup { cluster, topic, isolation, accepts_read_only: false }.find(partitions, query).await
+}
+
+/// Where reading a partition would stop now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct End {
+    pub(crate) offset: Offset,
+    /// It is the end of a read-only replica, so newer records may exist.
+    pub(crate) is_provisional: bool,
+}
+
+/// Offset look-ups in one topic.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Lookup<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) topic: &'a str,
+    pub(crate) isolation: Isolation,
+    /// Whether a read-only replica's end may stand in for the latest offset.
+    pub(crate) accepts_read_only: bool,
+}
+
+impl Lookup<'_> {
+    /// As [`list_offsets`]. An offset that a read-only replica cannot know may count as not found.
+    async fn find(
+        self,
+        partitions: &[i32],
+        query: OffsetQuery,
+    ) -> Result<BTreeMap<i32, Offset>, Error> {
+        let Self { cluster, topic, isolation, accepts_read_only } = self;
+        let is_unknowable = |partition, error: &Error| {
+            accepts_read_only
+                && error.code() == Some(ErrorCode::OffsetNotAvailable)
+                && cluster.is_read_only(topic, partition)
+        };
+        let mut found = BTreeMap::new();
+        let mut backoff = cluster.backoff();
+        let patience = Duration::from_millis(cluster.options().request_timeout_ms);
+        let begun = Instant::now();
+        loop {
+            let mut last = None;
+            let mut by_leader: BTreeMap<NodeId, Vec<(i32, LeaderEpoch)>> = BTreeMap::new();
+            for partition in partitions.iter().filter(|one| !found.contains_key(*one)) {
+                match cluster.leader(topic, *partition) {
+                    Some((node, epoch)) => {
+                        by_leader.entry(node).or_default().push((*partition, epoch))
+                    }
+                    None => {
+                        let what = format!("partition {topic}-{partition}");
+                        last = Some(Error::refused(what, ErrorCode::LeaderNotAvailable, None));
+                    }
                 }
             }
+            let asked = by_leader
+                .iter()
+                .map(|(node, wanted)| ask(cluster, *node, topic, wanted, query, isolation));
+            for response in join_all(asked).await {
+                match response {
+                    Ok(answers) => {
+                        for (partition, answer) in answers {
+                            match answer {
+                                Ok(offset) => drop(found.insert(partition, offset)),
+                                Err(error) if is_unknowable(partition, &error) => {
+                                    found.insert(partition, Offset::NONE);
+                                }
+                                Err(error) => last = Some(error),
+                            }
+                        }
+                    }
+                    Err(error) => last = Some(error),
+                }
+            }
+            if partitions.iter().all(|one| found.contains_key(one)) {
+                return Ok(found);
+            }
+            let what = format!("looking up offsets of '{topic}'");
+            let error =
+                last.unwrap_or_else(|| Error::refused(what, ErrorCode::UnknownServerError, None));
+            let may_pass = error.is_retriable() || error.code().is_some_and(fetch::may_pass);
+            if !may_pass || begun.elapsed() >= patience {
+                return Err(error);
+            }
+            backoff.wait().await;
+            cluster.refresh(Some(&[topic])).await?;
         }
-        for (node, wanted) in by_leader {
-            match ask(cluster, node, topic, &wanted, query, isolation).await {
-                Ok(answers) => {
-                    for (partition, answer) in answers {
-                        match answer {
-                            Ok(offset) => drop(found.insert(partition, offset)),
-                            Err(error) => last = Some(error),
+    }
+
+    /// The end of each partition.
+    pub(crate) async fn ends(self, partitions: &[i32]) -> Result<BTreeMap<i32, End>, Error> {
+        let mut ends = BTreeMap::new();
+        for (partition, offset) in self.find(partitions, OffsetQuery::Latest).await? {
+            let is_provisional = self.accepts_read_only && offset == Offset::NONE;
+            let offset = if is_provisional { self.fetched_end(partition).await? } else { offset };
+            ends.insert(partition, End { offset, is_provisional });
+        }
+        Ok(ends)
+    }
+
+    /// The high watermark or last stable offset in a fetch response.
+    async fn fetched_end(self, partition: i32) -> Result<Offset, Error> {
+        let Self { cluster, topic, isolation, .. } = self;
+        let what = || format!("finding the end of {topic}-{partition}");
+        let unavailable = || Error::refused(what(), ErrorCode::LeaderNotAvailable, None);
+        let starts = self.find(&[partition], OffsetQuery::Earliest).await?;
+        let offset = starts.get(&partition).copied().ok_or_else(unavailable)?;
+        let topic_id = cluster.topic(topic).ok_or_else(unavailable)?.id;
+        let (node, _) = cluster.leader(topic, partition).ok_or_else(unavailable)?;
+        let asked = [Asked { topic: Arc::from(topic), topic_id, partition, offset }];
+        let options = ConsumerOptions {
+            isolation,
+            partition_bytes_max: 1,
+            fetch_wait_ms_max: 0,
+            ..ConsumerOptions::default()
+        };
+        let mut response = fetch::fetch(cluster, node, &asked, &options).await?;
+        Ok(response.parts.pop().ok_or_else(unavailable)?.outcome?.end)
+    }
+
+    /// The offset at which to begin in each partition.
+    pub(super) async fn resolve(
+        self,
+        partitions: &[i32],
+        start: StartAt,
+    ) -> Result<BTreeMap<i32, Offset>, Error> {
+        let look = |query| self.find(partitions, query);
+        match start {
+            StartAt::Earliest => look(OffsetQuery::Earliest).await,
+            // An outdated end would deliver records from before the call.
+            StartAt::Latest => {
+                Self { accepts_read_only: false, ..self }
+                    .find(partitions, OffsetQuery::Latest)
+                    .await
+            }
+            StartAt::Timestamp(time) => {
+                let mut found = look(OffsetQuery::At(time)).await?;
+                if found.values().any(|offset| offset.0 < 0) {
+                    let ends = self.ends(partitions).await?;
+                    for (partition, offset) in &mut found {
+                        if offset.0 < 0 {
+                            *offset = ends.get(partition).map_or(Offset::ZERO, |end| end.offset);
                         }
                     }
                 }
-                Err(error) => last = Some(error),
+                Ok(found)
+            }
+            StartAt::Tail(count) => {
+                let earliest = look(OffsetQuery::Earliest).await?;
+                let tail = |(partition, End { offset: end, .. })| {
+                    let first = earliest.get(&partition).copied().unwrap_or(Offset::ZERO);
+                    (partition, Offset(end.0.saturating_sub(count)).max(first).min(end))
+                };
+                Ok(self.ends(partitions).await?.into_iter().map(tail).collect())
+            }
+            StartAt::Offset(asked) => {
+                let earliest = look(OffsetQuery::Earliest).await?;
+                let mut starts = BTreeMap::new();
+                for (partition, end) in self.ends(partitions).await? {
+                    let first = earliest.get(&partition).copied().unwrap_or(Offset::ZERO);
+                    if asked < first || (asked > end.offset && !end.is_provisional) {
+                        return Err(Error::OffsetOutOfRange {
+                            topic: self.topic.to_owned(),
+                            partition,
+                            asked,
+                            earliest: first,
+                            latest: end.offset,
+                        });
+                    }
+                    starts.insert(partition, asked);
+                }
+                Ok(starts)
             }
         }
-        if partitions.iter().all(|one| found.contains_key(one)) {
-            return Ok(found);
-        }
-        let what = format!("looking up offsets of '{topic}'");
-        let error =
-            last.unwrap_or_else(|| Error::refused(what, ErrorCode::UnknownServerError, None));
-        let may_pass = error.is_retriable() || error.code().is_some_and(super::fetch::may_pass);
-        if !may_pass || begun.elapsed() >= patience {
-            return Err(error);
-        }
-        backoff.wait().await;
-        cluster.refresh(Some(&[topic])).await?;
     }
 }
 
@@ -133,7 +265,7 @@ async fn ask(
         .collect())
 }
 
-/// The offset at which to begin in each partition.
+/// The offset at which to begin in each partition, according to its leader.
 pub(in crate::client) async fn resolve(
     cluster: &Cluster,
     topic: &str,
@@ -141,52 +273,7 @@ pub(in crate::client) async fn resolve(
     start: StartAt,
     isolation: Isolation,
 ) -> Result<BTreeMap<i32, Offset>, Error> {
-    let look = |query| list_offsets(cluster, topic, partitions, query, isolation);
-    match start {
-        StartAt::Earliest => look(OffsetQuery::Earliest).await,
-        StartAt::Latest => look(OffsetQuery::Latest).await,
-        StartAt::Timestamp(time) => {
-            let mut found = look(OffsetQuery::At(time)).await?;
-            if found.values().any(|offset| offset.0 < 0) {
-                let ends = look(OffsetQuery::Latest).await?;
-                for (partition, offset) in &mut found {
-                    if offset.0 < 0 {
-                        *offset = ends.get(partition).copied().unwrap_or(Offset::ZERO);
-                    }
-                }
-            }
-            Ok(found)
-        }
-        StartAt::Tail(count) => {
-            let earliest = look(OffsetQuery::Earliest).await?;
-            let mut ends = look(OffsetQuery::Latest).await?;
-            for (partition, end) in &mut ends {
-                let first = earliest.get(partition).copied().unwrap_or(Offset::ZERO);
-                *end = Offset(end.0.saturating_sub(count)).max(first).min(*end);
-            }
-            Ok(ends)
-        }
-        StartAt::Offset(asked) => {
-            let earliest = look(OffsetQuery::Earliest).await?;
-            let ends = look(OffsetQuery::Latest).await?;
-            let mut starts = BTreeMap::new();
-            for partition in partitions {
-                let first = earliest.get(partition).copied().unwrap_or(Offset::ZERO);
-                let end = ends.get(partition).copied().unwrap_or(Offset::ZERO);
-                if asked < first || asked > end {
-                    return Err(Error::OffsetOutOfRange {
-                        topic: topic.to_owned(),
-                        partition: *partition,
-                        asked,
-                        earliest: first,
-                        latest: end,
-                    });
-                }
-                starts.insert(*partition, asked);
-            }
-            Ok(starts)
-        }
-    }
+    Lookup { cluster, topic, isolation, accepts_read_only: false }.resolve(partitions, start).await
 }
 
 /// The error for a fetch that was out of range, with what the partition holds now.

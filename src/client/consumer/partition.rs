@@ -1,8 +1,7 @@
 //! Where one partition of a consumer stands.
 
 use crate::client::Error;
-use crate::types::{LeaderEpoch, Offset, ProducerId, TopicId};
-use std::collections::BTreeSet;
+use crate::types::{LeaderEpoch, Offset, TopicId};
 use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -24,8 +23,6 @@ pub(super) struct Position {
     pub(super) fetching: bool,
     /// When a fetch last brought records.
     pub(super) served: Option<Instant>,
-    /// Producers whose open transaction at this point will have been aborted.
-    pub(super) aborting: BTreeSet<ProducerId>,
     pub(super) troubled_since: Option<Instant>,
 }
 
@@ -40,7 +37,6 @@ impl Position {
             end_known: None,
             fetching: false,
             served: None,
-            aborting: BTreeSet::new(),
             troubled_since: None,
         }
     }

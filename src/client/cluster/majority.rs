@@ -1,0 +1,62 @@
+//! Prefers metadata from a node with a quorum to that of a read-only node.
+
+use super::Cluster;
+use crate::client::Address;
+use crate::client::connection::Connection;
+use crate::limits::read_only::{CLIENT_SEARCH_MS, CLIENT_SEARCH_PAUSE_MS};
+use crate::protocol::messages::metadata::{MetadataRequest, MetadataResponse};
+use futures::future::select_ok;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// A read-only node lists the leaders that it presents as offline.
+fn is_read_only(response: &MetadataResponse) -> bool {
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    partitions.any(|partition| partition.offline_replicas.contains(&partition.leader_id))
+}
+
+impl Cluster {
+    /// Returns `response`, unless it is from a read-only node and another broker has a quorum.
+    pub(super) async fn prefer_majority(
+        &self,
+        request: &MetadataRequest,
+        response: MetadataResponse,
+    ) -> MetadataResponse {
+        let pause = Duration::from_millis(CLIENT_SEARCH_PAUSE_MS);
+        if !is_read_only(&response) || self.lock().searched.is_some_and(|at| at.elapsed() < pause) {
+            return response;
+        }
+        let listed = response.brokers.iter().filter_map(|broker| {
+            Some(Address::new(broker.host.to_string(), u16::try_from(broker.port).ok()?))
+        });
+        let mut addresses = self.options.bootstrap.clone();
+        for address in listed.take(crate::limits::CLIENT_BROKERS_MAX) {
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        // Never empty: `connect` refuses an empty bootstrap list.
+        let attempts =
+            addresses.iter().map(|address| Box::pin(self.ask_if_current(address, request)));
+        match timeout(Duration::from_millis(CLIENT_SEARCH_MS), select_ok(attempts)).await {
+            Ok(Ok(((connection, current), _))) if current.cluster_id == response.cluster_id => {
+                self.lock().any = Some(connection);
+                current
+            }
+            _ => {
+                self.lock().searched = Some(Instant::now());
+                response
+            }
+        }
+    }
+
+    async fn ask_if_current(
+        &self,
+        address: &Address,
+        request: &MetadataRequest,
+    ) -> Result<(Connection, MetadataResponse), ()> {
+        let connection = self.open(address).await.map_err(drop)?;
+        let response = connection.call(request).await.map_err(drop)?;
+        if is_read_only(&response) { Err(()) } else { Ok((connection, response)) }
+    }
+}
