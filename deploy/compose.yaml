@@ -9,6 +9,8 @@
 # that the volume holds. A node1 that lost its volume asks the others first: while one of them runs,
 # it refuses to found a second cluster. Give it node2's command then, with its own --advertise, and
 # take the old node out with `purlin node remove 1`.
+#
+# No node waits for another to be healthy: after a full stop, node1 needs one of them for its quorum.
 
 name: purlin
 
@@ -45,8 +47,7 @@ services:
     volumes:
       - node2:/var/lib/purlin
     depends_on:
-      node1:
-        condition: service_healthy
+      - node1
 
   node3:
     <<: *node
@@ -56,8 +57,7 @@ services:
     volumes:
       - node3:/var/lib/purlin
     depends_on:
-      node1:
-        condition: service_healthy
+      - node1
 
 volumes:
   node1:

@@ -1,1 +1,240 @@
 //! Reads without a quorum.
+
+use crate::common::cluster::{Cluster, metric};
+use crate::common::commands::{finish, purlin_at};
+use crate::common::direct::Direct;
+use crate::common::shell::{Guard, Output};
+use crate::common::survivor::{LIMIT, RECORDS, eventually};
+use crate::common::{Node, send_signal, try_http_get};
+use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use purlin::protocol::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use purlin::protocol::messages::metadata::{MetadataRequest, MetadataResponsePartition};
+use purlin::protocol::messages::offset_for_leader_epoch::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use purlin::protocol::{ErrorCode, Str};
+use purlin::types::{NodeId, Offset};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const WARNING: &str = "newer records may exist";
+
+fn run(node: &Node, line: &str) -> Output {
+    finish(&mut purlin_at(node.bootstrap(), &line.split(' ').collect::<Vec<_>>()))
+}
+
+fn json_of(node: &Node, line: &str) -> Value {
+    serde_json::from_slice(&run(node, &format!("{line} -o json")).stdout).expect("JSON")
+}
+
+/// Checks the output of `consume --exit-at-end`, and returns whether it warned.
+#[track_caller]
+fn consume(node: &Node, arguments: &str, expected: &str) -> bool {
+    let output = run(node, &format!("consume {arguments} --exit-at-end"));
+    assert_eq!((output.code, &*output.text()), (0, expected), "{}", output.all());
+    output.all().contains(WARNING)
+}
+
+fn partition(connection: &mut Direct, topic: &str) -> MetadataResponsePartition {
+    let request = MetadataRequest { topics: None, ..Default::default() };
+    let topics = connection.call(&request, 12).expect("a response").topics;
+    let found = topics.iter().find(|one| one.name.as_deref() == Some(topic));
+    found.expect("the topic is known").partitions[0].clone()
+}
+
+fn list_offset(connection: &mut Direct, topic: &str, timestamp: i64) -> (ErrorCode, Offset) {
+    let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
+    let topic = ListOffsetsTopic { name: Str::from(topic), partitions, ..Default::default() };
+    let request =
+        ListOffsetsRequest { replica_id: NodeId::NONE, topics: vec![topic], ..Default::default() };
+    let row = connection.call(&request, 7).expect("a response").topics[0].partitions[0].clone();
+    (row.error_code, row.offset)
+}
+
+/// Waits until the newest high watermarks of `count` partitions are in the node's file.
+fn wait_for_recorded(node: &Node, count: usize, offset: i64) {
+    eventually("recorded high watermarks", || {
+        let bytes = std::fs::read(node.data().join("logs/high-watermarks")).ok()?;
+        let rows = bytes.chunks_exact(36).filter(|row| row[20..28] == offset.to_le_bytes());
+        (rows.count() == count).then_some(())
+    });
+}
+
+fn terminate(process: &mut Guard) {
+    send_signal(process.0.id(), Signal::TERM);
+    let status = eventually("the exit", || process.0.try_wait().expect("a child"));
+    assert!(status.success(), "{status}");
+}
+
+#[test]
+fn a_survivor_of_three_serves_what_it_holds_and_says_so() {
+    let mut cluster = Cluster::start(3);
+    let topics =
+        [("led", &[3, 1][..]), ("lost", &[1, 2]), ("followed", &[2, 3]), ("all", &[1, 2, 3])];
+    for (topic, replicas) in topics {
+        cluster.fill(topic, replicas);
+    }
+    cluster.output("consume all --group billing --exit-at-end");
+    let mut established = cluster.node(3).direct();
+    let epoch = partition(&mut established, "led").leader_epoch;
+    cluster.kill_together(&[1, 2]);
+    let node = &*cluster.node(3);
+    // Started before read-only mode begins.
+    consume(node, "followed", RECORDS);
+    node.wait_for_metric("purlin_read_only", 1);
+    for topic in ["led", "followed", "all"] {
+        assert!(consume(node, topic, RECORDS), "no warning for {topic}");
+        assert_eq!(node.direct().write(topic, "x"), Err(ErrorCode::NotLeaderOrFollower));
+    }
+    assert_eq!(established.write("led", "x"), Err(ErrorCode::NotLeaderOrFollower));
+    consume(node, "all --offset -1", "three\n");
+    consume(node, "all --offset 1 --isolation-level read_uncommitted", "two\nthree\n");
+    consume(node, "all --offset @0", RECORDS);
+
+    let mut client = node.direct();
+    let offered = partition(&mut client, "led");
+    assert_eq!((offered.leader_id, offered.leader_epoch), (NodeId(3), epoch));
+    assert_ne!(partition(&mut client, "lost").leader_id, NodeId(3));
+    assert_eq!(list_offset(&mut client, "led", -2), (ErrorCode::None, Offset(0)));
+    assert_eq!(client.fetch("led", 3).error_code, ErrorCode::None, "the end can be found");
+    for timestamp in [-1, i64::MAX] {
+        let (code, _) = list_offset(&mut node.direct(), "led", timestamp);
+        assert_eq!(code, ErrorCode::OffsetNotAvailable, "{timestamp}");
+    }
+    let partitions = vec![OffsetForLeaderPartition { leader_epoch: epoch, ..Default::default() }];
+    let topic = OffsetForLeaderTopic { topic: Str::from("led"), partitions, ..Default::default() };
+    let request = OffsetForLeaderEpochRequest { topics: vec![topic], ..Default::default() };
+    let ended = client.call(&request, 4).expect("a response").topics[0].partitions[0].clone();
+    assert_eq!((ended.error_code, ended.end_offset), (ErrorCode::None, Offset(i64::MAX)));
+    for group in ["billing", "a", "b", "c"] {
+        let request = FindCoordinatorRequest { key: Str::from(group), ..Default::default() };
+        assert_ne!(client.call(&request, 3).expect("a response").node_id, NodeId(3));
+    }
+    // A client beyond the end is referred to the other replica, and may come back.
+    assert_eq!(client.fetch("led", 4).error_code, ErrorCode::NotLeaderOrFollower);
+    assert_eq!(partition(&mut client, "led").leader_id, NodeId(1));
+    assert_eq!(partition(&mut node.direct(), "led").leader_id, NodeId(3), "others are not");
+    eventually("the referral's end", || {
+        (partition(&mut client, "led").leader_id == NodeId(3)).then_some(())
+    });
+
+    let admin = &node.ready().admin;
+    assert_eq!(metric(admin, "purlin_ready"), Some(0));
+    assert_eq!(metric(admin, "purlin_brokers_alive"), Some(1));
+    let nodes = json_of(node, "node list");
+    let column = |key: &str| -> Value { (0..3).map(|row| nodes[row][key].clone()).collect() };
+    assert_eq!(column("state")[2], "read-only", "{nodes}");
+    assert!(!column("state").to_string().contains("active"), "{nodes}");
+    assert_eq!(column("controller"), json!([false, false, false]));
+    let health = json_of(node, "cluster health");
+    assert_eq!((&health["status"], &health["controller"]), (&json!("impaired"), &Value::Null));
+    let lists =
+        |key: &str, name: &str| health[key].as_array().expect("a list").contains(&json!(name));
+    assert!(lists("read_only", "followed-0") && lists("leader_unreachable", "lost-0"), "{health}");
+    assert!(health["works"][1].as_str().expect("text").contains("acks=all: 0 of"), "{health}");
+
+    std::thread::scope(|scope| {
+        for node in &mut cluster.nodes_mut()[..2] {
+            scope.spawn(|| node.restart());
+        }
+    });
+    cluster.wait_in_sync(LIMIT);
+    cluster.node(3).wait_for_metric("purlin_ready", 1);
+    cluster.produce("led", "four\n");
+    assert!(!consume(cluster.node(3), "led", &format!("{RECORDS}four\n")));
+}
+
+#[test]
+fn a_node_that_restarts_alone_serves_reads_and_waits_for_its_quorum() {
+    let mut cluster = Cluster::start(3);
+    cluster.fill("led", &[3, 1]);
+    cluster.fill("followed", &[2, 1, 3]);
+    wait_for_recorded(cluster.node(3), 2, 3);
+    cluster.kill_together(&[1, 2, 3]);
+    let node = &*cluster.node(3);
+    let admin = node.ready().admin.clone();
+
+    let mut process = node.spawn_again(&["--set", "purlin.reads.without.quorum.enable=false"]);
+    let first = eventually("the admin port", || try_http_get(&admin, "/readyz").ok());
+    assert!(first.0 == 503 && first.1.starts_with("starting: "), "{first:?}");
+    node.wait_for_metric("purlin_health_finding{code=\"no_controller\"}", 1);
+    assert_eq!(node.admin_get("/livez").0, 200);
+    assert!(node.admin_get("/readyz").1.contains("waiting for the quorum"));
+    let mut client = Direct::connect(node.bootstrap(), Duration::from_millis(500)).expect("bound");
+    assert!(client.call(&MetadataRequest::default(), 12).is_err(), "reads are turned off");
+    terminate(&mut process);
+
+    // Stopping in read-only mode loses nothing that the next start needs.
+    process = node.spawn_again(&[]);
+    node.wait_for_metric("purlin_read_only", 1);
+    assert!(consume(node, "led", RECORDS));
+    terminate(&mut process);
+    process = node.spawn_again(&[]);
+    node.wait_for_metric("purlin_read_only", 1);
+    assert!(consume(node, "led followed", &RECORDS.repeat(2)));
+    assert_eq!(node.admin_get("/readyz").0, 503);
+
+    std::thread::scope(|scope| {
+        for node in &mut cluster.nodes_mut()[..2] {
+            scope.spawn(|| node.restart());
+        }
+    });
+    cluster.wait_healthy();
+    for topic in ["led", "followed"] {
+        cluster.produce(topic, "four\n");
+        assert!(!consume(cluster.node(3), topic, &format!("{RECORDS}four\n")));
+    }
+    terminate(&mut process);
+}
+
+#[test]
+fn either_node_of_two_serves_reads_before_and_after_a_restart() {
+    let both = |survivor: i32, lost: i32| {
+        let mut cluster = Cluster::start(2);
+        cluster.fill("led", &[survivor, lost]);
+        cluster.fill("followed", &[lost, survivor]);
+        wait_for_recorded(cluster.node(survivor), 2, 3);
+        cluster.kill_together(&[lost]);
+        let node = cluster.node(survivor);
+        consume(node, "led followed", &RECORDS.repeat(2));
+        node.kill_nine();
+        let _process = node.spawn_again(&[]);
+        // The voter has its quorum, but its election waits for the other replica.
+        node.wait_for_metric(if survivor == 1 { "purlin_ready" } else { "purlin_read_only" }, 1);
+        assert!(consume(node, "led followed", &RECORDS.repeat(2)));
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| both(1, 2));
+        both(2, 1);
+    });
+}
+
+#[test]
+fn clients_leave_an_isolated_node_for_the_majority() {
+    // Node 1 is the only voter of two nodes, so cutting the link leaves the majority with it.
+    let (mut cluster, links) = Cluster::start_linked(2, &[]);
+    cluster.fill("t", &[2, 1]);
+    cluster.output("topic alter t --config min.insync.replicas=1");
+    links.set_round_trip(LIMIT * 10);
+    cluster.node(2).wait_for_metric("purlin_read_only", 1);
+    let majority = cluster.node(1).bootstrap().to_owned();
+    cluster.wait_until_at(&majority, "a new leader", LIMIT, |view| {
+        view.values().all(|partition| partition.isr == [1])
+    });
+    let mut writer = cluster.node(1).direct();
+    eventually("a write on the majority", || writer.write("t", "four").ok());
+
+    let node = &*cluster.node(2);
+    assert!(!consume(node, "t", &format!("{RECORDS}four\n")));
+    let mut client = node.direct();
+    let at_end = client.fetch("t", 3);
+    assert_eq!((at_end.error_code, at_end.high_watermark), (ErrorCode::None, Offset(3)));
+    let code = eventually("a referral", || {
+        Some(client.fetch("t", 3).error_code).filter(|code| code.is_err())
+    });
+    assert_eq!(code, ErrorCode::NotLeaderOrFollower);
+    assert_eq!(partition(&mut client, "t").leader_id, NodeId(1));
+}

@@ -15,6 +15,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from ruamel.yaml import YAML
 
@@ -82,7 +83,7 @@ def dockerfile(work):
 
 
 def compose(work):
-    """The three services, in the order of their dependencies; a record through them; a restart."""
+    """The three services, a record through them, a rolling restart, and a full stop and start."""
     services = YAML(typ="safe").load(DEPLOY / "compose.yaml")["services"]
     address = {name: f"127.0.9.{place}" for place, name in enumerate(services, start=11)}
 
@@ -96,21 +97,30 @@ def compose(work):
     def start(name):
         return Node(name, words(name), work / f"{name}.log")
 
-    first = [name for name in services if "depends_on" not in services[name]]
-    order = first + [name for name in services if name not in first]
-    nodes = {name: start(name) for name in order}
+    def up() -> dict[str, Node]:
+        """Starts the services together, as `compose up` does without health conditions."""
+        with ThreadPoolExecutor(len(services)) as pool:
+            return dict(zip(services, pool.map(start, services), strict=True))
+
+    for name, service in services.items():
+        assert "service_healthy" not in str(service.get("depends_on")), f"{name} would block a full restart"
+    nodes = up()
     bootstrap = ",".join(f"{its}:9092" for its in address.values())
     print(until_healthy(bootstrap).strip())
     purlin("topic", "create", "orders", "-p", "12", "-r", "3", "-b", f"{address['node2']}:9092")
     purlin("produce", "orders", "-b", f"{address['node1']}:9092", given="one\ntwo\nthree\n")
     # Every container is restarted, one after the other, as an upgrade does it.
-    for name in order:
+    for name in services:
         nodes[name].stop()
         nodes[name] = start(name)
         until_healthy(bootstrap)
+    for node in nodes.values():
+        node.stop()
+    nodes = up()
+    until_healthy(bootstrap)
     read = purlin("consume", "orders", "--from-beginning", "--exit-at-end", "-b", f"{address['node3']}:9092")
     assert sorted(read.split()) == ["one", "three", "two"], read
-    print("compose: three nodes, each restarted once, hold what was written before")
+    print("compose: three nodes, restarted one by one and all together, hold what was written before")
     # The first node loses its volume: it founds no second cluster beside the others.
     nodes.pop("node1").stop()
     shutil.rmtree(work / "node1")
