@@ -7,6 +7,7 @@
 pub(crate) mod backup;
 pub(crate) mod health;
 pub(crate) mod quorum;
+pub(crate) mod read_only;
 pub(crate) mod rebalance;
 pub(crate) mod recovery;
 pub(crate) mod storage;

@@ -139,6 +139,11 @@ impl BrokerConfig {
         .max(1)
     }
 
+    /// `purlin.reads.without.quorum.enable`: whether a node without a controller serves reads.
+    pub(crate) fn reads_without_quorum(&self) -> bool {
+        self.flag("purlin.reads.without.quorum.enable", true)
+    }
+
     /// `purlin.scrub.bytes.per.second`: the read rate of the background scrub; 0 turns it off.
     pub(crate) fn scrub_bytes_per_second(&self) -> u64 {
         self.number("purlin.scrub.bytes.per.second", 16 * 1024 * 1024)

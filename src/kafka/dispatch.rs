@@ -17,6 +17,7 @@ use super::fetch_session::SessionCache;
 use super::handlers;
 use super::metrics::Metrics;
 use super::producer_ids::ProducerIds;
+use super::read_only::{self, Referrals};
 use crate::limits;
 use crate::protocol::header::{decode_request, encode_response};
 use crate::protocol::messages::served;
@@ -65,6 +66,8 @@ pub(super) struct Call {
     pub(super) client_host: Str,
     /// Size of the whole request.
     pub(super) frame_bytes: usize,
+    /// The connection's state in read-only mode.
+    pub(super) referrals: Arc<Referrals>,
 }
 
 impl Call {
@@ -89,12 +92,14 @@ impl Call {
 pub(super) struct Requests {
     broker: Arc<Broker>,
     client_host: Str,
+    referrals: Arc<Referrals>,
 }
 
 impl Requests {
     /// For a new connection.
     pub(super) fn new(broker: Arc<Broker>, peer: IpAddr) -> Self {
-        Self { broker, client_host: Str::from(format!("/{}", peer.to_canonical())) }
+        let referrals = Arc::new(Referrals::new(&broker));
+        Self { broker, client_host: Str::from(format!("/{}", peer.to_canonical())), referrals }
     }
 }
 
@@ -116,7 +121,7 @@ impl Service for Requests {
 
 impl Requests {
     async fn dispatch(&self, frame: Bytes) -> Outcome {
-        let (api_key, call, reader) = match begin(frame, &self.client_host) {
+        let (api_key, call, reader) = match begin(frame, &self.client_host, &self.referrals) {
             Ok(begun) => begun,
             Err(error) => return Outcome::Close(format!("request header: {error}")),
         };
@@ -129,6 +134,10 @@ impl Requests {
                 return Outcome::Answer(handlers::api_versions::refuse_version(&call));
             }
             return Outcome::Close(format!("{name} version {} is not served", call.version));
+        }
+        if api_key == ApiKey::InitProducerId && read_only::is_without_quorum(&self.broker) {
+            // After an error the client would retry on this connection for ever.
+            return Outcome::Close("a producer id needs the metadata quorum".to_owned());
         }
         self.handle(api_key, call, reader).await
     }
@@ -306,7 +315,11 @@ impl Requests {
 
 /// Takes the header off a frame. Only the reader holds the frame afterwards: records can then be stamped
 /// where they are, once it is gone.
-fn begin(frame: Bytes, client_host: &Str) -> Result<(ApiKey, Call, Reader), DecodeError> {
+fn begin(
+    frame: Bytes,
+    client_host: &Str,
+    referrals: &Arc<Referrals>,
+) -> Result<(ApiKey, Call, Reader), DecodeError> {
     let frame_bytes = frame.len();
     let mut reader = Reader::new(frame);
     let header = RequestHeader::decode(&mut reader)?;
@@ -316,6 +329,7 @@ fn begin(frame: Bytes, client_host: &Str) -> Result<(ApiKey, Call, Reader), Deco
         client_id: header.client_id.as_ref().map(Str::detach),
         client_host: client_host.clone(),
         frame_bytes,
+        referrals: Arc::clone(referrals),
     };
     Ok((header.api_key, call, reader))
 }
@@ -357,7 +371,7 @@ mod tests {
         let request = ProduceRequest { topic_data: vec![topic], ..Default::default() };
         let chunks = encode_request(&request, 13, 1, Some(&Str::from("a client")));
         let frame = Bytes::from(chunks.concat()).slice(4..);
-        let (_, call, mut reader) = begin(frame, &Str::EMPTY).expect("a header");
+        let (_, call, mut reader) = begin(frame, &Str::EMPTY, &Arc::default()).expect("a header");
         let mut request: ProduceRequest = decode_request(&mut reader, call.version).expect("ours");
         drop(reader);
         let records = request.topic_data[0].partition_data[0].records.take().expect("records");

@@ -14,6 +14,11 @@ pub(crate) const OFFLINE: &str = "offline";
 pub(crate) const BELOW_MIN_ISR: &str = "below_min_isr";
 pub(crate) const UNDER_REPLICATED: &str = "under_replicated";
 
+/// The node has not heard from a controller for two sessions.
+pub(crate) const NO_CONTROLLER: &str = "no_controller";
+/// The node serves reads without a quorum.
+pub(crate) const READ_ONLY: &str = "read_only";
+
 /// What a finding means for clients, least severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

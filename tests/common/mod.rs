@@ -14,6 +14,7 @@ pub mod load;
 pub mod network;
 pub mod ports;
 pub mod shell;
+pub mod survivor;
 pub mod tools;
 
 use ports::Ports;

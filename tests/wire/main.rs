@@ -6,6 +6,7 @@
 
 mod cluster;
 mod compat;
+mod fetch_backlog;
 #[path = "../fuzz/bounded.rs"]
 mod fuzz;
 mod harness;

@@ -174,6 +174,7 @@ mod tests {
             client_id: None,
             client_host: Str::EMPTY,
             frame_bytes: 0,
+            referrals: Default::default(),
         };
         let mut frame = BytesMut::new();
         for chunk in refuse_version(&call).chunks {

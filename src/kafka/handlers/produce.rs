@@ -18,6 +18,7 @@ use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::metrics::Metrics;
+use crate::kafka::read_only;
 use crate::kafka::view::{LeaderHint, View};
 use crate::limits;
 use crate::metadata::Image;
@@ -163,6 +164,9 @@ fn append(
     };
     if let Err(failure) = restore::check_writable(image, &name.topic) {
         return Row::Failed(failure);
+    }
+    if let Err(code) = read_only::check_write(broker, call, image, name) {
+        return Row::Failed(code.into());
     }
     let batch = match one_batch(records, call.version) {
         Ok(batch) => batch,

@@ -230,6 +230,8 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "Nodes that vote in the metadata group, once there are so many."),
     define("purlin.page.cache.bytes", Long, Some("134217728"), Valid::AtLeast(PAGE_WINDOW_BYTES.cast_signed()), ReadOnly,
         "Bytes that were last written to and read from log files, which the system may keep in memory."),
+    define("purlin.reads.without.quorum.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
+        "Whether a node that reaches no controller serves the records that it knows to be committed."),
     define("purlin.scrub.bytes.per.second", Long, Some("16777216"), Valid::AtLeast(0), ReadOnly,
         "Read rate of the background scrub, which verifies stored records; 0 turns it off."),
     define(super::VERSION, Text, None, Valid::Any, ReadOnly,
