@@ -2,6 +2,9 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+#[cfg(feature = "librdkafka")]
+#[path = "../conformance/transactions/flink.rs"]
+mod flink;
 #[path = "../upgrade/rolling.rs"]
 mod rolling_upgrade;
 #[path = "../common/seed.rs"]
