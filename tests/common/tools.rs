@@ -75,18 +75,51 @@ pub fn kafka_jars() -> Result<String, String> {
     let pom = recipe("pom.xml")?;
     let jars = format!("{}/*", folder.join("jars").display());
     once(&folder, &pom, || {
-        program("mvn", "maven")?;
-        std::fs::write(folder.join("pom.xml"), &pom).map_err(|error| error.to_string())?;
-        let mut maven = Command::new("mvn");
-        maven.current_dir(&folder).args(["-q", "-B", "dependency:copy-dependencies"]);
-        maven.arg(format!("-DoutputDirectory={}", folder.join("jars").display()));
-        run_well(&mut maven, Duration::from_secs(600)).map_err(|error| {
+        fetch_jars(&folder, &pom).map_err(|error| {
             format!("Apache Kafka's jars can't be had from Maven Central: {error}")
         })?;
         archive_classes(&jars);
         Ok(())
     })?;
     Ok(jars)
+}
+
+/// Copies the dependencies of `pom` to `folder/jars`.
+fn fetch_jars(folder: &Path, pom: &str) -> Result<(), String> {
+    program("mvn", "maven")?;
+    std::fs::write(folder.join("pom.xml"), pom).map_err(|error| error.to_string())?;
+    let mut maven = Command::new("mvn");
+    maven.current_dir(folder).args(["-q", "-B", "dependency:copy-dependencies"]);
+    maven.arg(format!("-DoutputDirectory={}", folder.join("jars").display()));
+    run_well(&mut maven, Duration::from_secs(600)).map(drop)
+}
+
+/// A directory in `tests/conformance` with its own `pom.xml`: the class path of its dependencies
+/// and its compiled Java files.
+///
+/// # Errors
+/// When Java, Maven or a dependency is unavailable, or a file does not compile.
+pub fn maven_project(directory: &str) -> Result<String, String> {
+    let _one = ONE_AT_A_TIME.lock();
+    program("java", "default-jre-headless")?;
+    let pom = recipe(&format!("{directory}/pom.xml"))?;
+    let folder = home().join(directory);
+    once(&folder, &pom, || fetch_jars(&folder, &pom))?;
+    let (jars, classes) = (format!("{}/jars/*", folder.display()), folder.join("classes"));
+    let entries = std::fs::read_dir(source(directory)).map_err(|error| error.to_string())?;
+    let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "java"));
+    files.sort();
+    if !files.is_empty() {
+        let wanted: Result<String, _> = files.iter().map(std::fs::read_to_string).collect();
+        once(&classes, &wanted.map_err(|error| error.to_string())?, || {
+            program("javac", "default-jdk-headless")?;
+            let mut compiler = Command::new("javac");
+            compiler.args(["-proc:none", "-cp", &jars, "-d"]).arg(&classes).args(&files);
+            run_well(&mut compiler, Duration::from_secs(300)).map(drop)
+        })?;
+    }
+    Ok(format!("{jars}:{}", classes.display()))
 }
 
 fn archive() -> PathBuf {
@@ -195,14 +228,22 @@ const FRANZ_GO_MINOR: u32 = 26;
 /// # Errors
 /// When Go or the modules can't be had.
 pub fn franz_go() -> Result<PathBuf, String> {
+    franz_go_program("member", "groups/franz")
+}
+
+/// Builds a Go file or directory in `tests/conformance` with the franz-go that `groups/franz` pins.
+///
+/// # Errors
+/// When Go or the modules are unavailable.
+pub fn franz_go_program(name: &str, main: &str) -> Result<PathBuf, String> {
     let _one = ONE_AT_A_TIME.lock();
     program("go", "golang-go")?;
-    let folder = home().join("go");
-    let mut wanted = String::new();
+    let folder = home().join(format!("go-{name}"));
+    let mut wanted = if source(main).is_file() { recipe(main)? } else { String::new() };
     for name in ["member.go", "balancer.go", "balancer_debian.go", "go.mod", "debian.mod"] {
         wanted += &recipe(&format!("groups/franz/{name}"))?;
     }
-    let binary = folder.join("member");
+    let binary = folder.join(name);
     once(&folder, &wanted, || {
         let limit = Duration::from_secs(600);
         let version = run_well(Command::new("go").args(["env", "GOVERSION"]), limit)?.text();
@@ -215,7 +256,7 @@ pub fn franz_go() -> Result<PathBuf, String> {
         if is_old {
             compiler.args(["-modfile=debian.mod", "-tags=debian"]);
         }
-        run_well(&mut compiler, limit)
+        run_well(compiler.arg(source(main)), limit)
             .map(drop)
             .map_err(|error| format!("franz-go can't be had: {error}"))
     })?;

@@ -11,7 +11,7 @@ mod journal;
 mod librdkafka;
 mod members;
 mod rolling;
-mod site;
+pub mod site;
 mod watch;
 
 use members::{KINDS, Program};

@@ -123,7 +123,7 @@ impl Site {
     }
 
     /// Asks again and again until `found` finds what it wants.
-    fn ask_until<R: Request, T>(
+    pub fn ask_until<R: Request, T>(
         &self,
         what: &str,
         request: &R,
