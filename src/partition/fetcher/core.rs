@@ -1,6 +1,8 @@
 //! What to ask one leader node for, and what its answers do. Synchronous; time is passed in.
 
 use super::Throttle;
+use super::backlog::Backlog;
+use crate::limits::rebalance::THROTTLE_CHECK_MS;
 use crate::limits::{
     REPLICA_BACKOFF_MS_MAX, REPLICA_BACKOFF_MS_MIN, REPLICA_DISK_FULL_RETRY_MS,
     REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS, REPLICA_FETCHES_IN_FLIGHT_MAX,
@@ -74,6 +76,7 @@ struct Slot {
     backoff_ms: i64,
     /// Whether the leader has committed more than is here.
     behind: bool,
+    backlog: Backlog,
 }
 
 /// The partitions that this node copies from one leader node, and the session they are fetched in.
@@ -153,6 +156,7 @@ impl Core {
                 rest_until_ms: i64::MIN,
                 backoff_ms: 0,
                 behind: false,
+                backlog: Backlog::default(),
             },
         );
         self.changed.insert(key);
@@ -348,6 +352,7 @@ impl Core {
         self.forgotten.clear();
         for (key, slot) in &mut self.slots {
             slot.asked = None;
+            slot.backlog.interrupt();
             if slot.rest_until_ms == i64::MIN {
                 self.changed.insert(*key);
             }
@@ -385,8 +390,9 @@ impl Core {
             if slot.rest_until_ms != i64::MIN {
                 continue;
             }
-            if slot.behind && !throttle.is_open(now_ms) {
-                let until_ms = throttle.opens_at_ms();
+            if slot.behind && !slot.backlog.is_free() && !throttle.is_open(now_ms) {
+                // The rate may be raised meanwhile.
+                let until_ms = throttle.opens_at_ms().min(now_ms + THROTTLE_CHECK_MS);
                 self.let_rest(key, until_ms);
                 continue;
             }
@@ -462,7 +468,17 @@ impl Core {
                 return;
             }
         };
-        match slot.partition.append_from_leader(asked.leader_epoch, asked.end, answer) {
+        let took = slot.partition.append_from_leader(asked.leader_epoch, asked.end, answer);
+        if let (Ok(Took::Records { bytes, .. }), Ok(fetched)) = (&took, &answered.outcome)
+            && let Some(position) = slot.partition.fetch_position()
+        {
+            let due = slot.backlog.advance(asked.end, position.end, fetched.high_watermark, *bytes);
+            if due > 0 {
+                let throttle = &self.options.throttle;
+                throttle.lock().unwrap_or_else(PoisonError::into_inner).spend(due, now_ms);
+            }
+        }
+        match took {
             Ok(Took::Records { bytes: 0, behind: false }) => {
                 slot.backoff_ms = 0;
                 // A deletion is done once the leader heard that it is done here.
@@ -471,13 +487,8 @@ impl Core {
                     self.changed.insert(key);
                 }
             }
-            Ok(Took::Records { bytes, behind }) => {
+            Ok(Took::Records { behind, .. }) => {
                 slot.backoff_ms = 0;
-                if slot.behind {
-                    let mut throttle =
-                        self.options.throttle.lock().unwrap_or_else(PoisonError::into_inner);
-                    throttle.spend(bytes, now_ms);
-                }
                 slot.behind = behind;
                 self.changed.insert(key);
             }
@@ -491,6 +502,7 @@ impl Core {
                     partition = %slot.partition.topic_partition(), reason,
                     "not replicated until there is room on the disk"
                 );
+                slot.backlog.interrupt();
                 self.let_rest(key, now_ms + REPLICA_DISK_FULL_RETRY_MS);
             }
             Err(FollowError::Refused(reason)) => {

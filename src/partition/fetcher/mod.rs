@@ -11,6 +11,7 @@
 //!
 //! Must never: decide who leads.
 
+mod backlog;
 mod core;
 mod manager;
 mod throttle;
