@@ -2,6 +2,7 @@
 
 mod backup;
 mod health;
+mod rebalance;
 mod restore;
 mod upgrade;
 
@@ -24,6 +25,8 @@ pub(super) enum ClusterCommand {
     Backup(backup::BackupArgs),
     /// Load a backup into a new cluster, with the original offsets
     Restore(restore::RestoreArgs),
+    /// Even out replicas, bytes and leaders over the nodes
+    Rebalance(rebalance::RebalanceArgs),
     /// Show or raise the metadata version after a rolling upgrade
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeCommand),
@@ -44,6 +47,7 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::Health(args) => block_on(health::run(args)),
         ClusterCommand::Backup(args) => block_on(backup::run(args)),
         ClusterCommand::Restore(args) => block_on(restore::run(args)),
+        ClusterCommand::Rebalance(args) => block_on(rebalance::run(args)),
         ClusterCommand::Upgrade(command) => block_on(upgrade::run(command)),
     }
 }

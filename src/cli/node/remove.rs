@@ -3,7 +3,9 @@
 use super::drain;
 use crate::cli::connect::Connect;
 use crate::cli::failure::Failure;
-use crate::cli::layout::{carry_out, layout};
+use crate::cli::layout::{LOOK_EVERY, carry_out, layout};
+use crate::cli::progress::StatusLine;
+use crate::cli::text::counted;
 use crate::cli::topic::tell;
 use crate::client::Admin;
 use crate::metadata::state::plan::plan_removal;
@@ -30,7 +32,7 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
     let admin = Admin::new(args.connect.cluster().await?);
     let node = NodeId(args.node);
     drain::require(&admin, node).await?;
-    let mut plan = plan(&admin, node, "nothing was changed").await?;
+    let plan = plan(&admin, node, "nothing was changed").await?;
     if args.dry_run {
         let mut out = std::io::stdout().lock();
         for one in &plan {
@@ -47,9 +49,12 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
         "it is drained, and the replicas that were moved stay where they are; to let it lead again: \
          purlin node drain {node} --undo"
     );
-    let mut rounds = 0;
-    while !plan.is_empty() {
-        rounds += 1;
+    for rounds in 1.. {
+        // Planned again after the drain: a rebalance may have moved replicas since the first look.
+        let plan = self::plan(&admin, node, &so_far).await?;
+        if plan.is_empty() && !wait_for_departures(&admin, node).await? {
+            break;
+        }
         if rounds > ROUNDS_MAX {
             return Err(Failure::new(
                 format!("node {node} gets new replicas as fast as they are moved away"),
@@ -57,7 +62,6 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
             ));
         }
         carry_out(&admin, &format!("moving replicas off node {node}"), &plan, true).await?;
-        plan = self::plan(&admin, node, &so_far).await?;
     }
     let unregistered = admin.unregister(node).await;
     unregistered.map_err(|error| Failure::of_change(error, "purlin node list"))?;
@@ -66,6 +70,22 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
          can be deleted, and its id is not given out again"
     ));
     Ok(())
+}
+
+/// Waits for moves that others began off the node. Returns whether there were any.
+async fn wait_for_departures(admin: &Admin, node: NodeId) -> Result<bool, Failure> {
+    let line = StatusLine::new();
+    let mut waited = false;
+    loop {
+        let leaving = admin.moving().await?.values().filter(|m| m.removing.contains(&node)).count();
+        if leaving == 0 {
+            line.finish();
+            return Ok(waited);
+        }
+        waited = true;
+        line.show(&format!("{} still moving off node {node}", counted(leaving, "replica")));
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
 }
 
 /// What has to move off the node. A refusal says `so_far`: what was done already.

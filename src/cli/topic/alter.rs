@@ -6,19 +6,25 @@ use crate::cli::failure::Failure;
 use crate::cli::layout::{carry_out, layout};
 use crate::client::Admin;
 use crate::client::admin::{ConfigChange, Resource};
+use crate::metadata::state::Reassignment;
 use crate::metadata::state::plan::plan_replication_factor;
+use crate::types::rebalance::{Order, Phase};
+
+/// Rounds of planning: a rebalance may change partitions between a plan and its start.
+const ROUNDS_MAX: usize = 3;
 
 /// Flags of `topic alter`.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("change").required(true).multiple(true)
-    .args(["partitions", "replication_factor", "configs", "delete_configs", "append", "subtract"]))]
+    .args(["partitions", "replication_factor", "configs", "delete_configs", "append", "subtract",
+        "pin", "unpin"]))]
 pub(in crate::cli) struct AlterArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC", required_unless_present = "all")]
     topic: Option<String>,
     /// Every topic, the cluster's own among them; for --replication-factor alone
     #[arg(long, requires = "replication_factor", conflicts_with_all = ["topic", "partitions",
-        "configs", "delete_configs", "append", "subtract"])]
+        "configs", "delete_configs", "append", "subtract", "pin", "unpin"])]
     all: bool,
     /// Raise the number of partitions to this
     #[arg(short = 'p', long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
@@ -41,6 +47,12 @@ pub(in crate::cli) struct AlterArgs {
     /// Take from a setting that is a list; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     subtract: Vec<String>,
+    /// Keep the topic's replicas where they are in every rebalance
+    #[arg(long, conflicts_with = "unpin")]
+    pin: bool,
+    /// Let rebalances move the topic's replicas, also those that were assigned explicitly
+    #[arg(long)]
+    unpin: bool,
     #[command(flatten)]
     connect: Connect,
 }
@@ -81,6 +93,10 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
         let added = admin.add_partitions(topic, count).await;
         added.map_err(|error| Failure::of_change(error, &look))?;
     }
+    if args.pin || args.unpin {
+        let order = Order::Pin { topic: topic.clone(), pinned: args.pin };
+        admin.rebalance(&order).await.map_err(|error| Failure::of_change(error, &look))?;
+    }
     if args.replication_factor.is_some() {
         replicate(&admin, Some(topic), &args).await?;
     }
@@ -91,14 +107,42 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
 /// Gives the partitions of a topic, or of all, the wanted number of replicas.
 async fn replicate(admin: &Admin, topic: Option<&String>, args: &AlterArgs) -> Result<(), Failure> {
     let Some(wanted) = args.replication_factor else { return Ok(()) };
-    let layout = layout(admin).await?;
-    let topics = topic.map(std::slice::from_ref);
-    let plan = plan_replication_factor(&layout, topics, wanted)
-        .map_err(|refusal| Failure::new(refusal.message, "purlin node list"))?;
     let what = format!("raising or lowering to {wanted} replicas");
-    carry_out(admin, &what, &plan, !args.no_wait).await?;
+    let mut changed = std::collections::BTreeSet::new();
+    for _ in 0..ROUNDS_MAX {
+        let (plan, raced) = plan(admin, topic, wanted).await?;
+        carry_out(admin, &what, &plan, !args.no_wait).await?;
+        changed.extend(plan.into_iter().map(|one| (one.topic, one.partition.0)));
+        if !raced {
+            break;
+        }
+    }
+    let changed = Vec::from_iter(changed);
+    if !args.no_wait && !changed.is_empty() {
+        let elected = admin.elect_preferred(Some(&changed)).await;
+        elected.map_err(|error| Failure::of_change(error, "purlin node list"))?;
+    }
     let name = topic.map_or_else(|| "every topic".to_owned(), |topic| format!("topic '{topic}'"));
     let done = if args.no_wait { "is on its way to" } else { "has" };
-    tell(&format!("{name} {done} {wanted} replicas of each partition ({} changed)", plan.len()));
+    tell(&format!("{name} {done} {wanted} replicas of each partition ({} changed)", changed.len()));
     Ok(())
+}
+
+/// The reassignments, and whether a rebalance ran while they were planned. Its moves are replaced.
+async fn plan(
+    admin: &Admin,
+    topic: Option<&String>,
+    factor: i16,
+) -> Result<(Vec<Reassignment>, bool), Failure> {
+    let before = admin.rebalance_status().await.ok();
+    let mut layout = layout(admin).await?;
+    let after = admin.rebalance_status().await.ok();
+    let raced = before
+        .zip(after)
+        .is_some_and(|(before, after)| before.state == Phase::Running || before.run != after.run);
+    for partition in &mut layout.partitions {
+        partition.reassigning &= !raced;
+    }
+    let plan = plan_replication_factor(&layout, topic.map(std::slice::from_ref), factor);
+    Ok((plan.map_err(|refusal| Failure::new(refusal.message, "purlin node list"))?, raced))
 }

@@ -49,6 +49,8 @@ struct PartitionRow {
     /// Replicas that a move under way adds and removes.
     adding: Vec<i32>,
     removing: Vec<i32>,
+    /// Whether a rebalance leaves its replicas alone.
+    pinned: bool,
     log_start_offset: Option<i64>,
     log_end_offset: Option<i64>,
     bytes: Option<i64>,
@@ -120,6 +122,7 @@ async fn partition_rows(
     // Brokers that know of no ELR or of no moves leave those columns empty.
     let states = admin.partitions(&topic.name).await.unwrap_or_default();
     let moving = admin.moving().await.unwrap_or_default();
+    let pins = admin.pins(&topic.name).await.unwrap_or_default();
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
     let row = |(number, partition): (usize, &PartitionInfo)| {
         let index = number as i32;
@@ -137,6 +140,7 @@ async fn partition_rows(
             offline: ids(&partition.offline),
             adding: way.map_or_else(Vec::new, |way| ids(&way.adding)),
             removing: way.map_or_else(Vec::new, |way| ids(&way.removing)),
+            pinned: pins.binary_search(&index).is_ok(),
             log_start_offset: range.map(|(start, _)| start.0),
             log_end_offset: range.map(|(_, end)| end.0),
             bytes: leader.and_then(|leader| sizes.get(&(index, leader)).copied()),
@@ -154,11 +158,12 @@ fn describe_as_text(description: &Description, all: bool) -> Result<String, Fail
     let mut text = format!("topic {} (id {id}{internal})\n\n", description.topic);
     let mut columns = vec!["partition", "leader", "leader_epoch", "replicas", "isr"];
     // What is rarely so is shown only when it is.
-    let rare: [(&str, IsSo); 4] = [
+    let rare: [(&str, IsSo); 5] = [
         ("elr", |row| !row.elr.is_empty()),
         ("offline", |row| !row.offline.is_empty()),
         ("adding", |row| !row.adding.is_empty()),
         ("removing", |row| !row.removing.is_empty()),
+        ("pinned", |row| row.pinned),
     ];
     for (column, is_so) in rare {
         if description.partitions.iter().any(is_so) {

@@ -1,5 +1,7 @@
 //! Administration of nodes and replicas: the metadata group, reassignments, elections, removal.
 
+mod rebalance;
+
 use super::{Admin, ClusterBroker, check, left_out, moved};
 use crate::client::Error;
 use crate::client::cluster::Purpose;
@@ -18,6 +20,7 @@ use crate::protocol::messages::describe_topic_partitions::{
 use crate::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use crate::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use crate::protocol::messages::unregister_broker::UnregisterBrokerRequest;
+use crate::types::rebalance::PLANNED_TAG;
 use crate::types::{LeaderEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeMap;
 
@@ -183,10 +186,27 @@ impl Admin {
     }
 
     /// Begins moves of partitions, or gives them up. The outcomes are in the order of `moves`.
+    /// The partitions are pinned: a rebalance leaves them where they are put.
     ///
     /// # Errors
     /// [`Error::Refused`] when all are refused, and those of reaching a broker.
     pub async fn reassign(&self, moves: &[Move]) -> Result<Vec<Result<(), Error>>, Error> {
+        self.send_moves(moves, None).await
+    }
+
+    /// As [`Self::reassign`], for replicas that Purlin chose. Pins stay as they are.
+    pub(crate) async fn reassign_planned(
+        &self,
+        moves: &[Move],
+    ) -> Result<Vec<Result<(), Error>>, Error> {
+        self.send_moves(moves, Some(PLANNED_TAG)).await
+    }
+
+    async fn send_moves(
+        &self,
+        moves: &[Move],
+        tag: Option<u32>,
+    ) -> Result<Vec<Result<(), Error>>, Error> {
         let mut topics: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
         for one in moves {
             topics.entry(&one.topic).or_default().push(ReassignablePartition {
@@ -200,11 +220,14 @@ impl Admin {
             partitions,
             ..ReassignableTopic::default()
         };
-        let request = AlterPartitionReassignmentsRequest {
+        let mut request = AlterPartitionReassignmentsRequest {
             timeout_ms: self.timeout_ms(),
             topics: topics.into_iter().map(topic).collect(),
             ..AlterPartitionReassignmentsRequest::default()
         };
+        if let Some(tag) = tag {
+            request.unknown_tagged_fields.push(tag, bytes::Bytes::new());
+        }
         let answer = self.to_controller(&request, |answer| moved(answer.error_code)).await?;
         let what = "moving partitions".to_owned();
         check(what, answer.error_code, answer.error_message.as_deref())?;

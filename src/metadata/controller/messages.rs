@@ -5,9 +5,12 @@
 
 use super::super::Error;
 use super::super::state::configs::named::NamedUpdate;
+use super::super::state::rebalance::Change;
 use super::super::state::recovery::LogReports;
 use super::super::state::{Command, Refusal, RegisterBroker, Response};
-use crate::types::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId};
+use crate::types::{
+    BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId, PartitionIndex, TopicId,
+};
 use serde::{Deserialize, Serialize};
 
 /// A sign of life of a broker. Carries the epoch of its registration, so that one that has been
@@ -90,6 +93,9 @@ pub struct Quorum {
     pub learners: Vec<Replica>,
 }
 
+/// The bytes of each replica on one node.
+pub(crate) type ReplicaSizes = Vec<(TopicId, PartitionIndex, u64)>;
+
 /// A call to the controller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ControlCall {
@@ -108,6 +114,10 @@ pub(crate) enum ControlCall {
     ReportLogs(LogReports),
     /// Needs `Feature::KafkaConfigs`.
     SetNamedConfigs(Vec<NamedUpdate>),
+    /// Needs `Feature::Rebalance`. A proposal, with the response of one.
+    Rebalance(Change),
+    /// Needs `Feature::Rebalance`. Any node responds for itself.
+    ReplicaSizes,
 }
 
 /// The answer to a [`ControlCall`], in kind.
@@ -133,6 +143,8 @@ pub(crate) enum ControlAnswer {
         digest: u64,
     },
     LogsReported,
+    /// `None` while the node is starting or its disk is slow.
+    ReplicaSizes(Option<ReplicaSizes>),
 }
 
 impl ControlAnswer {

@@ -3,7 +3,7 @@
 //! `messages` are the calls; `Asker` makes them from any node, `Service` answers them on the
 //! one that leads, and behind it `shell` is the task that acts: sessions and fencing,
 //! registrations, preferred leaders. `membership` decides who belongs to the Raft group and who
-//! votes; `quorum` describes it.
+//! votes; `quorum` describes it. `rebalancer` moves replicas to even out the nodes.
 //!
 //! Invariants: all that the controller decides is a proposal, so one that was deposed without
 //! knowing it decides nothing; what it keeps in memory (sessions, contacts) may be lost with it.
@@ -12,6 +12,7 @@ mod ask;
 mod membership;
 mod messages;
 mod quorum;
+mod rebalancer;
 mod recovery;
 mod service;
 mod shell;
@@ -20,6 +21,8 @@ mod validator;
 pub use messages::{
     Admission, Admitted, Heartbeat, HeartbeatAnswer, Quorum, Replica as QuorumReplica,
 };
+
+pub(crate) use rebalancer::LocalNode;
 
 pub(super) use ask::Asker;
 pub(super) use messages::{ControlAnswer, ControlCall};

@@ -9,6 +9,7 @@ use super::super::state::{AdmitNode, Command, ElectionKind, RegisterBroker, Resp
 use super::super::{ControllerOptions, Error};
 use super::messages::{Admission, Admitted, ControlAnswer, ControlCall, Failure};
 use super::quorum;
+use super::rebalancer::Rebalancer;
 use super::recovery::Elector;
 use super::shell::{Message, Reply, Shell};
 use super::validator::Validator;
@@ -29,6 +30,7 @@ pub(in crate::metadata) struct Service {
     shell: mpsc::Sender<Message>,
     validator: Validator,
     elector: Arc<Elector>,
+    pub(super) rebalancer: Arc<Rebalancer>,
 }
 
 impl Service {
@@ -43,9 +45,17 @@ impl Service {
     ) -> Self {
         let (shell, messages) = mpsc::channel(CONTROLLER_QUEUE_MAX);
         let elector = Elector::start(Arc::clone(&proposer), Arc::clone(&peers), Arc::clone(&clock));
-        let task = Shell { proposer: Arc::clone(&proposer), peers, options, messages };
+        let rebalancer = Rebalancer::new(Arc::clone(&proposer), Arc::clone(&peers));
+        let task = Shell {
+            proposer: Arc::clone(&proposer),
+            rebalancer: Arc::clone(&rebalancer),
+            peers,
+            options,
+            messages,
+        };
         spawn::spawn("controller", task.run());
-        Self { proposer, contacts, clock, shell, validator: Validator::default(), elector }
+        let validator = Validator::default();
+        Self { proposer, contacts, clock, shell, validator, elector, rebalancer }
     }
 
     /// The connections of a process were closed or reset.
@@ -94,6 +104,18 @@ impl Service {
             }
             ControlCall::ReportLogs(reports) => {
                 self.elector.report(reports).map(|()| ControlAnswer::LogsReported)
+            }
+            // A follower's older metadata version would refuse it with another error.
+            ControlCall::Rebalance(_) if !self.proposer.leads() => {
+                Err(self.proposer.not_controller())
+            }
+            ControlCall::Rebalance(change) => {
+                let written = self.rebalancer.propose(change).await?;
+                let (response, applied_count) = (written.response, written.applied_count);
+                Ok(ControlAnswer::Proposed { response, applied_count })
+            }
+            ControlCall::ReplicaSizes => {
+                Ok(ControlAnswer::ReplicaSizes(self.rebalancer.local_sizes().await))
             }
             ControlCall::Quorum => {
                 let quorum = quorum::describe(&self.proposer, &self.contacts, self.clock.now());

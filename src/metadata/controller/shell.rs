@@ -14,7 +14,7 @@ use super::super::liveness::{
 };
 use super::super::peers::Peers;
 use super::super::proposer::Proposer;
-use super::super::state::plan::plan_preferred_leaders;
+use super::super::state::plan::{plan_grown_leaders, plan_preferred_leaders};
 use super::super::state::{
     Broker, ChangeFencing, Command, ElectLeaders, ElectionKind, FencingChange, Refusal,
     RefusalKind, RegisterBroker, Response,
@@ -22,13 +22,14 @@ use super::super::state::{
 use super::super::{ControllerOptions, Delta, Error, Image};
 use super::membership;
 use super::messages::{Heartbeat, HeartbeatAnswer};
+use super::rebalancer::Rebalancer;
 use crate::env::spawn;
 use crate::limits::{
     CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, CONTROLLER_QUEUE_MAX, LEADER_REBALANCE_PARTITIONS_MAX,
     METADATA_QUORUM_LOOK_MS,
 };
 use crate::rpc::Alive;
-use crate::types::{BrokerEpoch, IncarnationId, NodeId};
+use crate::types::{BrokerEpoch, IncarnationId, NodeId, PartitionIndex};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -58,6 +59,7 @@ pub(super) enum Message {
 #[derive(Debug)]
 pub(super) struct Shell {
     pub(super) proposer: Arc<Proposer>,
+    pub(super) rebalancer: Arc<Rebalancer>,
     pub(super) peers: Arc<dyn Peers>,
     pub(super) options: ControllerOptions,
     pub(super) messages: mpsc::Receiver<Message>,
@@ -131,6 +133,8 @@ impl Shell {
         let members = AbortOnDrop(spawn::spawn("metadata members", async move {
             membership::keep(&proposer, target).await;
         }));
+        let rebalancer =
+            AbortOnDrop(spawn::spawn("rebalance", Arc::clone(&self.rebalancer).drive()));
         let mut changes = self.proposer.publisher.subscribe();
         let Some((image, _)) = changes.next().await else { return End::Engine };
         let mut work = Work::new(self, &image);
@@ -171,7 +175,7 @@ impl Shell {
                 },
             }
         };
-        drop(members);
+        drop((members, rebalancer));
         tracing::info!(term, node = %self.proposer.node_id, "this node is not the controller any more");
         end
     }
@@ -208,6 +212,7 @@ struct Work {
     proposer: Arc<Proposer>,
     peers: Arc<dyn Peers>,
     session_ms: u64,
+    auto_leader_rebalance: bool,
     /// Zero of the time that `liveness` is told.
     began: Instant,
     liveness: Liveness,
@@ -242,6 +247,7 @@ impl Work {
             proposer: Arc::clone(&shell.proposer),
             peers: Arc::clone(&shell.peers),
             session_ms: options.session_timeout_ms,
+            auto_leader_rebalance: options.auto_leader_rebalance,
             began: Instant::now(),
             liveness: Liveness::new(config),
             fitness: Fitness::default(),
@@ -364,7 +370,10 @@ impl Work {
     }
 
     fn applied(&mut self, image: &Arc<Image>, delta: &Delta) {
-        self.image = Arc::clone(image);
+        let before = std::mem::replace(&mut self.image, Arc::clone(image));
+        if self.auto_leader_rebalance {
+            self.elect_preferred(plan_grown_leaders(before.state(), image.state(), delta));
+        }
         for id in &delta.brokers {
             match image.broker(*id) {
                 Some(broker) => self.step(Input::Registered(broker_view(broker, image))),
@@ -471,7 +480,11 @@ impl Work {
             LEADER_IMBALANCE_PERCENT,
             LEADER_REBALANCE_PARTITIONS_MAX,
         );
-        if partitions.is_empty() {
+        self.elect_preferred(partitions);
+    }
+
+    fn elect_preferred(&mut self, partitions: Vec<(String, PartitionIndex)>) {
+        if partitions.is_empty() || self.beside.len() >= CONTROLLER_QUEUE_MAX {
             return;
         }
         tracing::info!(partitions = partitions.len(), "preferred replicas lead again");

@@ -6,6 +6,7 @@
 use super::command::{Endpoint, LeaderRecoveryState};
 use super::configs::ConfigResource;
 use super::configs::named::Named;
+use super::rebalance::{Pins, Rebalancing};
 use super::recovery::RiskyElection;
 use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{
@@ -38,6 +39,7 @@ pub struct State {
     pub(super) named_configs: RedBlackTreeMapSync<Named, Arc<ConfigMap>>,
     pub(super) features: RedBlackTreeMapSync<String, i16>,
     pub(super) producer_id_next: ProducerId,
+    pub(super) rebalancing: Arc<Rebalancing>,
     /// Partitions of all topics together. Follows from `topics`.
     pub(super) partition_count: usize,
 }
@@ -56,6 +58,7 @@ impl Default for State {
             named_configs: RedBlackTreeMapSync::new_sync(),
             features: RedBlackTreeMapSync::new_sync(),
             producer_id_next: ProducerId(0),
+            rebalancing: Arc::default(),
             partition_count: 0,
         }
     }
@@ -115,6 +118,7 @@ pub struct Topic {
     pub(super) risky_elections: RedBlackTreeMapSync<PartitionIndex, RiskyElection>,
     /// Only from `Feature::ForcedRecovery` on.
     pub(super) replenish_to: Option<i16>,
+    pub(super) pins: Arc<Pins>,
 }
 
 impl Topic {
@@ -133,6 +137,11 @@ impl Topic {
     /// All partitions, by index.
     pub fn partitions(&self) -> impl Iterator<Item = (PartitionIndex, &Partition)> {
         (0..).zip(self.partitions.iter()).map(|(i, partition)| (PartitionIndex(i), &**partition))
+    }
+
+    /// Whether an election of this partition is on record as possibly having lost records.
+    pub(crate) fn had_risky_election(&self, index: PartitionIndex) -> bool {
+        self.risky_elections.contains_key(&index)
     }
 
     /// Replicas of partition 0, without those that a reassignment removes: what tools show as the

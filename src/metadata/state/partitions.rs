@@ -5,6 +5,7 @@ use super::delta::Delta;
 use super::election::{self, Standings};
 use super::model::{Partition, State, Topic};
 use super::placement::{self, Candidate};
+use super::rebalance;
 use super::response::{Refusal, RefusalKind, TopicResult};
 use super::topics::check_bounds;
 use crate::limits::PARTITIONS_PER_TOPIC_MAX;
@@ -53,6 +54,9 @@ fn create_one(state: &mut State, more: MorePartitions, delta: &mut Delta) -> Res
     };
     let added = added_partitions(state, &topic, &more)?;
     append(state, &topic, added, delta);
+    if more.assignments.is_some() {
+        rebalance::pin_new(state, topic.id, topic.partition_count());
+    }
     Ok(())
 }
 

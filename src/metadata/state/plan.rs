@@ -5,7 +5,9 @@
 //! broker answers to Metadata.
 
 use super::command::Reassignment;
+use super::delta::{Delta, TopicChange};
 use super::model::{Broker, Partition, State, Topic};
+use super::rebalance::planner::{Item, balance_leaders};
 use super::response::{Refusal, RefusalKind};
 use crate::types::{NodeId, PartitionIndex};
 use std::collections::BTreeMap;
@@ -22,6 +24,18 @@ pub struct LayoutBroker {
     pub active: bool,
     /// Whether it is being drained.
     pub draining: bool,
+}
+
+impl LayoutBroker {
+    pub(super) fn all(state: &State) -> Vec<Self> {
+        let broker = |broker: &Arc<Broker>| Self {
+            id: broker.id,
+            rack: broker.rack.clone(),
+            active: broker.is_active(),
+            draining: state.is_draining(broker.id),
+        };
+        state.brokers().map(broker).collect()
+    }
 }
 
 /// A partition as plans see it.
@@ -54,12 +68,6 @@ impl Layout {
     /// What a state says.
     #[must_use]
     pub fn of(state: &State) -> Self {
-        let broker = |broker: &Arc<Broker>| LayoutBroker {
-            id: broker.id,
-            rack: broker.rack.clone(),
-            active: broker.is_active(),
-            draining: state.is_draining(broker.id),
-        };
         let partitions = state.topics().flat_map(|topic| {
             topic.partitions().map(|(index, partition)| LayoutPartition {
                 topic: topic.name.to_string(),
@@ -70,7 +78,7 @@ impl Layout {
                 reassigning: partition.is_reassigning(),
             })
         });
-        Self { brokers: state.brokers().map(broker).collect(), partitions: partitions.collect() }
+        Self { brokers: LayoutBroker::all(state), partitions: partitions.collect() }
     }
 
     fn broker(&self, id: NodeId) -> Option<&LayoutBroker> {
@@ -78,20 +86,43 @@ impl Layout {
     }
 }
 
-/// How much each broker holds, as the plan goes on.
+/// How much each broker holds, of each topic and in all, as the plan goes on.
 #[derive(Debug, Default)]
-struct Load {
+struct Load<'a> {
+    topics: BTreeMap<&'a str, Counts>,
+    total: Counts,
+}
+
+impl<'a> Load<'a> {
+    fn of(layout: &'a Layout) -> Self {
+        let mut load = Self::default();
+        layout.partitions.iter().for_each(|one| load.add(&one.topic, &one.replicas));
+        load
+    }
+
+    fn add(&mut self, topic: &'a str, replicas: &[NodeId]) {
+        self.topics.entry(topic).or_default().add(replicas);
+        self.total.add(replicas);
+    }
+
+    fn take(&mut self, topic: &'a str, replicas: &[NodeId]) {
+        self.topics.entry(topic).or_default().take(replicas);
+        self.total.take(replicas);
+    }
+
+    /// A count for the topic, then for all topics: the topic's own spread matters most.
+    fn count(&self, topic: &str, count: impl Fn(&Counts) -> usize) -> (usize, usize) {
+        (self.topics.get(topic).map_or(0, &count), count(&self.total))
+    }
+}
+
+#[derive(Debug, Default)]
+struct Counts {
     replicas: BTreeMap<NodeId, usize>,
     preferred: BTreeMap<NodeId, usize>,
 }
 
-impl Load {
-    fn of(layout: &Layout) -> Self {
-        let mut load = Self::default();
-        layout.partitions.iter().for_each(|partition| load.add(&partition.replicas));
-        load
-    }
-
+impl Counts {
     fn add(&mut self, replicas: &[NodeId]) {
         for id in replicas {
             *self.replicas.entry(*id).or_default() += 1;
@@ -122,13 +153,15 @@ impl Load {
 /// How well a broker suits for one more replica beside these: the least is the best.
 fn rank(
     broker: &LayoutBroker,
+    topic: &str,
     beside: &[NodeId],
     layout: &Layout,
-    load: &Load,
+    load: &Load<'_>,
 ) -> impl Ord + use<> {
     let rack = |id: &NodeId| layout.broker(*id).and_then(|other| other.rack.as_deref());
     let same_rack = beside.iter().filter(|id| rack(id) == broker.rack.as_deref()).count();
-    (!broker.active, broker.draining, same_rack, load.replicas(broker.id), broker.id)
+    let held = load.count(topic, |counts| counts.replicas(broker.id));
+    (!broker.active, broker.draining, same_rack, held, broker.id)
 }
 
 /// The partitions whose preferred replica should lead again: those of the brokers that lead less
@@ -168,6 +201,32 @@ pub fn plan_preferred_leaders(
     topics.take(count_max).collect()
 }
 
+/// The partitions that have just finished gaining replicas and are not led by their preferred one.
+/// Electing those spreads the leaders without waiting for the periodic check.
+pub(crate) fn plan_grown_leaders(
+    before: &State,
+    after: &State,
+    delta: &Delta,
+) -> Vec<(String, PartitionIndex)> {
+    let mut due = Vec::new();
+    for (id, change) in &delta.topics {
+        let (TopicChange::Changed(indexes), Some(old), Some(new)) =
+            (change, before.topic_by_id(*id), after.topic_by_id(*id))
+        else {
+            continue;
+        };
+        let grew = |index: &&PartitionIndex| {
+            old.partition(**index).zip(new.partition(**index)).is_some_and(|(old, new)| {
+                !new.is_reassigning()
+                    && new.replicas.len() + old.adding.len() > old.replicas.len()
+                    && new.leader != new.replicas.first().copied()
+            })
+        };
+        due.extend(indexes.iter().filter(grew).map(|index| (new.name.to_string(), *index)));
+    }
+    due
+}
+
 /// Reassignments that give all partitions of the named topics (of every topic: `None`) this many
 /// replicas. Replicas that are there stay as far as they can, those in sync first; new ones spread
 /// over racks, then by load. The preferred leaders of what changes spread over its replicas, so
@@ -202,39 +261,52 @@ pub fn plan_replication_factor(
         topics.is_none_or(|topics| topics.contains(&partition.topic))
     };
     let mut load = Load::of(layout);
-    let mut plan = Vec::new();
-    for partition in layout.partitions.iter().filter(named) {
-        if partition.replicas.len() == factor {
-            continue;
-        }
-        if partition.reassigning {
+    let mut numbers: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut items = Vec::new();
+    for partition in &layout.partitions {
+        let fixed = !named(&partition) || partition.replicas.len() == factor;
+        if !fixed && partition.reassigning {
             let message = format!(
                 "{}-{} is being moved already; wait until that is done, or cancel it",
                 partition.topic, partition.partition
             );
             return Err(Refusal::new(RefusalKind::ReassignmentInProgress, message));
         }
-        let replicas = resized(layout, partition, factor, &mut load);
-        let (topic, partition) = (partition.topic.clone(), partition.partition);
-        plan.push(Reassignment { topic, partition, replicas: Some(replicas) });
+        let replicas = if fixed {
+            partition.replicas.clone()
+        } else {
+            resized(layout, partition, factor, &mut load)
+        };
+        let next = numbers.len();
+        let topic = *numbers.entry(&partition.topic).or_insert(next);
+        items.push(Item { topic, replicas, leader: partition.leader, bytes: 0, fixed });
     }
-    Ok(plan)
+    let targets = layout.partitions.iter().zip(balance_leaders(&layout.brokers, &items));
+    let changed = targets.zip(&items).filter(|(_, item)| !item.fixed);
+    let reassignment = |((one, replicas), _): ((&LayoutPartition, _), _)| Reassignment {
+        topic: one.topic.clone(),
+        partition: one.partition,
+        replicas: Some(replicas),
+    };
+    Ok(changed.map(reassignment).collect())
 }
 
 /// The replicas of a partition once there are `factor` of them.
-fn resized(
+fn resized<'a>(
     layout: &Layout,
-    partition: &LayoutPartition,
+    partition: &'a LayoutPartition,
     factor: usize,
-    load: &mut Load,
+    load: &mut Load<'a>,
 ) -> Vec<NodeId> {
-    load.take(&partition.replicas);
+    let topic = partition.topic.as_str();
+    load.take(topic, &partition.replicas);
     let mut replicas = partition.replicas.clone();
     while replicas.len() > factor {
         let worst = |id: &&NodeId| {
             let others: Vec<NodeId> =
                 replicas.iter().copied().filter(|other| other != *id).collect();
-            let suits = layout.broker(**id).map(|broker| rank(broker, &others, layout, load));
+            let suits =
+                layout.broker(**id).map(|broker| rank(broker, topic, &others, layout, load));
             let leads = partition.leader == Some(**id);
             // Greatest first: one that is not in sync, one that is not registered, the worst.
             (!leads, !partition.isr.contains(id), suits.is_none(), suits)
@@ -244,19 +316,19 @@ fn resized(
     }
     while replicas.len() < factor {
         let others = layout.brokers.iter().filter(|broker| !replicas.contains(&broker.id));
-        let best = others.min_by_key(|broker| rank(broker, &replicas, layout, load));
+        let best = others.min_by_key(|broker| rank(broker, topic, &replicas, layout, load));
         let Some(best) = best else { break };
         replicas.push(best.id);
     }
     let preferred = (0..replicas.len()).min_by_key(|at| {
         let broker = replicas.get(*at).and_then(|id| layout.broker(*id));
         let may_lead = broker.is_some_and(|broker| broker.active && !broker.draining);
-        (!may_lead, broker.map_or(0, |broker| load.preferred(broker.id)))
+        (!may_lead, broker.map(|broker| load.count(topic, |counts| counts.preferred(broker.id))))
     });
     if let Some(at) = preferred {
         replicas.get_mut(..=at).into_iter().for_each(|front| front.rotate_right(1));
     }
-    load.add(&replicas);
+    load.add(topic, &replicas);
     replicas
 }
 
@@ -288,7 +360,7 @@ pub fn plan_removal(layout: &Layout, node: NodeId) -> Result<Vec<Reassignment>, 
         let stay: Vec<NodeId> =
             partition.replicas.iter().copied().filter(|id| *id != node).collect();
         let free = others.iter().filter(|broker| !broker.draining && !stay.contains(&broker.id));
-        let best = free.min_by_key(|broker| rank(broker, &stay, layout, &load));
+        let best = free.min_by_key(|broker| rank(broker, &partition.topic, &stay, layout, &load));
         let source = partition.leader.is_some_and(|leader| leader != node || going.active);
         let (Some(best), true) = (best, source) else {
             let reason = if source { Reason::NoRoom } else { Reason::NoSource };
@@ -297,8 +369,8 @@ pub fn plan_removal(layout: &Layout, node: NodeId) -> Result<Vec<Reassignment>, 
         };
         let replace = |id: &NodeId| if *id == node { best.id } else { *id };
         let replicas: Vec<NodeId> = partition.replicas.iter().map(replace).collect();
-        load.take(&partition.replicas);
-        load.add(&replicas);
+        load.take(&partition.topic, &partition.replicas);
+        load.add(&partition.topic, &replicas);
         let (topic, partition) = (partition.topic.clone(), partition.partition);
         plan.push(Reassignment { topic, partition, replicas: Some(replicas) });
     }

@@ -4,8 +4,9 @@
 //! before, and puts extensions under one variant index that `Command` does not use.
 
 use super::configs::named::{self, NamedUpdate};
+use super::rebalance;
 use super::recovery::{self, ElectRecovered};
-use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate};
+use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate, WithPins, unpinned};
 use super::{Command, Delta, Response, State};
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
@@ -31,6 +32,9 @@ pub(crate) enum Extension {
     SetConfigs(Vec<ConfigUpdate>),
     ElectRecovered(ElectRecovered),
     SetNamedConfigs(Vec<NamedUpdate>),
+    AddTopicsWithPins(WithPins<AddedTopic>),
+    AddPartitionsWithPins(WithPins<AddedPartitions>),
+    Rebalance(rebalance::Change),
 }
 
 impl Proposal {
@@ -43,19 +47,30 @@ impl Proposal {
             }
             Extension::ElectRecovered(_) => Feature::RecoveryElections,
             Extension::SetNamedConfigs(_) => Feature::KafkaConfigs,
+            Extension::AddTopicsWithPins(_)
+            | Extension::AddPartitionsWithPins(_)
+            | Extension::Rebalance(_) => Feature::Rebalance,
         })
     }
 
     /// As [`super::apply`]. An extension responds with one outcome per item, in the shape of
-    /// [`Response::AlterConfigs`], or of [`Response::ElectLeaders`] for elections.
+    /// [`Response::AlterConfigs`], or of [`Response::ElectLeaders`] for elections, or of
+    /// [`Response::AlterReassignments`] for rebalancing.
     pub(crate) fn apply(self, state: &mut State, index: u64, delta: &mut Delta) -> Response {
         let extension = match self {
             Self::Command(command) => return super::apply(state, index, command, delta),
             Self::Extension(extension) => extension,
         };
         Response::AlterConfigs(match extension {
-            Extension::AddTopics(topics) => validated::add_topics(state, topics, delta),
-            Extension::AddPartitions(topics) => validated::add_partitions(state, &topics, delta),
+            Extension::AddTopics(topics) => validated::add_topics(state, unpinned(topics), delta),
+            Extension::AddTopicsWithPins(topics) => validated::add_topics(state, topics, delta),
+            Extension::AddPartitions(topics) => {
+                validated::add_partitions(state, &unpinned(topics), delta)
+            }
+            Extension::AddPartitionsWithPins(topics) => {
+                validated::add_partitions(state, &topics, delta)
+            }
+            Extension::Rebalance(change) => return rebalance::apply(state, change, delta),
             Extension::SetConfigs(updates) => super::configs::set(state, &updates, delta),
             Extension::SetNamedConfigs(updates) => named::set(state, updates),
             Extension::ElectRecovered(command) => {

@@ -2,11 +2,13 @@
 //!
 //! ```text
 //! key                                value
+//! 'a' topic id 16                    pinned partitions, if there are any
 //! 'b' node id u32                    broker
 //! 'c' 0 name | 1 node id u32 | 2     configs of a topic, of a broker, of all brokers
 //! 'f' name                           level of a feature
 //! 'g' 0 name | 1 name                configs of a group, of a client metrics subscription
 //! 'i'                                next producer id
+//! 'm'                                rebalancing, unless it is all defaults
 //! 'n' node id u32                    node: its directory, whether it was removed
 //! 'p' topic id 16, partition u32     partition
 //! 'r' topic id 16, partition u32     latest election that may have lost records
@@ -26,6 +28,7 @@ use super::configs::ConfigResource;
 use super::configs::named::Named;
 use super::delta::{Delta, TopicChange};
 use super::model::{Broker, ConfigMap, Node, Partition, State, Topic};
+use super::rebalance::{Pins, Rebalancing};
 use super::recovery::RiskyElection;
 use super::topics;
 use crate::types::{NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName};
@@ -71,6 +74,23 @@ impl TopicRecord {
             partition_count: u32::try_from(topic.partition_count()).unwrap_or(u32::MAX),
         }
     }
+}
+
+fn pins_key(topic: TopicId) -> Vec<u8> {
+    [&b"a"[..], &topic.0].concat()
+}
+
+fn rebalancing_key() -> Vec<u8> {
+    b"m".to_vec()
+}
+
+// Before `Feature::Rebalance` both are empty, so older binaries never meet these records.
+fn stored_pins(topic: &Topic) -> Option<&Pins> {
+    Some(&*topic.pins).filter(|pins| !pins.is_empty())
+}
+
+fn stored_rebalancing(state: &State) -> Option<&Rebalancing> {
+    Some(&*state.rebalancing).filter(|stored| **stored != Rebalancing::default())
 }
 
 fn broker_key(id: NodeId) -> Vec<u8> {
@@ -132,6 +152,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
         each(resource.key(), codec::encode(VERSION, &**configs));
     }
     each(producer_ids_key(), codec::encode(VERSION, &state.producer_id_next));
+    if let Some(rebalancing) = stored_rebalancing(state) {
+        each(rebalancing_key(), codec::encode(VERSION, rebalancing));
+    }
     for node in state.nodes() {
         each(node_key(node.id), codec::encode(VERSION, &**node));
     }
@@ -145,6 +168,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
         }
         if let Some(factor) = &topic.replenish_to {
             each(replenish_key(topic.id), codec::encode(VERSION, factor));
+        }
+        if let Some(pins) = stored_pins(topic) {
+            each(pins_key(topic.id), codec::encode(VERSION, pins));
         }
         for (index, election) in &topic.risky_elections {
             each(risky_election_key(topic.id, *index), codec::encode(VERSION, election));
@@ -207,6 +233,14 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         let of = |state: &State| value(Some(&state.producer_id_next));
         push(producer_ids_key(), of(before), of(after));
     }
+    // `Delta` cannot name this record: it is public and exhaustive.
+    if !Arc::ptr_eq(&before.rebalancing, &after.rebalancing) {
+        push(
+            rebalancing_key(),
+            value(stored_rebalancing(before)),
+            value(stored_rebalancing(after)),
+        );
+    }
     for id in &delta.nodes {
         let of = |state: &State| value(state.node(*id).map(|node| &**node));
         push(node_key(*id), of(before), of(after));
@@ -217,6 +251,9 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         push(topic_key(*id), of(old), of(new));
         let of = |topic: Option<&Topic>| value(topic?.replenish_to.as_ref());
         push(replenish_key(*id), of(old), of(new));
+        if !old.zip(new).is_some_and(|(old, new)| Arc::ptr_eq(&old.pins, &new.pins)) {
+            push(pins_key(*id), value(old.and_then(stored_pins)), value(new.and_then(stored_pins)));
+        }
         let mut push_partition = |index: PartitionIndex| {
             let of = |topic: Option<&Topic>| value(topic.and_then(|topic| topic.partition(index)));
             push(partition_key(*id, index), of(old), of(new));
@@ -264,6 +301,7 @@ pub struct Loader {
     partitions: BTreeMap<TopicId, BTreeMap<PartitionIndex, Partition>>,
     risky_elections: BTreeMap<TopicId, RedBlackTreeMapSync<PartitionIndex, RiskyElection>>,
     replenish_to: BTreeMap<TopicId, i16>,
+    pins: BTreeMap<TopicId, Pins>,
 }
 
 impl Loader {
@@ -276,6 +314,10 @@ impl Loader {
         let wrong = |error| RecordError::Value { key: key.to_vec(), error };
         let (kind, rest) = key.split_first().ok_or_else(unknown)?;
         match kind {
+            b'a' => {
+                let id = TopicId(rest.try_into().map_err(|_| unknown())?);
+                self.pins.insert(id, codec::decode(VERSION, value).map_err(wrong)?);
+            }
             b'b' => {
                 let id = NodeId(i32::from_be_bytes(rest.try_into().map_err(|_| unknown())?));
                 let broker: Broker = codec::decode(VERSION, value).map_err(wrong)?;
@@ -305,6 +347,9 @@ impl Loader {
             b'i' if rest.is_empty() => {
                 let next: ProducerId = codec::decode(VERSION, value).map_err(wrong)?;
                 self.state.producer_id_next = next;
+            }
+            b'm' if rest.is_empty() => {
+                self.state.rebalancing = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);
             }
             b'n' => {
                 let id = NodeId(i32::from_be_bytes(rest.try_into().map_err(|_| unknown())?));
@@ -373,13 +418,20 @@ impl Loader {
                 partitions: partitions.into_values().map(Arc::new).collect::<VectorSync<_>>(),
                 risky_elections: self.risky_elections.remove(&id).unwrap_or_default(),
                 replenish_to: self.replenish_to.remove(&id),
+                pins: Arc::new(self.pins.remove(&id).unwrap_or_default()),
             };
             if self.state.topic_by_name(topic.name.as_str()).is_some() {
                 return Err(RecordError::Mismatch(format!("topic {} is there twice", topic.name)));
             }
             topics::insert(&mut self.state, topic);
         }
-        match self.partitions.keys().chain(self.risky_elections.keys()).next() {
+        match self
+            .partitions
+            .keys()
+            .chain(self.risky_elections.keys())
+            .chain(self.pins.keys())
+            .next()
+        {
             Some(id) => Err(RecordError::Mismatch(format!("topic {id} has partitions only"))),
             None => Ok(self.state),
         }

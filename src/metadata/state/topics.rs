@@ -6,6 +6,7 @@ use super::delta::Delta;
 use super::election::{self, Standings};
 use super::model::{ConfigMap, Partition, State, Topic};
 use super::partitions::{self, check_assignment};
+use super::rebalance;
 use super::response::{CreatedTopic, DeletedTopic, Refusal, RefusalKind, TopicResult};
 use crate::limits::{PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, TOPICS_MAX};
 use crate::types::{PartitionIndex, TimestampMs, TopicId, TopicName};
@@ -105,8 +106,13 @@ fn create_one(
         partitions: partitions.into_iter().map(Arc::new).collect::<VectorSync<_>>(),
         risky_elections: Default::default(),
         replenish_to: None,
+        pins: Arc::default(),
     };
+    rebalance::note_first_topic(state);
     insert(state, topic.clone());
+    if !new.assignments.is_empty() {
+        rebalance::pin_new(state, topic.id, 0);
+    }
     if !configs.is_empty() {
         state.configs.insert_mut(ConfigResource::Topic(name), Arc::new(configs.clone()));
     }

@@ -6,10 +6,10 @@
 use super::configs::ConfigResource;
 use super::proposal::Extension;
 use super::{Command, ConfigMap, Delta, Refusal, RefusalKind, Response, State, Topic};
-use super::{partitions, topics};
+use super::{partitions, rebalance, topics};
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
-use crate::types::{NodeId, TimestampMs, TopicId, TopicName};
+use crate::types::{NodeId, PartitionIndex, TimestampMs, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -59,6 +59,10 @@ pub(crate) fn validate(state: &State, command: &Command) -> (Extension, Response
     let replicas = |topic: &Topic, first: usize| {
         topic.partitions().skip(first).map(|(_, partition)| partition.replicas.clone()).collect()
     };
+    let is_pinned = |id: TopicId, index: usize| {
+        let index = PartitionIndex(i32::try_from(index).unwrap_or(i32::MAX));
+        after.topic_by_id(id).is_some_and(|topic| topic.is_pinned(index))
+    };
     let extension = match (command, &response) {
         (Command::CreateTopics(command), Response::CreateTopics(results)) => {
             let accepted = results.iter().filter(|r| r.outcome.is_ok() && !command.validate_only);
@@ -70,7 +74,8 @@ pub(crate) fn validate(state: &State, command: &Command) -> (Extension, Response
                 replicas: replicas(topic, 0),
                 configs: configs(&after, &ConfigResource::Topic(topic.name.clone())),
             });
-            Extension::AddTopics(added.collect())
+            let added = added.map(|topic| (is_pinned(topic.id, 0), topic));
+            with_pins(added.collect(), Extension::AddTopics, Extension::AddTopicsWithPins)
         }
         (Command::CreatePartitions(command), Response::CreatePartitions(results)) => {
             let accepted = results.iter().filter(|r| r.outcome.is_ok() && !command.validate_only);
@@ -79,7 +84,8 @@ pub(crate) fn validate(state: &State, command: &Command) -> (Extension, Response
                 let topic = after.topic_by_name(&result.name)?;
                 Some(AddedPartitions { topic: topic.id, first, replicas: replicas(topic, first) })
             });
-            Extension::AddPartitions(added.collect())
+            let added = added.map(|more| (is_pinned(more.topic, more.first), more));
+            with_pins(added.collect(), Extension::AddPartitions, Extension::AddPartitionsWithPins)
         }
         (Command::AlterConfigs(command), Response::AlterConfigs(results)) => {
             let all = command.resources.iter().zip(results);
@@ -94,6 +100,25 @@ pub(crate) fn validate(state: &State, command: &Command) -> (Extension, Response
         _ => unreachable!("invariant: only commands that need validation are validated"),
     };
     (extension, response)
+}
+
+/// Items of a command, each with whether its new partitions are pinned.
+pub(crate) type WithPins<T> = Vec<(bool, T)>;
+
+/// Uses the older entry unless something is pinned, which needs `Feature::Rebalance`.
+fn with_pins<T>(
+    items: WithPins<T>,
+    plain: fn(Vec<T>) -> Extension,
+    pinning: fn(WithPins<T>) -> Extension,
+) -> Extension {
+    if items.iter().any(|(pinned, _)| *pinned) {
+        return pinning(items);
+    }
+    plain(items.into_iter().map(|(_, item)| item).collect())
+}
+
+pub(super) fn unpinned<T>(items: Vec<T>) -> WithPins<T> {
+    items.into_iter().map(|item| (false, item)).collect()
 }
 
 /// Folds the conflicts that applying found into the response of [`validate`].
@@ -117,10 +142,10 @@ pub(crate) fn with_conflicts(mut response: Response, applied: Response) -> Respo
 
 pub(super) fn add_topics(
     state: &mut State,
-    added: Vec<AddedTopic>,
+    added: WithPins<AddedTopic>,
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
-    let add = |AddedTopic { name, id, created_at, replicas, configs }| {
+    let add = |(pinned, AddedTopic { name, id, created_at, replicas, configs })| {
         topics::check_name_is_free(state, &name)?;
         if state.topic_by_id(id).is_some() {
             return Err(conflict(&format!("topic id {id}")));
@@ -128,11 +153,15 @@ pub(super) fn add_topics(
         let partitions = partitions::on_replicas(state, &replicas, 0, None)?;
         let partitions = partitions.into_iter().map(Arc::new).collect();
         let resource = ConfigResource::Topic(name.clone());
-        let risky_elections = Default::default();
+        let (risky_elections, pins, replenish_to) = Default::default();
+        rebalance::note_first_topic(state);
         topics::insert(
             state,
-            Topic { name, id, created_at, partitions, risky_elections, replenish_to: None },
+            Topic { name, id, created_at, partitions, risky_elections, replenish_to, pins },
         );
+        if pinned {
+            rebalance::pin_new(state, id, 0);
+        }
         delta.create_topic(id);
         if !Planted::TopicConfigsDropped.is_active() {
             super::configs::store(state, &resource, configs, delta);
@@ -144,14 +173,17 @@ pub(super) fn add_topics(
 
 pub(super) fn add_partitions(
     state: &mut State,
-    added: &[AddedPartitions],
+    added: &[(bool, AddedPartitions)],
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
-    let add = |item: &AddedPartitions| {
+    let add = |(pinned, item): &(bool, AddedPartitions)| {
         let topic = state.topic_by_id(item.topic).filter(|t| t.partition_count() == item.first);
         let topic = topic.cloned().ok_or_else(|| conflict("the topic"))?;
         let partitions = partitions::on_replicas(state, &item.replicas, item.first, None)?;
         partitions::append(state, &topic, partitions, delta);
+        if *pinned {
+            rebalance::pin_new(state, topic.id, item.first);
+        }
         Ok(())
     };
     added.iter().map(add).collect()

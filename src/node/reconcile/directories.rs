@@ -7,13 +7,13 @@ use crate::env::disk::Disk;
 use crate::log::checkpoint::{self, PARTITION_METADATA};
 use crate::log::{self, remove_dir};
 use crate::metadata::Image;
-use crate::metadata::state::Topic;
+use crate::metadata::state::{LeaderRecoveryState, Topic};
 use crate::partition::Partition;
 use crate::types::mutant::Planted;
 use crate::types::{TopicId, TopicPartition};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 /// Suffix of directories whose partition was deleted, until they are gone.
 const DELETED: &str = "deleted";
@@ -36,6 +36,34 @@ fn remove(disk: &dyn Disk, dir: &Path) {
 /// bytes with negligible probability.
 fn resembles(found: TopicId, expected: TopicId) -> bool {
     found.0.iter().zip(expected.0).filter(|(a, b)| **a == *b).count() >= 12
+}
+
+/// What becomes of the directory of a replica that the metadata no longer puts on this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Leftover {
+    /// The replica moved away, and the partition's replicas are all in sync.
+    Redundant,
+    /// The replica moved away, but the others are not known to be complete yet.
+    Pending,
+    /// The metadata does not know the partition, or the others may have lost what this one holds.
+    Stray,
+}
+
+fn leftover(image: &Image, name: &TopicPartition, id: TopicId) -> Leftover {
+    let state = image.state();
+    let topic = state.topic_by_id(id).filter(|topic| topic.name == name.topic);
+    let Some((topic, partition)) = topic.and_then(|t| Some((t, t.partition(name.partition)?)))
+    else {
+        return Leftover::Stray;
+    };
+    // Older metadata versions keep no record of elections that lost data.
+    if !state.holds_recovery_elections() || topic.had_risky_election(name.partition) {
+        return Leftover::Stray;
+    }
+    let is_whole = partition.leader.is_some_and(|leader| state.is_active(leader))
+        && partition.isr.len() == partition.replicas.len()
+        && partition.recovery == LeaderRecoveryState::Recovered;
+    if is_whole { Leftover::Redundant } else { Leftover::Pending }
 }
 
 impl<F: Fetchers> Reconciler<F> {
@@ -106,7 +134,7 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// Sets aside the directories that the metadata does not know, and removes what an earlier
-    /// run began to remove.
+    /// run began to remove. Replicas that moved away are left to [`Self::remove_moved`].
     pub(super) fn tidy_up(&self, image: &Image) {
         let entries = match self.disk.list(&self.logs_dir) {
             Ok(entries) => entries,
@@ -125,23 +153,71 @@ impl<F: Fetchers> Reconciler<F> {
                 self.restore_stray(image, &dir, stem);
                 continue;
             }
-            let Some(name) = TopicPartition::parse(&entry.name) else { continue };
-            let known = image.topic_by_name(name.topic.as_str());
-            if known.is_some_and(|topic| self.is_ours(topic, name.partition)) {
-                continue;
-            }
-            let id = checkpoint::read_topic_id(&self.disk, &dir).ok().flatten();
-            let id = id.unwrap_or(TopicId::ZERO).to_string();
-            match rename_aside(&self.disk, &dir, &id, STRAY) {
-                Ok(aside) => tracing::warn!(
-                    dir = %dir.display(), aside = %aside.display(),
-                    "the metadata does not know this partition; its directory was set aside, \
-                     remove it by hand once you are sure"
-                ),
-                Err(error) => tracing::error!(%error, dir = %dir.display(), "cannot be set aside"),
+            if let Some((id, Leftover::Stray)) = self.unassigned(image, &entry.name) {
+                self.keep_as_stray(&dir, id);
             }
         }
         self.sync_names();
+    }
+
+    fn keep_as_stray(&self, dir: &Path, id: TopicId) {
+        match rename_aside(&self.disk, dir, &id.to_string(), STRAY) {
+            Ok(aside) => tracing::warn!(
+                dir = %dir.display(), aside = %aside.display(),
+                "the metadata does not know this replica; its directory was set aside, \
+                 remove it by hand once you are sure"
+            ),
+            Err(error) => tracing::error!(%error, dir = %dir.display(), "cannot be set aside"),
+        }
+    }
+
+    /// The topic id and the fate of a partition directory that the metadata does not put here.
+    fn unassigned(&self, image: &Image, dir_name: &str) -> Option<(TopicId, Leftover)> {
+        let name = TopicPartition::parse(dir_name)?;
+        let known = image.topic_by_name(name.topic.as_str());
+        if known.is_some_and(|topic| self.is_ours(topic, name.partition)) {
+            return None;
+        }
+        let id =
+            checkpoint::read_topic_id(&self.disk, &self.logs_dir.join(dir_name)).ok().flatten();
+        let id = id.unwrap_or(TopicId::ZERO);
+        // An open replica is removed by the change that takes it away.
+        self.table.by_id(id, name.partition).is_none().then(|| (id, leftover(image, &name, id)))
+    }
+
+    /// Removes the replicas that moved away while this node was down, once they are redundant.
+    /// Returns whether none is left to wait for. The image is asked for under the lock, so that it
+    /// is no older than the open partitions.
+    pub(in crate::node) fn remove_moved(&self, image: impl FnOnce() -> Arc<Image>) -> bool {
+        let turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let image = &*image();
+        if !self.is_current(image) || turn.start.is_some() {
+            return false;
+        }
+        let Ok(entries) = self.disk.list(&self.logs_dir) else { return false };
+        let (mut doomed, mut is_done) = (Vec::new(), true);
+        for entry in entries.into_iter().filter(|entry| entry.is_dir) {
+            let dir = self.logs_dir.join(&entry.name);
+            match self.unassigned(image, &entry.name) {
+                Some((id, Leftover::Redundant)) => {
+                    match rename_aside(&self.disk, &dir, &id.to_string(), DELETED) {
+                        Ok(aside) => doomed.push(aside),
+                        Err(error) => {
+                            tracing::error!(%error, dir = %dir.display(), "cannot remove a moved replica")
+                        }
+                    }
+                }
+                Some((_, Leftover::Pending)) => is_done = false,
+                Some((id, Leftover::Stray)) => self.keep_as_stray(&dir, id),
+                None => {}
+            }
+        }
+        if !doomed.is_empty() {
+            tracing::info!(replicas = doomed.len(), "removing replicas that moved to other nodes");
+            self.sync_names();
+            self.remove_directories(doomed);
+        }
+        is_done
     }
 
     /// Makes renames among the partitions' directories durable. When that fails, a crash may bring a

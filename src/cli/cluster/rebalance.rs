@@ -1,0 +1,298 @@
+//! `purlin cluster rebalance`.
+
+use super::ClusterArgs;
+use crate::cli::failure::Failure;
+use crate::cli::layout::LOOK_EVERY;
+use crate::cli::output::{Format, Output, printable, table};
+use crate::cli::progress::{StatusLine, note};
+use crate::cli::text::{bytes_for_people, counted};
+use crate::client::Admin;
+use crate::client::admin::{ConfigChange, Resource};
+use crate::types::NodeId;
+use crate::types::rebalance::{AUTO_CONFIG, MoveRow, NodeRow, Order, Phase, Preview, Status, Work};
+use serde::Serialize;
+use std::time::{Duration, Instant};
+
+const STATUS: &str = "purlin cluster rebalance --status";
+const CANCEL: &str = "purlin cluster rebalance --cancel";
+
+/// How long the cluster may be unreachable before the command stops waiting.
+const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
+
+/// Time between two progress lines where stderr is not a terminal.
+const REPORT_EVERY: Duration = Duration::from_secs(10);
+
+/// Flags of `cluster rebalance`.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("mode").args(["dry_run", "status", "cancel", "auto"]))]
+pub(in crate::cli) struct RebalanceArgs {
+    /// Show what would move where, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Show the progress of the running rebalance, or the result of the last one
+    #[arg(long)]
+    status: bool,
+    /// Stop the running rebalance and revert its moves in flight
+    #[arg(long)]
+    cancel: bool,
+    /// Whether a rebalance starts by itself when a node joins
+    #[arg(long, value_enum, value_name = "on|off")]
+    auto: Option<Switch>,
+    /// Bytes per second that each node copies, such as 50MB or 1GiB; also changes a running
+    /// rebalance [default: follower.replication.throttled.rate]
+    #[arg(long, value_name = "RATE", value_parser = rate, conflicts_with = "mode")]
+    throttle: Option<u64>,
+    /// Start, and do not wait for the end
+    #[arg(long, conflicts_with = "mode")]
+    no_wait: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Switch {
+    On,
+    Off,
+}
+
+fn rate(text: &str) -> Result<u64, String> {
+    let text = text.trim().trim_end_matches("/s");
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let scale: f64 = match unit.to_ascii_lowercase().trim_end_matches('b') {
+        "" => 1.0,
+        "k" => 1e3,
+        "m" => 1e6,
+        "g" => 1e9,
+        "ki" => 1024.0,
+        "mi" => 1_048_576.0,
+        "gi" => 1_073_741_824.0,
+        _ => f64::NAN,
+    };
+    let bytes = number.trim().parse::<f64>().map_or(f64::NAN, |number| number * scale);
+    if (1.0..=1e15).contains(&bytes) {
+        return Ok(bytes as u64);
+    }
+    Err("expected bytes per second above zero, such as 500kB, 50MB or 1GiB".to_owned())
+}
+
+pub(super) async fn run(args: RebalanceArgs) -> Result<(), Failure> {
+    let admin = Admin::new(args.cluster.connect.cluster().await?);
+    let output = &args.cluster.output;
+    let undecided = |error| Failure::of_change(error, STATUS);
+    if args.dry_run {
+        return output.one(&admin.rebalance_preview().await?, preview_text);
+    }
+    if let Some(switch) = args.auto {
+        let set = [ConfigChange::Set(AUTO_CONFIG.to_owned(), (switch == Switch::On).to_string())];
+        admin.alter_configs(&Resource::Broker(None), &set, false).await.map_err(undecided)?;
+    }
+    if args.status || args.auto.is_some() {
+        return output.one(&admin.rebalance_status().await?, status_text);
+    }
+    if args.cancel {
+        let status = admin.rebalance(&Order::Cancel).await.map_err(undecided)?;
+        return output.one(&status, status_text);
+    }
+    let start = Order::Start { throttle: args.throttle };
+    let status = admin.rebalance(&start).await.map_err(undecided)?;
+    if args.no_wait {
+        return output.one(&status, |status| {
+            Ok(format!("rebalance {} is running; to follow it: {STATUS}\n", status.run))
+        });
+    }
+    if output.format == Format::Table {
+        note(&format!("rebalancing; it continues if this command is interrupted ({CANCEL})"));
+    }
+    finish(&admin, output, wait(&admin, status).await?).await
+}
+
+/// Waits until no rebalance is running, and returns the last status.
+async fn wait(admin: &Admin, mut status: Status) -> Result<Status, Failure> {
+    let line = StatusLine::new();
+    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
+    let (mut responded, mut reported) = (Instant::now(), Instant::now());
+    while status.state == Phase::Running {
+        line.show(&progress(&status));
+        if !is_terminal && reported.elapsed() >= REPORT_EVERY {
+            note(&progress(&status));
+            reported = Instant::now();
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+        match admin.rebalance_status().await {
+            // A broker with older metadata may not know of this run yet.
+            Ok(found) if found.run >= status.run => (status, responded) = (found, Instant::now()),
+            Err(error) if !error.is_retriable() || responded.elapsed() > UNREACHABLE_MAX => {
+                line.finish();
+                return Err(Failure::new(format!("{error}; the rebalance continues"), STATUS));
+            }
+            _ => {}
+        }
+    }
+    line.finish();
+    Ok(status)
+}
+
+async fn finish(admin: &Admin, output: &Output, status: Status) -> Result<(), Failure> {
+    #[derive(Serialize)]
+    struct Outcome {
+        #[serde(flatten)]
+        status: Status,
+        /// What a dry run finds now.
+        left: Option<Preview>,
+    }
+    let outcome = Outcome { status, left: admin.rebalance_preview().await.ok() };
+    output.one(&outcome, |Outcome { status, left }| {
+        let mut text = format!("{}\n", headline(status));
+        if let Some(left) = left {
+            text += &format!("\n{}{}", node_table(&left.nodes, false)?, exceptions(left));
+            if !left.moves.is_empty() {
+                text += &format!("another rebalance would change {}\n", amount(left.total));
+            }
+        }
+        Ok(text)
+    })?;
+    if outcome.status.state == Phase::Cancelled {
+        return Err(Failure::new("the rebalance was cancelled", "purlin cluster rebalance"));
+    }
+    Ok(())
+}
+
+fn amount(work: Work) -> String {
+    let count = |count: u64, noun| counted(usize::try_from(count).unwrap_or(usize::MAX), noun);
+    format!(
+        "{} ({} to copy, {})",
+        count(work.partitions, "partition"),
+        count(work.replicas, "replica"),
+        bytes_for_people(work.bytes)
+    )
+}
+
+fn progress(status: &Status) -> String {
+    let (done, total) = (status.done, status.done + status.remaining);
+    let waiting =
+        status.waiting_for.as_deref().map(|what| format!("; waiting for {}", printable(what)));
+    format!(
+        "{} of {} partitions done, {} of {} copied{}",
+        done.partitions,
+        total.partitions,
+        bytes_for_people(done.bytes),
+        bytes_for_people(total.bytes),
+        waiting.unwrap_or_default()
+    )
+}
+
+fn headline(status: &Status) -> String {
+    let name =
+        format!("{}rebalance {}", if status.automatic { "automatic " } else { "" }, status.run);
+    match status.state {
+        Phase::None => "no rebalance has run".to_owned(),
+        Phase::Running => format!("{name} is running: {}", progress(status)),
+        Phase::Cancelled => format!("{name} was cancelled: {}", progress(status)),
+        Phase::Completed if status.done.partitions == 0 => {
+            format!("{name} is complete: nothing had to move")
+        }
+        Phase::Completed => format!("{name} is complete: {}", progress(status)),
+    }
+}
+
+fn status_text(status: &Status) -> Result<String, Failure> {
+    let mut text = format!("{}\n", headline(status));
+    if let Some(rate) = status.throttle.filter(|_| status.state == Phase::Running) {
+        text += &format!("throttle: {}/s per node\n", bytes_for_people(rate));
+    }
+    text +=
+        &format!("automatic rebalancing is {}\n", if status.auto_enabled { "on" } else { "off" });
+    if !status.moving.is_empty() {
+        text += &format!("\n{}", move_table(&status.moving)?);
+    }
+    Ok(text)
+}
+
+fn preview_text(preview: &Preview) -> Result<String, Failure> {
+    let (nodes, exceptions) = (node_table(&preview.nodes, true)?, exceptions(preview));
+    if preview.moves.is_empty() {
+        return Ok(format!("{nodes}{exceptions}\nnothing to move\n"));
+    }
+    Ok(format!(
+        "{}\n{nodes}{exceptions}\na rebalance would change {}; nothing was changed\n",
+        move_table(&preview.moves)?,
+        amount(preview.total)
+    ))
+}
+
+/// What limits a plan, one line each.
+fn exceptions(preview: &Preview) -> String {
+    let mut lines = Vec::new();
+    for row in preview.nodes.iter().filter(|row| !row.eligible) {
+        lines.push(format!("node {} is left out: it is down or drained", row.node));
+    }
+    if preview.pinned > 0 {
+        let pinned = counted(preview.pinned, "partition");
+        lines.push(format!("{pinned} pinned; to release: purlin topic alter TOPIC --unpin"));
+    }
+    if preview.unavailable > 0 {
+        let skipped = counted(preview.unavailable, "partition");
+        lines.push(format!("{skipped} skipped: moving, leaderless or with an offline replica"));
+    }
+    if !preview.sizes_known {
+        lines.push("bytes are not balanced: a node did not report its sizes".to_owned());
+    }
+    if lines.is_empty() { String::new() } else { format!("\n{}\n", lines.join("\n")) }
+}
+
+fn move_table(moves: &[MoveRow]) -> Result<String, Failure> {
+    #[derive(Serialize)]
+    struct Row<'a> {
+        topic: &'a str,
+        partition: i32,
+        from: &'a [NodeId],
+        to: &'a [NodeId],
+        copy: Option<String>,
+    }
+    let rows = moves.iter().map(|one| Row {
+        topic: &one.topic,
+        partition: one.partition,
+        from: &one.from,
+        to: &one.to,
+        copy: one.to.iter().any(|id| !one.from.contains(id)).then(|| bytes_for_people(one.bytes)),
+    });
+    table(&["topic", "partition", "from", "to", "copy"], &rows.collect::<Vec<_>>())
+}
+
+fn node_table(nodes: &[NodeRow], with_changes: bool) -> Result<String, Failure> {
+    #[derive(Serialize)]
+    struct Row<'a> {
+        node: NodeId,
+        rack: Option<&'a str>,
+        replicas: String,
+        leaders: String,
+        bytes: String,
+    }
+    let cell = |before: String, after: String| {
+        if with_changes && before != after { format!("{before} -> {after}") } else { before }
+    };
+    let rows = nodes.iter().map(|NodeRow { node, rack, before, after, .. }| Row {
+        node: *node,
+        rack: rack.as_deref(),
+        replicas: cell(before.replicas.to_string(), after.replicas.to_string()),
+        leaders: cell(before.leaders.to_string(), after.leaders.to_string()),
+        bytes: cell(bytes_for_people(before.bytes), bytes_for_people(after.bytes)),
+    });
+    table(&["node", "rack", "replicas", "leaders", "bytes"], &rows.collect::<Vec<_>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::rate;
+
+    #[test]
+    fn rates_take_decimal_and_binary_units() {
+        assert_eq!(rate("1000"), Ok(1_000));
+        assert_eq!(rate("50MB"), Ok(50_000_000));
+        assert_eq!(rate("1.5 kB/s"), Ok(1_500));
+        assert_eq!(rate("2MiB"), Ok(2 << 20));
+        for bad in ["", "0", "-5M", "MB", "5 parsecs", "1e99", "inf", "é"] {
+            assert!(rate(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Rebalancing and pins: Purlin's own requests, in tagged fields of the reassignment APIs.
+
+use super::super::{Admin, check, moved};
+use crate::client::Error;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
+use crate::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use crate::types::rebalance::{Order, Preview, Query, REBALANCE_TAG, Reply, Status};
+use bytes::Bytes;
+
+const SUBJECT: &str = "the request";
+
+impl Admin {
+    pub(crate) async fn rebalance_status(&self) -> Result<Status, Error> {
+        match self.query(&Query::Status).await? {
+            Reply::Status(status) => Ok(status),
+            other => Err(refused(other)),
+        }
+    }
+
+    pub(crate) async fn rebalance_preview(&self) -> Result<Preview, Error> {
+        match self.query(&Query::Plan).await? {
+            Reply::Plan(preview) => Ok(preview),
+            other => Err(refused(other)),
+        }
+    }
+
+    /// The partitions of a topic that a rebalance leaves alone.
+    pub(crate) async fn pins(&self, topic: &str) -> Result<Vec<i32>, Error> {
+        match self.query(&Query::Pins { topic: topic.to_owned() }).await? {
+            Reply::Pins(pins) => Ok(pins),
+            other => Err(refused(other)),
+        }
+    }
+
+    /// Returns the status after the order took effect.
+    pub(crate) async fn rebalance(&self, order: &Order) -> Result<Status, Error> {
+        let timeout_ms = self.timeout_ms();
+        let mut request = AlterPartitionReassignmentsRequest { timeout_ms, ..Default::default() };
+        request.unknown_tagged_fields.push(REBALANCE_TAG, json(order));
+        let response = self.to_controller(&request, |response| moved(response.error_code)).await?;
+        check(SUBJECT.to_owned(), response.error_code, response.error_message.as_deref())?;
+        match reply(response.unknown_tagged_fields.as_slice())? {
+            Reply::Status(status) => Ok(status),
+            other => Err(refused(other)),
+        }
+    }
+
+    async fn query(&self, query: &Query) -> Result<Reply, Error> {
+        let mut request = ListPartitionReassignmentsRequest {
+            timeout_ms: self.timeout_ms(),
+            topics: Some(Vec::new()),
+            ..Default::default()
+        };
+        request.unknown_tagged_fields.push(REBALANCE_TAG, json(query));
+        let response = self.to_controller(&request, |response| moved(response.error_code)).await?;
+        check(SUBJECT.to_owned(), response.error_code, response.error_message.as_deref())?;
+        reply(response.unknown_tagged_fields.as_slice())
+    }
+}
+
+fn json(value: &impl serde::Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("invariant: plain values serialise").into()
+}
+
+fn reply(fields: &[(u32, Bytes)]) -> Result<Reply, Error> {
+    let unsupported = |message: &str| {
+        Error::refused(SUBJECT.to_owned(), ErrorCode::UnsupportedVersion, Some(message))
+    };
+    let (_, json) = fields.iter().find(|(tag, _)| *tag == REBALANCE_TAG).ok_or_else(|| {
+        unsupported(
+            "this broker cannot rebalance; upgrade every node, then run `purlin cluster upgrade \
+             finalize`",
+        )
+    })?;
+    serde_json::from_slice(json)
+        .map_err(|_| unsupported("the response is not understood; upgrade this tool"))
+}
+
+fn refused(reply: Reply) -> Error {
+    let message = match reply {
+        Reply::Refused(message) => message,
+        _ => "the broker responded to another request".to_owned(),
+    };
+    Error::refused(SUBJECT.to_owned(), ErrorCode::InvalidRequest, Some(&message))
+}

@@ -1,0 +1,209 @@
+//! The task that carries out rebalances on the controller, and the requests of tools.
+
+use super::super::peers::Peers;
+use super::super::proposer::{self, Proposer, Written};
+use super::super::state::configs::ConfigResource;
+use super::super::state::proposal::Extension;
+use super::super::state::rebalance::{Action, Change, Driver, Plan, Sizes};
+use super::super::state::{AlterReassignments, Command, Response, State};
+use super::super::{Error, Handle, wire};
+use super::messages::{ControlAnswer, ControlCall, ReplicaSizes};
+use crate::env::spawn;
+use crate::limits::rebalance::STEP_MS;
+use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
+use crate::types::NodeId;
+use crate::types::rebalance::{AUTO_CONFIG, Order, Query, Reply};
+use crate::types::version::Feature;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+const CALL_TIMEOUT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+
+/// What rebalancing needs from the node above the metadata.
+pub(crate) trait LocalNode: Send + Sync + fmt::Debug {
+    /// May wait for the disk.
+    fn replica_sizes(&self) -> ReplicaSizes;
+
+    /// A setting that the process was started with.
+    fn setting(&self, name: &str) -> Option<&str>;
+}
+
+/// Feeds a [`Driver`] and proposes what it decides.
+#[derive(Debug)]
+pub(in crate::metadata) struct Rebalancer {
+    proposer: Arc<Proposer>,
+    peers: Arc<dyn Peers>,
+    node: OnceLock<Arc<dyn LocalNode>>,
+}
+
+impl Rebalancer {
+    pub(super) fn new(proposer: Arc<Proposer>, peers: Arc<dyn Peers>) -> Arc<Self> {
+        Arc::new(Self { proposer, peers, node: OnceLock::new() })
+    }
+
+    /// Runs for one term of this controller, until it is aborted.
+    pub(super) async fn drive(self: Arc<Self>) {
+        let (began, mut driver) = (Instant::now(), Driver::default());
+        loop {
+            sleep(Duration::from_millis(STEP_MS)).await;
+            // The node's own settings are not known yet.
+            if self.node.get().is_none() {
+                continue;
+            }
+            let image = self.proposer.publisher.image();
+            let now_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+            let automatic = image.state().rebalances_on_join(self.auto_setting(image.state()));
+            match driver.next(now_ms, image.state(), automatic) {
+                Action::Wait => {}
+                Action::Plan => {
+                    if let Some(plan) = self.with_sizes(Plan::new).await {
+                        driver.planned(plan);
+                    }
+                }
+                Action::Propose(change) => {
+                    if let Err(error) = self.propose(change).await {
+                        tracing::info!(%error, "a rebalance step was not committed; planning again");
+                        driver = Driver::default();
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) async fn propose(&self, change: Change) -> Result<Written, Error> {
+        let status = || self.proposer.publisher.image().state().rebalance_status(None);
+        let before = status();
+        let written = self.proposer.write(Extension::Rebalance(change), PROPOSAL_TIMEOUT).await?;
+        let applied = self.proposer.publisher.wait_applied(written.applied_count);
+        let _ = timeout(CALL_TIMEOUT, applied).await;
+        let now = status();
+        if (now.run, now.state) != (before.run, before.state) {
+            tracing::info!(
+                run = now.run, state = ?now.state, automatic = now.automatic,
+                partitions = now.done.partitions, bytes = now.done.bytes, "rebalance"
+            );
+        }
+        Ok(written)
+    }
+
+    fn auto_setting(&self, state: &State) -> Option<bool> {
+        let layers = [ConfigResource::Broker(self.proposer.node_id), ConfigResource::BrokerDefault];
+        let dynamic = layers.iter().find_map(|layer| state.configs(layer)?.get(AUTO_CONFIG));
+        let value = dynamic.map(String::as_str).or_else(|| self.node.get()?.setting(AUTO_CONFIG));
+        value.map(|value| value.trim().eq_ignore_ascii_case("true"))
+    }
+
+    pub(super) async fn local_sizes(&self) -> Option<ReplicaSizes> {
+        let node = Arc::clone(self.node.get()?);
+        let sizes = spawn::blocking("replica sizes", move || node.replica_sizes());
+        timeout(CALL_TIMEOUT, sizes).await.ok()?
+    }
+
+    async fn sizes_on(&self, node: NodeId, address: &str) -> Option<ReplicaSizes> {
+        if node == self.proposer.node_id {
+            return self.local_sizes().await;
+        }
+        let call = wire::pack(&ControlCall::ReplicaSizes);
+        match wire::unpack(&self.peers.control(node, address, call, CALL_TIMEOUT).await.ok()?) {
+            Ok(ControlAnswer::ReplicaSizes(sizes)) => sizes,
+            _ => None,
+        }
+    }
+
+    /// Collects the sizes from all active nodes, then runs `work` off the async threads.
+    async fn with_sizes<T: Send + 'static>(&self, work: fn(&State, &Sizes) -> T) -> Option<T> {
+        let image = self.proposer.publisher.image();
+        let mut calls = Vec::new();
+        for broker in image.state().brokers().filter(|broker| broker.is_active()) {
+            calls.push(self.sizes_on(broker.id, &broker.rpc));
+        }
+        let reports = futures::future::join_all(calls).await;
+        let image = self.proposer.publisher.image();
+        spawn::blocking("rebalance plan", move || {
+            let mut sizes = Sizes::default();
+            reports.into_iter().for_each(|report| sizes.add(report));
+            work(image.state(), &sizes)
+        })
+        .await
+    }
+}
+
+impl Handle {
+    fn rebalancer(&self) -> &Rebalancer {
+        &self.control_service().rebalancer
+    }
+
+    /// Lets this node report its replicas' sizes, and run rebalances while it is the controller.
+    pub(crate) fn enable_rebalancing(&self, node: Arc<dyn LocalNode>) {
+        let _ = self.rebalancer().node.set(node);
+    }
+
+    /// Proposes reassignments that an operator chose, and pins them if the version allows it.
+    pub(crate) async fn assign(&self, command: AlterReassignments) -> Result<Response, Error> {
+        if self.image().state().metadata_version().supports(Feature::Rebalance) {
+            self.propose_rebalance(Change::Assign(command)).await
+        } else {
+            self.propose(Command::AlterReassignments(command)).await
+        }
+    }
+
+    async fn propose_rebalance(&self, change: Change) -> Result<Response, Error> {
+        proposer::check_size(&change)?;
+        self.commit(ControlCall::Rebalance(change), PROPOSAL_TIMEOUT).await
+    }
+
+    fn require_rebalancing(&self, subject: &str) -> Result<(), String> {
+        self.image().state().metadata_version().require(Feature::Rebalance, subject)
+    }
+
+    /// Responds from this node's metadata.
+    pub(crate) async fn rebalance_query(&self, query: Query) -> Reply {
+        let image = self.image();
+        let state = image.state();
+        match query {
+            Query::Status => {
+                Reply::Status(state.rebalance_status(self.rebalancer().auto_setting(state)))
+            }
+            Query::Pins { topic } => {
+                let pins = state.topic_by_name(&topic).into_iter().flat_map(|topic| topic.pinned());
+                Reply::Pins(pins.map(|index| index.0).collect())
+            }
+            Query::Plan => {
+                if let Err(message) = self.require_rebalancing("rebalancing") {
+                    return Reply::Refused(message);
+                }
+                let preview = |state: &State, sizes: &Sizes| {
+                    Reply::Plan(Plan::new(state, sizes).preview(state, sizes))
+                };
+                let reply = self.rebalancer().with_sizes(preview).await;
+                reply.unwrap_or_else(|| Reply::Refused("planning failed; see the log".to_owned()))
+            }
+        }
+    }
+
+    /// Carries out an order of `purlin cluster rebalance` or `purlin topic alter`.
+    pub(crate) async fn rebalance_order(&self, order: Order) -> Result<Reply, Error> {
+        let (subject, change) = match order {
+            Order::Start { throttle: Some(0) } => {
+                return Ok(Reply::Refused("the throttle must be above zero".to_owned()));
+            }
+            Order::Start { throttle } => {
+                ("rebalancing", Change::Start { automatic: false, throttle })
+            }
+            Order::Cancel => ("rebalancing", Change::Cancel),
+            Order::Pin { topic, pinned } => ("pinning", Change::Pin { topic, pinned }),
+        };
+        if let Err(message) = self.require_rebalancing(subject) {
+            return Ok(Reply::Refused(message));
+        }
+        if let Response::AlterReassignments(results) = self.propose_rebalance(change).await?
+            && let Some(refusal) = results.into_iter().find_map(Result::err)
+        {
+            return Ok(Reply::Refused(refusal.message));
+        }
+        Ok(self.rebalance_query(Query::Status).await)
+    }
+}

@@ -1,0 +1,142 @@
+//! Decides the controller's next step of a rebalance.
+//!
+//! Only the rest of the plan and the timers live here. A new controller plans again from the
+//! replicated state.
+
+use super::super::State;
+use super::plan::Plan;
+use super::run::{Change, Move, Rebalancing, Step};
+use crate::limits::rebalance::{
+    COPIES_PER_NODE_MAX, MOVES_MAX, PASSES_MAX, SETTLE_MS, SETTLE_MS_MAX,
+};
+use crate::types::NodeId;
+use crate::types::rebalance::Phase;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What the controller does next.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Action {
+    Wait,
+    /// Make a [`Plan`] and pass it to [`Driver::planned`].
+    Plan,
+    Propose(Change),
+}
+
+/// The controller's memory of a rebalance.
+#[derive(Debug, Default)]
+pub(crate) struct Driver {
+    run: u64,
+    queue: Vec<Move>,
+    /// Plans made for the current nodes.
+    passes: u32,
+    /// The latest plan found nothing to do.
+    balanced: bool,
+    unsettled: Option<Unsettled>,
+}
+
+/// The usable nodes differ from those planned for.
+#[derive(Debug)]
+struct Unsettled {
+    nodes: BTreeSet<NodeId>,
+    first_change_ms: u64,
+    last_change_ms: u64,
+}
+
+impl Driver {
+    pub(crate) fn next(&mut self, now_ms: u64, state: &State, automatic: bool) -> Action {
+        let Rebalancing { nodes, run, .. } = &*state.rebalancing;
+        if run.number != self.run {
+            *self = Self { run: run.number, ..Self::default() };
+        }
+        if run.phase != Phase::Running {
+            self.queue = Vec::new();
+            if !(automatic && state.has_new_nodes()) {
+                self.unsettled = None;
+            } else if self.has_settled(now_ms, state.usable_nodes(), SETTLE_MS) {
+                return Action::Propose(Change::Start { automatic: true, throttle: None });
+            }
+            return Action::Wait;
+        }
+        let usable = state.usable_nodes();
+        if usable == *nodes {
+            self.unsettled = None;
+            return self.advance(state);
+        }
+        // A node that is restarting keeps its place in the plan for longer.
+        let is_down = |id: &NodeId| state.broker(*id).is_some() && !state.is_active(*id);
+        let settle_ms = if nodes.iter().any(is_down) { SETTLE_MS_MAX } else { SETTLE_MS };
+        if !self.has_settled(now_ms, usable.clone(), settle_ms) {
+            return Action::Wait;
+        }
+        *self = Self { run: run.number, ..Self::default() };
+        let is_stuck = |one: &&Move| {
+            one.added().any(|id| !usable.contains(&id))
+                || one.find(state).is_some_and(|(_, partition)| partition.leader.is_none())
+        };
+        let revert = run.moving.iter().filter(is_stuck).cloned().collect();
+        let step = Step { run: run.number, nodes: usable, revert, ..Step::default() };
+        Action::Propose(Change::Step(step))
+    }
+
+    pub(crate) fn planned(&mut self, plan: Plan) {
+        self.passes += 1;
+        self.balanced = plan.moves.is_empty() && !plan.provisional;
+        self.queue = plan.moves;
+    }
+
+    fn has_settled(&mut self, now_ms: u64, nodes: BTreeSet<NodeId>, settle_ms: u64) -> bool {
+        let change = self.unsettled.get_or_insert_with(|| Unsettled {
+            nodes: nodes.clone(),
+            first_change_ms: now_ms,
+            last_change_ms: now_ms,
+        });
+        if change.nodes != nodes {
+            (change.nodes, change.last_change_ms) = (nodes, now_ms);
+        }
+        now_ms.saturating_sub(change.last_change_ms) >= settle_ms
+            || now_ms.saturating_sub(change.first_change_ms) >= SETTLE_MS_MAX
+    }
+
+    fn advance(&mut self, state: &State) -> Action {
+        let Rebalancing { nodes, run, .. } = &*state.rebalancing;
+        if self.passes == 0 {
+            return Action::Plan;
+        }
+        let in_flight: Vec<&Move> = run.moving.iter().filter(|m| m.is_in_flight(state)).collect();
+        let has_failed = |one: &Move| {
+            let partition = one.find(state).map(|(_, partition)| partition);
+            partition.is_some_and(|p| one.added().any(|id| p.offline.contains(&id)))
+        };
+        let revert = in_flight.iter().copied().filter(|one| has_failed(one)).cloned().collect();
+        let start = self.take_next(&in_flight);
+        let queued = self.queue.iter().map(Move::work).sum();
+        let step =
+            Step { run: run.number, nodes: nodes.clone(), revert, start, queued, finish: false };
+        let changes = in_flight.len() < run.moving.len() || queued != run.queued;
+        if changes || !step.start.is_empty() || !step.revert.is_empty() {
+            Action::Propose(Change::Step(step))
+        } else if !in_flight.is_empty() {
+            Action::Wait
+        } else if self.balanced || self.passes >= PASSES_MAX {
+            Action::Propose(Change::Step(Step { finish: true, ..step }))
+        } else if state.has_live_reassignments() {
+            Action::Wait
+        } else {
+            Action::Plan
+        }
+    }
+
+    /// Takes the queued moves that fit beside those in flight.
+    fn take_next(&mut self, in_flight: &[&Move]) -> Vec<Move> {
+        let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for id in in_flight.iter().flat_map(|one| one.added()) {
+            *copies.entry(id).or_default() += 1;
+        }
+        let fits = |one: &mut Move| {
+            let fits = one.added().all(|id| copies.get(&id) < Some(&COPIES_PER_NODE_MAX));
+            one.added().filter(|_| fits).for_each(|id| *copies.entry(id).or_default() += 1);
+            fits
+        };
+        self.queue.extract_if(.., fits).take(MOVES_MAX.saturating_sub(in_flight.len())).collect()
+    }
+}

@@ -1,0 +1,19 @@
+//! Rebalancing: even replicas, bytes and leaders on all usable nodes.
+//!
+//! `planner` computes a layout, `plan` turns it into moves, and `driver` decides when the controller
+//! starts which. `run` and `pins` are the replicated state, so a new controller carries on.
+
+mod driver;
+mod pins;
+mod plan;
+pub(super) mod planner;
+mod run;
+
+pub(crate) use driver::{Action, Driver};
+pub(super) use pins::{Pins, pin_new};
+pub(crate) use plan::{Plan, Sizes};
+pub(crate) use run::Change;
+pub(super) use run::{Rebalancing, apply, note_finalized, note_first_topic};
+
+#[cfg(test)]
+mod tests;

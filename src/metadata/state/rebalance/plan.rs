@@ -1,0 +1,131 @@
+//! The moves that would balance a state.
+
+use super::super::plan::LayoutBroker;
+use super::super::{Partition, State, Topic};
+use super::planner::{self, Item};
+use super::run::Move;
+use crate::types::rebalance::{NodeLoad, NodeRow, Preview};
+use crate::types::{NodeId, PartitionIndex, TopicId};
+use std::collections::BTreeMap;
+
+/// The size of each partition's largest replica.
+#[derive(Debug, Default)]
+pub(crate) struct Sizes {
+    bytes: BTreeMap<(TopicId, PartitionIndex), u64>,
+    incomplete: bool,
+}
+
+impl Sizes {
+    /// Adds one node's report, or notes that it is missing.
+    pub(crate) fn add(&mut self, report: Option<Vec<(TopicId, PartitionIndex, u64)>>) {
+        self.incomplete |= report.is_none();
+        for (topic, index, bytes) in report.into_iter().flatten() {
+            let known = self.bytes.entry((topic, index)).or_default();
+            *known = bytes.max(*known);
+        }
+    }
+
+    fn of(&self, topic: TopicId, index: PartitionIndex) -> u64 {
+        self.bytes.get(&(topic, index)).copied().unwrap_or(0)
+    }
+}
+
+/// A balanced layout, as the moves that lead to it.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(super) moves: Vec<Move>,
+    /// Other reassignments were in flight. Their partitions may need a move later.
+    pub(super) provisional: bool,
+}
+
+fn is_available(partition: &Partition) -> bool {
+    partition.leader.is_some() && partition.offline.is_empty() && !partition.is_reassigning()
+}
+
+/// The leader of a partition after it has moved to `to`, if that is its preferred replica.
+fn preferred_leader(state: &State, partition: &Partition, to: &[NodeId]) -> Option<NodeId> {
+    let in_sync = |id: &NodeId| partition.isr.contains(id) || !partition.replicas.contains(id);
+    to.first().copied().filter(|id| state.takes_replicas(*id) && in_sync(id))
+}
+
+fn partitions(state: &State) -> impl Iterator<Item = (usize, &Topic, PartitionIndex, &Partition)> {
+    state.topics().enumerate().flat_map(|(number, topic)| {
+        topic.partitions().map(move |(index, partition)| (number, topic, index, partition))
+    })
+}
+
+impl Plan {
+    pub(crate) fn new(state: &State, sizes: &Sizes) -> Self {
+        let item = |(number, topic, index, partition): (usize, &Topic, _, &Partition)| Item {
+            topic: number,
+            replicas: partition.target(),
+            leader: partition.leader,
+            bytes: sizes.of(topic.id, index),
+            fixed: topic.is_pinned(index) || !is_available(partition),
+        };
+        let items: Vec<Item> = partitions(state).map(item).collect();
+        let layout = planner::balance(&LayoutBroker::all(state), &items, !sizes.incomplete);
+        let moves = partitions(state).zip(layout).filter_map(|((_, topic, index, now), to)| {
+            let elects = preferred_leader(state, now, &to).is_some_and(|id| now.leader != Some(id));
+            (is_available(now) && (elects || to != now.replicas)).then(|| Move {
+                topic: topic.id,
+                partition: index,
+                from: now.replicas.clone(),
+                to,
+                bytes: sizes.of(topic.id, index),
+            })
+        });
+        Self { moves: moves.collect(), provisional: state.has_live_reassignments() }
+    }
+
+    /// The plan for people. Partitions that are moving count where they will be.
+    pub(crate) fn preview(&self, state: &State, sizes: &Sizes) -> Preview {
+        let targets: BTreeMap<_, _> =
+            self.moves.iter().map(|one| ((one.topic, one.partition), &one.to)).collect();
+        let (mut before, mut after) = (BTreeMap::new(), BTreeMap::new());
+        let (mut pinned, mut unavailable) = (0, 0);
+        for (_, topic, index, partition) in partitions(state) {
+            let (bytes, replicas) = (sizes.of(topic.id, index), partition.target());
+            count(&mut before, &replicas, partition.leader, bytes);
+            let to = targets.get(&(topic.id, index)).copied().unwrap_or(&replicas);
+            let leader = preferred_leader(state, partition, to)
+                .or(partition.leader.filter(|id| to.contains(id)))
+                .or(partition.leader.and(to.iter().copied().find(|id| state.takes_replicas(*id))));
+            count(&mut after, to, leader, bytes);
+            if topic.is_pinned(index) {
+                pinned += 1;
+            } else if !is_available(partition) {
+                unavailable += 1;
+            }
+        }
+        let nodes = state.brokers().map(|broker| NodeRow {
+            node: broker.id,
+            rack: broker.rack.clone(),
+            eligible: state.takes_replicas(broker.id),
+            before: before.remove(&broker.id).unwrap_or_default(),
+            after: after.remove(&broker.id).unwrap_or_default(),
+        });
+        Preview {
+            moves: self.moves.iter().filter_map(|one| one.row(state)).collect(),
+            total: self.moves.iter().map(Move::work).sum(),
+            nodes: nodes.collect(),
+            pinned,
+            unavailable,
+            sizes_known: !sizes.incomplete,
+        }
+    }
+}
+
+fn count(
+    loads: &mut BTreeMap<NodeId, NodeLoad>,
+    replicas: &[NodeId],
+    leader: Option<NodeId>,
+    bytes: u64,
+) {
+    for id in replicas {
+        let load = loads.entry(*id).or_default();
+        load.replicas += 1;
+        load.leaders += u64::from(leader == Some(*id));
+        load.bytes = load.bytes.saturating_add(bytes);
+    }
+}

@@ -1,0 +1,90 @@
+//! Evens out bytes by exchanging large replicas for small ones, which keeps the counts even.
+
+use super::Counted as _;
+use super::replicas::Board;
+use crate::limits::rebalance::{BYTES_TOLERANCE_MIN, BYTES_TOLERANCE_PERCENT};
+use crate::types::NodeId;
+use std::collections::BTreeSet;
+
+/// An exchange must narrow the gap between two nodes by at least 1/N of the bytes that it copies.
+const COPIED_PER_GAIN_MAX: u64 = 5;
+
+/// A replica that leaves the heavier node, and the one that comes back, if any.
+type Exchange = (usize, Option<usize>);
+
+impl Board<'_> {
+    pub(super) fn even_bytes(&mut self) {
+        let sum: u64 = self.nodes.iter().map(|id| self.weight(*id)).sum();
+        let mean = sum / self.nodes.len().max(1) as u64;
+        let tolerance = (mean / 100 * BYTES_TOLERANCE_PERCENT).max(BYTES_TOLERANCE_MIN);
+        let mut blocked = BTreeSet::new();
+        while self.search_budget > 0
+            && let Some((heavy, light)) = self.widest_gap(tolerance, &blocked)
+        {
+            let examined = self.held.total(heavy) + self.held.total(light);
+            let cost = examined + self.held.by_topic.len() + self.nodes.len();
+            self.search_budget = self.search_budget.saturating_sub(cost);
+            let Some((large, small)) = self.best_exchange(heavy, light) else {
+                blocked.insert((heavy, light));
+                continue;
+            };
+            self.move_replica(large, heavy, light);
+            if let Some(small) = small {
+                self.move_replica(small, light, heavy);
+            }
+        }
+    }
+
+    fn widest_gap(
+        &self,
+        tolerance: u64,
+        blocked: &BTreeSet<(NodeId, NodeId)>,
+    ) -> Option<(NodeId, NodeId)> {
+        let mut order: Vec<_> = self.nodes.iter().map(|id| (self.weight(*id), *id)).collect();
+        order.sort_unstable();
+        order.iter().rev().find_map(|&(high, heavy)| {
+            let lighter = order.iter().take_while(|(low, _)| low + tolerance < high);
+            lighter.map(|&(_, light)| (heavy, light)).find(|pair| !blocked.contains(pair))
+        })
+    }
+
+    fn movable(&self, from: NodeId, to: NodeId) -> impl Iterator<Item = usize> {
+        let held = self.held.by_topic.iter().filter_map(move |topic| topic.get(&from)).flatten();
+        held.copied().filter(move |item| self.can_move(*item, from, to))
+    }
+
+    fn best_exchange(&self, heavy: NodeId, light: NodeId) -> Option<Exchange> {
+        let gap = self.weight(heavy) - self.weight(light);
+        let size = |item: usize| self.items[item].bytes;
+        // Two replicas may be exchanged if they are of one topic, or if both topics can spare one.
+        let groups = |item: usize, from, to| {
+            let topic = self.items[item].topic;
+            [Some(topic)].into_iter().chain(self.held.can_spare(topic, from, to).then_some(None))
+        };
+        let returning: BTreeSet<(Option<usize>, u64, usize)> = (self.movable(light, heavy))
+            .flat_map(|item| groups(item, light, heavy).map(move |group| (group, size(item), item)))
+            .collect();
+        let mut exchanges: Vec<Exchange> = Vec::new();
+        for large in self.movable(heavy, light) {
+            for group in groups(large, heavy, light) {
+                let ideal = (group, size(large).saturating_sub(gap / 2), 0);
+                let nearest =
+                    [returning.range(..ideal).next_back(), returning.range(ideal..).next()];
+                let nearest = nearest.into_iter().flatten().filter(|found| found.0 == group);
+                exchanges.extend(nearest.map(|found| (large, Some(found.2))));
+                if group.is_none() && self.held.total(heavy) > self.held.total(light) {
+                    exchanges.push((large, None));
+                }
+            }
+        }
+        let rated = exchanges.into_iter().filter_map(|(large, small)| {
+            let back = small.map_or(0, size);
+            let net = size(large).checked_sub(back)?;
+            let gain = gap.checked_sub(gap.abs_diff(2 * net)).filter(|gain| *gain > 0)?;
+            let copied = size(large) + back;
+            let merit = (gain * COPIED_PER_GAIN_MAX).checked_sub(copied)?;
+            Some((merit, (large, small)))
+        });
+        rated.max().map(|(_, exchange)| exchange)
+    }
+}

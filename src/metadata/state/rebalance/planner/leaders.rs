@@ -1,0 +1,99 @@
+//! Evens out preferred leaders by reordering replicas. Nothing is copied for this.
+
+use super::{Counted, Item, LayoutBroker, Tally, usable};
+use crate::limits::rebalance::ROUNDS_MAX;
+use crate::types::NodeId;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The replicas of each item, reordered so that leaders are even.
+pub(in crate::metadata::state) fn balance_leaders(
+    brokers: &[LayoutBroker],
+    items: &[Item],
+) -> Vec<Vec<NodeId>> {
+    let nodes = usable(brokers);
+    let mut leaders = Leaders { items, nodes: &nodes, led: Tally::new(items), next_topic: 0 };
+    for (at, item) in items.iter().enumerate() {
+        let current = item.leader.filter(|id| item.replicas.contains(id));
+        let in_order = item.replicas.first().into_iter().chain(&current).chain(&item.replicas);
+        if let Some(leader) = in_order.copied().find(|id| nodes.contains(id)) {
+            leaders.led.add(item.topic, leader, at);
+        }
+    }
+    for _ in 0..ROUNDS_MAX {
+        if !leaders.even_out(&nodes) {
+            break;
+        }
+    }
+    let mut layout: Vec<_> = items.iter().map(|item| item.replicas.clone()).collect();
+    for (node, led) in leaders.led.by_topic.iter().flatten() {
+        for item in led.iter().filter(|item| leaders.can_reorder(**item)) {
+            layout[*item].sort_by_key(|id| id != node);
+        }
+    }
+    layout
+}
+
+struct Leaders<'a> {
+    items: &'a [Item],
+    nodes: &'a BTreeSet<NodeId>,
+    led: Tally,
+    next_topic: usize,
+}
+
+impl Leaders<'_> {
+    /// A node that is down or drained stays preferred, so that it leads again when it is back.
+    fn can_reorder(&self, item: usize) -> bool {
+        let item = &self.items[item];
+        !item.fixed && item.replicas.first().is_some_and(|id| self.nodes.contains(id))
+    }
+
+    /// Passes a leadership along the shortest chain of partitions from one node to the other. The
+    /// nodes in between give up one leadership and gain another.
+    fn pass_on(&mut self, topic: usize, from: NodeId, to: NodeId) -> bool {
+        let mut reached_by: BTreeMap<NodeId, (NodeId, usize)> = BTreeMap::new();
+        let mut frontier = VecDeque::from([from]);
+        while let Some(node) = frontier.pop_front() {
+            for _ in 0..self.led.count(topic, node) {
+                let item = self.led.rotate(topic, node).filter(|item| self.can_reorder(*item));
+                let Some(item) = item else { continue };
+                for next in self.items[item].replicas.iter().copied() {
+                    if next != from && self.nodes.contains(&next) && !reached_by.contains_key(&next)
+                    {
+                        reached_by.insert(next, (node, item));
+                        frontier.push_back(next);
+                    }
+                }
+                if reached_by.contains_key(&to) {
+                    let mut receiver = to;
+                    while let Some((giver, item)) = reached_by.remove(&receiver) {
+                        self.led.shift(topic, item, giver, receiver);
+                        receiver = giver;
+                    }
+                    return true;
+                }
+            }
+        }
+        false
+    }
+}
+
+impl Counted for Leaders<'_> {
+    fn tally(&self) -> &Tally {
+        &self.led
+    }
+
+    fn weight(&self, _: NodeId) -> u64 {
+        0
+    }
+
+    fn transfer(&mut self, topic: Option<usize>, from: NodeId, to: NodeId) -> bool {
+        if let Some(topic) = topic {
+            return self.pass_on(topic, from, to);
+        }
+        let topics = self.led.by_topic.len();
+        (0..topics).any(|_| {
+            self.next_topic = (self.next_topic + 1) % topics;
+            self.led.can_spare(self.next_topic, from, to) && self.pass_on(self.next_topic, from, to)
+        })
+    }
+}

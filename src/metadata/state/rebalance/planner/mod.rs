@@ -1,0 +1,157 @@
+//! Computes a balanced layout that is close to the current one.
+//!
+//! The goals, in order: a partition's replicas are in different racks; each topic's replicas are
+//! even; all replicas are even; bytes are even; each topic's leaders are even; all leaders are even.
+//! Every change improves one goal and harms none before it, so a balanced layout is left as it is.
+
+mod bytes;
+mod leaders;
+mod replicas;
+
+use super::super::plan::LayoutBroker;
+use crate::limits::rebalance::ROUNDS_MAX;
+use crate::types::NodeId;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+pub(in super::super) use leaders::balance_leaders;
+
+/// One partition.
+#[derive(Debug, Clone)]
+pub(in super::super) struct Item {
+    /// Topics are numbered from zero.
+    pub(in super::super) topic: usize,
+    /// The preferred leader is first.
+    pub(in super::super) replicas: Vec<NodeId>,
+    pub(in super::super) leader: Option<NodeId>,
+    pub(in super::super) bytes: u64,
+    /// It adds to its nodes' load, but must not change.
+    pub(in super::super) fixed: bool,
+}
+
+/// The replicas of each item after balancing. Nodes that are down or drained neither gain nor lose.
+pub(super) fn balance(
+    brokers: &[LayoutBroker],
+    items: &[Item],
+    balance_bytes: bool,
+) -> Vec<Vec<NodeId>> {
+    let mut board = replicas::Board::new(brokers, items);
+    for _ in 0..ROUNDS_MAX {
+        let moves = board.moves;
+        board.spread_over_racks();
+        board.even_counts();
+        if balance_bytes {
+            board.even_bytes();
+        }
+        if board.moves == moves {
+            break;
+        }
+    }
+    balance_leaders(brokers, &board.into_items())
+}
+
+fn usable(brokers: &[LayoutBroker]) -> BTreeSet<NodeId> {
+    brokers.iter().filter(|broker| broker.active && !broker.draining).map(|b| b.id).collect()
+}
+
+/// The items that each node holds or leads.
+#[derive(Debug)]
+struct Tally {
+    /// Searches rotate a queue, so that repeated ones do not scan the same items first.
+    by_topic: Vec<BTreeMap<NodeId, VecDeque<usize>>>,
+    totals: BTreeMap<NodeId, usize>,
+}
+
+impl Tally {
+    fn new(items: &[Item]) -> Self {
+        let topics = items.iter().map(|item| item.topic + 1).max().unwrap_or(0);
+        Self { by_topic: vec![BTreeMap::new(); topics], totals: BTreeMap::new() }
+    }
+
+    fn add(&mut self, topic: usize, node: NodeId, item: usize) {
+        self.by_topic[topic].entry(node).or_default().push_back(item);
+        *self.totals.entry(node).or_default() += 1;
+    }
+
+    fn shift(&mut self, topic: usize, item: usize, from: NodeId, to: NodeId) {
+        if let Some(queue) = self.by_topic[topic].get_mut(&from)
+            && let Some(at) = queue.iter().rposition(|other| *other == item)
+        {
+            queue.remove(at);
+            self.totals.entry(from).and_modify(|total| *total -= 1);
+            self.add(topic, to, item);
+        }
+    }
+
+    fn count(&self, topic: usize, node: NodeId) -> usize {
+        self.by_topic[topic].get(&node).map_or(0, VecDeque::len)
+    }
+
+    fn total(&self, node: NodeId) -> usize {
+        self.totals.get(&node).copied().unwrap_or(0)
+    }
+
+    /// Whether moving one item of the topic keeps the topic as even as it is.
+    fn can_spare(&self, topic: usize, from: NodeId, to: NodeId) -> bool {
+        self.count(topic, from) > self.count(topic, to)
+    }
+
+    /// Moves the first item of a queue to its end, and returns it.
+    fn rotate(&mut self, topic: usize, node: NodeId) -> Option<usize> {
+        let queue = self.by_topic[topic].get_mut(&node)?;
+        let item = queue.pop_front()?;
+        queue.push_back(item);
+        Some(item)
+    }
+}
+
+/// Something that nodes should have equal numbers of.
+trait Counted {
+    fn tally(&self) -> &Tally;
+
+    /// Breaks ties: of two nodes with equal counts, the heavier gives and the lighter receives.
+    fn weight(&self, node: NodeId) -> u64;
+
+    /// Moves one unit of this topic, or of any that [`Tally::can_spare`] it. False if none can move.
+    fn transfer(&mut self, topic: Option<usize>, from: NodeId, to: NodeId) -> bool;
+
+    /// Evens out each topic, then the totals. Returns whether anything moved.
+    fn even_out(&mut self, nodes: &BTreeSet<NodeId>) -> bool {
+        let scopes = (0..self.tally().by_topic.len()).map(Some).chain([None]);
+        let mut moved = false;
+        for topic in scopes {
+            let mut blocked = BTreeSet::new();
+            while let Some((from, to)) = self.most_uneven(nodes, topic, &blocked) {
+                if self.transfer(topic, from, to) {
+                    moved = true;
+                } else {
+                    blocked.insert((from, to));
+                }
+            }
+        }
+        moved
+    }
+
+    /// The fullest node that has two more than another, and the emptiest such other.
+    fn most_uneven(
+        &self,
+        nodes: &BTreeSet<NodeId>,
+        topic: Option<usize>,
+        blocked: &BTreeSet<(NodeId, NodeId)>,
+    ) -> Option<(NodeId, NodeId)> {
+        let tally = self.tally();
+        let count = |node| topic.map_or_else(|| tally.total(node), |t| tally.count(t, node));
+        if topic.is_some_and(|topic| tally.by_topic[topic].values().all(|held| held.len() < 2)) {
+            return None;
+        }
+        let mut order: Vec<_> =
+            nodes.iter().map(|id| (count(*id), tally.total(*id), self.weight(*id), *id)).collect();
+        order.sort_unstable();
+        order.iter().rev().find_map(|&(high, .., from)| {
+            let lower = order.iter().take_while(|(low, ..)| low + 1 < high);
+            lower.map(|&(.., to)| (from, to)).find(|pair| !blocked.contains(pair))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,157 @@
+//! Spreads replicas over racks, and evens out their counts.
+
+use super::{Counted, Item, LayoutBroker, Tally, usable};
+use crate::limits::rebalance::{BYTES_SEARCH_MAX, CANDIDATES_MAX};
+use crate::types::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A layout while it is being balanced.
+#[derive(Debug)]
+pub(super) struct Board<'a> {
+    pub(super) items: &'a [Item],
+    pub(super) nodes: BTreeSet<NodeId>,
+    pub(super) held: Tally,
+    pub(super) moves: usize,
+    /// How many more replicas the search for even bytes may examine.
+    pub(super) search_budget: usize,
+    racks: BTreeMap<NodeId, &'a str>,
+    replicas: Vec<Vec<NodeId>>,
+    bytes: BTreeMap<NodeId, u64>,
+    next_topic: usize,
+}
+
+impl<'a> Board<'a> {
+    pub(super) fn new(brokers: &'a [LayoutBroker], items: &'a [Item]) -> Self {
+        let mut held = Tally::new(items);
+        let mut bytes: BTreeMap<NodeId, u64> = BTreeMap::new();
+        for (at, item) in items.iter().enumerate() {
+            for node in &item.replicas {
+                held.add(item.topic, *node, at);
+                *bytes.entry(*node).or_default() += item.bytes;
+            }
+        }
+        Self {
+            items,
+            nodes: usable(brokers),
+            held,
+            moves: 0,
+            search_budget: BYTES_SEARCH_MAX,
+            racks: brokers.iter().filter_map(|b| Some((b.id, b.rack.as_deref()?))).collect(),
+            replicas: items.iter().map(|item| item.replicas.clone()).collect(),
+            bytes,
+            next_topic: 0,
+        }
+    }
+
+    /// The items on their new replicas. A replica that stays keeps its position.
+    pub(super) fn into_items(self) -> Vec<Item> {
+        let arrange = |(item, now): (&Item, Vec<NodeId>)| {
+            let mut added = now.iter().filter(|id| !item.replicas.contains(id));
+            let kept_or_added = |id| if now.contains(id) { Some(id) } else { added.next() };
+            let replicas = item.replicas.iter().filter_map(kept_or_added).copied().collect();
+            Item { replicas, ..*item }
+        };
+        self.items.iter().zip(self.replicas).map(arrange).collect()
+    }
+
+    /// How many of the item's replicas, other than `except`, are in the rack of `node`. Nodes
+    /// without a rack form one.
+    fn rack_mates(&self, item: usize, node: NodeId, except: NodeId) -> usize {
+        let rack = self.racks.get(&node);
+        self.replicas[item].iter().filter(|id| **id != except && self.racks.get(id) == rack).count()
+    }
+
+    pub(super) fn can_move(&self, item: usize, from: NodeId, to: NodeId) -> bool {
+        !self.items[item].fixed
+            && !self.replicas[item].contains(&to)
+            && self.rack_mates(item, to, from) <= self.rack_mates(item, from, from)
+    }
+
+    /// The copies that a move adds to the plan: none if the replica is moving anyway, and one fewer
+    /// if it returns to where it is stored.
+    pub(super) fn cost(&self, item: usize, from: NodeId, to: NodeId) -> i8 {
+        let stored = &self.items[item].replicas;
+        i8::from(stored.contains(&from)) - i8::from(stored.contains(&to))
+    }
+
+    pub(super) fn move_replica(&mut self, item: usize, from: NodeId, to: NodeId) {
+        let Item { topic, bytes, .. } = self.items[item];
+        self.replicas[item].iter_mut().filter(|id| **id == from).for_each(|id| *id = to);
+        self.held.shift(topic, item, from, to);
+        self.bytes.entry(from).and_modify(|held| *held -= bytes);
+        *self.bytes.entry(to).or_default() += bytes;
+        self.moves += 1;
+    }
+
+    /// Moves replicas that share a rack to racks that hold fewer of the partition.
+    pub(super) fn spread_over_racks(&mut self) {
+        // Otherwise the first node that names a rack would get a replica of every partition.
+        if !self.nodes.iter().all(|id| self.racks.contains_key(id)) {
+            return;
+        }
+        for item in (0..self.items.len()).rev() {
+            while let Some((from, to)) = self.better_rack(item) {
+                self.move_replica(item, from, to);
+            }
+        }
+    }
+
+    fn better_rack(&self, item: usize) -> Option<(NodeId, NodeId)> {
+        let topic = self.items[item].topic;
+        let load = |id: NodeId| (self.held.count(topic, id), self.held.total(id), self.weight(id));
+        let movable = self.replicas[item].iter().copied().filter(|id| self.nodes.contains(id));
+        let from = movable.max_by_key(|id| (self.rack_mates(item, *id, *id), load(*id)))?;
+        let mates = Some(self.rack_mates(item, from, from)).filter(|mates| *mates > 0)?;
+        let free = self.nodes.iter().copied().filter(|to| self.can_move(item, from, *to));
+        let to = free.min_by_key(|to| (self.rack_mates(item, *to, from), load(*to)))?;
+        (self.rack_mates(item, to, from) < mates).then_some((from, to))
+    }
+
+    pub(super) fn even_counts(&mut self) {
+        self.even_out(&self.nodes.clone());
+    }
+
+    fn add_candidates(&mut self, topic: usize, from: NodeId, to: NodeId, found: &mut Vec<usize>) {
+        for _ in 0..self.held.count(topic, from) {
+            if found.len() >= CANDIDATES_MAX {
+                return;
+            }
+            found.extend(self.held.rotate(topic, from).filter(|i| self.can_move(*i, from, to)));
+        }
+    }
+}
+
+impl Counted for Board<'_> {
+    fn tally(&self) -> &Tally {
+        &self.held
+    }
+
+    fn weight(&self, node: NodeId) -> u64 {
+        self.bytes.get(&node).copied().unwrap_or(0)
+    }
+
+    fn transfer(&mut self, topic: Option<usize>, from: NodeId, to: NodeId) -> bool {
+        let mut found = Vec::new();
+        if let Some(topic) = topic {
+            self.add_candidates(topic, from, to, &mut found);
+        } else {
+            let topics = self.held.by_topic.len();
+            for _ in 0..topics {
+                self.next_topic = (self.next_topic + 1) % topics;
+                if self.held.can_spare(self.next_topic, from, to) {
+                    self.add_candidates(self.next_topic, from, to, &mut found);
+                }
+                if found.len() >= CANDIDATES_MAX {
+                    break;
+                }
+            }
+        }
+        // Replicas of this size close the gap in bytes together with the gap in counts.
+        let surplus = self.held.total(from).saturating_sub(self.held.total(to)).max(2) as u64;
+        let ideal = self.weight(from).saturating_sub(self.weight(to)) / surplus;
+        let rank = |i: &usize| (self.cost(*i, from, to), self.items[*i].bytes.abs_diff(ideal));
+        let Some(item) = found.into_iter().min_by_key(rank) else { return false };
+        self.move_replica(item, from, to);
+        true
+    }
+}

@@ -1,0 +1,297 @@
+//! The replicated state of rebalancing, and the commands that change it.
+//!
+//! The order of variants and fields is the stored format. Applying a move checks that the
+//! partition is still as it was planned, so an outdated plan does no harm.
+
+use super::super::configs::ConfigResource;
+use super::super::response::{Refusal, Response};
+use super::super::{
+    AlterReassignments, Delta, ElectLeaders, ElectionKind, Partition, Reassignment, State, Topic,
+    elections, reassignments,
+};
+use super::pins;
+use crate::types::rebalance::{MoveRow, Phase, Status, Work};
+use crate::types::version::Feature;
+use crate::types::{NodeId, PartitionIndex, TopicId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(in super::super) struct Rebalancing {
+    /// The cluster was created with `Feature::Rebalance`, not upgraded to it.
+    pub(super) auto_by_default: bool,
+    /// The nodes that the layout was made for. Any other usable node calls for a rebalance.
+    pub(super) nodes: BTreeSet<NodeId>,
+    pub(super) run: Run,
+}
+
+/// The latest rebalance.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Run {
+    pub(super) number: u64,
+    pub(super) phase: Phase,
+    automatic: bool,
+    throttle: Option<u64>,
+    done: Work,
+    pub(super) queued: Work,
+    pub(super) moving: Vec<Move>,
+}
+
+/// A change of one partition's replicas. If `from` equals `to`, only its leader changes.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Move {
+    pub(super) topic: TopicId,
+    pub(super) partition: PartitionIndex,
+    pub(super) from: Vec<NodeId>,
+    pub(super) to: Vec<NodeId>,
+    /// The size of one replica.
+    pub(super) bytes: u64,
+}
+
+/// A command of `Feature::Rebalance`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Change {
+    /// Starts a run. If one is running, this only changes its throttle.
+    Start {
+        automatic: bool,
+        throttle: Option<u64>,
+    },
+    Step(Step),
+    /// Ends the run, and reverts its moves in flight.
+    Cancel,
+    Pin {
+        topic: String,
+        pinned: bool,
+    },
+    /// Reassignments whose replicas an operator chose.
+    Assign(AlterReassignments),
+}
+
+/// One step of the controller. Applying it also retires the moves that have ended.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Step {
+    pub(super) run: u64,
+    /// The nodes that are planned for from now on.
+    pub(super) nodes: BTreeSet<NodeId>,
+    pub(super) revert: Vec<Move>,
+    pub(super) start: Vec<Move>,
+    /// What is left of the plan.
+    pub(super) queued: Work,
+    pub(super) finish: bool,
+}
+
+impl Move {
+    /// The nodes that get a copy.
+    pub(super) fn added(&self) -> impl Iterator<Item = NodeId> {
+        self.to.iter().copied().filter(|id| !self.from.contains(id))
+    }
+
+    pub(super) fn work(&self) -> Work {
+        let replicas = self.added().count() as u64;
+        Work { partitions: 1, replicas, bytes: self.bytes.saturating_mul(replicas) }
+    }
+
+    pub(super) fn find<'a>(&self, state: &'a State) -> Option<(&'a Topic, &'a Partition)> {
+        let topic = state.topic_by_id(self.topic)?;
+        Some((topic, topic.partition(self.partition)?))
+    }
+
+    /// The partition, if it is on its way to `to` or there, and nobody has taken the move over.
+    fn owned<'a>(&self, state: &'a State) -> Option<&'a Partition> {
+        let (topic, partition) = self.find(state)?;
+        (!topic.is_pinned(self.partition) && partition.target() == self.to).then_some(partition)
+    }
+
+    pub(super) fn is_in_flight(&self, state: &State) -> bool {
+        self.owned(state).is_some_and(Partition::is_reassigning)
+    }
+
+    fn can_start(&self, state: &State) -> bool {
+        self.find(state).is_some_and(|(topic, partition)| {
+            (self.from == self.to || !topic.is_pinned(self.partition))
+                && !partition.is_reassigning()
+                && partition.replicas == self.from
+                && partition.leader.is_some()
+                && self.added().all(|id| state.takes_replicas(id))
+        })
+    }
+
+    fn reassignment(&self, state: &State, replicas: Option<&[NodeId]>) -> Option<Reassignment> {
+        let topic = self.find(state)?.0.name.to_string();
+        Some(Reassignment {
+            topic,
+            partition: self.partition,
+            replicas: replicas.map(<[_]>::to_vec),
+        })
+    }
+
+    pub(super) fn row(&self, state: &State) -> Option<MoveRow> {
+        Some(MoveRow {
+            topic: self.find(state)?.0.name.to_string(),
+            partition: self.partition.0,
+            from: self.from.clone(),
+            to: self.to.clone(),
+            bytes: self.work().bytes,
+        })
+    }
+}
+
+impl State {
+    /// Whether a rebalance may give this node replicas or leaderships.
+    pub(super) fn takes_replicas(&self, id: NodeId) -> bool {
+        self.is_active(id) && !self.is_draining(id)
+    }
+
+    pub(super) fn usable_nodes(&self) -> BTreeSet<NodeId> {
+        self.brokers().map(|broker| broker.id).filter(|id| self.takes_replicas(*id)).collect()
+    }
+
+    /// Whether a join starts a rebalance, given the setting.
+    pub(crate) fn rebalances_on_join(&self, setting: Option<bool>) -> bool {
+        self.metadata_version().supports(Feature::Rebalance)
+            && setting.unwrap_or(self.rebalancing.auto_by_default)
+    }
+
+    /// Whether there is a usable node that the partitions were not laid out for.
+    pub(super) fn has_new_nodes(&self) -> bool {
+        self.partition_count() > 0 && !self.usable_nodes().is_subset(&self.rebalancing.nodes)
+    }
+
+    /// The catch-up rate of the running rebalance, if it has its own.
+    pub(crate) fn rebalance_throttle(&self) -> Option<u64> {
+        let run = &self.rebalancing.run;
+        run.throttle.filter(|_| run.phase == Phase::Running)
+    }
+
+    /// Whether a reassignment is copying to nodes that are all active.
+    pub(super) fn has_live_reassignments(&self) -> bool {
+        self.reassignments().any(|(_, _, partition)| {
+            let copies = |id: &NodeId| self.is_active(*id) && !partition.offline.contains(id);
+            partition.leader.is_some() && partition.adding.iter().all(copies)
+        })
+    }
+
+    pub(crate) fn rebalance_status(&self, setting: Option<bool>) -> Status {
+        let Rebalancing { nodes, run, .. } = &*self.rebalancing;
+        let waiting_for = || {
+            if let Some(id) = nodes.iter().find(|id| !self.takes_replicas(**id)) {
+                return Some(format!("node {id}, which is down or drained"));
+            }
+            let idle = run.moving.is_empty() && run.queued.partitions == 0;
+            (idle && self.has_live_reassignments()).then(|| "other reassignments".to_owned())
+        };
+        Status {
+            run: run.number,
+            state: run.phase,
+            automatic: run.automatic,
+            auto_enabled: self.rebalances_on_join(setting),
+            throttle: run.throttle,
+            done: run.done,
+            remaining: run.queued + run.moving.iter().map(Move::work).sum(),
+            moving: run.moving.iter().filter_map(|one| one.row(self)).collect(),
+            waiting_for: (run.phase == Phase::Running).then(waiting_for).flatten(),
+        }
+    }
+}
+
+/// Call after the metadata version changed. Only `node init` sets it before any node is admitted.
+pub(in super::super) fn note_finalized(state: &mut State) {
+    if state.nodes.is_empty() && state.metadata_version().supports(Feature::Rebalance) {
+        Arc::make_mut(&mut state.rebalancing).auto_by_default = true;
+    }
+}
+
+/// Call before a topic is created. Nodes that joined an empty cluster need no rebalance.
+pub(in super::super) fn note_first_topic(state: &mut State) {
+    if state.topic_count() == 0 && state.metadata_version().supports(Feature::Rebalance) {
+        let served = state.served.keys().copied().collect();
+        Arc::make_mut(&mut state.rebalancing).nodes = served;
+    }
+}
+
+pub(in super::super) fn apply(state: &mut State, change: Change, delta: &mut Delta) -> Response {
+    let throttle = state.rebalance_throttle();
+    let mut next = Rebalancing::clone(&state.rebalancing);
+    let running = next.run.phase == Phase::Running;
+    match change {
+        Change::Assign(command) => {
+            return Response::AlterReassignments(pins::assign(state, &command, delta));
+        }
+        Change::Pin { topic, pinned } => {
+            return Response::AlterReassignments(vec![pins::set(state, &topic, pinned, delta)]);
+        }
+        Change::Start { throttle, .. } if running => {
+            next.run.throttle = throttle.or(next.run.throttle);
+        }
+        Change::Start { automatic, throttle } if !automatic || state.has_new_nodes() => {
+            let (number, phase) = (next.run.number + 1, Phase::Running);
+            next.run = Run { number, phase, automatic, throttle, ..Run::default() };
+            next.nodes = state.usable_nodes();
+        }
+        Change::Step(step) if running && step.run == next.run.number => {
+            revert(state, &step.revert, delta);
+            start(state, &mut next.run, step.start, delta);
+            retire(state, &mut next.run, delta);
+            (next.nodes, next.run.queued) = (step.nodes, step.queued);
+            if step.finish && next.run.moving.is_empty() {
+                next.run.phase = Phase::Completed;
+            }
+        }
+        Change::Cancel if running => {
+            retire(state, &mut next.run, delta);
+            let moving = std::mem::take(&mut next.run.moving);
+            revert(state, &moving, delta);
+            next.run.queued = next.run.queued + moving.iter().map(Move::work).sum();
+            next.run.phase = Phase::Cancelled;
+            // Only a later join starts the next run.
+            next.nodes = state.brokers().map(|broker| broker.id).collect();
+        }
+        Change::Start { .. } | Change::Step(_) | Change::Cancel => {}
+    }
+    state.rebalancing = Arc::new(next);
+    if state.rebalance_throttle() != throttle {
+        // Nodes read their catch-up rate again when the brokers' configs change.
+        delta.configs.insert(ConfigResource::BrokerDefault);
+    }
+    Response::AlterReassignments(vec![Ok(())])
+}
+
+fn reassign(
+    state: &mut State,
+    partitions: Vec<Reassignment>,
+    delta: &mut Delta,
+) -> Vec<Result<(), Refusal>> {
+    let command = AlterReassignments { partitions, allow_replication_factor_change: false };
+    reassignments::alter(state, command, delta)
+}
+
+/// A move is not reverted if committed records depend on its new replicas. It then runs to its end.
+fn revert(state: &mut State, moves: &[Move], delta: &mut Delta) {
+    let in_flight = moves.iter().filter(|one| one.is_in_flight(state));
+    let partitions = in_flight.filter_map(|one| one.reassignment(state, None)).collect();
+    reassign(state, partitions, delta);
+}
+
+fn start(state: &mut State, run: &mut Run, mut moves: Vec<Move>, delta: &mut Delta) {
+    moves.retain(|one| one.can_start(state));
+    let partitions =
+        moves.iter().filter_map(|one| one.reassignment(state, Some(&one.to))).collect();
+    let results = reassign(state, partitions, delta);
+    run.moving.extend(moves.into_iter().zip(results).filter_map(|(one, r)| r.ok().map(|()| one)));
+}
+
+/// Drops the moves that have ended, and elects the preferred leaders of those that arrived.
+fn retire(state: &mut State, run: &mut Run, delta: &mut Delta) {
+    let mut arrived = Vec::new();
+    run.moving.retain(|one| {
+        let Some((topic, partition)) = one.find(state) else { return false };
+        if partition.replicas == one.to && !partition.is_reassigning() {
+            run.done = run.done + one.work();
+            arrived.push((topic.name.to_string(), one.partition));
+        }
+        one.is_in_flight(state)
+    });
+    let elect = ElectLeaders { kind: ElectionKind::Preferred, partitions: Some(arrived) };
+    elections::elect(state, &elect, delta);
+}
