@@ -79,7 +79,7 @@ pub(super) async fn carry_out(
         let undecided = |error| {
             Failure::of_change(error, "purlin topic describe, for the replicas of each partition")
         };
-        for outcome in admin.reassign(&moves).await.map_err(undecided)? {
+        for outcome in admin.reassign_planned(&moves).await.map_err(undecided)? {
             outcome.map_err(undecided)?;
         }
     }

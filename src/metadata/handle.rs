@@ -125,9 +125,22 @@ impl Handle {
         command: Command,
         within: Duration,
     ) -> Result<Response, Error> {
-        let deadline = Instant::now() + within;
         proposer::check_size(&command)?;
-        match self.ask(ControlCall::Propose(command), within).await? {
+        self.commit(ControlCall::Propose(command), within).await
+    }
+
+    pub(in crate::metadata) fn control_service(&self) -> &controller::Service {
+        &self.0.control_service
+    }
+
+    /// Makes a call that proposes an entry, and waits until the entry is applied here.
+    pub(in crate::metadata) async fn commit(
+        &self,
+        call: ControlCall,
+        within: Duration,
+    ) -> Result<Response, Error> {
+        let deadline = Instant::now() + within;
+        match self.ask(call, within).await? {
             ControlAnswer::Proposed { response, applied_count } => {
                 self.wait_applied(applied_count, deadline).await?;
                 Ok(response)

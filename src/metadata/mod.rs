@@ -26,6 +26,7 @@ mod random_lives;
 pub mod state;
 mod wire;
 
+pub(crate) use controller::LocalNode;
 pub use controller::{
     Admission, Admitted, Heartbeat, HeartbeatAnswer, Quorum, QuorumReplica, admission_answer,
     admission_call,

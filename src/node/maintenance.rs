@@ -168,8 +168,13 @@ pub(super) async fn keep_up(
     shutdown: Shutdown,
 ) {
     let integrity = integrity::guard(Arc::clone(&reconciler), metadata.clone(), shutdown.clone());
-    let _ =
-        tokio::join!(spawn::spawn("integrity", integrity), tick(reconciler, metadata, shutdown));
+    let rebalance =
+        super::rebalance::run(Arc::clone(&reconciler), metadata.clone(), shutdown.clone());
+    let _ = tokio::join!(
+        spawn::spawn("integrity", integrity),
+        rebalance,
+        tick(reconciler, metadata, shutdown)
+    );
 }
 
 /// Lets laggards leave their ISRs and opens what did not open, now and then, until the shutdown.

@@ -27,6 +27,7 @@ mod metrics;
 mod outage;
 mod peers;
 mod petitions;
+mod rebalance;
 mod reconcile;
 pub(crate) mod recover;
 mod replenish;

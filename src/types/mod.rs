@@ -15,6 +15,7 @@ pub mod invariant;
 pub mod mutant;
 mod names;
 mod offsets;
+pub(crate) mod rebalance;
 pub(crate) mod restore;
 mod time;
 pub mod version;

@@ -9,6 +9,7 @@ use crate::protocol::messages::alter_partition_reassignments::{
     ReassignablePartitionResponse, ReassignableTopic, ReassignableTopicResponse,
 };
 use crate::protocol::{ErrorCode, Str};
+use crate::types::rebalance::{PLANNED_TAG, REBALANCE_TAG, Reply};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -16,12 +17,22 @@ pub(in crate::kafka) async fn handle(
     _: &Call,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
+    let field =
+        |wanted| request.unknown_tagged_fields.as_slice().iter().find(|(tag, _)| *tag == wanted);
+    if let Some((_, json)) = field(REBALANCE_TAG) {
+        return rebalance(broker, json).await;
+    }
     let allow_replication_factor_change = request.allow_replication_factor_change;
-    let command = Command::AlterReassignments(AlterReassignments {
+    let command = AlterReassignments {
         partitions: request.topics.iter().flat_map(reassignments).collect(),
         allow_replication_factor_change,
-    });
-    let response = match broker.context.metadata.propose(command).await {
+    };
+    let metadata = &broker.context.metadata;
+    let proposed = match field(PLANNED_TAG) {
+        Some(_) => metadata.propose(Command::AlterReassignments(command)).await,
+        None => metadata.assign(command).await,
+    };
+    let response = match proposed {
         Ok(Response::AlterReassignments(results)) => {
             let outcomes = results.into_iter().map(|result| match result {
                 Ok(()) => (ErrorCode::None, None),
@@ -33,13 +44,33 @@ pub(in crate::kafka) async fn handle(
             }
         }
         Ok(other) => unreachable!("AlterReassignments was answered with {other:?}"),
-        Err(error) => AlterPartitionReassignmentsResponse {
-            error_code: errors::metadata_code(&error),
-            error_message: Some(Str::from(error.to_string())),
-            ..Default::default()
-        },
+        Err(error) => failed(&error),
     };
     AlterPartitionReassignmentsResponse { allow_replication_factor_change, ..response }
+}
+
+fn failed(error: &crate::metadata::Error) -> AlterPartitionReassignmentsResponse {
+    AlterPartitionReassignmentsResponse {
+        error_code: errors::metadata_code(error),
+        error_message: Some(Str::from(error.to_string())),
+        ..Default::default()
+    }
+}
+
+/// Carries out an order of `purlin cluster rebalance`.
+async fn rebalance(broker: &Broker, json: &[u8]) -> AlterPartitionReassignmentsResponse {
+    let reply = match serde_json::from_slice(json) {
+        Ok(order) => broker.context.metadata.rebalance_order(order).await,
+        Err(_) => Ok(Reply::not_understood()),
+    };
+    let mut response = AlterPartitionReassignmentsResponse::default();
+    match reply {
+        Ok(reply) => response
+            .unknown_tagged_fields
+            .push(REBALANCE_TAG, serde_json::to_vec(&reply).unwrap_or_default().into()),
+        Err(error) => return failed(&error),
+    }
+    response
 }
 
 fn reassignments(topic: &ReassignableTopic) -> impl Iterator<Item = Reassignment> {

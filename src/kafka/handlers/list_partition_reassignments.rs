@@ -12,6 +12,7 @@ use crate::protocol::messages::list_partition_reassignments::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use crate::types::PartitionIndex;
+use crate::types::rebalance::{REBALANCE_TAG, Reply};
 
 /// Answers the request. A partition that does not move, or does not exist, is left out.
 pub(in crate::kafka) async fn handle(
@@ -20,7 +21,20 @@ pub(in crate::kafka) async fn handle(
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     let image = broker.context.metadata.image();
-    ListPartitionReassignmentsResponse { topics: moving(&image, &request), ..Default::default() }
+    let mut response = ListPartitionReassignmentsResponse {
+        topics: moving(&image, &request),
+        ..Default::default()
+    };
+    let fields = request.unknown_tagged_fields.as_slice();
+    if let Some((_, json)) = fields.iter().find(|(tag, _)| *tag == REBALANCE_TAG) {
+        let reply = match serde_json::from_slice(json) {
+            Ok(query) => broker.context.metadata.rebalance_query(query).await,
+            Err(_) => Reply::not_understood(),
+        };
+        let json = serde_json::to_vec(&reply).unwrap_or_default();
+        response.unknown_tagged_fields.push(REBALANCE_TAG, json.into());
+    }
+    response
 }
 
 fn moving(

@@ -52,7 +52,7 @@ impl Asker {
         within: Duration,
     ) -> Result<ControlAnswer, Error> {
         let deadline = Instant::now() + within;
-        let repeatable = !matches!(call, ControlCall::Propose(_));
+        let repeatable = !matches!(call, ControlCall::Propose(_) | ControlCall::Rebalance(_));
         let mut named: Option<Target> = None;
         let mut last = None;
         // Whether to ask around next, since the controller that is known of can't be reached.

@@ -106,6 +106,9 @@ impl Delta {
         let resources = before.all_configs().chain(after.all_configs()).map(|(name, _)| name);
         delta.configs =
             resources.filter(|name| before.configs(name) != after.configs(name)).cloned().collect();
+        if before.rebalance_throttle() != after.rebalance_throttle() {
+            delta.configs.insert(ConfigResource::BrokerDefault);
+        }
         let nodes = before.nodes().chain(after.nodes()).map(|node| node.id);
         delta.nodes = nodes.filter(|id| before.node(*id) != after.node(*id)).collect();
         let brokers = before.brokers().chain(after.brokers()).map(|broker| broker.id);

@@ -84,6 +84,7 @@ pub(super) fn update(
     if !command.validate_only && copy != *state {
         *state = copy;
         delta.features = true;
+        super::rebalance::note_finalized(state);
     }
     results
 }

@@ -29,6 +29,7 @@ pub mod plan;
 mod producer_ids;
 pub(crate) mod proposal;
 mod reassignments;
+pub(crate) mod rebalance;
 pub mod record;
 pub mod recovery;
 mod response;

@@ -38,12 +38,13 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Bytes a second for replicas that are far behind: what is set while the node runs, else what
-    /// it was started with.
+    /// Bytes a second for replicas that are far behind: a running rebalance's own rate, else what is
+    /// set while the node runs, else what it was started with.
     fn throttled_rate(&self, image: &Image) -> u64 {
         let layers = image.config_layers(None, self.node, &self.statics);
         let set = [layers.broker, layers.broker_default].into_iter().flatten();
         let rate = set.filter_map(|map| map.get(THROTTLED_RATE)?.trim().parse::<u64>().ok()).next();
+        let rate = image.state().rebalance_throttle().or(rate);
         rate.unwrap_or_else(|| self.config.follower_throttled_rate()).max(1)
     }
 

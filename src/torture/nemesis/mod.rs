@@ -119,6 +119,10 @@ impl Nemesis {
         until: Instant,
         tell: &mut impl FnMut(&str),
     ) -> Result<(), Error> {
+        if self.plan.kinds.contains(&FaultKind::Membership) {
+            // A node that joins is wiped even if its removal fails, so it must not be given replicas.
+            self.operate(&["cluster", "rebalance", "--auto", "off"]).await?;
+        }
         let mut deck = Vec::new();
         for round in 0_u64.. {
             if Instant::now() >= until || self.is_over() {

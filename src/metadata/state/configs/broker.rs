@@ -232,6 +232,8 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "Bytes that were last written to and read from log files, which the system may keep in memory."),
     define("purlin.reads.without.quorum.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
         "Whether a node that reaches no controller serves the records that it knows to be committed."),
+    define(crate::types::rebalance::AUTO_CONFIG, Boolean, None, Valid::Any, ClusterWide,
+        "Whether a join starts a rebalance. If not set: true in new clusters, false in those upgraded from before metadata version 4."),
     define("purlin.scrub.bytes.per.second", Long, Some("16777216"), Valid::AtLeast(0), ReadOnly,
         "Read rate of the background scrub, which verifies stored records; 0 turns it off."),
     define(super::VERSION, Text, None, Valid::Any, ReadOnly,

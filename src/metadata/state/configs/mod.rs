@@ -49,6 +49,7 @@ pub(super) const GATED: &[(&str, Feature)] = &[
     ("max.decompressed.message.bytes", Feature::KafkaConfigs),
     ("remote.copy.lag.bytes", Feature::KafkaConfigs),
     ("remote.copy.lag.ms", Feature::KafkaConfigs),
+    (crate::types::rebalance::AUTO_CONFIG, Feature::Rebalance),
 ];
 
 /// Whose configs.
