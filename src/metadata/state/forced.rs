@@ -5,9 +5,10 @@ use super::configs::ConfigResource;
 use super::election::in_order_of;
 use super::model::{Broker, Node, Partition, State, Topic};
 use super::plan::{Layout, plan_replication_factor};
+use super::recovery::{Risk, RiskyElection};
 use crate::limits::recovery::{FORCED_EPOCH_GAP, FORCED_PRODUCER_ID_GAP};
 use crate::types::version::Feature;
-use crate::types::{LeaderEpoch, NodeId, PartitionEpoch};
+use crate::types::{LeaderEpoch, NodeId, PartitionEpoch, TimestampMs};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -60,10 +61,27 @@ pub(crate) fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>)
             ..topic.clone()
         };
         next.note_replenished();
+        for (index, partition) in topic.partitions().filter(|_| compares_logs) {
+            if fate(partition, |id| survivors.contains(&id)) != Fate::Kept {
+                next.risky_elections.insert_mut(index, accepted_loss(partition, own));
+            }
+        }
         state.topics.insert_mut(topic.name.clone(), next);
     }
     state.producer_id_next.0 = state.producer_id_next.0.saturating_add(FORCED_PRODUCER_ID_GAP);
     state
+}
+
+/// Keeps nodes from deleting unassigned copies of the partition. The operator accepted this loss,
+/// so it is dated long ago, and health does not report it.
+fn accepted_loss(partition: &Partition, own: NodeId) -> RiskyElection {
+    RiskyElection {
+        risk: Risk::NoEligibleLog,
+        leader: own,
+        leader_epoch: partition.leader_epoch,
+        absent: partition.replicas.clone(),
+        at: TimestampMs(0),
+    }
 }
 
 fn shrink(
