@@ -1,66 +1,82 @@
-//! Records of a step as one record batch, and back.
+//! Converts between a state machine's records and record batches.
 
-use super::group::record::{Encoded, Record};
+use super::group::record::Encoded;
+use super::machine::{Entry, ReplayError};
 use crate::limits::GROUP_BATCH_BYTES_MAX;
-use crate::protocol::records::{BatchBuilder, BatchHeader, BatchIter, Compression, decode_records};
-use crate::types::{Offset, TimestampMs};
+use crate::protocol::records::{
+    BatchBuilder, BatchHeader, BatchIter, Compression, ControlKind, ControlRecord, decode_records,
+};
+use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use bytes::Bytes;
+use std::fmt::Display;
 
-/// One batch with all records, so that all are stored or none.
-pub(super) fn pack(records: &[Encoded], time: TimestampMs) -> Bytes {
+/// What a record takes besides key and value.
+const RECORD_BYTES_AROUND: usize = 32;
+
+/// One batch with all records, so that all are stored or none. With a producer, the batch is part
+/// of that producer's transaction.
+pub(super) fn pack(
+    records: &[Encoded],
+    time: TimestampMs,
+    producer: Option<(ProducerId, ProducerEpoch)>,
+) -> Bytes {
     let sizes = records.iter().map(|record| {
         record.key.len() + record.value.as_ref().map_or(0, Bytes::len) + RECORD_BYTES_AROUND
     });
     let mut builder = BatchBuilder::with_capacity(Compression::None, sizes.sum());
+    if let Some((id, epoch)) = producer {
+        builder.set_producer(id, epoch, Sequence(0));
+        builder.set_transactional(true);
+    }
     for record in records {
         builder.append(time, Some(&record.key), record.value.as_deref(), &[]);
     }
     builder.build()
 }
 
-/// What a record takes besides key and value.
-const RECORD_BYTES_AROUND: usize = 32;
+/// A stored record that cannot be decoded. Serving without it could lose offsets or transactions.
+#[derive(Debug, thiserror::Error)]
+#[error("malformed record at offset {offset}: {reason}")]
+pub(super) struct Malformed {
+    offset: Offset,
+    reason: String,
+}
 
-/// The records in `batches`, in order, and the offset after the last batch. What cannot be read is
-/// told and left out: one record that an unknown release or a stray client wrote must not cost all
-/// groups of the shard.
-pub(super) fn unpack(batches: &Bytes, mut each: impl FnMut(Record)) -> Option<Offset> {
+/// Passes the entries of `batches` to `each`, in order. Returns the offset after the last whole batch.
+pub(super) fn unpack(
+    batches: &Bytes,
+    mut each: impl FnMut(Entry) -> Result<(), ReplayError>,
+) -> Result<Option<Offset>, Malformed> {
+    let malformed =
+        |offset: Offset, reason: &dyn Display| Malformed { offset, reason: reason.to_string() };
     let mut next = None;
     for batch in BatchIter::new(batches) {
         let Ok((_, bytes)) = batch else { break };
         let Ok(header) = BatchHeader::parse(bytes) else { break };
         next = Some(header.next_offset());
-        if header.is_control() {
-            continue;
-        }
-        let batch = batches.slice_ref(bytes);
-        let records = match decode_records(&batch, GROUP_BATCH_BYTES_MAX) {
-            Ok(records) => records,
-            Err(error) => {
-                tracing::error!(%error, offset = %header.base_offset, "a batch of group records cannot be read");
-                continue;
-            }
-        };
+        let records = decode_records(&batches.slice_ref(bytes), GROUP_BATCH_BYTES_MAX)
+            .map_err(|error| malformed(header.base_offset, &error))?;
         for record in records {
-            let decoded = match record {
-                Ok(record) => record.key.map(|key| {
+            let record = record.map_err(|error| malformed(header.base_offset, &error))?;
+            let offset = header.base_offset.plus(i64::from(record.offset_delta));
+            let producer_id = header.producer_id;
+            let entry = if header.is_control() {
+                let control = ControlRecord::parse(record.key.as_deref(), record.value.as_deref());
+                match control.map_err(|error| malformed(offset, &error))?.kind {
+                    ControlKind::Other(_) => continue,
+                    kind => Entry::Marker { producer_id, commit: kind == ControlKind::Commit },
+                }
+            } else {
+                let key = record.key.ok_or_else(|| malformed(offset, &"it has no key"))?;
+                Entry::Record {
+                    transaction: header.is_transactional().then_some(producer_id),
                     // Copied, or what is kept of one record would keep the whole batch.
-                    let value = record.value.map(|value| Bytes::copy_from_slice(&value));
-                    Record::decode(Bytes::copy_from_slice(&key), value)
-                }),
-                Err(error) => {
-                    tracing::error!(%error, offset = %header.base_offset, "group records cannot be read");
-                    break;
+                    key: Bytes::copy_from_slice(&key),
+                    value: record.value.map(|value| Bytes::copy_from_slice(&value)),
                 }
             };
-            match decoded {
-                Some(Ok(Some(record))) => each(record),
-                Some(Ok(None)) | None => {}
-                Some(Err(error)) => {
-                    tracing::error!(%error, offset = %header.base_offset, "a group record cannot be read");
-                }
-            }
+            each(entry).map_err(|error| malformed(offset, &error))?;
         }
     }
-    next
+    Ok(next)
 }

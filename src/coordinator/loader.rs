@@ -4,8 +4,8 @@
 //! were committed, and a new leader has all that was committed; it waits until it knows that for
 //! certain of its whole log.
 
-use super::batch::unpack;
-use super::group::{GroupConfig, Groups};
+use super::batch::{Malformed, unpack};
+use super::machine::Machine;
 use crate::env::spawn;
 use crate::limits::{GROUP_LOAD_BYTES, GROUP_STALLED_LOOK_MS};
 use crate::partition::{self, Isolation, Partition, ReadRequest, Records};
@@ -24,21 +24,23 @@ pub(super) enum Error {
     /// A mistake of ours, told in the log.
     #[error("the records could not be replayed")]
     Replay,
+    /// A record cannot be decoded.
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
     /// What is there is no batch.
     #[error("no batch can be read at offset {0}")]
     Unreadable(Offset),
 }
 
-/// Reads all groups, as the leader of `epoch`.
-pub(super) async fn load(
+/// Replays the whole log into `machine`, as the leader of `epoch`.
+pub(super) async fn load<M: Machine>(
     partition: &Arc<Partition>,
     epoch: LeaderEpoch,
-    config: Arc<GroupConfig>,
-) -> Result<Groups, Error> {
+    mut machine: M,
+) -> Result<M, Error> {
     let end = all_committed(partition, epoch).await?;
-    let mut groups = Groups::new(config);
     if Mutant::GroupsServedUnread.is_active() {
-        return Ok(groups);
+        return Ok(machine);
     }
     let mut next = partition.offsets()?.log_start;
     let mut was_replaced = false;
@@ -57,12 +59,12 @@ pub(super) async fn load(
         }
         let batches = partition.load(answer.records).await?;
         let replay = move || {
-            let next = unpack(&batches, |record| groups.replay(record));
-            (groups, next)
+            let next = unpack(&batches, |entry| machine.replay(entry));
+            (machine, next)
         };
-        let replayed = spawn::blocking("group records", replay).await.ok_or(Error::Replay)?;
-        groups = replayed.0;
-        match replayed.1 {
+        let replayed = spawn::blocking("coordinator load", replay).await.ok_or(Error::Replay)?;
+        machine = replayed.0;
+        match replayed.1? {
             Some(after) => {
                 next = after;
                 was_replaced = false;
@@ -72,7 +74,7 @@ pub(super) async fn load(
             None => was_replaced = true,
         }
     }
-    Ok(groups)
+    Ok(machine)
 }
 
 /// Waits until the whole log is known to be committed, and says where it ends.

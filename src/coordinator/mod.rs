@@ -1,12 +1,13 @@
-//! Group coordinators: who is in which group, who reads which partition, how far each has come.
+//! The group and transaction coordinators.
 //!
-//! Floor 4. The state lives in `__consumer_offsets`, a compacted and replicated topic; whoever leads
-//! one of its partitions coordinates the groups that hash to it. [`group`] has the rules, pure;
-//! `shard` holds them together with their partition; `loader` reads them back; `oversight` begins and
-//! ends shards as leaderships come and go; `topic` makes that topic.
+//! Floor 4. State lives in two compacted, replicated topics. The leader of a partition coordinates
+//! the groups or transactional ids that hash to it. [`group`] and `txn` are the pure state machines.
+//! One `runtime` runs either: `shard` joins a state machine to its partition, `loader` replays it,
+//! `oversight` follows leaderships, and `topic` creates the topic. `transactions` connects the two
+//! coordinators with partition leaders, on this node and on others.
 //!
 //! ```text
-//! request → Coordinators::call → Shard: lock { rules decide → one batch appended } → committed → answer
+//! request → Shard: lock { state machine decides → one batch appended } → committed → response, effects
 //! ```
 //!
 //! Invariants:
@@ -17,48 +18,60 @@
 //!   does not.
 //! - No lock is held across an await.
 //!
-//! Must never: decide a group's matter outside of [`group`].
+//! Must never: decide about a group or a transaction outside of its state machine.
 
 mod batch;
 mod error;
 pub mod group;
+mod groups;
 mod loader;
+mod machine;
 mod oversight;
+mod runtime;
 mod settings;
 mod shard;
 mod topic;
 mod topics;
+pub(crate) mod transactions;
+pub mod txn;
 
 pub use error::Error;
 pub use group::{Caller, FetchOffsets, Request, Response};
 pub use settings::{OffsetsTopic, Settings};
-pub use shard::Committed;
 pub use topic::OFFSETS_TOPIC;
 
+use crate::config::BrokerConfig;
 use crate::env::clock::Clock;
-use crate::limits::{GROUP_LOAD_WAIT_MS, GROUP_NAME_BYTES_MAX};
+use crate::env::shutdown::Shutdown;
+use crate::limits::GROUP_NAME_BYTES_MAX;
 use crate::metadata;
-use crate::partition::{Partition, Table};
-use crate::types::{NodeId, PartitionIndex, TopicName, TopicPartition};
-use shard::Shard;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use crate::partition::Table;
+use crate::types::{NodeId, Offset, PartitionIndex};
+use group::{Groups, WhoseOffset};
+use groups::GroupRequest;
+use runtime::{Local, Runtime};
+use std::sync::Arc;
+use transactions::{Network, Transactions};
 
-/// All shards of this node.
+/// The coordinators of this node.
 #[derive(Debug)]
 pub struct Coordinators {
-    node_id: NodeId,
-    metadata: metadata::Handle,
-    partitions: Arc<Table>,
-    clock: Arc<dyn Clock>,
-    settings: Settings,
-    shards: Mutex<BTreeMap<PartitionIndex, Arc<Shard>>>,
+    groups: Arc<Runtime<Groups>>,
+    transactions: Arc<Transactions>,
+}
+
+/// A committed offset, for metrics.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Committed {
+    /// Whose, and of which partition.
+    pub whose: WhoseOffset,
+    /// The next offset to be read.
+    pub offset: Offset,
 }
 
 impl Coordinators {
     /// Coordinators of the groups whose partitions this node leads. [`Self::oversee`] has to run
-    /// beside them.
+    /// beside them. Transactions use default settings, and reach no other node.
     #[must_use]
     pub fn new(
         node_id: NodeId,
@@ -67,8 +80,51 @@ impl Coordinators {
         clock: Arc<dyn Clock>,
         settings: Settings,
     ) -> Arc<Self> {
-        let shards = Mutex::default();
-        Arc::new(Self { node_id, metadata, partitions, clock, settings, shards })
+        let local = Local { node_id, metadata, partitions, clock };
+        Self::assemble(local, settings, &BrokerConfig::default(), None)
+    }
+
+    /// The coordinators of a node in a cluster.
+    pub(crate) fn of_node(
+        metadata: metadata::Handle,
+        partitions: Arc<Table>,
+        clock: Arc<dyn Clock>,
+        config: &BrokerConfig,
+        network: Network,
+    ) -> Arc<Self> {
+        let local = Local { node_id: network.node_id(), metadata, partitions, clock };
+        Self::assemble(local, Settings::of(config), config, Some(network))
+    }
+
+    fn assemble(
+        local: Local,
+        settings: Settings,
+        config: &BrokerConfig,
+        network: Option<Network>,
+    ) -> Arc<Self> {
+        let spec = (&settings.topic).into();
+        let groups = Arc::new(Runtime::<Groups>::new(local, spec, Arc::new(settings)));
+        let transactions = Arc::new(Transactions::new(Arc::clone(&groups), config, network));
+        Arc::new(Self { groups, transactions })
+    }
+
+    /// The transaction coordinator.
+    pub(crate) fn transactions(&self) -> &Arc<Transactions> {
+        &self.transactions
+    }
+
+    /// Starts and ends shards as leaderships change, until the shutdown.
+    pub async fn oversee(self: Arc<Self>, shutdown: Shutdown) {
+        let transactions = self.transactions.runtime.oversee(shutdown.clone());
+        futures::join!(self.groups.oversee(shutdown), transactions);
+    }
+
+    /// Makes sure that the offsets topic exists.
+    ///
+    /// # Errors
+    /// When the metadata group did not answer; the topic may be there all the same.
+    pub async fn ensure_topic(&self) -> Result<(), metadata::Error> {
+        self.groups.ensure_topic().await
     }
 
     /// Asks the group's coordinator, which has to be this node. Joins and syncs wait for the other
@@ -85,8 +141,7 @@ impl Coordinators {
         if group.len() > GROUP_NAME_BYTES_MAX {
             return Err(Error::InvalidGroup);
         }
-        let index = self.partition_of(group).ok_or(Error::Unavailable)?;
-        self.call_shard(index, caller, request).await
+        self.groups.shard_of(group).await?.call(GroupRequest::Plain(caller, request)).await
     }
 
     /// As [`Self::call`], for each shard of this node that serves. Those that are being loaded make
@@ -99,87 +154,32 @@ impl Coordinators {
         caller: &Caller,
         request: &Request,
     ) -> Result<Vec<Response>, Error> {
-        let mut responses = Vec::new();
-        for index in self.led() {
-            match self.call_shard(index, caller.clone(), request.clone()).await {
-                Ok(response) => responses.push(response),
-                // Another node lists these groups now.
-                Err(Error::NotCoordinator) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(responses)
-    }
-
-    async fn call_shard(
-        self: &Arc<Self>,
-        index: PartitionIndex,
-        caller: Caller,
-        request: Request,
-    ) -> Result<Response, Error> {
-        let shard = self.shard(index).ok_or(Error::NotCoordinator)?;
-        let wait = Duration::from_millis(GROUP_LOAD_WAIT_MS);
-        if tokio::time::timeout(wait, shard.settled()).await.is_err() {
-            return Err(Error::Loading);
-        }
-        shard.call(caller, request).await
+        self.groups.call_all(|| GroupRequest::Plain(caller.clone(), request.clone())).await
     }
 
     /// The partition of the offsets topic that a group belongs to, whoever leads it; nothing while
     /// there is no such topic.
     #[must_use]
     pub fn partition_of(&self, group: &str) -> Option<PartitionIndex> {
-        let image = self.metadata.image();
-        let count = image.topic_by_name(OFFSETS_TOPIC)?.partitions().count();
-        topic::partition_for(group, i32::try_from(count).ok()?)
+        self.groups.partition_of(group)
     }
 
     /// How far the groups of this node's shards have come, for metrics.
     #[must_use]
     pub fn committed(&self) -> Vec<Committed> {
-        let shards: Vec<Arc<Shard>> = self.shards().values().cloned().collect();
-        shards.iter().flat_map(|shard| shard.committed()).collect()
-    }
-
-    fn shards(&self) -> MutexGuard<'_, BTreeMap<PartitionIndex, Arc<Shard>>> {
-        // The map is only ever changed by whole inserts and removes.
-        self.shards.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The partitions of the offsets topic that this node leads.
-    fn led(&self) -> Vec<PartitionIndex> {
-        let image = self.metadata.image();
-        let Some(topic) = image.topic_by_name(OFFSETS_TOPIC) else { return Vec::new() };
-        topic.partitions().map(|(index, _)| index).filter(|index| self.leads(*index)).collect()
-    }
-
-    fn leads(&self, index: PartitionIndex) -> bool {
-        self.partition(index).is_some_and(|partition| partition.is_leader())
-    }
-
-    fn partition(&self, index: PartitionIndex) -> Option<Arc<Partition>> {
-        let name = TopicName::new(OFFSETS_TOPIC).ok()?;
-        self.partitions.get(&TopicPartition::new(name, index))
-    }
-
-    /// The shard of a partition that this node leads; begun if it is not there yet, or belongs to a
-    /// leadership that is over.
-    fn shard(self: &Arc<Self>, index: PartitionIndex) -> Option<Arc<Shard>> {
-        let partition = self.partition(index)?;
-        let (epoch, _) = partition.leadership()?;
-        let mut shards = self.shards();
-        if let Some(shard) = shards.get(&index)
-            && shard.is_of(&partition, epoch)
-            && !shard.is_due_again()
-        {
-            return Some(Arc::clone(shard));
+        let mut all = Vec::new();
+        for shard in self.groups.all() {
+            shard.inspect(|groups| {
+                all.extend(groups.committed().map(|(whose, offset)| Committed { whose, offset }));
+            });
         }
-        let shard = Shard::new(partition, epoch, self);
-        if let Some(old) = shards.insert(index, Arc::clone(&shard)) {
-            old.end();
-        }
-        drop(shards);
-        shard.start();
-        Some(shard)
+        all
+    }
+
+    /// The partitions that cannot be loaded because of a malformed record, each with the cause.
+    pub(crate) fn load_failures(&self) -> Vec<String> {
+        let groups = self.groups.all().into_iter().map(|shard| shard.load_failure());
+        let ids = self.transactions.runtime.all().into_iter().map(|shard| shard.load_failure());
+        groups.chain(ids).flatten().collect()
     }
 }

@@ -1,61 +1,80 @@
-//! One shard: the groups of one partition of `__consumer_offsets`, for as long as this node leads it
-//! in one epoch.
+//! One shard: a state machine and its partition, for as long as this node leads it in one epoch.
 //!
 //! Invariants:
-//! - Rules, append and waiting tickets change together, under one lock; nobody awaits under it.
+//! - State, append and waiting tickets change together, under one lock; nobody awaits under it.
 //! - What waits for an answer is answered, or told that the shard is over.
-//! - While the partition can't commit, nothing is decided that would have to be stored, and no
-//!   member's session runs: nobody is to blame for a silence that they could not break.
+//! - While the partition can't commit, nothing is decided that would have to be stored.
+//! - An effect starts after its records are committed, and reports only to the shard that started it.
 
 use super::batch::pack;
-use super::group::{
-    Call, Caller, Effects, Groups, Now, Request, Response, Ticket, TopicsChange, WhoseOffset,
-};
+use super::group::{Now, Ticket, TopicsChange};
+use super::machine::{Entry, Machine, Output};
+use super::runtime::{Driver, Local};
 use super::topics::ImageTopics;
-use super::{Coordinators, Error, loader};
+use super::{Error, loader};
 use crate::env::clock::Clock;
 use crate::env::spawn;
+use crate::limits::txn::MALFORMED_RELOAD_MS;
 use crate::limits::{GROUP_COMMIT_MS_MAX, GROUP_RELOAD_MS, GROUP_STALLED_LOOK_MS};
 use crate::log::AppendError;
 use crate::metadata;
-use crate::partition::{self, Appended, Partition};
+use crate::partition::{self, Appended, Marker, Partition, TxnGuard};
+use crate::types::LeaderEpoch;
 use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, Offset};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
+/// Longest sleep of a shard's task, in milliseconds: timers that are further off are looked at again.
+const WAKE_MS_MAX: i64 = 3_600_000;
+
+/// Delay before the next attempt on a partition that cannot commit.
+const STALLED_LOOK: Duration = Duration::from_millis(GROUP_STALLED_LOOK_MS);
+
 /// One shard.
 #[derive(Debug)]
-pub(super) struct Shard {
+pub(super) struct Shard<M: Machine> {
     partition: Arc<Partition>,
     epoch: LeaderEpoch,
     metadata: metadata::Handle,
     clock: Arc<dyn Clock>,
-    config: Arc<super::group::GroupConfig>,
-    state: Mutex<State>,
-    /// Whether the state is still being read.
-    loading: watch::Sender<bool>,
+    driver: Arc<dyn Driver<M>>,
+    state: Mutex<State<M>>,
+    phase: watch::Sender<Phase>,
     /// Told when the next timer may be due earlier than it was, and when the shard is over.
     retimed: Notify,
+    effect_done: Notify,
+}
+
+/// The variant of [`State`], for tasks that wait for it to change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Loading,
+    Serving,
+    Over,
 }
 
 #[derive(Debug)]
-enum State {
-    Loading,
-    Serving(Box<Serving>),
+enum State<M: Machine> {
+    Loading {
+        /// The malformed record that failed the previous load.
+        failure: Option<String>,
+    },
+    Serving(Box<Serving<M>>),
     /// Over. May be loaded again from then on, if this node still leads.
     Over {
         again_at_ms: i64,
+        failure: Option<String>,
     },
 }
 
 #[derive(Debug)]
-struct Serving {
-    groups: Groups,
-    waiting: BTreeMap<Ticket, oneshot::Sender<Reply>>,
+struct Serving<M: Machine> {
+    machine: M,
+    waiting: BTreeMap<Ticket, oneshot::Sender<Reply<M>>>,
     last_ticket: u64,
     /// The last append. What is answered next rests on it.
     written: Option<Appended>,
@@ -65,44 +84,51 @@ struct Serving {
     wakes_at_ms: i64,
 }
 
-/// An answer, and what has to be committed before it may leave.
+/// A response, and what has to be committed before it may leave.
 #[derive(Debug)]
-struct Reply {
-    response: Response,
+struct Reply<M: Machine> {
+    response: M::Response,
     written: Option<Appended>,
+    /// Whether the step that made the response also made that append.
+    has_written: bool,
 }
 
-/// A committed offset, for metrics.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Committed {
-    /// Whose, and of which partition.
-    pub whose: WhoseOffset,
-    /// The next offset to be read.
-    pub offset: Offset,
+/// Why a request that writes as part of a transaction failed.
+#[derive(Debug)]
+pub(super) enum TxnWriteError {
+    Shard(Error),
+    /// The producer was fenced, or its transaction has ended.
+    Rejected(AppendError),
 }
 
-impl Shard {
+impl<M: Machine> Shard<M> {
     pub(super) fn new(
         partition: Arc<Partition>,
         epoch: LeaderEpoch,
-        home: &Coordinators,
+        local: &Local,
+        driver: Arc<dyn Driver<M>>,
+        failure: Option<String>,
     ) -> Arc<Self> {
-        let node_count = home.metadata.image().brokers().count();
         Arc::new(Self {
             partition,
             epoch,
-            metadata: home.metadata.clone(),
-            clock: Arc::clone(&home.clock),
-            config: home.settings.groups_for(node_count),
-            state: Mutex::new(State::Loading),
-            loading: watch::Sender::new(true),
+            metadata: local.metadata.clone(),
+            clock: Arc::clone(&local.clock),
+            driver,
+            state: Mutex::new(State::Loading { failure }),
+            phase: watch::Sender::new(Phase::Loading),
             retimed: Notify::new(),
+            effect_done: Notify::new(),
         })
     }
 
     /// Begins to read the state, and serves once that is done.
     pub(super) fn start(self: &Arc<Self>) {
-        spawn::spawn("group shard", Arc::clone(self).run());
+        spawn::spawn("coordinator shard", Arc::clone(self).run());
+    }
+
+    pub(super) fn partition(&self) -> &Partition {
+        &self.partition
     }
 
     /// Whether the shard belongs to this leadership of this very partition.
@@ -112,35 +138,59 @@ impl Shard {
 
     /// Whether the shard has failed, and it is time to load it again.
     pub(super) fn is_due_again(&self) -> bool {
-        matches!(*self.lock(), State::Over { again_at_ms } if again_at_ms <= self.clock.monotonic_ms())
+        let now_ms = self.clock.monotonic_ms();
+        matches!(*self.lock(), State::Over { again_at_ms, .. } if again_at_ms <= now_ms)
+    }
+
+    /// The malformed record that keeps the shard from loading.
+    pub(super) fn load_failure(&self) -> Option<String> {
+        match &*self.lock() {
+            State::Loading { failure } | State::Over { failure, .. } => failure.clone(),
+            State::Serving(_) => None,
+        }
+    }
+
+    /// Reads the state machine, if it is loaded. It may be ahead of the committed log.
+    pub(super) fn inspect<T>(&self, look: impl FnOnce(&M) -> T) -> Option<T> {
+        match &*self.lock() {
+            State::Serving(serving) => Some(look(&serving.machine)),
+            State::Loading { .. } | State::Over { .. } => None,
+        }
     }
 
     /// Waits until the state is there, or cannot be had.
     pub(super) async fn settled(&self) {
         // The sender lives as long as the shard.
-        let _ = self.loading.subscribe().wait_for(|loading| !loading).await;
+        let _ = self.phase.subscribe().wait_for(|phase| *phase != Phase::Loading).await;
+    }
+
+    /// Resolves when an effect completes, or the shard ends, after this call.
+    pub(super) fn effect_done(&self) -> Notified<'_> {
+        self.effect_done.notified()
     }
 
     /// Ends the shard. Who waits for an answer looks for the coordinator again.
     pub(super) fn end(&self) {
-        self.over(&mut self.lock());
+        self.over(&mut self.lock(), None);
     }
 
-    fn over(&self, state: &mut State) {
-        let again_at_ms = self.clock.monotonic_ms().saturating_add(GROUP_RELOAD_MS);
-        *state = State::Over { again_at_ms };
-        self.loading.send_replace(false);
+    fn over(&self, state: &mut State<M>, failure: Option<String>) {
+        let delay_ms = if failure.is_some() { MALFORMED_RELOAD_MS } else { GROUP_RELOAD_MS };
+        let again_at_ms = self.clock.monotonic_ms().saturating_add(delay_ms);
+        *state = State::Over { again_at_ms, failure };
+        self.phase.send_replace(Phase::Over);
         self.retimed.notify_one();
+        self.effect_done.notify_waiters();
     }
 
     /// A panic under the lock may leave half a step behind: the shard is over, and loaded again.
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, State<M>> {
         match self.state.lock() {
             Ok(state) => state,
             Err(poisoned) => {
                 self.state.clear_poison();
                 let mut state = poisoned.into_inner();
-                self.over(&mut state);
+                self.over(&mut state, None);
                 state
             }
         }
@@ -151,11 +201,16 @@ impl Shard {
     }
 
     async fn run(self: Arc<Self>) {
-        match loader::load(&self.partition, self.epoch, Arc::clone(&self.config)).await {
-            Ok(groups) => self.serve(groups),
+        let machine = self.driver.create();
+        let partition = self.partition.topic_partition();
+        match loader::load(&self.partition, self.epoch, machine).await {
+            Ok(machine) => self.serve(machine),
+            Err(loader::Error::Malformed(error)) => {
+                tracing::error!(%partition, %error, "the coordinator cannot load its state");
+                self.over(&mut self.lock(), Some(format!("{partition} ({error})")));
+            }
             Err(error) => {
-                let partition = self.partition.topic_partition();
-                tracing::warn!(%partition, %error, "the groups of a partition cannot be read yet");
+                tracing::warn!(%partition, %error, "the coordinator cannot load its state yet");
                 self.end();
             }
         }
@@ -171,34 +226,32 @@ impl Shard {
         }
     }
 
-    fn serve(&self, groups: Groups) {
+    fn serve(self: &Arc<Self>, mut machine: M) {
         let mut state = self.lock();
-        if !matches!(*state, State::Loading) {
+        if !matches!(*state, State::Loading { .. }) {
             return;
         }
-        let mut serving = Box::new(Serving {
-            groups,
+        let output = machine.loaded(self.now(), &ImageTopics(&self.metadata.image()));
+        *state = State::Serving(Box::new(Serving {
+            machine,
             waiting: BTreeMap::new(),
             last_ticket: 0,
             written: None,
             stalled_since_ms: None,
             wakes_at_ms: i64::MAX,
-        });
-        let image = self.metadata.image();
-        let effects = serving.groups.loaded(self.now(), &ImageTopics(&image));
-        *state = State::Serving(serving);
+        }));
+        self.phase.send_replace(Phase::Serving);
         // A failure ends the shard, which is all that there is to do about it.
-        let _ = self.carry_out(&mut state, effects);
-        self.loading.send_replace(false);
+        let _ = self.carry_out(&mut state, output, None);
     }
 
     /// Does a part of what is due; how long to wait until more is, or nothing once the shard is over.
     /// Requests get the lock in between.
-    fn tick(&self) -> Option<Duration> {
+    fn tick(self: &Arc<Self>) -> Option<Duration> {
         let mut state = self.lock();
         let State::Serving(serving) = &mut *state else { return None };
         let now = self.now();
-        let due_at_ms = serving.groups.due_at_ms().unwrap_or(i64::MAX);
+        let due_at_ms = serving.machine.due_at_ms().unwrap_or(i64::MAX);
         if due_at_ms > now.monotonic_ms {
             serving.wakes_at_ms = due_at_ms;
             let wait_ms = due_at_ms.saturating_sub(now.monotonic_ms).min(WAKE_MS_MAX);
@@ -206,25 +259,24 @@ impl Shard {
         }
         match self.check(serving) {
             Ok(()) => {}
-            Err(Error::Unavailable) => return Some(Duration::from_millis(GROUP_STALLED_LOOK_MS)),
+            Err(Error::Unavailable) => return Some(STALLED_LOOK),
             Err(_) => {
-                self.over(&mut state);
+                self.over(&mut state, None);
                 return None;
             }
         }
-        let image = self.metadata.image();
-        let effects = serving.groups.tick(now, &ImageTopics(&image));
-        self.carry_out(&mut state, effects).ok()?;
+        let output = serving.machine.tick(now, &ImageTopics(&self.metadata.image()));
+        self.carry_out(&mut state, output, None).ok()?;
         Some(Duration::ZERO)
     }
 
     /// Whether what is decided now can be stored.
-    fn check(&self, serving: &mut Serving) -> Result<(), Error> {
+    fn check(&self, serving: &mut Serving<M>) -> Result<(), Error> {
         let now_ms = self.clock.monotonic_ms();
         match self.partition.check_coordinator(self.epoch).map_err(|error| meaning(&error)) {
             Ok(()) => {
                 if let Some(since_ms) = serving.stalled_since_ms.take() {
-                    serving.groups.postpone(now_ms.saturating_sub(since_ms));
+                    serving.machine.postpone(now_ms.saturating_sub(since_ms));
                 }
                 Ok(())
             }
@@ -235,26 +287,103 @@ impl Shard {
         }
     }
 
-    /// Tells the rules of topics that changed.
-    pub(super) fn topics_changed(&self, change: &TopicsChange) {
+    /// Tells the state machine of topics that changed.
+    pub(super) fn topics_changed(self: &Arc<Self>, change: &TopicsChange) {
         let mut state = self.lock();
         let State::Serving(serving) = &mut *state else { return };
         // The newest image: a commit may have been taken for a topic that an older one does not know.
         let image = self.metadata.image();
-        let effects = serving.groups.topics_changed(self.now(), &ImageTopics(&image), change);
+        let output = serving.machine.topics_changed(self.now(), &ImageTopics(&image), change);
         // A failure ends the shard; loading it again looks at the topics anew.
-        let _ = self.carry_out(&mut state, effects);
+        let _ = self.carry_out(&mut state, output, None);
     }
 
-    /// Asks the rules, and waits for the answer and for what it rests on.
-    pub(super) async fn call(&self, caller: Caller, request: Request) -> Result<Response, Error> {
-        let reads_offsets = matches!(request, Request::OffsetFetch(_));
-        let answer = self.begin(caller, request)?;
+    /// Asks the state machine, and waits for the response and for what it rests on.
+    pub(super) async fn call(self: &Arc<Self>, request: M::Request) -> Result<M::Response, Error> {
+        let must_be_current = M::access(&request).must_be_current;
+        let reply = self.begin(&mut self.lock(), request, None)?;
+        self.finish(reply, must_be_current).await
+    }
+
+    /// As [`Self::call`], but the records become part of the transaction that `guard` names.
+    pub(super) async fn call_in_transaction(
+        self: &Arc<Self>,
+        request: M::Request,
+        guard: &TxnGuard,
+    ) -> Result<M::Response, TxnWriteError> {
+        let reply = {
+            // Markers take this lock too, so none can land between the check and the append.
+            let mut state = self.lock();
+            self.partition.check_transaction(guard).map_err(|error| match error {
+                partition::Error::Append(error) => TxnWriteError::Rejected(error),
+                other => TxnWriteError::Shard(meaning(&other)),
+            })?;
+            self.begin(&mut state, request, Some(guard)).map_err(TxnWriteError::Shard)?
+        };
+        self.finish(reply, false).await.map_err(TxnWriteError::Shard)
+    }
+
+    /// Appends a transaction marker, and applies it to the state machine.
+    pub(super) fn append_marker(&self, marker: &Marker) -> Result<Appended, partition::Error> {
+        let mut state = self.lock();
+        let State::Serving(serving) = &mut *state else { return Err(partition::Error::NotLeader) };
+        let appended = self.partition.append_marker(marker, self.epoch)?;
+        serving.written = Some(appended);
+        let entry = Entry::Marker { producer_id: marker.producer_id, commit: marker.commit };
+        serving.machine.replay(entry).expect("invariant: a marker has nothing to decode");
+        Ok(appended)
+    }
+
+    fn begin(
+        self: &Arc<Self>,
+        state: &mut State<M>,
+        request: M::Request,
+        guard: Option<&TxnGuard>,
+    ) -> Result<oneshot::Receiver<Reply<M>>, Error> {
+        let serving = self.admit(state, M::access(&request).is_read)?;
+        serving.last_ticket += 1;
+        let ticket = Ticket(serving.last_ticket);
+        let (sender, receiver) = oneshot::channel();
+        serving.waiting.insert(ticket, sender);
+        let image = self.metadata.image();
+        let output = serving.machine.handle(self.now(), &ImageTopics(&image), ticket, request);
+        self.carry_out(state, output, guard)?;
+        Ok(receiver)
+    }
+
+    /// The serving state, if the shard can take a request now.
+    fn admit<'a>(
+        &self,
+        state: &'a mut State<M>,
+        is_read: bool,
+    ) -> Result<&'a mut Serving<M>, Error> {
+        if let State::Serving(serving) = state {
+            match self.check(serving) {
+                Ok(()) => {}
+                Err(Error::Unavailable) if is_read => {}
+                Err(Error::Unavailable) => return Err(Error::Unavailable),
+                Err(error) => {
+                    self.over(state, None);
+                    return Err(error);
+                }
+            }
+        }
+        match state {
+            State::Serving(serving) => Ok(serving),
+            State::Loading { .. } | State::Over { .. } => Err(Error::Loading),
+        }
+    }
+
+    async fn finish(
+        &self,
+        reply: oneshot::Receiver<Reply<M>>,
+        must_be_current: bool,
+    ) -> Result<M::Response, Error> {
         // The shard is over: another node may coordinate by now.
-        let reply = answer.await.map_err(|_| Error::NotCoordinator)?;
+        let reply = reply.await.map_err(|_| Error::NotCoordinator)?;
         self.committed_upto(reply.written).await?;
-        if reads_offsets && !self.surely_leads() {
-            // Others may have committed more on another node, while this one stood still.
+        if must_be_current && !reply.has_written && !self.surely_leads() {
+            // Another node may have moved on while this one stood still.
             return Err(Error::NotCoordinator);
         }
         Ok(reply.response)
@@ -268,59 +397,83 @@ impl Shard {
         is_current && !self.metadata.may_be_fenced()
     }
 
-    fn begin(&self, caller: Caller, request: Request) -> Result<oneshot::Receiver<Reply>, Error> {
-        let mut state = self.lock();
-        let serving = match &mut *state {
-            State::Serving(serving) => serving,
-            State::Loading | State::Over { .. } => return Err(Error::Loading),
-        };
-        match self.check(serving) {
-            Ok(()) => {}
-            Err(Error::Unavailable) if request.is_read() => {}
-            Err(Error::Unavailable) => return Err(Error::Unavailable),
-            Err(error) => {
-                self.over(&mut state);
-                return Err(error);
-            }
-        }
-        serving.last_ticket += 1;
-        let ticket = Ticket(serving.last_ticket);
-        let (sender, receiver) = oneshot::channel();
-        serving.waiting.insert(ticket, sender);
-        let image = self.metadata.image();
-        let call = Call { ticket, caller, request };
-        let effects = serving.groups.handle(self.now(), &ImageTopics(&image), call);
-        self.carry_out(&mut state, effects)?;
-        Ok(receiver)
-    }
-
-    /// Stores what a step decided, and hands out its answers. If it cannot be stored, the shard is
-    /// over: its memory is ahead of the log.
-    fn carry_out(&self, state: &mut State, effects: Effects) -> Result<(), Error> {
+    /// Stores what a step decided, hands out its responses and starts its effects. If it cannot be
+    /// stored, the shard is over: its memory is ahead of the log.
+    fn carry_out(
+        self: &Arc<Self>,
+        state: &mut State<M>,
+        output: Output<M>,
+        guard: Option<&TxnGuard>,
+    ) -> Result<(), Error> {
         let State::Serving(serving) = state else { return Err(Error::Loading) };
-        if !effects.records.is_empty() {
-            let batch = pack(&effects.records, self.clock.now());
+        let has_written = !output.records.is_empty();
+        if has_written {
+            let batch = pack(&output.records, self.clock.now(), guard.map(TxnGuard::producer));
             match self.partition.append_as_coordinator(batch, self.epoch) {
                 Ok(appended) => serving.written = Some(appended),
                 Err(error) => {
                     let partition = self.partition.topic_partition();
-                    tracing::warn!(%partition, %error, "group records were not taken; the shard is loaded again");
-                    self.over(state);
+                    tracing::warn!(%partition, %error, "coordinator records were rejected; reloading the shard");
+                    self.over(state, None);
                     return Err(meaning(&error));
                 }
             }
         }
-        for (ticket, response) in effects.answers {
-            let written = serving.written;
+        let written = serving.written;
+        for (ticket, response) in output.responses {
             if let Some(waiting) = serving.waiting.remove(&ticket) {
                 // Whoever asked may have gone.
-                let _ = waiting.send(Reply { response, written });
+                let _ = waiting.send(Reply { response, written, has_written });
             }
         }
-        if serving.groups.due_at_ms().is_some_and(|due_at_ms| due_at_ms < serving.wakes_at_ms) {
+        for effect in output.effects {
+            self.start_effect(effect, written);
+        }
+        if serving.machine.due_at_ms().is_some_and(|due_at_ms| due_at_ms < serving.wakes_at_ms) {
             self.retimed.notify_one();
         }
         Ok(())
+    }
+
+    fn start_effect(self: &Arc<Self>, effect: M::Effect, written: Option<Appended>) {
+        let shard = Arc::clone(self);
+        spawn::spawn("coordinator effect", async move {
+            let mut phase = shard.phase.subscribe();
+            let over = async { drop(phase.wait_for(|phase| *phase == Phase::Over).await) };
+            tokio::select! {
+                biased;
+                () = over => {}
+                () = shard.perform(effect, written) => {}
+            }
+        });
+    }
+
+    /// Performs an effect and reports back. Retries until the caller sees the shard end.
+    async fn perform(self: &Arc<Self>, effect: M::Effect, written: Option<Appended>) {
+        while self.committed_upto(written).await.is_err() {
+            tokio::time::sleep(STALLED_LOOK).await;
+        }
+        let report = self.driver.perform(effect, self.epoch).await;
+        loop {
+            {
+                let mut state = self.lock();
+                if let Ok(serving) = self.admit(&mut state, false) {
+                    let topics = self.metadata.image();
+                    // Nobody waits for this ticket.
+                    let output = serving.machine.handle(
+                        self.now(),
+                        &ImageTopics(&topics),
+                        Ticket(0),
+                        report,
+                    );
+                    // A failure ends the shard, and the next load repeats the effect.
+                    let _ = self.carry_out(&mut state, output, None);
+                    break;
+                }
+            }
+            tokio::time::sleep(STALLED_LOOK).await;
+        }
+        self.effect_done.notify_waiters();
     }
 
     async fn committed_upto(&self, written: Option<Appended>) -> Result<(), Error> {
@@ -339,26 +492,11 @@ impl Shard {
         let deadline = Instant::now() + Duration::from_millis(GROUP_COMMIT_MS_MAX);
         self.partition.committed(&written, deadline).await.map_err(|error| meaning(&error))
     }
-
-    /// What the groups have committed.
-    pub(super) fn committed(&self) -> Vec<Committed> {
-        match &*self.lock() {
-            State::Serving(serving) => serving
-                .groups
-                .committed()
-                .map(|(whose, offset)| Committed { whose, offset })
-                .collect(),
-            State::Loading | State::Over { .. } => Vec::new(),
-        }
-    }
 }
-
-/// Longest sleep of a shard's task, in milliseconds: timers that are further off are looked at again.
-const WAKE_MS_MAX: i64 = 3_600_000;
 
 /// What an error of the partition means for whoever asked the coordinator (as Kafka has it: too few
 /// replicas and timeouts ask for patience, everything else for another look for the coordinator).
-fn meaning(error: &partition::Error) -> Error {
+pub(super) fn meaning(error: &partition::Error) -> Error {
     use partition::Error as E;
     match error {
         E::Timeout

@@ -1,7 +1,8 @@
-//! The topic that holds groups and offsets: made when the first group is asked for, with as many
-//! replicas as the cluster has room for, also later.
+//! The internal topics: created on first use, with a replication factor that follows the cluster.
 
-use super::Coordinators;
+use super::OffsetsTopic;
+use super::machine::Machine;
+use super::runtime::Runtime;
 use crate::env::rng;
 use crate::limits::{GROUP_SHARDS_ALONE, GROUP_SHARDS_DEFAULT, INTERNAL_REPLICAS_MAX};
 use crate::metadata;
@@ -14,8 +15,8 @@ use std::sync::Arc;
 /// Kafka's name for it.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// The partition that a group belongs to: Java's hash of the id, as Kafka computes it, so that tools
-/// which look for a group's partition find it.
+/// The partition of a group or transactional id: Java's hash of the id, as Kafka computes it, so that tools
+/// which look for that partition find it.
 pub(super) fn partition_for(group: &str, count: i32) -> Option<PartitionIndex> {
     let hash = group
         .encode_utf16()
@@ -24,80 +25,118 @@ pub(super) fn partition_for(group: &str, count: i32) -> Option<PartitionIndex> {
     hash.checked_abs().unwrap_or(0).checked_rem(count).map(PartitionIndex)
 }
 
-impl Coordinators {
-    /// Makes sure that the offsets topic exists.
-    ///
-    /// # Errors
-    /// When the metadata group did not answer; the topic may be there all the same.
-    pub async fn ensure_topic(&self) -> Result<(), metadata::Error> {
-        let image = self.metadata.image();
-        if image.topic_by_name(OFFSETS_TOPIC).is_some() {
+/// How an internal topic is created.
+#[derive(Debug, Clone)]
+pub(super) struct TopicSpec {
+    pub(super) partitions: Option<i32>,
+    pub(super) replicas: Replicas,
+    pub(super) segment_bytes: i32,
+    pub(super) min_insync_replicas: Option<i32>,
+}
+
+/// The replication factor of an internal topic.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Replicas {
+    Exactly(i16),
+    /// One per node up to this number, also for nodes that join later.
+    UpTo(usize),
+}
+
+impl From<&OffsetsTopic> for TopicSpec {
+    fn from(topic: &OffsetsTopic) -> Self {
+        let following = Replicas::UpTo(INTERNAL_REPLICAS_MAX);
+        Self {
+            partitions: topic.partitions,
+            replicas: topic.replication_factor.map_or(following, Replicas::Exactly),
+            segment_bytes: topic.segment_bytes,
+            min_insync_replicas: None,
+        }
+    }
+}
+
+impl<M: Machine> Runtime<M> {
+    /// Creates the topic unless it exists. After an error it may exist all the same.
+    pub(super) async fn ensure_topic(&self) -> Result<(), metadata::Error> {
+        let image = self.local.metadata.image();
+        if image.topic_by_name(M::TOPIC).is_some() {
             return Ok(());
         }
-        let wanted = &self.settings.topic;
+        let wanted = &self.spec;
         let alone = image.brokers().count() <= 1;
         let partitions = if alone { GROUP_SHARDS_ALONE } else { GROUP_SHARDS_DEFAULT };
         let config = |name: &str, value: String| (name.to_owned(), Some(value));
+        let mut configs = vec![
+            config("cleanup.policy", "compact".to_owned()),
+            config("compression.type", "producer".to_owned()),
+            config("segment.bytes", wanted.segment_bytes.to_string()),
+        ];
+        let min_isr = wanted.min_insync_replicas;
+        configs.extend(min_isr.map(|count| config("min.insync.replicas", count.to_string())));
         let topic = NewTopic {
-            name: OFFSETS_TOPIC.to_owned(),
+            name: M::TOPIC.to_owned(),
             id: TopicId(rng::id_bytes()),
             partitions: wanted.partitions.unwrap_or(partitions),
-            replication_factor: wanted.replication_factor.unwrap_or(-1),
+            replication_factor: match wanted.replicas {
+                Replicas::Exactly(factor) => factor,
+                // The controller's default, from the nodes that it knows.
+                Replicas::UpTo(INTERNAL_REPLICAS_MAX) => -1,
+                Replicas::UpTo(most) => factor_possible(&image, most),
+            },
             assignments: Vec::new(),
-            configs: vec![
-                config("cleanup.policy", "compact".to_owned()),
-                config("compression.type", "producer".to_owned()),
-                config("segment.bytes", wanted.segment_bytes.to_string()),
-            ],
+            configs,
         };
         let command = Command::CreateTopics(CreateTopics {
             topics: vec![topic],
             partitions_default: partitions,
             replication_factor_default: -1,
             validate_only: false,
-            now: self.clock.now(),
+            now: self.local.clock.now(),
         });
         // A refusal says that somebody else was faster, or that no broker can hold it now.
-        self.metadata.propose(command).await.map(drop)
+        self.local.metadata.propose(command).await.map(drop)
     }
 
-    /// Gives the offsets topic more replicas once there are more nodes, unless their number was set.
-    /// The controller's node does it.
+    /// Gives the topic more replicas once there are more nodes. The controller's node does it.
     pub(super) async fn raise_replication_factor(&self) {
-        let image = self.metadata.image();
-        if image.controller() != Some(self.node_id)
-            || self.settings.topic.replication_factor.is_some()
-        {
+        let image = self.local.metadata.image();
+        let Replicas::UpTo(most) = self.spec.replicas else { return };
+        if image.controller() != Some(self.local.node_id) {
             return;
         }
-        let Some(factor) = factor_due(&image) else { return };
-        let topics = [OFFSETS_TOPIC.to_owned()];
+        let Some(factor) = factor_due(&image, M::TOPIC, most) else { return };
+        let topics = [M::TOPIC.to_owned()];
         let plan = plan_replication_factor(&Layout::of(image.state()), Some(&topics), factor);
         let partitions = match plan {
             Ok(partitions) if !partitions.is_empty() => partitions,
             _ => return,
         };
-        tracing::info!(factor, "the offsets topic gets more replicas");
+        tracing::info!(topic = M::TOPIC, factor, "raising the replication factor");
         let command = Command::AlterReassignments(AlterReassignments {
             partitions,
             allow_replication_factor_change: true,
         });
-        if let Err(error) = self.metadata.propose(command).await {
-            tracing::info!(%error, "the offsets topic could not be given more replicas yet");
+        if let Err(error) = self.local.metadata.propose(command).await {
+            tracing::info!(topic = M::TOPIC, %error, "the replication factor was not raised yet");
         }
     }
 }
 
-/// The replication factor that the offsets topic should get, if it has less and nothing moves.
-fn factor_due(image: &Image) -> Option<i16> {
-    let topic = image.topic_by_name(OFFSETS_TOPIC)?;
+/// One replica per node that is alive, up to `most`.
+fn factor_possible(image: &Image, most: usize) -> i16 {
     // Who is being drained is about to go, and its replicas with it.
     let stays = |broker: &&Arc<Broker>| !image.state().is_draining(broker.id);
     let alive = image.brokers_alive().filter(stays).count();
-    let factor = alive.min(INTERNAL_REPLICAS_MAX);
-    let is_short = topic.partitions().any(|(_, partition)| partition.replicas.len() < factor);
+    i16::try_from(alive.min(most).max(1)).unwrap_or(i16::MAX)
+}
+
+/// The replication factor that the topic should get, if it has less and nothing moves.
+fn factor_due(image: &Image, topic: &str, most: usize) -> Option<i16> {
+    let topic = image.topic_by_name(topic)?;
+    let factor = factor_possible(image, most);
+    let wanted = usize::from(factor.unsigned_abs());
+    let is_short = topic.partitions().any(|(_, partition)| partition.replicas.len() < wanted);
     let moves = topic.partitions().any(|(_, partition)| partition.is_reassigning());
-    (is_short && !moves).then(|| i16::try_from(factor).ok()).flatten()
+    (is_short && !moves).then_some(factor)
 }
 
 #[cfg(test)]

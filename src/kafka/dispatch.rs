@@ -162,8 +162,7 @@ impl Requests {
         match api {
             ApiKey::Produce => {
                 with_body::<m::produce::ProduceRequest, _>(call, reader, |call, request| {
-                    // Nothing here waits: appends happen in the order of the requests.
-                    std::future::ready(handlers::produce::handle(broker, &call, request)).boxed()
+                    async move { handlers::produce::handle(broker, &call, request).await }.boxed()
                 })
                 .await
             }
@@ -308,6 +307,31 @@ impl Requests {
                     handlers::consumer_group_describe::handle
                 )
             }
+            ApiKey::AddOffsetsToTxn => answer!(
+                m::add_offsets_to_txn::AddOffsetsToTxnRequest,
+                handlers::add_offsets_to_txn::handle
+            ),
+            ApiKey::AddPartitionsToTxn => answer!(
+                m::add_partitions_to_txn::AddPartitionsToTxnRequest,
+                handlers::add_partitions_to_txn::handle
+            ),
+            ApiKey::DescribeTransactions => answer!(
+                m::describe_transactions::DescribeTransactionsRequest,
+                handlers::describe_transactions::handle
+            ),
+            ApiKey::EndTxn => answer!(m::end_txn::EndTxnRequest, handlers::end_txn::handle),
+            ApiKey::ListTransactions => answer!(
+                m::list_transactions::ListTransactionsRequest,
+                handlers::list_transactions::handle
+            ),
+            ApiKey::TxnOffsetCommit => answer!(
+                m::txn_offset_commit::TxnOffsetCommitRequest,
+                handlers::txn_offset_commit::handle
+            ),
+            ApiKey::WriteTxnMarkers => answer!(
+                m::write_txn_markers::WriteTxnMarkersRequest,
+                handlers::write_txn_markers::handle
+            ),
             other => Outcome::Close(format!("API {} is not served", other.name())),
         }
     }

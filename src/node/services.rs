@@ -1,5 +1,6 @@
 //! What this node answers to other nodes.
 
+use crate::coordinator::Coordinators;
 use crate::metadata::{self, RaftCall};
 use crate::partition::serve::ReplicaServer;
 use crate::rpc::replica::{
@@ -32,9 +33,10 @@ impl RaftHandler for RaftService {
     }
 }
 
-/// Answers registrations, heartbeats, forwarded proposals, and those who want to join.
+/// Answers registrations, heartbeats, forwarded proposals, transaction calls, and those who want to join.
 #[derive(Debug)]
 pub(super) struct ControlService {
+    pub(super) coordinators: Arc<Coordinators>,
     pub(super) metadata: metadata::Handle,
 }
 
@@ -45,6 +47,10 @@ impl ControlHandler for ControlService {
 
     async fn admit(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         self.metadata.serve_admission(&request).await
+    }
+
+    async fn transaction(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.coordinators.transactions().serve_peer(&request).await
     }
 
     fn refuses(&self, node: NodeId) -> Option<String> {

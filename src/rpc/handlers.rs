@@ -72,6 +72,15 @@ pub trait ControlHandler: Send + Sync + 'static {
         request: Payload,
     ) -> impl Future<Output = Result<Payload, Declined>> + Send;
 
+    /// A call between a transaction coordinator and a partition leader. Declined by default.
+    fn transaction(
+        &self,
+        _caller: Caller,
+        _request: Payload,
+    ) -> impl Future<Output = Result<Payload, Declined>> + Send {
+        std::future::ready(Err(Declined("this node serves no transactions".to_owned())))
+    }
+
     /// Why a node may not talk to this one at all: it was removed from the cluster. Asked at every
     /// handshake, so it must be quick. A node that is merely not known (yet) must be let in: this
     /// node may be the one that lags.

@@ -427,6 +427,15 @@ impl ControlPeer {
         call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Control)
     }
 
+    /// Makes a call between a transaction coordinator and a partition leader.
+    pub(crate) async fn transaction(
+        &self,
+        request: Payload,
+        deadline: Duration,
+    ) -> Result<Payload, Error> {
+        call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Transaction)
+    }
+
     /// Asks the node who it is: a round trip through all of it, unlike a probe.
     ///
     /// # Errors

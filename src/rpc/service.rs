@@ -54,6 +54,8 @@ pub(super) trait Cluster {
     async fn control(call: Call) -> Answer;
     /// Admission of a process without a number.
     async fn admit(call: Call) -> Answer;
+    /// Verification of transactional writes, and markers.
+    async fn transaction(call: Call) -> Answer;
 }
 
 /// Between members of the Raft group.
@@ -113,7 +115,9 @@ macro_rules! numbered {
     };
 }
 
-numbered!(ClusterRequest, ClusterResponse, { 1 => Identify, 2 => Control, 3 => Admit, });
+numbered!(ClusterRequest, ClusterResponse, {
+    1 => Identify, 2 => Control, 3 => Admit, 4 => Transaction,
+});
 numbered!(RaftRequest, RaftResponse, { 1 => AppendEntries, 2 => Vote, 3 => InstallSnapshot, });
 numbered!(ReplicaRequest, ReplicaResponse, { 1 => Fetch, 2 => Report, 3 => ReadRange, });
 
@@ -259,6 +263,13 @@ impl<C: ControlHandler> Cluster for Calls<C> {
 
     async fn admit(self, _: Context, call: Call) -> Answer {
         self.handler.admit(self.caller, call.payload).await
+    }
+
+    async fn transaction(self, _: Context, call: Call) -> Answer {
+        if self.caller.node.is_none() {
+            return Err(Declined("a process without a node id may only ask for one".to_owned()));
+        }
+        self.handler.transaction(self.caller, call.payload).await
     }
 }
 

@@ -40,10 +40,12 @@ pub use config::GroupConfig;
 pub use record::OffsetKey as WhoseOffset;
 pub use step::{Effects, Now, Topic, Topics};
 
+use crate::protocol::messages::offset_commit::OffsetCommitRequest;
 use crate::protocol::{ErrorCode, Str};
-use crate::types::{Offset, TopicId};
+use crate::types::{Offset, ProducerId, TopicId};
 use classic::ClassicGroup;
 use consumer::ConsumerGroup;
+pub(crate) use consumer::Pattern;
 use offsets::Offsets;
 use record::Record;
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,7 +110,7 @@ impl Groups {
                 Some(self.consumer_group_heartbeat(&mut step, &caller, request))
             }
             Request::OffsetCommit(request) => {
-                Some(self.commit_offsets(&mut step, &caller, request))
+                Some(self.commit_offsets(&mut step, caller.version, None, request))
             }
             Request::OffsetFetch(request) => Some(self.fetch_offsets(&step, &caller, &request)),
             Request::OffsetDelete(request) => Some(self.delete_offsets(&mut step, &request)),
@@ -122,6 +124,22 @@ impl Groups {
         if let Some(response) = response {
             step.answer(ticket, response);
         }
+        step.into_effects()
+    }
+
+    /// Handles TxnOffsetCommit. The records must be written as part of the producer's transaction.
+    pub(super) fn handle_txn_commit(
+        &mut self,
+        now: Now,
+        topics: &dyn Topics,
+        ticket: Ticket,
+        version: i16,
+        producer_id: ProducerId,
+        request: OffsetCommitRequest,
+    ) -> Effects {
+        let mut step = Step::new(now, topics);
+        let response = self.commit_offsets(&mut step, version, Some(producer_id), request);
+        step.answer(ticket, response);
         step.into_effects()
     }
 

@@ -5,13 +5,17 @@ use crate::kafka::dispatch::{Broker, Call};
 use crate::protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use crate::protocol::messages::{SERVED, ServedApi};
+use crate::protocol::messages::{ServedApi, all_served};
 use crate::protocol::{ApiKey, ErrorCode, Str};
-use crate::types::version::{FEATURE_NAME, MetadataVersion};
+use crate::types::version::{FEATURE_NAME, Feature, MetadataVersion};
 
 /// Clients since this version can read a supported feature whose lowest level is 0; older Java
 /// clients fail on it and lose the connection (KAFKA-17011).
 const FEATURES_FROM_ZERO_SINCE: i16 = 4;
+
+/// The feature from which clients learn that they may use KIP-890. It is not stored: it follows
+/// the metadata version.
+pub(super) const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
 
 /// Characters of a client's software name or version that may stand at neither end.
 const INNER_CHARACTERS: [char; 2] = ['-', '.'];
@@ -19,7 +23,7 @@ const INNER_CHARACTERS: [char; 2] = ['-', '.'];
 /// Answers a version that is too new: in the layout of version 0, which every client reads, with
 /// the versions of this API alone. The body of the request was not looked at.
 pub(in crate::kafka) fn refuse_version(call: &Call) -> Answer {
-    let versions = SERVED.iter().filter(|api| api.key == ApiKey::ApiVersions);
+    let versions = all_served().filter(|api| api.key == ApiKey::ApiVersions);
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion,
         api_keys: versions.map(row).collect(),
@@ -44,14 +48,16 @@ pub(in crate::kafka) async fn handle(
     }
     let image = broker.context.metadata.image();
     // Nothing finalized means that no epoch is known either: clients then ignore the list.
-    let finalized: Vec<_> = image.state().features().map(finalized_feature).collect();
+    let has_transactions = image.state().metadata_version().supports(Feature::Transactions);
+    let features = image.state().features().chain(has_transactions.then_some(TRANSACTION_VERSION));
+    let finalized: Vec<_> = features.map(finalized_feature).collect();
     let epoch = if finalized.is_empty() {
         -1
     } else {
         i64::try_from(image.applied_count()).unwrap_or(i64::MAX)
     };
     ApiVersionsResponse {
-        api_keys: SERVED.iter().map(row).collect(),
+        api_keys: all_served().map(row).collect(),
         supported_features: supported_features(call.version),
         finalized_features_epoch: epoch,
         finalized_features: finalized,
@@ -80,8 +86,10 @@ fn finalized_feature((name, level): (&str, i16)) -> FinalizedFeatureKey {
 /// Features of which this binary knows levels.
 fn supported_features(version: i16) -> Vec<SupportedFeatureKey> {
     // Name, lowest and highest level.
-    const FEATURES: [(&str, i16, i16); 1] =
-        [(FEATURE_NAME, MetadataVersion::INITIAL.level(), MetadataVersion::LATEST.level())];
+    const FEATURES: [(&str, i16, i16); 2] = [
+        (FEATURE_NAME, MetadataVersion::INITIAL.level(), MetadataVersion::LATEST.level()),
+        (TRANSACTION_VERSION.0, 0, TRANSACTION_VERSION.1),
+    ];
     FEATURES
         .iter()
         .filter(|(_, level_min, _)| *level_min > 0 || version >= FEATURES_FROM_ZERO_SINCE)
@@ -122,7 +130,7 @@ mod tests {
     ];
 
     fn range(key: i16) -> Option<(i16, i16)> {
-        let row = SERVED.iter().map(row).find(|row| row.api_key == key)?;
+        let row = all_served().map(row).find(|row| row.api_key == key)?;
         Some((row.min_version, row.max_version))
     }
 

@@ -1,24 +1,29 @@
-//! InitProducerId: a fresh id for an idempotent producer (KIP-98, KIP-360).
+//! InitProducerId: a fresh id for an idempotent producer, or the next epoch of a transactional id
+//! (KIP-98, KIP-360).
 
+use super::transactions;
+use crate::coordinator::txn::{Operation, Producer};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use crate::types::{ProducerEpoch, ProducerId};
 
+const FENCED_SINCE: i16 = 4;
+
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
-    _: &Call,
+    call: &Call,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
     match allocate(broker, &request).await {
-        Ok(producer_id) => InitProducerIdResponse {
-            producer_id,
-            producer_epoch: ProducerEpoch::ZERO,
+        Ok(producer) => InitProducerIdResponse {
+            producer_id: producer.id,
+            producer_epoch: producer.epoch,
             ..Default::default()
         },
-        Err(error_code) => InitProducerIdResponse {
-            error_code,
+        Err(error) => InitProducerIdResponse {
+            error_code: transactions::fenced_as(error, call.version >= FENCED_SINCE),
             producer_id: ProducerId::NONE,
             producer_epoch: ProducerEpoch::NONE,
             ..Default::default()
@@ -26,20 +31,23 @@ pub(in crate::kafka) async fn handle(
     }
 }
 
-async fn allocate(
-    broker: &Broker,
-    request: &InitProducerIdRequest,
-) -> Result<ProducerId, ErrorCode> {
+async fn allocate(broker: &Broker, request: &InitProducerIdRequest) -> Result<Producer, ErrorCode> {
     // A producer knows both its id and its epoch, or neither.
     let knows_id = request.producer_id != ProducerId::NONE;
     if knows_id != (request.producer_epoch != ProducerEpoch::NONE) {
         return Err(ErrorCode::InvalidRequest);
     }
-    match request.transactional_id.as_deref() {
+    match &request.transactional_id {
         // Without a transaction the old id and epoch don't matter: a new id is always safe.
-        None => broker.producer_ids.next(&broker.context).await,
-        Some("") => Err(ErrorCode::InvalidRequest),
-        // As a Kafka broker says while it can't reach its transaction coordinators.
-        Some(_) => Err(ErrorCode::CoordinatorNotAvailable),
+        None => {
+            let id = broker.producer_ids.next(&broker.context).await?;
+            Ok(Producer { id, epoch: ProducerEpoch::ZERO })
+        }
+        Some(id) if id.is_empty() => Err(ErrorCode::InvalidRequest),
+        Some(id) => {
+            let held = Producer { id: request.producer_id, epoch: request.producer_epoch };
+            let (timeout_ms, held) = (request.transaction_timeout_ms, knows_id.then_some(held));
+            transactions::operate(broker, id, Operation::Init { timeout_ms, held }).await
+        }
     }
 }

@@ -1,9 +1,10 @@
 //! Produce: append what was sent, in the order in which it was sent; answer once it is as durable
 //! as the client asked for.
 //!
-//! Invariant: [`handle`] appends before it returns, without waiting for anything, so that the
-//! appends of a connection happen in the order of its requests. Only the wait for the commit is
-//! left for later.
+//! Invariant: [`handle`] appends before it returns, so that the appends of a connection happen in
+//! the order of its requests. Only the wait for the commit is left for later.
+
+mod verify;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +31,7 @@ use crate::protocol::messages::produce::{
 use crate::protocol::records::{BatchError, BatchHeader, Compression};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::{Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
+use verify::Verified;
 
 /// First version that names topics by id.
 const TOPIC_IDS_SINCE: i16 = 13;
@@ -54,7 +56,7 @@ struct TopicRows {
 }
 
 /// Appends, and says how the answer comes.
-pub(in crate::kafka) fn handle(
+pub(in crate::kafka) async fn handle(
     broker: &Arc<Broker>,
     call: &Call,
     request: ProduceRequest,
@@ -64,11 +66,13 @@ pub(in crate::kafka) fn handle(
     }
     let acks = Acks::from_wire(request.acks);
     let image = broker.context.metadata.image();
-    let topics: Vec<TopicRows> = request
-        .topic_data
-        .into_iter()
-        .map(|topic| append_topic(broker, call, &image, topic, acks))
-        .collect();
+    let verified = Verified::of(broker, call, &image, &request).await;
+    // It would keep the frame shared, and every batch would be copied.
+    drop(request.transactional_id);
+    let mut topics = Vec::with_capacity(request.topic_data.len());
+    for topic in request.topic_data {
+        topics.push(append_topic(broker, call, &image, topic, acks, &verified).await);
+    }
 
     if acks == Some(Acks::None) {
         // Nobody reads an answer. A closed connection is the only way to tell of an error.
@@ -111,28 +115,29 @@ fn first_failure(topics: &[TopicRows]) -> Option<String> {
     })
 }
 
-fn append_topic(
+async fn append_topic(
     broker: &Broker,
     call: &Call,
     image: &Image,
     mut topic: TopicProduceData,
     acks: Option<Acks>,
+    verified: &Verified,
 ) -> TopicRows {
     // Apart from the frame: when only the records hold it, they are stamped where they are.
     topic.name = topic.name.detach();
     let named = resolve(call, image, &topic);
-    let rows = topic.partition_data.into_iter().map(|data| {
+    let mut rows = Vec::with_capacity(topic.partition_data.len());
+    for data in topic.partition_data {
         let row = match (&named, acks) {
             (_, None) => Row::Failed(ErrorCode::InvalidRequiredAcks.into()),
             (Err(code), _) => Row::Failed((*code).into()),
             (Ok(name), Some(acks)) => {
                 let name = TopicPartition::new(name.clone(), data.index);
-                append(broker, call, image, &name, data.records, acks)
+                append(broker, call, image, &name, data.records, acks, verified).await
             }
         };
-        (data.index, row)
-    });
-    let rows = rows.collect();
+        rows.push((data.index, row));
+    }
     TopicRows { name: topic.name, topic_id: topic.topic_id, topic: named.ok(), rows }
 }
 
@@ -150,13 +155,14 @@ fn resolve(call: &Call, image: &Image, topic: &TopicProduceData) -> Result<Topic
     Ok(name)
 }
 
-fn append(
+async fn append(
     broker: &Broker,
     call: &Call,
     image: &Image,
     name: &TopicPartition,
     records: Option<Bytes>,
     acks: Acks,
+    verified: &Verified,
 ) -> Row {
     let partition = match common::hosted(&broker.context, image, name) {
         Ok(partition) => partition,
@@ -172,11 +178,23 @@ fn append(
         Ok(batch) => batch,
         Err(failure) => return Row::Failed(failure),
     };
+    let guard = match verified.guard(name, &batch) {
+        Ok(guard) => guard,
+        Err(failure) => return Row::Failed(failure),
+    };
     let batch_bytes = batch.len() as u64;
+    let batch = match recompress::for_topic(&broker.context, image, &name.topic, batch).await {
+        Ok(batch) => batch,
+        Err(failure) => return Row::Failed(failure),
+    };
     // What is cached of it holds all of its memory: that must not be a large request's for a small batch.
     let is_most = 2 * batch.len() >= call.frame_bytes;
     let batch = if is_most { batch } else { Bytes::copy_from_slice(&batch) };
-    match partition.append(batch, acks) {
+    let appended = match &guard {
+        Some(guard) => partition.append_transactional(batch, acks, guard),
+        None => partition.append(batch, acks),
+    };
+    match appended {
         Ok(appended) => {
             Metrics::add(&broker.context.metrics.produce_bytes, batch_bytes);
             if acks == Acks::All {
@@ -209,15 +227,6 @@ fn one_batch(records: Option<Bytes>, version: i16) -> Result<Bytes, ProduceFailu
             header.total_bytes(),
             batch.len()
         )));
-    }
-    if header.is_transactional() {
-        // Nobody coordinates transactions, so none can be open: taking the batch would hold back
-        // read_committed consumers for ever.
-        return Err(ProduceFailure {
-            code: ErrorCode::InvalidTxnState,
-            message: Some("the producer has no open transaction".to_owned()),
-            records: Vec::new(),
-        });
     }
     match header.compression() {
         Ok(Compression::Zstd) if version < ZSTD_SINCE => Err(ProduceFailure {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::api_versions::TRANSACTION_VERSION;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::metadata::Image;
@@ -71,6 +72,10 @@ fn check(image: &Image, asked: &FeatureUpdateKey, version: i16) -> Outcome {
         return refuse(ErrorCode::InvalidRequest, format!("there is no kind of upgrade {kind}"));
     }
     let (name, wanted) = (&*asked.feature, asked.max_version_level);
+    if name == TRANSACTION_VERSION.0 {
+        let message = format!("feature '{name}' cannot be set; it follows {FEATURE_NAME}");
+        return refuse(ErrorCode::InvalidUpdateVersion, message);
+    }
     if name != FEATURE_NAME {
         let message = format!("feature '{name}' is not supported; the only one is {FEATURE_NAME}");
         return refuse(ErrorCode::InvalidUpdateVersion, message);

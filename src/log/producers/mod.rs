@@ -7,6 +7,7 @@
 //! - Producers are forgotten by the time that they were last heard, never by the timestamps that
 //!   they send.
 
+mod fencing;
 mod snapshot;
 
 pub(super) use snapshot::{decode, encode};
@@ -15,6 +16,7 @@ use super::config::{ActiveProducer, Origin};
 use super::error::AppendError;
 use crate::limits;
 use crate::protocol::records::{BatchHeader, ControlKind, ControlRecord};
+use crate::types::mutant::Planted;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -42,6 +44,10 @@ pub(super) struct Producer {
     pub(super) aborted_upto: Offset,
     /// When it was last heard, by our clock.
     heard: TimestampMs,
+    /// When this replica first saw the open transaction, by our clock.
+    opened: TimestampMs,
+    /// The last marker that this replica appended as leader without an epoch bump.
+    ended_at: Offset,
 }
 
 impl Producer {
@@ -54,7 +60,19 @@ impl Producer {
             batches: VecDeque::new(),
             aborted_upto: Offset::ZERO,
             heard: now,
+            opened: now,
+            ended_at: Offset::NONE,
         }
+    }
+
+    fn check_epoch(&self, id: ProducerId, epoch: ProducerEpoch) -> Result<(), AppendError> {
+        if epoch < self.epoch {
+            return Err(AppendError::InvalidProducerEpoch(format!(
+                "producer {id} sent epoch {epoch}, but epoch {} has written here",
+                self.epoch
+            )));
+        }
+        Ok(())
     }
 
     fn set_epoch(&mut self, epoch: ProducerEpoch) {
@@ -97,6 +115,11 @@ pub(super) struct Producers {
     open: BTreeMap<Offset, ProducerId>,
     /// Ended transactions, first offset by marker, until the high watermark has passed the marker.
     ended: BTreeMap<Offset, Offset>,
+    /// First offset of a transaction whose marker may lie in a corrupt range. A repair replays the
+    /// log, which clears it.
+    undecided: Option<Offset>,
+    /// The lowest sequence that each new producer has sent for verification, with its epoch.
+    awaited: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
 }
 
 impl Producers {
@@ -122,12 +145,7 @@ impl Producers {
                 return Ok(Some(*seen));
             }
         }
-        if header.producer_epoch < producer.epoch {
-            return Err(AppendError::InvalidProducerEpoch(format!(
-                "producer {id} sent epoch {}, but epoch {} has written here",
-                header.producer_epoch, producer.epoch
-            )));
-        }
+        producer.check_epoch(id, header.producer_epoch)?;
         if let Some(marker) = marker {
             return match producer.coordinator_epoch > marker.coordinator_epoch {
                 false => Ok(None),
@@ -170,6 +188,7 @@ impl Producers {
             return None;
         }
         self.make_room(header.producer_id);
+        self.awaited.remove(&header.producer_id);
         let producer = self
             .by_id
             .entry(header.producer_id)
@@ -198,6 +217,7 @@ impl Producers {
         producer.batches.push_back(seen(header, header.max_timestamp));
         if header.is_transactional() && producer.transaction_start.is_none() {
             producer.transaction_start = Some(header.base_offset);
+            producer.opened = now;
             self.open.insert(header.base_offset, header.producer_id);
         }
         None
@@ -220,6 +240,12 @@ impl Producers {
                 .first_key_value()
                 .map_or(header.next_offset(), |(first, _)| *first),
         }
+    }
+
+    /// Notes that a replay has skipped a corrupt range. A later marker may then belong to another
+    /// transaction than the one that seems open.
+    pub(super) fn note_hole(&mut self) {
+        self.undecided = self.undecided.or(self.open.first_key_value().map(|(first, _)| *first));
     }
 
     fn make_room(&mut self, id: ProducerId) {
@@ -268,9 +294,12 @@ impl Producers {
 
     /// Up to where every transaction has ended and its marker is committed.
     pub(super) fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
+        if Planted::OpenTransactionsStable.is_active() {
+            return high_watermark;
+        }
         let open = self.open.first_key_value().map(|(first, _)| *first);
         let ended = self.ended.range(high_watermark..).map(|(_, first)| *first).min();
-        open.into_iter().chain(ended).fold(high_watermark, Offset::min)
+        open.into_iter().chain(ended).chain(self.undecided).fold(high_watermark, Offset::min)
     }
 
     pub(super) fn is_empty(&self) -> bool {

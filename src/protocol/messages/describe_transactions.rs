@@ -40,7 +40,7 @@ schema! {
         producer_id: ProducerId, 0..;
         /// The producer epoch.
         producer_epoch: ProducerEpoch, 0..;
-        /// The partitions of the current transaction that have no marker yet.
+        /// The partitions of the current transaction.
         topics: Vec<TopicData>, 0..;
     }
 

@@ -1,8 +1,8 @@
-//! OffsetCommit.
+//! OffsetCommit and TxnOffsetCommit.
 
 use super::store::OFFSET_BYTES;
 use super::{OffsetKey, OffsetValue, no_topic};
-use crate::coordinator::group::api::{Caller, Response};
+use crate::coordinator::group::api::Response;
 use crate::coordinator::group::record::Record;
 use crate::coordinator::group::step::{Step, Topic};
 use crate::coordinator::group::{Group, Groups};
@@ -12,7 +12,7 @@ use crate::protocol::messages::offset_commit::{
     OffsetCommitTopic, OffsetCommitTopicResult,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::TimestampMs;
+use crate::types::{ProducerId, TimestampMs};
 
 /// The first version whose topics are named by id.
 const BY_ID_FROM: i16 = 10;
@@ -20,36 +20,47 @@ const BY_ID_FROM: i16 = 10;
 /// The first version that tells of a group that does not exist.
 const GROUP_NOT_FOUND_FROM: i16 = 9;
 
+/// The first version of TxnOffsetCommit with topic ids and the error codes of KIP-848.
+const TXN_BY_ID_FROM: i16 = 6;
+
 impl Groups {
-    /// Answers OffsetCommit.
+    /// Answers OffsetCommit or, for a transaction, TxnOffsetCommit.
     pub(in crate::coordinator::group) fn commit_offsets(
         &mut self,
         step: &mut Step<'_>,
-        caller: &Caller,
+        version: i16,
+        transaction: Option<ProducerId>,
         request: OffsetCommitRequest,
     ) -> Response {
+        let by_id = version >= if transaction.is_some() { TXN_BY_ID_FROM } else { BY_ID_FROM };
         let topics: Vec<Option<Topic>> = request
             .topics
             .iter()
-            .map(|topic| match caller.version {
-                BY_ID_FROM.. => step.topics.by_id(topic.topic_id),
-                _ => step.topics.by_name(&topic.name),
+            .map(|topic| match by_id {
+                true => step.topics.by_id(topic.topic_id),
+                false => step.topics.by_name(&topic.name),
             })
             .collect();
         // A topic that does not exist says so whatever the group has to say.
         let group_error = match topics.iter().any(Option::is_some) {
-            true => self.check_commit(step, caller, &request, &topics).err(),
+            true if record_bytes(&request, &topics) > GROUP_COMMIT_BYTES_MAX => {
+                Some(ErrorCode::InvalidCommitOffsetSize)
+            }
+            true if transaction.is_some() => {
+                self.check_txn_commit(version, &request, &topics).err()
+            }
+            true => self.check_commit(step, version, &request).err(),
             false => None,
         };
         let expire_time = match request.retention_time_ms {
             -1 => TimestampMs::NONE,
             retention_ms => TimestampMs(step.now.time.0.saturating_add(retention_ms)),
         };
-        let commit = Commit { group: request.group_id.detach(), expire_time };
+        let commit = Commit { group: request.group_id.detach(), expire_time, transaction };
         let result = |(asked, topic): (&OffsetCommitTopic, &Option<Topic>)| {
             let mut row = |row: &OffsetCommitPartition| {
                 let error_code = match (topic, group_error) {
-                    (None, _) => no_topic(caller.version >= BY_ID_FROM),
+                    (None, _) => no_topic(by_id),
                     (Some(topic), _) if !topic.has(row.partition_index) => {
                         ErrorCode::UnknownTopicOrPartition
                     }
@@ -70,17 +81,13 @@ impl Groups {
         Response::OffsetCommit(OffsetCommitResponse { topics, ..Default::default() })
     }
 
-    /// Whether the caller may commit to this group, and whether it all fits one step.
+    /// Whether the caller may commit to this group.
     fn check_commit(
         &mut self,
         step: &Step<'_>,
-        caller: &Caller,
+        version: i16,
         request: &OffsetCommitRequest,
-        topics: &[Option<Topic>],
     ) -> Result<(), ErrorCode> {
-        if record_bytes(request, topics) > GROUP_COMMIT_BYTES_MAX {
-            return Err(ErrorCode::InvalidCommitOffsetSize);
-        }
         let OffsetCommitRequest { member_id, generation_id_or_member_epoch: epoch, .. } = request;
         let instance = request.group_instance_id.as_deref();
         let has_room = self.groups.len() < GROUPS_PER_SHARD_MAX;
@@ -92,13 +99,52 @@ impl Groups {
                 Ok(())
             }
             Some(Group::Consumer(group)) => {
-                group.check_commit(caller.version, member_id, instance, *epoch)
+                group.check_commit(version, member_id, instance, *epoch)
             }
             // A consumer outside of any group's protocol: its commit makes the group.
             None if *epoch < 0 && has_room => Ok(()),
             None if *epoch < 0 => Err(ErrorCode::InvalidCommitOffsetSize),
-            None if caller.version >= GROUP_NOT_FOUND_FROM => Err(ErrorCode::GroupIdNotFound),
+            None if version >= GROUP_NOT_FOUND_FROM => Err(ErrorCode::GroupIdNotFound),
             None => Err(ErrorCode::IllegalGeneration),
+        }
+    }
+
+    /// Fences a former owner of the partitions (KIP-447). A request that names no member is not
+    /// checked, because older producers cannot name one.
+    fn check_txn_commit(
+        &mut self,
+        version: i16,
+        request: &OffsetCommitRequest,
+        topics: &[Option<Topic>],
+    ) -> Result<(), ErrorCode> {
+        let (member, epoch) = (&request.member_id, request.generation_id_or_member_epoch);
+        let instance = request.group_instance_id.as_deref();
+        let is_anonymous = epoch < 0 && member.is_empty() && instance.is_none();
+        let has_room = self.groups.len() < GROUPS_PER_SHARD_MAX;
+        let checked = match self.groups.get_mut(&request.group_id) {
+            Some(_) if is_anonymous => Ok(()),
+            Some(Group::Classic(group)) => group.check_commit(member, instance, epoch),
+            Some(Group::Consumer(group)) => {
+                let known = request.topics.iter().zip(topics);
+                let known = known.filter_map(|(asked, topic)| Some((asked, topic.as_ref()?.id)));
+                let partitions = known.flat_map(|(asked, id)| {
+                    asked.partitions.iter().map(move |row| (id, row.partition_index))
+                });
+                group.check_txn_commit(member, epoch, partitions)
+            }
+            None if epoch < 0 && has_room => Ok(()),
+            None if epoch < 0 => Err(ErrorCode::InvalidCommitOffsetSize),
+            None => Err(ErrorCode::GroupIdNotFound),
+        };
+        match checked {
+            // The member and its generation are valid, and a producer cannot rejoin.
+            Err(ErrorCode::RebalanceInProgress) => Ok(()),
+            Err(ErrorCode::StaleMemberEpoch | ErrorCode::GroupIdNotFound)
+                if version < TXN_BY_ID_FROM =>
+            {
+                Err(ErrorCode::IllegalGeneration)
+            }
+            other => other,
         }
     }
 
@@ -117,6 +163,9 @@ impl Groups {
         let key = OffsetKey { group, topic: topic.name.clone(), partition };
         let store = &self.offsets.store;
         let is_full = store.bytes() + OFFSET_BYTES + metadata.len() > GROUP_OFFSETS_BYTES_MAX;
+        if commit.transaction.is_some() && self.offsets.pending.bytes() > GROUP_OFFSETS_BYTES_MAX {
+            return ErrorCode::InvalidCommitOffsetSize;
+        }
         // Who has a place already may go on as long as it does not ask for more.
         if is_full {
             let known = store.get(&key.group, &key.topic, partition);
@@ -133,7 +182,14 @@ impl Groups {
             topic_id: topic.id,
             ..Default::default()
         };
-        self.write(step, &Record::Offset { key, value: Some(value) });
+        let record = Record::Offset { key: key.clone(), value: Some(value.clone()) };
+        match commit.transaction {
+            Some(producer_id) => {
+                step.record(record.encode());
+                self.replay_pending_offset(producer_id, key, value);
+            }
+            None => self.write(step, &record),
+        }
         ErrorCode::None
     }
 }
@@ -142,6 +198,7 @@ impl Groups {
 struct Commit {
     group: Str,
     expire_time: TimestampMs,
+    transaction: Option<ProducerId>,
 }
 
 /// Bytes of the records that a request would make, at most: a short row names its group and topic

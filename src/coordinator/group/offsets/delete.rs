@@ -84,12 +84,17 @@ impl Groups {
         group: &Str,
     ) -> bool {
         while !step.is_full() {
-            let next = self.offsets.store.of_group(group, None).next();
-            let Some((topic, partition, _)) = next else { return true };
-            let topic = topic.clone();
+            let Some((topic, partition)) = self.first_offset(group) else { return true };
             self.forget_offset(step, group, &topic, partition);
         }
-        self.offsets.store.of_group(group, None).next().is_none()
+        self.first_offset(group).is_none()
+    }
+
+    /// A partition for which the group has a committed or pending offset.
+    pub(super) fn first_offset(&self, group: &Str) -> Option<(Str, PartitionIndex)> {
+        let committed = self.offsets.store.of_group(group, None).next();
+        let committed = committed.map(|(topic, partition, _)| (topic.clone(), partition));
+        committed.or_else(|| self.offsets.pending.first_of(group))
     }
 
     /// Takes back one offset, if it is there.
@@ -100,7 +105,9 @@ impl Groups {
         topic: &Str,
         partition: PartitionIndex,
     ) {
-        if self.offsets.store.get(group, topic, partition).is_some() {
+        if self.offsets.store.get(group, topic, partition).is_some()
+            || self.offsets.pending.has(group, topic, partition)
+        {
             let key = OffsetKey { group: group.clone(), topic: topic.clone(), partition };
             self.write(step, &Record::Offset { key, value: None });
         }

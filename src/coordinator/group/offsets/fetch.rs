@@ -20,9 +20,6 @@ const BY_ID_FROM: i16 = 10;
 
 impl Groups {
     /// Answers OffsetFetch for one group.
-    ///
-    /// `require_stable` has no effect yet: without transactions there are no offsets that could still
-    /// change.
     pub(in crate::coordinator::group) fn fetch_offsets(
         &self,
         step: &Step<'_>,
@@ -32,8 +29,8 @@ impl Groups {
         let group = &request.group;
         let is_by_id = caller.version >= BY_ID_FROM;
         let found = self.check_fetch(group).and_then(|()| match &group.topics {
-            Some(topics) => self.fetch_some(step, is_by_id, &group.group_id, topics),
-            None => self.fetch_all(step, is_by_id, &group.group_id),
+            Some(topics) => self.fetch_some(step, is_by_id, request, topics),
+            None => self.fetch_all(step, is_by_id, request),
         });
         let (topics, error_code) = match found {
             Ok(topics) => (topics, ErrorCode::None),
@@ -65,9 +62,10 @@ impl Groups {
         &self,
         step: &Step<'_>,
         is_by_id: bool,
-        group: &str,
+        request: &FetchOffsets,
         asked: &[OffsetFetchGroupTopic],
     ) -> Result<Vec<OffsetFetchGroupTopicResult>, ErrorCode> {
+        let group = &request.group.group_id;
         let rows: usize = asked.iter().map(|topic| topic.partition_indexes.len()).sum();
         if rows > PARTITIONS_MAX {
             return Err(ErrorCode::InvalidRequest);
@@ -90,6 +88,10 @@ impl Groups {
                     partitions.push(no_offset(*partition, no_topic(is_by_id)));
                     continue;
                 }
+                if request.require_stable && self.offsets.pending.has(group, name, *partition) {
+                    partitions.push(no_offset(*partition, ErrorCode::UnstableOffsetCommit));
+                    continue;
+                }
                 let committed = self.offsets.store.get(group, name, *partition);
                 partitions.push(match committed.filter(|it| may_be_same(it.topic_id, id)) {
                     Some(committed) => room.row(*partition, committed)?,
@@ -110,8 +112,9 @@ impl Groups {
         &self,
         step: &Step<'_>,
         is_by_id: bool,
-        group: &str,
+        request: &FetchOffsets,
     ) -> Result<Vec<OffsetFetchGroupTopicResult>, ErrorCode> {
+        let group = &request.group.group_id;
         let mut room = Room::default();
         let mut results: Vec<OffsetFetchGroupTopicResult> = Vec::new();
         let mut last: Option<&Str> = None;
@@ -123,7 +126,9 @@ impl Groups {
                 results.push(OffsetFetchGroupTopicResult { name, topic_id, ..Default::default() });
             }
             let topic = results.last_mut().expect("invariant: pushed with the first partition");
-            if may_be_same(committed.topic_id, topic.topic_id) {
+            if request.require_stable && self.offsets.pending.has(group, name, partition) {
+                topic.partitions.push(no_offset(partition, ErrorCode::UnstableOffsetCommit));
+            } else if may_be_same(committed.topic_id, topic.topic_id) {
                 topic.partitions.push(room.row(partition, committed)?);
             }
         }

@@ -11,7 +11,8 @@
 //! | where | what |
 //! |---|---|
 //! | `store` | the offsets in memory |
-//! | `commit` | OffsetCommit |
+//! | `pending` | offsets of open transactions |
+//! | `commit` | OffsetCommit and TxnOffsetCommit |
 //! | `fetch` | OffsetFetch |
 //! | `delete` | OffsetDelete, and the end of a group |
 //! | `sweep` | offsets that expired or whose topic is gone, and groups that have nothing left |
@@ -21,6 +22,7 @@ mod delete;
 mod fetch;
 #[cfg(test)]
 mod life;
+mod pending;
 mod store;
 mod sweep;
 #[cfg(test)]
@@ -28,14 +30,16 @@ pub(super) mod tests;
 
 use super::record::{OffsetKey, OffsetValue};
 use super::{Group, Groups};
-use crate::protocol::ErrorCode;
-use crate::types::{Offset, TopicId};
+use crate::protocol::{ErrorCode, Str};
+use crate::types::mutant::Planted;
+use crate::types::{Offset, ProducerId, TopicId};
 use store::Store;
 
 /// The committed offsets of one shard.
 #[derive(Debug, Default)]
 pub(super) struct Offsets {
     store: Store,
+    pending: pending::Pending,
     sweeps: sweep::Sweeps,
 }
 
@@ -61,10 +65,38 @@ impl Offsets {
 impl Groups {
     /// Applies a record of an offset. The first one makes the group, if there is none.
     pub(super) fn replay_offset(&mut self, key: OffsetKey, value: Option<OffsetValue>) {
-        let Some(value) = value else { return self.offsets.store.remove(&key) };
+        let Some(value) = value else {
+            self.offsets.pending.remove(&key);
+            return self.offsets.store.remove(&key);
+        };
+        self.offsets.pending.supersede(&key);
         self.offsets.store.set(&key, &value);
-        if !self.groups.contains_key(&key.group) {
-            self.groups.insert(key.group.detach(), Group::Classic(Default::default()));
+        self.ensure_group(&key.group);
+    }
+
+    /// Applies an offset record that is part of a transaction.
+    pub(in crate::coordinator) fn replay_pending_offset(
+        &mut self,
+        producer_id: ProducerId,
+        key: OffsetKey,
+        value: OffsetValue,
+    ) {
+        self.ensure_group(&key.group);
+        self.offsets.pending.add(producer_id, key, value);
+    }
+
+    /// Applies a transaction marker.
+    pub(in crate::coordinator) fn replay_marker(&mut self, producer_id: ProducerId, commit: bool) {
+        let commit = commit || Planted::AbortedOffsetsApplied.is_active();
+        for (key, value) in self.offsets.pending.complete(producer_id, commit) {
+            self.offsets.store.set(&key, &value);
+            self.ensure_group(&key.group);
+        }
+    }
+
+    fn ensure_group(&mut self, group: &Str) {
+        if !self.groups.contains_key(group) {
+            self.groups.insert(group.detach(), Group::Classic(Default::default()));
         }
     }
 }

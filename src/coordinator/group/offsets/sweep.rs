@@ -153,19 +153,22 @@ impl Groups {
             sweep.after = Some((name.clone(), partition));
         }
         for (topic, partition) in doomed {
-            self.forget_offset(step, &name, &topic, partition);
+            // The tombstone would also delete the offset that a transaction is about to commit.
+            if !self.offsets.pending.has(&name, &topic, partition) {
+                self.forget_offset(step, &name, &topic, partition);
+            }
         }
         is_whole
     }
 
     /// Whether a group has neither members nor offsets.
-    fn has_nothing_left(&self, name: &str) -> bool {
+    fn has_nothing_left(&self, name: &Str) -> bool {
         let is_empty = match self.groups.get(name) {
             Some(Group::Classic(group)) => group.is_empty(),
             Some(Group::Consumer(group)) => group.is_empty(),
             None => false,
         };
-        is_empty && self.offsets.store.of_group(name, None).next().is_none()
+        is_empty && self.first_offset(name).is_none()
     }
 }
 

@@ -1,0 +1,105 @@
+//! Offsets of open transactions.
+//!
+//! Invariant: of the records for one key that take effect, the last in the log wins, whatever the
+//! order of the markers. Compaction keeps the same one.
+
+use super::store::OFFSET_BYTES;
+use crate::coordinator::group::record::{OffsetKey, OffsetValue};
+use crate::protocol::Str;
+use crate::types::{PartitionIndex, ProducerId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The pending offsets of one shard.
+#[derive(Debug, Default)]
+pub(super) struct Pending {
+    /// Each key's writes in log order, at most one per producer.
+    by_key: BTreeMap<OffsetKey, Vec<Write>>,
+    by_producer: BTreeMap<ProducerId, BTreeSet<OffsetKey>>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Write {
+    producer_id: ProducerId,
+    value: OffsetValue,
+    /// Whether a later record has taken effect.
+    is_superseded: bool,
+}
+
+fn bytes_of(key: &OffsetKey, value: &OffsetValue) -> usize {
+    4 * OFFSET_BYTES + key.group.len() + key.topic.len() + value.metadata.len()
+}
+
+impl Pending {
+    /// Estimated memory.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether an open transaction has written this offset.
+    pub(super) fn has(&self, group: &Str, topic: &Str, partition: PartitionIndex) -> bool {
+        let key = || OffsetKey { group: group.clone(), topic: topic.clone(), partition };
+        !self.by_key.is_empty() && self.by_key.contains_key(&key())
+    }
+
+    /// The group's first partition with a pending offset.
+    pub(super) fn first_of(&self, group: &Str) -> Option<(Str, PartitionIndex)> {
+        let partition = PartitionIndex(i32::MIN);
+        let from = OffsetKey { group: group.clone(), topic: Str::EMPTY, partition };
+        let (key, _) = self.by_key.range(from..).next()?;
+        (key.group == *group).then(|| (key.topic.clone(), key.partition))
+    }
+
+    pub(super) fn add(&mut self, producer_id: ProducerId, key: OffsetKey, mut value: OffsetValue) {
+        self.take(producer_id, &key, false);
+        value.metadata = value.metadata.detach();
+        self.bytes += bytes_of(&key, &value);
+        self.by_producer.entry(producer_id).or_default().insert(key.clone());
+        let write = Write { producer_id, value, is_superseded: false };
+        self.by_key.entry(key).or_default().push(write);
+    }
+
+    /// Records that a non-transactional commit followed the pending writes.
+    pub(super) fn supersede(&mut self, key: &OffsetKey) {
+        for write in self.by_key.get_mut(key).into_iter().flatten() {
+            write.is_superseded = true;
+        }
+    }
+
+    /// Drops the pending writes of a deleted offset.
+    pub(super) fn remove(&mut self, key: &OffsetKey) {
+        for write in self.by_key.remove(key).into_iter().flatten() {
+            self.bytes -= bytes_of(key, &write.value);
+            if let Some(keys) = self.by_producer.get_mut(&write.producer_id) {
+                keys.remove(key);
+            }
+        }
+    }
+
+    /// Ends a transaction, and returns the offsets that take effect.
+    pub(super) fn complete(
+        &mut self,
+        producer_id: ProducerId,
+        commit: bool,
+    ) -> Vec<(OffsetKey, OffsetValue)> {
+        let keys = self.by_producer.remove(&producer_id).into_iter().flatten();
+        let effective = |key: OffsetKey| {
+            let write = self.take(producer_id, &key, commit)?;
+            (commit && !write.is_superseded).then_some((key, write.value))
+        };
+        keys.filter_map(effective).collect()
+    }
+
+    /// Removes a producer's write. If it commits, it supersedes the writes before it.
+    fn take(&mut self, producer_id: ProducerId, key: &OffsetKey, commit: bool) -> Option<Write> {
+        let writes = self.by_key.get_mut(key)?;
+        let place = writes.iter().position(|write| write.producer_id == producer_id)?;
+        let write = writes.remove(place);
+        writes[..place].iter_mut().for_each(|earlier| earlier.is_superseded |= commit);
+        if writes.is_empty() {
+            self.by_key.remove(key);
+        }
+        self.bytes -= bytes_of(key, &write.value);
+        Some(write)
+    }
+}

@@ -1,0 +1,113 @@
+//! Runs [`Groups`] on the coordinator runtime.
+
+use super::Settings;
+use super::group::record::Record;
+use super::group::{
+    Call, Caller, Effects, Groups, Now, Request, Response, Ticket, Topics, TopicsChange,
+};
+use super::machine::{Access, Entry, Machine, Output, ReplayError};
+use super::runtime::Driver;
+use crate::protocol::messages::offset_commit::OffsetCommitRequest;
+use crate::types::{LeaderEpoch, ProducerId};
+use futures::future::BoxFuture;
+use std::convert::Infallible;
+
+/// A request to a shard of groups.
+#[derive(Debug)]
+pub(super) enum GroupRequest {
+    Plain(Caller, Request),
+    /// TxnOffsetCommit of the given version. The response is [`Response::OffsetCommit`].
+    TxnOffsetCommit {
+        version: i16,
+        producer_id: ProducerId,
+        request: OffsetCommitRequest,
+    },
+}
+
+impl From<Effects> for Output<Groups> {
+    fn from(effects: Effects) -> Self {
+        Self { records: effects.records, responses: effects.answers, effects: Vec::new() }
+    }
+}
+
+impl Machine for Groups {
+    const TOPIC: &'static str = super::OFFSETS_TOPIC;
+    type Request = GroupRequest;
+    type Response = Response;
+    type Effect = Infallible;
+
+    fn replay(&mut self, entry: Entry) -> Result<(), ReplayError> {
+        match entry {
+            Entry::Marker { producer_id, commit } => self.replay_marker(producer_id, commit),
+            Entry::Record { transaction, key, value } => {
+                match (transaction, Record::decode(key, value)?) {
+                    (Some(producer_id), Some(Record::Offset { key, value: Some(value) })) => {
+                        self.replay_pending_offset(producer_id, key, value);
+                    }
+                    (_, Some(record)) => Self::replay(self, record),
+                    (_, None) => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn loaded(&mut self, now: Now, topics: &dyn Topics) -> Output<Self> {
+        Self::loaded(self, now, topics).into()
+    }
+
+    fn handle(
+        &mut self,
+        now: Now,
+        topics: &dyn Topics,
+        ticket: Ticket,
+        request: GroupRequest,
+    ) -> Output<Self> {
+        match request {
+            GroupRequest::Plain(caller, request) => {
+                Self::handle(self, now, topics, Call { ticket, caller, request }).into()
+            }
+            GroupRequest::TxnOffsetCommit { version, producer_id, request } => {
+                self.handle_txn_commit(now, topics, ticket, version, producer_id, request).into()
+            }
+        }
+    }
+
+    fn tick(&mut self, now: Now, topics: &dyn Topics) -> Output<Self> {
+        Self::tick(self, now, topics).into()
+    }
+
+    fn due_at_ms(&self) -> Option<i64> {
+        Self::due_at_ms(self)
+    }
+
+    fn access(request: &GroupRequest) -> Access {
+        Access {
+            is_read: matches!(request, GroupRequest::Plain(_, request) if request.is_read()),
+            must_be_current: matches!(request, GroupRequest::Plain(_, Request::OffsetFetch(_))),
+        }
+    }
+
+    fn postpone(&mut self, by_ms: i64) {
+        Self::postpone(self, by_ms);
+    }
+
+    fn topics_changed(
+        &mut self,
+        now: Now,
+        topics: &dyn Topics,
+        change: &TopicsChange,
+    ) -> Output<Self> {
+        Self::topics_changed(self, now, topics, change).into()
+    }
+}
+
+impl Driver<Groups> for Settings {
+    fn create(&self) -> Groups {
+        Groups::new(self.groups_for())
+    }
+
+    fn perform(&self, effect: Infallible, _: LeaderEpoch) -> BoxFuture<'_, GroupRequest> {
+        match effect {}
+    }
+}

@@ -1,0 +1,95 @@
+//! The interface between the coordinator runtime and a pure state machine.
+
+use super::group::record::Encoded;
+use super::group::{Now, Ticket, Topics, TopicsChange};
+use crate::types::ProducerId;
+use bytes::Bytes;
+use std::fmt::Debug;
+
+/// Why a record is malformed.
+pub(super) type ReplayError = Box<dyn std::error::Error>;
+
+/// The state of one shard. A step changes it at once and returns the records that make the change
+/// durable; replaying those records gives the same stored state.
+pub(super) trait Machine: Debug + Send + Sized + 'static {
+    /// The internal topic that holds the records.
+    const TOPIC: &'static str;
+    type Request: Debug + Send + 'static;
+    type Response: Debug + Send + 'static;
+    /// Work outside the shard, started once the records of its step are committed.
+    type Effect: Debug + Send + 'static;
+
+    /// Applies one entry of the log. Unknown record types are skipped; malformed ones are errors.
+    fn replay(&mut self, entry: Entry) -> Result<(), ReplayError>;
+
+    /// Starts serving, after the whole log was replayed.
+    fn loaded(&mut self, now: Now, topics: &dyn Topics) -> Output<Self>;
+
+    /// Handles a request. Its response carries `ticket`, in this step or a later one.
+    fn handle(
+        &mut self,
+        now: Now,
+        topics: &dyn Topics,
+        ticket: Ticket,
+        request: Self::Request,
+    ) -> Output<Self>;
+
+    /// Handles a bounded number of due timers.
+    fn tick(&mut self, now: Now, topics: &dyn Topics) -> Output<Self>;
+
+    /// When the next timer is due, on the monotonic clock.
+    fn due_at_ms(&self) -> Option<i64>;
+
+    /// What the shard must check before and after `request`.
+    fn access(request: &Self::Request) -> Access;
+
+    /// Reports that the shard could not write for `_by_ms`.
+    fn postpone(&mut self, _by_ms: i64) {}
+
+    /// Reports created, changed and deleted topics.
+    fn topics_changed(&mut self, _: Now, _: &dyn Topics, _: &TopicsChange) -> Output<Self> {
+        Output::default()
+    }
+}
+
+/// What a request needs of its shard.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Access {
+    /// It never writes, so it is served while the partition cannot commit.
+    pub(super) is_read: bool,
+    /// A deposed coordinator's response would do harm. Unless a committed write proves the
+    /// leadership, the node must be sure that it was not fenced.
+    pub(super) must_be_current: bool,
+}
+
+/// One entry of a shard's log.
+#[derive(Debug)]
+pub(super) enum Entry {
+    Record {
+        /// The producer whose transaction the record is part of.
+        transaction: Option<ProducerId>,
+        key: Bytes,
+        value: Option<Bytes>,
+    },
+    Marker {
+        producer_id: ProducerId,
+        commit: bool,
+    },
+}
+
+/// What a step decided.
+#[derive(Debug)]
+#[must_use]
+pub(super) struct Output<M: Machine> {
+    /// Written as one batch. They are applied already.
+    pub(super) records: Vec<Encoded>,
+    /// Sent once the records, and all before them, are committed.
+    pub(super) responses: Vec<(Ticket, M::Response)>,
+    pub(super) effects: Vec<M::Effect>,
+}
+
+impl<M: Machine> Default for Output<M> {
+    fn default() -> Self {
+        Self { records: Vec::new(), responses: Vec::new(), effects: Vec::new() }
+    }
+}

@@ -1,0 +1,148 @@
+//! The shards of one internal topic on this node, for any state machine.
+
+use super::Error;
+use super::machine::Machine;
+use super::shard::Shard;
+use super::topic::{self, TopicSpec};
+use crate::env::clock::Clock;
+use crate::limits::GROUP_LOAD_WAIT_MS;
+use crate::metadata;
+use crate::partition::{Partition, Table};
+use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicName, TopicPartition};
+use futures::future::BoxFuture;
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// The parts of the node that coordinators use.
+#[derive(Debug, Clone)]
+pub(super) struct Local {
+    pub(super) node_id: NodeId,
+    pub(super) metadata: metadata::Handle,
+    pub(super) partitions: Arc<Table>,
+    pub(super) clock: Arc<dyn Clock>,
+}
+
+/// Creates state machines and performs their effects.
+pub(super) trait Driver<M: Machine>: Debug + Send + Sync {
+    /// An empty state machine.
+    fn create(&self) -> M;
+
+    /// Performs an effect of the shard that leads in `epoch`, and returns the request that reports
+    /// its completion. The future is dropped when the shard ends.
+    fn perform(&self, effect: M::Effect, epoch: LeaderEpoch) -> BoxFuture<'_, M::Request>;
+}
+
+/// One shard per partition of [`Machine::TOPIC`] that this node leads.
+#[derive(Debug)]
+pub(super) struct Runtime<M: Machine> {
+    pub(super) local: Local,
+    pub(super) spec: TopicSpec,
+    driver: Arc<dyn Driver<M>>,
+    shards: Mutex<BTreeMap<PartitionIndex, Arc<Shard<M>>>>,
+}
+
+impl<M: Machine> Runtime<M> {
+    pub(super) fn new(local: Local, spec: TopicSpec, driver: Arc<dyn Driver<M>>) -> Self {
+        Self { local, spec, driver, shards: Mutex::default() }
+    }
+
+    /// The partition that holds `key`, whoever leads it; `None` until the topic exists.
+    pub(super) fn partition_of(&self, key: &str) -> Option<PartitionIndex> {
+        let count = self.local.metadata.image().topic_by_name(M::TOPIC)?.partition_count();
+        topic::partition_for(key, i32::try_from(count).ok()?)
+    }
+
+    /// The loaded shard that holds `key`.
+    pub(super) async fn shard_of(&self, key: &str) -> Result<Arc<Shard<M>>, Error> {
+        self.loaded_shard(self.partition_of(key).ok_or(Error::Unavailable)?).await
+    }
+
+    /// The shard of a partition, after a bounded wait for it to load.
+    pub(super) async fn loaded_shard(&self, index: PartitionIndex) -> Result<Arc<Shard<M>>, Error> {
+        let shard = self.shard(index).ok_or(Error::NotCoordinator)?;
+        let wait = Duration::from_millis(GROUP_LOAD_WAIT_MS);
+        tokio::time::timeout(wait, shard.settled()).await.map_err(|_| Error::Loading)?;
+        Ok(shard)
+    }
+
+    /// Calls every shard. One that is loading fails the call, because half a list would pass for a
+    /// whole one.
+    pub(super) async fn call_all(
+        &self,
+        request: impl Fn() -> M::Request,
+    ) -> Result<Vec<M::Response>, Error> {
+        let mut responses = Vec::new();
+        for index in self.led() {
+            let response = async { self.loaded_shard(index).await?.call(request()).await };
+            match response.await {
+                Ok(response) => responses.push(response),
+                // Another node lists this shard now.
+                Err(Error::NotCoordinator) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(responses)
+    }
+
+    /// The current shards, in any state.
+    pub(super) fn all(&self) -> Vec<Arc<Shard<M>>> {
+        self.shards().values().cloned().collect()
+    }
+
+    /// Starts a shard for each new leadership, and ends those whose leadership is over.
+    pub(super) fn follow_leaderships(&self) {
+        let led = self.led();
+        for index in &led {
+            let _ = self.shard(*index);
+        }
+        self.retain(&led);
+    }
+
+    /// Ends all shards except those of `kept`.
+    pub(super) fn retain(&self, kept: &[PartitionIndex]) {
+        for (_, shard) in self.shards().extract_if(.., |index, _| !kept.contains(index)) {
+            shard.end();
+        }
+    }
+
+    fn shards(&self) -> MutexGuard<'_, BTreeMap<PartitionIndex, Arc<Shard<M>>>> {
+        // The map is only ever changed by whole inserts and removes.
+        self.shards.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The partitions that this node leads.
+    fn led(&self) -> Vec<PartitionIndex> {
+        let image = self.local.metadata.image();
+        let Some(topic) = image.topic_by_name(M::TOPIC) else { return Vec::new() };
+        let leads = |index| self.partition(index).is_some_and(|partition| partition.is_leader());
+        topic.partitions().map(|(index, _)| index).filter(|index| leads(*index)).collect()
+    }
+
+    fn partition(&self, index: PartitionIndex) -> Option<Arc<Partition>> {
+        let name = TopicName::new(M::TOPIC).ok()?;
+        self.local.partitions.get(&TopicPartition::new(name, index))
+    }
+
+    /// The shard of a partition that this node leads; started if it is missing, or belongs to a
+    /// leadership that is over.
+    fn shard(&self, index: PartitionIndex) -> Option<Arc<Shard<M>>> {
+        let partition = self.partition(index)?;
+        let (epoch, _) = partition.leadership()?;
+        let mut shards = self.shards();
+        let old = shards.get(&index).filter(|shard| shard.is_of(&partition, epoch));
+        if let Some(shard) = old.filter(|shard| !shard.is_due_again()) {
+            return Some(Arc::clone(shard));
+        }
+        // Reported until a load succeeds.
+        let failure = old.and_then(|shard| shard.load_failure());
+        let shard = Shard::new(partition, epoch, &self.local, Arc::clone(&self.driver), failure);
+        if let Some(old) = shards.insert(index, Arc::clone(&shard)) {
+            old.end();
+        }
+        drop(shards);
+        shard.start();
+        Some(shard)
+    }
+}

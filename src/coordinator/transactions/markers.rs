@@ -1,0 +1,154 @@
+//! Delivers a decided transaction's markers to the leaders of its partitions.
+
+use super::network::{Network, PeerRequest};
+use crate::coordinator::OFFSETS_TOPIC;
+use crate::coordinator::group::Groups;
+use crate::coordinator::runtime::{Driver, Runtime};
+use crate::coordinator::txn::{Completion, Config, Request, TxnShard};
+use crate::limits::txn::{MARKER_BACKOFF_MS_MAX, MARKER_BACKOFF_MS_MIN, MARKER_COMMIT_MS};
+use crate::log::AppendError;
+use crate::metadata::Image;
+use crate::partition::{self, Marker, Partition};
+use crate::protocol::ErrorCode;
+use crate::types::mutant::Planted;
+use crate::types::{LeaderEpoch, NodeId, TopicPartition};
+use futures::future::{BoxFuture, join_all};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Writes markers on this node and on others.
+#[derive(Debug)]
+pub(super) struct Markers {
+    pub(super) groups: Arc<Runtime<Groups>>,
+    pub(super) network: Option<Network>,
+    pub(super) config: Config,
+}
+
+impl Driver<TxnShard> for Markers {
+    fn create(&self) -> TxnShard {
+        TxnShard::new(self.config)
+    }
+
+    fn perform(&self, completion: Completion, epoch: LeaderEpoch) -> BoxFuture<'_, Request> {
+        let Completion { id, producer, commit, bumps_epoch, mut partitions } = completion;
+        let marker = Marker {
+            producer_id: producer.id,
+            producer_epoch: producer.epoch,
+            commit: commit || Planted::AbortMarkedAsCommit.is_active(),
+            coordinator_epoch: epoch.0,
+            bumps_epoch,
+        };
+        Box::pin(async move {
+            if Planted::CommitTorn.is_active() && partitions.len() > 1 {
+                let torn = partitions.split_off(partitions.len() - 1);
+                self.deliver(&Marker { commit: false, ..marker }, torn).await;
+            }
+            self.deliver(&marker, partitions).await;
+            Request::MarkersWritten(id)
+        })
+    }
+}
+
+impl Markers {
+    /// Returns once every partition has replicated the marker or no longer exists.
+    async fn deliver(&self, marker: &Marker, mut partitions: Vec<TopicPartition>) {
+        let mut backoff_ms = MARKER_BACKOFF_MS_MIN;
+        loop {
+            let image = self.groups.local.metadata.image();
+            let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
+            for name in std::mem::take(&mut partitions) {
+                // This image is newer than the coordinator's election, so a missing topic was deleted.
+                match image.partition(&name).map(|state| state.leader) {
+                    Some(Some(leader)) => by_leader.entry(leader).or_default().push(name),
+                    Some(None) => partitions.push(name),
+                    None => {}
+                }
+            }
+            let sends =
+                by_leader.into_iter().map(|(node, names)| self.send(&image, node, marker, names));
+            partitions.extend(join_all(sends).await.into_iter().flatten());
+            if partitions.is_empty() {
+                return;
+            }
+            sleep(Duration::from_millis(backoff_ms)).await;
+            backoff_ms = (2 * backoff_ms).min(MARKER_BACKOFF_MS_MAX);
+        }
+    }
+
+    /// One attempt on one leader. Returns the partitions to retry.
+    async fn send(
+        &self,
+        image: &Image,
+        leader: NodeId,
+        marker: &Marker,
+        names: Vec<TopicPartition>,
+    ) -> Vec<TopicPartition> {
+        let codes = if leader == self.groups.local.node_id {
+            join_all(names.iter().map(|name| self.write_here(marker, name))).await
+        } else {
+            let Some(network) = &self.network else { return names };
+            let request = PeerRequest::WriteMarkers { marker: *marker, partitions: names.clone() };
+            let codes = tokio::select! {
+                codes = network.call::<Vec<i16>>(image, leader, &request) => codes,
+                () = self.fenced(leader) => None,
+            };
+            codes.into_iter().flatten().map(ErrorCode::from_i16).collect()
+        };
+        // A later epoch has written there, so this transaction was ended there before.
+        let is_done = |code| matches!(code, ErrorCode::None | ErrorCode::InvalidProducerEpoch);
+        let mut codes = codes.into_iter();
+        names.into_iter().filter(|_| !codes.next().is_some_and(is_done)).collect()
+    }
+
+    /// Resolves once a node has lost its leaderships, so that a call need not run to its deadline.
+    async fn fenced(&self, node: NodeId) {
+        loop {
+            sleep(Duration::from_millis(MARKER_BACKOFF_MS_MAX)).await;
+            if !self.groups.local.metadata.image().is_alive(node) {
+                return;
+            }
+        }
+    }
+
+    /// Appends a marker to a partition that this node leads, and waits until it is replicated.
+    pub(super) async fn write_here(&self, marker: &Marker, name: &TopicPartition) -> ErrorCode {
+        use partition::Error as E;
+        let local = &self.groups.local;
+        let image = local.metadata.image();
+        let topic = image.topic_by_name(name.topic.as_str());
+        let Some(topic) = topic.filter(|topic| topic.partition(name.partition).is_some()) else {
+            return ErrorCode::UnknownTopicOrPartition;
+        };
+        let Some(partition) = local.partitions.by_id(topic.id, name.partition) else {
+            return ErrorCode::NotLeaderOrFollower;
+        };
+        match self.append(marker, &partition).await {
+            Ok(()) => ErrorCode::None,
+            Err(E::Append(AppendError::InvalidProducerEpoch(_))) => ErrorCode::InvalidProducerEpoch,
+            Err(E::Append(AppendError::CoordinatorFenced(_))) => {
+                ErrorCode::TransactionCoordinatorFenced
+            }
+            Err(E::Append(_) | E::Storage(_)) => ErrorCode::KafkaStorageError,
+            Err(E::Timeout) => ErrorCode::RequestTimedOut,
+            Err(E::NotEnoughReplicas) => ErrorCode::NotEnoughReplicas,
+            Err(E::NotEnoughReplicasAfterAppend) => ErrorCode::NotEnoughReplicasAfterAppend,
+            Err(_) => ErrorCode::NotLeaderOrFollower,
+        }
+    }
+
+    async fn append(&self, marker: &Marker, partition: &Partition) -> Result<(), partition::Error> {
+        let name = partition.topic_partition();
+        let appended = if name.topic.as_str() == OFFSETS_TOPIC {
+            // The group coordinator has to apply it in log order.
+            let shard = self.groups.loaded_shard(name.partition).await;
+            shard.map_err(|_| partition::Error::NotLeader)?.append_marker(marker)?
+        } else {
+            partition.append_marker(marker, LeaderEpoch::NONE)?
+        };
+        partition
+            .committed(&appended, Instant::now() + Duration::from_millis(MARKER_COMMIT_MS))
+            .await
+    }
+}

@@ -1,0 +1,301 @@
+//! The shell around [`super::txn`]: serves clients, verifies writes for partition leaders, and
+//! delivers markers.
+
+mod markers;
+mod network;
+
+pub(crate) use network::Network;
+
+use super::group::Groups;
+use super::groups::GroupRequest;
+use super::runtime::Runtime;
+use super::shard::{TxnWriteError, meaning};
+use super::topic::{Replicas, TopicSpec};
+use super::txn::{self, Config, Filter, Operation, Producer, TRANSACTIONS_TOPIC, TxnShard};
+use super::{Error, OFFSETS_TOPIC};
+use crate::config::BrokerConfig;
+use crate::limits::txn::{BUSY_WAIT_MS, HANGING_GRACE_MS_MAX, ID_BYTES_MAX, PEER_CALL_MS};
+use crate::limits::{GROUP_NAME_BYTES_MAX, INTERNAL_REPLICAS_MAX};
+use crate::log::AppendError;
+use crate::metadata;
+use crate::partition::{Marker, Partition, TxnGuard};
+use crate::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use crate::protocol::{ErrorCode, Str};
+use crate::rpc::{Declined, Payload};
+use crate::types::mutant::Planted;
+use crate::types::version::Feature;
+use crate::types::{PartitionIndex, ProducerId, Sequence, TopicName, TopicPartition};
+use futures::future::join_all;
+use markers::Markers;
+use network::{Enlistment, PeerRequest};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// The transaction coordinator of this node.
+#[derive(Debug)]
+pub(crate) struct Transactions {
+    pub(super) runtime: Runtime<TxnShard>,
+    markers: Arc<Markers>,
+}
+
+/// A producer that writes as part of a transaction.
+#[derive(Debug, Clone)]
+pub(crate) struct Writer {
+    pub(crate) transactional_id: Str,
+    pub(crate) producer: Producer,
+    /// Transaction version 2: the leader adds the partition, where version 1 only verifies it.
+    pub(crate) adds_partitions: bool,
+}
+
+impl Transactions {
+    pub(super) fn new(
+        groups: Arc<Runtime<Groups>>,
+        settings: &BrokerConfig,
+        network: Option<Network>,
+    ) -> Self {
+        let number =
+            |name: &str| settings.get(name)?.trim().parse::<i32>().ok().filter(|value| *value > 0);
+        let default = Config::default();
+        let config = Config {
+            timeout_ms_max: number("transaction.max.timeout.ms").unwrap_or(default.timeout_ms_max),
+            expiration_ms: number("transactional.id.expiration.ms")
+                .map_or(default.expiration_ms, i64::from),
+            ..default
+        };
+        let replicas = number("transaction.state.log.replication.factor")
+            .and_then(|factor| usize::try_from(factor).ok());
+        let spec = TopicSpec {
+            partitions: number("transaction.state.log.num.partitions"),
+            replicas: Replicas::UpTo(replicas.unwrap_or(INTERNAL_REPLICAS_MAX)),
+            segment_bytes: number("transaction.state.log.segment.bytes").unwrap_or(100 << 20),
+            min_insync_replicas: number("transaction.state.log.min.isr"),
+        };
+        let local = groups.local.clone();
+        let markers = Arc::new(Markers { groups, network, config });
+        Self { runtime: Runtime::new(local, spec, Arc::<Markers>::clone(&markers)), markers }
+    }
+
+    /// Fails with the operator's next step until the metadata version enables transactions.
+    pub(crate) fn check_enabled(&self) -> Result<(), String> {
+        let version = self.runtime.local.metadata.image().state().metadata_version();
+        version.require(Feature::Transactions, "a transactional producer")
+    }
+
+    /// Creates `__transaction_state` unless it exists.
+    pub(crate) async fn ensure_topic(&self) -> Result<(), metadata::Error> {
+        self.runtime.ensure_topic().await
+    }
+
+    /// The partition whose leader coordinates `id`; `None` until the topic exists.
+    pub(crate) fn partition_of(&self, id: &str) -> Option<PartitionIndex> {
+        self.runtime.partition_of(id)
+    }
+
+    /// The age in milliseconds at which no coordinator can still hold a transaction open.
+    pub(crate) fn hanging_after_ms(&self) -> i64 {
+        let timeout_ms = i64::from(self.markers.config.timeout_ms_max);
+        timeout_ms + timeout_ms.min(HANGING_GRACE_MS_MAX)
+    }
+
+    /// Runs an operation on an id that this node coordinates. Never returns
+    /// [`txn::Response::Failed`].
+    pub(crate) async fn call(
+        &self,
+        id: &Str,
+        operation: &Operation,
+        fresh: Option<ProducerId>,
+    ) -> Result<txn::Response, ErrorCode> {
+        self.check_enabled().map_err(|_| ErrorCode::UnsupportedVersion)?;
+        if id.is_empty() || id.len() > ID_BYTES_MAX {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        let shard = self.runtime.shard_of(id).await.map_err(code)?;
+        // EndTxn is answered before the markers, so the next transaction usually finds the id busy.
+        // Waiting here is quicker than a client's back-off.
+        let waits = !matches!(operation, Operation::Init { .. });
+        let deadline = Instant::now() + Duration::from_millis(BUSY_WAIT_MS);
+        loop {
+            let completed = shard.effect_done();
+            let request = txn::Request::Id { id: id.clone(), operation: operation.clone(), fresh };
+            match shard.call(request).await.map_err(code)? {
+                txn::Response::Failed(ErrorCode::ConcurrentTransactions)
+                    if waits && Instant::now() < deadline =>
+                {
+                    let _ = timeout_at(deadline, completed).await;
+                }
+                txn::Response::Failed(error) => {
+                    if error == ErrorCode::PolicyViolation {
+                        tracing::warn!(transactional_id = ?id.as_str(), "{LIMIT_REACHED}");
+                    }
+                    return Err(error);
+                }
+                response => return Ok(response),
+            }
+        }
+    }
+
+    /// The ids of this node's shards that pass the filter, each with producer id and state.
+    pub(crate) async fn list(
+        &self,
+        filter: Filter,
+    ) -> Result<Vec<(Str, ProducerId, txn::record::State)>, ErrorCode> {
+        let filter = Arc::new(filter);
+        let shards = self.runtime.call_all(|| txn::Request::List(Arc::clone(&filter))).await;
+        let rows = |response| match response {
+            txn::Response::Listed(rows) => rows,
+            _ => Vec::new(),
+        };
+        Ok(shards.map_err(code)?.into_iter().flat_map(rows).collect())
+    }
+
+    /// Asks the writer's coordinator, on any node, whether it may write to `partitions`. Returns
+    /// those that are not in its transaction.
+    pub(crate) async fn enlist(
+        &self,
+        writer: &Writer,
+        partitions: Vec<TopicPartition>,
+    ) -> Result<Vec<TopicPartition>, ErrorCode> {
+        if Planted::VerificationSkipped.is_active() {
+            return Ok(Vec::new());
+        }
+        let id = &writer.transactional_id;
+        if id.is_empty() || id.len() > ID_BYTES_MAX {
+            return Err(ErrorCode::InvalidProducerIdMapping);
+        }
+        let local = &self.runtime.local;
+        let image = local.metadata.image();
+        // Without the topic no id was ever initialised, unless this node's metadata lags.
+        let index = self.partition_of(id).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        let state = image.topic_by_name(TRANSACTIONS_TOPIC).and_then(|it| it.partition(index));
+        let leader = state.and_then(|it| it.leader).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        let enlistment = Enlistment {
+            transactional_id: id.to_string(),
+            producer: writer.producer,
+            add: writer.adds_partitions,
+            partitions,
+        };
+        if leader == local.node_id {
+            return self.enlist_here(enlistment).await;
+        }
+        let network = self.markers.network.as_ref().ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        let response: Option<Result<Vec<TopicPartition>, i16>> =
+            network.call(&image, leader, &PeerRequest::Enlist(enlistment)).await;
+        response.ok_or(ErrorCode::CoordinatorNotAvailable)?.map_err(ErrorCode::from_i16)
+    }
+
+    async fn enlist_here(&self, asked: Enlistment) -> Result<Vec<TopicPartition>, ErrorCode> {
+        let Enlistment { transactional_id, producer, add, partitions } = asked;
+        let operation = match add {
+            true => Operation::Add { producer, partitions },
+            false => Operation::Verify { producer, partitions },
+        };
+        match self.call(&transactional_id.into(), &operation, None).await? {
+            txn::Response::Missing(partitions) => Ok(partitions),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// The partition of the offsets topic that holds a group's offsets.
+    pub(crate) fn offsets_partition(&self, group: &str) -> Result<TopicPartition, ErrorCode> {
+        if group.len() > GROUP_NAME_BYTES_MAX {
+            return Err(ErrorCode::InvalidGroupId);
+        }
+        let index = self.markers.groups.partition_of(group);
+        let name = TopicName::new(OFFSETS_TOPIC).ok().zip(index);
+        let (topic, index) = name.ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        Ok(TopicPartition::new(topic, index))
+    }
+
+    /// Stores offsets, as part of the writer's transaction, for a group that this node coordinates.
+    pub(crate) async fn commit_offsets(
+        &self,
+        writer: &Writer,
+        version: i16,
+        request: OffsetCommitRequest,
+    ) -> Result<OffsetCommitResponse, ErrorCode> {
+        self.check_enabled().map_err(|_| ErrorCode::UnsupportedVersion)?;
+        let name = self.offsets_partition(&request.group_id)?;
+        let shard = self.markers.groups.loaded_shard(name.partition).await.map_err(code)?;
+        let guard = writer.guard(shard.partition(), None).map_err(|error| code(meaning(&error)))?;
+        if !guard.is_open() {
+            match self.enlist(writer, vec![name]).await {
+                Ok(missing) if missing.is_empty() => {}
+                Ok(_) => return Err(ErrorCode::TransactionAbortable),
+                Err(ErrorCode::ProducerFenced) => return Err(ErrorCode::InvalidProducerEpoch),
+                // Any other retriable code would send the client to look for the group's coordinator.
+                Err(error) if error.is_retriable() => {
+                    return Err(ErrorCode::CoordinatorLoadInProgress);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let producer_id = writer.producer.id;
+        let request = GroupRequest::TxnOffsetCommit { version, producer_id, request };
+        match shard.call_in_transaction(request, &guard).await {
+            Ok(super::Response::OffsetCommit(response)) => Ok(response),
+            Ok(_) => Err(ErrorCode::NotCoordinator),
+            Err(TxnWriteError::Shard(error)) => Err(code(error)),
+            Err(TxnWriteError::Rejected(AppendError::InvalidProducerEpoch(_))) => {
+                Err(ErrorCode::InvalidProducerEpoch)
+            }
+            Err(TxnWriteError::Rejected(_)) => Err(ErrorCode::TransactionAbortable),
+        }
+    }
+
+    /// Appends a marker to a partition that this node leads, and waits until it is replicated.
+    pub(crate) async fn write_marker(&self, marker: &Marker, name: &TopicPartition) -> ErrorCode {
+        match self.check_enabled() {
+            Ok(()) => self.markers.write_here(marker, name).await,
+            Err(_) => ErrorCode::UnsupportedVersion,
+        }
+    }
+
+    /// Serves another node's call.
+    pub(crate) async fn serve_peer(self: &Arc<Self>, call: &Payload) -> Result<Payload, Declined> {
+        let request: PeerRequest = call.decode()?;
+        let this = Arc::clone(self);
+        let serving = async move {
+            match request {
+                PeerRequest::Enlist(asked) => {
+                    Payload::encode(&this.enlist_here(asked).await.map_err(ErrorCode::to_i16))
+                }
+                PeerRequest::WriteMarkers { marker, partitions } => {
+                    let writes = partitions.iter().map(|name| this.write_marker(&marker, name));
+                    let codes = join_all(writes).await.into_iter().map(ErrorCode::to_i16);
+                    Payload::encode(&codes.collect::<Vec<_>>())
+                }
+            }
+        };
+        let serving = timeout(Duration::from_millis(PEER_CALL_MS), serving);
+        let unserved = || Declined("the transaction call was not completed".to_owned());
+        let network = self.markers.network.as_ref().ok_or_else(unserved)?;
+        network.on_data_runtime(serving).await.and_then(Result::ok).ok_or_else(unserved)
+    }
+}
+
+/// Explains `POLICY_VIOLATION`, which most transaction responses cannot carry a message for.
+pub(crate) const LIMIT_REACHED: &str = "transaction limit reached: a transaction may span 10000 \
+    partitions, and a coordinator partition holds 64 MiB of transactional ids; use fewer, or lower \
+    transactional.id.expiration.ms";
+
+impl Writer {
+    /// Starts a write to `partition`. `sequence` is that of the batch, if it has one.
+    pub(crate) fn guard(
+        &self,
+        partition: &Partition,
+        sequence: Option<Sequence>,
+    ) -> Result<TxnGuard, crate::partition::Error> {
+        let Producer { id, epoch } = self.producer;
+        partition.guard_transaction((id, epoch), sequence, self.adds_partitions)
+    }
+}
+
+fn code(error: Error) -> ErrorCode {
+    match error {
+        Error::NotCoordinator => ErrorCode::NotCoordinator,
+        Error::Loading => ErrorCode::CoordinatorLoadInProgress,
+        Error::InvalidGroup => ErrorCode::InvalidGroupId,
+        Error::Unavailable => ErrorCode::CoordinatorNotAvailable,
+    }
+}

@@ -1,0 +1,101 @@
+//! Transaction calls between nodes.
+
+use crate::coordinator::txn::Producer;
+use crate::env::spawn;
+use crate::limits::txn::{PEER_CALL_MS, PEER_CALLS_MAX};
+use crate::metadata::Image;
+use crate::partition::Marker;
+use crate::rpc::{Payload, Pool};
+use crate::types::{NodeId, TopicPartition};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+/// A call to another node. Variants are only ever appended. Errors travel as Kafka's codes.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum PeerRequest {
+    /// From a partition leader to a coordinator. The response is
+    /// `Result<Vec<TopicPartition>, i16>`: the partitions that are not in the transaction.
+    Enlist(Enlistment),
+    /// From a coordinator to a partition leader. The response is `Vec<i16>`, one per partition.
+    WriteMarkers { marker: Marker, partitions: Vec<TopicPartition> },
+}
+
+/// Adds partitions to a transaction, or verifies that they were added.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Enlistment {
+    pub(super) transactional_id: String,
+    pub(super) producer: Producer,
+    pub(super) add: bool,
+    pub(super) partitions: Vec<TopicPartition>,
+}
+
+/// The connections to other nodes, and the node's two runtimes.
+#[derive(Debug)]
+pub(crate) struct Network {
+    pool: Pool,
+    control: Handle,
+    data: Handle,
+    /// Slots by node, and by whether the call writes markers: enlistments wait for markers, so they
+    /// must not take their slots.
+    slots: Mutex<BTreeMap<(NodeId, bool), Arc<Semaphore>>>,
+}
+
+impl Network {
+    pub(crate) fn new(pool: Pool, control: Handle, data: Handle) -> Self {
+        Self { pool, control, data, slots: Mutex::default() }
+    }
+
+    pub(in crate::coordinator) fn node_id(&self) -> NodeId {
+        self.pool.own().node_id
+    }
+
+    /// Calls a node. After `None`, whether it acted is unknown.
+    pub(super) async fn call<T: DeserializeOwned>(
+        &self,
+        image: &Image,
+        node: NodeId,
+        request: &PeerRequest,
+    ) -> Option<T> {
+        let peer = self.pool.control(node, &image.broker(node)?.rpc);
+        let slots = {
+            let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+            let key = (node, matches!(request, PeerRequest::WriteMarkers { .. }));
+            Arc::clone(slots.entry(key).or_insert_with(|| Arc::new(Semaphore::new(PEER_CALLS_MAX))))
+        };
+        let deadline = Duration::from_millis(PEER_CALL_MS);
+        let slot = timeout(deadline, slots.acquire_owned()).await.ok()?.ok()?;
+        let payload = Payload::encode(request);
+        // The call may open the connection, which heartbeats share and a hung disk must not block.
+        let response = run_on(&self.control, async move {
+            let _slot = slot;
+            peer.transaction(payload, deadline).await
+        });
+        let response = response.await?.and_then(|payload| payload.decode());
+        response.inspect_err(|error| tracing::debug!(%node, %error, "transaction call failed")).ok()
+    }
+
+    /// Runs work that takes partition locks away from the threads that serve Raft.
+    pub(super) async fn on_data_runtime<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        run_on(&self.data, work).await
+    }
+}
+
+async fn run_on<T: Send + 'static>(
+    runtime: &Handle,
+    work: impl Future<Output = T> + Send + 'static,
+) -> Option<T> {
+    let task = {
+        let _inside = runtime.enter();
+        spawn::spawn("transaction call", work)
+    };
+    task.await.ok().flatten()
+}

@@ -1,0 +1,80 @@
+//! The requests, responses and effects of the transaction state machine.
+
+use super::record::{State, Transaction};
+use crate::protocol::{ErrorCode, Str};
+use crate::types::{ProducerEpoch, ProducerId, TopicPartition};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A producer id and its epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Producer {
+    pub(crate) id: ProducerId,
+    pub(crate) epoch: ProducerEpoch,
+}
+
+/// An operation on one transactional id.
+#[derive(Debug, Clone)]
+pub(crate) enum Operation {
+    /// InitProducerId. `held` is the caller's previous id and epoch, if it has them.
+    Init { timeout_ms: i32, held: Option<Producer> },
+    /// Adds partitions to the transaction, and starts one if none is open.
+    Add { producer: Producer, partitions: Vec<TopicPartition> },
+    /// Checks that partitions are in the open transaction.
+    Verify { producer: Producer, partitions: Vec<TopicPartition> },
+    /// EndTxn. Under transaction version 2 it bumps the epoch.
+    End { producer: Producer, commit: bool, bumps_epoch: bool },
+    /// DescribeTransactions.
+    Describe,
+}
+
+/// A request to a shard.
+#[derive(Debug, Clone)]
+pub(crate) enum Request {
+    Id {
+        id: Str,
+        operation: Operation,
+        /// An unused producer id, after [`Response::NeedsProducerId`].
+        fresh: Option<ProducerId>,
+    },
+    List(Arc<Filter>),
+    /// Every marker of the id's [`Completion`] is replicated.
+    MarkersWritten(Str),
+}
+
+/// The filters of ListTransactions.
+#[derive(Debug, Default)]
+pub(crate) struct Filter {
+    /// `None` for all states.
+    pub(crate) states: Option<Vec<State>>,
+    /// Empty for all producers.
+    pub(crate) producer_ids: BTreeSet<ProducerId>,
+    /// Only ids whose latest transaction started more than this long ago.
+    pub(crate) older_than_ms: Option<i64>,
+}
+
+/// The response to a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Response {
+    /// The operation succeeded, and the producer continues with this id and epoch.
+    Done(Producer),
+    /// The partitions of a verification that are not in the transaction.
+    Missing(Vec<TopicPartition>),
+    Described(Transaction),
+    Listed(Vec<(Str, ProducerId, State)>),
+    /// Nothing changed. Repeat the request with an unused producer id.
+    NeedsProducerId,
+    Failed(ErrorCode),
+}
+
+/// The markers to write for a decided transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Completion {
+    pub(crate) id: Str,
+    pub(crate) producer: Producer,
+    pub(crate) commit: bool,
+    /// Whether the epoch is one above that of the transaction's records.
+    pub(crate) bumps_epoch: bool,
+    pub(crate) partitions: Vec<TopicPartition>,
+}

@@ -1,0 +1,255 @@
+//! The transaction state machine for one partition of `__transaction_state` (KIP-98, KIP-360,
+//! KIP-890).
+//!
+//! ```text
+//! Empty, Complete* ─add→ Ongoing ─end, time-out, init→ Prepare* ─markers replicated→ Complete*
+//! ```
+//!
+//! Pure. A step changes the state at once; the runtime holds back responses and markers until the
+//! step's records are committed.
+//!
+//! Invariants:
+//! - A `Prepare*` record is the decision. Nothing but its markers' completion changes that id, and
+//!   every load sends the markers again.
+//! - A partition is recorded before any batch of the transaction is appended to it.
+//! - No producer is given epoch 32767, so one more bump is always possible for fencing.
+//!
+//! Must never: read a clock, draw a random number, wait, or look at a file.
+
+mod api;
+pub mod record;
+#[cfg(test)]
+mod tests;
+mod transitions;
+
+pub(crate) use api::{Completion, Filter, Operation, Producer, Request, Response};
+
+use super::group::{Now, Ticket, Topics};
+use super::machine::{Access, Entry, Machine, Output, ReplayError};
+use crate::limits::GROUP_STEP_BYTES;
+use crate::limits::txn::{PARTITIONS_MAX, SHARD_BYTES_MAX, TIMERS_PER_STEP_MAX};
+use crate::protocol::Str;
+use crate::types::mutant::Planted;
+use record::{Record, State, Transaction};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Kafka's name for the topic of transaction states.
+pub(crate) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+
+/// Settings and bounds of a shard.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Config {
+    /// `transaction.max.timeout.ms`.
+    pub(super) timeout_ms_max: i32,
+    /// `transactional.id.expiration.ms`.
+    pub(super) expiration_ms: i64,
+    pub(super) partitions_max: usize,
+    pub(super) bytes_max: usize,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            timeout_ms_max: 900_000,
+            expiration_ms: 604_800_000,
+            partitions_max: PARTITIONS_MAX,
+            bytes_max: SHARD_BYTES_MAX,
+        }
+    }
+}
+
+/// The transactional ids of one shard.
+#[derive(Debug)]
+pub(super) struct TxnShard {
+    config: Config,
+    ids: BTreeMap<Str, Slot>,
+    /// Time-outs and expiries, on the monotonic clock.
+    timers: BTreeSet<(i64, Str)>,
+    /// Estimated memory.
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Slot {
+    stored: Transaction,
+    due_ms: Option<i64>,
+}
+
+/// The time and the output of one step.
+struct Step {
+    now: Now,
+    output: Output<TxnShard>,
+    bytes: usize,
+}
+
+impl Step {
+    fn new(now: Now) -> Self {
+        Self { now, output: Output::default(), bytes: 0 }
+    }
+}
+
+fn bytes_of(id: &str, transaction: &Transaction) -> usize {
+    let partitions = transaction.partitions.iter().map(|name| 48 + name.topic.as_str().len());
+    288 + id.len() + partitions.sum::<usize>()
+}
+
+impl TxnShard {
+    pub(super) fn new(config: Config) -> Self {
+        Self { config, ids: BTreeMap::new(), timers: BTreeSet::new(), bytes: 0 }
+    }
+
+    fn get(&self, id: &str) -> Option<&Transaction> {
+        self.ids.get(id).map(|slot| &slot.stored)
+    }
+
+    fn apply(&mut self, Record { id, value }: Record) {
+        if let Some(old) = self.ids.remove(&id) {
+            self.bytes -= bytes_of(&id, &old.stored);
+            if let Some(due_ms) = old.due_ms {
+                self.timers.remove(&(due_ms, id.clone()));
+            }
+        }
+        if let Some(stored) = value {
+            self.bytes += bytes_of(&id, &stored);
+            self.ids.insert(id, Slot { stored, due_ms: None });
+        }
+    }
+
+    /// Stores a new state of `id`, or deletes the id.
+    fn write(&mut self, step: &mut Step, id: &Str, value: Option<Transaction>) {
+        let value = value.map(|value| Transaction { updated: step.now.time, ..value });
+        // Detached, or the id would keep its request's frame alive.
+        let record = Record { id: id.detach(), value };
+        let encoded = record.encode();
+        step.bytes += encoded.key.len() + encoded.value.as_ref().map_or(0, |value| value.len());
+        step.output.records.push(encoded);
+        self.apply(record);
+        self.schedule(step, id);
+    }
+
+    /// Starts what follows the stored state: its markers, its time-out or its expiry.
+    fn schedule(&mut self, step: &mut Step, id: &str) {
+        let Some((id, Slot { stored, .. })) = self.ids.get_key_value(id) else { return };
+        let id = id.clone();
+        if stored.state.is_prepared() {
+            return step.output.effects.push(Completion {
+                id,
+                producer: Producer { id: stored.producer_id, epoch: stored.epoch },
+                commit: stored.state == State::PrepareCommit,
+                bumps_epoch: stored.version >= transitions::VERSION_2,
+                partitions: stored.partitions.iter().cloned().collect(),
+            });
+        }
+        let (since, limit_ms) = match stored.state {
+            State::Ongoing => (stored.started, i64::from(stored.timeout_ms)),
+            _ => (stored.updated, self.config.expiration_ms),
+        };
+        // The previous coordinator's clock may have been ahead of this one.
+        let elapsed_ms = step.now.time.0.saturating_sub(since.0).max(0);
+        let due_ms = step.now.monotonic_ms.saturating_add(limit_ms.saturating_sub(elapsed_ms));
+        if let Some(slot) = self.ids.get_mut(&id) {
+            slot.due_ms = Some(due_ms);
+        }
+        self.timers.insert((due_ms, id));
+    }
+
+    fn list(&self, now: Now, filter: &Filter) -> Response {
+        let Filter { states, producer_ids, older_than_ms } = filter;
+        let matching = self.ids.iter().filter(|(_, Slot { stored, .. })| {
+            states.as_ref().is_none_or(|states| states.contains(&stored.state))
+                && (producer_ids.is_empty() || producer_ids.contains(&stored.producer_id))
+                && older_than_ms.is_none_or(|ms| now.time.0.saturating_sub(stored.started.0) > ms)
+        });
+        let row =
+            |(id, slot): (&Str, &Slot)| (id.clone(), slot.stored.producer_id, slot.stored.state);
+        Response::Listed(matching.map(row).collect())
+    }
+
+    /// The planted bugs of a failover.
+    fn misload(&mut self, step: &mut Step, id: &Str) {
+        let Some(open) = self.get(id).filter(|stored| stored.state == State::Ongoing) else {
+            return;
+        };
+        if Planted::FailoverAbortsSilently.is_active() {
+            let aborted = Transaction { state: State::PrepareAbort, version: 0, ..open.clone() };
+            self.write(step, id, Some(aborted));
+        } else if Planted::FailoverForgetsPartitions.is_active() {
+            self.write(step, id, Some(Transaction { partitions: BTreeSet::new(), ..open.clone() }));
+        }
+    }
+}
+
+impl Machine for TxnShard {
+    const TOPIC: &'static str = TRANSACTIONS_TOPIC;
+    type Request = Request;
+    type Response = Response;
+    type Effect = Completion;
+
+    fn replay(&mut self, entry: Entry) -> Result<(), ReplayError> {
+        if let Entry::Record { key, value, .. } = entry
+            && let Some(record) = Record::decode(key, value)?
+        {
+            self.apply(record);
+        }
+        Ok(())
+    }
+
+    fn loaded(&mut self, now: Now, _: &dyn Topics) -> Output<Self> {
+        let mut step = Step::new(now);
+        for id in self.ids.keys().cloned().collect::<Vec<_>>() {
+            self.schedule(&mut step, &id);
+            self.misload(&mut step, &id);
+        }
+        step.output
+    }
+
+    fn handle(
+        &mut self,
+        now: Now,
+        topics: &dyn Topics,
+        ticket: Ticket,
+        request: Request,
+    ) -> Output<Self> {
+        let mut step = Step::new(now);
+        let response = match request {
+            Request::Id { id, operation, fresh } => self
+                .operate(&mut step, topics, &id, operation, fresh)
+                .unwrap_or_else(Response::Failed),
+            Request::List(filter) => self.list(now, &filter),
+            Request::MarkersWritten(id) => {
+                self.complete(&mut step, &id);
+                return step.output;
+            }
+        };
+        step.output.responses.push((ticket, response));
+        step.output
+    }
+
+    fn tick(&mut self, now: Now, _: &dyn Topics) -> Output<Self> {
+        let mut step = Step::new(now);
+        while step.output.records.len() < TIMERS_PER_STEP_MAX && step.bytes < GROUP_STEP_BYTES {
+            let due = self.timers.first().filter(|(due_ms, _)| *due_ms <= now.monotonic_ms);
+            let Some((_, id)) = due.cloned() else { break };
+            match self.get(&id).filter(|stored| stored.state == State::Ongoing).cloned() {
+                Some(open) => self.fence(&mut step, &id, open, true),
+                None => self.write(&mut step, &id, None),
+            }
+        }
+        step.output
+    }
+
+    fn due_at_ms(&self) -> Option<i64> {
+        self.timers.first().map(|(due_ms, _)| *due_ms)
+    }
+
+    fn access(request: &Request) -> Access {
+        let is_read = matches!(
+            request,
+            Request::List(_)
+                | Request::Id { operation: Operation::Verify { .. } | Operation::Describe, .. }
+        );
+        // A stale "fenced" makes Flink drop a commit, and a stale "verified" leaves a transaction
+        // hanging.
+        Access { is_read, must_be_current: true }
+    }
+}

@@ -1,0 +1,335 @@
+//! The operations on one transactional id.
+
+use super::record::{State, Transaction};
+use super::{Operation, Producer, Response, Step, TxnShard};
+use crate::coordinator::group::Topics;
+use crate::protocol::{ErrorCode, Str};
+use crate::types::mutant::Planted;
+use crate::types::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
+use std::collections::BTreeSet;
+
+/// The transaction version in which every transaction ends with an epoch bump.
+pub(super) const VERSION_2: i16 = 2;
+
+/// The highest epoch that a producer is given.
+const EPOCH_MAX: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
+
+type Outcome = Result<Response, ErrorCode>;
+
+impl Transaction {
+    fn producer(&self) -> Producer {
+        Producer { id: self.producer_id, epoch: self.epoch }
+    }
+
+    /// Whether `producer` is one bump behind, including a bump that changed the producer id.
+    fn follows(&self, producer: Producer) -> bool {
+        if producer.id == self.producer_id {
+            return producer.epoch.is_known()
+                && producer.epoch.0.checked_add(1) == Some(self.epoch.0);
+        }
+        producer.id == self.previous_producer_id
+            && producer.id != ProducerId::NONE
+            && producer.epoch == EPOCH_MAX
+            && self.epoch == ProducerEpoch::ZERO
+    }
+
+    fn check_current(&self, producer: Producer) -> Result<(), ErrorCode> {
+        if producer.id != self.producer_id {
+            return Err(ErrorCode::InvalidProducerIdMapping);
+        }
+        if producer.epoch != self.epoch || producer.epoch > EPOCH_MAX {
+            return Err(ErrorCode::ProducerFenced);
+        }
+        Ok(())
+    }
+
+    fn bump(&mut self) {
+        self.last_epoch = self.epoch;
+        self.epoch = ProducerEpoch(self.epoch.0.saturating_add(1));
+    }
+
+    /// Continues under a new producer id, because the epochs are used up.
+    fn rotate(&mut self, fresh: ProducerId) {
+        self.previous_producer_id = std::mem::replace(&mut self.producer_id, fresh);
+        self.next_producer_id = ProducerId::NONE;
+        self.epoch = ProducerEpoch::ZERO;
+    }
+}
+
+impl TxnShard {
+    pub(super) fn operate(
+        &mut self,
+        step: &mut Step,
+        topics: &dyn Topics,
+        id: &Str,
+        operation: Operation,
+        fresh: Option<ProducerId>,
+    ) -> Outcome {
+        match operation {
+            Operation::Init { timeout_ms, held } => self.init(step, id, timeout_ms, held, fresh),
+            Operation::Add { producer, partitions } => {
+                self.add(step, topics, id, producer, partitions)
+            }
+            Operation::Verify { producer, mut partitions } => {
+                let stored = self.writable(id, producer)?;
+                partitions.retain(|partition| !stored.partitions.contains(partition));
+                Ok(Response::Missing(partitions))
+            }
+            Operation::End { producer, commit, bumps_epoch } => {
+                let stored = self.get(id).ok_or(ErrorCode::InvalidProducerIdMapping)?.clone();
+                if Planted::FailoverAbortsSilently.is_active()
+                    && stored.state == State::CompleteAbort
+                    && stored.producer() == producer
+                {
+                    return Ok(Response::Done(producer));
+                }
+                match bumps_epoch {
+                    true => self.end_v2(step, id, stored, producer, commit, fresh),
+                    false => self.end_v1(step, id, stored, producer, commit),
+                }
+            }
+            Operation::Describe => {
+                let stored = self.get(id).ok_or(ErrorCode::TransactionalIdNotFound)?;
+                Ok(Response::Described(stored.clone()))
+            }
+        }
+    }
+
+    fn init(
+        &mut self,
+        step: &mut Step,
+        id: &Str,
+        timeout_ms: i32,
+        held: Option<Producer>,
+        fresh: Option<ProducerId>,
+    ) -> Outcome {
+        if !(1..=self.config.timeout_ms_max).contains(&timeout_ms) {
+            return Err(ErrorCode::InvalidTransactionTimeout);
+        }
+        let Some(mut next) = self.get(id).cloned() else {
+            return self.create(step, id, timeout_ms, fresh);
+        };
+        let is_retry = held.is_some_and(|held| next.follows(held) && held.epoch == next.last_epoch);
+        if held.is_some_and(|held| held != next.producer() && !is_retry) {
+            return Err(ErrorCode::ProducerFenced);
+        }
+        if next.state.is_prepared() {
+            return Err(ErrorCode::ConcurrentTransactions);
+        }
+        if next.state == State::Ongoing {
+            self.fence(step, id, next, held.is_some());
+            return Err(ErrorCode::ConcurrentTransactions);
+        }
+        if !is_retry {
+            next.bump();
+        }
+        if next.epoch > EPOCH_MAX {
+            let Some(fresh) = fresh else { return Ok(Response::NeedsProducerId) };
+            next.rotate(fresh);
+        }
+        if held.is_none() {
+            next.last_epoch = ProducerEpoch::NONE;
+        }
+        let producer = next.producer();
+        let started = TimestampMs::NONE;
+        self.write(
+            step,
+            id,
+            Some(Transaction { timeout_ms, state: State::Empty, started, ..next }),
+        );
+        Ok(Response::Done(producer))
+    }
+
+    fn create(
+        &mut self,
+        step: &mut Step,
+        id: &Str,
+        timeout_ms: i32,
+        fresh: Option<ProducerId>,
+    ) -> Outcome {
+        if self.bytes >= self.config.bytes_max {
+            return Err(ErrorCode::PolicyViolation);
+        }
+        let Some(producer_id) = fresh else { return Ok(Response::NeedsProducerId) };
+        let created = Transaction {
+            producer_id,
+            // Flink recognises an unused id by epoch 0.
+            epoch: ProducerEpoch::ZERO,
+            last_epoch: ProducerEpoch::NONE,
+            previous_producer_id: ProducerId::NONE,
+            next_producer_id: ProducerId::NONE,
+            timeout_ms,
+            state: State::Empty,
+            partitions: BTreeSet::new(),
+            updated: step.now.time,
+            started: TimestampMs::NONE,
+            version: 0,
+        };
+        let producer = created.producer();
+        self.write(step, id, Some(created));
+        Ok(Response::Done(producer))
+    }
+
+    /// Aborts an open transaction at the next epoch, which locks its producer out. If
+    /// `may_recover`, that producer can claim the new epoch with InitProducerId.
+    pub(super) fn fence(
+        &mut self,
+        step: &mut Step,
+        id: &Str,
+        open: Transaction,
+        may_recover: bool,
+    ) {
+        let mut next = Transaction { state: State::PrepareAbort, version: VERSION_2, ..open };
+        next.bump();
+        if !may_recover {
+            next.last_epoch = ProducerEpoch::NONE;
+        }
+        self.write(step, id, Some(next));
+    }
+
+    /// The id's state, if `producer` may write now.
+    fn writable(&self, id: &str, producer: Producer) -> Result<&Transaction, ErrorCode> {
+        let stored = self.get(id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
+        // EndTxn has handed out the next id already.
+        if stored.next_producer_id != producer.id || !stored.state.is_prepared() {
+            stored.check_current(producer)?;
+        }
+        if stored.state.is_prepared() {
+            return Err(ErrorCode::ConcurrentTransactions);
+        }
+        Ok(stored)
+    }
+
+    fn add(
+        &mut self,
+        step: &mut Step,
+        topics: &dyn Topics,
+        id: &Str,
+        producer: Producer,
+        mut partitions: Vec<TopicPartition>,
+    ) -> Outcome {
+        let stored = self.writable(id, producer)?;
+        partitions.retain(|partition| !stored.partitions.contains(partition));
+        if partitions.is_empty() {
+            return Ok(Response::Done(producer));
+        }
+        // Markers skip unknown partitions, so one that this node has not heard of must wait.
+        let exists = |name: &TopicPartition| {
+            topics.by_name(name.topic.as_str()).is_some_and(|topic| topic.has(name.partition))
+        };
+        if !partitions.iter().all(exists) {
+            return Err(ErrorCode::UnknownTopicOrPartition);
+        }
+        let mut next = stored.clone();
+        next.partitions.extend(partitions);
+        if next.partitions.len() > self.config.partitions_max
+            || self.bytes >= 2 * self.config.bytes_max
+        {
+            return Err(ErrorCode::PolicyViolation);
+        }
+        if next.state != State::Ongoing {
+            next.state = State::Ongoing;
+            next.started = step.now.time;
+            // The producer knows its epoch, so a request with the previous one is a stray.
+            next.last_epoch = ProducerEpoch::NONE;
+        }
+        self.write(step, id, Some(next));
+        Ok(Response::Done(producer))
+    }
+
+    fn end_v1(
+        &mut self,
+        step: &mut Step,
+        id: &Str,
+        stored: Transaction,
+        producer: Producer,
+        commit: bool,
+    ) -> Outcome {
+        stored.check_current(producer)?;
+        match (stored.state, commit) {
+            (State::Ongoing, _) => {
+                let decided = Transaction { state: prepared(commit), version: 0, ..stored };
+                self.write(step, id, Some(decided));
+                Ok(Response::Done(producer))
+            }
+            _ => repeat(&stored, commit),
+        }
+    }
+
+    fn end_v2(
+        &mut self,
+        step: &mut Step,
+        id: &Str,
+        mut next: Transaction,
+        producer: Producer,
+        commit: bool,
+        fresh: Option<ProducerId>,
+    ) -> Outcome {
+        if next.follows(producer) {
+            if matches!(next.state, State::Empty | State::Ongoing) {
+                return Err(ErrorCode::ProducerFenced);
+            }
+            repeat(&next, commit)?;
+            // The coordinator aborted it at the last epoch, and had no producer id to go on with.
+            if next.epoch > EPOCH_MAX {
+                let Some(fresh) = fresh else { return Ok(Response::NeedsProducerId) };
+                next.rotate(fresh);
+                self.write(step, id, Some(next.clone()));
+            }
+            return Ok(Response::Done(next.producer()));
+        }
+        self.writable(id, producer)?;
+        // A producer may abort without knowing whether any of its writes arrived.
+        if commit && next.state != State::Ongoing {
+            return Err(ErrorCode::InvalidTxnState);
+        }
+        if next.state != State::Ongoing {
+            next.started = step.now.time;
+        }
+        next.bump();
+        let mut successor = next.producer();
+        if next.epoch > EPOCH_MAX {
+            let Some(fresh) = fresh else { return Ok(Response::NeedsProducerId) };
+            next.next_producer_id = fresh;
+            successor = Producer { id: fresh, epoch: ProducerEpoch::ZERO };
+        }
+        self.write(
+            step,
+            id,
+            Some(Transaction { state: prepared(commit), version: VERSION_2, ..next }),
+        );
+        Ok(Response::Done(successor))
+    }
+
+    /// Completes a decided transaction whose markers are replicated.
+    pub(super) fn complete(&mut self, step: &mut Step, id: &Str) {
+        let Some(stored) = self.get(id) else { return };
+        let state = match stored.state {
+            State::PrepareCommit => State::CompleteCommit,
+            State::PrepareAbort => State::CompleteAbort,
+            _ => return,
+        };
+        let mut next = Transaction { state, partitions: BTreeSet::new(), ..stored.clone() };
+        if next.next_producer_id != ProducerId::NONE {
+            next.rotate(next.next_producer_id);
+        }
+        self.write(step, id, Some(next));
+    }
+}
+
+fn prepared(commit: bool) -> State {
+    if commit { State::PrepareCommit } else { State::PrepareAbort }
+}
+
+/// The response to an EndTxn for a transaction that has ended already.
+fn repeat(stored: &Transaction, commit: bool) -> Outcome {
+    match (stored.state, commit) {
+        (State::CompleteCommit, true) | (State::CompleteAbort, false) => {
+            Ok(Response::Done(stored.producer()))
+        }
+        (State::PrepareCommit, true) | (State::PrepareAbort, false) => {
+            Err(ErrorCode::ConcurrentTransactions)
+        }
+        _ => Err(ErrorCode::InvalidTxnState),
+    }
+}

@@ -1,0 +1,34 @@
+//! AddOffsetsToTxn: adds the partition that holds a group's offsets to a transaction.
+
+use super::transactions;
+use crate::coordinator::txn::{Operation, Producer};
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::add_offsets_to_txn::{
+    AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
+};
+
+const FENCED_SINCE: i16 = 2;
+
+/// Answers the request.
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: AddOffsetsToTxnRequest,
+) -> AddOffsetsToTxnResponse {
+    let error = add(broker, request).await.err().unwrap_or(ErrorCode::None);
+    let error_code = transactions::fenced_as(error, call.version >= FENCED_SINCE);
+    AddOffsetsToTxnResponse { error_code, ..Default::default() }
+}
+
+async fn add(broker: &Broker, request: AddOffsetsToTxnRequest) -> Result<Producer, ErrorCode> {
+    let coordinator = transactions::coordinator(broker)?;
+    let coordinators = &broker.context.coordinators;
+    // A producer sends this before it looks for the group's coordinator.
+    coordinators.ensure_topic().await.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
+    let operation = Operation::Add {
+        producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
+        partitions: vec![coordinator.offsets_partition(&request.group_id)?],
+    };
+    transactions::operate(broker, &request.transactional_id, operation).await
+}

@@ -1,0 +1,106 @@
+//! AddPartitionsToTxn: adds all partitions of a transaction's request, or none.
+
+use super::transactions;
+use super::{common, groups};
+use crate::coordinator::txn::{Operation, Producer, Response};
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::add_partitions_to_txn::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
+    AddPartitionsToTxnResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult,
+    AddPartitionsToTxnTransaction,
+};
+use crate::types::TopicPartition;
+use std::collections::BTreeSet;
+
+const FENCED_SINCE: i16 = 2;
+const BATCHED_SINCE: i16 = 4;
+const ABORTABLE_SINCE: i16 = 5;
+
+/// Answers the request.
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: AddPartitionsToTxnRequest,
+) -> AddPartitionsToTxnResponse {
+    let mut response = AddPartitionsToTxnResponse::default();
+    if call.version < BATCHED_SINCE {
+        let asked = AddPartitionsToTxnTransaction {
+            transactional_id: request.v3_and_below_transactional_id,
+            producer_id: request.v3_and_below_producer_id,
+            producer_epoch: request.v3_and_below_producer_epoch,
+            topics: request.v3_and_below_topics,
+            ..Default::default()
+        };
+        response.results_by_topic_v3_and_below = add(broker, call.version, &asked).await;
+    }
+    for (done, asked) in request.transactions.into_iter().enumerate() {
+        response.results_by_transaction.push(AddPartitionsToTxnResult {
+            topic_results: add(broker, call.version, &asked).await,
+            transactional_id: asked.transactional_id,
+            ..Default::default()
+        });
+        groups::rest_after(done).await;
+    }
+    response
+}
+
+async fn add(
+    broker: &Broker,
+    version: i16,
+    asked: &AddPartitionsToTxnTransaction,
+) -> Vec<AddPartitionsToTxnTopicResult> {
+    let image = broker.context.metadata.image();
+    let known = |topic: &AddPartitionsToTxnTopic, index| {
+        common::topic_partition(&topic.name, index).filter(|name| image.partition(name).is_some())
+    };
+    let rows = asked
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(move |index| (topic, *index)));
+    let outcome = match rows.map(|(topic, index)| known(topic, index)).collect() {
+        Some(partitions) => call(broker, asked, partitions).await,
+        None => Err(ErrorCode::OperationNotAttempted),
+    };
+    let result = |topic: &AddPartitionsToTxnTopic| {
+        let rows = topic.partitions.iter().map(|index| {
+            let error = match (known(topic, *index), &outcome) {
+                (None, _) => ErrorCode::UnknownTopicOrPartition,
+                (_, Err(error)) => transactions::fenced_as(*error, version >= FENCED_SINCE),
+                (Some(name), Ok(missing)) if missing.contains(&name) => {
+                    ErrorCode::TransactionAbortable
+                }
+                _ => ErrorCode::None,
+            };
+            AddPartitionsToTxnPartitionResult {
+                partition_index: *index,
+                partition_error_code: transactions::abortable_as(error, version >= ABORTABLE_SINCE),
+                ..Default::default()
+            }
+        });
+        AddPartitionsToTxnTopicResult {
+            name: topic.name.clone(),
+            results_by_partition: rows.collect(),
+            ..Default::default()
+        }
+    };
+    asked.topics.iter().map(result).collect()
+}
+
+/// Returns the partitions that a verification did not find.
+async fn call(
+    broker: &Broker,
+    asked: &AddPartitionsToTxnTransaction,
+    partitions: Vec<TopicPartition>,
+) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
+    let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
+    let operation = match asked.verify_only {
+        true => Operation::Verify { producer, partitions },
+        false => Operation::Add { producer, partitions },
+    };
+    match transactions::coordinator(broker)?.call(&asked.transactional_id, &operation, None).await?
+    {
+        Response::Missing(partitions) => Ok(partitions.into_iter().collect()),
+        _ => Ok(BTreeSet::new()),
+    }
+}

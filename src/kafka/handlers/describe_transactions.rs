@@ -1,0 +1,49 @@
+//! DescribeTransactions: the state of ids that this node coordinates (KIP-664).
+
+use super::groups::{self, Allowance};
+use crate::coordinator::txn::{Operation, Response};
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::messages::describe_transactions::{
+    DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
+};
+use crate::protocol::{ErrorCode, Str};
+
+/// Answers the request.
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: DescribeTransactionsRequest,
+) -> DescribeTransactionsResponse {
+    let mut response = DescribeTransactionsResponse::default();
+    let mut allowance = Allowance::new();
+    for (done, transactional_id) in request.transactional_ids.into_iter().enumerate() {
+        let found = match allowance.check() {
+            Ok(()) => describe(broker, &transactional_id).await,
+            Err(error) => Err(error),
+        };
+        let failed = |error_code| TransactionState { error_code, ..Default::default() };
+        let row = TransactionState { transactional_id, ..found.unwrap_or_else(failed) };
+        allowance.take(&row, call.version);
+        response.transaction_states.push(row);
+        groups::rest_after(done).await;
+    }
+    response
+}
+
+async fn describe(broker: &Broker, id: &Str) -> Result<TransactionState, ErrorCode> {
+    let transactions = super::transactions::coordinator(broker)?;
+    let Response::Described(stored) = transactions.call(id, &Operation::Describe, None).await?
+    else {
+        return Err(ErrorCode::TransactionalIdNotFound);
+    };
+    let topic = |(topic, partitions)| TopicData { topic, partitions, ..Default::default() };
+    Ok(TransactionState {
+        transaction_state: Str::from_static(stored.state.name()),
+        transaction_timeout_ms: stored.timeout_ms,
+        transaction_start_time_ms: stored.started.0,
+        producer_id: stored.producer_id,
+        producer_epoch: stored.epoch,
+        topics: stored.topics().into_iter().map(topic).collect(),
+        ..Default::default()
+    })
+}

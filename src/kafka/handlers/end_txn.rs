@@ -1,0 +1,33 @@
+//! EndTxn: answered once the decision is replicated. The markers follow.
+
+use super::transactions;
+use crate::coordinator::txn::{Operation, Producer};
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
+
+const FENCED_SINCE: i16 = 2;
+const EPOCH_BUMP_SINCE: i16 = 5;
+
+/// Answers the request.
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: EndTxnRequest,
+) -> EndTxnResponse {
+    let operation = Operation::End {
+        producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
+        commit: request.committed,
+        bumps_epoch: call.version >= EPOCH_BUMP_SINCE,
+    };
+    match transactions::operate(broker, &request.transactional_id, operation).await {
+        Ok(next) => EndTxnResponse {
+            producer_id: next.id,
+            producer_epoch: next.epoch,
+            ..Default::default()
+        },
+        Err(error) => {
+            let error_code = transactions::fenced_as(error, call.version >= FENCED_SINCE);
+            EndTxnResponse { error_code, ..Default::default() }
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! ListTransactions: the ids that this node coordinates (KIP-664).
+
+use crate::coordinator::group::Pattern;
+use crate::coordinator::txn::Filter;
+use crate::coordinator::txn::record::State;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::messages::list_transactions::{
+    ListTransactionsRequest, ListTransactionsResponse, TransactionState,
+};
+use crate::protocol::{ErrorCode, Str};
+
+/// Answers the request.
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    _: &Call,
+    request: ListTransactionsRequest,
+) -> ListTransactionsResponse {
+    match list(broker, &request).await {
+        Ok(transaction_states) => {
+            let mut unknown_state_filters = request.state_filters;
+            unknown_state_filters.retain(|name| State::by_name(name).is_none());
+            ListTransactionsResponse {
+                unknown_state_filters,
+                transaction_states,
+                ..Default::default()
+            }
+        }
+        Err(error_code) => ListTransactionsResponse { error_code, ..Default::default() },
+    }
+}
+
+async fn list(
+    broker: &Broker,
+    request: &ListTransactionsRequest,
+) -> Result<Vec<TransactionState>, ErrorCode> {
+    let pattern = request.transactional_id_pattern.as_deref().filter(|text| !text.is_empty());
+    let compile = |text| Pattern::new(text).ok_or(ErrorCode::InvalidRegularExpression);
+    let mut pattern = pattern.map(compile).transpose()?;
+    let mut states: Vec<_> =
+        request.state_filters.iter().filter_map(|it| State::by_name(it)).collect();
+    states.sort_unstable_by_key(|state| *state as u8);
+    states.dedup();
+    let filter = Filter {
+        states: (!request.state_filters.is_empty()).then_some(states),
+        producer_ids: request.producer_id_filters.iter().copied().collect(),
+        older_than_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
+    };
+    let mut rows = Vec::new();
+    for (id, producer_id, state) in super::transactions::coordinator(broker)?.list(filter).await? {
+        if pattern.as_mut().is_none_or(|pattern| pattern.matches(&id)) {
+            rows.push(TransactionState {
+                transactional_id: id,
+                producer_id,
+                transaction_state: Str::from_static(state.name()),
+                ..Default::default()
+            });
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok(rows)
+}

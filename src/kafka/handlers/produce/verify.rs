@@ -1,0 +1,142 @@
+//! Checks a request's transactional batches with their coordinator before they are appended
+//! (KIP-890).
+
+use super::resolve;
+use crate::coordinator::transactions::{LIMIT_REACHED, Writer};
+use crate::coordinator::txn::Producer;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::errors::{self, ProduceFailure};
+use crate::kafka::handlers::{common, transactions};
+use crate::metadata::Image;
+use crate::partition::TxnGuard;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::produce::ProduceRequest;
+use crate::protocol::records::BatchHeader;
+use crate::types::TopicPartition;
+use std::collections::BTreeMap;
+
+const ABORTABLE_SINCE: i16 = 11;
+const ADDS_PARTITIONS_SINCE: i16 = 12;
+
+/// The verdict on each partition with a transactional batch.
+#[derive(Debug, Default)]
+pub(super) struct Verified(BTreeMap<TopicPartition, Result<TxnGuard, ProduceFailure>>);
+
+fn failure(code: ErrorCode, message: impl Into<String>) -> ProduceFailure {
+    ProduceFailure { code, message: Some(message.into()), records: Vec::new() }
+}
+
+impl Verified {
+    /// Asks the coordinator, once, about the partitions in which the transaction is not open yet.
+    pub(super) async fn of(
+        broker: &Broker,
+        call: &Call,
+        image: &Image,
+        request: &ProduceRequest,
+    ) -> Self {
+        let mut verdicts = BTreeMap::new();
+        let Some(transactional_id) = &request.transactional_id else { return Self(verdicts) };
+        let mut writer = None;
+        let mut unopened = Vec::new();
+        for (name, header) in transactional_batches(call, image, request) {
+            let partition = match common::hosted(&broker.context, image, &name) {
+                Ok(partition) => partition,
+                Err(code) => {
+                    verdicts.insert(name, Err(code.into()));
+                    continue;
+                }
+            };
+            let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
+            let writer = writer.get_or_insert_with(|| Writer {
+                transactional_id: transactional_id.clone(),
+                producer,
+                adds_partitions: call.version >= ADDS_PARTITIONS_SINCE,
+            });
+            let guard = if writer.producer == producer && header.has_producer() {
+                let guard = writer.guard(&partition, Some(header.base_sequence));
+                guard.map_err(|error| errors::produce_failure(&error, call.version))
+            } else {
+                let message =
+                    "the transactional batches of a request need one producer id and epoch";
+                Err(failure(ErrorCode::InvalidProducerIdMapping, message))
+            };
+            if guard.as_ref().is_ok_and(|guard| !guard.is_open()) {
+                unopened.push(name.clone());
+            }
+            verdicts.insert(name, guard);
+        }
+        let Some(writer) = writer.filter(|_| !unopened.is_empty()) else { return Self(verdicts) };
+        let coordinator = broker.context.coordinators.transactions();
+        let (rejected, why) = match coordinator.check_enabled() {
+            Err(message) => (unopened, failure(ErrorCode::InvalidTxnState, message)),
+            Ok(()) => match coordinator.enlist(&writer, unopened.clone()).await {
+                Ok(missing) => (missing, explain(ErrorCode::TransactionAbortable, call.version)),
+                Err(error) => (unopened, explain(error, call.version)),
+            },
+        };
+        verdicts.extend(rejected.into_iter().map(|name| (name, Err(why.clone()))));
+        Self(verdicts)
+    }
+
+    /// The guard under which a batch is appended; `None` outside of a transaction.
+    pub(super) fn guard(
+        &self,
+        name: &TopicPartition,
+        batch: &[u8],
+    ) -> Result<Option<TxnGuard>, ProduceFailure> {
+        let Some(header) = BatchHeader::parse(batch).ok().filter(BatchHeader::is_transactional)
+        else {
+            return Ok(None);
+        };
+        // A request may name a partition twice, with different producers.
+        let is_own =
+            |guard: &TxnGuard| guard.producer() == (header.producer_id, header.producer_epoch);
+        match self.0.get(name).cloned().transpose()?.filter(is_own) {
+            Some(guard) => Ok(Some(guard)),
+            None => {
+                Err(failure(ErrorCode::InvalidTxnState, "the producer has no open transaction"))
+            }
+        }
+    }
+}
+
+fn transactional_batches(
+    call: &Call,
+    image: &Image,
+    request: &ProduceRequest,
+) -> Vec<(TopicPartition, BatchHeader)> {
+    let mut batches = Vec::new();
+    for topic in &request.topic_data {
+        // Only coordinators write transactions to internal topics.
+        let name = resolve(call, image, topic).ok();
+        let Some(name) = name.filter(|name| !common::is_internal(name.as_str())) else { continue };
+        for data in &topic.partition_data {
+            let header = data.records.as_ref().and_then(|batch| BatchHeader::parse(batch).ok());
+            let header = header.filter(BatchHeader::is_transactional);
+            batches.extend(header.map(|it| (TopicPartition::new(name.clone(), data.index), it)));
+        }
+    }
+    batches
+}
+
+/// The coordinator's error, as a code that producers of this version handle in a Produce response.
+fn explain(error: ErrorCode, version: i16) -> ProduceFailure {
+    match error {
+        ErrorCode::TransactionAbortable => failure(
+            transactions::abortable_as(error, version >= ABORTABLE_SINCE),
+            "the partition was not added to the transaction",
+        ),
+        ErrorCode::ProducerFenced => failure(
+            ErrorCode::InvalidProducerEpoch,
+            "the transaction has ended or timed out, or another producer uses its id",
+        ),
+        ErrorCode::PolicyViolation => failure(error, LIMIT_REACHED),
+        ErrorCode::ConcurrentTransactions if version >= ADDS_PARTITIONS_SINCE => error.into(),
+        ErrorCode::InvalidProducerIdMapping => error.into(),
+        // Every client retries this code, without a metadata refresh.
+        _ => failure(
+            ErrorCode::NotEnoughReplicas,
+            format!("the transaction coordinator could not verify the partition: {error}"),
+        ),
+    }
+}
