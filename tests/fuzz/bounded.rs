@@ -157,6 +157,22 @@ fn records_of_groups() {
 }
 
 #[test]
+fn records_of_transactions() {
+    // A valid record with one partition and a tagged field, then up to three changed bytes.
+    let key = [5, 0, 0, 0, 1, b'x'];
+    let topics = [1, 2, 2, b't', 2, 0, 0, 0, 3, 0];
+    let valid = [&key[..], &[0, 1], &[0; 14], &topics, &[0; 16], &[1, 2, 2, 0, 2]].concat();
+    run(harness::txn_record, 40_000, |random| {
+        let mut data = valid.clone();
+        for byte in random.bytes(3) {
+            data[random.below(valid.len())] = byte;
+        }
+        data.extend(random.bytes(8));
+        data
+    });
+}
+
+#[test]
 fn logs_of_groups() {
     run(harness::group_log, 10_000, |random| random.bytes(800));
 }

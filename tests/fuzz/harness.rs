@@ -12,15 +12,18 @@ use purlin::coordinator::group::record::{
 use purlin::coordinator::group::{
     Call, Caller, Groups, Now, Request as GroupRequest, Ticket, Topic, Topics,
 };
+use purlin::coordinator::txn::record::Record as TxnRecord;
 use purlin::limits::{RPC_BULK_FRAME_BYTES_MAX, RPC_FRAME_BYTES_AHEAD_MAX};
 use purlin::protocol::header::decode_request;
 use purlin::protocol::messages::{
-    alter_configs, api_versions, consumer_group_describe, consumer_group_heartbeat,
-    create_partitions, create_topics, delete_groups, delete_records, delete_topics,
-    describe_cluster, describe_configs, describe_groups, describe_log_dirs, describe_producers,
-    describe_topic_partitions, fetch, find_coordinator, heartbeat, incremental_alter_configs,
-    init_producer_id, join_group, leave_group, list_groups, list_offsets, metadata, offset_commit,
-    offset_delete, offset_fetch, offset_for_leader_epoch, produce, sync_group,
+    add_offsets_to_txn, add_partitions_to_txn, all_served, alter_configs, api_versions,
+    consumer_group_describe, consumer_group_heartbeat, create_partitions, create_topics,
+    delete_groups, delete_records, delete_topics, describe_cluster, describe_configs,
+    describe_groups, describe_log_dirs, describe_producers, describe_topic_partitions,
+    describe_transactions, end_txn, fetch, find_coordinator, heartbeat, incremental_alter_configs,
+    init_producer_id, join_group, leave_group, list_groups, list_offsets, list_transactions,
+    metadata, offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce,
+    sync_group, txn_offset_commit, write_txn_markers,
 };
 use purlin::protocol::records::{
     BatchError, BatchHeader, BatchIter, Compression, ControlRecord, Record, codec, decode_records,
@@ -28,7 +31,7 @@ use purlin::protocol::records::{
 };
 use purlin::protocol::sample::Tape;
 use purlin::protocol::{
-    ApiKey, DecodeError, Message, Reader, Request, RequestHeader, ResponseHeader, SERVED, Writer,
+    ApiKey, DecodeError, Message, Reader, Request, RequestHeader, ResponseHeader, Writer,
 };
 use purlin::rpc::frame::FrameReader;
 use purlin::rpc::{Payload, handshake, replica};
@@ -58,6 +61,13 @@ fn visit<V: Visitor>(key: ApiKey, visitor: V) -> Option<V::Output> {
         key,
         visitor,
         [
+            add_offsets_to_txn::AddOffsetsToTxnRequest,
+            add_partitions_to_txn::AddPartitionsToTxnRequest,
+            describe_transactions::DescribeTransactionsRequest,
+            end_txn::EndTxnRequest,
+            list_transactions::ListTransactionsRequest,
+            txn_offset_commit::TxnOffsetCommitRequest,
+            write_txn_markers::WriteTxnMarkersRequest,
             alter_configs::AlterConfigsRequest,
             api_versions::ApiVersionsRequest,
             consumer_group_describe::ConsumerGroupDescribeRequest,
@@ -96,7 +106,7 @@ fn visit<V: Visitor>(key: ApiKey, visitor: V) -> Option<V::Output> {
 /// The API and version that the first two bytes choose, and the rest.
 fn choose(data: &[u8]) -> Option<(ApiKey, i16, &[u8])> {
     let [api, version, rest @ ..] = data else { return None };
-    let api = &SERVED[usize::from(*api) % SERVED.len()];
+    let api = all_served().cycle().nth(usize::from(*api))?;
     let count = api.versions.end() - api.versions.start() + 1;
     Some((api.key, api.versions.start() + i16::from(*version) % count, rest))
 }
@@ -310,6 +320,21 @@ pub fn group_record(data: &[u8]) {
         if let Ok(Some(record)) = GroupRecord::decode(Bytes::copy_from_slice(key), value) {
             let Encoded { key, value } = record.encode();
             assert_eq!(GroupRecord::decode(key, value), Ok(Some(record)));
+        }
+    }
+}
+
+/// A record of `__transaction_state`; the first byte says where its key ends.
+pub fn txn_record(data: &[u8]) {
+    let [cut, rest @ ..] = data else { return };
+    let (key, value) = rest.split_at(usize::from(*cut).min(rest.len()));
+    for value in [None, Some(Bytes::copy_from_slice(value))] {
+        if let Ok(Some(record)) = TxnRecord::decode(Bytes::copy_from_slice(key), value) {
+            let Encoded { key, value } = record.encode();
+            assert_eq!(
+                TxnRecord::decode(key, value).expect("what was written can be read"),
+                Some(record)
+            );
         }
     }
 }

@@ -49,6 +49,17 @@ impl TestNode {
         self.node = Some(start(StartMode::Start, self.directory.path(), &[]));
     }
 
+    /// As [`Self::restart`], for a node that cannot stop cleanly because a log failed.
+    pub(crate) fn restart_after_failure(&mut self) {
+        let _ = self.node.take().expect("running").stop();
+        self.node = Some(start(StartMode::Start, self.directory.path(), &[]));
+    }
+
+    /// The directory of the topic's partition 0.
+    pub(crate) fn partition_dir(&self, topic: &Topic) -> std::path::PathBuf {
+        self.directory.path().join("logs").join(format!("{}-0", topic.name))
+    }
+
     pub(crate) fn address(&self) -> SocketAddr {
         self.node.as_ref().expect("running").kafka_address()
     }

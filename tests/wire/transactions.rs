@@ -1,1 +1,8 @@
-//! Transaction scenarios on the wire.
+//! Transactions over the wire. Tests named `scenario_NN_*` cover the numbered scenarios of
+//! docs/TRANSACTIONS.md, together with those in `coordinator::txn` and `partition`.
+
+mod failures;
+mod offsets;
+mod protocol;
+mod reading;
+mod session;

@@ -3,7 +3,7 @@
 use crate::harness::{Client, batch, fetch_request, produce_request};
 use bytes::Bytes;
 use purlin::protocol::header::decode_response;
-use purlin::protocol::messages::SERVED;
+use purlin::protocol::messages::all_served;
 use purlin::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
 use purlin::protocol::messages::metadata::MetadataRequest;
@@ -47,7 +47,7 @@ fn trap_1_versions_api_versions_above_our_max() {
     // The same connection goes on.
     let again = client.call(&api_versions(), 4);
     assert_eq!(again.error_code, ErrorCode::None);
-    assert_eq!(again.api_keys.len(), SERVED.len());
+    assert_eq!(again.api_keys.len(), all_served().count());
 }
 
 #[test]
@@ -67,7 +67,8 @@ fn trap_1_versions_unknown_finalized_features() {
     let mut client = Client::shared();
     let response = client.call(&api_versions(), 4);
     // Clients must not find one of Kafka's feature names with levels of ours.
-    let [feature] = &response.finalized_features[..] else { panic!("{response:?}") };
+    let [feature, transactions] = &response.finalized_features[..] else { panic!("{response:?}") };
+    assert_eq!((&*transactions.name, transactions.max_version_level), ("transaction.version", 2));
     assert_eq!(&*feature.name, "purlin.metadata.version");
     assert_eq!(feature.max_version_level, MetadataVersion::LATEST.level());
     assert!(response.finalized_features_epoch >= 0);

@@ -98,6 +98,59 @@ fn list_offsets_11() {
 }
 
 #[test]
+fn txn_offset_commit_6() {
+    use purlin::protocol::messages::txn_offset_commit as m;
+    let (topic_id, partition_index) = (TopicId([7; 16]), PartitionIndex(3));
+    let partitions = vec![m::TxnOffsetCommitRequestPartition {
+        partition_index,
+        committed_offset: Offset(5),
+        ..Default::default()
+    }];
+    let topics =
+        vec![m::TxnOffsetCommitRequestTopic { topic_id, partitions, ..Default::default() }];
+    let request = m::TxnOffsetCommitRequest {
+        transactional_id: "t".into(),
+        group_id: "g".into(),
+        producer_id: purlin::types::ProducerId(8),
+        producer_epoch: purlin::types::ProducerEpoch(9),
+        topics,
+        ..Default::default()
+    };
+    check(
+        &request,
+        6,
+        &[
+            &[2, b't', 2, b'g', 0, 0, 0, 0, 0, 0, 0, 8, 0, 9], // ids and epoch
+            &[0xff, 0xff, 0xff, 0xff, 1, 0, 2],                // no member; one topic
+            &[7; 16],
+            &[2, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 5], // one partition and its offset
+            &[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0],    // no leader epoch, no metadata, three ends
+        ],
+    );
+    let partitions =
+        vec![m::TxnOffsetCommitResponsePartition { partition_index, ..Default::default() }];
+    let topics =
+        vec![m::TxnOffsetCommitResponseTopic { topic_id, partitions, ..Default::default() }];
+    let response = m::TxnOffsetCommitResponse { topics, ..Default::default() };
+    check(&response, 6, &[&[0, 0, 0, 0, 2], &[7; 16], &[2, 0, 0, 0, 3, 0, 0, 0, 0, 0]]);
+}
+
+#[test]
+fn write_txn_markers_2() {
+    use purlin::protocol::messages::write_txn_markers as m;
+    let marker = m::WritableTxnMarker {
+        producer_id: purlin::types::ProducerId(8),
+        producer_epoch: purlin::types::ProducerEpoch(9),
+        transaction_result: true,
+        coordinator_epoch: 4,
+        transaction_version: 2,
+        ..Default::default()
+    };
+    let request = m::WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
+    check(&request, 2, &[&[2, 0, 0, 0, 0, 0, 0, 0, 8, 0, 9], &[1, 1, 0, 0, 0, 4, 2, 0, 0]]);
+}
+
+#[test]
 fn offset_commit_10() {
     let request = OffsetCommitRequest {
         group_id: Str::from_static("g"),

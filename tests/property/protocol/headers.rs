@@ -4,6 +4,7 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use purlin::protocol::header::{decode_response, encode_request, encode_response};
+use purlin::protocol::messages::all_served;
 use purlin::protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse,
 };
@@ -18,7 +19,7 @@ fn their_key(key: ApiKey) -> theirs::ApiKey {
 
 #[test]
 fn trap_1_framing_flexible_request_header() {
-    for api in &SERVED {
+    for api in all_served() {
         for version in api.versions.clone() {
             for client_id in [None, Some("räuber")] {
                 let header = RequestHeader {
@@ -53,7 +54,7 @@ fn trap_1_framing_flexible_request_header() {
 
 #[test]
 fn trap_1_framing_flexible_start_looked_up() {
-    for api in &SERVED {
+    for api in all_served() {
         for version in api.versions.clone() {
             let mut writer = Writer::new();
             ResponseHeader::new(9).encode(&mut writer, api.key, version);

@@ -7,7 +7,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, Message as TheirMessage};
 use proptest::prelude::*;
 use purlin::protocol::messages as ours;
 use purlin::protocol::sample::Tape;
-use purlin::protocol::{ApiKey, Message, Reader, Request, SERVED, Writer};
+use purlin::protocol::{ApiKey, Message, Reader, Request, Writer};
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 
@@ -123,6 +123,20 @@ every_api! {
     list_partition_reassignments: list_partition_reassignments::ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse;
     unregister_broker: unregister_broker::UnregisterBrokerRequest, UnregisterBrokerResponse;
     update_features: update_features::UpdateFeaturesRequest, UpdateFeaturesResponse;
+    add_offsets_to_txn:
+        add_offsets_to_txn::AddOffsetsToTxnRequest, AddOffsetsToTxnResponse;
+    add_partitions_to_txn:
+        add_partitions_to_txn::AddPartitionsToTxnRequest, AddPartitionsToTxnResponse;
+    describe_transactions:
+        describe_transactions::DescribeTransactionsRequest, DescribeTransactionsResponse;
+    end_txn:
+        end_txn::EndTxnRequest, EndTxnResponse;
+    list_transactions:
+        list_transactions::ListTransactionsRequest, ListTransactionsResponse;
+    txn_offset_commit:
+        txn_offset_commit::TxnOffsetCommitRequest, TxnOffsetCommitResponse;
+    write_txn_markers:
+        write_txn_markers::WriteTxnMarkersRequest, WriteTxnMarkersResponse;
 }
 
 #[test]
@@ -131,7 +145,7 @@ fn trap_1_versions_half_supported_ranges() {
     // for these, see `golden`.
     let covered = covered();
     let mut without_witness = Vec::new();
-    for api in &SERVED {
+    for api in ours::all_served() {
         let (_, versions) =
             covered.iter().find(|(key, _)| *key == api.key).expect("every served API is covered");
         let missing = api.versions.clone().filter(|version| !versions.contains(version));
@@ -142,7 +156,9 @@ fn trap_1_versions_half_supported_ranges() {
         (ApiKey::OffsetCommit, 10),
         (ApiKey::OffsetFetch, 10),
         (ApiKey::DescribeLogDirs, 5),
+        (ApiKey::WriteTxnMarkers, 2),
+        (ApiKey::TxnOffsetCommit, 6),
     ];
     assert_eq!(without_witness, golden);
-    assert_eq!(covered.len(), SERVED.len());
+    assert_eq!(covered.len(), ours::all_served().count());
 }

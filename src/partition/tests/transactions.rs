@@ -1,0 +1,65 @@
+//! Markers that land between a batch's verification and its append.
+
+use super::*;
+
+const PRODUCER: (ProducerId, ProducerEpoch) = (ProducerId(7), ProducerEpoch(1));
+
+impl Fixture {
+    fn guard(&self) -> TxnGuard {
+        self.partition.guard_transaction(PRODUCER, Some(Sequence(0)), false).expect("leads")
+    }
+
+    fn write(&self, guard: &TxnGuard) -> Result<Appended, Error> {
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.set_producer(PRODUCER.0, PRODUCER.1, Sequence(0));
+        builder.set_transactional(true);
+        builder.append(NOW, None, Some(b"value"), &[]);
+        self.partition.append_transactional(builder.build(), Acks::All, guard)
+    }
+
+    fn abort(&self, epoch: i16, bumps_epoch: bool) {
+        let (producer_id, producer_epoch) = (PRODUCER.0, ProducerEpoch(epoch));
+        let marker = Marker {
+            producer_id,
+            producer_epoch,
+            commit: false,
+            coordinator_epoch: 0,
+            bumps_epoch,
+        };
+        self.partition.append_marker(&marker, NO_CHECK).expect("appended");
+    }
+}
+
+#[test]
+fn scenario_02_an_abort_after_verification_refuses_the_batch() {
+    let fixture = Fixture::led();
+    let guard = fixture.guard();
+    fixture.abort(1, false);
+    let refused = fixture.write(&guard);
+    assert!(matches!(refused, Err(Error::Append(AppendError::InvalidTransactionState(_)))));
+
+    let guard = fixture.guard();
+    fixture.abort(2, true);
+    assert!(matches!(
+        fixture.write(&guard),
+        Err(Error::Append(AppendError::InvalidProducerEpoch(_)))
+    ));
+    assert_eq!(fixture.offsets().log_end, Offset(2));
+}
+
+#[test]
+fn a_verification_does_not_outlive_the_leadership() {
+    let fixture = Fixture::led();
+    let guard = fixture.guard();
+    fixture.lead(4);
+    assert!(matches!(fixture.write(&guard), Err(Error::NotLeader)));
+}
+
+#[test]
+fn the_previous_transactions_marker_does_not_refuse_the_next_batch() {
+    let fixture = Fixture::led();
+    let guard = fixture.guard();
+    fixture.abort(1, true);
+    assert_eq!(fixture.write(&guard).expect("appended").base_offset, Offset(1));
+    assert!(fixture.guard().is_open());
+}
