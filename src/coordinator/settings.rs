@@ -97,7 +97,7 @@ impl Settings {
 
     /// The group settings of a shard. An unset initial delay follows the cluster as it grows.
     #[must_use]
-    pub(super) fn groups_for(&self, _node_count: usize) -> Arc<GroupConfig> {
+    pub(super) fn groups_for(&self) -> Arc<GroupConfig> {
         if self.delay_given {
             return Arc::clone(&self.groups);
         }

@@ -90,6 +90,9 @@ impl Log {
         let mut walker = segment.walk(&*file, start)?;
         let mut found: Vec<AbortedTransaction> = Vec::new();
         while let Some((position, header)) = walker.next_batch().map_err(segment.io())? {
+            if self.damage.holes.contains_key(&header.base_offset) {
+                self.producers.note_hole();
+            }
             if !header.has_producer() {
                 continue;
             }
@@ -102,7 +105,7 @@ impl Log {
             let completed = self.producers.apply(&header, marker, now);
             found.extend(completed.filter(|done| done.aborted).as_ref().map(aborted));
         }
-        if index && !found.is_empty() {
+        if index && (segment.has_txn_index || !found.is_empty()) {
             let path = segment.files.path(FileKind::TxnIndex);
             let written = txn_index::replace(&segment.files, &found).map_err(Error::io(&path))?;
             self.unsynced_files.push(written);

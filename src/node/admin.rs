@@ -8,6 +8,7 @@ use super::lag::Lags;
 use super::metrics;
 use super::outage;
 use super::reconcile::Reconciler;
+use crate::coordinator::Coordinators;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::kafka;
@@ -45,6 +46,7 @@ pub(super) struct Vitals {
     pub(super) reconciler: Arc<Reconciler>,
     pub(super) metadata: metadata::Handle,
     pub(super) broker: Arc<Broker>,
+    pub(super) coordinators: Arc<Coordinators>,
     /// How far groups are behind.
     pub(super) lags: Arc<Lags>,
     pub(super) conditions: Conditions,
@@ -57,6 +59,7 @@ impl Vitals {
         kafka: Arc<kafka::Metrics>,
         reconciler: Arc<Reconciler>,
         broker: Arc<Broker>,
+        coordinators: Arc<Coordinators>,
     ) -> Self {
         let metadata = broker.metadata.clone();
         let phase = AtomicU8::new(Phase::Starting as u8);
@@ -68,6 +71,7 @@ impl Vitals {
             reconciler,
             metadata,
             broker,
+            coordinators,
             lags,
             conditions: Conditions::default(),
             outage: outage::State::default(),

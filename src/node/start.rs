@@ -18,7 +18,8 @@ use super::reconcile::{Reconciler, removal};
 use super::services::{ControlService, RaftService, ReplicaService};
 use super::{Error, discovery, kafka_listener, replenish, version};
 use crate::config::{HostPort, NodeConfig, StartMode};
-use crate::coordinator::{self, Coordinators};
+use crate::coordinator::Coordinators;
+use crate::coordinator::transactions::Network;
 use crate::env::clock::{Clock, SystemClock};
 use crate::env::descriptors::{self, Shares};
 use crate::env::disk::{Disk, RealDisk};
@@ -209,14 +210,26 @@ impl Startup {
         }
         let membership = self.become_member()?;
         let table = Arc::new(Table::new());
-        tasks.extend(self.serve_nodes(listeners.rpc, &membership, &table, &stop_background));
+        let coordinators = self.coordinators(&membership, &table);
+        tasks.extend(self.serve_nodes(
+            listeners.rpc,
+            &membership,
+            &table,
+            &coordinators,
+            &stop_background,
+        ));
         let Membership { metadata, broker, pool } = membership;
         let (reconciler, notices) = self.reconciler(table, &broker, pool)?;
         // Deferred until the metadata contains this process's registration.
         reconciler.open_all(&metadata.image(), broker.registration.clean_shutdown);
 
-        let vitals =
-            Vitals::new(self.started, Arc::default(), Arc::clone(&reconciler), Arc::clone(&broker));
+        let vitals = Vitals::new(
+            self.started,
+            Arc::default(),
+            Arc::clone(&reconciler),
+            Arc::clone(&broker),
+            coordinators,
+        );
         let vitals = Arc::clone(probes.vitals.get_or_init(|| Arc::new(vitals)));
         let monitoring = outage::monitor(Arc::clone(&vitals), stop_background.clone());
         tasks.push(self.spawn_control("quorum monitor", monitoring));
@@ -355,6 +368,18 @@ impl Startup {
         Ok((reconciler, notices))
     }
 
+    /// The group and transaction coordinators. They serve once this node leads their partitions.
+    fn coordinators(&self, membership: &Membership, table: &Arc<Table>) -> Arc<Coordinators> {
+        let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
+        Coordinators::of_node(
+            membership.metadata.clone(),
+            Arc::clone(table),
+            Arc::clone(&self.clock),
+            &self.config.broker,
+            Network::new(membership.pool.clone(), control, data),
+        )
+    }
+
     /// Answers other nodes from now on: the metadata group needs that before it can take this node
     /// in.
     fn serve_nodes(
@@ -362,13 +387,17 @@ impl Startup {
         listener: TcpListener,
         membership: &Membership,
         table: &Arc<Table>,
+        coordinators: &Arc<Coordinators>,
         stop: &Shutdown,
     ) -> Vec<Task> {
         let metadata = &membership.metadata;
         let server = ReplicaServer::new(Arc::clone(table), Arc::clone(&self.clock));
         let handlers = rpc::Handlers {
             raft: Arc::new(RaftService { metadata: metadata.clone() }),
-            control: Arc::new(ControlService { metadata: metadata.clone() }),
+            control: Arc::new(ControlService {
+                metadata: metadata.clone(),
+                coordinators: Arc::clone(coordinators),
+            }),
             replica: Arc::new(ReplicaService { server }),
         };
         let _inside = self.control.enter();
@@ -439,13 +468,7 @@ impl Startup {
     fn serve_clients(self, listener: TcpListener, parts: Parts) -> Launched {
         let node_id = self.dir.identity().node_id;
         let (clients, mut stop_clients) = shutdown::channel();
-        let coordinators = Coordinators::new(
-            node_id,
-            parts.metadata.clone(),
-            Arc::clone(&parts.reconciler.table),
-            Arc::clone(&self.clock),
-            coordinator::Settings::of(&parts.reconciler.config),
-        );
+        let coordinators = Arc::clone(&parts.vitals.coordinators);
         let context = kafka::Context {
             node_id,
             listener_name: kafka_listener::NAME.into(),

@@ -31,6 +31,7 @@ mod restore;
 pub mod serve;
 mod supply;
 mod table;
+mod transactions;
 mod waiters;
 
 pub use append::{Acks, Appended};
@@ -44,6 +45,7 @@ pub(crate) use read::next_offset;
 pub use read::{Isolation, ReadAnswer, ReadRequest, Records};
 pub use supply::{ReplicaAnswer, ReplicaFetch, ReplicaRecords};
 pub use table::Table;
+pub(crate) use transactions::{Marker, TxnGuard};
 pub use waiters::WatchGuard;
 
 use crate::env::clock::Clock;

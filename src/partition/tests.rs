@@ -3,6 +3,7 @@
 mod compacted;
 mod nearby;
 mod rejections;
+mod transactions;
 
 use super::*;
 use crate::env::clock::ManualClock;

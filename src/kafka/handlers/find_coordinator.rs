@@ -1,14 +1,12 @@
-//! FindCoordinator: who coordinates a group.
-//!
-//! Transactions have no coordinators yet; the answer is the one that makes clients wait and ask
-//! again.
+//! FindCoordinator: who coordinates a group or a transactional id.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::common;
+use super::{common, transactions};
 use crate::coordinator::OFFSETS_TOPIC;
+use crate::coordinator::txn::TRANSACTIONS_TOPIC;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only::{self, Mode};
 use crate::kafka::view::{NodeAddress, View};
@@ -22,6 +20,7 @@ use crate::types::{NodeId, TopicName, TopicPartition};
 /// Kinds of keys: group, transactional id, share group (version 6 and later).
 const KEY_TYPES: std::ops::RangeInclusive<i8> = 0..=1;
 const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
 const NO_PORT: i32 = -1;
 /// First version with several keys in one request.
 const BATCHED_SINCE: i16 = 4;
@@ -36,9 +35,11 @@ pub(in crate::kafka) async fn handle(
     let turn = Mode::of(broker, call).filter(Mode::is_without_quorum).map(|mode| mode.next_turn());
     if key_type == GROUP && turn.is_none() {
         make_topic(broker).await;
+    } else if key_type == TRANSACTION && turn.is_none() {
+        transactions::make_topic(broker).await;
     }
     if call.version < BATCHED_SINCE {
-        let found = row(broker, key_type, request.key, turn);
+        let found = row(broker, call, key_type, request.key, turn);
         return FindCoordinatorResponse {
             error_code: found.error_code,
             error_message: found.error_message,
@@ -49,7 +50,7 @@ pub(in crate::kafka) async fn handle(
         };
     }
     let keys = request.coordinator_keys.into_iter();
-    let coordinators = keys.map(|key| row(broker, key_type, key, turn)).collect();
+    let coordinators = keys.map(|key| row(broker, call, key_type, key, turn)).collect();
     FindCoordinatorResponse { coordinators, ..Default::default() }
 }
 
@@ -69,8 +70,15 @@ async fn make_topic(broker: &Broker) {
     }
 }
 
-fn row(broker: &Broker, key_type: i8, key: Str, turn: Option<usize>) -> Coordinator {
-    match find(broker, key_type, &key, turn) {
+fn row(broker: &Broker, call: &Call, key_type: i8, key: Str, turn: Option<usize>) -> Coordinator {
+    let refusal =
+        (key_type == TRANSACTION).then(|| transactions::refusal(broker, call.version, &key));
+    let found = match refusal.flatten() {
+        Some((code, message)) => Err((code, Str::from(message))),
+        None => find(broker, key_type, &key, turn)
+            .map_err(|code| (code, Str::from_static(code.message()))),
+    };
+    match found {
         Ok(address) => Coordinator {
             key,
             node_id: address.node_id,
@@ -79,10 +87,10 @@ fn row(broker: &Broker, key_type: i8, key: Str, turn: Option<usize>) -> Coordina
             error_message: Some(Str::EMPTY),
             ..Default::default()
         },
-        Err(error_code) => Coordinator {
+        Err((error_code, message)) => Coordinator {
             key,
             error_code,
-            error_message: Some(Str::from_static(error_code.message())),
+            error_message: Some(message),
             node_id: NodeId::NONE,
             port: NO_PORT,
             ..Default::default()
@@ -102,14 +110,15 @@ fn find(
         return Err(ErrorCode::InvalidRequest);
     }
     let unavailable = ErrorCode::CoordinatorNotAvailable;
-    if key_type != GROUP {
-        return Err(unavailable);
-    }
     let context = &broker.context;
-    let index = context.coordinators.partition_of(key).ok_or(unavailable)?;
+    let (topic, index) = match key_type {
+        GROUP => (OFFSETS_TOPIC, context.coordinators.partition_of(key)),
+        _ => (TRANSACTIONS_TOPIC, context.coordinators.transactions().partition_of(key)),
+    };
+    let index = index.ok_or(unavailable)?;
     let image = context.metadata.image();
     let view = View::of(context, &image);
-    let topic = TopicName::new(OFFSETS_TOPIC).map_err(|_| unavailable)?;
+    let topic = TopicName::new(topic).map_err(|_| unavailable)?;
     let state = image.partition(&TopicPartition::new(topic, index)).ok_or(unavailable)?;
     let leader = match turn {
         Some(turn) => read_only::other_replica(state, context.node_id, turn),

@@ -4,6 +4,7 @@ pub(super) mod disk_monitor;
 mod disk_state;
 pub(super) mod metadata_check;
 mod partitions;
+mod transactions;
 
 use super::admin::Vitals;
 use crate::env::descriptors::Shares;
@@ -164,7 +165,7 @@ pub(super) async fn findings(vitals: &Arc<Vitals>) -> Vec<Finding> {
         let vitals = Arc::clone(vitals);
         let scan = move || {
             let _turn = turn;
-            partitions::findings(&vitals)
+            [partitions::findings(&vitals), transactions::findings(&vitals)].concat()
         };
         spawn::blocking("health", scan).await
     };

@@ -108,7 +108,7 @@ fn elections(image: &Image, node: NodeId, now: TimestampMs) -> [Option<Finding>;
 }
 
 /// One finding for all `items` of a kind, if there are any.
-fn listing(
+pub(super) fn listing(
     code: &str,
     impact: Impact,
     what: &str,

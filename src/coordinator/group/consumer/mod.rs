@@ -36,4 +36,5 @@ mod target;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use pattern::Pattern;
 pub(super) use state::ConsumerGroup;

@@ -17,7 +17,7 @@ use crate::coordinator::group::{Group, record};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::TimestampMs;
 use crate::types::mutant::Mutant;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A consumer group.
 #[derive(Debug)]
@@ -41,6 +41,8 @@ pub(in crate::coordinator::group) struct ConsumerGroup {
     /// How many members may have a partition. More than one only where classic members brought it
     /// with them.
     holders: BTreeMap<Partition, u32>,
+    /// The member epoch at which each partition's holder got it. Not stored: a load may find a later one.
+    held_since: BTreeMap<Partition, i32>,
     /// How many members name a topic.
     topics: BTreeMap<Str, u32>,
     /// Memory that the members' wishes take, roughly.
@@ -64,6 +66,7 @@ impl Default for ConsumerGroup {
             patterns: BTreeMap::new(),
             statics: BTreeMap::new(),
             holders: BTreeMap::new(),
+            held_since: BTreeMap::new(),
             topics: BTreeMap::new(),
             bytes: 0,
             is_stale: true,
@@ -102,6 +105,31 @@ impl ConsumerGroup {
         let member = self.members.get(member).ok_or(ErrorCode::UnknownMemberId)?;
         if !member.is_classic() && version < 9 {
             return Err(ErrorCode::UnsupportedVersion);
+        }
+        member.check_epoch(epoch)
+    }
+
+    /// Whether a member may commit offsets in a transaction. A producer learns of new member epochs
+    /// late, so an older one is valid for partitions that the member has held since (KIP-1251).
+    pub(in crate::coordinator::group) fn check_txn_commit(
+        &self,
+        id: &str,
+        epoch: i32,
+        mut partitions: impl Iterator<Item = Partition>,
+    ) -> Result<(), ErrorCode> {
+        if epoch < 0 && self.is_empty() {
+            return Ok(());
+        }
+        let member = self.members.get(id).ok_or(ErrorCode::UnknownMemberId)?;
+        let was_held = |partition| self.held_since.get(&partition).is_some_and(|at| *at <= epoch);
+        let holds = |partition: &Partition| {
+            let current = member.current.as_ref();
+            current.is_some_and(|it| {
+                it.assigned.contains(partition) || it.revoking.contains(partition)
+            })
+        };
+        if epoch < member.epoch() && partitions.all(|it| holds(&it) && was_held(it)) {
+            return Ok(());
         }
         member.check_epoch(epoch)
     }
@@ -197,6 +225,14 @@ impl ConsumerGroup {
         new.into_iter()
             .flat_map(Current::held)
             .for_each(|partition| count(&mut self.holders, partition, true));
+        let before: BTreeSet<&Partition> = old.iter().flat_map(Current::held).collect();
+        if let Some(new) = new {
+            let gained = new.held().filter(|partition| !before.contains(partition));
+            self.held_since.extend(gained.map(|partition| (*partition, new.epoch)));
+        }
+        for partition in before.into_iter().filter(|it| !self.holders.contains_key(it)) {
+            self.held_since.remove(partition);
+        }
         self.drop_if_gone(id);
     }
 
