@@ -1,19 +1,31 @@
-//! Settings of a node: flags, then `PURLIN_*` environment, then a TOML file, then what `node init`
-//! kept in the data directory.
+//! Settings of a node: flags, then `PURLIN_*` environment, then a TOML or properties file, then
+//! what is saved in the data directory.
 //!
 //! Floor 0. Reads text, gives values. The addresses and the identity are settings of our own; all
 //! else goes by Kafka's broker config names (`num.partitions`, `log.retention.ms` …), which the
 //! caller brings along as a list.
 //!
-//! Invariant: a key that nobody knows is an error with a suggestion, in every source alike.
+//! Invariants:
+//! - No key is ignored silently. A misspelled one is an error with a suggestion, in every source.
+//! - A key that is removed from the config file does not stay in force through `node.toml`.
 //!
-//! Must never: bind, create or look at anything but the settings file.
+//! Must never: bind, create or look at anything but the settings files.
 
 mod broker;
+mod environment;
+mod file;
+mod history;
+mod kafka_names;
+mod layer;
+mod properties;
+mod released;
+mod saved;
 mod sources;
 
 pub use broker::BrokerConfig;
+pub(crate) use layer::{Origin, Setting};
 pub use sources::{KnownBrokerKeys, NodeFlags};
+pub(crate) use sources::{OWN_KEYS, Resolved, Sources};
 
 use crate::types::NodeId;
 use std::fmt;
@@ -64,8 +76,8 @@ pub enum Error {
         #[source]
         error: std::io::Error,
     },
-    /// The settings file is not TOML.
-    #[error("settings file {} is not valid TOML: {reason}", .path.display())]
+    /// The settings file is neither TOML nor Java properties.
+    #[error("settings file {} cannot be parsed: {reason}", .path.display())]
     Syntax {
         /// The file.
         path: PathBuf,

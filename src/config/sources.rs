@@ -1,8 +1,9 @@
-//! Reading settings from flags, environment and files, in that order of precedence.
+//! Merges settings from flags, environment and files, in that order of precedence.
 
+use super::file::{self, Dialect};
+use super::layer::{Layer, Origin, Problems, Setting, excerpt, unknown};
 use super::{BrokerConfig, Error, HostPort, KEPT_SETTINGS_FILE, NodeConfig, StartMode};
-use crate::env::disk::{Disk as _, OpenMode, RealDisk};
-use crate::limits::SETTINGS_FILE_BYTES_MAX;
+use super::{environment, kafka_names, saved};
 use crate::types::NodeId;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -37,7 +38,7 @@ pub struct NodeFlags {
     /// Failure domain of this node, for the placement of replicas
     #[arg(long, value_name = "R")]
     pub rack: Option<String>,
-    /// Settings file (TOML); flags and environment win over it
+    /// Settings file, TOML or .properties; flags and environment override it [env: PURLIN_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// One broker setting under Kafka's name, such as num.partitions=4; may be repeated
@@ -56,39 +57,115 @@ pub struct KnownBrokerKeys<'a> {
 }
 
 /// Settings of our own, as they are named in files; flags and variables derive from these.
-const OWN_KEYS: [&str; 10] = [
-    "data-dir",
-    "node-id",
-    "kafka",
-    "rpc",
-    "admin",
-    "advertise",
-    "advertise-rpc",
-    "rack",
-    "seed",
-    "config",
-];
+pub(crate) const OWN_KEYS: [&str; 9] =
+    ["data-dir", "node-id", "kafka", "rpc", "admin", "advertise", "advertise-rpc", "rack", "seed"];
 
-/// Variables of other commands under our prefix.
-const OTHER_VARIABLES: &[&str] = &[
-    "PURLIN_BOOTSTRAP",
-    "PURLIN_LOG",
-    #[cfg(any(debug_assertions, feature = "mutants"))]
-    "PURLIN_MUTANT",
-];
+/// Own keys that `node.toml` does not save: they identify the node, or matter only to one start.
+const UNSAVED_KEYS: [&str; 3] = ["data-dir", "node-id", "seed"];
 
-/// One value and where it came from.
-#[derive(Debug, Clone)]
-struct Setting {
-    value: String,
-    source_name: String,
+impl KnownBrokerKeys<'_> {
+    /// Every key that a file may have.
+    fn with_own(&self) -> Vec<&str> {
+        OWN_KEYS.iter().chain(self.names).copied().collect()
+    }
 }
 
-type Layer = BTreeMap<String, Setting>;
+/// What a process was given. It is read once, because the file may be a pipe.
+pub(crate) struct Sources {
+    /// Flags over variables.
+    overrides: Layer,
+    file: Option<(PathBuf, Layer)>,
+    problems: Problems,
+}
+
+/// The settings of a node. They are complete only if `problems` has no error.
+pub(crate) struct Resolved {
+    pub(crate) config: NodeConfig,
+    /// Every setting that is given, with its source.
+    pub(crate) settings: Layer,
+    /// New text for `node.toml`, if the config file differs from what was saved of it.
+    pub(crate) to_save: Option<String>,
+    pub(crate) problems: Problems,
+}
+
+impl Sources {
+    /// Reads flags, variables and the config file.
+    pub(crate) fn read(
+        flags: &NodeFlags,
+        variables: impl IntoIterator<Item = (String, String)>,
+        known: KnownBrokerKeys<'_>,
+    ) -> Self {
+        let mut problems = Problems::default();
+        let names = known.with_own();
+        let mut overrides = layer_of_flags(flags, known, &mut problems);
+        add_below(&mut overrides, environment::read(variables, &names, &mut problems));
+        let variable = overrides.remove("config").map(|setting| PathBuf::from(setting.value));
+        let file = flags.config.clone().or(variable).map(|path| {
+            let layer = layer_of_file(&path, &overrides, &names, &mut problems);
+            (path, layer)
+        });
+        Self { overrides, file, problems }
+    }
+
+    /// The config file, if one is given.
+    pub(crate) fn file(&self) -> Option<&Path> {
+        self.file.as_ref().map(|(path, _)| path.as_path())
+    }
+
+    /// The data directory, if one is given.
+    pub(crate) fn data_dir(&self) -> Option<PathBuf> {
+        let in_file = || self.file.as_ref()?.1.get("data-dir");
+        self.overrides.get("data-dir").or_else(in_file).map(|setting| PathBuf::from(&setting.value))
+    }
+
+    /// Merges the sources for a node that is to start, which needs a data directory.
+    pub(crate) fn resolve(self, mode: StartMode, known: KnownBrokerKeys<'_>) -> Resolved {
+        let has_data_dir = self.data_dir().is_some();
+        let mut resolved = self.merge(mode, known);
+        if !has_data_dir {
+            resolved.problems.errors.push(Error::NoDataDir);
+        }
+        if mode == StartMode::Join && resolved.config.seeds.is_empty() {
+            resolved.problems.errors.push(Error::NoSeed);
+        }
+        resolved
+    }
+
+    /// Merges the sources with `node.toml`, if there is one, and checks every value.
+    pub(crate) fn merge(self, mode: StartMode, known: KnownBrokerKeys<'_>) -> Resolved {
+        let data_dir = self.data_dir();
+        let Self { overrides, file, mut problems } = self;
+        let saved_path = data_dir.as_ref().map(|dir| dir.join(KEPT_SETTINGS_FILE));
+        let saved_path = saved_path.filter(|_| mode != StartMode::Init);
+        let mut saved = match saved_path.as_deref().filter(|path| path.exists()).map(saved::read) {
+            Some(Ok(layer)) => layer,
+            Some(Err(error)) => {
+                problems.errors.push(error);
+                Layer::new()
+            }
+            None => Layer::new(),
+        };
+        reject_unknown(&mut saved, &known.with_own(), &mut problems);
+        let mut settings = overrides.clone();
+        let mut to_save = None;
+        if let Some((path, layer)) = file {
+            let replaces = saved_path.is_some_and(|saved| !is_same_file(&saved, &path));
+            if replaces && problems.errors.is_empty() {
+                let before = render(&saved);
+                replace_saved(&mut saved, (&path, &layer), &overrides, known, &mut problems);
+                to_save = Some(render(&saved)).filter(|after| *after != before);
+            }
+            add_below(&mut settings, layer);
+        }
+        add_below(&mut settings, saved);
+        let config = build(mode, data_dir.unwrap_or_default(), &settings, known, &mut problems);
+        Resolved { config, settings, to_save, problems }
+    }
+}
 
 impl NodeConfig {
-    /// Puts the settings of a node together. `environment` is all of the process's variables;
-    /// those without the prefix `PURLIN_` are left alone.
+    /// Puts the settings of a node together, and logs warnings about them. `environment` is all of
+    /// the process's variables; those without the prefix `PURLIN_` are left alone.
     ///
     /// # Errors
     /// The first key or value that does not fit, and files that cannot be read.
@@ -98,49 +175,102 @@ impl NodeConfig {
         environment: impl IntoIterator<Item = (String, String)>,
         known: KnownBrokerKeys<'_>,
     ) -> Result<Self, Error> {
-        let mut merged = layer_of_flags(flags, known)?;
-        let variables = layer_of_environment(environment, known)?;
-        let config_file = merged.get("config").or_else(|| variables.get("config")).cloned();
-        add_below(&mut merged, variables);
-        if let Some(file) = config_file {
-            add_below(&mut merged, layer_of_file(Path::new(&file.value), known)?);
-        }
-        let data_dir =
-            merged.get("data-dir").map(|s| PathBuf::from(&s.value)).ok_or(Error::NoDataDir)?;
-        let kept = data_dir.join(KEPT_SETTINGS_FILE);
-        if mode != StartMode::Init && RealDisk.exists(&kept).unwrap_or(false) {
-            add_below(&mut merged, layer_of_file(&kept, known)?);
-        }
-        build(mode, data_dir, &merged, known)
+        let resolved = Sources::read(flags, environment, known).resolve(mode, known);
+        resolved.problems.log()?;
+        Ok(resolved.config)
     }
 
     /// The settings file that `node init` and `node join` keep, so that a bare `node start` serves the same
     /// addresses with the same settings.
     #[must_use]
     pub fn kept_settings(&self) -> String {
-        let mut table = toml::Table::new();
-        let mut put = |key: &str, value: String| {
-            table.insert(key.to_owned(), toml::Value::String(value));
+        let origins = &self.broker.history.origins;
+        let values = self.values();
+        let origin = |key: &str, value: &str| match origins.get(key) {
+            Some(origin) => *origin,
+            None if is_default_address(key, value) => Origin::Default,
+            None => Origin::Unknown,
         };
-        put("kafka", self.kafka.to_string());
-        put("rpc", self.rpc.to_string());
-        put("admin", self.admin.to_string());
-        if let Some(advertise) = &self.advertise {
-            put("advertise", advertise.to_string());
+        let kept = values.iter().filter(|(key, _)| !UNSAVED_KEYS.contains(&key.as_str()));
+        saved::render(kept.map(|(key, value)| (key.as_str(), value.as_str(), origin(key, value))))
+    }
+
+    /// The addresses, the identity and every broker setting that is given, by key.
+    pub(crate) fn values(&self) -> BTreeMap<String, String> {
+        let seeds: Vec<String> = self.seeds.iter().map(HostPort::to_string).collect();
+        let own = [
+            ("data-dir", Some(self.data_dir.display().to_string()).filter(|dir| !dir.is_empty())),
+            ("node-id", self.node_id.map(|id| id.to_string())),
+            ("kafka", Some(self.kafka.to_string())),
+            ("rpc", Some(self.rpc.to_string())),
+            ("admin", Some(self.admin.to_string())),
+            ("advertise", self.advertise.as_ref().map(HostPort::to_string)),
+            ("advertise-rpc", self.advertise_rpc.as_ref().map(HostPort::to_string)),
+            ("rack", self.rack.clone()),
+            ("seed", (!seeds.is_empty()).then(|| seeds.join(","))),
+        ];
+        let mut values = self.broker.given().clone();
+        values.extend(own.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
+        values
+    }
+}
+
+fn is_default_address(key: &str, value: &str) -> bool {
+    matches!(
+        (key, value),
+        ("kafka", super::KAFKA_ADDRESS_DEFAULT)
+            | ("rpc", super::RPC_ADDRESS_DEFAULT)
+            | ("admin", super::ADMIN_ADDRESS_DEFAULT)
+    )
+}
+
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
+}
+
+fn render(layer: &Layer) -> String {
+    saved::render(layer.iter().map(|(key, one)| (key.as_str(), one.value.as_str(), one.origin)))
+}
+
+/// Replaces what was saved from a file with the file that is given now.
+fn replace_saved(
+    saved: &mut Layer,
+    (path, file): (&Path, &Layer),
+    overrides: &Layer,
+    known: KnownBrokerKeys<'_>,
+    problems: &mut Problems,
+) {
+    let path = path.display();
+    for (key, setting) in saved.iter() {
+        let derived = key == "rack" && file.contains_key("broker.rack");
+        if file.contains_key(key) || overrides.contains_key(key) {
+            continue;
         }
-        if let Some(advertise) = &self.advertise_rpc {
-            put("advertise-rpc", advertise.to_string());
+        let (value, node_toml) = (excerpt(&setting.value), &setting.source_name);
+        match setting.origin {
+            Origin::File if !derived => problems.warnings.push(format!(
+                "{key} is not in {path}, so its saved value {value} no longer applies"
+            )),
+            Origin::Unknown if !is_default_address(key, &setting.value) => {
+                problems.warnings.push(format!(
+                    "{key}={value} is not in {path} but still applies, because {node_toml} has it \
+                     and does not record its source; delete it there, or add it to {path}"
+                ));
+            }
+            _ => {}
         }
-        if let Some(rack) = &self.rack {
-            put("rack", rack.clone());
+    }
+    saved.retain(|_, setting| setting.origin != Origin::File);
+    let mut scratch = NodeConfig::new(StartMode::Start, PathBuf::new());
+    for (key, setting) in file.iter().filter(|(key, _)| !UNSAVED_KEYS.contains(&key.as_str())) {
+        if !overrides.contains_key(key) {
+            saved.insert(key.clone(), setting.clone());
+        } else if let Err(error) = apply(&mut scratch, key, setting, known) {
+            // Saving it would break a later start without the override.
+            problems.warnings.push(format!("{error} (overridden for now)"));
+        } else {
+            saved.entry(key.clone()).or_insert_with(|| setting.clone());
         }
-        for (name, value) in self.broker.given() {
-            put(name, value.clone());
-        }
-        format!(
-            "# Settings of this node, as given to `purlin node init` or `join`. Flags, PURLIN_* variables and\n\
-             # a --config file win over them. Edit at will; `purlin node start` reads them.\n{table}"
-        )
     }
 }
 
@@ -151,11 +281,10 @@ fn add_below(upper: &mut Layer, lower: Layer) {
     }
 }
 
-fn layer_of_flags(flags: &NodeFlags, known: KnownBrokerKeys<'_>) -> Result<Layer, Error> {
+fn layer_of_flags(flags: &NodeFlags, known: KnownBrokerKeys<'_>, problems: &mut Problems) -> Layer {
     let mut layer = Layer::new();
-    let path = |p: &PathBuf| p.to_string_lossy().into_owned();
     let given = [
-        ("data-dir", flags.data_dir.as_ref().map(path)),
+        ("data-dir", flags.data_dir.as_ref().map(|dir| dir.to_string_lossy().into_owned())),
         ("node-id", flags.node_id.clone()),
         ("kafka", flags.kafka.clone()),
         ("rpc", flags.rpc.clone()),
@@ -164,160 +293,65 @@ fn layer_of_flags(flags: &NodeFlags, known: KnownBrokerKeys<'_>) -> Result<Layer
         ("advertise-rpc", flags.advertise_rpc.clone()),
         ("rack", flags.rack.clone()),
         ("seed", flags.seed.clone()),
-        ("config", flags.config.as_ref().map(path)),
     ];
     for (key, value) in given {
         if let Some(value) = value {
-            let source_name = format!("--{key}");
-            layer.insert(key.to_owned(), Setting { value, source_name });
+            layer.insert(key.to_owned(), Setting::new(value, &format!("--{key}"), Origin::Flag));
         }
     }
+    let setting = |value: &str| Setting::new(value.trim(), "--set", Origin::Flag);
     for pair in &flags.set {
-        let source_name = "--set".to_owned();
-        let Some((key, value)) = pair.split_once('=') else {
-            return Err(Error::BadValue {
-                key: pair.clone(),
-                value: String::new(),
-                source_name,
-                reason: "write it as KEY=VALUE".to_owned(),
-            });
-        };
-        let key = key.trim();
-        if !known.names.contains(&key) {
-            return Err(unknown(key, &source_name, known.names.iter().copied()));
+        match pair.split_once('=').map(|(key, value)| (key.trim(), setting(value))) {
+            None => problems.errors.push(setting("").invalid(pair, "write it as KEY=VALUE")),
+            Some((key, setting)) if known.names.contains(&key) => {
+                layer.insert(key.to_owned(), setting);
+            }
+            Some((key, setting)) if OWN_KEYS.contains(&key) => {
+                problems.errors.push(setting.invalid(key, format!("use the flag --{key}")));
+            }
+            Some((key, _)) => {
+                problems.errors.push(unknown(key, "--set", known.names.iter().copied()));
+            }
         }
-        layer.insert(key.to_owned(), Setting { value: value.trim().to_owned(), source_name });
     }
-    Ok(layer)
+    layer
 }
 
-/// The variable that stands for a key: `num.partitions` is `PURLIN_NUM_PARTITIONS`.
-fn variable_of(key: &str) -> String {
-    format!("PURLIN_{}", key.replace(['.', '-'], "_").to_ascii_uppercase())
-}
-
-fn layer_of_environment(
-    environment: impl IntoIterator<Item = (String, String)>,
-    known: KnownBrokerKeys<'_>,
-) -> Result<Layer, Error> {
-    let by_variable: BTreeMap<String, &str> =
-        OWN_KEYS.iter().chain(known.names.iter()).map(|key| (variable_of(key), *key)).collect();
+fn layer_of_file(path: &Path, overrides: &Layer, names: &[&str], problems: &mut Problems) -> Layer {
     let mut layer = Layer::new();
-    for (name, value) in environment {
-        if !name.starts_with("PURLIN_") || is_foreign_variable(&name) {
-            continue;
+    let (entries, dialect) = match file::read(path) {
+        Ok(read) => read,
+        Err(error) => {
+            problems.errors.push(error);
+            return layer;
         }
-        let Some(key) = by_variable.get(&name) else {
-            let names = by_variable.keys().map(String::as_str);
-            return Err(unknown(&name, "the environment", names));
-        };
-        let source_name = format!("variable {name}");
-        layer.insert((*key).to_owned(), Setting { value, source_name });
-    }
-    Ok(layer)
-}
-
-/// Variables under our prefix that are not settings: those of other commands, and those that
-/// Kubernetes sets in every pod for a service that is called `purlin` or `purlin-…`.
-fn is_foreign_variable(name: &str) -> bool {
-    OTHER_VARIABLES.contains(&name)
-        || name.contains("_SERVICE_HOST")
-        || name.contains("_SERVICE_PORT")
-        || name.ends_with("_PORT")
-        || name.split_once("_PORT_").is_some_and(|(_, rest)| {
-            rest.chars().next().is_some_and(|first| first.is_ascii_digit())
-        })
-}
-
-fn layer_of_file(path: &Path, known: KnownBrokerKeys<'_>) -> Result<Layer, Error> {
-    let text =
-        read_text(path).map_err(|error| Error::Unreadable { path: path.to_owned(), error })?;
-    let table: toml::Table = text.parse().map_err(|error: toml::de::Error| Error::Syntax {
-        path: path.to_owned(),
-        reason: error.to_string().trim_end().to_owned(),
-    })?;
-    let source_name = path.display().to_string();
-    let mut layer = Layer::new();
-    flatten("", &table, &source_name, &mut layer)?;
-    for key in layer.keys() {
-        let own = OWN_KEYS.contains(&key.as_str()) && key != "config";
-        if !own && !known.names.contains(&key.as_str()) {
-            let names = OWN_KEYS.iter().chain(known.names.iter()).copied();
-            return Err(unknown(key, &source_name, names));
-        }
-    }
-    Ok(layer)
-}
-
-/// The whole of a small text file.
-fn read_text(path: &Path) -> std::io::Result<String> {
-    let file = RealDisk.open(path, OpenMode::Read)?;
-    let length = file.len()?.min(SETTINGS_FILE_BYTES_MAX);
-    let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
-    let filled = file.read_at(&mut bytes, 0)?;
-    bytes.truncate(filled);
-    String::from_utf8(bytes)
-        .map_err(|_| std::io::Error::new(std::io::ErrorKind::InvalidData, "it is not UTF-8 text"))
-}
-
-/// Turns nested tables into dotted names: TOML reads an unquoted `num.partitions = 4` as a table.
-fn flatten(
-    prefix: &str,
-    table: &toml::Table,
-    source_name: &str,
-    layer: &mut Layer,
-) -> Result<(), Error> {
-    for (name, value) in table {
-        let key = if prefix.is_empty() { name.clone() } else { format!("{prefix}.{name}") };
-        let text = match value {
-            toml::Value::Table(inner) => {
-                flatten(&key, inner, source_name, layer)?;
-                continue;
-            }
-            toml::Value::String(text) => text.clone(),
-            toml::Value::Integer(number) => number.to_string(),
-            toml::Value::Float(number) => number.to_string(),
-            toml::Value::Boolean(flag) => flag.to_string(),
-            toml::Value::Array(items) => {
-                let texts: Vec<String> = items
-                    .iter()
-                    .map(|item| item.as_str().map_or_else(|| item.to_string(), str::to_owned))
-                    .collect();
-                texts.join(",")
-            }
-            toml::Value::Datetime(_) => {
-                return Err(Error::BadValue {
-                    key,
-                    value: value.to_string(),
-                    source_name: source_name.to_owned(),
-                    reason: "a date is not expected here".to_owned(),
-                });
-            }
-        };
-        layer.insert(key, Setting { value: text, source_name: source_name.to_owned() });
-    }
-    Ok(())
-}
-
-/// The error for a key that does not exist, with the nearest one that does.
-fn unknown<'a>(key: &str, source_name: &str, names: impl Iterator<Item = &'a str>) -> Error {
-    const SIMILARITY_MIN: f64 = 0.8;
-    // What these say in Kafka is said by settings of our own.
-    let own = match key {
-        "advertised.listeners" => Some("advertise"),
-        "listeners" => Some("kafka"),
-        "log.dir" | "log.dirs" => Some("data-dir"),
-        "broker.id" | "node.id" => Some("node-id"),
-        "broker.rack" => Some("rack"),
-        _ => None,
     };
-    let nearest = names
-        .map(|name| (strsim::jaro_winkler(key, name), name))
-        .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
-        .max_by(|a, b| a.0.total_cmp(&b.0))
-        .map(|(_, name)| name);
-    let suggestion = own.or(nearest).map(str::to_owned);
-    Error::UnknownKey { key: key.to_owned(), source_name: source_name.to_owned(), suggestion }
+    let source_name = path.display().to_string();
+    if entries.is_empty() {
+        problems.warnings.push(format!("{source_name} contains no settings"));
+    }
+    for (key, value) in entries {
+        let earlier = layer.insert(key.clone(), Setting::new(&value, &source_name, Origin::File));
+        if earlier.is_some_and(|earlier| earlier.value != value) {
+            let (key, value) = (excerpt(&key), excerpt(&value));
+            problems.warnings.push(format!("{source_name} sets {key} twice; {value} is used"));
+        }
+    }
+    match dialect {
+        Dialect::Properties => kafka_names::translate(&mut layer, overrides, names, problems),
+        Dialect::Toml => reject_unknown(&mut layer, names, problems),
+    }
+    layer
+}
+
+fn reject_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
+    layer.retain(|key, setting| {
+        let is_known = names.contains(&key.as_str());
+        if !is_known {
+            problems.errors.push(unknown(key, &setting.source_name, names.iter().copied()));
+        }
+        is_known
+    });
 }
 
 fn build(
@@ -325,56 +359,65 @@ fn build(
     data_dir: PathBuf,
     settings: &Layer,
     known: KnownBrokerKeys<'_>,
-) -> Result<NodeConfig, Error> {
+    problems: &mut Problems,
+) -> NodeConfig {
     let mut config = NodeConfig::new(mode, data_dir);
     for (key, setting) in settings {
-        let bad = |reason: &str| Error::BadValue {
-            key: key.clone(),
-            value: setting.value.clone(),
-            source_name: setting.source_name.clone(),
-            reason: reason.to_owned(),
-        };
-        let address = || {
-            HostPort::parse(setting.value.trim())
-                .ok_or_else(|| bad("write it as HOST:PORT, for instance 127.0.0.1:9092"))
-        };
-        match key.as_str() {
-            "data-dir" | "config" => {}
-            "kafka" => config.kafka = address()?,
-            "rpc" => config.rpc = address()?,
-            "admin" => config.admin = address()?,
-            "advertise" => config.advertise = Some(address()?),
-            "advertise-rpc" => config.advertise_rpc = Some(address()?),
-            "seed" => {
-                config.seeds = seeds(&setting.value).ok_or_else(|| {
-                    bad("write it as HOST:PORT[,HOST:PORT], for instance 10.0.0.1:9192")
-                })?
-            }
-            "rack" => config.rack = Some(setting.value.clone()).filter(|rack| !rack.is_empty()),
-            "node-id" => {
-                let number = setting.value.trim().parse::<i32>().ok().filter(|id| *id >= 0);
-                let id = number.ok_or_else(|| bad("a node id is a number from 0 up"))?;
-                config.node_id = Some(NodeId(id));
-            }
-            name => {
-                let value = setting.value.trim();
-                (known.check)(name, value).map_err(|reason| bad(&reason))?;
-                config.broker = {
-                    let mut broker = std::mem::take(&mut config.broker);
-                    broker.set(name, value);
-                    broker
-                };
-            }
-        }
-    }
-    if mode == StartMode::Join && config.seeds.is_empty() {
-        return Err(Error::NoSeed);
+        problems.errors.extend(apply(&mut config, key, setting, known).err());
+        config.broker.history.origins.insert(key.clone(), setting.origin);
     }
     // Kafka's own name for the rack works too.
-    if config.rack.is_none() {
-        config.rack = config.broker.get("broker.rack").map(str::to_owned);
+    if let (None, Some(setting)) = (&config.rack, settings.get("broker.rack")) {
+        config.rack = Some(setting.value.trim().to_owned());
+        config.broker.history.origins.insert("rack".to_owned(), setting.origin);
     }
-    Ok(config)
+    config
+}
+
+/// Checks one setting, and puts it into `config`.
+fn apply(
+    config: &mut NodeConfig,
+    key: &str,
+    setting: &Setting,
+    known: KnownBrokerKeys<'_>,
+) -> Result<(), Error> {
+    let value = setting.value.trim();
+    let bad = |reason: &str| setting.invalid(key, reason);
+    let address = || {
+        HostPort::parse(value)
+            .ok_or_else(|| bad("write it as HOST:PORT, for instance 127.0.0.1:9092"))
+    };
+    match key {
+        "data-dir" => {}
+        "kafka" => config.kafka = address()?,
+        "rpc" => config.rpc = address()?,
+        "admin" => config.admin = address()?,
+        "advertise" => config.advertise = Some(address()?),
+        "advertise-rpc" => config.advertise_rpc = Some(address()?),
+        "seed" => {
+            config.seeds = seeds(value).ok_or_else(|| {
+                bad("write it as HOST:PORT[,HOST:PORT], for instance 10.0.0.1:9192")
+            })?;
+        }
+        "rack" => config.rack = Some(setting.value.clone()).filter(|rack| !rack.is_empty()),
+        "node-id" => {
+            let number = value.parse::<i32>().ok().filter(|id| *id >= 0);
+            let id = number.ok_or_else(|| bad("a node id is a number from 0 up"))?;
+            config.node_id = Some(NodeId(id));
+        }
+        name => {
+            (known.check)(name, value).map_err(|reason| {
+                // The check repeats the value, which may be long.
+                let reason = reason.replace(&format!("{name} cannot be '{value}': "), "");
+                if value.contains('#') {
+                    return bad(&format!("{reason}; put the comment on a line of its own"));
+                }
+                bad(&reason)
+            })?;
+            config.broker.set(name, value);
+        }
+    }
+    Ok(())
 }
 
 /// A list of addresses, separated by commas; nothing when one of them is none.

@@ -1,0 +1,159 @@
+//! `purlin config …`: the settings that a node would start with.
+
+use super::failure::{Failure, warn};
+use super::output::Output;
+use super::text::counted;
+use crate::config::{NodeFlags, OWN_KEYS, Origin, Resolved, Setting};
+use crate::metadata::state::configs::ConfigKind;
+use crate::node::settings;
+use serde::Serialize;
+use std::path::PathBuf;
+
+/// More errors than this mean that it is the wrong file.
+const ERRORS_SHOWN_MAX: usize = 20;
+
+/// Commands about a node's settings.
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum ConfigCommand {
+    /// Validate settings without starting a node; exit code 2 if they have errors
+    Check(Inputs),
+    /// Show the settings that a node would start with, and the source of each
+    Show(ShowArgs),
+}
+
+/// The sources of `node start`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Inputs {
+    /// Settings file; the same as --config
+    #[arg(value_name = "FILE", conflicts_with = "config")]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    node: NodeFlags,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Flags of `config show`.
+#[derive(Debug, clap::Args)]
+pub(super) struct ShowArgs {
+    #[command(flatten)]
+    inputs: Inputs,
+    /// Include the broker settings that have their default
+    #[arg(short = 'a', long)]
+    all: bool,
+}
+
+#[derive(Serialize)]
+struct Verdict {
+    valid: bool,
+    settings: usize,
+    errors: Vec<String>,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    key: &'static str,
+    value: Option<String>,
+    source: String,
+    /// Whether SIGHUP applies a change.
+    reloadable: bool,
+}
+
+pub(super) fn run(command: ConfigCommand) -> Result<(), Failure> {
+    match command {
+        ConfigCommand::Check(inputs) => check(&inputs),
+        ConfigCommand::Show(args) => show(&args),
+    }
+}
+
+impl Inputs {
+    fn resolve(&self) -> Resolved {
+        let config = self.file.clone().or_else(|| self.node.config.clone());
+        let resolved = settings::inspect(&NodeFlags { config, ..self.node.clone() });
+        resolved.problems.warnings.iter().for_each(|warning| warn(warning));
+        resolved
+    }
+}
+
+fn check(inputs: &Inputs) -> Result<(), Failure> {
+    let resolved = inputs.resolve();
+    let verdict = Verdict {
+        valid: resolved.problems.errors.is_empty(),
+        settings: resolved.settings.len(),
+        errors: resolved.problems.errors.iter().map(ToString::to_string).collect(),
+        warnings: resolved.problems.warnings.clone(),
+    };
+    inputs.output.one(&verdict, |verdict| {
+        let (settings, warnings) =
+            (counted(verdict.settings, "setting"), counted(verdict.warnings.len(), "warning"));
+        Ok(if verdict.valid { format!("valid: {settings}, {warnings}\n") } else { String::new() })
+    })?;
+    require_valid(&resolved)
+}
+
+fn require_valid(resolved: &Resolved) -> Result<(), Failure> {
+    match resolved.problems.errors.as_slice() {
+        [] => Ok(()),
+        [error] => Err(Failure::Usage(error.to_string())),
+        errors => {
+            for error in errors.iter().take(ERRORS_SHOWN_MAX) {
+                Failure::Usage(error.to_string()).report();
+            }
+            Err(Failure::Usage(format!("the settings have {} errors", errors.len())))
+        }
+    }
+}
+
+fn show(args: &ShowArgs) -> Result<(), Failure> {
+    let resolved = args.inputs.resolve();
+    require_valid(&resolved)?;
+    let values = resolved.config.values();
+    let row = |key: &'static str, default: Option<&str>| {
+        let alias = || resolved.settings.get("broker.rack").filter(|_| key == "rack");
+        Row {
+            key,
+            value: values.get(key).cloned().or_else(|| default.map(str::to_owned)),
+            source: resolved.settings.get(key).or_else(alias).map_or("default".to_owned(), source),
+            reloadable: settings::is_reloadable(key),
+        }
+    };
+    let mut rows: Vec<Row> = OWN_KEYS.into_iter().map(|key| row(key, None)).collect();
+    for definition in settings::definitions() {
+        let given = values.contains_key(definition.name);
+        let mut row = row(definition.name, definition.default);
+        if definition.kind == ConfigKind::Password {
+            row.value = row.value.map(|_| "(hidden)".to_owned());
+        } else if !given && FOLLOW_CLUSTER_SIZE.contains(&definition.name) {
+            row.value = None;
+            row.source = "default (depends on the cluster's size)".to_owned();
+        }
+        if given || args.all {
+            rows.push(row);
+        }
+    }
+    args.inputs.output.rows(&["key", "value", "source", "reloadable"], &rows)
+}
+
+/// Settings whose effective default is not the one in their definition.
+const FOLLOW_CLUSTER_SIZE: [&str; 7] = [
+    "default.replication.factor",
+    "group.initial.rebalance.delay.ms",
+    "min.insync.replicas",
+    "offsets.topic.num.partitions",
+    "offsets.topic.replication.factor",
+    "transaction.state.log.min.isr",
+    "transaction.state.log.replication.factor",
+];
+
+fn source(setting: &Setting) -> String {
+    let origin = match setting.origin {
+        _ if !setting.saved => return setting.source_name.clone(),
+        Origin::Flag => "saved from a flag",
+        Origin::Variable => "saved from the environment",
+        Origin::File => "saved from a config file",
+        Origin::Default => "saved default",
+        Origin::Unknown => "source not recorded",
+    };
+    format!("{} ({origin})", setting.source_name)
+}

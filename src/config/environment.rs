@@ -1,0 +1,74 @@
+//! Settings from `PURLIN_*` variables.
+
+use super::layer::{Layer, Origin, Problems, Setting, excerpt, misspelled, nearest};
+use super::{Error, kafka_names, suggestion_text};
+use std::collections::BTreeMap;
+
+const PREFIX: &str = "PURLIN_";
+
+/// Variables of other commands under our prefix.
+const OTHER_VARIABLES: &[&str] = &[
+    "PURLIN_BOOTSTRAP",
+    "PURLIN_LOG",
+    #[cfg(any(debug_assertions, feature = "mutants"))]
+    "PURLIN_MUTANT",
+];
+
+/// The variable of a key, without the prefix: `num.partitions` is `NUM_PARTITIONS`.
+fn variable_of(key: &str) -> String {
+    key.replace(['.', '-'], "_").to_ascii_uppercase()
+}
+
+/// A misspelled setting is an error. Any other unknown variable may belong to a deployment tool,
+/// so it only gets a warning.
+pub(super) fn read(
+    environment: impl IntoIterator<Item = (String, String)>,
+    names: &[&str],
+    problems: &mut Problems,
+) -> Layer {
+    let keys: BTreeMap<String, &str> =
+        names.iter().chain(&["config"]).map(|key| (variable_of(key), *key)).collect();
+    let variables = || keys.keys().map(String::as_str);
+    let mut layer = Layer::new();
+    for (name, value) in environment {
+        let Some(short) = name.strip_prefix(PREFIX).filter(|_| !is_foreign(&name)) else {
+            continue;
+        };
+        if let Some(key) = keys.get(short) {
+            // Templates leave a variable empty to say that there is no file.
+            if !(value.is_empty() && *key == "config") {
+                let setting = Setting::new(value, &format!("variable {name}"), Origin::Variable);
+                layer.insert((*key).to_owned(), setting);
+            }
+            continue;
+        }
+        let renamed =
+            kafka_names::own_key(&short.to_lowercase().replace('_', ".")).map(variable_of);
+        if let Some(meant) = renamed.as_deref().or_else(|| misspelled(short, variables())) {
+            problems.errors.push(Error::UnknownKey {
+                key: excerpt(&name),
+                source_name: "the environment".to_owned(),
+                suggestion: Some(format!("{PREFIX}{meant}")),
+            });
+        } else {
+            let near = nearest(short, variables()).map(|near| format!("{PREFIX}{near}"));
+            let (name, hint) = (excerpt(&name), suggestion_text(near.as_deref()));
+            problems
+                .warnings
+                .push(format!("ignoring variable {name}, which is not a setting{hint}"));
+        }
+    }
+    layer
+}
+
+/// Variables under our prefix that are not settings: those of other commands, and those that
+/// Kubernetes sets in every pod for a service that is called `purlin` or `purlin-…`.
+fn is_foreign(name: &str) -> bool {
+    OTHER_VARIABLES.contains(&name)
+        || name.contains("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || name.ends_with("_PORT")
+        || name.split_once("_PORT_").is_some_and(|(_, rest)| {
+            rest.chars().next().is_some_and(|first| first.is_ascii_digit())
+        })
+}

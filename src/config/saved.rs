@@ -1,0 +1,77 @@
+//! `node.toml`: the saved settings, each with a comment that names its origin.
+//!
+//! The first release rejects unknown keys, so all that it does not know is in comments: the
+//! origins, and the settings that were added since.
+
+use super::layer::{Layer, Origin, Setting};
+use super::{Error, file, released};
+use std::fmt::Write as _;
+use std::path::Path;
+
+const HEADER: &str = "\
+# Saved settings of this node. Flags, PURLIN_* variables and a --config file override them.
+# You may edit the values. A start or reload with --config rewrites this file, and replaces
+# the lines marked `from file`. Lines that begin with `#+` are settings too, hidden from older releases.
+";
+
+/// Begins the line of a setting that the first release does not know.
+const HIDDEN: &str = "#+ ";
+
+const NOTES: [(Origin, &str); 4] = [
+    (Origin::Flag, "# from flag"),
+    (Origin::Variable, "# from environment"),
+    (Origin::File, "# from file"),
+    (Origin::Default, "# default"),
+];
+
+/// The text of the file.
+pub(super) fn render<'a>(settings: impl Iterator<Item = (&'a str, &'a str, Origin)>) -> String {
+    let mut text = HEADER.to_owned();
+    for (key, value, origin) in settings {
+        let prefix = if released::KEYS.contains(&key) { "" } else { HIDDEN };
+        let key = if key.contains('.') { quoted(key) } else { key.to_owned() };
+        let _ = write!(text, "{prefix}{key} = {}", quoted(value));
+        if let Some((_, note)) = NOTES.iter().find(|(noted, _)| *noted == origin) {
+            let _ = write!(text, " {note}");
+        }
+        text.push('\n');
+    }
+    text
+}
+
+/// A TOML string on one line. JSON's escapes are valid TOML, which also forbids a raw DEL.
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string().replace('\u{7f}', "\\u007f")
+}
+
+/// Reads the file.
+pub(super) fn read(path: &Path) -> Result<Layer, Error> {
+    let text = file::read_text(path)?;
+    let source_name = path.display().to_string();
+    let setting =
+        |value| Setting { saved: true, ..Setting::new(value, &source_name, Origin::Unknown) };
+    let entries = file::parse_toml(&text).map_err(|reason| file::syntax(path, reason))?;
+    let mut layer: Layer = entries.into_iter().map(|(key, value)| (key, setting(value))).collect();
+    for (index, line) in text.lines().enumerate() {
+        let hidden = line.strip_prefix(HIDDEN);
+        let note = NOTES.iter().find(|(_, note)| line.trim_end().ends_with(note));
+        let origin = note.map_or(Origin::Unknown, |(origin, _)| *origin);
+        match (hidden, file::parse_toml(hidden.unwrap_or(line))) {
+            (Some(_), Err(_)) => {
+                let reason = format!("line {} is not valid TOML after its `#+`", index + 1);
+                return Err(file::syntax(path, reason));
+            }
+            (Some(_), Ok(entries)) => {
+                for (key, value) in entries {
+                    layer.entry(key).or_insert(Setting { origin, ..setting(value) });
+                }
+            }
+            (None, entries) => {
+                for (key, _) in entries.unwrap_or_default() {
+                    layer.entry(key).and_modify(|setting| setting.origin = origin);
+                }
+            }
+        }
+    }
+    Ok(layer)
+}
