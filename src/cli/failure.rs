@@ -1,5 +1,6 @@
 //! How a command fails: the cause, the next thing to try, the exit code.
 
+use super::output::printable;
 use crate::client::Error;
 use crate::protocol::ErrorCode;
 use crate::{config, node};
@@ -61,14 +62,25 @@ impl Failure {
         let mut out = io::stderr().lock();
         let _ = match self {
             Self::Usage(cause) | Self::Failed { cause, next: None } => {
-                writeln!(out, "error: {cause}")
+                writeln!(out, "error: {}", escaped(cause))
             }
             Self::Failed { cause, next: Some(next) } => {
-                writeln!(out, "error: {cause}\n  try: {next}")
+                writeln!(out, "error: {}\n  try: {}", escaped(cause), escaped(next))
             }
             Self::ClosedPipe => Ok(()),
         };
     }
+}
+
+/// Prints a warning on stderr.
+pub(super) fn warn(text: &str) {
+    let _ = writeln!(io::stderr(), "warning: {}", escaped(text));
+}
+
+/// Messages quote names that clients chose. Later lines are indented, so that a name with a
+/// newline cannot pass for another message.
+fn escaped(message: &str) -> String {
+    message.split('\n').map(printable).collect::<Vec<_>>().join("\n    ")
 }
 
 impl From<io::Error> for Failure {
@@ -103,7 +115,7 @@ impl From<Error> for Failure {
             Error::UnknownTopic { ref topic, ref known } => {
                 let mut cause = error.to_string();
                 if let Some(near) = nearest(topic, known.iter().map(String::as_str)) {
-                    cause.push_str(&format!("; did you mean '{near}'?"));
+                    cause.push_str(&format!("; did you mean '{}'?", printable(near)));
                 }
                 Self::Failed { cause, next }
             }

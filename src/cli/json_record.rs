@@ -8,14 +8,16 @@
 //! Bytes that are not UTF-8 are written as base64, and the field gets a neighbour that says so:
 //! `"value_encoding":"base64"`.
 
+use super::text::absolute_time;
 use crate::client::consumer::ConsumerRecord;
 use crate::protocol::records::{Header, TimestampKind};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use serde::Serialize;
-use serde_json::{Map, Value};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 #[derive(Serialize)]
@@ -117,83 +119,157 @@ const FIELDS: [&str; 10] = [
     "headers",
 ];
 
+/// Headers are parsed into a list, which takes many times the memory of their text.
+const HEADERS_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The JSON text of each field that is not null. Values are never parsed into a tree: they keep
+/// their key order and digits, and a long line takes no more memory than its length.
+type Fields<'a> = BTreeMap<&'static str, &'a str>;
+
+#[derive(Deserialize)]
+struct ReadHeader {
+    key: String,
+    key_encoding: Option<String>,
+    value: Option<String>,
+    value_encoding: Option<String>,
+}
+
 /// Reads one record.
 ///
 /// # Errors
 /// Says what is wrong, in words that fit after "line 7: ".
 pub(super) fn read(line: &[u8]) -> Result<Read, String> {
-    if line.trim_ascii() == b"[" {
-        return Err(
-            "a JSON list; records are read one a line, as consume -o jsonl prints them".into()
-        );
-    }
-    let value: Value = serde_json::from_slice(line).map_err(|error| format!("no JSON: {error}"))?;
-    let Value::Object(object) = value else { return Err("not a JSON object".to_owned()) };
-    for field in object.keys() {
-        if !FIELDS.contains(&field.as_str()) {
-            let near = super::failure::nearest(field, FIELDS.into_iter());
-            let near = near.map(|near| format!("; did you mean '{near}'?")).unwrap_or_default();
-            return Err(format!("unknown field '{field}'{near}"));
-        }
-    }
-    if !object.contains_key("value") {
-        return Err("the field 'value' is missing; write null for a tombstone".to_owned());
-    }
-    let partition = integer(&object, "partition")?
+    let fields = fields(line)?;
+    let partition = integer(&fields, "partition")?
         .map(|number| i32::try_from(number).map_err(|_| format!("partition {number} is too large")))
         .transpose()?;
-    let timestamp_ms = integer(&object, "timestamp")?.filter(|ms| *ms >= 0);
-    let mut headers = Vec::new();
-    match object.get("headers") {
-        None | Some(Value::Null) => {}
-        Some(Value::Array(list)) => {
-            for header in list {
-                let Value::Object(header) = header else {
-                    return Err("a header is not a JSON object".to_owned());
-                };
-                let key = bytes(header, "key", "key_encoding")?;
-                let key = key.ok_or("a header has no key")?;
-                headers.push(Header { key, value: bytes(header, "value", "value_encoding")? });
-            }
+    let timestamp_ms = match string(&fields, "timestamp") {
+        Ok(Some(text)) => {
+            Some(absolute_time(&text).map_err(|why| format!("'timestamp': {why}"))?.0)
         }
-        Some(_) => return Err("'headers' is not a list of objects".to_owned()),
-    }
+        _ => integer(&fields, "timestamp")?.filter(|ms| *ms >= 0),
+    };
     Ok(Read {
         partition,
         timestamp_ms,
-        key: bytes(&object, "key", "key_encoding")?,
-        value: bytes(&object, "value", "value_encoding")?,
-        headers,
+        key: bytes(&fields, "key", "key_encoding")?,
+        value: bytes(&fields, "value", "value_encoding")?,
+        headers: fields.get("headers").map_or(Ok(Vec::new()), |text| headers(text))?,
     })
 }
 
-fn integer(object: &Map<String, Value>, field: &str) -> Result<Option<i64>, String> {
-    match object.get(field) {
-        None | Some(Value::Null) => Ok(None),
-        Some(value) => match value.as_i64() {
-            Some(number) => Ok(Some(number)),
-            None => Err(format!("'{field}' is not a whole number")),
-        },
+fn fields(line: &[u8]) -> Result<Fields<'_>, String> {
+    const ONE_PER_LINE: &str = "records are read one per line, as consume -o jsonl prints them";
+    let line = line.trim_ascii();
+    if line.starts_with(b"[") {
+        return Err(format!("a list, not a JSON object; {ONE_PER_LINE} (try jq -c '.[]')"));
     }
+    let line = std::str::from_utf8(line).map_err(|error| {
+        format!("byte {} is not UTF-8; convert the input", error.valid_up_to() + 1)
+    })?;
+    serde_json::from_str::<IgnoredAny>(line).map_err(|error| {
+        let hint =
+            if error.is_eof() { format!("; {ONE_PER_LINE} (try jq -c .)") } else { String::new() };
+        format!("no JSON: {}{hint}", error.to_string().replace("at line 1 column", "at column"))
+    })?;
+    let mut rest = line.strip_prefix('{').ok_or("not a JSON object")?;
+    let mut fields = Fields::new();
+    let mut has_value = false;
+    while let Some((name, after)) = next_value(rest) {
+        let Some((text, after)) = next_value(after) else { break };
+        rest = after;
+        let name: String =
+            serde_json::from_str(name).map_err(|error| format!("no JSON: {error}"))?;
+        let field =
+            FIELDS.into_iter().find(|field| *field == name).ok_or_else(|| unknown(&name))?;
+        has_value |= field == "value";
+        if text == "null" {
+            fields.remove(field);
+        } else {
+            fields.insert(field, text);
+        }
+    }
+    if !has_value {
+        return Err("the field 'value' is missing; write null for a tombstone".to_owned());
+    }
+    Ok(fields)
 }
 
-fn bytes(
-    object: &Map<String, Value>,
-    field: &str,
-    encoding: &str,
-) -> Result<Option<Bytes>, String> {
-    let text = match object.get(field) {
-        None | Some(Value::Null) => return Ok(None),
-        Some(Value::String(text)) => text,
-        Some(_) => return Err(format!("'{field}' is neither a text nor null")),
+/// The next name or value inside a valid JSON object, and the text after it.
+fn next_value(text: &str) -> Option<(&str, &str)> {
+    let text = text.trim_start_matches([':', ',', ' ', '\t', '\r']);
+    let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    values.next()?.ok()?;
+    text.split_at_checked(values.byte_offset())
+}
+
+fn unknown(field: &str) -> String {
+    let field: String = field.chars().take(100).collect();
+    let near = match field.to_lowercase().as_str() {
+        // kcat -J
+        "payload" => Some("value"),
+        "ts" => Some("timestamp"),
+        lower => super::failure::nearest(lower, FIELDS.into_iter()),
     };
-    match object.get(encoding).map(|value| value.as_str()) {
-        None => Ok(Some(Bytes::copy_from_slice(text.as_bytes()))),
-        Some(Some("base64")) => match STANDARD.decode(text) {
-            Ok(bytes) => Ok(Some(Bytes::from(bytes))),
+    let hint = near.map_or_else(
+        || "to send whole lines as values, leave out -i jsonl".to_owned(),
+        |near| format!("did you mean '{near}'?"),
+    );
+    format!("unknown field '{}'; {hint}", super::output::printable(&field))
+}
+
+fn headers(text: &str) -> Result<Vec<Header>, String> {
+    if text.len() > HEADERS_BYTES_MAX {
+        return Err(format!("'headers' is above the limit of {HEADERS_BYTES_MAX} bytes"));
+    }
+    let list: Vec<ReadHeader> = serde_json::from_str(text).map_err(|_| {
+        r#"'headers' is not a list of objects such as {"key":"name","value":"text"}"#.to_owned()
+    })?;
+    let header = |header: ReadHeader| {
+        let value =
+            header.value.map(|text| decode(text, "value", header.value_encoding.as_deref()));
+        let key = decode(header.key, "key", header.key_encoding.as_deref())?;
+        Ok(Header { key, value: value.transpose()? })
+    };
+    list.into_iter().map(header).collect()
+}
+
+/// A whole number, also as data frames write it: `3.0` or `"3"`.
+fn integer(fields: &Fields<'_>, field: &str) -> Result<Option<i64>, String> {
+    let parse = |text: &&str| {
+        let text = text.trim_matches('"');
+        text.strip_suffix(".0").unwrap_or(text).parse().ok()
+    };
+    let number = |text| parse(text).ok_or_else(|| format!("'{field}' is not a whole number"));
+    fields.get(field).map(number).transpose()
+}
+
+fn string(fields: &Fields<'_>, field: &str) -> Result<Option<String>, String> {
+    let parse = |text: &&str| match text.starts_with('"') {
+        true => serde_json::from_str(text).map_err(|error| format!("'{field}': {error}")),
+        false => Err(format!("'{field}' is neither a text nor null; put it in quotes")),
+    };
+    fields.get(field).map(parse).transpose()
+}
+
+/// An object or array is stored as its JSON text. A bare number is refused, because clients
+/// serialise numbers in different ways.
+fn bytes(fields: &Fields<'_>, field: &str, encoding: &str) -> Result<Option<Bytes>, String> {
+    let text = match fields.get(field) {
+        Some(json) if json.starts_with(['{', '[']) => Some((*json).to_owned()),
+        _ => string(fields, field)?,
+    };
+    text.map(|text| decode(text, field, string(fields, encoding)?.as_deref())).transpose()
+}
+
+fn decode(text: String, field: &str, encoding: Option<&str>) -> Result<Bytes, String> {
+    match encoding {
+        None => Ok(Bytes::from(text)),
+        Some("base64") => match STANDARD.decode(text) {
+            Ok(bytes) => Ok(Bytes::from(bytes)),
             Err(error) => Err(format!("'{field}' is marked as base64, but: {error}")),
         },
-        Some(_) => Err(format!("'{encoding}' can only be \"base64\"")),
+        Some(_) => Err(format!("'{field}_encoding' can only be \"base64\"")),
     }
 }
 
@@ -227,6 +303,30 @@ mod tests {
         assert_eq!((read.key, read.value), (record.key, record.value));
         assert_eq!((read.partition, read.timestamp_ms), (Some(3), Some(1_700_000_000_000)));
         assert_eq!(read.headers, record.headers);
+    }
+
+    #[test]
+    fn fields_are_split_as_a_full_parser_splits_them() {
+        let pieces =
+            ["{", "}", r#""value":"#, r#""key" : "#, r#""a,\"}""#, "[1, {}]", ",", "null", " "];
+        let mut objects = 0;
+        for mut number in 0..pieces.len().pow(5) {
+            let mut line = "{".to_owned();
+            while number > 0 {
+                line.push_str(pieces[number % pieces.len()]);
+                number /= pieces.len();
+            }
+            line.push('}');
+            let Ok(split) = fields(line.as_bytes()) else { continue };
+            let parsed: serde_json::Value = serde_json::from_str(&line).expect(&line);
+            for field in ["key", "value"] {
+                let text = split.get(field).unwrap_or(&"null");
+                let value: serde_json::Value = serde_json::from_str(text).expect(&line);
+                assert_eq!(value, parsed[field], "{line}");
+            }
+            objects += 1;
+        }
+        assert!(objects > 20, "{objects}");
     }
 
     #[test]

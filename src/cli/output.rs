@@ -5,6 +5,8 @@ use comfy_table::{Table, presets};
 use serde::Serialize;
 use serde_json::Value;
 use std::io::{self, Write as _};
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
 /// How a listing is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -28,22 +30,14 @@ pub(super) struct Output {
 impl Output {
     /// Prints rows, of which a table shows `columns`.
     pub(super) fn rows<T: Serialize>(&self, columns: &[&str], rows: &[T]) -> Result<(), Failure> {
-        let mut out = io::stdout().lock();
         match self.format {
-            Format::Json => {
-                serde_json::to_writer_pretty(&mut out, rows).map_err(io::Error::from)?;
-                writeln!(out)?;
-            }
+            Format::Json => print(&json(serde_json::to_string_pretty(rows))?),
             Format::Jsonl => {
-                for row in rows {
-                    serde_json::to_writer(&mut out, row).map_err(io::Error::from)?;
-                    writeln!(out)?;
-                }
+                let lines = rows.iter().map(|row| json(serde_json::to_string(row)));
+                print(&lines.collect::<Result<String, Failure>>()?)
             }
-            Format::Table => write!(out, "{}", table(columns, rows)?)?,
+            Format::Table => print(&table(columns, rows)?),
         }
-        out.flush()?;
-        Ok(())
     }
 
     /// Prints one thing: as JSON, or as the text that `table` makes of it.
@@ -52,21 +46,34 @@ impl Output {
         thing: &T,
         table: impl FnOnce(&T) -> Result<String, Failure>,
     ) -> Result<(), Failure> {
-        let mut out = io::stdout().lock();
-        match self.format {
-            Format::Json => {
-                serde_json::to_writer_pretty(&mut out, thing).map_err(io::Error::from)?;
-                writeln!(out)?;
+        print(&match self.format {
+            Format::Json => json(serde_json::to_string_pretty(thing))?,
+            Format::Jsonl => json(serde_json::to_string(thing))?,
+            Format::Table => {
+                table(thing)?.split('\n').map(printable).collect::<Vec<_>>().join("\n")
             }
-            Format::Jsonl => {
-                serde_json::to_writer(&mut out, thing).map_err(io::Error::from)?;
-                writeln!(out)?;
-            }
-            Format::Table => out.write_all(table(thing)?.as_bytes())?,
-        }
-        out.flush()?;
-        Ok(())
+        })
     }
+}
+
+fn print(text: &str) -> Result<(), Failure> {
+    let mut out = io::stdout().lock();
+    out.write_all(text.as_bytes())?;
+    Ok(out.flush()?)
+}
+
+/// A JSON document with its newline. JSON itself escapes only the controls below U+0020.
+fn json(document: serde_json::Result<String>) -> Result<String, Failure> {
+    let mut text = String::new();
+    for character in document.map_err(io::Error::from)?.chars() {
+        if character != '\n' && is_unprintable(character) {
+            text.push_str(&format!("\\u{:04x}", u32::from(character)));
+        } else {
+            text.push(character);
+        }
+    }
+    text.push('\n');
+    Ok(text)
 }
 
 /// The rows as lines of columns, with a heading.
@@ -95,13 +102,33 @@ pub(super) fn table<T: Serialize>(columns: &[&str], rows: &[T]) -> Result<String
 pub(super) fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
-        if character.is_control() {
+        if is_unprintable(character) {
             shown.extend(character.escape_default());
         } else {
             shown.push(character);
         }
     }
     shown
+}
+
+/// Control characters, and those that reorder or break the text around them.
+fn is_unprintable(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Formats the message and fields of a log event as usual, with control characters escaped.
+pub(super) struct EscapedFields;
+
+impl<'w> FormatFields<'w> for EscapedFields {
+    fn format_fields<R: RecordFields>(
+        &self,
+        mut writer: Writer<'w>,
+        fields: R,
+    ) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&printable(&text))
+    }
 }
 
 fn cell(value: Option<&Value>) -> String {

@@ -34,8 +34,8 @@ pub(super) fn unescape_one<'a>(text: &'a str, out: &mut Vec<u8>) -> Result<&'a s
         Some('\\') => b'\\',
         Some('x') => {
             let digits = text.get(1..3).unwrap_or_default();
-            let byte = u8::from_str_radix(digits, 16);
-            let byte = byte.map_err(|_| format!("'\\x{digits}' needs two hexadecimal digits"))?;
+            let byte = u8::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'));
+            let byte = byte.ok_or_else(|| format!("'\\x{digits}' needs two hexadecimal digits"))?;
             out.push(byte);
             return Ok(&text[3..]);
         }
@@ -54,12 +54,17 @@ pub(super) fn unescape_one<'a>(text: &'a str, out: &mut Vec<u8>) -> Result<&'a s
 /// # Errors
 /// Says which forms there are.
 pub(super) fn start_at(text: &str, now: TimestampMs) -> Result<StartAt, String> {
-    match text {
-        "earliest" | "beginning" | "start" => return Ok(StartAt::Earliest),
-        "latest" | "end" => return Ok(StartAt::Latest),
+    let text = text.trim();
+    match text.to_ascii_lowercase().as_str() {
+        "earliest" | "beginning" | "start" | "oldest" => return Ok(StartAt::Earliest),
+        "latest" | "end" | "newest" => return Ok(StartAt::Latest),
         _ => {}
     }
     if let Some(text) = text.strip_prefix('@') {
+        // In the wrong unit, a time would silently mean the start or the end of the log.
+        if let Some((unit, meant)) = text.trim().parse().ok().and_then(unit_mistaken_for_ms) {
+            return Err(format!("'@{text}' looks like {unit}; write milliseconds, as in @{meant}"));
+        }
         return timestamp(text, now).map(StartAt::Timestamp);
     }
     match text.parse::<i64>() {
@@ -77,21 +82,42 @@ pub(super) fn start_at(text: &str, now: TimestampMs) -> Result<StartAt, String> 
 /// # Errors
 /// Says which forms there are.
 pub(super) fn timestamp(text: &str, now: TimestampMs) -> Result<TimestampMs, String> {
-    if let Ok(ms) = text.parse::<i64>()
-        && ms >= 0
-    {
-        return Ok(TimestampMs(ms));
+    match text.trim().strip_prefix('-').and_then(span_ms) {
+        Some(span_ms) => Ok(TimestampMs(now.0.saturating_sub(span_ms).max(0))),
+        None => {
+            absolute_time(text).map_err(|why| format!("{why}, or a span before now such as -90m"))
+        }
     }
-    let span = text.strip_prefix('-').and_then(span_ms);
-    if let Some(span_ms) = span {
-        return Ok(TimestampMs(now.0.saturating_sub(span_ms).max(0)));
-    }
-    iso_8601(text).map(TimestampMs).ok_or_else(|| {
+}
+
+/// Reads milliseconds since 1970, or an ISO 8601 date.
+///
+/// # Errors
+/// Says which forms there are.
+pub(super) fn absolute_time(text: &str) -> Result<TimestampMs, String> {
+    let text = text.trim();
+    let compact_date = text.starts_with("20") && text.len() == 8 && {
+        let part = |range| text.get(range).unwrap_or_default();
+        iso_8601(&format!("{}-{}-{}", part(0..4), part(4..6), part(6..8))).is_some()
+    };
+    let ms = text.parse().ok().filter(|_| !compact_date).or_else(|| iso_8601(text));
+    ms.filter(|ms| *ms >= 0).map(TimestampMs).ok_or_else(|| {
+        let shown: String = text.chars().take(100).collect();
         format!(
-            "'{text}' is no point in time; write milliseconds since 1970, a date such as \
-             2026-03-01T12:00:00Z, or a span before now such as -90m"
+            "'{shown}' is not a valid time; write milliseconds since 1970, or a date that exists, \
+             such as 2026-03-01T12:00:00Z"
         )
     })
+}
+
+/// If `number` is a time between 2001 and 2100 in another unit: that unit, and the milliseconds.
+pub(super) fn unit_mistaken_for_ms(number: i64) -> Option<(&'static str, i64)> {
+    let readings = [
+        ("seconds", number.saturating_mul(1_000)),
+        ("microseconds", number / 1_000),
+        ("nanoseconds", number / 1_000_000),
+    ];
+    readings.into_iter().find(|(_, ms)| (1_000_000_000_000..4_102_444_800_000).contains(ms))
 }
 
 fn span_ms(text: &str) -> Option<i64> {
@@ -103,6 +129,7 @@ fn span_ms(text: &str) -> Option<i64> {
         "m" => 60_000,
         "h" => 3_600_000,
         "d" => 86_400_000,
+        "w" => 604_800_000,
         _ => return None,
     };
     number.checked_mul(unit_ms)
@@ -110,7 +137,7 @@ fn span_ms(text: &str) -> Option<i64> {
 
 /// `YYYY-MM-DD`, then perhaps `T` or a blank and `HH:MM[:SS[.fff]]`, then perhaps `Z` or `±HH:MM`.
 fn iso_8601(text: &str) -> Option<i64> {
-    let number = |part: &str| part.parse::<i64>().ok().filter(|_| part.is_ascii());
+    let number = |part: &str| part.parse::<u16>().ok().map(i64::from);
     let (date, time) = match text.split_at_checked(10)? {
         (date, "") => (date, "00:00:00Z"),
         (date, rest) => (date, rest.strip_prefix(['T', ' '])?),
@@ -118,7 +145,11 @@ fn iso_8601(text: &str) -> Option<i64> {
     let mut fields = date.split('-');
     let (year, month, day) =
         (number(fields.next()?)?, number(fields.next()?)?, number(fields.next()?)?);
-    if fields.next().is_some() || !(1..=12).contains(&month) || !(1..=31).contains(&day) {
+    if fields.next().is_some() || !(1..=12).contains(&month) {
+        return None;
+    }
+    let days = days_since_1970(year, month, day);
+    if day < 1 || days >= days_since_1970(year + month / 12, month % 12 + 1, 1) {
         return None;
     }
     let (clock, offset_minutes) = match time.find(['Z', '+', '-']) {
@@ -139,7 +170,7 @@ fn iso_8601(text: &str) -> Option<i64> {
     if !in_range || !(0.0..61.0).contains(&seconds) {
         return None;
     }
-    let minutes = days_since_1970(year, month, day) * 1_440 + hour * 60 + minute - offset_minutes;
+    let minutes = days * 1_440 + hour * 60 + minute - offset_minutes;
     Some(minutes * 60_000 + (seconds * 1_000.0).round() as i64)
 }
 

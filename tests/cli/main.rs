@@ -5,9 +5,11 @@ mod bench;
 mod dump;
 mod errors;
 mod groups;
+mod inputs;
 mod listings;
 mod offsets;
 mod records;
+mod settings;
 mod streams;
 
 use crate::common::broker::Broker;

@@ -150,7 +150,7 @@ fn as_text(description: &Description, members: bool) -> Result<String, Failure> 
         "group {} ({}, {}, {}, coordinator {}{lag})\n",
         printable(&description.group),
         description.kind,
-        description.state,
+        printable(&description.state),
         counted(description.members.len(), "member"),
         description.coordinator,
     );

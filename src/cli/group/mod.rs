@@ -23,11 +23,11 @@ const ASKED_AT_ONCE: usize = 16;
 pub(super) enum GroupCommand {
     /// List groups
     List(ListArgs),
-    /// Show how far groups have come, and who is in them
+    /// Show the committed offsets, lag and members of groups
     Describe(describe::DescribeArgs),
-    /// Move a group to another place in its topics
+    /// Change the committed offsets of a group that has no members
     Seek(seek::SeekArgs),
-    /// Delete groups, or only how far they have come in some topics
+    /// Delete groups, or only their committed offsets in some topics
     Delete(DeleteArgs),
 }
 
@@ -46,7 +46,7 @@ pub(super) struct DeleteArgs {
     /// Names of the groups
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Forget only how far the groups have come in this topic, or in some partitions of it; may be
+    /// Delete only the committed offsets in this topic, or in some partitions of it; may be
     /// repeated
     #[arg(short = 't', long = "topic", value_name = "TOPIC[:N,…]")]
     topics: Vec<String>,
@@ -177,7 +177,8 @@ async fn explained(
         Some(ErrorCode::GroupIdNotFound) => {
             let known = admin.list_groups().await.unwrap_or_default();
             let near = nearest(group, known.iter().map(|one| one.group.as_str()));
-            let near = near.map(|near| format!("; did you mean '{near}'?")).unwrap_or_default();
+            let near = near.map(|near| format!("; did you mean '{}'?", printable(near)));
+            let (group, near) = (printable(group), near.unwrap_or_default());
             Failure::new(format!("group '{group}' does not exist{near}"), "purlin group list")
         }
         // A commit from outside is answered with the second when there are members.

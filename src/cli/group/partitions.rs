@@ -33,7 +33,8 @@ impl Selection {
         let (topic, partitions) = match text.split_once(':') {
             None => (text, Vec::new()),
             Some((topic, numbers)) => {
-                let number = |number: &str| number.parse().ok().filter(|number| *number >= 0);
+                let number =
+                    |number: &str| number.trim().parse().ok().filter(|number| *number >= 0);
                 (topic, numbers.split(',').map(number).collect::<Option<Vec<i32>>>()?)
             }
         };

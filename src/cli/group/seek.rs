@@ -7,7 +7,8 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::text::start_at;
 use crate::client::admin::TopicPartition;
-use crate::client::{Admin, Error};
+use crate::client::group::Committed;
+use crate::client::{Admin, Error, StartAt};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::types::Offset;
@@ -19,13 +20,14 @@ use std::collections::BTreeMap;
 #[command(after_help = "Examples:\n  \
     purlin group seek billing --to earliest\n  \
     purlin group seek billing --to @-1h --topic orders\n  \
+    purlin group seek billing --to +1 --topic orders:3\n  \
     purlin group seek billing --to 1200 --topic orders:3 --dry-run")]
 pub(in crate::cli) struct SeekArgs {
     /// The group
     #[arg(value_name = "GROUP")]
     group: String,
-    /// Where to read on: earliest, latest, an offset, -N for the last N, or @TIMESTAMP
-    /// (milliseconds, a date, or a span before now such as @-1h)
+    /// New position: earliest, latest, an offset, +N to skip N past the committed offset, -N for
+    /// the last N, or @TIMESTAMP (milliseconds, a date, or a span before now such as @-1h)
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     to: String,
     /// Only in this topic, or in some partitions of it; may be repeated
@@ -79,6 +81,12 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
     }
     let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
     for (topic, partitions) in &chosen {
+        if let StartAt::Offset(count) = start
+            && args.to.trim().starts_with('+')
+        {
+            offsets.extend(skipped(&admin, &committed, topic, partitions, count.0).await?);
+            continue;
+        }
         let found = admin.find_offsets(topic, partitions, start).await?;
         offsets.extend(found.into_iter().map(|(number, to)| ((topic.clone(), number), to)));
     }
@@ -102,6 +110,31 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
         });
     }
     args.output.rows(&["topic", "partition", "from", "to", "lag", "moved"], &rows)
+}
+
+/// The offsets `count` past the committed ones, but within the log.
+async fn skipped(
+    admin: &Admin,
+    committed: &BTreeMap<TopicPartition, Committed>,
+    topic: &str,
+    partitions: &[i32],
+    count: i64,
+) -> Result<Vec<(TopicPartition, Offset)>, Failure> {
+    let ranges = admin.offsets(topic).await?;
+    let skip = |partition: &i32| {
+        let place = (topic.to_owned(), *partition);
+        let from = committed.get(&place).ok_or_else(|| {
+            Failure::new(
+                format!("+{count} needs a committed offset, and {topic}:{partition} has none"),
+                "an absolute offset, or --topic TOPIC:N for the partitions that have one",
+            )
+        })?;
+        let (start, end) = ranges.get(partition).ok_or_else(|| {
+            Failure::new(format!("{topic}:{partition} has no leader"), "purlin cluster health")
+        })?;
+        Ok((place, Offset(from.offset.0.saturating_add(count).max(start.0).min(end.0))))
+    };
+    partitions.iter().map(skip).collect()
 }
 
 /// The partitions that are meant, by topic.

@@ -1,12 +1,15 @@
 //! Reading the input of `produce`, on a thread of its own.
 
-use crate::cli::failure::Failure;
+mod lines;
+
+use crate::cli::failure::{Failure, warn};
 use crate::cli::framing::{Frame, Frames, Framing};
 use crate::cli::json_record;
 use crate::client::ProducerRecord;
 use crate::limits;
 use crate::protocol::records::Header;
 use bytes::Bytes;
+use lines::Lines;
 use std::fmt;
 use std::fs::File;
 use std::io::Read;
@@ -81,6 +84,9 @@ pub(super) fn read_all(
     shape: &Shape,
     sender: &mpsc::Sender<Result<Chunk, Failure>>,
 ) {
+    if let Some(warning) = shape.timestamp_ms.and_then(lines::timestamp_warning) {
+        warn(&warning);
+    }
     for input in inputs {
         if let Err(failure) = read_one(input, shape, sender) {
             if let Some(failure) = failure {
@@ -101,6 +107,7 @@ fn read_one(
     let name = input.name;
     let mut frames = Frames::new(input.from, shape.framing.clone());
     let mut chunk = Chunk::default();
+    let mut lines = Lines::new(shape, name.clone());
     let mut number = 0;
     loop {
         let mut next = frames.next_buffered();
@@ -111,7 +118,10 @@ fn read_one(
         }
         let frame = match next {
             Ok(Some(frame)) => frame,
-            Ok(None) => return Ok(()),
+            Ok(None) => {
+                lines.finish();
+                return Ok(());
+            }
             Err(error) => {
                 hand_over(&mut chunk, sender)?;
                 return Err(Some(Failure::plain(format!("{name}: {error}"))));
@@ -121,7 +131,7 @@ fn read_one(
         let place = Place { input: name.clone(), number };
         let bytes =
             frame.key.as_ref().map_or(0, Bytes::len) + frame.value.as_ref().map_or(0, Bytes::len);
-        match shape.record(frame) {
+        match checked_record(shape, &mut lines, number, frame) {
             Ok(Some(record)) => chunk.records.push((place, record)),
             Ok(None) => {}
             Err(why) => {
@@ -136,6 +146,29 @@ fn read_one(
             hand_over(&mut chunk, sender)?;
         }
     }
+}
+
+/// The record of frame `number`; nothing for a line that is skipped.
+fn checked_record(
+    shape: &Shape,
+    lines: &mut Lines<'_>,
+    number: u64,
+    mut frame: Frame,
+) -> Result<Option<ProducerRecord>, String> {
+    if lines::is_lines(&shape.framing) {
+        let Some(line) = lines.clean(number, frame.value.unwrap_or_default())? else {
+            return Ok(None);
+        };
+        frame.value = Some(line);
+    }
+    let length = frame.value.as_ref().map_or(0, Bytes::len);
+    let Some(record) = shape.record(frame)? else { return Ok(None) };
+    let unsplit = record.key.is_none() && record.value.as_ref().map_or(0, Bytes::len) == length;
+    if unsplit && shape.key_delimiter.is_some() {
+        lines.lacks_key(number);
+    }
+    lines.check_timestamp(number, &record);
+    Ok(Some(record))
 }
 
 fn hand_over(
