@@ -34,19 +34,22 @@ impl BrokerConfig {
         self.history.reloaded.write().unwrap_or_else(PoisonError::into_inner).extend(changes);
     }
 
-    /// `at_startup`, with the changes of all reloads applied.
+    /// `at_startup` with the changes of all reloads applied; nothing if there were none.
     pub(crate) fn with_reloads(
         &self,
         at_startup: &BTreeMap<String, String>,
-    ) -> BTreeMap<String, String> {
+    ) -> Option<BTreeMap<String, String>> {
+        let reloaded = self.history.reloaded.read().unwrap_or_else(PoisonError::into_inner);
+        if reloaded.is_empty() {
+            return None;
+        }
         let mut values = at_startup.clone();
-        for (name, value) in &*self.history.reloaded.read().unwrap_or_else(PoisonError::into_inner)
-        {
+        for (name, value) in reloaded.iter() {
             match value {
                 Some(value) => values.insert(name.clone(), value.clone()),
                 None => values.remove(name),
             };
         }
-        values
+        Some(values)
     }
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Settings that are read at each use, besides the defaults of topic configs.
-const RELOADABLE: [&str; 10] = [
+const RELOADABLE: [&str; 12] = [
     "auto.create.topics.enable",
     "default.replication.factor",
     "delete.topic.enable",
@@ -24,6 +24,8 @@ const RELOADABLE: [&str; 10] = [
     "log.cleaner.backoff.ms",
     "log.cleaner.dedupe.buffer.size",
     "log.cleaner.io.max.bytes.per.second",
+    "max.connections",
+    "max.connections.per.ip",
     "num.partitions",
     "producer.id.expiration.ms",
     DISK_TIMEOUT,
@@ -94,17 +96,13 @@ pub(crate) fn serve(mode: StartMode, flags: NodeFlags, or_start: bool) -> Result
         warn_of_shadowed(with_known_keys(|known| sources.resolve(mode, known)));
     problems.log()?;
     let (data_dir, running) = (config.data_dir.clone(), config.values());
-    let node = super::start(config)?;
-    // A new node has just saved all its settings.
-    save(&data_dir, to_save.filter(|_| mode == StartMode::Start));
-    let (parts, runtime) = node.internals();
-    let (reconciler, metadata) = (Arc::clone(&parts.reconciler), parts.metadata.clone());
-    {
-        let _inside = runtime.enter();
+    super::run_with(config, move |parts| {
+        // A new node has just saved all its settings.
+        save(&data_dir, to_save.filter(|_| mode == StartMode::Start));
+        let (reconciler, metadata) = (Arc::clone(&parts.reconciler), parts.metadata.clone());
         let reloader = Reloader { flags, file, data_dir, running, reconciler, metadata };
         spawn::spawn("reload", reloader.run(hangups));
-    }
-    super::serve_until_stopped(node)
+    })
 }
 
 /// Installs the handler before the node has a runtime, so that a SIGHUP during a long recovery is
