@@ -12,6 +12,7 @@
 mod bench;
 mod cluster;
 mod completion;
+mod config;
 mod connect;
 mod consume;
 mod dev;
@@ -62,6 +63,9 @@ enum Command {
     /// Start nodes, list them, drain and remove them
     #[command(subcommand)]
     Node(node::NodeCommand),
+    /// Check and show the settings of a node
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
     /// Run a throw-away cluster on this machine
     Dev(dev::DevArgs),
     /// Create, list, describe, alter and delete topics
@@ -110,6 +114,7 @@ pub fn run() -> ExitCode {
     show_logs(matches!(&parsed.command, Command::Node(command) if command.serves()));
     let result = match parsed.command {
         Command::Node(command) => node::run(command),
+        Command::Config(command) => config::run(command),
         Command::Dev(args) => dev::run(&args),
         Command::Topic(command) => topic::run(command),
         Command::Produce(args) => produce::run(*args),
@@ -172,6 +177,7 @@ fn show_logs(serves: bool) {
     };
     let directives = filter.to_string();
     let subscriber = tracing_subscriber::fmt()
+        .fmt_fields(output::EscapedFields)
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())

@@ -10,13 +10,14 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BrokerConfig {
     given: BTreeMap<String, String>,
+    pub(super) history: super::history::History,
 }
 
 impl BrokerConfig {
     /// The settings of `given`, by Kafka's names.
     #[must_use]
     pub fn new(given: BTreeMap<String, String>) -> Self {
-        Self { given }
+        Self { given, ..Self::default() }
     }
 
     /// Sets one value.
@@ -37,11 +38,11 @@ impl BrokerConfig {
     }
 
     fn number<T: std::str::FromStr>(&self, name: &str, default: T) -> T {
-        self.get(name).and_then(|value| value.trim().parse().ok()).unwrap_or(default)
+        self.current(name).and_then(|value| value.trim().parse().ok()).unwrap_or(default)
     }
 
     fn flag(&self, name: &str, default: bool) -> bool {
-        match self.get(name).map(str::trim) {
+        match self.current(name).as_deref().map(str::trim) {
             Some(value) if value.eq_ignore_ascii_case("true") => true,
             Some(value) if value.eq_ignore_ascii_case("false") => false,
             _ => default,

@@ -1,5 +1,6 @@
 //! What the client port needs of the rest of the node.
 
+use std::borrow::Cow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -39,4 +40,12 @@ pub struct Context {
     pub disk: Arc<dyn Disk>,
     /// Counters, shared with whoever prints them.
     pub metrics: Arc<Metrics>,
+}
+
+impl Context {
+    /// [`Self::static_configs`], with the changes of all reloads applied.
+    pub(crate) fn statics(&self) -> Cow<'_, StaticConfigs> {
+        let reloaded = self.config.with_reloads(&self.static_configs.0).map(StaticConfigs);
+        reloaded.map_or(Cow::Borrowed(&*self.static_configs), Cow::Owned)
+    }
 }

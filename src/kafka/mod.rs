@@ -60,7 +60,8 @@ pub(crate) async fn serve_with(
     let of_caps = context.clone();
     let caps = move || {
         let image = of_caps.metadata.image();
-        let configs = image.config_layers(None, of_caps.node_id, &of_caps.static_configs);
+        let statics = of_caps.statics();
+        let configs = image.config_layers(None, of_caps.node_id, &statics);
         let (total, per_address) = configs.connection_limits();
         listener::ConnectionCaps { total, per_address }
     };

@@ -38,7 +38,8 @@ struct Settings {
 impl Settings {
     fn look_up(reconciler: &Reconciler, metadata: &metadata::Handle) -> Self {
         let image = metadata.image();
-        let layers = image.config_layers(None, reconciler.node, &reconciler.statics);
+        let statics = reconciler.statics();
+        let layers = image.config_layers(None, reconciler.node, &statics);
         let number = |name: &str| layers.broker_number(name);
         let bytes = number("log.cleaner.dedupe.buffer.size").map(usize::try_from);
         let rate = layers.broker_value("log.cleaner.io.max.bytes.per.second");

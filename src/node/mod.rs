@@ -32,6 +32,7 @@ mod reconcile;
 pub(crate) mod recover;
 mod replenish;
 mod services;
+pub(crate) mod settings;
 #[doc(hidden)]
 pub mod simulated;
 mod start;
@@ -41,8 +42,8 @@ pub use error::Error;
 pub use lifecycle::{RunningNode, Signals};
 pub use start::start;
 
-use crate::config::{self, KnownBrokerKeys, NodeConfig, NodeFlags, StartMode};
-use crate::metadata::state::configs::{BROKER_CONFIGS, VERSION};
+use crate::config::{self, NodeConfig, NodeFlags, StartMode};
+use crate::metadata::state::configs::VERSION;
 
 /// The one listener for Kafka clients.
 mod kafka_listener {
@@ -70,7 +71,7 @@ const DERIVED: [&str; 9] = [
 /// # Errors
 /// The first key or value that does not fit, with a suggestion.
 pub fn load_config(mode: StartMode, flags: &NodeFlags) -> Result<NodeConfig, config::Error> {
-    load_within(std::env::vars(), mode, flags)
+    load_within(settings::variables(), mode, flags)
 }
 
 /// Looks at broker settings, each as `KEY=VALUE`, for nodes that are to be started elsewhere.
@@ -91,17 +92,7 @@ fn load_within(
     mode: StartMode,
     flags: &NodeFlags,
 ) -> Result<NodeConfig, config::Error> {
-    let names: Vec<&str> = BROKER_CONFIGS
-        .iter()
-        .map(|definition| definition.name)
-        .filter(|name| !DERIVED.contains(name))
-        .collect();
-    let check = |name: &str, value: &str| {
-        let definition = BROKER_CONFIGS.iter().find(|definition| definition.name == name);
-        definition.map_or(Ok(()), |definition| definition.check_setting(value))
-    };
-    let known = KnownBrokerKeys { names: &names, check: &check };
-    NodeConfig::load(mode, flags, environment, known)
+    settings::with_known_keys(|known| NodeConfig::load(mode, flags, environment, known))
 }
 
 /// Whether a data directory holds a node that `node start` can start.
@@ -118,7 +109,14 @@ pub fn holds_node(data_dir: &std::path::Path) -> Result<bool, Error> {
 /// # Errors
 /// As [`start`] and [`RunningNode::wait`].
 pub fn run(config: NodeConfig) -> Result<(), Error> {
-    let Some((node, signals)) = start::start_unless_signalled(config)? else { return Ok(()) };
+    run_with(config, |_| {})
+}
+
+/// Calls `launched` within the control runtime, before the node waits for its quorum.
+fn run_with(config: NodeConfig, launched: impl FnOnce(&lifecycle::Parts)) -> Result<(), Error> {
+    let Some((node, signals)) = start::start_unless_signalled(config, launched)? else {
+        return Ok(());
+    };
     // Whoever waits for this line may be gone; the node serves all the same.
     let mut stdout = std::io::stdout().lock();
     let _ = std::io::Write::write_all(&mut stdout, format!("{}\n", node.ready_line()).as_bytes());

@@ -69,9 +69,11 @@ pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
 /// As [`start`], but SIGTERM or SIGINT stops a node that is not ready yet, which gives `None`.
 pub(super) fn start_unless_signalled(
     config: NodeConfig,
+    launched: impl FnOnce(&Parts),
 ) -> Result<Option<(RunningNode, Signals)>, Error> {
     let mut node = launch(config)?;
     let mut signals = node.startup.control.block_on(async { Signals::listen() })?;
+    node.startup.control.block_on(async { launched(&node.parts) });
     let signalled = async {
         let signal = signals.next().await;
         tracing::info!(signal, "stopping");

@@ -11,7 +11,7 @@ pub(super) use list::{NodeRow, rows as node_rows};
 use super::connect::block_on;
 use super::failure::Failure;
 use crate::config::{NodeFlags, StartMode};
-use crate::node;
+use crate::node::settings;
 
 /// Commands about nodes.
 #[derive(Debug, clap::Subcommand)]
@@ -75,7 +75,7 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
     match command {
         NodeCommand::Init(InitFlags { seed, new }) => serve_new(StartMode::Init, seed, new),
         NodeCommand::Join(JoinFlags { seed, new }) => serve_new(StartMode::Join, seed, new),
-        NodeCommand::Start(flags) => serve(StartMode::Start, &flags),
+        NodeCommand::Start(flags) => Ok(settings::serve(StartMode::Start, flags, false)?),
         NodeCommand::List(args) => block_on(list::run(args)),
         NodeCommand::Drain(args) => block_on(drain::run(args)),
         NodeCommand::Remove(args) => block_on(remove::run(args)),
@@ -83,16 +83,7 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
     }
 }
 
-fn serve(mode: StartMode, flags: &NodeFlags) -> Result<(), Failure> {
-    Ok(node::run(node::load_config(mode, flags)?)?)
-}
-
 fn serve_new(mode: StartMode, seeds: Vec<String>, new: NewNode) -> Result<(), Failure> {
     let seed = (!seeds.is_empty()).then(|| seeds.join(","));
-    let flags = NodeFlags { seed, ..new.node };
-    let config = node::load_config(mode, &flags)?;
-    if new.or_start && node::holds_node(&config.data_dir)? {
-        return serve(StartMode::Start, &flags);
-    }
-    Ok(node::run(config)?)
+    Ok(settings::serve(mode, NodeFlags { seed, ..new.node }, new.or_start)?)
 }

@@ -133,10 +133,11 @@ fn succeeded(
     let context = &broker.context;
     // Not from the image: when only validating, the topic is not in there.
     let set: ConfigMap = created.configs.into_iter().collect();
+    let statics = context.statics();
     let layers = ConfigLayers {
         topic: Some(&set),
         replicas: usize::try_from(created.replication_factor).unwrap_or(1),
-        ..image.config_layers(None, context.node_id, &context.static_configs)
+        ..image.config_layers(None, context.node_id, &statics)
     };
     CreatableTopicResult {
         name: Str::from(name),

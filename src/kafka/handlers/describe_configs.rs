@@ -79,7 +79,8 @@ fn entries(
     image: &Image,
     resource: ConfigResource,
 ) -> Result<Vec<ConfigEntry>, Refused> {
-    let layers = |topic| image.config_layers(topic, context.node_id, &context.static_configs);
+    let statics = context.statics();
+    let layers = |topic| image.config_layers(topic, context.node_id, &statics);
     match resource {
         ConfigResource::Topic(name) => {
             let topic = image.topic_by_name(name.as_str()).ok_or_else(|| {

@@ -41,7 +41,8 @@ pub(super) async fn for_topic(
     batch: Bytes,
 ) -> Result<Bytes, ProduceFailure> {
     let topic = image.topic_by_name(topic.as_str());
-    let layers = image.config_layers(topic, context.node_id, &context.static_configs);
+    let statics = context.statics();
+    let layers = image.config_layers(topic, context.node_id, &statics);
     let Some(job) = Job::of(&layers, &batch) else { return Ok(batch) };
     let slot = SLOTS.acquire().await;
     let work = move || {

@@ -75,7 +75,8 @@ impl Monitor {
     fn check(&mut self, vitals: &Vitals) {
         let ms = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
         let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
-        let configs = image.config_layers(None, node, &vitals.reconciler.statics);
+        let statics = vitals.reconciler.statics();
+        let configs = image.config_layers(None, node, &statics);
         let probed = self.results.try_recv().ok().and_then(Result::ok);
         self.available_bytes = probed.unwrap_or(self.available_bytes);
         let sample = self.activity.take_sample();

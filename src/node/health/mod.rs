@@ -128,7 +128,8 @@ pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
     }
     let descriptors = Shares::current().clients(vitals.reconciler.table.len());
     let image = vitals.metadata.image();
-    let configs = image.config_layers(None, vitals.reconciler.node, &vitals.reconciler.statics);
+    let statics = vitals.reconciler.statics();
+    let configs = image.config_layers(None, vitals.reconciler.node, &statics);
     let limit = descriptors.min(configs.connection_limits().0);
     if Metrics::get(&vitals.kafka.connections_open) >= limit as u64 {
         let message = format!(

@@ -28,7 +28,7 @@ impl<F: Fetchers> Reconciler<F> {
             self.fetchers.set_throttled_rate(self.throttled_rate(image));
         }
         for topic in image.topics().filter(changed) {
-            let values = image.topic_config(topic, self.node, &self.statics);
+            let values = image.topic_config(topic, self.node, &self.statics());
             for index in self.ours(topic) {
                 if let Some(partition) = self.table.by_id(topic.id, index) {
                     let settings = self.settings(image, topic, index, &values);
@@ -41,7 +41,8 @@ impl<F: Fetchers> Reconciler<F> {
     /// Bytes a second for replicas that are far behind: a running rebalance's own rate, else what is
     /// set while the node runs, else what it was started with.
     fn throttled_rate(&self, image: &Image) -> u64 {
-        let layers = image.config_layers(None, self.node, &self.statics);
+        let statics = self.statics();
+        let layers = image.config_layers(None, self.node, &statics);
         let set = [layers.broker, layers.broker_default].into_iter().flatten();
         let rate = set.filter_map(|map| map.get(THROTTLED_RATE)?.trim().parse::<u64>().ok()).next();
         let rate = image.state().rebalance_throttle().or(rate);
@@ -62,7 +63,7 @@ impl<F: Fetchers> Reconciler<F> {
                 {
                     if concerned {
                         // The minimum of in-sync replicas follows the number of replicas.
-                        let values = image.topic_config(topic, self.node, &self.statics);
+                        let values = image.topic_config(topic, self.node, &self.statics());
                         let settings = self.settings(image, topic, index, &values);
                         partition.configure(self.log_config(image, &values), settings);
                     }
@@ -131,7 +132,8 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     pub(super) fn log_config(&self, image: &Image, values: &TopicConfig) -> LogConfig {
-        let broker = image.config_layers(None, self.node, &self.statics);
+        let statics = self.statics();
+        let broker = image.config_layers(None, self.node, &statics);
         // Definitions keep these above zero.
         let size = |value: i32| u32::try_from(value).unwrap_or(0);
         LogConfig {

@@ -18,6 +18,7 @@ mod checkpoints;
 mod directories;
 mod fetchers;
 mod open;
+mod reload;
 mod remembered;
 mod watermarks;
 

@@ -258,7 +258,7 @@ impl<F: Fetchers> Reconciler<F> {
             clean_shutdown: is_its_own && moment.follows_clean_shutdown(),
             shared: Some(Arc::clone(&self.shared)),
         };
-        let values = image.topic_config(topic, self.node, &self.statics);
+        let values = image.topic_config(topic, self.node, &self.statics());
         let options = OpenOptions {
             name: name.clone(),
             topic_id: topic.id,

@@ -52,21 +52,33 @@ pub fn write(ops: &[Op], out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
+/// Far above any operation. A line is parsed into a tree of up to 32 times its size.
+const LINE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
 /// Reads a history. Empty lines are left out.
 ///
 /// # Errors
 /// The first line that is not an operation, or not the next one; and those of `input`.
-pub fn parse(input: impl BufRead) -> Result<Vec<Op>, Error> {
+pub fn parse(mut input: impl BufRead) -> Result<Vec<Op>, Error> {
     let mut ops = Vec::new();
     let mut sent = BTreeSet::new();
-    for (number, line) in input.lines().enumerate() {
-        let line = line?;
-        if line.trim().is_empty() {
+    let mut bytes = Vec::new();
+    for number in 0.. {
+        let wrong = |why| Error::Line { line: number + 1, why };
+        bytes.clear();
+        match io::Read::take(&mut input, LINE_BYTES_MAX as u64).read_until(b'\n', &mut bytes)? {
+            0 => break,
+            LINE_BYTES_MAX => {
+                return Err(wrong(format!("it is longer than {LINE_BYTES_MAX} bytes")));
+            }
+            _ => {}
+        }
+        let line = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes).trim_ascii();
+        if line.is_empty() {
             continue;
         }
-        let read = serde_json::from_str(&line).map_err(|error| error.to_string());
+        let read = serde_json::from_slice(line).map_err(|error| error.to_string());
         let read = read.and_then(|json| from_json(&json));
-        let wrong = |why| Error::Line { line: number + 1, why };
         let op = read.map_err(wrong)?;
         let expected = ops.last().map_or(0, |last: &Op| last.index + 1);
         if op.index != expected {

@@ -18,7 +18,8 @@ pub(super) fn correct(context: &Context, image: &Image, entry: &mut ConfigEntry)
 }
 
 fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<String> {
-    let layers = |topic| image.config_layers(topic, context.node_id, &context.static_configs);
+    let statics = context.statics();
+    let layers = |topic| image.config_layers(topic, context.node_id, &statics);
     let number = || entry.value.as_ref()?.trim().parse::<i64>().ok();
     // Once an internal topic exists, the settings that created it no longer apply.
     let internal = || {

@@ -28,8 +28,8 @@ pub(in super::super) fn describe(
     let set = image.state().named_configs(resource).unwrap_or(&unset);
     let own =
         if matches!(resource, Named::Group(_)) { SOURCE_GROUP } else { SOURCE_CLIENT_METRICS };
-    let broker =
-        image.config_layers(None, context.node_id, &context.static_configs).describe_broker();
+    let statics = context.statics();
+    let broker = image.config_layers(None, context.node_id, &statics).describe_broker();
     let row = |definition: &'static ConfigDef| {
         let synonym = |name, value: Option<&str>, source| DescribeConfigsSynonym {
             name: Str::from_static(name),
@@ -70,7 +70,8 @@ pub(super) async fn alter(
     let mut pending: Vec<usize> = (0..changes.len()).collect();
     for _ in 0..ATTEMPTS {
         let image = context.metadata.image();
-        let broker = image.config_layers(None, context.node_id, &context.static_configs);
+        let statics = context.statics();
+        let broker = image.config_layers(None, context.node_id, &statics);
         let (mut places, mut updates) = (Vec::new(), Vec::new());
         for place in std::mem::take(&mut pending) {
             let (resource, change) = &changes[place];
