@@ -14,6 +14,7 @@ use futures::FutureExt as _;
 use futures::future::join_all;
 use tokio::time::Instant;
 
+use super::recompress;
 use super::{common, restore};
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
