@@ -1,6 +1,7 @@
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import org.apache.flink.api.common.eventtime.WatermarkStrategy;
+import org.apache.flink.api.common.serialization.SerializationSchema;
 import org.apache.flink.api.common.serialization.SimpleStringSchema;
 import org.apache.flink.api.common.typeinfo.Types;
 import org.apache.flink.api.java.tuple.Tuple2;
@@ -19,8 +20,12 @@ import org.apache.flink.util.Collector;
 public final class WordCount {
     private WordCount() {}
 
-    private static byte[] bytes(Object value) {
-        return value.toString().getBytes(StandardCharsets.UTF_8);
+    /** Writes the word (0) or its count (1) as text. */
+    private record Field(int position) implements SerializationSchema<Tuple2<String, Long>> {
+        @Override
+        public byte[] serialize(Tuple2<String, Long> count) {
+            return count.getField(position).toString().getBytes(StandardCharsets.UTF_8);
+        }
     }
 
     public static void main(String[] arguments) throws Exception {
@@ -48,10 +53,10 @@ public final class WordCount {
                 .setTransactionNamingStrategy(TransactionNamingStrategy.valueOf(arguments[3]))
                 // Flink's default of one hour exceeds the broker's transaction.max.timeout.ms.
                 .setProperty("transaction.timeout.ms", "900000")
-                .setRecordSerializer(KafkaRecordSerializationSchema.<Tuple2<String, Long>>builder()
+                .setRecordSerializer(KafkaRecordSerializationSchema.builder()
                         .setTopic(arguments[2])
-                        .setKeySerializationSchema((Tuple2<String, Long> count) -> bytes(count.f0))
-                        .setValueSerializationSchema((Tuple2<String, Long> count) -> bytes(count.f1))
+                        .setKeySerializationSchema(new Field(0))
+                        .setValueSerializationSchema(new Field(1))
                         .build())
                 .build();
 
