@@ -109,15 +109,20 @@ impl MetaProperties {
         version: MetadataVersion,
     ) -> Result<(), Error> {
         let path = data_dir.join(META_PROPERTIES);
+        files::replace_small(&**disk, &path, self.to_text(version).as_bytes())
+            .map_err(Error::io(&path))
+    }
+
+    /// The content of the file at this version.
+    pub(crate) fn to_text(&self, version: MetadataVersion) -> String {
         let version = match version {
             MetadataVersion::INITIAL => "version=1".to_owned(),
             later => format!("version=2\n{FEATURE_NAME}={later}"),
         };
-        let text = format!(
+        format!(
             "node.id={}\n{version}\ndirectory.id={}\ncluster.id={}\n",
             self.node_id, self.directory_id, self.cluster_id
-        );
-        files::replace_small(&**disk, &path, text.as_bytes()).map_err(Error::io(&path))
+        )
     }
 }
 

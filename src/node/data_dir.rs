@@ -11,7 +11,7 @@
 //! DIR/logs/             one directory `topic-partition` each, and Kafka's checkpoint files
 //! DIR/metadata/raft/    Raft log, votes, snapshots
 //! DIR/metadata/state/   applied metadata, which can be rebuilt
-//! DIR/recovered/        the next generation's files, while `node recover` switches to them
+//! DIR/*.next            the next generation's files, while `node recover` switches to them
 //! DIR/metadata.previous the metadata from before the last `node recover`
 //! ```
 

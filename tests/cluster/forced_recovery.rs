@@ -110,7 +110,8 @@ fn one_survivor_of_three_serves_reads_is_recovered_and_grows_back_to_three() {
 
     [1, 2].into_iter().for_each(|id| old.node(id).kill_soon());
     [1, 2].into_iter().for_each(|id| old.node(id).kill_nine());
-    // READS
+    assert_eq!(read(old.node(3).bootstrap(), "a", &[]), lines(0..110));
+    assert_eq!(read(old.node(3).bootstrap(), "c", &[]), lines(0..100));
     old.node(3).kill_nine();
 
     let (mut before, mut after) = (BTreeMap::new(), BTreeMap::new());

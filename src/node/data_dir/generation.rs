@@ -1,7 +1,7 @@
 //! Moves a data directory to a new cluster generation, in one atomic step.
 //!
-//! The new files are staged in `DIR/recovered`, with `meta.properties` last. Without that file the
-//! stage is ignored; with it, [`finish`] moves everything in place, also after a crash.
+//! The new files are staged as `NAME.next`, with `meta.properties` last. Without that file the
+//! others are ignored; with it, [`finish`] moves everything in place, also after a crash.
 
 use super::{JOINING, Joining, META_PROPERTIES, METADATA};
 use crate::env::disk::Disk;
@@ -9,10 +9,9 @@ use crate::log::checkpoint::MetaProperties;
 use crate::log::replace_small;
 use crate::types::version::MetadataVersion;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-const STAGE: &str = "recovered";
 /// The previous generation's metadata.
 const PREVIOUS: &str = "metadata.previous";
 
@@ -31,48 +30,49 @@ pub(in crate::node) fn switch(
     next: &Generation,
     write_raft: impl FnOnce(&Path) -> io::Result<()>,
 ) -> io::Result<()> {
-    let stage = root.join(STAGE);
-    for old in [&stage, &root.join(PREVIOUS)] {
+    let metadata = staged(root, METADATA);
+    for old in [&metadata, &root.join(PREVIOUS)] {
         if disk.exists(old)? {
             disk.remove_dir_all(old)?;
         }
     }
-    disk.sync_dir(root)?;
-    let metadata = stage.join(METADATA);
+    if disk.exists(&staged(root, JOINING))? {
+        disk.remove_file(&staged(root, JOINING))?;
+    }
     disk.create_dir_all(&metadata)?;
     write_raft(&metadata.join("raft"))?;
+    disk.sync_dir(&metadata)?;
     if let Some(joining) = &next.joining {
-        replace_small(&**disk, &stage.join(JOINING), joining.to_text().as_bytes())?;
+        replace_small(&**disk, &staged(root, JOINING), joining.to_text().as_bytes())?;
     }
-    for dir in [&metadata, &stage, root] {
-        disk.sync_dir(dir)?;
-    }
-    next.identity.write_versioned(disk, &stage, next.version).map_err(io::Error::other)?;
+    disk.sync_dir(root)?;
+    let identity = next.identity.to_text(next.version);
+    replace_small(&**disk, &staged(root, META_PROPERTIES), identity.as_bytes())?;
     finish(&**disk, root)
 }
 
-/// Completes a switch whose stage is whole. The caller holds the directory's lock.
+/// Completes a switch whose files are all staged. The caller holds the directory's lock.
 pub(in crate::node) fn finish(disk: &dyn Disk, root: &Path) -> io::Result<()> {
-    let stage = root.join(STAGE);
-    if !disk.exists(&stage.join(META_PROPERTIES))? {
+    if !disk.exists(&staged(root, META_PROPERTIES))? {
         return Ok(());
     }
-    // A killed process may have left the commit point unsynced.
-    disk.sync_dir(&stage)?;
-    if disk.exists(&stage.join(METADATA))? && !disk.exists(&root.join(PREVIOUS))? {
-        disk.create_dir_all(&root.join(METADATA))?;
+    // A killed process may have left its last step unsynced.
+    disk.sync_dir(root)?;
+    if disk.exists(&staged(root, METADATA))? && disk.exists(&root.join(METADATA))? {
         disk.rename(&root.join(METADATA), &root.join(PREVIOUS))?;
         disk.sync_dir(root)?;
     }
     for name in [METADATA, JOINING, META_PROPERTIES] {
-        if disk.exists(&stage.join(name))? {
-            disk.rename(&stage.join(name), &root.join(name))?;
+        if disk.exists(&staged(root, name))? {
+            disk.rename(&staged(root, name), &root.join(name))?;
             disk.sync_dir(root)?;
-            disk.sync_dir(&stage)?;
         }
     }
-    disk.remove_dir_all(&stage)?;
-    disk.sync_dir(root)
+    Ok(())
+}
+
+fn staged(root: &Path, name: &str) -> PathBuf {
+    root.join(format!("{name}.next"))
 }
 
 #[cfg(test)]
