@@ -145,7 +145,7 @@ fn transactions_stay_atomic_through_kills_and_partitions() {
 
 #[test]
 fn a_torn_commit_is_found() {
-    let (code, said) = three_nodes("--mutant CommitTorn --workload txn --faults none --time 5");
+    let (code, said) = three_nodes("--mutant CommitTorn --workload txn --faults none --time 8");
     assert!(code == 1 && said.contains("torn transaction"), "{said}");
 }
 

@@ -22,8 +22,11 @@ use std::time::{Duration, Instant};
 /// Transactional ids that are in use at one time.
 pub(super) const SLOTS: u32 = 4;
 
-/// The transaction timeout. An abandoned transaction blocks all readers of its keys this long.
+/// The transaction timeout of the first slot. A transaction that it abandons blocks readers this long.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The timeout of the other slots, whose transactions outlast faults and a slow machine.
+const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The least time between two transactions that are left to time out.
 const TIME_OUT_EVERY: Duration = Duration::from_secs(15);
@@ -46,7 +49,7 @@ struct Slot {
 pub(super) async fn warm_up(world: &World) -> Result<(), Error> {
     let until = Instant::now() + WARM_UP_MAX;
     let attempt = || async {
-        init(world, "first", TransactionVersion::V2).await?;
+        init(world, "first", TransactionVersion::V2, TIMEOUT).await?;
         Counter::new(world, 0).read(world, true).await
     };
     loop {
@@ -63,9 +66,10 @@ async fn init(
     world: &World,
     name: &str,
     version_max: TransactionVersion,
+    timeout: Duration,
 ) -> Result<TransactionalProducer, Error> {
     let options = TransactionOptions {
-        timeout_ms: TIMEOUT.as_millis() as u64,
+        timeout_ms: timeout.as_millis() as u64,
         version_max,
         producer: ProducerOptions {
             request_timeout_ms: PATIENCE_MS,
@@ -101,12 +105,15 @@ pub(super) async fn live(world: Arc<World>, number: u32) {
     if let Some(outcome) = in_doubt {
         outcome.record(&slot);
     }
+    // Ends a transaction that the last process left open. If that fails, its timeout does.
+    let _ = slot.producer(TransactionVersion::V2).await;
 }
 
 impl Slot {
     /// A producer that fences the slot's earlier ones.
     async fn producer(&self, version: TransactionVersion) -> Result<TransactionalProducer, Error> {
-        init(&self.world, &format!("{}-{}", self.number, self.generation), version).await
+        let timeout = if self.time_out_at.is_some() { TIMEOUT } else { LONG_TIMEOUT };
+        init(&self.world, &format!("{}-{}", self.number, self.generation), version, timeout).await
     }
 
     /// Decides a commit in doubt as an application would: by its offset, after fencing its producer.

@@ -147,7 +147,7 @@ impl Client {
                     }
                     _ => Kind::Info,
                 };
-                (kind, Some(error.to_string()))
+                (kind, Some(format!("meant to end as {ending:?}: {error}")))
             }
         };
         outcome
