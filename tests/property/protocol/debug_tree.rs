@@ -7,7 +7,10 @@ use purlin::protocol::ErrorCode;
 use purlin::types::{DirectoryId, TopicId};
 
 /// Fields of versions that the witness does not know; `golden` has them.
-const WITHOUT_WITNESS: [&str; 1] = ["is_cordoned"];
+const WITHOUT_WITNESS: [&str; 2] = ["is_cordoned", "transaction_version"];
+
+/// A field that the witness knows in other messages, but not in TxnOffsetCommit.
+const PARTLY_WITNESSED: &str = "topic_id";
 
 /// Fields of versions that the witness names, though it does not know the version itself.
 const WITNESS_ALONE: [&str; 4] =
@@ -48,8 +51,15 @@ impl Tree {
 pub fn assert_same(ours: &Tree, theirs: &Tree, path: &str) {
     match (ours, theirs) {
         (Tree::Struct(ours), Tree::Struct(theirs)) => {
-            let ours: Vec<_> =
-                ours.iter().filter(|(name, _)| !WITHOUT_WITNESS.contains(&name.as_str())).collect();
+            let is_unknown = |name: &str, value: &Tree| {
+                name == PARTLY_WITNESSED
+                    && value.is_empty()
+                    && theirs.iter().all(|(other, _)| other != name)
+            };
+            let is_compared = |(name, value): &&(String, Tree)| {
+                !WITHOUT_WITNESS.contains(&name.as_str()) && !is_unknown(name, value)
+            };
+            let ours: Vec<_> = ours.iter().filter(is_compared).collect();
             let theirs: Vec<_> =
                 theirs.iter().filter(|(name, _)| !WITNESS_ALONE.contains(&name.as_str())).collect();
             assert_eq!(ours.len(), theirs.len(), "fields of {path}");
