@@ -1,7 +1,7 @@
 //! AddPartitionsToTxn: adds all partitions of a transaction's request, or none.
 
 use super::transactions;
-use super::{common, groups};
+use super::{common, groups, restore};
 use crate::coordinator::txn::{Operation, Producer, Response};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::protocol::ErrorCode;
@@ -93,6 +93,11 @@ async fn call(
     asked: &AddPartitionsToTxnTransaction,
     partitions: Vec<TopicPartition>,
 ) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
+    // A marker would take an offset that the restore needs.
+    let image = broker.context.metadata.image();
+    for name in &partitions {
+        restore::check_writable(&image, &name.topic).map_err(|failure| failure.code)?;
+    }
     let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
     let operation = match asked.verify_only {
         true => Operation::Verify { producer, partitions },

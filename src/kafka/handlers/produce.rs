@@ -14,8 +14,7 @@ use futures::FutureExt as _;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::recompress;
-use super::{common, restore};
+use super::{common, recompress, restore};
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::{self, ProduceFailure};
@@ -156,6 +155,19 @@ fn resolve(call: &Call, image: &Image, topic: &TopicProduceData) -> Result<Topic
     Ok(name)
 }
 
+/// The partition, if this node accepts writes to it now.
+fn writable(
+    broker: &Broker,
+    call: &Call,
+    image: &Image,
+    name: &TopicPartition,
+) -> Result<Arc<Partition>, ProduceFailure> {
+    let partition = common::hosted(&broker.context, image, name)?;
+    restore::check_writable(image, &name.topic)?;
+    read_only::check_write(broker, call, image, name)?;
+    Ok(partition)
+}
+
 async fn append(
     broker: &Broker,
     call: &Call,
@@ -165,16 +177,10 @@ async fn append(
     acks: Acks,
     verified: &Verified,
 ) -> Row {
-    let partition = match common::hosted(&broker.context, image, name) {
+    let partition = match verified.check(name).and_then(|()| writable(broker, call, image, name)) {
         Ok(partition) => partition,
-        Err(code) => return Row::Failed(code.into()),
+        Err(failure) => return Row::Failed(failure),
     };
-    if let Err(failure) = restore::check_writable(image, &name.topic) {
-        return Row::Failed(failure);
-    }
-    if let Err(code) = read_only::check_write(broker, call, image, name) {
-        return Row::Failed(code.into());
-    }
     let batch = match one_batch(records, call.version) {
         Ok(batch) => batch,
         Err(failure) => return Row::Failed(failure),

@@ -1,7 +1,7 @@
 //! WriteTxnMarkers: lets an operator end a hanging transaction (KIP-664). Coordinators send their
 //! markers over the RPC port.
 
-use super::common;
+use super::{common, restore};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::partition::Marker;
 use crate::protocol::ErrorCode;
@@ -53,6 +53,9 @@ async fn write(
     };
     if asked.producer_id.0 < 0 || !asked.producer_epoch.is_known() {
         return ErrorCode::InvalidRequest;
+    }
+    if let Err(failure) = restore::check_writable(&broker.context.metadata.image(), &name.topic) {
+        return failure.code;
     }
     let marker = Marker {
         producer_id: asked.producer_id,

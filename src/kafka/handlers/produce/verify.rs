@@ -1,7 +1,7 @@
 //! Checks a request's transactional batches with their coordinator before they are appended
 //! (KIP-890).
 
-use super::resolve;
+use super::{resolve, writable};
 use crate::coordinator::transactions::{LIMIT_REACHED, Writer};
 use crate::coordinator::txn::Producer;
 use crate::kafka::dispatch::{Broker, Call};
@@ -39,10 +39,10 @@ impl Verified {
         let mut writer = None;
         let mut unopened = Vec::new();
         for (name, header) in transactional_batches(call, image, request) {
-            let partition = match common::hosted(&broker.context, image, &name) {
+            let partition = match writable(broker, call, image, &name) {
                 Ok(partition) => partition,
-                Err(code) => {
-                    verdicts.insert(name, Err(code.into()));
+                Err(failure) => {
+                    verdicts.insert(name, Err(failure));
                     continue;
                 }
             };
@@ -76,6 +76,11 @@ impl Verified {
         };
         verdicts.extend(rejected.into_iter().map(|name| (name, Err(why.clone()))));
         Self(verdicts)
+    }
+
+    /// Fails if the partition's transactional batch was rejected.
+    pub(super) fn check(&self, name: &TopicPartition) -> Result<(), ProduceFailure> {
+        self.0.get(name).cloned().transpose().map(drop)
     }
 
     /// The guard under which a batch is appended; `None` outside of a transaction.
