@@ -3,14 +3,25 @@
 //! ```text
 //! version i16 = 0 | producer id i64 | first offset i64 | last offset i64 | last stable offset i64
 //! ```
+//!
+//! Kafka's format has no checksum, and a lost entry turns aborted records into committed ones. So
+//! `txnindex-checksums` has a row for each index: base offset, segment size and CRC-32C. A row for
+//! another size is out of date. A wrong row only causes a rebuild.
 
+use super::checkpoint::{encode_rows, parse_rows};
 use super::config::AbortedTransaction;
-use super::files::FileKind;
+use super::core::Log;
+use super::files::{FileKind, read_small};
+use super::segment::Segment;
 use super::segment_files::SegmentFiles;
-use crate::env::disk::DiskFile;
+use crate::env::disk::{DiskFile, OpenMode};
+use crate::types::version::Feature;
 use crate::types::{Offset, ProducerId};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+
+const CHECKSUMS_FILE: &str = "txnindex-checksums";
 
 /// Bytes of an entry.
 pub(super) const ENTRY_BYTES: usize = 34;
@@ -86,6 +97,62 @@ pub(super) fn replace(
         file.write_all_at(&bytes, 0)?;
     }
     Ok(file)
+}
+
+/// The checksum of a segment's entries; `None` when they are unreadable.
+fn checksum(segment: &Segment) -> Option<u32> {
+    let entries = if segment.has_txn_index { read(&segment.files).ok()?? } else { Vec::new() };
+    Some(entries.iter().fold(0, |crc, entry| crc32c::crc32c_append(crc, &encode(entry))))
+}
+
+impl Log {
+    /// The recorded checksums, by base offset and size of the segment.
+    fn txn_checksums(&self) -> BTreeMap<(Offset, u64), u32> {
+        let bytes = read_small(&*self.disk, &self.dir.join(CHECKSUMS_FILE)).ok().flatten();
+        let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
+        let parse = |row: &str| {
+            let mut fields = row.split(' ');
+            let key = (Offset(fields.next()?.parse().ok()?), fields.next()?.parse().ok()?);
+            Some((key, fields.next()?.parse().ok()?))
+        };
+        parse_rows(&text).into_iter().flatten().filter_map(parse).collect()
+    }
+
+    /// The place of the first segment whose transaction index is malformed, altered or missing.
+    pub(super) fn first_damaged_txn_index(&self) -> Option<usize> {
+        let recorded = self.txn_checksums();
+        self.segments.iter().position(|segment| {
+            let expected = recorded.get(&(segment.base(), segment.size));
+            checksum(segment).is_none_or(|found| expected.is_some_and(|crc| *crc != found))
+        })
+    }
+
+    /// Records the checksums. Those of segments before `changed_from` are kept where known, so that
+    /// corruption is never recorded as correct.
+    pub(super) fn record_txn_checksums(&mut self, changed_from: Offset) {
+        let has_index = self.segments.iter().any(|segment| segment.has_txn_index);
+        if !has_index || !self.shared.supports(Feature::Transactions) {
+            return;
+        }
+        let recorded = self.txn_checksums();
+        let rows =
+            self.segments.iter().filter(|segment| segment.has_txn_index).filter_map(|segment| {
+                let (base, size) = (segment.base(), segment.size);
+                let known = recorded.get(&(base, size)).filter(|_| base < changed_from);
+                Some(format!("{base} {size} {}", known.copied().or_else(|| checksum(segment))?))
+            });
+        let text = encode_rows(rows);
+        let path = self.dir.join(CHECKSUMS_FILE);
+        let file = self.disk.open(&path, OpenMode::CreateOrTruncate);
+        match file.and_then(|file| file.write_all_at(text.as_bytes(), 0).map(|()| file)) {
+            Ok(file) => self.unsynced_files.push(file),
+            // A full disk must not fail a start or a stop for this.
+            Err(error) => {
+                tracing::warn!(%error, path = %path.display(), "no checksums were written")
+            }
+        }
+        self.names_changed = true;
+    }
 }
 
 #[cfg(test)]

@@ -45,13 +45,19 @@ impl TestNode {
 
     /// Stops and starts again on the same directory.
     pub(crate) fn restart(&mut self) {
-        self.node.take().expect("running").stop().expect("a clean stop");
-        self.node = Some(start(StartMode::Start, self.directory.path(), &[]));
+        self.restart_around(|| ());
     }
 
     /// As [`Self::restart`], for a node that cannot stop cleanly because a log failed.
     pub(crate) fn restart_after_failure(&mut self) {
         let _ = self.node.take().expect("running").stop();
+        self.node = Some(start(StartMode::Start, self.directory.path(), &[]));
+    }
+
+    /// As [`Self::restart`], and runs `change` while the node is down.
+    pub(crate) fn restart_around(&mut self, change: impl FnOnce()) {
+        self.node.take().expect("running").stop().expect("a clean stop");
+        change();
         self.node = Some(start(StartMode::Start, self.directory.path(), &[]));
     }
 

@@ -201,3 +201,14 @@ fn windows_are_filled_again_behind_a_snapshot() {
         assert_eq!(found, Some(i64::from(number)));
     }
 }
+
+#[test]
+fn a_transaction_that_spans_a_corrupt_range_stays_unstable() {
+    let mut producers = Producers::default();
+    producers.note_hole();
+    apply(&mut producers, &transactional(header(1, 0, 0, 1, 5)));
+    // Its abort marker may be in the range, and the commit that of the next transaction.
+    producers.note_hole();
+    end(&mut producers, 1, 20, ControlKind::Commit);
+    assert_eq!(producers.last_stable_offset(Offset(21)), Offset(5));
+}

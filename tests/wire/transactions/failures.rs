@@ -196,3 +196,28 @@ fn a_malformed_record_fails_the_load_and_an_unknown_type_does_not() {
     eventually(|| health(&mut session.client).contains(named).then_some(()));
     assert_eq!(session.end(END_V1, true), E::CoordinatorLoadInProgress);
 }
+
+#[test]
+fn a_lost_or_altered_abort_index_is_rebuilt() {
+    let mut node = TestNode::start(&[("transaction.state.log.num.partitions", "1")]);
+    let (mut session, topic) = Session::on(node.address(), 600_000);
+    for (value, commit) in [("kept", true), ("aborted", false)] {
+        session.begin(&topic, value);
+        session.finish(END_V2, commit);
+    }
+    let index = node.partition_dir(&topic).join("00000000000000000000.txnindex");
+    let intact = std::fs::read(&index).expect("an index");
+    // The entry stays well-formed, but starts at the committed record.
+    let mut altered = intact.clone();
+    altered[17] = 0;
+    for content in [None, Some(Vec::new()), Some(altered)] {
+        node.restart_around(|| match content {
+            Some(bytes) => std::fs::write(&index, bytes).expect("written"),
+            None => std::fs::remove_file(&index).expect("removed"),
+        });
+        session.client = node.client();
+        eventually(|| (session.fetch(&topic).last_stable_offset == Offset(4)).then_some(()));
+        assert_eq!(session.read(&topic), ["kept"]);
+        assert_eq!(std::fs::read(&index).expect("an index"), intact);
+    }
+}

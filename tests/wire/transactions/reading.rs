@@ -140,3 +140,16 @@ fn an_abort_is_honoured_after_its_first_records_were_deleted() {
         (Offset(3), Some(1))
     );
 }
+
+#[test]
+fn a_fetch_lists_only_the_aborts_that_its_records_need() {
+    let (mut session, topic) = Session::start();
+    for _ in 0..3 {
+        session.begin(&topic, "aborted");
+        session.finish(END_V2, false);
+    }
+    let mut request = committed_fetch(&topic, 2);
+    request.topics[0].partitions[0].partition_max_bytes = 1;
+    let aborted = row_of(&session.client.call(&request, 11)).aborted_transactions.expect("a list");
+    assert_eq!(aborted.iter().map(|one| one.first_offset).collect::<Vec<_>>(), [Offset(2)]);
+}
