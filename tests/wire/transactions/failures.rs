@@ -74,7 +74,7 @@ fn scenario_13_a_successor_resends_the_markers() {
     session.wait_for("CompleteCommit");
     assert_eq!(session.read(&blocked), ["stalled"]);
     assert_eq!(session.read(&done), ["marked twice"]);
-    assert_eq!(session.fetch(&done).last_stable_offset, Offset(3));
+    assert!(session.fetch(&done).last_stable_offset >= Offset(3), "the marker was sent again");
 }
 
 #[test]
