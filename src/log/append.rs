@@ -372,6 +372,7 @@ impl Log {
             .and_then(|file| file.write_all_at(&bytes, 0).map(|()| file));
         self.unsynced_files.push(written.map_err(Error::io(&path))?);
         self.names_changed = true;
+        self.record_txn_checksums(self.end);
         Ok(())
     }
 }

@@ -37,7 +37,9 @@ impl Log {
         place: usize,
     ) -> Result<(), Error> {
         self.remove_snapshots(|offset| offset > from)?;
-        self.replay(Some(place))
+        self.replay(Some(place))?;
+        self.record_txn_checksums(from);
+        Ok(())
     }
 
     fn replay(&mut self, index_from: Option<usize>) -> Result<(), Error> {

@@ -34,9 +34,7 @@ impl Log {
         let clean_end = if hints.clean_shutdown { self.clean_end(evidence)? } else { None };
         let checkpoint = hints.flushed_checkpoint.unwrap_or(Offset::ZERO);
         let point = durable.map_or(checkpoint, |durable| durable.recovery_point.min(checkpoint));
-        let damaged_txn_index = self.segments.iter().position(|segment| {
-            segment.has_txn_index && !matches!(txn_index::read(&segment.files), Ok(Some(_)))
-        });
+        let damaged_txn_index = self.first_damaged_txn_index();
         let unclean = clean_end.is_none().then(|| self.segment_at(point));
         let Some(first) = unclean.into_iter().chain(damaged_txn_index).min() else {
             self.end = clean_end.unwrap_or(self.end);

@@ -80,6 +80,13 @@ fn data_of_4cae6ba_is_whole_before_and_after_finalising() {
     cluster.wait_healthy();
     assert_whole(&cluster, folder.path());
     assert_eq!(cluster.json("cluster upgrade status")["finalized"], 1);
+    let input = folder.path().join("input");
+    std::fs::write(&input, "value\n").expect("written");
+    let transact = |cluster: &Cluster, topic: &str| {
+        cluster.command(&["produce", topic, "--transactional-id", "id", &input.to_string_lossy()])
+    };
+    let refusal = transact(&cluster, "orders").expect_err("transactions need finalising");
+    assert!(refusal.contains("purlin cluster upgrade finalize"), "{refusal}");
 
     cluster.output("cluster upgrade finalize");
     cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
@@ -99,4 +106,5 @@ fn data_of_4cae6ba_is_whole_before_and_after_finalising() {
     let run = Run::start(&cluster.clients(), Plan::native("later", 3));
     run.load.wait_for_more(100, LIMIT);
     run.finish(false).assert_faultless("writes after the upgrade");
+    transact(&cluster, "later").expect("a transaction after finalising");
 }

@@ -24,7 +24,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
 };
-use crate::protocol::records::{BatchHeader, Compression};
+use crate::protocol::records::{BatchHeader, BatchIter, Compression};
 use crate::types::{NodeId, Offset, TopicPartition};
 
 /// First version that may be sent zstd (KIP-110).
@@ -273,7 +273,12 @@ impl Reader<'_> {
             return Err(ErrorCode::UnsupportedCompressionType);
         }
         let next = next_offset(&records);
-        let aborted = answer.aborted.map(|aborted| {
+        let aborted = answer.aborted.map(|mut aborted| {
+            // The list reaches to the last stable offset, which may be far beyond these records.
+            if !aborted.is_empty() {
+                let last = BatchIter::new(&records).flatten().last();
+                aborted.retain(|one| last.as_ref().is_some_and(|it| one.1 <= it.0.last_offset()));
+            }
             let row = |(producer_id, first_offset)| AbortedTransaction {
                 producer_id,
                 first_offset,
