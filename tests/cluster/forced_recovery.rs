@@ -2,14 +2,9 @@
 
 use crate::common::cluster::{Cluster, id_of};
 use crate::common::commands::{finish, purlin_at, well_text};
-use crate::common::direct::Direct;
 use crate::common::ports::Ports;
 use crate::common::shell::Output;
 use crate::common::{Node, Place, binary, purlin};
-use purlin::protocol::messages::create_topics::{
-    CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
-};
-use purlin::types::{NodeId, PartitionIndex};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{Seek as _, Write as _};
@@ -36,25 +31,8 @@ fn read(bootstrap: &str, topic: &str, more: &[&str]) -> String {
 }
 
 /// Topics of one partition on these nodes, each with 100 records.
-fn fill(cluster: &Cluster, topics: &[(&str, &[i32])]) {
-    let topic = |(name, nodes): &(&str, &[i32])| CreatableTopic {
-        name: (*name).into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: vec![CreatableReplicaAssignment {
-            partition_index: PartitionIndex(0),
-            broker_ids: nodes.iter().copied().map(NodeId).collect(),
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let topics_wanted = topics.iter().map(topic).collect();
-    let request =
-        CreateTopicsRequest { topics: topics_wanted, timeout_ms: 30_000, ..Default::default() };
-    Direct::connect(cluster.nodes()[0].bootstrap(), LIMIT).unwrap().call(&request, 7).unwrap();
-    cluster.wait_until("the topics", LIMIT, |view| view.len() == topics.len());
-    cluster.wait_in_sync(LIMIT);
-    topics.iter().for_each(|(name, _)| write(&cluster.bootstrap(), name, 0..100));
+fn fill(cluster: &mut Cluster, topics: &[(&str, &[i32])]) {
+    topics.iter().for_each(|(name, nodes)| cluster.fill_with(name, nodes, &lines(0..100)));
 }
 
 fn recover(dir: &Path, more: &[&str]) -> Output {
@@ -96,7 +74,7 @@ fn wait_for_factors(cluster: &Cluster, factors: &[usize]) {
 #[test]
 fn one_survivor_of_three_serves_reads_is_recovered_and_grows_back_to_three() {
     let mut old = Cluster::start(3);
-    fill(&old, &[("a", &[1, 3]), ("b", &[1, 2]), ("c", &[2, 3])]);
+    fill(&mut old, &[("a", &[1, 3]), ("b", &[1, 2]), ("c", &[2, 3])]);
     old.output("topic alter b -c retention.ms=123456789");
     assert_eq!(read(&old.bootstrap(), "a", &["--group", "g"]), lines(0..100));
     write(&old.bootstrap(), "a", 100..110);
@@ -108,8 +86,7 @@ fn one_survivor_of_three_serves_reads_is_recovered_and_grows_back_to_three() {
     old.restart(3);
     old.wait_in_sync(LIMIT);
 
-    [1, 2].into_iter().for_each(|id| old.node(id).kill_soon());
-    [1, 2].into_iter().for_each(|id| old.node(id).kill_nine());
+    old.kill_together(&[1, 2]);
     assert_eq!(read(old.node(3).bootstrap(), "a", &[]), lines(0..110));
     assert_eq!(read(old.node(3).bootstrap(), "c", &[]), lines(0..100));
     old.node(3).kill_nine();
@@ -157,12 +134,11 @@ fn one_survivor_of_three_serves_reads_is_recovered_and_grows_back_to_three() {
 #[test]
 fn other_survivors_rejoin_with_their_records_and_the_former_majority_stops() {
     let mut old = Cluster::start(5);
-    fill(&old, &[("both", &[1, 4, 5]), ("only-4", &[2, 4]), ("only-5", &[5])]);
+    fill(&mut old, &[("both", &[1, 4, 5]), ("only-4", &[2, 4]), ("only-5", &[5])]);
     // Node 4 falls behind, so the election has to find node 5's log.
     old.node(4).kill_nine();
     write(&old.bootstrap_without(&[4]), "both", 100..200);
-    [1, 2, 3].into_iter().for_each(|id| old.node(id).kill_soon());
-    [1, 2, 3].into_iter().for_each(|id| old.node(id).kill_nine());
+    old.kill_together(&[1, 2, 3]);
     let [four, five] = [4, 5].map(|id| old.node(id).data().to_owned());
     assert_refused(&recover(&four, &["--yes"]), 1, "newer metadata");
     old.node(5).kill_nine();
@@ -194,9 +170,8 @@ fn other_survivors_rejoin_with_their_records_and_the_former_majority_stops() {
 #[test]
 fn all_nodes_return_at_new_addresses() {
     let mut old = Cluster::start(4);
-    fill(&old, &[("t", &[4, 1, 2])]);
-    old.nodes_mut().iter_mut().for_each(Node::kill_soon);
-    old.nodes_mut().iter_mut().for_each(Node::kill_nine);
+    fill(&mut old, &[("t", &[4, 1, 2])]);
+    old.kill_together(&old.ids());
     let ports: Vec<Ports> = old.nodes().iter().map(|_| Ports::reserve()).collect();
     let seeds: Vec<String> = ports.iter().map(|it| it.addresses("127.0.0.1")[1].clone()).collect();
     let seeds = seeds.join(",");

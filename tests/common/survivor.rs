@@ -80,9 +80,14 @@ impl Node {
 }
 
 impl Cluster {
-    /// Creates a topic of one partition on `replicas`, writes [`RECORDS`], and waits until every
-    /// replica knows that they are committed.
+    /// As [`Self::fill_with`], with [`RECORDS`].
     pub fn fill(&mut self, topic: &str, replicas: &[i32]) {
+        self.fill_with(topic, replicas, RECORDS);
+    }
+
+    /// Creates a topic of one partition on `replicas`, writes `lines`, and waits until every
+    /// replica knows that they are committed.
+    pub fn fill_with(&mut self, topic: &str, replicas: &[i32], lines: &str) {
         let assignment = CreatableReplicaAssignment {
             partition_index: PartitionIndex(0),
             broker_ids: replicas.iter().copied().map(NodeId).collect(),
@@ -99,10 +104,11 @@ impl Cluster {
             CreateTopicsRequest { topics: vec![new], timeout_ms: 30_000, ..Default::default() };
         let created = self.node(replicas[0]).direct().call(&request, 7).expect("a response");
         assert_eq!(created.topics[0].error_code, ErrorCode::None, "{created:?}");
-        self.produce(topic, RECORDS);
+        self.produce(topic, lines);
+        let end = Offset(lines.lines().count() as i64);
         for id in replicas {
             let mut node = self.node(*id).direct();
-            let is_known = || (node.fetch(topic, 0).high_watermark == Offset(3)).then_some(());
+            let is_known = || (node.fetch(topic, 0).high_watermark == end).then_some(());
             eventually("the high watermark on every replica", is_known);
         }
     }
