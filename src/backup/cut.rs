@@ -10,7 +10,7 @@ use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session};
 use crate::client::{self, cluster::TopicInfo};
 use crate::env::clock::{Clock as _, SystemClock};
-use crate::protocol::ErrorCode;
+use crate::limits::backup::CUT_ATTEMPTS;
 use crate::types::TimestampMs;
 use crate::types::restore::RESTORE_CONFIG;
 use std::collections::BTreeMap;
@@ -48,6 +48,23 @@ impl From<Described> for TopicConfigs {
 
 /// A snapshot without number, id or records.
 pub(super) async fn cut(session: &Session<'_>) -> Result<Snapshot, Error> {
+    let mut attempts = 1;
+    loop {
+        let (snapshot, has_all_partitions) = try_cut(session).await?;
+        if has_all_partitions {
+            return Ok(snapshot);
+        }
+        // Topics were created meanwhile, or the broker that listed them was behind.
+        if attempts == CUT_ATTEMPTS {
+            session.meter.warn("partitions created during the backup were not saved".to_owned());
+            return Ok(snapshot);
+        }
+        attempts += 1;
+    }
+}
+
+/// Also returns whether the snapshot has every partition that exists afterwards.
+async fn try_cut(session: &Session<'_>) -> Result<(Snapshot, bool), Error> {
     let taken_ms = SystemClock.now();
     let listed = session.retrying(Some(&[]), async || session.admin.all_topics().await).await?;
     let infos: Vec<_> = listed.topics.into_values().filter(|topic| !topic.internal).collect();
@@ -63,19 +80,25 @@ pub(super) async fn cut(session: &Session<'_>) -> Result<Snapshot, Error> {
     let configs = session.resource_configs().await?;
     let groups = session.read_groups().await?;
     let read = async || read_bounds(session, &infos, &topic_configs, taken_ms).await;
-    let (topics, atomic) = session.retrying(None, read).await?;
+    let Bounds { topics, atomic, has_all_partitions } = session.retrying(None, read).await?;
     let mut snapshot = Snapshot { taken_ms, atomic, configs, topics, groups, ..Default::default() };
     snapshot.fit_groups();
-    Ok(snapshot)
+    Ok((snapshot, has_all_partitions))
 }
 
-/// The topics that still exist, with their offsets, and whether transactions are atomic in them.
+struct Bounds {
+    /// The listed topics that still exist, with their offsets.
+    topics: Vec<Topic>,
+    atomic: bool,
+    has_all_partitions: bool,
+}
+
 async fn read_bounds(
     session: &Session<'_>,
     infos: &[Arc<TopicInfo>],
     configs: &BTreeMap<String, TopicConfigs>,
     now: TimestampMs,
-) -> Result<(Vec<Topic>, bool), client::Error> {
+) -> Result<Bounds, client::Error> {
     let exists = |info: &&Arc<TopicInfo>| {
         session.cluster.topic(&info.name).is_some_and(|current| current.id == info.id)
     };
@@ -89,21 +112,19 @@ async fn read_bounds(
     let (ends, between_commits) = session.between_commits(read).await?;
     // Configs and offsets were read by name, so they may be those of a recreated topic.
     let current = session.admin.all_topics().await?.topics;
-    // A transaction may have written to a partition that is newer than the list.
-    let known: BTreeMap<_, _> = infos.iter().map(|info| (info.id, info.partitions.len())).collect();
-    let is_known = |it: &Arc<TopicInfo>| known.get(&it.id) == Some(&it.partitions.len());
-    let atomic = between_commits
-        && (!current.contains_key(TRANSACTIONS_TOPIC)
-            || current.values().all(|topic| topic.internal || is_known(topic)));
     let mut topics = Vec::new();
     for info in infos.into_iter().filter(exists) {
-        let configs = configs.get(&info.name).ok_or_else(|| {
-            let what = format!("the configs of topic '{}'", info.name);
-            client::Error::refused(what, ErrorCode::UnknownServerError, Some("run this again"))
-        })?;
-        topics.push(topic(info, configs, (&starts, &ends), now)?);
+        if let Some(configs) = configs.get(&info.name) {
+            topics.push(topic(info, configs, (&starts, &ends), now)?);
+        }
     }
-    Ok((topics, atomic))
+    let saved: BTreeMap<_, _> = topics.iter().map(|it| (it.id, it.partitions.len())).collect();
+    let has_all_partitions =
+        current.values().all(|it| it.internal || saved.get(&it.id) == Some(&it.partitions.len()));
+    // A transaction may have written to a partition that is not saved.
+    let atomic =
+        between_commits && (has_all_partitions || !current.contains_key(TRANSACTIONS_TOPIC));
+    Ok(Bounds { topics, atomic, has_all_partitions })
 }
 
 fn topic(

@@ -4,6 +4,8 @@
 //! - Empty batches fill every gap, so the log is contiguous from offset 0.
 //! - Producer ids are removed, because the target allocates the same ones again. Transactions need
 //!   theirs, and get ids from a range that no cluster allocates.
+//! - Delete horizons are removed, so readers of the target get the full `delete.retention.ms` to see
+//!   a tombstone. The records that it deletes may be back, from an earlier increment.
 //! - A transaction that is open at the end is aborted there. No coordinator would ever end it.
 //!
 //! Invariant: the output depends only on the input, so a restore can resume at any batch.
@@ -49,6 +51,7 @@ impl Rewriter {
         }
         self.fill(header.base_offset);
         let mut header = header.clone();
+        header.attributes &= !BatchHeader::DELETE_HORIZON_BIT;
         if in_transaction {
             header.producer_id = ProducerId(header.producer_id.0 | RESTORED_PRODUCER_MIN.0);
             if header.is_control() {

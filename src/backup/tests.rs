@@ -11,6 +11,7 @@ use crate::env::disk_memory::MemoryDisk;
 use crate::env::rng::Seeded;
 use crate::protocol::records::{
     BatchBuilder, BatchHeader, BatchIter, Compression, ControlKind, ControlRecord, decode_records,
+    pack_records,
 };
 use crate::types::restore::RESTORED_PRODUCER_MIN;
 use crate::types::{
@@ -293,4 +294,37 @@ fn a_rewritten_log_is_contiguous_and_has_no_open_transaction() {
         assert_eq!((&headers(&rest)[0], aborted), (header, 1), "a resume repeats one batch");
         assert!(log.ends_with(&rest));
     }
+}
+
+#[test]
+fn a_tombstone_loses_its_delete_horizon_and_keeps_its_timestamp() {
+    let batch = data(0, 1, false);
+    let header =
+        BatchHeader { attributes: BatchHeader::DELETE_HORIZON_BIT, ..headers(&batch)[0].clone() };
+    let expiring = pack_records(&header, &batch[BatchHeader::SIZE..]).unwrap();
+    let (log, _) = rewritten(&[Bytes::from(expiring)], 0, 2, 0);
+    let restored = &headers(&log)[0];
+    assert!(!restored.has_delete_horizon());
+    assert_eq!(restored.record_timestamp(1), header.record_timestamp(1));
+    assert_eq!(log[BatchHeader::SIZE..], batch[BatchHeader::SIZE..]);
+}
+
+/// Existing backups must stay readable: a new field needs a default.
+#[test]
+fn a_manifest_of_format_1_is_readable() {
+    let body = r#"{"number":1,"id":"i","cluster":"c","taken_ms":5,"full":true,"atomic":true,
+        "requires":[],"configs":[{"resource":"client_metrics","name":"m","values":{"k":"v"}}],
+        "topics":[{"name":"t","id":"BwcHBwcHBwcHBwcHBwcHBw","replication_factor":3,"configs":{},
+        "retention_ms":-1,"delete_retention_ms":0,"partitions":[{"start":4,"end":8,"copied":8,
+        "read_ms":5,"chunks":[{"id":255,"first":4,"next":8,"bytes":70,"crc32c":1,"records":4,
+        "last_epoch":0,"max_timestamp":5}]}]}],
+        "groups":[{"name":"g","offsets":[{"topic":"t","partition":0,"offset":6,"metadata":""}]}]}"#;
+    let file = format!("purlin-backup 1 {:08x}\n{body}", crc32c::crc32c(body.as_bytes()));
+    let snapshot: Snapshot = format::decode(file.as_bytes(), Path::new("")).unwrap();
+    snapshot.check(Path::new("")).unwrap();
+    let (topic, index, partition) = snapshot.partitions().next().unwrap();
+    assert_eq!(
+        store_on(&new_disk()).chunk_path(topic.id, index, &partition.chunks[0]),
+        Path::new("/b/records/BwcHBwcHBwcHBwcHBwcHBw/0-00000000000000000004-000000ff.log")
+    );
 }

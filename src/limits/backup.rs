@@ -41,3 +41,6 @@ pub(crate) const ATOMIC_CUT_MS: u64 = 5_000;
 
 /// How long one attempt waits for the markers of a commit that preceded the backup.
 pub(crate) const COMMIT_WAIT_MS: u64 = 10_000;
+
+/// How often a backup lists the topics while new ones keep appearing.
+pub(crate) const CUT_ATTEMPTS: u32 = 3;

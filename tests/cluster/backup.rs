@@ -5,11 +5,20 @@ use crate::common::commands::{finish, purlin_at, well_text};
 use crate::common::direct::{self, Direct, PRODUCE_VERSION};
 use crate::common::load::{Load, Plan, Start, Watch, native};
 use crate::common::shell::Guard;
-use crate::common::{Node, scratch};
+use crate::common::{Node, scratch, send_signal};
 use bytes::Bytes;
 use purlin::client::admin::{Admin, ConfigChange, Resource};
 use purlin::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use purlin::protocol::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
+use purlin::protocol::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use purlin::protocol::messages::offset_commit::{
+    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
 };
 use purlin::protocol::messages::produce::ProduceRequest;
 use purlin::protocol::{ErrorCode, Str};
@@ -108,6 +117,13 @@ fn configs(cluster: &Cluster, resource: &Resource) -> Vec<(String, Option<String
     set.map(|entry| (entry.name, entry.value)).collect()
 }
 
+fn set_cluster_config(cluster: &Cluster, key: &str, value: &str) {
+    let change = [ConfigChange::Set(key.to_owned(), value.to_owned())];
+    let resource = Resource::Broker(None);
+    admin(cluster, async |admin| admin.alter_configs(&resource, &change, false).await)
+        .expect("set");
+}
+
 fn topics(cluster: &Cluster) -> Vec<String> {
     let all = admin(cluster, async |admin| admin.all_topics().await).expect("metadata").topics;
     all.into_keys().filter(|name| !name.starts_with("__")).collect()
@@ -150,7 +166,7 @@ fn a_backup_under_load_restores_identically_and_its_group_skips_nothing() {
     source.create_topic("t", 4, 3, &[("min.insync.replicas", "2")]);
     let bootstrap = source.bootstrap();
     let load = Load::start(&bootstrap, Plan { rate: 300, ..Plan::native("t", 4) }, Start::now());
-    // Commits right behind the producer, so offsets that were read after the records would be ahead.
+    // Commits right behind the producer, so its offsets are as new as the saved records.
     let group = Watch::start(move |stop| {
         block_on(async {
             let admin = Admin::new(native::connect(&bootstrap, LIMIT).await);
@@ -210,11 +226,7 @@ fn a_backup_under_load_restores_identically_and_its_group_skips_nothing() {
 fn increments_follow_every_change_and_restore_durably_on_more_nodes() {
     let source = Cluster::start_with(1, &["--set", "log.cleaner.backoff.ms=20"]);
     let dir = scratch("backup-");
-    let change = [ConfigChange::Set("message.max.bytes".to_owned(), "2000000".to_owned())];
-    admin(&source, async |admin| {
-        admin.alter_configs(&Resource::Broker(None), &change, false).await
-    })
-    .expect("set");
+    set_cluster_config(&source, "message.max.bytes", "2000000");
     source.create_topic("plain", 3, 1, &[("retention.ms", "-1")]);
     source.create_topic("stamped", 1, 1, &[("message.timestamp.type", "LogAppendTime")]);
     source.create_topic("recreated", 2, 1, &[("write.caching", "true")]);
@@ -356,11 +368,7 @@ fn a_bad_backup_or_a_conflict_is_refused_before_anything_changes() {
         source.create_topic(topic, 1, 1, &[]);
         produce(&source, topic, numbered(0..50));
     }
-    let change = [ConfigChange::Set("message.max.bytes".to_owned(), "2000000".to_owned())];
-    admin(&source, async |admin| {
-        admin.alter_configs(&Resource::Broker(None), &change, false).await
-    })
-    .expect("set");
+    set_cluster_config(&source, "message.max.bytes", "2000000");
     assert_refused(&target, "restore", dir, "there is no backup");
     std::fs::write(dir.join("notes"), "mine").expect("written");
     assert_refused(&source, "backup", dir, "is not empty");
@@ -440,4 +448,79 @@ fn a_partition_that_lost_records_is_copied_again() {
     report(&target, "restore", dir.path());
     assert_eq!(records(&target, "t").len(), 40);
     assert_same_topics(&source, &target);
+}
+
+#[test]
+fn configs_and_offset_metadata_are_restored_and_the_targets_own_configs_stay() {
+    const GROUP: i8 = 32;
+    let source = Cluster::start_with(1, &["--set", "log.retention.hours=24"]);
+    let (target, dir) = (Cluster::start(1), scratch("backup-"));
+    source.create_topic("t", 1, 1, &[]);
+    produce(&source, "t", numbered(0..5));
+    set_cluster_config(&source, "message.max.bytes", "2000000");
+    set_cluster_config(&target, "message.max.bytes", "3000000");
+    let (name, value) = (Str::from("consumer.session.timeout.ms"), Some(Str::from("50000")));
+    let config = AlterableConfig { name: name.clone(), value: value.clone(), ..Default::default() };
+    let resources = vec![AlterConfigsResource {
+        resource_type: GROUP,
+        resource_name: "g".into(),
+        configs: vec![config],
+        ..Default::default()
+    }];
+    let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+    let response = direct(&source).call(&request, 1).expect("a response");
+    assert_eq!(response.responses[0].error_code, ErrorCode::None);
+    // Creates the offsets topic.
+    text(&source, "consume t -g g --from-beginning -q -n 1");
+    let partitions = vec![OffsetCommitPartition {
+        partition_index: PartitionIndex(0),
+        committed_offset: Offset(3),
+        committed_metadata: Some("note".into()),
+        ..Default::default()
+    }];
+    let request = OffsetCommitRequest {
+        group_id: "g".into(),
+        topics: vec![OffsetCommitTopic { name: "t".into(), partitions, ..Default::default() }],
+        ..Default::default()
+    };
+    let response = direct(&source).call(&request, 8).expect("a response");
+    assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::None);
+    report(&source, "backup", dir.path());
+
+    target.create_topic("other", 1, 1, &[]);
+    produce(&target, "other", numbered(0..1));
+    let mut member = command(&target.bootstrap(), "consume other -g g -q");
+    let mut member = Guard(member.stdout(Stdio::null()).spawn().expect("the binary runs"));
+    let has_members = || {
+        let group = admin(&target, async |admin| admin.describe_group("g").await);
+        group.is_ok_and(|group| !group.members.is_empty())
+    };
+    wait_for("a member", has_members);
+    assert_refused(&target, "restore", dir.path(), "have members in the target: 'g'");
+    send_signal(member.0.id(), rustix::process::Signal::TERM);
+    wait_for("the member ends", || member.0.try_wait().expect("a child").is_some());
+    wait_for("the member leaves", || !has_members());
+
+    let warnings =
+        report(&target, "restore -c segment.ms=99000", dir.path())["warnings"].to_string();
+    assert!(warnings.contains("keeps message.max.bytes=3000000"), "{warnings}");
+    let entry = |key: &str, value: &str| (key.to_owned(), Some(value.to_owned()));
+    assert_eq!(configs(&target, &Resource::Broker(None)), [entry("message.max.bytes", "3000000")]);
+    assert_eq!(
+        configs(&target, &Resource::Topic("t".to_owned())),
+        [entry("retention.ms", "86400000"), entry("segment.ms", "99000")]
+    );
+    let committed = admin(&target, async |admin| admin.committed("g").await).expect("offsets");
+    let committed = &committed[&("t".to_owned(), 0)];
+    assert_eq!((committed.offset, committed.metadata.as_deref()), (Offset(3), Some("note")));
+    let resources = vec![DescribeConfigsResource {
+        resource_type: GROUP,
+        resource_name: "g".into(),
+        configuration_keys: Some(vec![name]),
+        ..Default::default()
+    }];
+    let request = DescribeConfigsRequest { resources, ..Default::default() };
+    let response = direct(&target).call(&request, 4).expect("a response");
+    assert_eq!(response.results[0].configs[0].value, value);
+    assert_eq!(records(&target, "other").len(), 1);
 }
