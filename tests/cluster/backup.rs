@@ -8,6 +8,8 @@ use crate::common::shell::Guard;
 use crate::common::{Node, scratch, send_signal};
 use bytes::Bytes;
 use purlin::client::admin::{Admin, ConfigChange, Resource};
+use purlin::client::producer::TransactionVersion;
+use purlin::client::{ProducerRecord, TransactionOptions, TransactionalProducer};
 use purlin::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -28,7 +30,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -523,4 +526,116 @@ fn configs_and_offset_metadata_are_restored_and_the_targets_own_configs_stay() {
     let response = direct(&target).call(&request, 4).expect("a response");
     assert_eq!(response.results[0].configs[0].value, value);
     assert_eq!(records(&target, "other").len(), 1);
+}
+
+async fn transactional(bootstrap: &str, version: TransactionVersion) -> TransactionalProducer {
+    let mut options = TransactionOptions::new(format!("{version:?}"));
+    (options.version_max, options.timeout_ms) = (version, 600_000);
+    let cluster = native::connect(bootstrap, LIMIT).await;
+    TransactionalProducer::init(cluster, options).await.expect("initialised")
+}
+
+/// Begins a transaction that writes `value` to both partitions of `t`.
+async fn write_both(producer: &mut TransactionalProducer, value: &str) {
+    producer.begin().await.expect("begun");
+    for partition in 0..2 {
+        let mut record = ProducerRecord::new("t".into(), value.to_owned());
+        record.partition = Some(partition);
+        producer.send(record).await.expect("sent").wait().await.expect("stored");
+    }
+}
+
+/// The committed values of each partition of `t`.
+fn committed_values(cluster: &Cluster) -> [Vec<String>; 2] {
+    let all = records(cluster, "t");
+    [0, 1].map(|partition| {
+        let records = all.range((partition, 0)..(partition + 1, 0));
+        records.map(|(_, record)| record["value"].as_str().expect("text").to_owned()).collect()
+    })
+}
+
+#[test]
+fn aborted_records_stay_invisible_and_open_transactions_do_not_hang() {
+    let (source, mut target, dir) = (Cluster::start(1), Cluster::start(1), scratch("backup-"));
+    source.create_topic("t", 2, 1, &[]);
+    let versions = [TransactionVersion::V1, TransactionVersion::V2];
+    block_on(async {
+        for version in versions {
+            let mut producer = transactional(&source.bootstrap(), version).await;
+            write_both(&mut producer, "aborted").await;
+            producer.abort().await.expect("aborted");
+            write_both(&mut producer, "committed").await;
+            producer.commit().await.expect("committed");
+            write_both(&mut producer, "open").await;
+        }
+    });
+    for partition in 0..2 {
+        produce(&source, &format!("t -p {partition}"), ["plain".to_owned()].into_iter());
+    }
+    assert_eq!(report(&source, "backup", dir.path())["atomic"], true);
+    assert_eq!(report(&target, "restore", dir.path())["aborted_transactions"], 4);
+
+    // The second commit and the plain record follow an open transaction, which held them back.
+    assert_eq!(committed_values(&target), [["committed", "committed", "plain"]; 2]);
+    let everything = "consume t --from-beginning -e -q -o jsonl --read-uncommitted";
+    assert!(parse(&text(&source, everything)) == parse(&text(&target, everything)));
+
+    // These producers get the source's producer ids, and must not commit its open transactions.
+    block_on(async {
+        for version in versions {
+            let mut producer = transactional(&target.bootstrap(), version).await;
+            write_both(&mut producer, "new").await;
+            producer.commit().await.expect("committed");
+        }
+    });
+    let id = target.ids()[0];
+    target.node(id).kill_nine();
+    target.restart(id);
+    let expected = [["committed", "committed", "plain", "new", "new"]; 2];
+    wait_for("the last markers", || committed_values(&target) == expected);
+
+    // A restored cluster can be backed up in turn.
+    let again = scratch("backup-");
+    report(&target, "backup", again.path());
+    let third = Cluster::start(1);
+    report(&third, "restore", again.path());
+    assert_eq!(committed_values(&third), expected);
+}
+
+#[test]
+fn snapshots_of_running_transactions_are_atomic_across_partitions() {
+    let (source, target, dir) = (Cluster::start(1), Cluster::start(1), scratch("backup-"));
+    source.create_topic("t", 2, 1, &[]);
+    let commits = Arc::new(AtomicUsize::new(0));
+    let (bootstrap, counter) = (source.bootstrap(), Arc::clone(&commits));
+    let writer = Watch::start(move |stop| {
+        block_on(async {
+            let mut producer = transactional(&bootstrap, TransactionVersion::V1).await;
+            while !stop.load(Ordering::SeqCst) {
+                write_both(&mut producer, &counter.load(Ordering::SeqCst).to_string()).await;
+                producer.commit().await.expect("committed");
+                counter.fetch_add(1, Ordering::SeqCst);
+            }
+        });
+    });
+    let take = |round: usize| {
+        wait_for("more commits", || commits.load(Ordering::SeqCst) > 2 * round);
+        (commits.load(Ordering::SeqCst), report(&source, "backup", dir.path()))
+    };
+    let taken: Vec<(usize, Value)> = (0..3).map(take).collect();
+    writer.stop();
+    for (committed_before, snapshot) in taken {
+        report(&target, &format!("restore --snapshot {}", snapshot["snapshot"]), dir.path());
+        let values = committed_values(&target);
+        for values in &values {
+            assert!(values.len() >= committed_before, "{values:?} lacks an earlier commit");
+            assert!(values.iter().enumerate().all(|(at, value)| *value == at.to_string()));
+        }
+        if snapshot["atomic"] == true {
+            assert_eq!(values[0], values[1]);
+        } else {
+            assert!(snapshot["warnings"].to_string().contains("transactions were active"));
+        }
+        admin(&target, async |admin| admin.delete_topic("t").await).expect("deleted");
+    }
 }
