@@ -78,6 +78,7 @@ fn a_survivor_of_three_serves_what_it_holds_and_says_so() {
         cluster.fill(topic, replicas);
     }
     cluster.output("consume all --group billing --exit-at-end");
+    cluster.wait_in_sync(LIMIT);
     let mut established = cluster.node(3).direct();
     let epoch = partition(&mut established, "led").leader_epoch;
     cluster.kill_together(&[1, 2]);
@@ -124,9 +125,10 @@ fn a_survivor_of_three_serves_what_it_holds_and_says_so() {
     let admin = &node.ready().admin;
     assert_eq!(metric(admin, "purlin_ready"), Some(0));
     assert_eq!(metric(admin, "purlin_brokers_alive"), Some(1));
-    let nodes = json_of(node, "node list");
+    let nodes = eventually("the state in node list", || {
+        Some(json_of(node, "node list")).filter(|nodes| nodes[2]["state"] == "read-only")
+    });
     let column = |key: &str| -> Value { (0..3).map(|row| nodes[row][key].clone()).collect() };
-    assert_eq!(column("state")[2], "read-only", "{nodes}");
     assert!(!column("state").to_string().contains("active"), "{nodes}");
     assert_eq!(column("controller"), json!([false, false, false]));
     let health = json_of(node, "cluster health");
@@ -228,7 +230,11 @@ fn clients_leave_an_isolated_node_for_the_majority() {
     eventually("a write on the majority", || writer.write("t", "four").ok());
 
     let node = &*cluster.node(2);
-    assert!(!consume(node, "t", &format!("{RECORDS}four\n")));
+    // The search for the majority has a time limit, which a busy machine may miss.
+    let read = eventually("a read without a warning", || {
+        Some(run(node, "consume t --exit-at-end")).filter(|read| !read.all().contains(WARNING))
+    });
+    assert_eq!(read.text(), format!("{RECORDS}four\n"), "{}", read.all());
     let mut client = node.direct();
     let at_end = client.fetch("t", 3);
     assert_eq!((at_end.error_code, at_end.high_watermark), (ErrorCode::None, Offset(3)));

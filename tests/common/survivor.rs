@@ -123,7 +123,8 @@ impl Cluster {
 
     /// Kills these nodes at the same time.
     pub fn kill_together(&mut self, ids: &[i32]) {
-        ids.iter().for_each(|id| self.node(*id).kill_soon());
+        // Frozen first: a kill is noticed at once, and the others could still act on it.
+        ids.iter().for_each(|id| self.node(*id).signal(rustix::process::Signal::STOP));
         ids.iter().for_each(|id| self.node(*id).kill_nine());
     }
 }
