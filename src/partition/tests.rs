@@ -1,5 +1,6 @@
 //! One partition over a disk in memory, with flushes that happen when the test says so.
 
+mod committed;
 mod compacted;
 mod nearby;
 mod rejections;

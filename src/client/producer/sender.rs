@@ -526,14 +526,21 @@ async fn identify(cluster: Arc<Cluster>) -> Result<Identity, Error> {
     let mut backoff = Backoff::new(cluster.options().retry_backoff_ms);
     let begun = Instant::now();
     loop {
-        let answer = cluster.ask_any(&request).await?;
-        let code = answer.error_code;
-        if code == ErrorCode::None {
-            return Ok(Identity { id: answer.producer_id, epoch: answer.producer_epoch });
-        }
-        let error = Error::refused("a producer id was asked for", code, None);
+        let error = match cluster.ask_any(&request).await {
+            Ok(answer) if answer.error_code == ErrorCode::None => {
+                return Ok(Identity { id: answer.producer_id, epoch: answer.producer_epoch });
+            }
+            Ok(answer) => Error::refused("a producer id was asked for", answer.error_code, None),
+            // A node without a quorum closes the connection, which a slow election can cause too.
+            Err(Error::Disconnected { .. }) => Error::refused(
+                "a producer id was asked for",
+                ErrorCode::CoordinatorNotAvailable,
+                Some("the brokers close the connection; run `purlin cluster health`"),
+            ),
+            Err(error) => return Err(error),
+        };
         let limit = Duration::from_millis(cluster.options().request_timeout_ms);
-        if !code.is_retriable() || begun.elapsed() > limit {
+        if !error.is_retriable() || begun.elapsed() > limit {
             return Err(error);
         }
         backoff.wait().await;

@@ -224,6 +224,22 @@ async fn markers_and_aborted_transactions_are_left_out() {
 }
 
 #[tokio::test]
+async fn a_fetch_that_begins_at_an_abort_marker_keeps_the_next_transaction() {
+    let bytes = vec![
+        marker(2, 1, ControlKind::Abort),
+        transactional(3, 1, "committed"),
+        marker(4, 1, ControlKind::Commit),
+    ];
+    let aborted = AbortedTransaction {
+        producer_id: ProducerId(1),
+        first_offset: Offset(0),
+        ..Default::default()
+    };
+    let fake = serving(vec![ok(bytes)], vec![aborted]);
+    assert_eq!(read(&fake, 2, 5).await.expect("read"), [(3, "committed".to_owned())]);
+}
+
+#[tokio::test]
 async fn taking_in_counts_what_came_and_not_the_wait_for_it() {
     let fake = serving(vec![ok(vec![batch(0, &["a"])])], vec![]);
     let mut consumer = Consumer::new(cluster(&fake).await, ConsumerOptions::default());
