@@ -23,7 +23,9 @@ struct Growing {
 
 impl Growing {
     fn start(nodes: usize, extra: &[&str]) -> Self {
-        let cluster = Cluster::start_with(nodes, extra);
+        // On a busy machine a short session would move leaders after they were balanced.
+        let extra = [extra, &["--set", "broker.session.timeout.ms=10000"]].concat();
+        let cluster = Cluster::start_with(nodes, &extra);
         let extra = extra.iter().map(|word| (*word).to_owned()).collect();
         Self { cluster, joined: Vec::new(), extra, scratch: scratch("growth-") }
     }
@@ -145,7 +147,7 @@ fn growing_from_one_node_to_three_to_five_under_load_evens_leaders_and_loses_not
         grown.join();
         grown.join();
         if nodes == 3 {
-            grown.wait("a rebalance starts", || grown.status()["run"] == 1);
+            grown.wait("a rebalance starts", || grown.status()["run"].as_u64() > Some(0));
             grown.cluster.output("topic alter orders --replication-factor 3");
         }
         grown.wait_even(&["orders", "single"], nodes);
@@ -175,11 +177,11 @@ fn raising_the_replication_factor_spreads_leaders_without_a_rebalance() {
 fn a_throttled_rebalance_is_cancelled_and_the_next_outlives_its_controller() {
     let mut grown = Growing::start(3, &MANUAL);
     grown.cluster.create_topic("t", 4, 3, &[]);
-    (0..4).for_each(|partition| grown.fill("t", partition, 300));
+    (0..4).for_each(|partition| grown.fill("t", partition, 600));
     grown.join();
     let plan = grown.cluster.json("cluster rebalance --dry-run");
     assert_eq!(plan["total"]["replicas"], 3, "{plan}");
-    assert!(plan["total"]["bytes"].as_u64() > Some(9_000_000), "{plan}");
+    assert!(plan["total"]["bytes"].as_u64() > Some(18_000_000), "{plan}");
     assert_eq!(grown.status()["state"], "none");
 
     let start = |grown: &Growing| {
@@ -195,17 +197,36 @@ fn a_throttled_rebalance_is_cancelled_and_the_next_outlives_its_controller() {
     let controller = grown.cluster.controller().unwrap_or(1);
     grown.cluster.node(controller).kill_nine();
     grown.cluster.restart(controller);
+    grown.joined[0].kill_nine();
+    grown.joined[0].restart();
+    // Time enough to copy everything, had the restarted node forgotten the throttle.
+    std::thread::sleep(Duration::from_secs(2));
     grown.wait("the same run", || {
         let status = grown.status();
-        status["run"] == 2 && status["state"] == "running" && status["remaining"]["replicas"] == 3
+        status["run"] == 2 && status["state"] == "running" && status["moving"][0].is_object()
     });
     grown.cluster.output("cluster rebalance --throttle 1GB --no-wait");
     grown.wait("the end", || grown.status()["state"] == "completed");
     grown.cluster.wait_in_sync(LIMIT);
     grown.cluster.output("cluster rebalance");
     grown.wait_even(&["t"], 4);
-    assert_eq!(grown.count("t"), 1_200);
+    assert_eq!(grown.count("t"), 2_400);
     grown.wait_tidy();
+}
+
+#[test]
+fn a_node_is_removed_while_a_rebalance_moves_replicas_off_it() {
+    let mut grown = Growing::start(2, &MANUAL);
+    grown.cluster.create_topic("t", 2, 1, &[]);
+    grown.assign("t", &[&[2], &[2]]);
+    grown.cluster.output("topic alter t --unpin");
+    (0..2).for_each(|partition| grown.fill("t", partition, 300));
+    grown.cluster.output("cluster rebalance --throttle 2MB --no-wait");
+    grown.cluster.wait_until("a move", LIMIT, |view| replicas(view, "t", 1) == [1]);
+    grown.cluster.output("node remove 2");
+    grown.cluster.node(2).kill_soon();
+    grown.wait("the end", || grown.status()["state"] == "completed");
+    assert_eq!(grown.count("t"), 600);
 }
 
 #[test]

@@ -34,7 +34,7 @@ impl Sizes {
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(super) moves: Vec<Move>,
-    /// Other reassignments were in flight. Their partitions may need a move later.
+    /// Sizes were missing or other reassignments were in flight, so a later plan may find more.
     pub(super) provisional: bool,
 }
 
@@ -75,7 +75,8 @@ impl Plan {
                 bytes: sizes.of(topic.id, index),
             })
         });
-        Self { moves: moves.collect(), provisional: state.has_live_reassignments() }
+        let provisional = sizes.incomplete || state.has_live_reassignments();
+        Self { moves: moves.collect(), provisional }
     }
 
     /// The plan for people. Partitions that are moving count where they will be.
