@@ -42,7 +42,9 @@ impl Delta {
     pub fn everything(state: &State) -> Self {
         Self {
             topics: state.topics().map(|topic| (topic.id, TopicChange::Created)).collect(),
-            configs: state.all_configs().map(|(resource, _)| resource.clone()).collect(),
+            configs: (state.all_configs().map(|(resource, _)| resource.clone()))
+                .chain(state.rebalance_throttle().map(|_| ConfigResource::BrokerDefault))
+                .collect(),
             nodes: state.nodes().map(|node| node.id).collect(),
             brokers: state.brokers().map(|broker| broker.id).collect(),
             features: true,
