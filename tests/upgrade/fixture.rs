@@ -88,6 +88,20 @@ fn data_of_4cae6ba_is_whole_before_and_after_finalising() {
     let refusal = transact(&cluster, "orders").expect_err("transactions need finalising");
     assert!(refusal.contains("purlin cluster upgrade finalize"), "{refusal}");
 
+    // A backup works before finalising; a restore does not.
+    let (new, backups) = (Cluster::start(1), scratch("fixture-backups-"));
+    let [of_new, of_old] =
+        ["new", "old"].map(|name| backups.path().join(name).display().to_string());
+    new.create_topic("extra", 1, 1, &[]);
+    new.command(&["cluster", "backup", &of_new]).expect("a backup");
+    let refused = cluster.command(&["cluster", "restore", &of_new]).expect_err("refused");
+    assert!(refused.contains("needs metadata version 4"), "{refused}");
+    cluster.command(&["cluster", "backup", &of_old]).expect("a backup");
+    new.command(&["cluster", "restore", &of_old, "-c", "retention.ms=-1"]).expect("a restore");
+    let orders = "consume orders --from-beginning -e -q -o jsonl";
+    assert_eq!(latest(&new.output(orders)), latest(&cluster.output(orders)));
+    drop(new);
+
     cluster.output("cluster upgrade finalize");
     cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
     cluster.restart_all();
