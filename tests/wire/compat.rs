@@ -1,6 +1,9 @@
 //! Behaviour confirmed against Kafka 4.4. `tests/conformance/differential` compares the two live.
 
-use crate::harness::{Client, TestNode, Topic, batch, eventually, fresh_name, now};
+use crate::harness::{
+    Client, TestNode, Topic, batch, batch_with, eventually, fresh_name, idempotent, now,
+    produce_request,
+};
 use bytes::Bytes;
 use purlin::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
@@ -15,7 +18,9 @@ use purlin::protocol::messages::incremental_alter_configs::{
 };
 use purlin::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
 use purlin::protocol::messages::list_config_resources::ListConfigResourcesRequest;
-use purlin::protocol::records::{BatchBuilder, BatchHeader, BatchIter, Compression};
+use purlin::protocol::records::{
+    BatchBuilder, BatchHeader, BatchIter, Compression, Record, decode_records,
+};
 use purlin::protocol::{ErrorCode, Str};
 use purlin::types::{ProducerEpoch, ProducerId, Sequence};
 use std::time::{Duration, Instant};
@@ -265,6 +270,7 @@ fn broker_configs_show_the_value_in_force() {
         ("max.connections.per.ip", "8000"),
         ("offsets.topic.num.partitions", "10"),
         ("offsets.topic.replication.factor", "1"),
+        ("transaction.state.log.num.partitions", "10"),
         ("fetch.max.bytes", "57671680"),
         ("group.max.size", "10000"),
     ] {
@@ -278,4 +284,77 @@ fn broker_configs_show_the_value_in_force() {
         assert_eq!(alter(&mut client, BROKER, "", key, None), ErrorCode::None);
     }
     assert_eq!(listed(&mut node.client(), BROKER), [broker.as_str()]);
+}
+
+const CODECS: [(&str, Compression); 5] = [
+    ("uncompressed", Compression::None),
+    ("gzip", Compression::Gzip),
+    ("snappy", Compression::Snappy),
+    ("lz4", Compression::Lz4),
+    ("zstd", Compression::Zstd),
+];
+
+#[test]
+fn batches_are_stored_in_the_topics_codec() {
+    let mut client = Client::shared();
+    let text = "compressible ".repeat(100);
+    let records = |batch: &Bytes| -> Vec<Record> {
+        decode_records(batch, 1 << 20).and_then(Iterator::collect).expect("whole records")
+    };
+    let targets = CODECS.map(|(name, codec)| (name, Some(codec)));
+    for (name, target) in targets.into_iter().chain([("producer", None)]) {
+        let topic = client.create("codec", 1, &[("compression.type", name)]);
+        for (_, source) in CODECS {
+            let sent = batch_with(source, &[&text, "second"]);
+            let offset = client.produce(&topic, sent.clone()).base_offset;
+            let stored = client.fetch(&topic, offset.0).records.expect("a batch");
+            let header = BatchHeader::parse_checked(&stored).expect("a valid batch");
+            assert_eq!(header.compression(), Ok(target.unwrap_or(source)), "{source:?} to {name}");
+            assert_eq!(records(&stored), records(&sent));
+            if target.is_none_or(|target| target == source) {
+                assert_eq!(stored[16..], sent[16..], "stored as sent");
+            }
+        }
+    }
+}
+
+#[test]
+fn recompression_keeps_the_checks_on_a_batch() {
+    let mut client = Client::shared();
+    let configs = [
+        ("compression.type", "zstd"),
+        ("max.message.bytes", "1000"),
+        ("max.decompressed.message.bytes", "200"),
+    ];
+    let topic = client.create("checks", 1, &configs);
+    let id = client.producer_id();
+    for _ in 0..2 {
+        assert_eq!(client.produce(&topic, idempotent(id, 0, 0, 3)).base_offset.0, 0);
+    }
+    let mut corrupt = batch(&["value"]).to_vec();
+    corrupt[20] ^= 1;
+    for (batch, code) in [
+        (Bytes::from(corrupt), ErrorCode::CorruptMessage),
+        (batch(&[&"x".repeat(2_000)]), ErrorCode::MessageTooLarge),
+        (batch_with(Compression::Zstd, &[&"x".repeat(300)]), ErrorCode::InvalidRecord),
+        (batch_with(Compression::Gzip, &[&"x".repeat(300)]), ErrorCode::InvalidRecord),
+    ] {
+        assert_eq!(client.produce(&topic, batch).error_code, code);
+    }
+    let plain = client.create("plain", 1, &[("compression.type", "uncompressed"), configs[1]]);
+    let expands = batch_with(Compression::Gzip, &[&"x".repeat(2_000)]);
+    assert_eq!(client.produce(&plain, expands).error_code, ErrorCode::MessageTooLarge);
+}
+
+#[test]
+fn recompressed_batches_keep_their_order_when_the_producer_leaves_at_once() {
+    let mut client = Client::shared();
+    let topic = client.create("leaves", 1, &[("compression.type", "gzip")]);
+    let mut producer = Client::shared();
+    for count in 1..=20 {
+        producer.send(&produce_request(&topic, Some(batch(&vec!["value"; count])), 0), 9);
+    }
+    drop(producer);
+    let stored = eventually(|| Some(headers(&mut client, &topic, 0)).filter(|all| all.len() == 20));
+    assert!(stored.iter().map(|header| header.record_count).eq(1..=20));
 }

@@ -5,9 +5,12 @@ from collections.abc import Callable
 
 from pair import Difference
 
+#: By name, and by id.
+UNKNOWN_TOPIC = {3, 100}
 
-def codes(one: Difference, api: str, kafka: int, purlin: int) -> bool:
-    return one.api.startswith(api) and one.path.endswith("ErrorCode") and (one.kafka, one.purlin) == (kafka, purlin)
+
+def codes(one: Difference, api: str, kafka: set[int], purlin: set[int]) -> bool:
+    return one.api == api and one.path.endswith("ErrorCode") and one.kafka in kafka and one.purlin in purlin
 
 
 KNOWN: dict[str, Callable[[Difference], bool]] = {
@@ -15,7 +18,15 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
         one.path.endswith("ErrorCode") and one.kafka == -1 and one.purlin != 0
     ),
     "Several faults in one request": lambda one: (
-        codes(one, "Produce", 3, 21) or codes(one, "Produce", 100, 21) or codes(one, "IncrementalAlter", 40, 42)
+        codes(one, "Produce", UNKNOWN_TOPIC, {21})
+        or codes(one, "TxnOffsetCommit", UNKNOWN_TOPIC, {47, 48, 90, 120})
+        or codes(one, "IncrementalAlterConfigs", {40}, {42})
+    ),
+    "Aborted transactions in a Fetch response": lambda one: (
+        ".AbortedTransactions[" in one.path
+        and one.purlin is None
+        and one.kafka["FirstOffset"] > 0
+        and "'PartitionMaxBytes': 1}" in str(one.request)
     ),
     "Timestamp in the response to a duplicate batch": lambda one: (
         one.path.endswith("LogAppendTimeMs") and one.purlin == -1 and "ProducerId" in str(one.request)
@@ -24,7 +35,8 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
         one.path.endswith("TopicId") and one.request.get("validateOnly", False)
     ),
     "Config synonyms": lambda one: bool(
-        re.search(r"Synonyms\[(log\.[\w.]+\.hours|log\.flush\.scheduler|group\.(share|streams)|errors\.)", one.path)
+        re.search(r"Synonyms\[log\.([\w.]+\.hours|flush\.scheduler)", one.path)
+        or (re.search(r"Configs\[(share|streams|errors)\..*Synonyms", one.path) and one.purlin is None)
     ),
     "Assignment interval and offloading": lambda one: bool(
         re.search(r"Configs\[consumer\.assign(ment\.interval|or\.offload)", one.path)

@@ -116,9 +116,9 @@ class Topics(Sequence):
     def topic(self) -> str:
         return self.mostly(self.name + self.pick("-a", "-b.c"), self.name + "-b_c", "", "..", "a/b", "x" * 250)
 
-    def change(self, api: str, request: Message, oldest: int = 0) -> None:
-        self.call(api, request, oldest)
-        self.pair.settle_metadata()
+    def change(self, api: str, request: Message) -> None:
+        if succeeded(self.call(api, request)):
+            self.pair.settle_metadata()
 
     def create_topic(self) -> None:
         keys = self.random.sample(sorted(TOPIC_CONFIGS), self.pick(0, 0, 1))
@@ -217,6 +217,7 @@ class Records(Sequence):
         self.producer = self.call("InitProducerId", {"TransactionalId": None})["ProducerId"]
         self.epoch, self.sequence, self.end = 0, 0, 0
         self.sent: list[Message] = []
+        self.is_trimmed = False
         writes = [self.produce, self.produce, self.produce_idempotent, self.produce_idempotent]
         return [*writes, self.read, self.look_up, self.trim, self.describe]
 
@@ -256,12 +257,15 @@ class Records(Sequence):
     def look_up(self) -> None:
         self.list_offsets(self.pick(-1, -2), 1)
         if self.configs["message.timestamp.type"] == "CreateTime":
-            self.list_offsets(self.pick(-3, -4, -5, self.now + self.random.randrange(1100)), 7)
+            # Kafka finds the largest timestamp among deleted records too.
+            largest = [] if self.is_trimmed else [-3]
+            self.list_offsets(self.pick(*largest, -4, -5, self.now + self.random.randrange(1100)), 7)
 
     def trim(self) -> None:
         topic, _, partition = self.place()
         wanted = {"PartitionIndex": partition, "Offset": self.pick(0, self.end // 3, self.end + 100, -2)}
-        self.call("DeleteRecords", {"Topics": [{"Name": topic, "Partitions": [wanted]}], "TimeoutMs": 60_000})
+        request = {"Topics": [{"Name": topic, "Partitions": [wanted]}], "TimeoutMs": 60_000}
+        self.is_trimmed |= succeeded(self.call("DeleteRecords", request)) and wanted["Offset"] > 0
 
     def describe(self) -> None:
         topic, _, partition = self.place()
@@ -385,9 +389,13 @@ class Transactions(Sequence):
 
     def init(self) -> None:
         request = {"TransactionalId": self.name, "TransactionTimeoutMs": self.mostly(600_000, 0, 10**8)}
-        request |= self.identity() if self.producer >= 0 and self.pick(False, True) else {}
+        if self.producer >= 0 and self.pick(False, True):
+            request |= self.identity()
+            # With a wrong epoch, only Kafka aborts the open transaction.
+            if "Ongoing" in values(self.call("DescribeTransactions", {"TransactionalIds": [self.name]}), "State"):
+                request["ProducerEpoch"] = self.epoch
         for _ in range(2):
-            response = self.call("InitProducerId", request)
+            response = self.call("InitProducerId", request, 3 if "ProducerId" in request else 0)
             self.adopt(response)
             # CONCURRENT_TRANSACTIONS: the open transaction is aborted first.
             if response["ErrorCode"] != 51:

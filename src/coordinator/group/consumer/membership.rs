@@ -162,10 +162,10 @@ impl Groups {
         group.is_stale = true;
         let (epoch, hash) = (group.epoch.saturating_add(1), group.metadata_hash);
         // The last target of an empty group tells since when nobody is there.
-        let emptied = group.is_empty().then_some(group.target_epoch);
+        let emptied = group.is_empty();
         self.write_epoch(step, name, epoch, hash);
-        if let Some(target_epoch) = emptied {
-            self.write_target_epoch(step, name, target_epoch);
+        if emptied {
+            self.write_target_epoch(step, name, epoch);
         }
     }
 

@@ -2,13 +2,12 @@
 //! stays visible among the synonyms.
 
 use crate::coordinator::OFFSETS_TOPIC;
+use crate::coordinator::txn::TRANSACTIONS_TOPIC;
 use crate::env::descriptors::Shares;
 use crate::kafka::context::Context;
 use crate::limits::GROUP_MEMBERS_MAX;
 use crate::metadata::Image;
 use crate::metadata::state::configs::ConfigEntry;
-
-const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// Replaces the entry's value with the one that the node uses.
 pub(super) fn correct(context: &Context, image: &Image, entry: &mut ConfigEntry) {

@@ -230,7 +230,9 @@ impl<'a> ConfigLayers<'a> {
                 Some(self.brokers.clamp(1, 3).to_string())
             }
             "group.initial.rebalance.delay.ms" if alone => Some("0".to_owned()),
-            "offsets.topic.num.partitions" if alone => Some(limits::GROUP_SHARDS_ALONE.to_string()),
+            "offsets.topic.num.partitions" | "transaction.state.log.num.partitions" if alone => {
+                Some(limits::GROUP_SHARDS_ALONE.to_string())
+            }
             "max.connections" => Some(limits::CLIENT_CONNECTIONS_MAX_DEFAULT.to_string()),
             "max.connections.per.ip" => {
                 Some(limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT.to_string())
