@@ -71,6 +71,11 @@ pub(super) trait Service: Send + Sync {
     /// Called once, before the first request.
     fn opened(&self, _socket: &Arc<OwnedWriteHalf>) {}
 
+    /// Whether the request has to be handled even if its sender has left.
+    fn outlives_peer(&self, _frame: &[u8]) -> bool {
+        false
+    }
+
     /// Handles one frame.
     fn call(&self, frame: Bytes) -> impl Future<Output = Outcome> + Send;
 }
@@ -162,10 +167,11 @@ async fn read_requests(
                 return error.to_string();
             }
         };
+        let may_abandon = !service.outlives_peer(&frame.bytes);
         let outcome = tokio::select! {
             biased;
             outcome = service.call(frame.bytes) => outcome,
-            () = frames.peer_gone() => return "the client left while waiting".to_owned(),
+            () = frames.peer_gone(), if may_abandon => return "the client left while waiting".to_owned(),
             () = shutdown.wait() => return "the node is shutting down".to_owned(),
         };
         let outcome = match outcome {

@@ -108,6 +108,11 @@ impl Service for Requests {
         self.broker.hooks.sockets.add(socket);
     }
 
+    /// A producer with acks=0 may close its connection right after sending.
+    fn outlives_peer(&self, frame: &[u8]) -> bool {
+        frame.starts_with(&ApiKey::Produce.to_i16().to_be_bytes())
+    }
+
     async fn call(&self, frame: Bytes) -> Outcome {
         let metrics = &self.broker.context.metrics;
         Metrics::add(&metrics.requests, 1);
