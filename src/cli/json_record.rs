@@ -168,8 +168,11 @@ fn fields(line: &[u8]) -> Result<Fields<'_>, String> {
         format!("byte {} is not UTF-8; convert the input", error.valid_up_to() + 1)
     })?;
     serde_json::from_str::<IgnoredAny>(line).map_err(|error| {
-        let hint =
-            if error.is_eof() { format!("; {ONE_PER_LINE} (try jq -c .)") } else { String::new() };
+        let hint = match line.get(error.column().saturating_sub(1)..) {
+            _ if error.is_eof() => format!("; {ONE_PER_LINE} (try jq -c .)"),
+            Some(rest) => format!(", near '{}'", excerpt(rest)),
+            None => String::new(),
+        };
         format!("no JSON: {}{hint}", error.to_string().replace("at line 1 column", "at column"))
     })?;
     let mut rest = line.strip_prefix('{').ok_or("not a JSON object")?;
@@ -204,7 +207,7 @@ fn next_value(text: &str) -> Option<(&str, &str)> {
 }
 
 fn unknown(field: &str) -> String {
-    let field: String = field.chars().take(100).collect();
+    let field = excerpt(field);
     let near = match field.to_lowercase().as_str() {
         // kcat -J
         "payload" => Some("value"),
@@ -215,7 +218,11 @@ fn unknown(field: &str) -> String {
         || "to send whole lines as values, leave out -i jsonl".to_owned(),
         |near| format!("did you mean '{near}'?"),
     );
-    format!("unknown field '{}'; {hint}", super::output::printable(&field))
+    format!("unknown field '{field}'; {hint}")
+}
+
+fn excerpt(text: &str) -> String {
+    super::output::printable(&text.chars().take(40).collect::<String>())
 }
 
 fn headers(text: &str) -> Result<Vec<Header>, String> {
@@ -240,7 +247,9 @@ fn integer(fields: &Fields<'_>, field: &str) -> Result<Option<i64>, String> {
         let text = text.trim_matches('"');
         text.strip_suffix(".0").unwrap_or(text).parse().ok()
     };
-    let number = |text| parse(text).ok_or_else(|| format!("'{field}' is not a whole number"));
+    let number = |text| {
+        parse(text).ok_or_else(|| format!("'{field}' is not a whole number: {}", excerpt(text)))
+    };
     fields.get(field).map(number).transpose()
 }
 

@@ -3,7 +3,7 @@
 //! The first release rejects unknown keys, so all that it does not know is in comments: the
 //! origins, and the settings that were added since.
 
-use super::layer::{Layer, Origin, Setting};
+use super::layer::{Layer, Origin, Setting, excerpt};
 use super::{Error, file, released};
 use std::fmt::Write as _;
 use std::path::Path;
@@ -44,8 +44,12 @@ fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string().replace('\u{7f}', "\\u007f")
 }
 
-/// Reads the file.
-pub(super) fn read(path: &Path) -> Result<Layer, Error> {
+/// Reads the file. A hidden key that is not in `names` is from a later release, and is skipped.
+pub(super) fn read(
+    path: &Path,
+    names: &[&str],
+    warnings: &mut Vec<String>,
+) -> Result<Layer, Error> {
     let text = file::read_text(path)?;
     let source_name = path.display().to_string();
     let setting =
@@ -63,7 +67,12 @@ pub(super) fn read(path: &Path) -> Result<Layer, Error> {
             }
             (Some(_), Ok(entries)) => {
                 for (key, value) in entries {
-                    layer.entry(key).or_insert(Setting { origin, ..setting(value) });
+                    if names.contains(&key.as_str()) {
+                        layer.entry(key).or_insert(Setting { origin, ..setting(value) });
+                    } else {
+                        let key = excerpt(&key);
+                        warnings.push(format!("ignoring unknown setting '{key}' in {source_name}"));
+                    }
                 }
             }
             (None, entries) => {

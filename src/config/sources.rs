@@ -137,7 +137,10 @@ impl Sources {
         let Self { overrides, file, mut problems } = self;
         let saved_path = data_dir.as_ref().map(|dir| dir.join(KEPT_SETTINGS_FILE));
         let saved_path = saved_path.filter(|_| mode != StartMode::Init);
-        let mut saved = match saved_path.as_deref().filter(|path| path.exists()).map(saved::read) {
+        let names = known.with_own();
+        let existing = saved_path.as_deref().filter(|path| path.exists());
+        let mut saved = match existing.map(|path| saved::read(path, &names, &mut problems.warnings))
+        {
             Some(Ok(layer)) => layer,
             Some(Err(error)) => {
                 problems.errors.push(error);
@@ -145,7 +148,7 @@ impl Sources {
             }
             None => Layer::new(),
         };
-        reject_unknown(&mut saved, &known.with_own(), &mut problems);
+        reject_unknown(&mut saved, &names, &mut problems);
         let mut settings = overrides.clone();
         let mut to_save = None;
         if let Some((path, layer)) = file {

@@ -80,6 +80,7 @@ fn json_lines_take_a_bom_objects_and_dates_and_warn_of_seconds() {
     produce(&broker, "object", JSONL, object).expect(0, r#"a={"id":1,"amount":1.10};"#, "");
     produce(&broker, "utf16", JSONL, &utf16("{\"value\":\"b\"}\n")).expect(1, "", "UTF-16");
     produce(&broker, "indented", JSONL, b"{\n  \"value\": \"b\"\n}\n").expect(1, "", "jq -c");
+    produce(&broker, "nan", JSONL, b"{\"value\":NaN}").expect(1, "", "near 'NaN}'");
     let dated = br#"{"value":"b","timestamp":"2023-11-14T22:13:20.123Z"}"#;
     produce(&broker, "dated", JSONL, dated).expect(0, "NULL=b;", "");
     let stamp = |topic| well_text(&mut purlin(&broker, &["consume", topic, "-e", "-f", "%T;"]));
@@ -92,12 +93,12 @@ fn oversized_input_is_refused_within_a_memory_limit() {
     let broker = Broker::start();
     create(&broker, "wide", 1);
     let folder = scratch("inputs-");
-    let limited = |words: &[&str], cause: &str| {
+    let limited = |words: &[&str], code: i32, cause: &str| {
         let limit = ["bash", "-c", r#"ulimit -v 1500000 && exec "$@""#, "bash"].map(str::to_owned);
         let output =
             finish(purlin_within(&limit).args(words).env("PURLIN_BOOTSTRAP", broker.bootstrap()));
         assert!(
-            output.code == 1 && output.all().contains(cause),
+            output.code == code && output.all().contains(cause),
             "{}: {}",
             output.code,
             output.all()
@@ -105,9 +106,10 @@ fn oversized_input_is_refused_within_a_memory_limit() {
     };
     let list = format!("[{}0]\n", r#"{"key":"k","value":"v"},"#.repeat(2_500_000));
     let wide = written(folder.path(), "wide.json", list.as_bytes());
-    limited(&["produce", "wide", "-i", "jsonl", &wide], "one per line");
-    limited(&["torture", "check", &wide], "longer than");
-    limited(&["torture", "check", "/dev/zero"], "longer than");
+    limited(&["produce", "wide", "-i", "jsonl", &wide], 1, "one per line");
+    // For `torture`, 1 would mean that an anomaly was found.
+    limited(&["torture", "check", &wide], 3, "longer than");
+    limited(&["torture", "check", "/dev/zero"], 3, "longer than");
 }
 
 #[test]

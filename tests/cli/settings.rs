@@ -115,6 +115,15 @@ fn node_toml_has_only_keys_that_the_first_release_accepts() {
 }
 
 #[test]
+fn a_key_that_a_later_release_hid_in_node_toml_does_not_block_a_rollback() {
+    let folder = scratch("settings-");
+    written(folder.path(), "node.toml", b"rack = \"a\"\n#+ \"purlin.later\" = \"1\" # from file\n");
+    let (rows, warnings) = shown(config(&["show", "--data-dir"]).arg(folder.path()));
+    assert_eq!(rows["rack"].0, "a");
+    assert!(warnings.contains("'purlin.later'"), "{warnings}");
+}
+
+#[test]
 fn a_config_file_in_a_pipe_is_read_once_and_never_reloaded() {
     let folder = scratch("settings-");
     let script = r#"exec "$@" --config <(echo 'log.retention.hours = -1')"#;
@@ -207,7 +216,7 @@ fn a_kafka_server_properties_file_is_translated() {
         refused(&mut config(&["check", &file]), &[cause]);
     }
     let misnamed = written(folder.path(), "server.toml", text.as_bytes());
-    refused(&mut config(&["check", &misnamed]), &["line 1", ".properties"]);
+    refused(&mut config(&["check", &misnamed]), &["not valid TOML", ".properties"]);
 }
 
 #[test]
