@@ -9,6 +9,7 @@ mod inputs;
 mod listings;
 mod offsets;
 mod records;
+mod reference;
 mod settings;
 mod streams;
 

@@ -1,0 +1,132 @@
+//! Generates docs/REFERENCE.md from the binary's help and the config definitions.
+
+use super::{json_lines, well_text};
+use crate::common::purlin;
+use purlin::metadata::state::configs::{BROKER_CONFIGS, ConfigDef, Dynamic, TOPIC_CONFIGS, Valid};
+
+const REGENERATE: &str = "PURLIN_TEST_REGENERATE=1 cargo test --test cluster cli::reference";
+
+#[test]
+fn the_reference_is_up_to_date() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/REFERENCE.md");
+    let expected = reference();
+    if std::env::var_os("PURLIN_TEST_REGENERATE").is_some() {
+        std::fs::write(path, &expected).expect("written");
+    }
+    let found = std::fs::read_to_string(path).unwrap_or_default();
+    let difference =
+        expected.lines().zip(found.lines()).find(|(expected, found)| expected != found);
+    assert!(
+        found == expected,
+        "docs/REFERENCE.md is stale; regenerate it with\n  {REGENERATE}\nfirst difference: {difference:?}"
+    );
+}
+
+fn reference() -> String {
+    let mut text = format!(
+        "# Reference\n\n\
+         Every [command](#commands), [broker setting](#broker-settings) and [topic setting](#topic-settings).\n\
+         [Configuration](CONFIGURATION.md) explains how to set them.\n\n\
+         This page is generated from the code: `{REGENERATE}`.\n\n## Commands\n"
+    );
+    commands(&[], &mut text);
+    broker_settings(&mut text);
+    topic_settings(&mut text);
+    text
+}
+
+/// The help of a command, and of those below it.
+fn commands(words: &[&str], text: &mut String) {
+    let help = well_text(purlin().args(words).arg("-h"));
+    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    let names = listed.map_while(|line| line.split_whitespace().next());
+    let names: Vec<&str> = names.filter(|name| *name != "help").collect();
+    let is_generic =
+        |line: &str| ["-h, --help", "-V, --version"].iter().any(|flag| line.contains(flag));
+    let lines: Vec<&str> =
+        help.lines().filter(|line| !is_generic(line)).map(str::trim_end).collect();
+    let help = (lines.join("\n") + "\n\n").replace("\nOptions:\n\n", "\n");
+    let title = [&["purlin"], words].concat().join(" ");
+    let level = if words.len() > 1 { "####" } else { "###" };
+    text.push_str(&format!("\n{level} {title}\n\n```text\n{}\n```\n", help.trim_end()));
+    for name in names {
+        commands(&[words, &[name]].concat(), text);
+    }
+}
+
+fn broker_settings(text: &mut String) {
+    text.push_str(
+        "\n## Broker settings\n\n\
+         *Changed by* names the ways to apply a new value: a `restart`, a [`reload`](CONFIGURATION.md#reloading), or\n\
+         Kafka's config API for one `broker` or for the `cluster`. Rows without any are set by the node itself.\n\n\
+         | Key | Values | Default | Changed by | Description |\n|---|---|---|---|---|\n",
+    );
+    let rows = json_lines(&well_text(purlin().args(["config", "show", "--all", "-o", "jsonl"])));
+    for definition in BROKER_CONFIGS {
+        let row = rows.iter().find(|row| row["key"] == definition.name);
+        let per_node =
+            definition.default.is_none_or(|value| definition.check_setting(value).is_ok());
+        let mut ways = Vec::new();
+        if let Some(row) = row.filter(|_| per_node) {
+            ways.push(if row["reloadable"] == true { "reload" } else { "restart" });
+        }
+        match definition.dynamic {
+            Dynamic::ReadOnly => {}
+            Dynamic::PerBroker => ways.push("broker"),
+            Dynamic::ClusterWide if per_node => ways.extend(["broker", "cluster"]),
+            Dynamic::ClusterWide => ways.push("cluster"),
+        }
+        let follows_size =
+            row.is_some_and(|row| row["value"].is_null()) && definition.default.is_some();
+        let default = if follows_size { "by cluster size".to_owned() } else { default(definition) };
+        push_row(text, definition, &default, &ways.join(", "));
+    }
+}
+
+fn topic_settings(text: &mut String) {
+    text.push_str(
+        "\n## Topic settings\n\n\
+         | Key | Values | Default | Broker default | Description |\n|---|---|---|---|---|\n",
+    );
+    for definition in TOPIC_CONFIGS {
+        let synonyms: Vec<String> =
+            definition.synonyms.iter().map(|one| format!("`{}`", one.name)).collect();
+        let default = match definition.name {
+            "min.insync.replicas" => "by replica count".to_owned(),
+            _ => default(definition),
+        };
+        push_row(text, definition, &default, &synonyms.join(", "));
+    }
+}
+
+fn push_row(text: &mut String, definition: &ConfigDef, default: &str, extra: &str) {
+    let (name, doc) = (definition.name, definition.doc.replace('|', "\\|").replace("__", "\\_\\_"));
+    text.push_str(&format!(
+        "| `{name}` | {} | {default} | {extra} | {doc} |\n",
+        values(definition)
+    ));
+}
+
+fn default(definition: &ConfigDef) -> String {
+    match definition.default {
+        None | Some("") => "none".to_owned(),
+        Some("9223372036854775807" | "2147483647" | "1.7976931348623157E308") => {
+            "maximum".to_owned()
+        }
+        Some(value) => format!("`{value}`"),
+    }
+}
+
+fn values(definition: &ConfigDef) -> String {
+    let kind = format!("{:?}", definition.kind).to_lowercase();
+    match definition.valid {
+        Valid::AtLeast(least) => format!("{kind} ≥ {least}"),
+        Valid::Between(least, most) => format!("{least} to {most}"),
+        Valid::BetweenFractions(least, f64::MAX) => format!("{kind} ≥ {least}"),
+        Valid::BetweenFractions(least, most) => format!("{least:.1} to {most:.1}"),
+        Valid::DefaultOrBetween(special, least, most) => format!("{special}, or {least} to {most}"),
+        Valid::OneOf(texts) => texts.join(", "),
+        Valid::ListOf(texts) => format!("list of {}", texts.join(", ")),
+        _ => kind,
+    }
+}
