@@ -41,12 +41,13 @@ fn commands(words: &[&str], text: &mut String) {
     let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     let names = listed.map_while(|line| line.split_whitespace().next());
     let names: Vec<&str> = names.filter(|name| *name != "help").collect();
-    let is_generic =
-        |line: &str| ["-h, --help", "-V, --version"].iter().any(|flag| line.contains(flag));
+    // The page must not depend on the build's features.
+    let omitted = ["-h, --help", "-V, --version", "--librdkafka"];
+    let is_omitted = |line: &str| omitted.iter().any(|flag| line.trim_start().starts_with(flag));
     let lines: Vec<&str> =
-        help.lines().filter(|line| !is_generic(line)).map(str::trim_end).collect();
+        help.lines().filter(|line| !is_omitted(line)).map(str::trim_end).collect();
     let help = (lines.join("\n") + "\n\n").replace("\nOptions:\n\n", "\n");
-    let title = [&["purlin"], words].concat().join(" ");
+    let title = [&["purlin"][..], words].concat().join(" ");
     let level = if words.len() > 1 { "####" } else { "###" };
     text.push_str(&format!("\n{level} {title}\n\n```text\n{}\n```\n", help.trim_end()));
     for name in names {
