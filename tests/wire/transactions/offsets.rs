@@ -113,7 +113,7 @@ fn scenario_23_a_former_member_of_a_classic_group_cannot_commit() {
     let join = JoinGroupRequest {
         group_id: group.id.clone(),
         session_timeout_ms: 300_000,
-        rebalance_timeout_ms: 100,
+        rebalance_timeout_ms: 300_000,
         group_instance_id: instance.clone(),
         protocol_type: "consumer".into(),
         protocols: vec![JoinGroupProtocol { name: "range".into(), ..Default::default() }],
