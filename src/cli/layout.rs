@@ -21,6 +21,8 @@ const STUCK_AFTER: Duration = Duration::from_secs(30);
 /// Asks for brokers, topics and moves.
 pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
     let cluster = admin.describe_cluster().await?;
+    // A move may end or begin around the listing of topics, so moves are read on both sides of it.
+    let earlier = admin.moving().await?;
     let topics = admin.all_topics().await?;
     let moving = admin.moving().await?;
     let mut brokers = Vec::new();
@@ -35,15 +37,19 @@ pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
     let mut partitions = Vec::new();
     for topic in topics.topics.values() {
         for (number, one) in (0_i32..).zip(&topic.partitions) {
-            let way = moving.get(&(topic.name.clone(), number));
-            let goes = |node: &NodeId| way.is_some_and(|way| way.removing.contains(node));
+            let key = (topic.name.clone(), number);
+            let mut replicas = one.replicas.clone();
+            if let Some(way) = moving.get(&key).or_else(|| earlier.get(&key)) {
+                replicas.extend(way.adding.iter().filter(|node| !one.replicas.contains(node)));
+                replicas.retain(|node| !way.removing.contains(node));
+            }
             partitions.push(LayoutPartition {
                 topic: topic.name.clone(),
                 partition: PartitionIndex(number),
-                replicas: one.replicas.iter().copied().filter(|node| !goes(node)).collect(),
+                replicas,
                 isr: one.isr.clone(),
                 leader: one.leader,
-                reassigning: way.is_some(),
+                reassigning: moving.contains_key(&key),
             });
         }
     }
