@@ -104,7 +104,7 @@ pub(super) fn absolute_time(text: &str) -> Result<TimestampMs, String> {
     ms.filter(|ms| *ms >= 0).map(TimestampMs).ok_or_else(|| {
         let shown: String = text.chars().take(100).collect();
         format!(
-            "'{shown}' is not a valid time; write milliseconds since 1970, or a date that exists, \
+            "'{shown}' is not a valid point in time; write milliseconds since 1970, or a date that exists, \
              such as 2026-03-01T12:00:00Z"
         )
     })

@@ -63,8 +63,8 @@ fn keyed_lines_are_read_as_text_and_unkeyed_lines_as_bytes() {
     );
     produce(&broker, "blank", KEYED, b"anna,first\nbert,second\n\n").expect(
         0,
-        "anna=first;bert=second;",
-        "",
+        "anna=first;bert=second;NULL=NULL;",
+        "line 3: no key delimiter ',', so it is sent as an empty record",
     );
     produce(&broker, "raw", &[], b"\xef\xbb\xbfa\r\n\n").expect(0, "NULL=\u{feff}a\r;NULL=;", "");
 }
@@ -122,7 +122,7 @@ fn typed_times_and_offsets_mean_what_they_say_or_are_refused() {
         assert!(output.code == 2 && output.all().contains(cause), "{words:?}: {}", output.all());
     };
     for date in ["2026-02-31", "2026-02-29", "2026-04-31T10:00", "20260301"] {
-        refused(&["produce", "t", "--timestamp", date], "not a valid time");
+        refused(&["produce", "t", "--timestamp", date], "not a valid point in time");
     }
     let seek = |to: &str| {
         let words = ["group", "seek", "g", "-t", "t", "--to", to, "-o", "jsonl"];

@@ -148,7 +148,7 @@ fn read_one(
     }
 }
 
-/// The record of frame `number`; nothing for a line that is skipped.
+/// The record of frame `number`; nothing for a blank line of JSON input.
 fn checked_record(
     shape: &Shape,
     lines: &mut Lines<'_>,
@@ -156,16 +156,13 @@ fn checked_record(
     mut frame: Frame,
 ) -> Result<Option<ProducerRecord>, String> {
     if lines::is_lines(&shape.framing) {
-        let Some(line) = lines.clean(number, frame.value.unwrap_or_default())? else {
-            return Ok(None);
-        };
-        frame.value = Some(line);
+        frame.value = Some(lines.clean(number, frame.value.unwrap_or_default())?);
     }
     let length = frame.value.as_ref().map_or(0, Bytes::len);
     let Some(record) = shape.record(frame)? else { return Ok(None) };
     let unsplit = record.key.is_none() && record.value.as_ref().map_or(0, Bytes::len) == length;
     if unsplit && shape.key_delimiter.is_some() {
-        lines.lacks_key(number);
+        lines.lacks_key(number, length == 0);
     }
     lines.check_timestamp(number, &record);
     Ok(Some(record))

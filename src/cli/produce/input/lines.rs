@@ -29,11 +29,11 @@ impl<'a> Lines<'a> {
         Self { shape, name, crlf: false, warned_of_cr: false, warned_of_timestamp, without_key: 0 }
     }
 
-    /// Line `number` without its byte order mark and carriage return; nothing if it is skipped.
+    /// Line `number` without its byte order mark and carriage return.
     ///
     /// # Errors
     /// The input is not text in a usable encoding.
-    pub(super) fn clean(&mut self, number: u64, mut line: Bytes) -> Result<Option<Bytes>, String> {
+    pub(super) fn clean(&mut self, number: u64, mut line: Bytes) -> Result<Bytes, String> {
         let keyed = self.shape.key_delimiter.is_some();
         if number == 1 {
             if let Some(problem) = encoding_problem(&line) {
@@ -45,14 +45,14 @@ impl<'a> Lines<'a> {
             self.crlf = line.ends_with(b"\r");
         }
         if !keyed && !self.shape.json {
-            return Ok(Some(line));
+            return Ok(line);
         }
         // Concatenated JSON files have a mark on later lines too.
         if (number == 1 || self.shape.json) && line.starts_with(UTF_8_BOM) {
             line = line.slice(UTF_8_BOM.len()..);
         }
         if !keyed {
-            return Ok(Some(line));
+            return Ok(line);
         }
         if self.crlf && line.ends_with(b"\r") {
             line.truncate(line.len() - 1);
@@ -65,17 +65,18 @@ impl<'a> Lines<'a> {
                 self.name
             ));
         }
-        Ok((!line.is_empty() || self.shape.key.is_some()).then_some(line))
+        Ok(line)
     }
 
     /// Notes a record that has no key delimiter.
-    pub(super) fn lacks_key(&mut self, number: u64) {
+    pub(super) fn lacks_key(&mut self, number: u64, is_empty: bool) {
         self.without_key += 1;
         if self.without_key == 1 {
             let delimiter = self.shape.key_delimiter.as_deref().unwrap_or_default();
             let unit = if is_lines(&self.shape.framing) { "line" } else { "record" };
+            let sent = if is_empty { "an empty record" } else { "a record" };
             warn(&format!(
-                "{}, {unit} {number}: no key delimiter '{}', so the key is null",
+                "{}, {unit} {number}: no key delimiter '{}', so it is sent as {sent} without a key",
                 self.name,
                 delimiter.escape_ascii()
             ));
