@@ -67,8 +67,7 @@ def compare(addresses: list[str], jar: str, kinds: list[type[Sequence]], seeds: 
     failures = 0
     for kind in kinds:
         for seed in seeds:
-            # Kafka does some work after it responds, so only a difference that repeats counts.
-            if run_sequence(pair, kind, seed) and (report := run_sequence(pair, kind, seed)):
+            if report := run_sequence(pair, kind, seed):
                 print(report, flush=True)
                 failures += 1
     print(f"{pair.requests} requests; {failures} sequences differ; documented differences: {sorted(pair.known)}")
