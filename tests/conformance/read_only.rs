@@ -53,9 +53,12 @@ fn kcat_and_java_read_from_a_survivor_before_and_after_its_restart() {
 fn kcat_and_java_leave_an_isolated_node_for_the_majority() {
     let _shared = super::beside_others();
     // Node 1 is the only voter of two nodes, so cutting the link leaves the majority with it.
-    let (mut cluster, links) = Cluster::start_linked(2, &[]);
+    // A longer session keeps a busy machine from fencing it.
+    let (mut cluster, links) =
+        Cluster::start_linked(2, &["--set", "broker.session.timeout.ms=3000"]);
     cluster.fill("t", &[2, 1]);
     cluster.output("topic alter t --config min.insync.replicas=1");
+    cluster.wait_in_sync(LIMIT);
     links.set_round_trip(LIMIT * 20);
     cluster.node(2).wait_for_metric("purlin_read_only", 1);
     let mut writer = cluster.node(1).direct();
