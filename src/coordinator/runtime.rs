@@ -102,9 +102,13 @@ impl<M: Machine> Runtime<M> {
 
     /// Ends all shards except those of `kept`.
     pub(super) fn retain(&self, kept: &[PartitionIndex]) {
-        for (_, shard) in self.shards().extract_if(.., |index, _| !kept.contains(index)) {
-            shard.end();
-        }
+        self.shards().retain(|index, shard| {
+            let stays = kept.contains(index);
+            if !stays {
+                shard.end();
+            }
+            stays
+        });
     }
 
     fn shards(&self) -> MutexGuard<'_, BTreeMap<PartitionIndex, Arc<Shard<M>>>> {
