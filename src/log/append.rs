@@ -364,6 +364,10 @@ impl Log {
     /// Writes the producers as they are at the log's end, even if there are none: that spares
     /// the next open from looking for some.
     pub(super) fn write_snapshot(&mut self) -> Result<(), Error> {
+        if self.producers.is_undecided() {
+            // The next start has to meet the corrupt range again.
+            return Ok(());
+        }
         let path = super::files::path_of(&self.dir, self.end, FileKind::Snapshot);
         let bytes = producers::encode(&self.producers);
         let written = self

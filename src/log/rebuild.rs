@@ -7,6 +7,7 @@ use super::error::Error;
 use super::files::{self, FileKind, parse_name, path_of};
 use super::producers::{self, Producers};
 use super::segment::Segment;
+use super::walk::Item;
 use super::{records, txn_index};
 use crate::limits;
 use crate::protocol::records::BatchHeader;
@@ -91,10 +92,16 @@ impl Log {
         let file = segment.files.log().map_err(segment.io())?;
         let mut walker = segment.walk(&*file, start)?;
         let mut found: Vec<AbortedTransaction> = Vec::new();
-        while let Some((position, header)) = walker.next_batch().map_err(segment.io())? {
-            if self.damage.holes.contains_key(&header.base_offset) {
-                self.producers.note_hole();
-            }
+        while let Some(item) = walker.step().map_err(segment.io())? {
+            let (position, header) = match item {
+                Item::Batch { position, header } => (position, header),
+                Item::Hole(hole) => {
+                    if !hole.offsets.is_empty() && hole.offsets.end > self.start {
+                        self.producers.note_hole(hole.offsets.end);
+                    }
+                    continue;
+                }
+            };
             if !header.has_producer() {
                 continue;
             }

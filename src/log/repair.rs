@@ -214,6 +214,9 @@ impl Log {
         }
         self.swap_in(&mut job)?;
         self.damage.holes.remove(&job.hole.offsets.start);
+        if self.producers.is_undecided() {
+            self.rebuild_producers(self.end)?;
+        }
         self.save_damage()
     }
 

@@ -66,6 +66,7 @@ impl Log {
         let recorded = self.raise_durable_start(start);
         self.or_retry(recorded)?;
         self.start = start;
+        self.producers.note_start(start);
         self.epochs.truncate_from_start(start);
         self.tail.drop_before(start);
         Ok(())

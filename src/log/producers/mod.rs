@@ -115,9 +115,9 @@ pub(super) struct Producers {
     open: BTreeMap<Offset, ProducerId>,
     /// Ended transactions, first offset by marker, until the high watermark has passed the marker.
     ended: BTreeMap<Offset, Offset>,
-    /// First offset of a transaction whose marker may lie in a corrupt range. A repair replays the
-    /// log, which clears it.
-    undecided: Option<Offset>,
+    /// First offset of a transaction whose marker may lie in a corrupt range, and the end of the
+    /// last such range. A repair replays the log, which clears it.
+    undecided: Option<(Offset, Offset)>,
     /// The lowest sequence that each new producer has sent for verification, with its epoch.
     awaited: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
 }
@@ -244,8 +244,20 @@ impl Producers {
 
     /// Notes that a replay has skipped a corrupt range. A later marker may then belong to another
     /// transaction than the one that seems open.
-    pub(super) fn note_hole(&mut self) {
-        self.undecided = self.undecided.or(self.open.first_key_value().map(|(first, _)| *first));
+    pub(super) fn note_hole(&mut self, end: Offset) {
+        if let Some((open, _)) = self.open.first_key_value() {
+            self.undecided = Some((self.undecided.map_or(*open, |(first, _)| first), end));
+        }
+    }
+
+    /// Whether the outcome of a transaction is unknown until a corrupt range is repaired.
+    pub(super) fn is_undecided(&self) -> bool {
+        self.undecided.is_some()
+    }
+
+    /// Notes that the records below `start` are deleted.
+    pub(super) fn note_start(&mut self, start: Offset) {
+        self.undecided.take_if(|(_, end)| *end <= start);
     }
 
     fn make_room(&mut self, id: ProducerId) {
@@ -299,7 +311,8 @@ impl Producers {
         }
         let open = self.open.first_key_value().map(|(first, _)| *first);
         let ended = self.ended.range(high_watermark..).map(|(_, first)| *first).min();
-        open.into_iter().chain(ended).chain(self.undecided).fold(high_watermark, Offset::min)
+        let undecided = self.undecided.map(|(first, _)| first);
+        open.into_iter().chain(ended).chain(undecided).fold(high_watermark, Offset::min)
     }
 
     pub(super) fn is_empty(&self) -> bool {

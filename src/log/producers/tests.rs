@@ -205,10 +205,10 @@ fn windows_are_filled_again_behind_a_snapshot() {
 #[test]
 fn a_transaction_that_spans_a_corrupt_range_stays_unstable() {
     let mut producers = Producers::default();
-    producers.note_hole();
+    producers.note_hole(Offset(100));
     apply(&mut producers, &transactional(header(1, 0, 0, 1, 5)));
     // Its abort marker may be in the range, and the commit that of the next transaction.
-    producers.note_hole();
+    producers.note_hole(Offset(100));
     end(&mut producers, 1, 20, ControlKind::Commit);
     assert_eq!(producers.last_stable_offset(Offset(21)), Offset(5));
 }

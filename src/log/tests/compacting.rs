@@ -146,14 +146,14 @@ fn trap_4_state_compaction_keeps_the_last_batch() {
     assert!(!append(&mut log, send(8)).duplicate, "and it goes on");
 }
 
-fn in_transaction(id: i64, sequence: i32, key: &str) -> Bytes {
+pub(super) fn in_transaction(id: i64, sequence: i32, key: &str) -> Bytes {
     let mut batch = keyed(&[(key, Some("value"))]);
     batch.set_producer(ProducerId(id), ProducerEpoch(0), Sequence(sequence));
     batch.set_transactional(true);
     batch.build()
 }
 
-fn end_transaction(log: &mut Log, id: i64, kind: ControlKind) {
+pub(super) fn end_transaction(log: &mut Log, id: i64, kind: ControlKind) {
     let marker = ControlRecord { kind, coordinator_epoch: 0 };
     let mut batch = BatchBuilder::new(Compression::None);
     batch.append(TimestampMs(NOW), Some(&marker.key()), Some(&marker.value()), &[]);

@@ -445,3 +445,29 @@ fn a_full_quarantine_keeps_the_gravest_bytes_and_every_record_of_a_loss() {
     room.disk.remove_file(&files[0].path).expect("remove");
     assert_eq!(quarantined(&log), files[1..]);
 }
+
+#[test]
+fn a_corrupt_abort_marker_never_makes_its_transaction_stable() {
+    use super::compacting::{end_transaction, in_transaction};
+    use crate::protocol::records::ControlKind;
+    let mut node = Node::new(MetadataVersion::LATEST);
+    let mut log = node.open();
+    let marker_at = append(&mut log, in_transaction(1, 0, "aborted")).bytes.len();
+    end_transaction(&mut log, 1, ControlKind::Abort);
+    append(&mut log, in_transaction(1, 1, "committed"));
+    end_transaction(&mut log, 1, ControlKind::Commit);
+    flush(&mut log);
+    log.record_flushed();
+    drop(log);
+    let segment = Path::new(DIR).join(format!("{:020}.log", 0));
+    node.alter(&segment, |bytes| bytes[marker_at + BatchHeader::SIZE + 2] ^= 1);
+    for _restart in 0..2 {
+        let log = node.open();
+        assert_eq!(log.last_stable_offset(Offset(4)), Offset(0));
+        log.close().expect("close");
+        node.room.hints.clean_shutdown = true;
+    }
+    let mut log = node.open();
+    log.accept_losses().expect("given up");
+    assert_eq!(log.last_stable_offset(Offset(4)), Offset(4));
+}
