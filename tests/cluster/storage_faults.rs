@@ -56,6 +56,18 @@ fn log_command(dir: &Path, words: &[&str], code: i32) -> Output {
 }
 
 #[test]
+fn a_replica_that_is_removed_and_assigned_again_reports_no_loss() {
+    let cluster = Cluster::start(2);
+    cluster.create_topic("t", 1, 2, &[]);
+    for _ in 0..3 {
+        cluster.produce("t", "record\n");
+        cluster.output("topic alter t -r 1");
+        cluster.output("topic alter t -r 2");
+    }
+    assert!(!cluster.logs().contains("check the disk"), "{}", cluster.logs());
+}
+
+#[test]
 fn a_single_replica_keeps_intact_batches_and_is_repaired_offline() {
     let mut cluster = Cluster::start(1);
     cluster.create_topic("t", 1, 1, &[]);

@@ -42,7 +42,7 @@ use crate::types::{IncarnationId, NodeId, PartitionIndex, TopicId};
 use checked::Known;
 use checkpoints::Checkpoints;
 use open::{Moment, Unopened};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -159,6 +159,8 @@ impl<F: Fetchers> Reconciler<F> {
             let missing = |index: &PartitionIndex| self.table.by_id(*topic_id, *index).is_none();
             openings.extend(self.ours(topic).filter(missing).map(|index| (topic, index)));
         }
+        let removed: BTreeSet<_> =
+            doomed.iter().map(|one| (one.topic_id(), one.topic_partition().partition)).collect();
         // Names are free again before a new topic takes one of them.
         let doomed: Vec<PathBuf> =
             doomed.iter().filter_map(|partition| self.set_aside(partition)).collect();
@@ -167,6 +169,11 @@ impl<F: Fetchers> Reconciler<F> {
             // Before a new topic of an old name takes its first record: after a crash it would
             // begin where the old one was cut, and what was acknowledged below would be gone.
             self.write_checkpoints();
+            // A replica that is assigned here again starts empty, and has lost nothing.
+            let stays = |topic, index| !removed.contains(&(topic, index));
+            if let Err(error) = self.shared.sync_durable_offsets(stays) {
+                tracing::warn!(%error, "cannot drop the flushed offsets of removed replicas");
+            }
         }
         self.open_each(image, openings, Moment::Running, |_| Known::default());
         self.configure_changed(image, delta);
