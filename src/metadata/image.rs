@@ -4,7 +4,8 @@ use super::state::configs::{ConfigLayers, ConfigResource, StaticConfigs, TopicCo
 use super::state::{Broker, Partition, State, Topic, record};
 use crate::env::spawn;
 use crate::limits::METADATA_DEPARTED_LISTED_MS;
-use crate::types::{ClusterId, NodeId, TopicId, TopicPartition};
+use crate::types::restore::RESTORE_CONFIG;
+use crate::types::{ClusterId, NodeId, TopicId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -80,6 +81,12 @@ impl Image {
     #[must_use]
     pub fn controller(&self) -> Option<NodeId> {
         self.controller
+    }
+
+    /// The id of the restore that keeps a topic read-only, if there is one.
+    pub(crate) fn running_restore(&self, topic: &TopicName) -> Option<&str> {
+        let configs = self.state.configs(&ConfigResource::Topic(topic.clone()))?;
+        configs.get(RESTORE_CONFIG).map(String::as_str).filter(|id| !id.is_empty())
     }
 
     /// A topic by name.

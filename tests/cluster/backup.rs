@@ -351,6 +351,7 @@ fn both_commands_resume_after_kill_nine() {
     let mut producer = command(&target.bootstrap(), "produce b -k key");
     let rejected = finish(producer.arg(input.path().join("input")));
     assert!(rejected.all().contains("read-only until"), "{}", rejected.all());
+    target.wait_for_output(&["cluster", "health"], "read-only until restored");
     assert_refused(&target, "backup", scratch("backup-").path(), "is being restored");
     report(&source, "backup", dir.path());
     assert_refused(&target, "restore", dir.path(), "--snapshot 1");

@@ -16,24 +16,18 @@ use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::metrics::Metrics;
 use crate::limits;
 use crate::metadata::Image;
-use crate::metadata::state::configs::ConfigResource;
 use crate::partition::{Appended, Partition};
 use crate::protocol::messages::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::restore::{RESTORE_CONFIG, RESTORE_TAG};
+use crate::types::restore::RESTORE_TAG;
 use crate::types::version::Feature;
 use crate::types::{Offset, TopicName, TopicPartition};
 
 fn restore_id(request: &ProduceRequest) -> Option<&[u8]> {
     let mut fields = request.unknown_tagged_fields.as_slice().iter();
     fields.find(|(tag, _)| *tag == RESTORE_TAG).map(|(_, id)| &id[..])
-}
-
-fn running_restore<'a>(image: &'a Image, topic: &TopicName) -> Option<&'a str> {
-    let configs = image.state().configs(&ConfigResource::Topic(topic.clone()))?;
-    configs.get(RESTORE_CONFIG).map(String::as_str).filter(|id| !id.is_empty())
 }
 
 fn failure(code: ErrorCode, message: String) -> ProduceFailure {
@@ -47,7 +41,7 @@ pub(super) fn is_restore(request: &ProduceRequest) -> bool {
 
 /// Rejects an ordinary produce to a topic that is being restored.
 pub(super) fn check_writable(image: &Image, topic: &TopicName) -> Result<(), ProduceFailure> {
-    if running_restore(image, topic).is_none() {
+    if image.running_restore(topic).is_none() {
         return Ok(());
     }
     let message = format!("topic '{topic}' is read-only until `purlin cluster restore` finishes");
@@ -92,7 +86,7 @@ fn append(
     };
     let name = &image.topic_by_id(topic.topic_id).ok_or(ErrorCode::UnknownTopicId)?.name;
     if common::is_internal(name.as_str())
-        || running_restore(&image, name).map(str::as_bytes) != restore_id(request)
+        || image.running_restore(name).map(str::as_bytes) != restore_id(request)
     {
         let message = format!("topic '{name}' is not being restored from this snapshot");
         return Err(failure(ErrorCode::PolicyViolation, message));

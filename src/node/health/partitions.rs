@@ -16,6 +16,7 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
     if !vitals.metadata.is_isolated() {
         let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
         all.extend(replication(&image, node));
+        all.extend(restores(&image, node));
         all.extend(elections(&image, node, vitals.reconciler.clock.now()).into_iter().flatten());
     }
     all
@@ -88,6 +89,17 @@ fn replication(image: &Image, node: NodeId) -> impl Iterator<Item = Finding> + u
         listing(UNDER_REPLICATED, Degraded, "under-replicated partitions", under, next),
     ];
     all.into_iter().flatten()
+}
+
+/// The topics led here that reject writes until their restore finishes.
+fn restores(image: &Image, node: NodeId) -> Option<Finding> {
+    let topics = image.topics().filter(|topic| {
+        image.running_restore(&topic.name).is_some()
+            && topic.partitions().any(|(_, partition)| partition.leader == Some(node))
+    });
+    let names = topics.map(|topic| topic.name.to_string()).collect();
+    let next = "if `purlin cluster restore` is not running, repeat it";
+    listing("restore_unfinished", Impaired, "read-only until restored", names, next)
 }
 
 /// Elections of this node's partitions that wait for a replica, or that may have lost records.
