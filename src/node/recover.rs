@@ -8,6 +8,7 @@ use crate::config::HostPort;
 use crate::env::disk::{Disk, RealDisk};
 use crate::env::rng;
 use crate::limits::recovery::FORCED_CALL_MS_MAX;
+use crate::log::OfflineLogs;
 use crate::log::checkpoint::MetaProperties;
 use crate::metadata::state::forced::{self, Fate};
 use crate::metadata::state::{Node, Topic};
@@ -44,6 +45,8 @@ pub(crate) struct Plan {
     pub(crate) removed: Vec<NodeId>,
     /// Whether replication factors return by themselves as nodes join.
     pub(crate) restores_replication: bool,
+    /// This node's replicas with corrupt or missing records.
+    pub(crate) corrupt: Vec<String>,
     pub(crate) topics: Vec<TopicPlan>,
 }
 
@@ -99,7 +102,13 @@ impl Stopped {
     }
 
     /// Plans a new generation with this node, those in `keep`, and those that are running.
-    pub(crate) async fn plan(&self, found: &Survivor, keep: &[NodeId]) -> Result<Plan, Refused> {
+    /// With `verify`, every local log is read, and announced to it.
+    pub(crate) async fn plan(
+        &self,
+        found: &Survivor,
+        keep: &[NodeId],
+        verify: Option<&dyn Fn(&TopicPartition)>,
+    ) -> Result<Plan, Refused> {
         let (own, state) = (self.identity.node_id, found.state());
         let members: BTreeSet<NodeId> =
             state.nodes().filter(|node| !node.removed).map(|node| node.id).collect();
@@ -132,6 +141,7 @@ impl Stopped {
                 format!("stop node {newer}, and recover there with --keep {own}"),
             );
         }
+        let corrupt = verify.map(|show| self.corrupt_logs(show)).transpose()?.unwrap_or_default();
         let (metadata_term, metadata_index) = found.position();
         Ok(Plan {
             node: own,
@@ -141,7 +151,8 @@ impl Stopped {
             metadata_faults: found.faults.clone(),
             removed: members.difference(&survivors).copied().collect(),
             restores_replication: state.metadata_version().supports(Feature::ForcedRecovery),
-            topics: state.topics().map(|topic| self.plan_topic(topic, &survivors)).collect(),
+            corrupt: corrupt.iter().map(ToString::to_string).collect(),
+            topics: state.topics().map(|it| self.plan_topic(it, &survivors, &corrupt)).collect(),
             survivors: survivors.into_iter().filter(|id| *id != own).collect(),
         })
     }
@@ -181,7 +192,25 @@ impl Stopped {
         found.state().node(self.identity.node_id).map(|node| node.rpc.clone()).unwrap_or_default()
     }
 
-    fn plan_topic(&self, topic: &Topic, survivors: &BTreeSet<NodeId>) -> TopicPlan {
+    fn corrupt_logs(
+        &self,
+        show: &dyn Fn(&TopicPartition),
+    ) -> Result<BTreeSet<TopicPartition>, Refused> {
+        let logs = OfflineLogs::new(Arc::clone(&self.disk), &self.root)
+            .map_err(|error| Refused(error.to_string(), "check the disk".to_owned()))?;
+        let is_corrupt = |name: &&TopicPartition| {
+            show(name);
+            !logs.inspect(name).is_ok_and(|found| found.damage.is_empty())
+        };
+        Ok(logs.partitions().iter().filter(is_corrupt).cloned().collect())
+    }
+
+    fn plan_topic(
+        &self,
+        topic: &Topic,
+        survivors: &BTreeSet<NodeId>,
+        corrupt: &BTreeSet<TopicPartition>,
+    ) -> TopicPlan {
         let mut plan = TopicPlan {
             topic: topic.name.to_string(),
             replication_factor: topic.replenish_to().unwrap_or(topic.replication_factor()),
@@ -190,11 +219,16 @@ impl Stopped {
             lost: Vec::new(),
         };
         for (index, partition) in topic.partitions() {
-            let name = TopicPartition::new(topic.name.clone(), index).to_string();
-            let stored = self.disk.exists(&data_dir::logs_dir(&self.root).join(name));
+            let name = TopicPartition::new(topic.name.clone(), index);
+            let stored = self.disk.exists(&data_dir::logs_dir(&self.root).join(name.to_string()));
             let stored = stored.unwrap_or(false);
             let holds = |id| survivors.contains(&id) && (stored || id != self.identity.node_id);
+            let intact =
+                |id| holds(id) && !(id == self.identity.node_id && corrupt.contains(&name));
             match forced::fate(partition, holds) {
+                Fate::Kept if forced::fate(partition, intact) != Fate::Kept => {
+                    plan.stale.push(index.0);
+                }
                 Fate::Kept => plan.kept.push(index.0),
                 Fate::Stale => plan.stale.push(index.0),
                 Fate::Lost => plan.lost.push(index.0),

@@ -34,7 +34,9 @@ pub enum Feature {
     RangeRepair,
     /// Checksummed files back the offsets that Kafka's formats leave unchecked.
     CheckedFiles,
-    /// `node recover` starts a new cluster generation from survivors.
+    /// High watermarks are recorded for reads without a quorum.
+    HighWatermarks,
+    /// Replication factors that a forced recovery reduced are recorded and restored.
     ForcedRecovery,
     /// Replicas are rebalanced, except those that were assigned explicitly.
     Rebalance,
@@ -57,7 +59,7 @@ impl Feature {
             | Self::VoterProgress
             | Self::RangeRepair
             | Self::CheckedFiles => 3,
-            Self::ForcedRecovery | Self::Rebalance | Self::Restore => 4,
+            Self::HighWatermarks | Self::ForcedRecovery | Self::Rebalance | Self::Restore => 4,
             Self::Transactions | Self::KafkaConfigs => 5,
         })
     }

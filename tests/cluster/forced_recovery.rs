@@ -103,6 +103,13 @@ fn one_survivor_of_three_serves_reads_is_recovered_and_grows_back_to_three() {
     let lost: Vec<_> = topics.filter(|it| it["lost"] != json!([])).map(|it| &it["topic"]).collect();
     assert_eq!(lost, ["b"]);
 
+    let segment = dir.join(format!("logs/c-0/{:020}.log", 0));
+    std::fs::write(&segment, &before[&segment][..100]).unwrap();
+    let plan = recovered(&dir, &[]);
+    let of_c = plan["topics"].as_array().unwrap().iter().find(|it| it["topic"] == "c").unwrap();
+    assert_eq!((&plan["corrupt"], &of_c["stale"]), (&json!(["c-0"]), &json!([0])));
+    std::fs::write(&segment, &before[&segment]).unwrap();
+
     let outcome = recovered(&dir, &["--yes"]);
     assert_refused(&recover(&dir, &["--yes"]), 1, "no recovery is needed");
     let survivor = start(&dir, &["start"]);

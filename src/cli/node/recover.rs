@@ -3,9 +3,10 @@
 use super::super::failure::Failure;
 use super::super::log::hold_stopped;
 use super::super::output::{Output, printable, table};
+use super::super::progress::StatusLine;
 use crate::config::HostPort;
 use crate::node::recover::{Plan, Refused, Stopped, TopicPlan, list};
-use crate::types::NodeId;
+use crate::types::{NodeId, TopicPartition};
 use serde::Serialize;
 use serde_json::json;
 use std::path::PathBuf;
@@ -22,6 +23,9 @@ pub(in crate::cli) struct RecoverArgs {
     /// Rejoin the cluster that was recovered on the node with this rpc address
     #[arg(long, value_name = "RPC_ADDR", value_parser = address, conflicts_with = "keep")]
     seed: Option<HostPort>,
+    /// Do not read this node's logs to find corrupt records
+    #[arg(long)]
+    no_verify: bool,
     /// Make the changes; without it, only show them
     #[arg(long)]
     yes: bool,
@@ -55,7 +59,11 @@ pub(super) async fn run(args: RecoverArgs) -> Result<(), Failure> {
     }
     let found = node.metadata()?;
     let keep: Vec<NodeId> = args.keep.iter().copied().map(NodeId).collect();
-    let plan = node.plan(&found, &keep).await?;
+    let status = StatusLine::new();
+    let show = |name: &TopicPartition| status.show(&format!("checking {name}"));
+    let plan = node.plan(&found, &keep, if args.no_verify { None } else { Some(&show) }).await;
+    status.finish();
+    let plan = plan?;
     let new_cluster = args.yes.then(|| node.recover(&found, &plan)).transpose()?;
     let new_cluster = new_cluster.map(|id| id.to_string());
     let outcome = Outcome { plan, applied: args.yes, new_cluster };
@@ -105,10 +113,14 @@ fn describe(plan: &Plan) -> Result<String, Failure> {
     let rows: Vec<_> = plan.topics.iter().map(row).collect();
     text += &table(&["topic", "kept", "stale", "lost"], &rows)?;
     text += "\nkept:  partitions with a surviving in-sync replica\n\
-             stale: only a lagging replica survives, so the newest records may be lost\n\
+             stale: only a lagging or corrupt replica survives, so records may be lost\n\
              lost:  no replica survives, so the partition starts again empty\n\
              All topics and configs remain. Group offsets share the fate of __consumer_offsets.\n\
              Anything written or changed after this node last heard from the majority may be lost.\n";
+    if !plan.corrupt.is_empty() {
+        let names = plan.corrupt.join(", ");
+        text += &format!("Corrupt on this node (see `purlin log verify`): {names}\n");
+    }
     for fault in &plan.metadata_faults {
         text += &format!("Metadata changes may be missing: {fault}\n");
     }

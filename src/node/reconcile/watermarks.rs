@@ -24,7 +24,7 @@ pub(in crate::node) type Watermarks = BTreeMap<(TopicId, PartitionIndex), Waterm
 impl<F: Fetchers> Reconciler<F> {
     /// The current high watermarks; none while the metadata version forbids the file.
     pub(in crate::node) fn watermarks(&self) -> Watermarks {
-        if !self.shared.supports(Feature::ForcedRecovery) {
+        if !self.shared.supports(Feature::HighWatermarks) {
             return Watermarks::new();
         }
         let rows = self.table.all().into_iter().filter_map(|partition| {
