@@ -8,7 +8,7 @@ use super::reconcile::Reconciler;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::{CLEANER_BACKOFF_MS_DEFAULT, COMPACT_KEYS_BYTES_DEFAULT};
-use crate::log::compact::Compacted;
+use crate::log::compact::{Compacted, Expiry};
 use crate::metadata;
 use crate::partition::Partition;
 use crate::types::{PartitionIndex, TopicId};
@@ -93,7 +93,8 @@ fn take_turn(reconciler: &Reconciler, metadata: &metadata::Handle, stopping: &Sh
             throttle.set(settings.bytes_per_second);
             settings.enabled && throttle.pass(bytes, stopping)
         };
-        match partition.compact(settings.keys_bytes_max, &mut pace) {
+        let expiry = expiry(&metadata.image(), &partition);
+        match partition.compact_with(settings.keys_bytes_max, expiry, &mut pace) {
             Ok(Some(done)) => {
                 compacted_any = true;
                 counts.cleaner_rounds.add_one();
@@ -116,6 +117,14 @@ fn take_turn(reconciler: &Reconciler, metadata: &metadata::Handle, stopping: &Sh
     if compacted_any {
         // So that the next start goes on from here.
         reconciler.write_checkpoints();
+    }
+}
+
+/// A replica in the ISR has every committed tombstone and marker.
+fn expiry(image: &metadata::Image, partition: &Partition) -> Expiry {
+    match image.partition(partition.topic_partition()) {
+        Some(state) if state.isr.len() == state.replicas.len() => Expiry::Allowed,
+        _ => Expiry::Deferred,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Compaction of one partition: the log's own work, with the lock taken for its short steps alone.
 
 use super::{Error, Partition};
-use crate::log::compact::{self, Allowance, CompactTarget, Compacted, Dirtiness};
+use crate::log::compact::{self, Allowance, CompactTarget, Compacted, Dirtiness, Expiry};
 use crate::log::{self, Log};
 use crate::types::Offset;
 
@@ -62,8 +62,19 @@ impl Partition {
         keys_bytes_max: usize,
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Option<Compacted>, Error> {
+        self.compact_with(keys_bytes_max, Expiry::Allowed, pace)
+    }
+
+    /// As [`Self::compact`], with a choice of expiry.
+    pub(crate) fn compact_with(
+        &self,
+        keys_bytes_max: usize,
+        expiry: Expiry,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Option<Compacted>, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(None) };
-        match compact::compact(&Target(self), &Allowance { stable, keys_bytes_max }, pace) {
+        let allowance = Allowance { stable, keys_bytes_max };
+        match compact::compact_with(&Target(self), &allowance, expiry, pace) {
             Ok(done) => Ok(done),
             Err(log::Error::Moved | log::Error::CalledOff) => Ok(None),
             Err(error) => Err(self.compaction_failed(error)),

@@ -4,6 +4,7 @@
 //! each leader epoch stays, without records if need be, so that the epochs can always be told from
 //! the batches, here and on every replica that copies them.
 
+use super::Expiry;
 use super::keys::KeyMap;
 use crate::limits::COMPACT_BATCH_BYTES_MAX;
 use crate::log::config::AbortedTransaction;
@@ -75,6 +76,7 @@ pub(super) struct Filter {
     /// What ends here or later is left alone: its keys are not all in the map.
     upto: Offset,
     now: TimestampMs,
+    expiry: Expiry,
     delete_retention_ms: i64,
     producers: HashMap<ProducerId, Active>,
     aborted: Aborted,
@@ -91,7 +93,7 @@ impl Filter {
     pub(super) fn new(
         keys: KeyMap,
         upto: Offset,
-        (now, delete_retention_ms): (TimestampMs, i64),
+        (now, delete_retention_ms, expiry): (TimestampMs, i64, Expiry),
         (producers, settled): (&Producers, Offset),
         aborted: Aborted,
     ) -> Self {
@@ -105,6 +107,7 @@ impl Filter {
             keys,
             upto,
             now,
+            expiry,
             delete_retention_ms,
             producers: producers.iter().map(|(id, producer)| (id, active(producer))).collect(),
             aborted,
@@ -196,7 +199,7 @@ impl Filter {
             let is_newest = self.keys.newest(key).is_none_or(|newest| {
                 (offset >= newest) != Mutant::NewestRecordCompacted.is_active()
             });
-            let is_due = header.has_delete_horizon() && header.base_timestamp <= self.now;
+            let is_due = self.has_expired(header);
             if !is_newest || (!record.has_value && is_due) {
                 continue;
             }
@@ -226,6 +229,12 @@ impl Filter {
             pack_records(&changed, &kept)?
         };
         Ok(Some(Judged { fate: Fate::Change(bytes), timestamp: max }))
+    }
+
+    fn has_expired(&self, header: &BatchHeader) -> bool {
+        self.expiry == Expiry::Allowed
+            && header.has_delete_horizon()
+            && header.base_timestamp <= self.now
     }
 
     /// Packs records with a delete horizon for a base timestamp (KIP-534): until then readers get
@@ -271,7 +280,7 @@ impl Filter {
             _ if header.record_count == 0 => dropped(),
             Some(ControlKind::Other(_)) | None => keep(header),
             _ if !header.has_delete_horizon() => self.marker_with_horizon(header, batch),
-            _ if header.base_timestamp > self.now => keep(header),
+            _ if !self.has_expired(header) => keep(header),
             _ if remembered => empty(header, Keeping::Producer),
             _ => dropped(),
         }

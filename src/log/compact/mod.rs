@@ -28,6 +28,7 @@ mod round;
 pub(super) use output::Finished;
 pub(super) use replace::Replaced;
 pub use round::compact;
+pub(crate) use round::compact_with;
 
 use super::core::Log;
 use crate::types::Offset;
@@ -46,6 +47,14 @@ pub struct Allowance {
     /// Bytes of memory for the newest offset of each key (`log.cleaner.dedupe.buffer.size`). When
     /// the keys do not fit, the rest of the log waits for the next round.
     pub keys_bytes_max: usize,
+}
+
+/// Whether tombstones and transaction markers may be removed once their delete horizon has passed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Expiry {
+    Allowed,
+    /// A replica is out of sync. If it missed one, it would keep a deleted or aborted record.
+    Deferred,
 }
 
 /// How much of a log waits to be compacted.

@@ -5,7 +5,7 @@ use super::keys::KeyMap;
 use super::output::{Finished, Output, discard};
 use super::plan::{Plan, Source};
 use super::replace::mark_path;
-use super::{Allowance, CompactTarget, Compacted};
+use super::{Allowance, CompactTarget, Compacted, Expiry};
 use crate::limits::{COMPACT_BATCH_BYTES_MAX, COMPACT_PACE_BYTES};
 use crate::log::error::Error;
 use crate::log::files::FileKind;
@@ -54,10 +54,20 @@ pub fn compact(
     allowance: &Allowance,
     pace: &mut dyn FnMut(u64) -> bool,
 ) -> Result<Option<Compacted>, Error> {
+    compact_with(target, allowance, Expiry::Allowed, pace)
+}
+
+/// As [`compact`], with a choice of expiry.
+pub(crate) fn compact_with(
+    target: &impl CompactTarget,
+    allowance: &Allowance,
+    expiry: Expiry,
+    pace: &mut dyn FnMut(u64) -> bool,
+) -> Result<Option<Compacted>, Error> {
     let planned = target.with_log(|log| log.plan_compaction(allowance)).ok_or(Error::Moved)?;
     let Some(mut plan) = planned? else { return Ok(None) };
     let mut meter = Meter { pace, bytes: 0 };
-    let done = run(target, &mut plan, allowance, &mut meter);
+    let done = run(target, &mut plan, allowance, expiry, &mut meter);
     meter.end();
     match done {
         // What was read of a log that changed meanwhile says nothing about the disk.
@@ -74,12 +84,13 @@ fn run(
     target: &impl CompactTarget,
     plan: &mut Plan,
     allowance: &Allowance,
+    expiry: Expiry,
     meter: &mut Meter<'_>,
 ) -> Result<Compacted, Error> {
     let (keys, upto) = read_keys(plan, allowance.keys_bytes_max, meter)?;
     let mut done = Compacted { upto, keys: keys.len(), ..Compacted::default() };
     let aborted: Aborted = std::mem::take(&mut plan.aborted);
-    let times = (plan.now, plan.delete_retention_ms);
+    let times = (plan.now, plan.delete_retention_ms, expiry);
     let mut filter = Filter::new(keys, upto, times, (&plan.producers, plan.settled), aborted);
     let count = plan.sources.iter().take_while(|source| source.files.base < upto).count();
     let mut at = 0;

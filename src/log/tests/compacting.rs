@@ -436,3 +436,30 @@ fn scenario_22_compaction_keeps_transactions_whole() {
     assert!(rounds > 1);
     assert_eq!(offsets(&held.0.borrow()), [0, 3, 5, 7, 8], "aborted records replace nothing");
 }
+
+#[test]
+fn tombstones_and_markers_outlive_their_horizon_while_expiry_is_deferred() {
+    use crate::log::compact::{Expiry, compact_with};
+    let room = compacted_room();
+    let mut log = room.open();
+    append(&mut log, keyed(&[("first", Some("value"))]).build());
+    append(&mut log, in_transaction(1, 0, "a"));
+    end_transaction(&mut log, 1, ControlKind::Abort);
+    append(&mut log, in_transaction(1, 1, "b"));
+    end_transaction(&mut log, 1, ControlKind::Commit);
+    append(&mut log, keyed(&[("gone", None)]).build());
+    let held = Held(RefCell::new(log));
+    for (expiry, stay) in [(Expiry::Deferred, true), (Expiry::Allowed, false)] {
+        for _ in 0..4 {
+            room.clock.advance(2_000);
+            let mut log = held.0.borrow_mut();
+            append(&mut log, keyed(&[("fill", Some("value"))]).build());
+            seal(&mut log);
+            let allowance = Allowance { stable: log.flushed_offset(), keys_bytes_max: 1 << 16 };
+            drop(log);
+            compact_with(&held, &allowance, expiry, &mut |_| true).expect("compacts");
+        }
+        let log = held.0.borrow();
+        assert_eq!((markers(&log).0.contains(&2), offsets(&log).contains(&5)), (stay, stay));
+    }
+}
