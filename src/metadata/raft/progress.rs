@@ -63,6 +63,7 @@ impl Progress {
     pub(super) fn note_ack(&self, id: u64, vote: Vote, last: LogId, committed: Option<LogId>) {
         let mut members = self.members();
         let member = members.entry(id).or_default();
+        member.rolled_back &= Some(last.index) < member.held;
         member.held = member.held.max(committed.map(|committed| committed.index.min(last.index)));
         if member.acknowledged < Some((vote, last)) {
             member.acknowledged = Some((vote, last));
@@ -98,8 +99,25 @@ impl Progress {
         rolled_back
     }
 
-    /// The members that were found rolled back, and have not been unfenced since.
+    /// The members that were found rolled back, and have not caught up since.
     pub(super) fn rolled_back(&self) -> Vec<u64> {
         self.members().iter().filter(|(_, member)| member.rolled_back).map(|(id, _)| *id).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_rolled_back_until_it_acknowledges_what_it_had_held() {
+        let (progress, vote) = (Progress::default(), Vote::new_committed(2, 1));
+        let at = |index| LogId::new(vote.leader_id, index);
+        progress.note_unfenced(NodeId(3), BrokerEpoch(10));
+        assert!(progress.check(3, progress.held(3), Some(at(4))));
+        progress.note_ack(3, vote, at(9), Some(at(20)));
+        assert_eq!(progress.rolled_back(), [3]);
+        progress.note_ack(3, vote, at(20), Some(at(20)));
+        assert!(progress.rolled_back().is_empty());
     }
 }
