@@ -333,7 +333,7 @@ impl Log {
             // The marker is on the log already, so this cannot be refused any more.
             Err(error) => {
                 let why = format!("writing the transaction index: {error}");
-                self.failed_for_shortage = is_descriptor_shortage(&error);
+                self.failed_for_shortage = is_descriptor_shortage(&error) || is_full(&error);
                 self.fail(&why);
                 Err(AppendError::Failed(why))
             }

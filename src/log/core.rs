@@ -275,7 +275,7 @@ impl Log {
         &self.shared
     }
 
-    /// Whether the log failed only for lack of file descriptors, so that it can be reopened.
+    /// Whether the log failed only for lack of descriptors or disk space, so that it can be reopened.
     pub(crate) fn failed_for_shortage(&self) -> bool {
         self.failed_for_shortage
     }
@@ -302,7 +302,10 @@ impl Log {
     /// Marks the log as failed if this is an error.
     pub(super) fn or_fail<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
         if let Err(error) = &result {
-            self.failed_for_shortage |= self.failure.is_none() && error.is_descriptor_shortage();
+            let is_full =
+                matches!(error, Error::Io { source, .. } if super::append::is_full(source));
+            self.failed_for_shortage |=
+                self.failure.is_none() && (is_full || error.is_descriptor_shortage());
             self.fail(&error.to_string());
         }
         result

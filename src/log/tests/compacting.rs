@@ -154,13 +154,17 @@ pub(super) fn in_transaction(id: i64, sequence: i32, key: &str) -> Bytes {
 }
 
 pub(super) fn end_transaction(log: &mut Log, id: i64, kind: ControlKind) {
+    log.append_as_leader(marker(id, kind), LeaderEpoch(0), Origin::Coordinator).expect("marked");
+}
+
+pub(super) fn marker(id: i64, kind: ControlKind) -> Bytes {
     let marker = ControlRecord { kind, coordinator_epoch: 0 };
     let mut batch = BatchBuilder::new(Compression::None);
     batch.append(TimestampMs(NOW), Some(&marker.key()), Some(&marker.value()), &[]);
     batch.set_producer(ProducerId(id), ProducerEpoch(0), Sequence::NONE);
     batch.set_transactional(true);
     batch.set_control(true);
-    log.append_as_leader(batch.build(), LeaderEpoch(0), Origin::Coordinator).expect("marked");
+    batch.build()
 }
 
 /// The offsets of the markers, and of the transactional batches with no marker behind them.

@@ -471,3 +471,18 @@ fn a_corrupt_abort_marker_never_makes_its_transaction_stable() {
     log.accept_losses().expect("given up");
     assert_eq!(log.last_stable_offset(Offset(4)), Offset(4));
 }
+
+#[test]
+fn a_log_whose_transaction_index_found_no_space_can_be_reopened() {
+    use super::compacting::{in_transaction, marker};
+    use crate::protocol::records::ControlKind;
+    let node = Node::new(MetadataVersion::LATEST);
+    let mut log = node.open();
+    append(&mut log, in_transaction(1, 0, "aborted"));
+    node.room.disk.fail(OpKind::Write, ".txnindex", 0, std::io::ErrorKind::StorageFull);
+    let abort = marker(1, ControlKind::Abort);
+    assert!(log.append_as_leader(abort, LeaderEpoch(0), Origin::Coordinator).is_err());
+    assert!(log.failed_for_shortage());
+    drop(log);
+    assert_eq!(node.open().aborted_transactions(Offset(0), ALL).expect("read").len(), 1);
+}
