@@ -75,10 +75,15 @@ impl Cluster {
     /// As [`Self::start_with`], with node-to-node traffic going through links that can be delayed.
     pub fn start_linked(nodes: usize, extra: &[&str]) -> (Self, Links) {
         let mut links = Links::default();
+        let mut first = None;
         let cluster = Self::start_in_scratch(nodes, extra, |place, how, mut extra| {
             let ports = Ports::reserve();
             let [_, rpc, _] = ports.addresses(&place.ip);
-            extra.extend(["--advertise-rpc".to_owned(), links.relay_to(&rpc)]);
+            let relay = links.relay_to(&rpc);
+            // A node that loses its controller tries its seed, so that must not bypass the link.
+            let seed: &String = first.get_or_insert_with(|| relay.clone());
+            let how = if how == ["init"] { how } else { &["join", "--seed", seed][..] };
+            extra.extend(["--advertise-rpc".to_owned(), relay]);
             Node::start_on(&binary(), ports, place, how, extra)
         });
         (cluster, links)
