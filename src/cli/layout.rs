@@ -8,6 +8,7 @@ use crate::limits::REASSIGNMENTS_PER_REQUEST_MAX;
 use crate::metadata::state::Reassignment;
 use crate::metadata::state::configs::DRAIN;
 use crate::metadata::state::plan::{Layout, LayoutBroker, LayoutPartition};
+use crate::protocol::ErrorCode;
 use crate::types::{NodeId, PartitionIndex};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -86,7 +87,11 @@ pub(super) async fn carry_out(
             Failure::of_change(error, "purlin topic describe, for the replicas of each partition")
         };
         for outcome in admin.reassign_planned(&moves).await.map_err(undecided)? {
-            outcome.map_err(undecided)?;
+            match outcome {
+                // Deleted since the plan was made.
+                Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
+                outcome => outcome.map_err(undecided)?,
+            }
         }
     }
     if !wait {
