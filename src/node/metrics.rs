@@ -161,7 +161,7 @@ fn partitions(out: &mut Exposition, vitals: &Vitals) {
         "Led partitions with fewer in-sync replicas than replicas.",
         count(&|partition| partition.is_under_replicated()),
     );
-    let failed = vitals.reconciler.failed_count() + count(&|p| p.failure().is_some());
+    let failed = vitals.reconciler.open_failures() + count(&|p| p.failure().is_some());
     out.gauge(
         "purlin_partitions_failed",
         "Partition replicas that are stopped because their storage failed.",

@@ -37,7 +37,7 @@ fn storage(vitals: &Vitals) -> Vec<Finding> {
             list.push(range(name, damage.from, damage.upto));
         }
     }
-    let unopened = vitals.reconciler.failed_count();
+    let unopened = vitals.reconciler.open_failures();
     failed.extend((unopened > 0).then(|| format!("{unopened} that could not be opened")));
     let quarantined = vitals.reconciler.shared.integrity().quarantined;
     let with = |reason: Reason| {

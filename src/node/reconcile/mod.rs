@@ -188,6 +188,11 @@ impl<F: Fetchers> Reconciler<F> {
         self.remove_directories(doomed);
     }
 
+    /// As [`Self::failed_count`], without those whose first attempt is still running.
+    pub(super) fn open_failures(&self) -> usize {
+        self.failed().values().filter(|one| one.has_failed).count()
+    }
+
     /// How many partitions did not open.
     pub(super) fn failed_count(&self) -> usize {
         self.failed().len()

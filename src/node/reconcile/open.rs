@@ -17,6 +17,8 @@ use std::sync::{Arc, PoisonError};
 pub(in crate::node) struct Unopened {
     pub(super) name: TopicPartition,
     pub(super) known: Known,
+    /// False during the first attempt.
+    pub(super) has_failed: bool,
 }
 
 /// When a partition is opened.
@@ -190,7 +192,8 @@ impl<F: Fetchers> Reconciler<F> {
             return;
         }
         let known = self.known(stopped, &found);
-        self.failed().insert((topic_id, index), Unopened { name: name.clone(), known });
+        self.failed()
+            .insert((topic_id, index), Unopened { name: name.clone(), known, has_failed: true });
         self.take_out(topic_id, |other| other == index);
         self.open(image, topic, index, known, Moment::Running);
         // It gets its role with the change that brings it back online.
@@ -207,7 +210,7 @@ impl<F: Fetchers> Reconciler<F> {
         let name = TopicPartition::new(topic.name.clone(), index);
         // Noted first, so that even a panic leaves it to be tried again.
         // A second attempt keeps the checkpoints of the first.
-        let unopened = Unopened { name: name.clone(), known };
+        let unopened = Unopened { name: name.clone(), known, has_failed: false };
         let known = self.failed().entry((topic.id, index)).or_insert(unopened).known;
         match self.try_open(image, topic, &name, known, moment) {
             Ok(partition) => {
@@ -221,6 +224,7 @@ impl<F: Fetchers> Reconciler<F> {
             }
             Err(error) => {
                 tracing::error!(partition = %name, error, "the partition cannot be opened; it is tried again");
+                self.failed().entry((topic.id, index)).and_modify(|one| one.has_failed = true);
                 // Others have to lead it meanwhile.
                 self.petitions.failed((topic.id, index));
             }
