@@ -102,6 +102,11 @@ impl<'a> Mode<'a> {
         *self.outage != Outage::PeerDown
     }
 
+    /// Whether the node restarted without a quorum, so that its metadata may have gone back.
+    pub(super) fn has_outdated_metadata(&self) -> bool {
+        self.is_without_quorum() && !self.context.metadata.has_caught_up()
+    }
+
     fn reaches(&self, node: NodeId) -> bool {
         match &*self.outage {
             _ if node == self.context.node_id => true,

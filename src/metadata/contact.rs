@@ -4,7 +4,7 @@
 //! without its having heard of it. It is judged by the time at which it asked, not by that of the
 //! answer: the controller counts its session from the question at the earliest.
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 /// Nothing was heard yet.
 const NEVER: i64 = -1;
@@ -13,6 +13,7 @@ const NEVER: i64 = -1;
 #[derive(Debug)]
 pub(super) struct Contact {
     asked_ms: AtomicI64,
+    ever: AtomicBool,
     patience_ms: i64,
     session_ms: i64,
 }
@@ -23,16 +24,27 @@ impl Contact {
         // The session and as much again: on a busy machine heartbeats are late without harm.
         let session_ms = i64::try_from(session_timeout_ms).unwrap_or(i64::MAX);
         let patience_ms = session_ms.saturating_mul(2);
-        Self { asked_ms: AtomicI64::new(NEVER), patience_ms, session_ms }
+        Self {
+            asked_ms: AtomicI64::new(NEVER),
+            ever: AtomicBool::new(false),
+            patience_ms,
+            session_ms,
+        }
     }
 
     /// The controller answered a heartbeat that was sent at that time (monotonic milliseconds).
     pub(super) fn heard(&self, asked_ms: i64, fenced: bool) {
+        self.ever.fetch_or(!fenced, Ordering::AcqRel);
         if fenced {
             self.asked_ms.store(NEVER, Ordering::Release);
         } else {
             self.asked_ms.fetch_max(asked_ms, Ordering::AcqRel);
         }
+    }
+
+    /// Whether the controller has unfenced this process at any time.
+    pub(super) fn was_ever_made(&self) -> bool {
+        self.ever.load(Ordering::Acquire)
     }
 
     /// Whether others may have taken over what this node leads.

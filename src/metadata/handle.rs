@@ -311,6 +311,12 @@ impl Handle {
         self.0.contact.is_lost(self.0.clock.monotonic_ms())
     }
 
+    /// Whether this process has caught up once. Until then its metadata may be older than what an
+    /// earlier process showed to clients.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.0.contact.was_ever_made()
+    }
+
     /// Whether the controller may have fenced this node already: it has not vouched for it for a whole
     /// session. Stricter than [`Self::is_isolated`], for answers that must not be out of date.
     #[must_use]

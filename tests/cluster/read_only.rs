@@ -10,7 +10,9 @@ use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
 use purlin::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use purlin::protocol::messages::metadata::{MetadataRequest, MetadataResponsePartition};
+use purlin::protocol::messages::metadata::{
+    MetadataRequest, MetadataRequestTopic, MetadataResponsePartition,
+};
 use purlin::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
@@ -248,4 +250,22 @@ fn clients_leave_an_isolated_node_for_the_majority() {
     });
     assert_eq!(code, ErrorCode::NotLeaderOrFollower);
     assert_eq!(partition(&mut client, "t").leader_id, NodeId(1));
+}
+
+#[test]
+fn a_node_that_restarts_alone_does_not_vouch_for_its_metadata() {
+    let mut cluster = Cluster::start(2);
+    cluster.fill("t", &[2, 1]);
+    cluster.kill_together(&[1, 2]);
+    let node = &*cluster.node(2);
+    let _restarted = node.spawn_again(&[]);
+    node.wait_for_metric("purlin_read_only", 1);
+    let name = Some("newer".into());
+    let topics = Some(vec![MetadataRequestTopic { name, ..Default::default() }]);
+    let request =
+        MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+    let response = node.direct().call(&request, 12).expect("a response");
+    assert_eq!(response.topics[0].error_code, ErrorCode::LeaderNotAvailable);
+    let described = run(node, "topic describe t");
+    assert!(described.all().contains("may be outdated"), "{}", described.all());
 }

@@ -5,6 +5,7 @@ mod in_force;
 use super::resources::{self, Refused, Target, loggers, named};
 use crate::kafka::context::Context;
 use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::read_only::Mode;
 use crate::metadata::Image;
 use crate::metadata::state::configs::{
     ConfigEntry, ConfigResource, ConfigSource, ConfigSynonymValue, canonical,
@@ -15,13 +16,16 @@ use crate::protocol::messages::describe_configs::{
 };
 use crate::protocol::{ErrorCode, Str};
 
+const OUTDATED: &str = "this node restarted without a quorum, so its configs may be outdated";
+
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
-    _: &Call,
+    call: &Call,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let image = broker.context.metadata.image();
+    let is_outdated = Mode::of(broker, call).is_some_and(|mode| mode.has_outdated_metadata());
     let trim = |mut row: DescribeConfigsResourceResult| {
         if !request.include_synonyms {
             row.synonyms.clear();
@@ -36,6 +40,11 @@ pub(in crate::kafka) async fn handle(
             ..Default::default()
         };
         match rows(&broker.context, &image, resource) {
+            // Tools identify a read-only node by its broker configs.
+            _ if is_outdated && resource.resource_type != resources::BROKER => {
+                result.error_code = ErrorCode::LeaderNotAvailable;
+                result.error_message = Some(Str::from_static(OUTDATED));
+            }
             Ok(rows) => {
                 let wanted = rows.into_iter().filter(|row| is_wanted(resource, &row.name));
                 result.configs = wanted.map(trim).collect();

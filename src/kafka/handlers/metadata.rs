@@ -174,7 +174,10 @@ impl Lookup<'_> {
         if may_create && !common::is_internal(name) && name != common::CLUSTER_METADATA_TOPIC {
             missing.push(valid);
         }
-        failed(topic, ErrorCode::UnknownTopicOrPartition)
+        match self.mode.is_some_and(Mode::has_outdated_metadata) {
+            true => failed(topic, ErrorCode::LeaderNotAvailable),
+            false => failed(topic, ErrorCode::UnknownTopicOrPartition),
+        }
     }
 
     fn found(&self, topic: &Topic) -> MetadataResponseTopic {

@@ -134,7 +134,15 @@ async fn ask(world: &World, cluster: &Cluster, node: NodeId, number: u64) -> Res
         ..Default::default()
     };
     let answer = cluster.broker(node).await?.call(&request).await?;
+    // A node without a quorum has to list the topics of its last metadata, and marks them.
+    let is_read_only = answer.topics.iter().any(|topic| {
+        (topic.error_code == ErrorCode::LeaderNotAvailable && topic.partitions.is_empty())
+            || topic.partitions.iter().any(|one| one.offline_replicas.contains(&one.leader_id))
+    });
     match answer.topics.first().map(|topic| topic.error_code) {
+        _ if is_read_only => {
+            Err(Error::refused("the topics of a node", ErrorCode::LeaderNotAvailable, None))
+        }
         Some(ErrorCode::UnknownTopicOrPartition) => Ok(false),
         // Without a leader it is there all the same.
         Some(ErrorCode::None | ErrorCode::LeaderNotAvailable) => Ok(true),
