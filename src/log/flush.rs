@@ -156,7 +156,8 @@ enum Phase {
 struct Queue {
     /// Each target once, whatever its phase; bounded by the number of logs.
     phases: HashMap<usize, Phase>,
-    waiting: VecDeque<Arc<dyn FlushTarget>>,
+    /// Each with the time at which it was queued.
+    waiting: VecDeque<(Instant, Arc<dyn FlushTarget>)>,
     stopped: bool,
     costs: SyncCosts,
     /// Whether a thread is in `sync_file_system`; one is enough.
@@ -233,6 +234,11 @@ impl Flusher {
         self.0.0.queue().waiting.len()
     }
 
+    /// How long the oldest request has waited for a thread.
+    pub(crate) fn longest_wait(&self) -> std::time::Duration {
+        self.0.0.queue().waiting.front().map(|(since, _)| since.elapsed()).unwrap_or_default()
+    }
+
     /// Asks for a flush of all that `target` has appended so far. Asking again before it has
     /// begun costs nothing.
     pub fn request(&self, target: Arc<dyn FlushTarget>) {
@@ -246,7 +252,7 @@ impl Flusher {
             }
             None => {
                 queue.phases.insert(identity(&target), Phase::Queued);
-                queue.waiting.push_back(target);
+                queue.waiting.push_back((Instant::now(), target));
                 drop(queue);
                 work.more.notify_one();
             }
@@ -321,7 +327,7 @@ impl Work {
         let waiting = queue.waiting.len();
         let all = together && queue.costs.prefers_all(waiting, self.threads, self.now_ms());
         let count = if all { queue.waiting.len() } else { 1 };
-        let targets: Vec<_> = queue.waiting.drain(..count).collect();
+        let targets: Vec<_> = queue.waiting.drain(..count).map(|(_, target)| target).collect();
         for target in &targets {
             queue.phases.insert(identity(target), Phase::Running);
         }
@@ -338,7 +344,7 @@ impl Work {
             let id = identity(&target);
             if queue.phases.remove(&id) == Some(Phase::RunningAgain) {
                 queue.phases.insert(id, Phase::Queued);
-                queue.waiting.push_back(target);
+                queue.waiting.push_back((Instant::now(), target));
                 self.more.notify_one();
             }
         }

@@ -81,7 +81,8 @@ impl Monitor {
         self.available_bytes = probed.unwrap_or(self.available_bytes);
         let sample = self.activity.take_sample();
         let seen = Observation {
-            slowest_ms: ms(sample.slowest),
+            // Syncs that each stay below the timeout can still queue up for much longer.
+            slowest_ms: ms(sample.slowest.max(vitals.reconciler.flusher.longest_wait())),
             timeout_ms: configs.broker_number(DISK_TIMEOUT).map_or(u64::MAX, i64::unsigned_abs),
             available_bytes: self.available_bytes,
             out_of_space: vitals.reconciler.shared.take_space_rejection() || sample.out_of_space,

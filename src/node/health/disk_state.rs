@@ -13,7 +13,7 @@ pub(super) enum DiskFault {
 /// What the disk did since the previous observation.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Observation {
-    /// The longest operation, finished or not.
+    /// The longest operation, finished or not, or the longest wait for a flush.
     pub(super) slowest_ms: u64,
     pub(super) timeout_ms: u64,
     pub(super) available_bytes: u64,
