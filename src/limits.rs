@@ -4,14 +4,21 @@
 //! A queue, buffer, count or wait that is not bounded by a number from here (or by a setting whose
 //! default is here) is a bug.
 
+pub(crate) mod access;
 pub(crate) mod backup;
+pub(crate) mod connect;
+pub(crate) mod console;
 pub(crate) mod health;
+pub(crate) mod login;
+pub(crate) mod metrics;
 pub(crate) mod quorum;
 pub(crate) mod read_only;
 pub(crate) mod rebalance;
 pub(crate) mod recovery;
 pub(crate) mod storage;
+pub(crate) mod trust;
 pub(crate) mod txn;
+pub(crate) mod wal;
 
 /// Bytes of one request frame on the client port (Kafka's `socket.request.max.bytes`).
 pub const REQUEST_BYTES_MAX: usize = 100 * 1024 * 1024;

@@ -19,20 +19,39 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("env", &["types", "limits"]),
     ("protocol", &["types", "limits"]),
     ("plot", &[]),
-    ("config", &["types", "limits", "env"]),
+    ("metrics", &["types", "limits", "protocol"]),
+    ("security", &["types", "limits", "env", "protocol", "metrics"]),
+    ("config", &["types", "limits", "env", "security"]),
     // Floor 1.
-    ("log", &["types", "limits", "env", "protocol"]),
-    ("rpc", &["types", "limits", "env", "protocol"]),
+    ("log", &["types", "limits", "env", "protocol", "metrics"]),
+    ("rpc", &["types", "limits", "env", "protocol", "metrics", "security"]),
     // Floor 2.
     ("replica", &["types", "limits"]),
-    ("partition", &["types", "limits", "env", "protocol", "config", "log", "rpc", "replica"]),
+    (
+        "partition",
+        &["types", "limits", "env", "protocol", "metrics", "config", "log", "rpc", "replica"],
+    ),
     // Floor 3.
-    ("metadata", &["types", "limits", "env", "protocol", "config", "log", "rpc"]),
-    ("metadata::state", &["types", "limits", "protocol"]),
+    (
+        "metadata",
+        &["types", "limits", "env", "protocol", "metrics", "security", "config", "log", "rpc"],
+    ),
+    ("metadata::state", &["types", "limits", "protocol", "security"]),
     // Floor 4.
     (
         "coordinator",
-        &["types", "limits", "env", "protocol", "config", "log", "rpc", "partition", "metadata"],
+        &[
+            "types",
+            "limits",
+            "env",
+            "protocol",
+            "metrics",
+            "config",
+            "log",
+            "rpc",
+            "partition",
+            "metadata",
+        ],
     ),
     // Floor 5.
     (
@@ -42,6 +61,8 @@ const ARROWS: &[(&str, &[&str])] = &[
             "limits",
             "env",
             "protocol",
+            "metrics",
+            "security",
             "config",
             "log",
             "partition",
@@ -49,7 +70,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "coordinator",
         ],
     ),
-    ("client", &["types", "limits", "env", "protocol"]),
+    ("client", &["types", "limits", "env", "protocol", "security"]),
     // Floor 6.
     (
         "node",
@@ -58,6 +79,8 @@ const ARROWS: &[(&str, &[&str])] = &[
             "limits",
             "env",
             "protocol",
+            "metrics",
+            "security",
             "config",
             "log",
             "rpc",
@@ -67,17 +90,41 @@ const ARROWS: &[(&str, &[&str])] = &[
             "coordinator",
             "kafka",
             "client",
+            "console",
         ],
     ),
+    (
+        "console",
+        &[
+            "types",
+            "limits",
+            "env",
+            "protocol",
+            "metrics",
+            "security",
+            "config",
+            "log",
+            "partition",
+            "metadata",
+            "coordinator",
+            "kafka",
+            "client",
+            "connect",
+        ],
+    ),
+    ("connect", &["types", "limits", "env", "protocol", "metrics", "security", "config", "client"]),
     ("backup", &["types", "limits", "env", "protocol", "client"]),
     ("bench", &["types", "limits", "env", "protocol", "plot", "client"]),
     // rpc: its relays read who calls.
-    ("torture", &["types", "limits", "env", "protocol", "plot", "config", "rpc", "client"]),
+    (
+        "torture",
+        &["types", "limits", "env", "protocol", "plot", "security", "config", "rpc", "client"],
+    ),
     (
         "cli",
         &[
-            "types", "limits", "env", "protocol", "config", "log", "metadata", "client", "node",
-            "backup", "bench", "torture",
+            "types", "limits", "env", "protocol", "security", "config", "log", "metadata",
+            "client", "node", "backup", "bench", "connect", "torture",
         ],
     ),
     ("main", &["cli"]),
@@ -89,6 +136,8 @@ const ARROWS: &[(&str, &[&str])] = &[
             "env",
             "protocol",
             "plot",
+            "metrics",
+            "security",
             "config",
             "log",
             "rpc",
@@ -99,6 +148,8 @@ const ARROWS: &[(&str, &[&str])] = &[
             "kafka",
             "client",
             "node",
+            "console",
+            "connect",
             "backup",
             "bench",
             "torture",
@@ -120,8 +171,8 @@ const PURE: &[&str] = &[
 /// Paths that only `env` may name, and who else may, with the reason.
 const DOORS: &[(&[&str], &[&str])] = &[
     // The settings file is read before there is a node; the commands read and write users' files; torture
-    // writes its results, and damages the files of its own nodes.
-    (&["std", "fs"], &["env", "config", "cli", "torture"]),
+    // writes its results, and damages the files of its own nodes. Connectors and certificates are users' files.
+    (&["std", "fs"], &["env", "config", "cli", "torture", "connect", "security"]),
     (&["tokio", "fs"], &["env", "config", "cli"]),
     // The interface of a FUSE file system names the type; nobody there asks what time it is.
     (&["std", "time", "SystemTime"], &["env", "torture"]),

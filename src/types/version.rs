@@ -46,6 +46,10 @@ pub enum Feature {
     Transactions,
     /// Kafka 4.4's topic configs, and configs of groups, loggers and client metrics.
     KafkaConfigs,
+    /// Users, ACLs, quotas, named listeners and node certificates.
+    Security,
+    /// One write-ahead log per node makes small batches durable.
+    WriteAheadLog,
 }
 
 impl Feature {
@@ -61,6 +65,8 @@ impl Feature {
             | Self::CheckedFiles => 3,
             Self::HighWatermarks | Self::ForcedRecovery | Self::Rebalance | Self::Restore => 4,
             Self::Transactions | Self::KafkaConfigs => 5,
+            Self::Security => 6,
+            Self::WriteAheadLog => 7,
         })
     }
 }
@@ -69,7 +75,7 @@ impl MetadataVersion {
     /// The first release, which advertises no version.
     pub const INITIAL: Self = Self(1);
     /// The newest version that this binary supports. New clusters start here.
-    pub const LATEST: Self = Self(5);
+    pub const LATEST: Self = Self(7);
 
     /// The KIP-584 feature level.
     #[must_use]

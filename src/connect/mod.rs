@@ -1,0 +1,1 @@
+//! Connectors: pipelines between topics, files and PostgreSQL, run as a client.

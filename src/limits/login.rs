@@ -1,0 +1,1 @@
+//! Limits of listeners, TLS and SASL.

@@ -1,0 +1,1 @@
+//! Metric types that every layer can record into.

@@ -1,0 +1,1 @@
+//! Principals, ACL decisions, quotas and the audit log.

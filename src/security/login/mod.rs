@@ -1,0 +1,1 @@
+//! SASL mechanisms, for both sides of a connection.

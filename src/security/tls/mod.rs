@@ -1,0 +1,1 @@
+//! TLS configurations from PEM files, and streams that may be encrypted.

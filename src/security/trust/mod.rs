@@ -1,0 +1,1 @@
+//! The built-in CA, join tokens and node identities.
