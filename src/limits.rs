@@ -509,6 +509,10 @@ pub const WRITE_STALL_MS_MAX: u64 = 60_000;
 /// Milliseconds that answers already owed may take once a connection is to be closed.
 pub const DRAIN_MS_MAX: u64 = 5_000;
 
+/// Milliseconds after which a fetch session reads its idle partitions again. That picks up what no
+/// watch reports, such as a better replica in the client's rack.
+pub(crate) const FETCH_SCAN_MS_MAX: u64 = 5_000;
+
 /// Fetch sessions that a node remembers (Kafka's `max.incremental.fetch.session.cache.slots`).
 pub const FETCH_SESSIONS_MAX: usize = 1_000;
 

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::fetch_watch::{Due, Watch};
 use crate::env::rng;
 use crate::limits;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
@@ -101,9 +102,24 @@ pub(super) enum SessionError {
 /// A fetch that may go ahead.
 #[derive(Debug)]
 pub(super) struct Plan {
-    /// What to fetch, in order.
+    /// What to fetch, in order. An incremental fetch starts empty; see [`SessionCache::select`].
     pub(super) wanted: Vec<(PartitionKey, Wanted)>,
+    /// The partitions of the fetch, selected or not.
+    pub(super) partition_count: usize,
+    pub(super) watch: Arc<Watch>,
     kind: PlanKind,
+}
+
+impl Plan {
+    fn whole(wanted: Vec<(PartitionKey, Wanted)>, kind: PlanKind) -> Self {
+        let wanted = last_of_each(wanted);
+        Self { partition_count: wanted.len(), wanted, watch: Arc::default(), kind }
+    }
+
+    /// Whether a later request can continue this one.
+    pub(super) fn has_session(&self) -> bool {
+        self.kind != PlanKind::Sessionless
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -147,6 +163,7 @@ struct Session {
     created: Instant,
     last_used: Instant,
     partitions: Ordered,
+    watch: Arc<Watch>,
 }
 
 /// Partitions in the order in which they are to be served: one that got data goes to the end.
@@ -193,8 +210,13 @@ impl Ordered {
         }
     }
 
-    fn wanted(&self) -> Vec<(PartitionKey, Wanted)> {
-        self.by_place.values().map(|(key, cached)| (key.clone(), cached.wanted)).collect()
+    /// The due partitions, in serving order.
+    fn wanted(&self, due: &Due) -> Vec<(PartitionKey, Wanted)> {
+        let entry = |(key, cached): &(PartitionKey, Cached)| (key.clone(), cached.wanted);
+        let Due::Only(keys) = due else { return self.by_place.values().map(entry).collect() };
+        let mut places: Vec<&u64> = keys.iter().filter_map(|key| self.by_key.get(key)).collect();
+        places.sort_unstable();
+        places.into_iter().filter_map(|place| self.by_place.get(place)).map(entry).collect()
     }
 }
 
@@ -243,9 +265,15 @@ impl SessionCache {
             } else {
                 PlanKind::Full { uses_topic_ids: request.uses_topic_ids }
             };
-            return Ok(Plan { wanted: last_of_each(request.wanted), kind });
+            return Ok(Plan::whole(request.wanted, kind));
         }
         inner.resume(request, self.partitions_max)
+    }
+
+    /// The due partitions of an incremental fetch. Empty for any other: its plan lists them all.
+    pub(super) fn select(&self, plan: &Plan, due: &Due) -> Vec<(PartitionKey, Wanted)> {
+        let PlanKind::Incremental { id, .. } = plan.kind else { return Vec::new() };
+        self.lock().sessions.get(&id).map(|held| held.partitions.wanted(due)).unwrap_or_default()
     }
 
     /// Ends a fetch: remembers what is answered, and leaves out what the client knows already.
@@ -272,7 +300,7 @@ impl SessionCache {
                     cached.note(&seen(answer));
                     partitions.push(key.clone(), cached);
                 }
-                let session_id = self.create(uses_topic_ids, partitions);
+                let session_id = self.create(uses_topic_ids, partitions, plan.watch);
                 Answered { session_id, error: None, partitions: answers }
             }
             PlanKind::Incremental { id, epoch } => {
@@ -297,7 +325,7 @@ impl SessionCache {
         }
     }
 
-    fn create(&self, uses_topic_ids: bool, partitions: Ordered) -> i32 {
+    fn create(&self, uses_topic_ids: bool, partitions: Ordered, watch: Arc<Watch>) -> i32 {
         let mut inner = self.lock();
         let now = Instant::now();
         while inner.sessions.len() >= self.sessions_max
@@ -315,7 +343,8 @@ impl SessionCache {
         };
         inner.partitions += partitions.len();
         let epoch = next_epoch(INITIAL_EPOCH);
-        let session = Session { uses_topic_ids, epoch, created: now, last_used: now, partitions };
+        let session =
+            Session { uses_topic_ids, epoch, created: now, last_used: now, partitions, watch };
         inner.sessions.insert(id, session);
         id
     }
@@ -347,6 +376,7 @@ impl Inner {
         }
         let before = session.partitions.len();
         for (key, wanted) in &request.wanted {
+            session.watch.mark(key);
             match session.partitions.get_mut(key) {
                 Some(cached) => cached.wanted = *wanted,
                 None => session.partitions.push(
@@ -361,8 +391,9 @@ impl Inner {
         }
         for key in &request.forgotten {
             session.partitions.remove(key);
+            session.watch.forget(key);
         }
-        let (after, wanted) = (session.partitions.len(), session.partitions.wanted());
+        let (after, watch) = (session.partitions.len(), Arc::clone(&session.watch));
         session.epoch = next_epoch(session.epoch);
         session.last_used = Instant::now();
         let kind = PlanKind::Incremental { id, epoch: session.epoch };
@@ -370,14 +401,14 @@ impl Inner {
         if after == 0 {
             // Nothing is left to fetch: the session is over.
             self.remove(id);
-            return Ok(Plan { wanted: last_of_each(request.wanted), kind: PlanKind::Sessionless });
+            return Ok(Plan::whole(request.wanted, PlanKind::Sessionless));
         }
         if self.partitions > partitions_max {
             // It outgrew the bound: the client starts again, and is answered without a session.
             self.remove(id);
             return Err(SessionError::NotFound);
         }
-        Ok(Plan { wanted, kind })
+        Ok(Plan { wanted: Vec::new(), partition_count: after, watch, kind })
     }
 
     /// Makes room for a session of `size` partitions at the cost of one that is unused, or of one

@@ -35,13 +35,20 @@ fn request(id: i32, epoch: i32, partitions: &[(PartitionKey, Wanted)]) -> Sessio
     }
 }
 
+/// Begins a fetch in which every partition is due.
+fn begin(cache: &SessionCache, request: SessionRequest) -> Plan {
+    let mut plan = cache.begin(request).expect("the session goes on");
+    plan.wanted.extend(cache.select(&plan, &Due::All));
+    plan
+}
+
 /// Runs one fetch in which every partition is answered with what `answer` says.
 fn fetch(
     cache: &SessionCache,
     request: SessionRequest,
     answer: impl Fn(&PartitionKey) -> Seen,
 ) -> Answered<Seen> {
-    let plan = cache.begin(request).expect("the session goes on");
+    let plan = begin(cache, request);
     let answers = plan.wanted.iter().map(|(key, _)| (key.clone(), answer(key))).collect();
     cache.finish(plan, answers, |seen| *seen)
 }
@@ -126,19 +133,23 @@ fn trap_5_sessions_duplicate_entries_and_fairness() {
 
     // The same partition again updates its entry, its leader epoch included.
     let newer = Wanted { current_leader_epoch: LeaderEpoch(4), ..wanted(10) };
-    let plan = cache.begin(request(id, 1, &[(a.clone(), newer)])).expect("goes on");
+    let plan = begin(&cache, request(id, 1, &[(a.clone(), newer)]));
     assert_eq!(plan.wanted, [(a.clone(), newer), (b.clone(), wanted(0))]);
     let with_data = |at: &PartitionKey| Seen { has_records: *at == key("t", 0), ..seen(5) };
     let answers = plan.wanted.iter().map(|(key, _)| (key.clone(), with_data(key))).collect();
     cache.finish(plan, answers, |seen| *seen);
     // What got data is served last next time.
-    let plan = cache.begin(request(id, 2, &[])).expect("goes on");
+    let plan = begin(&cache, request(id, 2, &[]));
     assert_eq!(plan.wanted, [(b.clone(), wanted(0)), (a.clone(), newer)]);
+    let only =
+        |keys: &[PartitionKey]| cache.select(&plan, &Due::Only(keys.iter().cloned().collect()));
+    assert_eq!(only(&[a.clone(), b.clone()]), plan.wanted);
+    assert_eq!(only(&[a.clone(), key("gone", 0)]), [(a.clone(), newer)]);
 
     let forget = SessionRequest { forgotten: vec![a], ..request(id, 3, &[]) };
-    assert_eq!(cache.begin(forget).expect("goes on").wanted, [(b.clone(), wanted(0))]);
+    assert_eq!(begin(&cache, forget).wanted, [(b.clone(), wanted(0))]);
     let forget = SessionRequest { forgotten: vec![b], ..request(id, 4, &[]) };
-    assert!(cache.begin(forget).expect("answered").wanted.is_empty());
+    assert!(begin(&cache, forget).wanted.is_empty());
     assert_eq!(cache.len(), 0, "a session without partitions is over");
 }
 

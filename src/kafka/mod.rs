@@ -17,6 +17,7 @@ mod context;
 mod dispatch;
 mod errors;
 mod fetch_session;
+mod fetch_watch;
 mod frame;
 mod handlers;
 mod hooks;

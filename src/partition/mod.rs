@@ -15,6 +15,7 @@
 
 mod ahead;
 mod append;
+mod changes;
 mod committed;
 mod compact;
 mod coordinate;
@@ -35,6 +36,7 @@ mod transactions;
 mod waiters;
 
 pub use append::{Acks, Appended};
+pub(crate) use changes::{ChangeCount, ChangeGuard, Watcher};
 pub(crate) use committed::Watermark;
 pub use damage::LogSummary;
 pub use error::Error;
@@ -92,6 +94,7 @@ pub struct Partition {
     node: NodeId,
     inner: Mutex<Inner>,
     watchers: Watchers,
+    changes: Arc<changes::Changes>,
     sessions: Sessions,
     ahead: ahead::Ahead,
     flusher: Flusher,
@@ -106,6 +109,7 @@ struct Inner {
     log: Option<Log>,
     replica: replica::State,
     waiters: Waiters,
+    changes: Arc<changes::Changes>,
     rejected: rejected::Rejected,
     /// Why the storage counts as failed.
     failure: Option<String>,
@@ -282,6 +286,7 @@ impl Partition {
             self.flusher.request(myself);
         }
         if aftermath.wake {
+            self.changes.announce();
             self.watchers.wake_all();
         }
         if aftermath.wake || aftermath.followers {
@@ -340,6 +345,8 @@ impl Inner {
                     } else {
                         Outcome::TooFewReplicas
                     };
+                    // First, so that a fetch that follows the acknowledgement finds the records.
+                    self.changes.announce();
                     self.waiters.reached(high_watermark, outcome);
                     aftermath.wake = true;
                 }

@@ -192,6 +192,52 @@ fn trap_5_wait_long_poll_wake_by_deletion() {
 }
 
 #[test]
+fn a_session_misses_no_change_of_a_partition_that_was_idle() {
+    let node = crate::harness::TestNode::start(&[]);
+    let (mut client, mut producer) = (node.client(), node.client());
+    let topic = client.create("idle", 8, &[]);
+    let mut open = FetchRequest { session_epoch: 0, ..fetch_request(&topic, 0) };
+    open.topics[0].partitions.extend((1..8).map(|index| fetch_partition(index, 0)));
+    let (session_id, mut epoch) = (client.call(&open, 11).session_id, 0);
+    let mut next = |moved: &[(i32, i64)], max_wait_ms, min_bytes| {
+        epoch += 1;
+        let mut request = fetch_request(&topic, 0);
+        request.topics[0].partitions = moved.iter().map(|to| fetch_partition(to.0, to.1)).collect();
+        FetchRequest { session_id, session_epoch: epoch, max_wait_ms, min_bytes, ..request }
+    };
+    let mut produce = |index| {
+        let mut request = produce_request(&topic, Some(batch(&["x"])), -1);
+        request.topic_data[0].partition_data[0].index = PartitionIndex(index);
+        producer.call(&request, 9);
+    };
+    let found = |response: FetchResponse| {
+        let rows = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let mut found: Vec<_> =
+            rows.map(|row| (row.partition_index.0, base_offsets(&records(row)))).collect();
+        found.sort();
+        found
+    };
+
+    for offset in 0..50 {
+        assert_eq!(found(client.call(&next(&[(5, offset)], 0, 1), 11)), []);
+        produce(5);
+        assert_eq!(found(client.call(&next(&[], 0, 1), 11)), [(5, vec![offset])]);
+    }
+    let again = found(client.call(&next(&[], 0, 1), 11));
+    assert_eq!(again, [(5, vec![49])], "records that the client discarded come again");
+
+    // Records that arrive during the wait add up to the minimum.
+    let two_batches = 2 * batch(&["x"]).len() as i32;
+    client.send(&next(&[(5, 50)], LONG_WAIT_MS, two_batches), 11);
+    produce(2);
+    produce(7);
+    assert_eq!(found(client.receive::<FetchRequest>(11).1), [(2, vec![0]), (7, vec![0])]);
+
+    let rewound = found(client.call(&next(&[(2, 1), (7, 1), (5, 49)], 0, 1), 11));
+    assert_eq!(rewound, [(5, vec![49])]);
+}
+
+#[test]
 fn trap_5_sessions_over_the_wire() {
     let mut client = Client::shared();
     let topic = client.create("session", 2, &[]);

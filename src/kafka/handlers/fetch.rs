@@ -2,12 +2,12 @@
 //! (KIP-227, KIP-320, KIP-392, KIP-951).
 //!
 //! A fetch that finds too little watches its partitions and is woken by them; nothing is polled.
-//! While it waits it holds no records.
+//! While it waits it holds no records. Only partitions that changed are read again, also by the next
+//! request of a session.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::common;
@@ -18,10 +18,11 @@ use crate::kafka::errors;
 use crate::kafka::fetch_session::{
     Answered, PartitionKey, Plan, Seen, SessionRequest, TopicRef, Wanted,
 };
+use crate::kafka::fetch_watch::Due;
 use crate::kafka::metrics::Metrics;
 use crate::kafka::view::NodeAddress;
 use crate::limits;
-use crate::partition::Isolation;
+use crate::partition::{ChangeCount, Isolation, Partition};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
     EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse, NodeEndpoint,
@@ -30,8 +31,10 @@ use crate::protocol::messages::fetch::{
 use crate::protocol::{Str, messages};
 use crate::types::{NodeId, Offset};
 
+mod pass;
 mod read;
 
+use pass::Pass;
 use read::{Limits, Reader};
 
 /// First version that names topics by id.
@@ -50,7 +53,7 @@ pub(in crate::kafka) async fn handle(
     let session = session_request(call.version, &request);
     let begun = broker.sessions.begin(session);
     Metrics::set(&broker.context.metrics.fetch_sessions, broker.sessions.len() as u64);
-    let plan = match begun {
+    let mut plan = match begun {
         Ok(plan) => plan,
         Err(error) => {
             let error_code = errors::session_code(error);
@@ -59,9 +62,9 @@ pub(in crate::kafka) async fn handle(
         }
     };
     let (rows, lease) = if is_replica(call.version, &request) {
-        (refuse_replica(&plan), None)
+        (refuse_replica(broker, &mut plan), None)
     } else {
-        fetch(broker, call, &request, &plan).await
+        fetch(broker, call, &request, &mut plan).await
     };
     let response = respond(broker, plan, rows);
     Outcome::Answer(call.paid_answer::<FetchRequest>(&response, lease))
@@ -74,6 +77,8 @@ struct Row {
     endpoint: Option<NodeAddress>,
     /// The partition's byte limit, if it has more readable records than were returned.
     backlog: Option<usize>,
+    /// The replica that was read and its change count from before, until it is watched.
+    source: Option<(Arc<Partition>, ChangeCount)>,
 }
 
 impl Row {
@@ -85,7 +90,7 @@ impl Row {
             high_watermark: Offset::NONE,
             ..Default::default()
         };
-        Self { data, endpoint: None, backlog: None }
+        Self { data, endpoint: None, backlog: None, source: None }
     }
 
     fn record_bytes(&self) -> usize {
@@ -99,6 +104,16 @@ impl Row {
     /// Whether the client is sent to another replica.
     fn leads_away(&self) -> bool {
         self.data.preferred_read_replica != NodeId::NONE
+    }
+
+    /// Whether the client must get this row without delay.
+    fn is_urgent(&self) -> bool {
+        self.data.error_code.is_err() || self.diverges() || self.leads_away()
+    }
+
+    /// Whether the row stays the same until its partition changes.
+    fn is_idle(&self) -> bool {
+        self.record_bytes() == 0 && self.backlog.is_none() && !self.is_urgent()
     }
 
     fn seen(&self) -> Seen {
@@ -157,7 +172,9 @@ fn is_replica(version: i16, request: &FetchRequest) -> bool {
     replica.0 >= 0
 }
 
-fn refuse_replica(plan: &Plan) -> Vec<(PartitionKey, Row)> {
+fn refuse_replica(broker: &Broker, plan: &mut Plan) -> Vec<(PartitionKey, Row)> {
+    plan.watch.take_due(None);
+    plan.wanted.extend(broker.sessions.select(plan, &Due::All));
     let refuse = |(key, _): &(PartitionKey, Wanted)| {
         // As Kafka answers a replica that has no right to be one.
         (key.clone(), Row::failed(key, ErrorCode::TopicAuthorizationFailed))
@@ -170,7 +187,7 @@ async fn fetch(
     broker: &Broker,
     call: &Call,
     request: &FetchRequest,
-    plan: &Plan,
+    plan: &mut Plan,
 ) -> (Vec<(PartitionKey, Row)>, Option<Lease>) {
     let config = &broker.context.config;
     let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(config.fetch_bytes_max());
@@ -179,33 +196,21 @@ async fn fetch(
     let deadline = Instant::now() + Duration::from_millis(u64::from(wait_ms));
     let isolation = Isolation::from_wire(request.isolation_level);
     let rack = &*request.rack_id;
-    let reader = Reader { broker, call, version: call.version, isolation, rack, plan };
+    let reader = Reader { broker, call, version: call.version, isolation, rack };
     let limits =
         Limits { bytes_max, memory_deadline: deadline.max(Instant::now() + MEMORY_WAIT_MIN) };
 
-    let mut pass = reader.read(&limits).await;
-    reader.refer_idle(&mut pass);
-    if pass.is_enough(bytes_min) || wait_ms == 0 {
-        return (pass.rows, pass.lease);
+    let mut pass = Pass::new(plan);
+    pass.read(&reader, &limits).await;
+    pass.refer_idle(&reader);
+    while !pass.is_enough(bytes_min) && Instant::now() < deadline {
+        let all_watched = pass.watch();
+        let poll = Instant::now() + common::UNWATCHED_LOOK;
+        let until = if all_watched { deadline } else { deadline.min(poll) };
+        let _ = timeout_at(until, pass.changed()).await;
+        pass.read(&reader, &limits).await;
     }
-    let wake = Arc::new(Notify::new());
-    let watches: Vec<_> =
-        reader.hosted().map(|partition| partition.watch(Arc::clone(&wake))).collect();
-    let all_watched = watches.iter().all(Option::is_some);
-    loop {
-        // Again after the watches were set, and after each wake: nothing can slip through.
-        drop(pass);
-        pass = reader.read(&limits).await;
-        let now = Instant::now();
-        if pass.is_enough(bytes_min) || now >= deadline {
-            return (pass.rows, pass.lease);
-        }
-        // What was read and is not enough must not be held while waiting.
-        pass.rows.clear();
-        pass.lease = None;
-        let until = if all_watched { deadline } else { deadline.min(now + common::UNWATCHED_LOOK) };
-        let _ = timeout_at(until, wake.notified()).await;
-    }
+    pass.finish()
 }
 
 fn respond(broker: &Broker, plan: Plan, rows: Vec<(PartitionKey, Row)>) -> FetchResponse {

@@ -1,7 +1,6 @@
-//! One pass over the partitions of a fetch, within its limits.
+//! Reads the partitions of a fetch, within its limits.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
@@ -11,7 +10,8 @@ use super::Row;
 use crate::kafka::budget::Lease;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
-use crate::kafka::fetch_session::{PartitionKey, Plan, TopicRef, Wanted};
+use crate::kafka::fetch_session::{PartitionKey, TopicRef, Wanted};
+use crate::kafka::fetch_watch::Basis;
 use crate::kafka::read_only::{self, Mode};
 use crate::kafka::view::{LeaderHint, View};
 use crate::limits;
@@ -42,29 +42,6 @@ pub(super) struct Limits {
     pub(super) memory_deadline: Instant,
 }
 
-/// What a pass found.
-pub(super) struct Pass {
-    pub(super) rows: Vec<(PartitionKey, Row)>,
-    /// Pays for the records.
-    pub(super) lease: Option<Lease>,
-}
-
-impl Pass {
-    /// Whether this must be answered now: enough records, or something that cannot wait.
-    pub(super) fn is_enough(&self, bytes_min: usize) -> bool {
-        let bytes: usize = self.rows.iter().map(|(_, row)| row.record_bytes()).sum();
-        // Whole batches seldom fill a limit exactly, and a read ends with its segment. So the backlog
-        // counts too: waiting would not add it to the response.
-        let available = |row: &Row| row.backlog.unwrap_or(0).max(row.record_bytes());
-        let available =
-            self.rows.iter().map(|(_, row)| available(row)).fold(0, usize::saturating_add);
-        let is_full = self.rows.iter().all(|(_, row)| row.backlog.is_some());
-        let has_enough = bytes >= bytes_min || (bytes > 0 && (available >= bytes_min || is_full));
-        let urgent = |row: &Row| row.data.error_code.is_err() || row.diverges() || row.leads_away();
-        self.rows.is_empty() || has_enough || self.rows.iter().any(|(_, row)| urgent(row))
-    }
-}
-
 /// One partition's data, and the offset after its records if it has any.
 type Found = (PartitionData, Option<Offset>);
 
@@ -76,26 +53,27 @@ pub(super) struct Reader<'a> {
     pub(super) isolation: Isolation,
     /// Where the client is; empty if it does not say.
     pub(super) rack: &'a str,
-    pub(super) plan: &'a Plan,
 }
 
 impl Reader<'_> {
-    /// The partitions of the fetch that this node holds.
-    pub(super) fn hosted(&self) -> impl Iterator<Item = Arc<Partition>> {
-        let image = self.broker.context.metadata.image();
-        self.plan.wanted.iter().filter_map(move |(key, _)| {
-            let name = resolve(&image, key).ok()?;
-            common::hosted(&self.broker.context, &image, &name).ok()
+    /// `None` in read-only mode, where responses also depend on time and on other nodes.
+    pub(super) fn basis(&self) -> Option<Basis> {
+        Mode::of(self.broker, self.call).is_none().then(|| Basis {
+            applied_count: self.broker.context.metadata.image().applied_count(),
+            version: self.version,
+            isolation: self.isolation,
+            rack: self.rack.into(),
         })
     }
 
     /// Without a quorum, fails the partitions at whose end the client has waited for a while, so
     /// that it looks for a replica with more. Called once per request.
-    pub(super) fn refer_idle(&self, pass: &mut Pass) {
+    pub(super) fn refer_idle(&self, wanted: &[(PartitionKey, Wanted)], rows: &mut [Option<Row>]) {
         let Some(mode) = Mode::of(self.broker, self.call) else { return };
         let image = self.broker.context.metadata.image();
-        for ((key, row), (_, wanted)) in pass.rows.iter_mut().zip(&self.plan.wanted) {
-            if row.data.error_code.is_ok()
+        for ((key, wanted), row) in wanted.iter().zip(rows) {
+            if let Some(row) = row
+                && row.data.error_code.is_ok()
                 && wanted.fetch_offset >= self.readable_end(&row.data)
                 && let Ok(name) = resolve(&image, key)
                 && mode.has_lingered(&name, wanted.fetch_offset)
@@ -113,15 +91,20 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads every partition once.
-    pub(super) async fn read(&self, limits: &Limits) -> Pass {
+    /// Fills the missing rows, and returns the lease that pays for their records.
+    pub(super) async fn read(
+        &self,
+        limits: &Limits,
+        wanted: &[(PartitionKey, Wanted)],
+        rows: &mut [Option<Row>],
+    ) -> Option<Lease> {
         let image = self.broker.context.metadata.image();
-        let asked: usize = self
-            .plan
-            .wanted
+        let asked = wanted
             .iter()
-            .map(|(_, wanted)| usize::try_from(wanted.bytes_max).unwrap_or(0))
-            .fold(0, usize::saturating_add);
+            .zip(&*rows)
+            .filter(|(_, row)| row.is_none())
+            .map(|((_, wanted), _)| usize::try_from(wanted.bytes_max).unwrap_or(0))
+            .reduce(usize::saturating_add)?;
         // A batch that is larger than all limits is returned alone, so one batch is paid for.
         let bytes = asked.min(limits.bytes_max).max(limits::BATCH_BYTES_MAX_DEFAULT as usize);
         let budget = &self.broker.responses;
@@ -133,20 +116,20 @@ impl Reader<'_> {
         let mut left = limits.bytes_max.min(paid);
         let mut at_least_one = lease.is_some();
         let mode = Mode::of(self.broker, self.call);
-        let mut rows = Vec::with_capacity(self.plan.wanted.len());
-        for (key, wanted) in &self.plan.wanted {
+        let mut total = 0;
+        for ((key, wanted), slot) in wanted.iter().zip(rows).filter(|(_, row)| row.is_none()) {
             let row =
                 self.read_partition(&image, mode.as_ref(), key, wanted, left, at_least_one).await;
             let bytes = row.record_bytes();
             at_least_one &= bytes == 0;
             left = left.saturating_sub(bytes);
-            rows.push((key.clone(), row));
+            total += bytes;
+            *slot = Some(row);
         }
-        let bytes: usize = rows.iter().map(|(_, row)| row.record_bytes()).sum();
         if let Some(lease) = &mut lease {
-            lease.shrink_to(bytes);
+            lease.shrink_to(total);
         }
-        Pass { rows, lease }
+        lease
     }
 
     async fn read_partition(
@@ -170,20 +153,25 @@ impl Reader<'_> {
             isolation: self.isolation,
             current_leader_epoch: wanted.current_leader_epoch,
         };
-        let read = match (common::hosted(&self.broker.context, image, &name), mode) {
-            (Ok(partition), Some(mode)) if mode.covers(&partition) => {
+        let partition = match common::hosted(&self.broker.context, image, &name) {
+            Ok(partition) => partition,
+            Err(code) => return self.failed(image, key, &name, code),
+        };
+        let seen = partition.change_count();
+        let read = match mode {
+            Some(mode) if mode.covers(&partition) => {
                 self.read_known(image, mode, &partition, wanted, request).await
             }
-            (Ok(partition), _) => {
+            _ => {
                 let elsewhere = self.preferred(image, &name, &partition, wanted);
                 self.read_hosted(&partition, key, wanted, request, elsewhere).await
             }
-            (Err(code), _) => Err(code),
         };
         match read {
             Ok((data, next)) => {
                 let has_more = next.unwrap_or(wanted.fetch_offset) < self.readable_end(&data);
-                Row { data, endpoint: None, backlog: has_more.then_some(limit) }
+                let backlog = has_more.then_some(limit);
+                Row { data, endpoint: None, backlog, source: Some((partition, seen)) }
             }
             Err(code) => self.failed(image, key, &name, code),
         }

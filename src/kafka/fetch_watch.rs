@@ -1,0 +1,146 @@
+//! Tracks which partitions of a fetch need reading, so that idle ones cost nothing.
+//!
+//! Invariant: between reads, each partition of a session is either watched or marked as changed.
+//! Whatever else can alter a response is part of the [`Basis`], and a new basis reads everything.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::fetch_session::PartitionKey;
+use crate::limits;
+use crate::partition::{ChangeCount, ChangeGuard, Isolation, Partition, Watcher};
+
+/// The inputs of a fetch that apply to all its partitions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Basis {
+    /// Covers topics, leaders, racks and ACLs.
+    pub(super) applied_count: u64,
+    pub(super) version: i16,
+    pub(super) isolation: Isolation,
+    pub(super) rack: Box<str>,
+}
+
+/// The partitions to read next.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Due {
+    All,
+    Only(HashSet<PartitionKey>),
+}
+
+/// The watches of one fetch session, or of one fetch without a session.
+#[derive(Debug, Default)]
+pub(super) struct Watch {
+    changes: Arc<Changes>,
+    guards: Mutex<HashMap<PartitionKey, ChangeGuard>>,
+    /// The basis and time of the last read of all partitions.
+    scan: Mutex<Option<(Basis, Instant)>>,
+}
+
+#[derive(Debug, Default)]
+struct Changes {
+    keys: Mutex<HashSet<PartitionKey>>,
+    wake: Notify,
+}
+
+#[derive(Debug)]
+struct Entry {
+    key: PartitionKey,
+    changes: Arc<Changes>,
+}
+
+impl Watcher for Entry {
+    fn changed(&self) {
+        lock(&self.changes.keys).insert(self.key.clone());
+        self.changes.wake.notify_one();
+    }
+}
+
+impl Watch {
+    /// Takes the changed partitions. Without a basis, every partition is due.
+    pub(super) fn take_due(&self, basis: Option<Basis>) -> Due {
+        let changed = std::mem::take(&mut *lock(&self.changes.keys));
+        let age_max = Duration::from_millis(limits::FETCH_SCAN_MS_MAX);
+        let mut scan = lock(&self.scan);
+        match (&*scan, &basis) {
+            (Some((known, at)), Some(basis)) if known == basis && at.elapsed() < age_max => {
+                Due::Only(changed)
+            }
+            _ => {
+                *scan = basis.map(|basis| (basis, Instant::now()));
+                Due::All
+            }
+        }
+    }
+
+    /// Marks a partition for the next read.
+    pub(super) fn mark(&self, key: &PartitionKey) {
+        lock(&self.changes.keys).insert(key.clone());
+    }
+
+    /// Marks the partition at its first change after `seen`. If it has too many watchers, this marks
+    /// it at once and returns false: the caller must poll.
+    pub(super) fn watch(
+        &self,
+        key: &PartitionKey,
+        partition: &Partition,
+        seen: ChangeCount,
+    ) -> bool {
+        let entry = Entry { key: key.clone(), changes: Arc::clone(&self.changes) };
+        let Some(guard) = partition.watch_once(seen, Box::new(entry)) else {
+            self.mark(key);
+            return false;
+        };
+        lock(&self.guards).insert(key.clone(), guard);
+        true
+    }
+
+    /// Stops watching a partition that left the session.
+    pub(super) fn forget(&self, key: &PartitionKey) {
+        lock(&self.guards).remove(key);
+        lock(&self.changes.keys).remove(key);
+    }
+
+    /// Waits for a watched partition to change. May return early.
+    pub(super) async fn changed(&self) {
+        self.changes.wake.notified().await;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kafka::fetch_session::TopicRef;
+    use crate::types::PartitionIndex;
+
+    fn basis(applied_count: u64) -> Option<Basis> {
+        let isolation = Isolation::ReadUncommitted;
+        Some(Basis { applied_count, version: 12, isolation, rack: "".into() })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_marked_partitions_are_due_while_the_basis_holds() {
+        let key = (TopicRef::Name(Arc::from("t")), PartitionIndex(3));
+        let (watch, nothing) = (Watch::default(), Due::Only(HashSet::new()));
+        assert_eq!(watch.take_due(basis(1)), Due::All);
+        watch.mark(&key);
+        assert_eq!(watch.take_due(basis(1)), Due::Only(HashSet::from([key.clone()])));
+        watch.mark(&key);
+        watch.forget(&key);
+        assert_eq!(watch.take_due(basis(1)), nothing);
+
+        assert_eq!(watch.take_due(basis(2)), Due::All, "the metadata changed");
+        assert_eq!(watch.take_due(None), Due::All, "read-only mode began");
+        assert_eq!(watch.take_due(basis(2)), Due::All, "read-only mode ended");
+        assert_eq!(watch.take_due(basis(2)), nothing);
+        tokio::time::advance(Duration::from_millis(limits::FETCH_SCAN_MS_MAX)).await;
+        assert_eq!(watch.take_due(basis(2)), Due::All, "the last full read is too old");
+    }
+}

@@ -1,0 +1,98 @@
+//! The rows of one fetch while it waits: those of idle partitions are kept, the others read again.
+
+use std::collections::HashMap;
+
+use super::Row;
+use super::read::{Limits, Reader};
+use crate::kafka::budget::Lease;
+use crate::kafka::fetch_session::{PartitionKey, Plan};
+use crate::kafka::fetch_watch::Due;
+
+pub(super) struct Pass<'a> {
+    plan: &'a mut Plan,
+    /// One for each of `plan.wanted`; `None` until it is read.
+    rows: Vec<Option<Row>>,
+    /// Positions in `rows`. Filled only once the fetch has waited.
+    places: HashMap<PartitionKey, usize>,
+    /// Pays for the records.
+    lease: Option<Lease>,
+}
+
+impl<'a> Pass<'a> {
+    pub(super) fn new(plan: &'a mut Plan) -> Self {
+        Self { plan, rows: Vec::new(), places: HashMap::new(), lease: None }
+    }
+
+    /// Reads the partitions that have no row, or have changed.
+    pub(super) async fn read(&mut self, reader: &Reader<'_>, limits: &Limits) {
+        let due = self.plan.watch.take_due(reader.basis());
+        let keys = self.plan.wanted.iter().enumerate().take(self.rows.len());
+        self.places.extend(keys.skip(self.places.len()).map(|(at, (key, _))| (key.clone(), at)));
+        match &due {
+            Due::All => self.rows.clear(),
+            Due::Only(keys) => {
+                for place in keys.iter().filter_map(|key| self.places.get(key)) {
+                    self.rows[*place] = None;
+                }
+            }
+        }
+        let selected = reader.broker.sessions.select(self.plan, &due);
+        let added = selected.into_iter().filter(|(key, _)| !self.places.contains_key(key));
+        self.plan.wanted.extend(added);
+        self.rows.resize_with(self.plan.wanted.len(), || None);
+        self.lease = reader.read(limits, &self.plan.wanted, &mut self.rows).await;
+    }
+
+    pub(super) fn refer_idle(&mut self, reader: &Reader<'_>) {
+        reader.refer_idle(&self.plan.wanted, &mut self.rows);
+    }
+
+    /// Whether this must be answered now: enough records, or something that cannot wait.
+    pub(super) fn is_enough(&self, bytes_min: usize) -> bool {
+        let rows = || self.rows.iter().flatten();
+        let bytes: usize = rows().map(Row::record_bytes).sum();
+        // Whole batches seldom fill a limit exactly, and a read ends with its segment. So the backlog
+        // counts too: waiting would not add it to the response.
+        let available = |row: &Row| row.backlog.unwrap_or(0).max(row.record_bytes());
+        let available = rows().map(available).fold(0, usize::saturating_add);
+        let count = self.plan.partition_count;
+        let is_full = rows().filter(|row| row.backlog.is_some()).count() == count;
+        let has_enough = bytes >= bytes_min || (bytes > 0 && (available >= bytes_min || is_full));
+        count == 0 || has_enough || rows().any(Row::is_urgent)
+    }
+
+    /// Prepares to wait: releases the records, and watches the partitions that were just read.
+    /// Returns whether all of them could be watched.
+    pub(super) fn watch(&mut self) -> bool {
+        let mut all_watched = true;
+        for ((key, _), slot) in self.plan.wanted.iter().zip(&mut self.rows) {
+            if let Some((partition, seen)) = slot.as_mut().and_then(|row| row.source.take()) {
+                all_watched &= self.plan.watch.watch(key, &partition, seen);
+            }
+            slot.take_if(|row| !row.is_idle());
+        }
+        self.lease = None;
+        all_watched
+    }
+
+    pub(super) async fn changed(&self) {
+        self.plan.watch.changed().await;
+    }
+
+    /// The rows of the response. Leaves each partition of a session watched, or due.
+    pub(super) fn finish(self) -> (Vec<(PartitionKey, Row)>, Option<Lease>) {
+        let plan = &*self.plan;
+        let rows = plan.wanted.iter().zip(self.rows).filter_map(|((key, _), row)| {
+            let mut row = row?;
+            match row.source.take() {
+                _ if !plan.has_session() => {}
+                // A client may discard records and ask for the same offset again.
+                _ if !row.is_idle() => plan.watch.mark(key),
+                Some((partition, seen)) => _ = plan.watch.watch(key, &partition, seen),
+                None => {}
+            }
+            Some((key.clone(), row))
+        });
+        (rows.collect(), self.lease)
+    }
+}
