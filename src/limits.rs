@@ -187,6 +187,12 @@ pub const REPLICA_FETCH_WAIT_MS: u32 = 500;
 /// Milliseconds that a leader holds a follower's fetch whatever it asks for.
 pub const REPLICA_FETCH_WAIT_MS_MAX: u32 = 30_000;
 
+/// Milliseconds that a follower delays its next fetch, so that the fetch can report a flush.
+pub(crate) const REPLICA_PAIRING_MS_MAX: i64 = 3;
+
+/// Record bytes of a response after which a follower fetches again without that delay.
+pub(crate) const REPLICA_PAIRING_BYTES_MAX: usize = 64 * 1024;
+
 /// Milliseconds that a moved high watermark waits for records to travel with.
 pub const REPLICA_WATERMARK_DELAY_MS: i64 = 10;
 

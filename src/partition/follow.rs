@@ -117,6 +117,13 @@ impl Partition {
         })
     }
 
+    /// The log end offset, if it is not yet flushed and the leader waits for that.
+    pub(super) fn flush_target(&self) -> Option<Offset> {
+        let inner = self.lock();
+        let log = inner.replica.log();
+        (log.flushed < log.end && !inner.replica.settings().write_caching).then_some(log.end)
+    }
+
     /// Takes a leader's answer to a fetch that was made in `leader_epoch` from the log end `asked`.
     /// May wait for the disk.
     ///

@@ -161,7 +161,7 @@ impl Node {
                         let throttle = Arc::clone(&self.throttle);
                         let mut options = Options::new(self.id, broker_epoch, leader, throttle);
                         options.wait_ms_max = FETCH_WAIT_MS;
-                        Core::new(options)
+                        Core::with_paired_reports(options)
                     });
                     core.add(partition, epoch);
                 }
@@ -552,12 +552,12 @@ impl Sim {
         let boot = node.boot;
         let (mut requests, mut reports, mut wakes) = (Vec::new(), Vec::new(), Vec::new());
         for (leader, core) in &mut node.cores {
+            while let Some(sent) = core.next_request(now_ms) {
+                requests.push((*leader, sent));
+            }
             // One at a time: what is flushed meanwhile goes with the next.
             if !node.reporting.contains_key(leader) {
                 reports.extend(core.flush_report().map(|report| (*leader, report)));
-            }
-            while let Some(sent) = core.next_request(now_ms) {
-                requests.push((*leader, sent));
             }
             wakes.extend(core.wakes_at_ms());
         }

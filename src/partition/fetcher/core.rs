@@ -2,6 +2,7 @@
 
 use super::Throttle;
 use super::backlog::Backlog;
+use super::pairing::Pairing;
 use crate::limits::rebalance::THROTTLE_CHECK_MS;
 use crate::limits::{
     REPLICA_BACKOFF_MS_MAX, REPLICA_BACKOFF_MS_MIN, REPLICA_DISK_FULL_RETRY_MS,
@@ -20,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// A partition by its topic's id.
-type Key = (TopicId, PartitionIndex);
+pub(super) type Key = (TopicId, PartitionIndex);
 
 /// What a fetcher is made with.
 #[derive(Debug, Clone)]
@@ -100,6 +101,7 @@ pub struct Core {
     rest_until_ms: i64,
     backoff_ms: i64,
     reports: BTreeMap<Key, FlushReport>,
+    pairing: Option<Pairing>,
 }
 
 impl Core {
@@ -120,7 +122,15 @@ impl Core {
             rest_until_ms: 0,
             backoff_ms: 0,
             reports: BTreeMap::new(),
+            pairing: None,
         }
+    }
+
+    /// A fetcher that briefly delays the fetch after a small response, so that it can carry the
+    /// flush report. Call [`Self::next_request`] before [`Self::flush_report`].
+    #[must_use]
+    pub fn with_paired_reports(options: Options) -> Self {
+        Self { pairing: Some(Pairing::default()), ..Self::new(options) }
     }
 
     /// Copies a partition from now on, in `leader_epoch`. Again with a newer epoch: begins anew.
@@ -203,7 +213,11 @@ impl Core {
     /// The next request to send, if it is time for one: when none is under way, or when there is
     /// something that the one under way does not know (the leader then ends that one's wait).
     pub fn next_request(&mut self, now_ms: i64) -> Option<Sent> {
-        if now_ms < self.rest_until_ms || self.open.len() >= REPLICA_FETCHES_IN_FLIGHT_MAX {
+        let is_delayed = self.pairing.as_mut().and_then(|it| it.until_ms(now_ms)).is_some();
+        if is_delayed
+            || now_ms < self.rest_until_ms
+            || self.open.len() >= REPLICA_FETCHES_IN_FLIGHT_MAX
+        {
             return None;
         }
         // Over: from here on only what partitions wait for is worth waking up for.
@@ -244,6 +258,9 @@ impl Core {
     /// only an answer or a new partition brings something.
     #[must_use]
     pub fn wakes_at_ms(&self) -> Option<i64> {
+        if let Some(until_ms) = self.pairing.as_ref().and_then(Pairing::pending) {
+            return Some(until_ms);
+        }
         if self.open.is_empty() && self.rest_until_ms > 0 && !self.slots.is_empty() {
             return Some(self.rest_until_ms);
         }
@@ -276,8 +293,17 @@ impl Core {
         match response.into_partitions() {
             Ok(partitions) => {
                 self.backoff_ms = 0;
+                let (mut bytes, mut awaited) = (0, BTreeMap::new());
                 for (partition, records) in partitions {
+                    let (key, length) = ((partition.topic_id, partition.partition), records.len());
                     self.take(now_ms, id, &partition, records);
+                    bytes += length;
+                    let slot = self.slots.get(&key).filter(|slot| length > 0 && !slot.behind);
+                    awaited
+                        .extend(slot.and_then(|slot| Some((key, slot.partition.flush_target()?))));
+                }
+                if let Some(pairing) = &mut self.pairing {
+                    pairing.begin(now_ms, bytes, awaited);
                 }
             }
             Err(error) => {
@@ -299,6 +325,9 @@ impl Core {
     /// A partition has more on its disk: to be told with the next [`Self::flush_report`].
     pub fn flushed(&mut self, topic_id: TopicId, partition: PartitionIndex, report: FlushReport) {
         let key = (topic_id, partition);
+        if let Some(pairing) = &mut self.pairing {
+            pairing.flushed(key, report.flushed);
+        }
         let ours =
             self.slots.get(&key).is_some_and(|slot| slot.leader_epoch == report.leader_epoch);
         if ours && report.leader == self.options.leader {
@@ -313,7 +342,7 @@ impl Core {
     /// What was flushed since the last report, to be sent at once; at most one entry a partition.
     /// Its answer, or that there was none, goes to [`Self::on_report`].
     pub fn flush_report(&mut self) -> Option<Report> {
-        if self.reports.is_empty() {
+        if self.reports.is_empty() || self.pairing.as_ref().and_then(Pairing::pending).is_some() {
             return None;
         }
         let partitions = std::mem::take(&mut self.reports).into_iter().map(|(key, report)| {
@@ -398,6 +427,10 @@ impl Core {
             }
             match slot.position(key) {
                 Some(position) => {
+                    let is_told = |report: &FlushReport| report.flushed <= position.flushed;
+                    if self.pairing.is_some() && self.reports.get(&key).is_some_and(is_told) {
+                        self.reports.remove(&key);
+                    }
                     slot.asked = Some(position.clone());
                     slot.asked_in = self.next_id;
                     named.push(position);

@@ -14,6 +14,7 @@
 mod backlog;
 mod core;
 mod manager;
+mod pairing;
 mod throttle;
 
 pub use self::core::{Core, Options, Sent};

@@ -252,3 +252,53 @@ fn a_new_registration_begins_anew() {
     assert_eq!((next.request.session_id, next.request.broker_epoch), (0, BrokerEpoch(9)));
     assert_eq!(named(&next), [0]);
 }
+
+#[test]
+fn the_fetch_after_a_small_response_carries_the_flush_report() {
+    use crate::limits::{REPLICA_PAIRING_BYTES_MAX, REPLICA_PAIRING_MS_MAX};
+    use crate::log::flush::FlushTarget as _;
+    use crate::protocol::records::{BatchBuilder, Compression};
+
+    // A follower that has just appended one record of this size.
+    let appended = |value_bytes: usize| {
+        let throttle = Arc::new(Mutex::new(Throttle::new(u64::MAX, 0)));
+        let mut core =
+            Core::with_paired_reports(Options::new(ME, BrokerEpoch(2), LEADER, throttle));
+        let partition = follower(0);
+        core.add(Arc::clone(&partition), EPOCH);
+        let sent = core.next_request(0).expect("the first fetch");
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.append(TimestampMs(0), None, Some(&vec![7; value_bytes]), &[]);
+        let mut batch = builder.build().to_vec();
+        batch[12..16].copy_from_slice(&EPOCH.0.to_be_bytes());
+        let fetched = nothing(0).map(|it| Fetched { record_bytes: batch.len() as u32, ..it });
+        let response =
+            FetchResponse { records: vec![batch.into()], ..answer(&sent, vec![(0, fetched)]) };
+        core.on_response(10, sent.id, response);
+        (core, partition)
+    };
+    let flush = |core: &mut Core, partition: &Partition| {
+        partition.finish_flush(partition.start_flush().expect("a record to flush"), Ok(()));
+        let (end, flushed) = (Offset(1), Offset(1));
+        let report =
+            FlushReport { leader: LEADER, leader_epoch: EPOCH, end, flushed, agreed: true };
+        core.flushed(TOPIC, PartitionIndex(0), report);
+    };
+    let flushed = |sent: Option<Sent>| sent.map(|sent| sent.request.partitions[0].flushed);
+
+    let (mut core, partition) = appended(100);
+    assert_eq!(core.next_request(10), None);
+    flush(&mut core, &partition);
+    assert_eq!(flushed(core.next_request(11)), Some(Offset(1)));
+    assert_eq!(core.flush_report(), None);
+
+    // A slow disk delays the fetch only briefly, and the report follows by itself.
+    let (mut core, partition) = appended(100);
+    assert_eq!(core.wakes_at_ms(), Some(10 + REPLICA_PAIRING_MS_MAX));
+    assert_eq!(flushed(core.next_request(10 + REPLICA_PAIRING_MS_MAX)), Some(Offset(0)));
+    flush(&mut core, &partition);
+    assert!(core.flush_report().is_some());
+
+    let (mut core, _partition) = appended(REPLICA_PAIRING_BYTES_MAX);
+    assert_eq!(flushed(core.next_request(10)), Some(Offset(0)), "bulk traffic is not delayed");
+}
