@@ -12,17 +12,18 @@
 use super::context::Context;
 use super::dispatch::{Broker, Call};
 use super::view::{NodeAddress, View};
-use crate::limits::read_only::{END_LINGER_MS, REFERRAL_MS};
+use crate::limits::read_only::{END_LINGER_MS, REFERRAL_MS, SETTLE_MS_MAX};
 use crate::metadata::Image;
 use crate::metadata::state::{self, Endpoint};
 use crate::partition::Partition;
 use crate::protocol::{ErrorCode, Str};
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 
 /// Why a node serves partitions that it does not lead.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,15 +42,31 @@ pub(crate) enum Outage {
 
 /// The current outage, set by the node.
 #[derive(Debug, Default)]
-pub(crate) struct ReadOnly(RwLock<Option<Arc<Outage>>>);
+pub(crate) struct ReadOnly {
+    outage: RwLock<Option<Arc<Outage>>>,
+    /// The controller is silent, but not yet for long enough to start read-only mode.
+    is_impending: watch::Sender<bool>,
+}
 
 impl ReadOnly {
-    pub(crate) fn set(&self, outage: Option<Outage>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = outage.map(Arc::new);
+    pub(crate) fn set(&self, outage: Option<Outage>, is_impending: bool) {
+        *self.outage.write().unwrap_or_else(PoisonError::into_inner) = outage.map(Arc::new);
+        self.is_impending
+            .send_if_modified(|was| std::mem::replace(was, is_impending) != is_impending);
     }
 
     fn get(&self) -> Option<Arc<Outage>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.outage.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// Holds a new client's Metadata request until the controller responds or read-only mode starts.
+/// A frozen leader accepts connections, so a client that was sent there would wait out its own timeout.
+pub(super) async fn settle(broker: &Broker, call: &Call) {
+    if call.referrals.opened_in_doubt.swap(false, Ordering::Relaxed) {
+        let mut is_impending = broker.hooks.read_only.is_impending.subscribe();
+        let settled = is_impending.wait_for(|is_impending| !is_impending);
+        let _ = timeout(Duration::from_millis(SETTLE_MS_MAX), settled).await;
     }
 }
 
@@ -231,6 +248,8 @@ pub(super) fn other_replica(state: &state::Partition, here: NodeId, turn: usize)
 #[derive(Debug, Default)]
 pub(super) struct Referrals {
     opened_without_quorum: bool,
+    /// Opened while read-only mode was impending. Cleared by the first Metadata request.
+    opened_in_doubt: AtomicBool,
     turns: AtomicUsize,
     /// Bounded by the replicas on this node.
     partitions: Mutex<BTreeMap<TopicPartition, Entry>>,
@@ -257,7 +276,11 @@ enum Referral {
 impl Referrals {
     /// For a connection that opens now.
     pub(super) fn new(broker: &Broker) -> Self {
-        Self { opened_without_quorum: is_without_quorum(broker), ..Self::default() }
+        Self {
+            opened_without_quorum: is_without_quorum(broker),
+            opened_in_doubt: (*broker.hooks.read_only.is_impending.borrow()).into(),
+            ..Self::default()
+        }
     }
 
     fn partitions(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Entry>> {

@@ -41,6 +41,12 @@ impl Vitals {
         self.outage.silent_ms.load(Ordering::Relaxed) >= session_ms.saturating_add(session_ms / 2)
     }
 
+    /// Whether the controller has been silent for a few heartbeats.
+    fn is_controller_late(&self) -> bool {
+        let session_ms = self.reconciler.config.session_timeout_ms();
+        self.outage.silent_ms.load(Ordering::Relaxed) >= session_ms / 10 * 3
+    }
+
     /// Whether this node has lost its quorum, or has not found it since it started.
     pub(super) fn is_without_quorum(&self) -> bool {
         self.is_controller_silent() && self.metadata.is_isolated()
@@ -129,7 +135,7 @@ async fn switch(vitals: &Vitals) {
             let reconciler = Arc::clone(&vitals.reconciler);
             spawn::blocking("open partition", move || reconciler.open_for_reading(&image)).await;
         }
-        state.read_only.set(outage(vitals));
+        state.read_only.set(outage(vitals), !is_lost && vitals.is_controller_late());
         if opens {
             state.accepts_clients.send_replace(true);
         }

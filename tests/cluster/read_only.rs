@@ -152,6 +152,23 @@ fn a_survivor_of_three_serves_what_it_holds_and_says_so() {
 }
 
 #[test]
+fn a_new_client_is_not_sent_to_a_frozen_leader() {
+    // The long session leaves seconds between the first doubt and read-only mode.
+    let mut cluster = Cluster::start_with(2, &["--set", "broker.session.timeout.ms=2000"]);
+    cluster.fill("t", &[1, 2]);
+    cluster.node(1).signal(Signal::STOP);
+    let node = &*cluster.node(2);
+    eventually("a client that connects before read-only mode, and gets the survivor", || {
+        let mut client = node.direct();
+        let was_read_only = metric(&node.ready().admin, "purlin_read_only") == Some(1);
+        let leader = partition(&mut client, "t").leader_id;
+        assert!(!was_read_only, "every client before read-only mode was sent to the frozen node");
+        (leader == NodeId(2)).then_some(())
+    });
+    assert!(consume(node, "t", RECORDS));
+}
+
+#[test]
 fn a_node_that_restarts_alone_serves_reads_and_waits_for_its_quorum() {
     let mut cluster = Cluster::start(3);
     cluster.fill("led", &[3, 1]);

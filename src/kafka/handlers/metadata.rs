@@ -36,6 +36,7 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: MetadataRequest,
 ) -> MetadataResponse {
+    crate::kafka::read_only::settle(broker, call).await;
     let context = &broker.context;
     let deadline = Instant::now() + DOUBT;
     let mode = Mode::of(broker, call);
