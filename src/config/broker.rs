@@ -145,6 +145,11 @@ impl BrokerConfig {
         self.flag("purlin.reads.without.quorum.enable", true)
     }
 
+    /// `purlin.metrics.detail.enable`: whether requests, syncs and topic traffic are measured.
+    pub(crate) fn has_detailed_metrics(&self) -> bool {
+        self.flag("purlin.metrics.detail.enable", true)
+    }
+
     /// `purlin.scrub.bytes.per.second`: the read rate of the background scrub; 0 turns it off.
     pub(crate) fn scrub_bytes_per_second(&self) -> u64 {
         self.number("purlin.scrub.bytes.per.second", 16 * 1024 * 1024)

@@ -10,6 +10,7 @@ const PREFIX: &str = "PURLIN_";
 const OTHER_VARIABLES: &[&str] = &[
     "PURLIN_BOOTSTRAP",
     "PURLIN_LOG",
+    "PURLIN_LOG_FORMAT",
     #[cfg(any(debug_assertions, feature = "mutants"))]
     "PURLIN_MUTANT",
 ];

@@ -1,7 +1,7 @@
 //! Runs [`Groups`] on the coordinator runtime.
 
 use super::Settings;
-use super::group::record::Record;
+use super::group::record::{Encoded, Record};
 use super::group::{
     Call, Caller, Effects, Groups, Now, Request, Response, Ticket, Topics, TopicsChange,
 };
@@ -106,6 +106,10 @@ impl Machine for Groups {
 impl Driver<Groups> for Settings {
     fn create(&self) -> Groups {
         Groups::new(self.groups_for())
+    }
+
+    fn appended(&self, records: &[Encoded]) {
+        super::changes::report(records);
     }
 
     fn perform(&self, effect: Infallible, _: LeaderEpoch) -> BoxFuture<'_, GroupRequest> {

@@ -21,6 +21,7 @@
 //! Must never: decide about a group or a transaction outside of its state machine.
 
 mod batch;
+mod changes;
 mod error;
 pub mod group;
 mod groups;
@@ -174,6 +175,12 @@ impl Coordinators {
             });
         }
         all
+    }
+
+    /// How many of the transactions that this node coordinates have not completed.
+    pub(crate) fn open_transactions(&self) -> usize {
+        let shards = self.transactions.runtime.all();
+        shards.iter().filter_map(|shard| shard.inspect(txn::TxnShard::open_count)).sum()
     }
 
     /// The partitions that cannot be loaded because of a malformed record, each with the cause.

@@ -1,6 +1,7 @@
 //! The shards of one internal topic on this node, for any state machine.
 
 use super::Error;
+use super::group::record::Encoded;
 use super::machine::Machine;
 use super::shard::Shard;
 use super::topic::{self, TopicSpec};
@@ -28,6 +29,9 @@ pub(super) struct Local {
 pub(super) trait Driver<M: Machine>: Debug + Send + Sync {
     /// An empty state machine.
     fn create(&self) -> M;
+
+    /// Learns of the records that a step appended, for logs and metrics.
+    fn appended(&self, _records: &[Encoded]) {}
 
     /// Performs an effect of the shard that leads in `epoch`, and returns the request that reports
     /// its completion. The future is dropped when the shard ends.

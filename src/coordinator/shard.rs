@@ -419,6 +419,7 @@ impl<M: Machine> Shard<M> {
                 }
             }
         }
+        self.driver.appended(&output.records);
         let written = serving.written;
         for (ticket, response) in output.responses {
             if let Some(waiting) = serving.waiting.remove(&ticket) {

@@ -9,7 +9,13 @@ use std::time::{Duration, Instant};
 
 /// The operations on one disk.
 #[derive(Debug, Default)]
-pub(crate) struct Activity(Mutex<Operations>);
+pub(crate) struct Activity(Mutex<Operations>, Option<Arc<dyn SyncObserver>>);
+
+/// Learns how long each sync took.
+pub(crate) trait SyncObserver: std::fmt::Debug + Send + Sync {
+    /// `scope` is `file`, `directory` or `file_system`.
+    fn observe(&self, scope: &'static str, elapsed: Duration);
+}
 
 #[derive(Debug, Default)]
 struct Operations {
@@ -28,6 +34,10 @@ pub(crate) struct Sample {
 }
 
 impl Activity {
+    pub(crate) fn observed_by(observer: Arc<dyn SyncObserver>) -> Self {
+        Self(Mutex::default(), Some(observer))
+    }
+
     /// Wraps a disk so that its operations are recorded here.
     pub(crate) fn watch(self: &Arc<Self>, inner: Arc<dyn Disk>) -> Arc<dyn Disk> {
         Arc::new(Watched { inner, activity: Arc::clone(self) })
@@ -42,6 +52,15 @@ impl Activity {
 
     fn lock(&self) -> MutexGuard<'_, Operations> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn sync<T>(&self, scope: &'static str, sync: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let start = Instant::now();
+        let result = self.track(sync);
+        if let Some(observer) = &self.1 {
+            observer.observe(scope, start.elapsed());
+        }
+        result
     }
 
     fn track<T>(&self, operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
@@ -86,11 +105,11 @@ impl Disk for Watched<dyn Disk> {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.activity.track(|| self.inner.sync_dir(path))
+        self.activity.sync("directory", || self.inner.sync_dir(path))
     }
 
     fn sync_file_system(&self, path: &Path) -> io::Result<bool> {
-        self.activity.track(|| self.inner.sync_file_system(path))
+        self.activity.sync("file_system", || self.inner.sync_file_system(path))
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
@@ -126,7 +145,7 @@ impl DiskFile for Watched<dyn DiskFile> {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.activity.track(|| self.inner.sync_data())
+        self.activity.sync("file", || self.inner.sync_data())
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {

@@ -23,6 +23,17 @@ pub fn of(process: Option<u32>) -> Option<Usage> {
     Some(Usage { cpu_ms: cpu_ms(&stat)?, resident_bytes: resident_bytes(&status)? })
 }
 
+/// How many descriptors this process has open, and how many it may have.
+pub(crate) fn descriptors() -> Option<(u64, u64)> {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current?;
+    // Since Linux 6.2 the directory's size is the count, which needs no free descriptor.
+    let open = match fs::metadata("/proc/self/fd").ok()?.len() {
+        0 => fs::read_dir("/proc/self/fd").map_or(limit, |entries| entries.count() as u64),
+        count => count,
+    };
+    Some((open, limit))
+}
+
 /// User and system time. The name of the program, in brackets, may hold anything.
 fn cpu_ms(stat: &str) -> Option<u64> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(11);

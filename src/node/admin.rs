@@ -1,4 +1,4 @@
-//! The admin port: `/livez`, `/readyz`, `/metrics`.
+//! The admin port: `/livez`, `/readyz`, `/healthz`, `/metrics`.
 
 mod listener;
 
@@ -13,12 +13,15 @@ use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::kafka;
 use crate::metadata;
-use crate::types::health::{Finding, is_ready};
+use crate::types::NodeId;
+use crate::types::health::{Finding, Impact, is_ready};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use serde::Serialize;
+use std::cmp::Reverse;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -109,16 +112,20 @@ impl Probes {
 
 /// Serves the admin port until the shutdown begins.
 pub(super) async fn serve(listener: TcpListener, probes: Arc<Probes>, mut shutdown: Shutdown) {
-    let routes = Router::new()
-        .route("/livez", get(live))
-        .route("/readyz", get(ready))
-        .route("/metrics", get(show_metrics))
-        .with_state(probes);
+    let routes = routes(probes);
     let stop = async move { shutdown.wait().await };
     let listener = listener::Bounded::new(listener);
     if let Err(error) = axum::serve(listener, routes).with_graceful_shutdown(stop).await {
         tracing::error!(%error, "the admin port stopped");
     }
+}
+
+fn routes(probes: Arc<Probes>) -> Router {
+    // Orchestrators call these without a login.
+    let open = Router::new().route("/livez", get(live)).route("/readyz", get(ready));
+    let protected =
+        Router::new().route("/healthz", get(assess)).route("/metrics", get(show_metrics));
+    open.merge(protected).with_state(probes)
 }
 
 async fn live(State(probes): State<Arc<Probes>>) -> Response {
@@ -144,8 +151,39 @@ async fn ready(State(probes): State<Arc<Probes>>) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
 }
 
+/// The body of `/healthz`.
+#[derive(Serialize)]
+struct Assessment {
+    status: &'static str,
+    healthy: bool,
+    ready: bool,
+    /// Absent until the metadata is loaded.
+    node: Option<NodeId>,
+    /// The most severe first.
+    findings: Vec<Finding>,
+}
+
+async fn assess(State(probes): State<Arc<Probes>>) -> Response {
+    let (node, mut findings) = match probes.vitals.get() {
+        Some(vitals) => (Some(vitals.broker.node_id()), health::findings(vitals).await),
+        None => (None, probes.starting()),
+    };
+    findings.sort_by_key(|finding| Reverse(finding.impact));
+    let status = match findings.first().map(|worst| worst.impact) {
+        None | Some(Impact::Notice) => "healthy",
+        Some(Impact::Degraded) => "degraded",
+        Some(Impact::Impaired) => "impaired",
+        Some(Impact::Unready | Impact::Unwritable) => "unready",
+    };
+    let healthy = status == "healthy";
+    let assessment = Assessment { status, healthy, ready: is_ready(&findings), node, findings };
+    let code = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let body = serde_json::to_string_pretty(&assessment).expect("invariant: plain data");
+    (code, [(header::CONTENT_TYPE, "application/json")], body + "\n").into_response()
+}
+
 async fn show_metrics(State(probes): State<Arc<Probes>>) -> Response {
-    let content_type = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+    let content_type = [(header::CONTENT_TYPE, crate::metrics::CONTENT_TYPE)];
     let Some(vitals) = probes.vitals.get().cloned() else {
         let text = metrics::render_starting(probes.started, &probes.starting());
         return (content_type, text).into_response();

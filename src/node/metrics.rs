@@ -1,56 +1,35 @@
-//! The numbers that `/metrics` shows, in Prometheus's text format.
+//! What `/metrics` shows: the recorded counters, and gauges that are computed for each scrape.
 //!
 //! Base units, low cardinality: what exists per partition is summed per topic.
 
 use super::admin::Vitals;
+use crate::env::disk_watch::SyncObserver;
 use crate::env::{spawn, usage};
 use crate::kafka;
+use crate::limits::metrics::SERIES_MAX;
+use crate::metadata::state::Partition;
+use crate::metrics::{self, Page, Recorder};
 use crate::types::NodeId;
 use crate::types::health::{Finding, Impact, is_ready};
-use std::collections::BTreeMap;
-use std::fmt::{Display, Write as _};
-use std::time::Instant;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
-/// Collects samples and writes them as text.
-#[derive(Debug, Default)]
-struct Exposition(String);
-
-impl Exposition {
-    /// Begins a metric. Its samples follow.
-    fn begin(&mut self, name: &str, kind: &str, help: &str) {
-        // Writing to a string cannot fail.
-        let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
+impl SyncObserver for Recorder {
+    fn observe(&self, scope: &'static str, elapsed: Duration) {
+        self.synced(scope, elapsed);
     }
+}
 
-    fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
-        self.0.push_str(name);
-        if !labels.is_empty() {
-            let pairs: Vec<String> = labels
-                .iter()
-                .map(|(label, text)| {
-                    let text = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-                    format!("{label}=\"{text}\"")
-                })
-                .collect();
-            let _ = write!(self.0, "{{{}}}", pairs.join(","));
-        }
-        let _ = writeln!(self.0, " {value}");
-    }
-
-    fn counter(&mut self, name: &str, help: &str, value: impl Display) {
-        self.begin(name, "counter", help);
-        self.sample(name, &[], value);
-    }
-
-    fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
-        self.begin(name, "gauge", help);
-        self.sample(name, &[], value);
-    }
+/// Keeps the [`SERIES_MAX`] largest values, in the order of their labels.
+fn largest<L: Ord, V: Ord>(rows: impl IntoIterator<Item = (L, V)>) -> BTreeMap<L, V> {
+    let mut rows: Vec<_> = rows.into_iter().collect();
+    rows.sort_by(|a, b| b.1.cmp(&a.1));
+    rows.into_iter().take(SERIES_MAX).collect()
 }
 
 /// Everything, as text.
 pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
-    let mut out = Exposition::default();
+    let mut out = Page::default();
     process(&mut out, vitals.started);
     clients(&mut out, &vitals.kafka);
     health(&mut out, findings);
@@ -59,58 +38,82 @@ pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
         partitions(&mut out, vitals);
         follower_lag(&mut out, vitals);
         integrity(&mut out, vitals);
+        storage(&mut out, vitals);
+        let open = vitals.coordinators.open_transactions();
+        out.gauge(
+            "purlin_transactions_open",
+            "Open transactions that this node coordinates.",
+            open,
+        );
+    }
+    if let Some(recorder) = metrics::current() {
+        let image = vitals.metadata.image();
+        recorder.retain_topics(|topic| image.topic_by_name(topic).is_some());
+        recorder.export(&mut out);
     }
     compaction(&mut out, vitals);
     groups(&mut out, vitals);
     replication(&mut out, vitals);
     metadata(&mut out, vitals);
-    out.0
+    out.finish()
 }
 
 /// The metrics of a node that has not loaded its metadata yet.
 pub(super) fn render_starting(started: Instant, findings: &[Finding]) -> String {
-    let mut out = Exposition::default();
+    let mut out = Page::default();
     process(&mut out, started);
     health(&mut out, findings);
-    out.0
+    out.finish()
 }
 
-fn process(out: &mut Exposition, started: Instant) {
-    out.begin("purlin_build_info", "gauge", "The release that runs.");
-    out.sample("purlin_build_info", &[("version", env!("CARGO_PKG_VERSION"))], 1);
+fn process(out: &mut Page, started: Instant) {
+    let version = [env!("CARGO_PKG_VERSION").to_owned()];
+    out.gauges("purlin_build_info", "The release that runs.", ["version"], [(version, 1)]);
     let uptime = started.elapsed().as_secs_f64();
     out.gauge("purlin_uptime_seconds", "Time since the start of the process.", uptime);
     out.counter(
-        "purlin_panics_caught_total",
+        "purlin_panics_caught",
         "Panics that ended a task. Anything above zero is a bug.",
         spawn::panics_caught(),
     );
-    if let Some(bytes) = usage::of(None).map(|usage| usage.resident_bytes) {
+    if let Some(usage) = usage::of(None) {
+        let (bytes, seconds) = (usage.resident_bytes, usage.cpu_ms as f64 / 1000.0);
         out.gauge("process_resident_memory_bytes", "Resident memory of the process.", bytes);
+        out.seconds("process_cpu_seconds", "User and system CPU time of the process.", seconds);
+    }
+    if let Some((open, limit)) = usage::descriptors() {
+        out.gauge("process_open_fds", "Open file descriptors.", open);
+        out.gauge("process_max_fds", "The limit of open file descriptors.", limit);
     }
 }
 
-fn health(out: &mut Exposition, findings: &[Finding]) {
-    out.gauge("purlin_ready", "Whether /readyz reports ready.", u8::from(is_ready(findings)));
+fn storage(out: &mut Page, vitals: &Vitals) {
+    if let Ok(space) = vitals.reconciler.disk.space(&vitals.reconciler.logs_dir) {
+        out.gauge("purlin_disk_size_bytes", "Size of the data disk.", space.total_bytes);
+        out.gauge("purlin_disk_free_bytes", "Free space of the data disk.", space.available_bytes);
+    }
+}
+
+fn health(out: &mut Page, findings: &[Finding]) {
+    out.flag("purlin_ready", "Whether /readyz reports ready.", is_ready(findings));
     let healthy = findings.iter().all(|finding| finding.impact == Impact::Notice);
-    out.gauge("purlin_healthy", "Whether the node has no problem.", u8::from(healthy));
-    out.begin("purlin_health_finding", "gauge", "Current problems of this node, by code.");
-    for finding in findings {
-        out.sample("purlin_health_finding", &[("code", &finding.code)], 1);
-    }
+    out.flag("purlin_healthy", "Whether the node has no problem.", healthy);
+    let codes: BTreeSet<&str> = findings.iter().map(|finding| finding.code.as_str()).collect();
+    let rows = codes.into_iter().map(|code| ([code.to_owned()], 1));
+    out.gauges("purlin_health_finding", "Current problems of this node, by code.", ["code"], rows);
 }
 
-fn integrity(out: &mut Exposition, vitals: &Vitals) {
+fn integrity(out: &mut Page, vitals: &Vitals) {
     let counts = vitals.reconciler.shared.integrity();
-    out.counter("purlin_scrub_bytes_total", "Bytes verified by the scrub.", counts.scrubbed_bytes);
-    out.counter("purlin_scrub_passes_total", "Completed scrubs of all logs.", counts.scrub_passes);
-    out.counter("purlin_corrupt_ranges_total", "Corrupt ranges found.", counts.corrupt_ranges);
-    out.counter("purlin_repaired_ranges_total", "Ranges repaired.", counts.repaired_ranges);
+    out.counter("purlin_scrub_bytes", "Bytes verified by the scrub.", counts.scrubbed_bytes);
+    out.counter("purlin_scrub_passes", "Completed scrubs of all logs.", counts.scrub_passes);
+    out.counter("purlin_corrupt_ranges", "Corrupt ranges found.", counts.corrupt_ranges);
+    out.counter("purlin_repaired_ranges", "Ranges repaired.", counts.repaired_ranges);
     let bytes: u64 = counts.quarantined.iter().map(|file| file.bytes).sum();
     out.gauge("purlin_quarantine_bytes", "Size of the quarantine directory.", bytes);
 }
 
-fn clients(out: &mut Exposition, kafka: &kafka::Metrics) {
+fn clients(out: &mut Page, kafka: &kafka::Metrics) {
     let get = kafka::Metrics::get;
     out.gauge(
         "purlin_kafka_connections",
@@ -118,23 +121,23 @@ fn clients(out: &mut Exposition, kafka: &kafka::Metrics) {
         get(&kafka.connections_open),
     );
     out.counter(
-        "purlin_kafka_connections_refused_total",
+        "purlin_kafka_connections_refused",
         "Client connections refused because a cap was reached.",
         get(&kafka.connections_refused),
     );
-    out.counter("purlin_kafka_requests_total", "Requests handled.", get(&kafka.requests));
+    out.counter("purlin_kafka_requests", "Requests handled.", get(&kafka.requests));
     out.counter(
-        "purlin_kafka_requests_rejected_total",
+        "purlin_kafka_requests_rejected",
         "Connections closed because a request made no sense.",
         get(&kafka.requests_rejected),
     );
     out.counter(
-        "purlin_kafka_produce_bytes_total",
+        "purlin_kafka_produce_bytes",
         "Bytes of record batches taken in.",
         get(&kafka.produce_bytes),
     );
     out.counter(
-        "purlin_kafka_fetch_bytes_total",
+        "purlin_kafka_fetch_bytes",
         "Bytes of record batches handed out.",
         get(&kafka.fetch_bytes),
     );
@@ -145,7 +148,7 @@ fn clients(out: &mut Exposition, kafka: &kafka::Metrics) {
     );
 }
 
-fn partitions(out: &mut Exposition, vitals: &Vitals) {
+fn partitions(out: &mut Page, vitals: &Vitals) {
     let all = vitals.reconciler.table.all();
     let count = |what: &dyn Fn(&crate::partition::Partition) -> bool| {
         all.iter().filter(|partition| what(partition)).count()
@@ -172,76 +175,73 @@ fn partitions(out: &mut Exposition, vitals: &Vitals) {
         let topic = partition.topic_partition().topic.to_string();
         *sizes.entry(topic).or_default() += partition.size_bytes();
     }
-    out.begin("purlin_log_size_bytes", "gauge", "Bytes of segment files on this node, by topic.");
-    for (topic, bytes) in &sizes {
-        out.sample("purlin_log_size_bytes", &[("topic", topic)], bytes);
-    }
+    let rows = largest(sizes).into_iter().map(|(topic, bytes)| ([topic], bytes));
+    let help = "Bytes of segment files on this node, by topic.";
+    out.gauges("purlin_log_size_bytes", help, ["topic"], rows);
 }
 
 /// How far the groups are behind that this node coordinates.
-fn groups(out: &mut Exposition, vitals: &Vitals) {
-    out.begin(
+fn groups(out: &mut Page, vitals: &Vitals) {
+    out.gauges(
         "purlin_group_lag_records",
-        "gauge",
         "Records between what a group has committed and the end, by group and topic; on its coordinator.",
+        ["group", "topic"],
+        largest(vitals.lags.get()).into_iter().map(|((group, topic), lag)| ([group, topic], lag)),
     );
-    for ((group, topic), lag) in vitals.lags.get() {
-        out.sample("purlin_group_lag_records", &[("group", &group), ("topic", &topic)], lag);
-    }
 }
 
 /// What the background cleaner has done.
-fn compaction(out: &mut Exposition, vitals: &Vitals) {
+fn compaction(out: &mut Page, vitals: &Vitals) {
     let counts = &vitals.reconciler.petitions.counts;
     out.counter(
-        "purlin_compaction_rounds_total",
+        "purlin_compaction_rounds",
         "Logs that were compacted, each round counted.",
         counts.cleaner_rounds.get(),
     );
     out.counter(
-        "purlin_compaction_failures_total",
+        "purlin_compaction_failures",
         "Rounds of compaction that failed; the log says why.",
         counts.cleaner_failures.get(),
     );
     out.counter(
-        "purlin_compaction_bytes_total",
+        "purlin_compaction_bytes",
         "Bytes that compaction read or wrote.",
         counts.cleaner_bytes.get(),
     );
     out.counter(
-        "purlin_compaction_records_removed_total",
+        "purlin_compaction_records_removed",
         "Records that compaction removed.",
         counts.cleaner_records_removed.get(),
     );
 }
 
 /// What this node is to its cluster, and how far its copies are.
-fn replication(out: &mut Exposition, vitals: &Vitals) {
+fn replication(out: &mut Page, vitals: &Vitals) {
     let standing = vitals.broker.standing().borrow().clone();
-    out.gauge(
+    out.flag(
         "purlin_broker_fenced",
         "Whether the controller keeps this node from leading.",
-        u8::from(!standing.unfenced),
+        !standing.unfenced,
     );
     out.gauge("purlin_broker_epoch", "The registration of this node.", vitals.broker.epoch().0);
     let counts = &vitals.reconciler.petitions.counts;
     out.counter(
-        "purlin_isr_shrinks_total",
+        "purlin_isr_shrinks",
         "ISRs that this node, as leader, made smaller.",
         counts.isr_shrinks.get(),
     );
     out.counter(
-        "purlin_isr_expands_total",
+        "purlin_isr_expands",
         "ISRs that this node, as leader, made larger.",
         counts.isr_expands.get(),
     );
     out.counter(
-        "purlin_isr_refused_total",
+        "purlin_isr_refused",
         "ISR changes that the controller refused.",
         counts.isr_refused.get(),
     );
     out.counter(
-        "purlin_leader_elections_total",
+        "purlin_leader_elections",
         "Leaderships of partitions that began on this node.",
         counts.leaderships.get(),
     );
@@ -250,23 +250,31 @@ fn replication(out: &mut Exposition, vitals: &Vitals) {
     let is_lost = |leader| vitals.is_without_quorum() && !vitals.is_alive(leader);
     let offline = offline.filter(|(_, partition)| partition.leader.is_none_or(is_lost)).count();
     out.gauge("purlin_partitions_offline", "Partitions of the cluster without a leader.", offline);
+    let led = |partition: &Partition| partition.leader == Some(vitals.reconciler.node);
+    let below =
+        image.topics().flat_map(|topic| topic.partitions().map(move |(_, one)| (topic, one)));
+    let below = below
+        .filter(|(topic, one)| led(one) && one.isr.len() < image.insync_replicas_min(topic, one));
+    out.gauge(
+        "purlin_partitions_under_min_isr",
+        "Led partitions with fewer in-sync replicas than min.insync.replicas.",
+        below.count(),
+    );
 }
 
-fn follower_lag(out: &mut Exposition, vitals: &Vitals) {
+fn follower_lag(out: &mut Page, vitals: &Vitals) {
     let mut lags: BTreeMap<NodeId, i64> = BTreeMap::new();
     for partition in vitals.reconciler.table.all() {
         for (follower, lag) in partition.follower_lags() {
             *lags.entry(follower).or_default() += lag;
         }
     }
-    out.begin(
+    out.gauges(
         "purlin_replica_lag_offsets",
-        "gauge",
         "Offsets that a follower is behind the partitions that this node leads, all together.",
+        ["follower"],
+        lags.into_iter().map(|(follower, lag)| ([follower.to_string()], lag)),
     );
-    for (follower, lag) in &lags {
-        out.sample("purlin_replica_lag_offsets", &[("follower", &follower.to_string())], lag);
-    }
     out.gauge(
         "purlin_partitions_catching_up",
         "Partitions that this node copies, and is far behind in.",
@@ -274,12 +282,17 @@ fn follower_lag(out: &mut Exposition, vitals: &Vitals) {
     );
 }
 
-fn metadata(out: &mut Exposition, vitals: &Vitals) {
+fn metadata(out: &mut Page, vitals: &Vitals) {
     let status = vitals.metadata.status();
-    out.gauge(
+    out.flag(
         "purlin_metadata_is_controller",
         "Whether this node leads the metadata group.",
-        u8::from(status.controller == Some(status.node_id)),
+        status.controller == Some(status.node_id),
+    );
+    out.flag(
+        "purlin_metadata_has_quorum",
+        "Whether a controller responds.",
+        !vitals.is_without_quorum(),
     );
     out.gauge("purlin_metadata_term", "Term of the metadata group.", status.term);
     out.gauge("purlin_metadata_voters", "Voting nodes of the metadata group.", status.voters.len());
@@ -287,33 +300,18 @@ fn metadata(out: &mut Exposition, vitals: &Vitals) {
         out.gauge("purlin_metadata_applied_index", "Last metadata entry applied here.", index);
     }
     let image = vitals.metadata.image();
-    let version = image.state().metadata_version();
+    let version = i64::from(image.state().metadata_version().0);
     out.gauge("purlin_metadata_version", "The finalised metadata version.", version);
     out.gauge("purlin_topics", "Topics of the cluster.", image.state().topic_count());
+    out.gauge("purlin_brokers", "Registered brokers, alive or not.", image.brokers().count());
     out.gauge(
         "purlin_brokers_alive",
         "Brokers that are not fenced; without a quorum, those that this node reaches.",
         image.brokers().filter(|broker| vitals.is_alive(broker.id)).count(),
     );
-    out.gauge(
+    out.flag(
         "purlin_read_only",
         "Whether this node serves reads without a quorum.",
-        u8::from(vitals.is_read_only()),
+        vitals.is_read_only(),
     );
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn samples_are_written_as_prometheus_reads_them() {
-        let mut out = Exposition::default();
-        out.counter("a_total", "All of a.", 3);
-        out.begin("b", "gauge", "By topic.");
-        out.sample("b", &[("topic", "x\"y\\z")], 1.5);
-        let expected = "# HELP a_total All of a.\n# TYPE a_total counter\na_total 3\n\
-                        # HELP b By topic.\n# TYPE b gauge\nb{topic=\"x\\\"y\\\\z\"} 1.5\n";
-        assert_eq!(out.0, expected);
-    }
 }

@@ -11,6 +11,7 @@
 mod admin;
 mod advertise;
 mod broker;
+mod changes;
 mod cleaner;
 mod counts;
 mod data_dir;

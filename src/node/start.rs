@@ -3,6 +3,7 @@
 use super::admin::{self, Phase, Probes, Vitals};
 use super::advertise;
 use super::broker::{Broker, Gone};
+use super::changes;
 use super::cleaner;
 use super::data_dir::{self, DataDir};
 use super::founding;
@@ -39,6 +40,7 @@ use crate::metadata::state::{Endpoint, RegisterBroker, features};
 use crate::metadata::{
     self, Admission, ControllerOptions, MetadataOptions, RaftTiming, SnapshotOptions, StartAs,
 };
+use crate::metrics::{self, Recorder};
 use crate::partition::Table;
 use crate::partition::fetcher::{Manager, ManagerOptions};
 use crate::partition::serve::ReplicaServer;
@@ -88,7 +90,9 @@ pub(super) fn start_unless_signalled(
 fn launch(config: NodeConfig) -> Result<Launched, Error> {
     let started = Instant::now();
     descriptors::raise_limit();
-    let disk_activity = Arc::new(Activity::default());
+    let recorder = Arc::new(Recorder::new(config.broker.has_detailed_metrics()));
+    metrics::install(Some(Arc::clone(&recorder)));
+    let disk_activity = Arc::new(Activity::observed_by(recorder));
     let disk = disk_activity.watch(Arc::new(RealDisk));
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let control = runtime("purlin-control", CONTROL_THREADS, CONTROL_BLOCKING_THREADS_MAX)?;
@@ -172,7 +176,9 @@ struct Membership {
 }
 
 fn runtime(name: &str, threads: usize, blocking_threads: usize) -> Result<Runtime, Error> {
+    let recorder = metrics::current();
     Builder::new_multi_thread()
+        .on_thread_start(move || metrics::install(recorder.clone()))
         .thread_name(name)
         .worker_threads(threads)
         .max_blocking_threads(blocking_threads)
@@ -460,6 +466,10 @@ impl Startup {
         tasks.extend([
             self.spawn_control("disk reserve", data_dir::reserve::maintain(disk, root, stop())),
             self.spawn_control("reconcile", following),
+            self.spawn_control(
+                "change log",
+                changes::log(metadata.clone(), broker.node_id(), stop()),
+            ),
             self.spawn_control("petitions", petitioning),
             self.spawn_control("metadata version", recorder.follow(stop())),
         ]);

@@ -46,6 +46,7 @@ impl Driver<TxnShard> for Markers {
                 self.deliver(&Marker { commit: false, ..marker }, torn).await;
             }
             self.deliver(&marker, partitions).await;
+            crate::metrics::transaction_ended(commit);
             Request::MarkersWritten(id)
         })
     }

@@ -98,6 +98,11 @@ impl TxnShard {
         Self { config, ids: BTreeMap::new(), timers: BTreeSet::new(), bytes: 0 }
     }
 
+    pub(super) fn open_count(&self) -> usize {
+        let states = self.ids.values().map(|slot| slot.stored.state);
+        states.filter(|state| *state == State::Ongoing || state.is_prepared()).count()
+    }
+
     fn get(&self, id: &str) -> Option<&Transaction> {
         self.ids.get(id).map(|slot| &slot.stored)
     }

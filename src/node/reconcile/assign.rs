@@ -3,7 +3,7 @@
 use super::{Fetchers, Reconciler};
 use crate::log::LogConfig;
 use crate::metadata::state::configs::{ConfigResource, TopicConfig};
-use crate::metadata::state::{Topic, TopicChange};
+use crate::metadata::state::{LeaderRecoveryState, Topic, TopicChange};
 use crate::metadata::{Delta, Image};
 use crate::partition::{Assignment, Partition};
 use crate::protocol::records::TimestampKind;
@@ -79,6 +79,9 @@ impl<F: Fetchers> Reconciler<F> {
         let Some(decided) = topic.partition(index) else { return };
         if decided.leader == Some(self.node) && decided.leader_epoch > partition.leader_epoch() {
             self.petitions.counts.leaderships.add_one();
+            if decided.recovery == LeaderRecoveryState::Recovering {
+                crate::metrics::elected_uncleanly();
+            }
         }
         let registration =
             |id: &NodeId| image.broker(*id).filter(|broker| !broker.fenced).map(|b| b.epoch);

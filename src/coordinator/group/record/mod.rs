@@ -112,6 +112,13 @@ pub struct Encoded {
     pub value: Option<Bytes>,
 }
 
+impl Encoded {
+    /// Whether this is a committed offset, which can be told without decoding.
+    pub(crate) fn is_offset(&self) -> bool {
+        self.key.starts_with(&kind::OFFSET.to_be_bytes())
+    }
+}
+
 /// Kinds of keys, by the version that they begin with.
 mod kind {
     pub(super) const OLD_OFFSET: i16 = 0;

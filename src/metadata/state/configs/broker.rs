@@ -228,6 +228,8 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "Milliseconds between the controller's Raft heartbeats; at most a quarter of the election timeout is used."),
     define("purlin.metadata.voters", Int, Some("3"), Valid::OneOf(&["1", "3", "5"]), ReadOnly,
         "Nodes that vote in the metadata group, once there are so many."),
+    define("purlin.metrics.detail.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
+        "Whether metrics include request and fsync durations, errors by API and traffic by topic."),
     define("purlin.page.cache.bytes", Long, Some("134217728"), Valid::AtLeast(PAGE_WINDOW_BYTES.cast_signed()), ReadOnly,
         "Bytes that were last written to and read from log files, which the system may keep in memory."),
     define("purlin.reads.without.quorum.enable", Boolean, Some("true"), Valid::Any, ReadOnly,

@@ -1,0 +1,75 @@
+//! Logs and counts changes of groups. They are read off the stored records, so that the state
+//! machine stays pure.
+
+use super::group::record::{ClassicGroupValue, Encoded, Record};
+use crate::limits::metrics::{LOGGED_CHANGES_MAX, LOGGED_MEMBERS_MAX, LOGGED_NAME_BYTES_MAX};
+use crate::metrics;
+
+/// Reports the records of one step.
+pub(super) fn report(records: &[Encoded]) {
+    let mut logged = 0;
+    for Encoded { key, value } in records.iter().filter(|record| !record.is_offset()) {
+        let Ok(Some(record)) = Record::decode(key.clone(), value.clone()) else { continue };
+        match &record {
+            Record::ClassicGroup { value: Some(value), .. } if !value.members.is_empty() => {
+                metrics::group_rebalanced("classic");
+            }
+            Record::Target { value: Some(_), .. } => metrics::group_rebalanced("consumer"),
+            _ => {}
+        }
+        if logged < LOGGED_CHANGES_MAX && log(&record) {
+            logged += 1;
+        }
+    }
+}
+
+/// Whether the record was worth a line.
+fn log(record: &Record) -> bool {
+    match record {
+        Record::ClassicGroup { group, value: Some(value) } if value.members.is_empty() => {
+            tracing::info!(group = short(group), generation = value.generation, "group is empty");
+        }
+        Record::ClassicGroup { group, value: Some(value) } => tracing::info!(
+            group = short(group),
+            generation = value.generation,
+            members = value.members.len(),
+            clients = clients(value),
+            "group rebalanced"
+        ),
+        Record::Target { group, value: Some(value) } => {
+            tracing::info!(group = short(group), epoch = value.epoch, "group rebalanced");
+        }
+        Record::Member { group, member, value: Some(value) } => tracing::info!(
+            group = short(group),
+            member = short(member),
+            client_id = short(&value.client_id),
+            peer = value.client_host.trim_start_matches('/'),
+            "group member joined or changed its subscription"
+        ),
+        Record::Member { group, member, value: None } => {
+            tracing::info!(group = short(group), member = short(member), "group member left");
+        }
+        // A group that changes its protocol is removed under the old one.
+        Record::ClassicGroup { group, value: None } => {
+            tracing::info!(group = short(group), protocol = "classic", "group removed");
+        }
+        Record::ConsumerGroup { group, value: None } => {
+            tracing::info!(group = short(group), protocol = "consumer", "group removed");
+        }
+        _ => return false,
+    }
+    true
+}
+
+/// The first members, as `client id@address`.
+fn clients(group: &ClassicGroupValue) -> String {
+    let shown = group.members.iter().take(LOGGED_MEMBERS_MAX).map(|member| {
+        format!("{}@{}", short(&member.client_id), member.client_host.trim_start_matches('/'))
+    });
+    shown.collect::<Vec<_>>().join(",")
+}
+
+/// Clients choose these names, up to 32 KiB each.
+fn short(name: &str) -> &str {
+    (0..=LOGGED_NAME_BYTES_MAX).rev().find_map(|end| name.get(..end)).unwrap_or_default()
+}

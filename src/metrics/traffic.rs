@@ -1,0 +1,82 @@
+//! Traffic per topic, for a bounded number of topics.
+
+use crate::limits::metrics::TRAFFIC_TOPICS_MAX;
+use prometheus_client::metrics::counter::Counter;
+use std::collections::HashMap;
+use std::sync::{PoisonError, RwLock};
+
+/// The label of the topics beyond the cap. No topic can have this name.
+const OTHER: &str = "(other)";
+
+/// What clients wrote to a topic and read from it through this node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Traffic {
+    pub(crate) records_in: u64,
+    pub(crate) bytes_in: u64,
+    pub(crate) bytes_out: u64,
+}
+
+#[derive(Debug, Default)]
+struct Counters {
+    records_in: Counter,
+    bytes_in: Counter,
+    bytes_out: Counter,
+}
+
+impl Counters {
+    fn add(&self, traffic: Traffic) {
+        self.records_in.inc_by(traffic.records_in);
+        self.bytes_in.inc_by(traffic.bytes_in);
+        self.bytes_out.inc_by(traffic.bytes_out);
+    }
+
+    fn get(&self) -> Traffic {
+        Traffic {
+            records_in: self.records_in.get(),
+            bytes_in: self.bytes_in.get(),
+            bytes_out: self.bytes_out.get(),
+        }
+    }
+}
+
+/// A `Family` would need an owned key for every lookup, and cannot be capped.
+#[derive(Debug, Default)]
+pub(super) struct Topics {
+    named: RwLock<HashMap<String, Counters>>,
+    other: Counters,
+}
+
+impl Topics {
+    pub(super) fn add(&self, topic: &str, traffic: Traffic) {
+        {
+            let named = self.named.read().unwrap_or_else(PoisonError::into_inner);
+            match named.get(topic) {
+                Some(counters) => return counters.add(traffic),
+                None if named.len() >= TRAFFIC_TOPICS_MAX => return self.other.add(traffic),
+                None => {}
+            }
+        }
+        let mut named = self.named.write().unwrap_or_else(PoisonError::into_inner);
+        if named.len() < TRAFFIC_TOPICS_MAX || named.contains_key(topic) {
+            named.entry(topic.to_owned()).or_default().add(traffic);
+        } else {
+            self.other.add(traffic);
+        }
+    }
+
+    pub(super) fn retain(&self, keep: impl Fn(&str) -> bool) {
+        self.named.write().unwrap_or_else(PoisonError::into_inner).retain(|topic, _| keep(topic));
+    }
+
+    /// Sorted by topic.
+    pub(super) fn all(&self) -> Vec<(String, Traffic)> {
+        let named = self.named.read().unwrap_or_else(PoisonError::into_inner);
+        let mut all: Vec<_> = named.iter().map(|(topic, one)| (topic.clone(), one.get())).collect();
+        drop(named);
+        if self.other.get() != Traffic::default() {
+            all.push((OTHER.to_owned(), self.other.get()));
+        }
+        all.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        all
+    }
+}
