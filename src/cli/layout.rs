@@ -97,8 +97,17 @@ pub(super) async fn carry_out(
     if !wait {
         return Ok(());
     }
-    let mut open: BTreeSet<(String, i32)> =
-        plan.iter().map(|one| (one.topic.clone(), one.partition.0)).collect();
+    let open = plan.iter().map(|one| (one.topic.clone(), one.partition.0)).collect();
+    wait_for_moves(admin, what, open).await
+}
+
+/// Waits until none of these partitions is being reassigned.
+pub(super) async fn wait_for_moves(
+    admin: &Admin,
+    what: &str,
+    mut open: BTreeSet<(String, i32)>,
+) -> Result<(), Failure> {
+    let total = open.len();
     let line = StatusLine::new();
     let mut changed = Instant::now();
     let mut told = false;
@@ -113,11 +122,7 @@ pub(super) async fn carry_out(
         if open.len() < before {
             (changed, told) = (Instant::now(), false);
         }
-        line.show(&format!(
-            "{what}: {} of {} partitions done",
-            plan.len() - open.len(),
-            plan.len()
-        ));
+        line.show(&format!("{what}: {} of {total} partitions done", total - open.len()));
         if changed.elapsed() > STUCK_AFTER && !told {
             told = true;
             let first = open.first().map(|(topic, number)| format!("{topic}-{number}"));

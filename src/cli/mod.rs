@@ -13,6 +13,7 @@ mod bench;
 mod cluster;
 mod completion;
 mod config;
+mod confirm;
 mod connect;
 mod consume;
 mod dev;
@@ -23,10 +24,13 @@ mod interrupt;
 mod json_record;
 mod layout;
 mod log;
+mod logging;
 mod node;
 mod output;
+mod partition;
 mod produce;
 mod progress;
+mod selection;
 mod sending;
 mod template;
 mod text;
@@ -35,9 +39,7 @@ mod torture;
 mod txn;
 
 use clap::{Parser, Subcommand};
-use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
-use tracing_subscriber::EnvFilter;
 
 /// A Kafka-class replicated log in one binary.
 #[derive(Debug, Parser)]
@@ -56,6 +58,8 @@ use tracing_subscriber::EnvFilter;
 struct Purlin {
     #[command(subcommand)]
     command: Command,
+    #[command(flatten)]
+    logs: logging::LogFlags,
 }
 
 #[derive(Debug, Subcommand)]
@@ -71,6 +75,9 @@ enum Command {
     /// Create, list, describe, alter and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
+    /// Reassign partitions and elect their leaders
+    #[command(subcommand)]
+    Partition(partition::PartitionCommand),
     /// Write records to a topic, from stdin or files
     Produce(Box<produce::ProduceArgs>),
     /// Read records of topics onto stdout
@@ -111,12 +118,16 @@ pub fn run() -> ExitCode {
         failure.report();
         return ExitCode::from(failure.code());
     }
-    show_logs(matches!(&parsed.command, Command::Node(command) if command.serves()));
+    logging::start(
+        &parsed.logs,
+        matches!(&parsed.command, Command::Node(command) if command.serves()),
+    );
     let result = match parsed.command {
         Command::Node(command) => node::run(command),
         Command::Config(command) => config::run(command),
         Command::Dev(args) => dev::run(&args),
         Command::Topic(command) => topic::run(command),
+        Command::Partition(command) => partition::run(command),
         Command::Produce(args) => produce::run(*args),
         Command::Consume(args) => consume::run(*args),
         Command::Group(command) => group::run(command),
@@ -156,36 +167,4 @@ fn put_a_bug_back() -> Option<failure::Failure> {
             Some(failure::Failure::Usage(format!("PURLIN_MUTANT: there is no mutant '{name}'")))
         }
     }
-}
-
-/// Sends logs to stderr: a node's from `info` on, a command's only when something is wrong.
-fn show_logs(serves: bool) {
-    // Of a member that is away openraft tells at every heartbeat, and of each message that comes
-    // late; what matters of it, the node says itself.
-    const NODE: &str = "info,openraft=error,openraft::replication=off,openraft::raft=off,\
-        openraft::core=off,sled=warn,tarpc=off";
-    // It tells of each unmount that it did not do itself.
-    const COMMAND: &str = "warn,fuser=off";
-    let default = if serves { NODE } else { COMMAND };
-    let filter = match std::env::var("PURLIN_LOG") {
-        Ok(wanted) if !wanted.is_empty() => EnvFilter::try_new(format!("tarpc=off,{wanted}"))
-            .unwrap_or_else(|error| {
-                let _ = writeln!(std::io::stderr(), "PURLIN_LOG is ignored: {error}");
-                EnvFilter::new(default)
-            }),
-        _ => EnvFilter::new(default),
-    };
-    let directives = filter.to_string();
-    let subscriber = tracing_subscriber::fmt()
-        .fmt_fields(output::EscapedFields)
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_target(serves)
-        // A stderr that takes no more (a full disk) must not end the node.
-        .log_internal_errors(false)
-        .with_filter_reloading();
-    let handle = subscriber.reload_handle();
-    subscriber.init();
-    crate::env::loggers::install(directives, move |new| drop(handle.reload(EnvFilter::new(new))));
 }

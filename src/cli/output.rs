@@ -40,6 +40,33 @@ impl Output {
         }
     }
 
+    /// Prints rows as JSON, or else `text`.
+    pub(super) fn list<T: Serialize>(
+        &self,
+        rows: &[T],
+        text: impl FnOnce() -> Result<String, Failure>,
+    ) -> Result<(), Failure> {
+        if self.format == Format::Table { self.one(&(), |()| text()) } else { self.rows(&[], rows) }
+    }
+
+    /// Prints the result of a change: as JSON, or as one line of `text`.
+    pub(super) fn done(&self, result: &impl Serialize, text: &str) -> Result<(), Failure> {
+        self.one(result, |_| Ok(printable(text) + "\n"))
+    }
+
+    /// Prints a line about one step of a change, unless the output is JSON. A closed pipe must not
+    /// stop the remaining steps.
+    pub(super) fn step(&self, text: &str) {
+        if self.format == Format::Table {
+            let _ = print(&(printable(text) + "\n"));
+        }
+    }
+
+    /// Prints the rows of the steps as JSON; people have seen them already.
+    pub(super) fn steps<T: Serialize>(&self, rows: &[T]) -> Result<(), Failure> {
+        self.list(rows, || Ok(String::new()))
+    }
+
     /// Prints one thing: as JSON, or as the text that `table` makes of it.
     pub(super) fn one<T: Serialize>(
         &self,

@@ -3,13 +3,13 @@
 use super::connect::{Connect, block_on};
 use super::failure::{Failure, nearest};
 use super::output::{Output, printable, table};
-use super::topic::tell;
 use crate::client::Admin;
 use crate::client::admin::{TransactionFilter, TransactionInfo};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::types::{Offset, TimestampMs};
 use serde::Serialize;
+use serde_json::json;
 
 /// Kafka's names of the states of a transactional id.
 const STATES: [&str; 7] = [
@@ -91,6 +91,8 @@ pub(super) struct AbortArgs {
     start_offset: Option<i64>,
     #[command(flatten)]
     connect: Connect,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub(super) fn run(command: TxnCommand) -> Result<(), Failure> {
@@ -232,35 +234,45 @@ async fn find(admin: &Admin, id: &str) -> Result<TransactionInfo, Failure> {
 async fn abort(args: AbortArgs) -> Result<(), Failure> {
     let admin = Admin::new(args.connect.cluster().await?);
     match (args.id, args.topic, args.partition.zip(args.start_offset)) {
-        (Some(id), ..) => abort_by_id(&admin, &id).await,
+        (Some(id), ..) => abort_by_id(&admin, &id, &args.output).await,
         (None, Some(topic), Some((partition, offset))) => {
-            abort_hanging(&admin, &topic, (partition, Offset(offset))).await
+            abort_hanging(&admin, &topic, (partition, Offset(offset)), &args.output).await
         }
         _ => Err(Failure::Usage("name an id, or --topic, --partition and --start-offset".into())),
     }
 }
 
-async fn abort_by_id(admin: &Admin, id: &str) -> Result<(), Failure> {
+async fn abort_by_id(admin: &Admin, id: &str, output: &Output) -> Result<(), Failure> {
+    let result = |aborted: bool| json!({ "transactional_id": id, "aborted": aborted });
     let shown = printable(id);
     let state = find(admin, id).await?.state;
     if state != ONGOING {
-        tell(&format!("'{shown}' has no open transaction; its state is {state}"));
-        return Ok(());
+        return output.done(
+            &result(false),
+            &format!("'{shown}' has no open transaction; its state is {state}"),
+        );
     }
     let look = format!("purlin txn describe {shown}");
     admin.fence_producer(id).await.map_err(|error| Failure::of_change(error, &look))?;
-    tell(&format!("fenced the producer of '{shown}'; its open transaction is aborted"));
-    Ok(())
+    output.done(
+        &result(true),
+        &format!("fenced the producer of '{shown}'; its open transaction is aborted"),
+    )
 }
 
-async fn abort_hanging(admin: &Admin, topic: &str, place: (i32, Offset)) -> Result<(), Failure> {
+async fn abort_hanging(
+    admin: &Admin,
+    topic: &str,
+    place: (i32, Offset),
+    output: &Output,
+) -> Result<(), Failure> {
     let shown = format!("offset {} of {topic}-{}", place.1, place.0);
     let look = format!("purlin txn list --hanging --topic {topic}");
     let hanging = admin.hanging_transactions(Some(topic)).await?;
     if let Some(one) = hanging.iter().find(|one| (one.partition, one.start_offset) == place) {
         admin.abort_hanging(one).await.map_err(|error| Failure::of_change(error, &look))?;
-        tell(&format!("aborted the transaction at {shown}"));
-        return Ok(());
+        let result = json!({ "topic": topic, "partition": place.0, "start_offset": place.1.0, "aborted": true });
+        return output.done(&result, &format!("aborted the transaction at {shown}"));
     }
     let open = admin.open_transactions(Some(topic)).await?;
     let Some(one) = open.iter().find(|one| (one.partition, one.start_offset) == place) else {

@@ -1,6 +1,7 @@
 //! `purlin cluster …`.
 
 mod backup;
+mod config;
 mod health;
 mod rebalance;
 mod restore;
@@ -21,6 +22,9 @@ pub(super) enum ClusterCommand {
     Describe(ClusterArgs),
     /// Say whether all is well; if not, what is degraded and what still works; then exit code 1
     Health(ClusterArgs),
+    /// Show and change broker settings while the cluster runs
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
     /// Add an incremental snapshot of topics, records and group offsets to a directory
     Backup(backup::BackupArgs),
     /// Load a backup into a new cluster, with the original offsets
@@ -45,6 +49,7 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Describe(args) => block_on(describe(args)),
         ClusterCommand::Health(args) => block_on(health::run(args)),
+        ClusterCommand::Config(command) => block_on(config::run(command)),
         ClusterCommand::Backup(args) => block_on(backup::run(args)),
         ClusterCommand::Restore(args) => block_on(restore::run(args)),
         ClusterCommand::Rebalance(args) => block_on(rebalance::run(args)),

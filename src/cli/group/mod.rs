@@ -7,12 +7,12 @@ mod seek;
 use super::connect::{Connect, block_on};
 use super::failure::{Failure, nearest};
 use super::output::{Output, printable};
-use super::topic::tell;
+use super::selection::Selection;
 use crate::client::admin::TopicPartition;
 use crate::client::{Admin, Error};
 use crate::protocol::ErrorCode;
 use futures::StreamExt as _;
-use partitions::{Lags, Selection};
+use partitions::Lags;
 use serde::Serialize;
 
 /// Groups whose offsets are asked for at one time.
@@ -55,6 +55,8 @@ pub(super) struct DeleteArgs {
     if_exists: bool,
     #[command(flatten)]
     connect: Connect,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub(super) fn run(command: GroupCommand) -> Result<(), Failure> {
@@ -111,12 +113,20 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
     args.output.rows(&["group", "type", "state", "coordinator", "partitions", "lag"], &rows)
 }
 
+#[derive(Serialize)]
+struct DeletedRow<'a> {
+    group: &'a str,
+    /// Whether the group, or with `--topic` any of its offsets, was deleted.
+    deleted: bool,
+}
+
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let topics = Selection::parse_all(&args.topics)?;
     let admin = Admin::new(args.connect.cluster().await?);
-    let mut failed = None;
+    let (mut rows, mut failed) = (Vec::new(), None);
     for group in &args.groups {
-        let deleted = delete_one(&admin, group, &topics, args.if_exists).await;
+        let deleted = delete_one(&admin, group, &topics, &args).await;
+        rows.push(DeletedRow { group, deleted: matches!(deleted, Ok(true)) });
         // One that can't be deleted is no reason to keep the others.
         if let Err(failure) = deleted
             && let Some(earlier) = failed.replace(failure)
@@ -124,16 +134,18 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
             earlier.report();
         }
     }
-    failed.map_or(Ok(()), Err)
+    let printed = args.output.steps(&rows);
+    failed.map_or(printed, Err)
 }
 
 async fn delete_one(
     admin: &Admin,
     group: &str,
     topics: &[Selection],
-    if_exists: bool,
-) -> Result<(), Failure> {
-    let shown = printable(group);
+    args: &DeleteArgs,
+) -> Result<bool, Failure> {
+    let (shown, if_exists) = (printable(group), args.if_exists);
+    let mut existed = true;
     let deleted = if topics.is_empty() {
         admin.delete_group(group).await
     } else {
@@ -148,15 +160,18 @@ async fn delete_one(
                 format!("purlin group describe {shown}"),
             ));
         }
-        if chosen.is_empty() { Ok(()) } else { admin.delete_offsets(group, &chosen).await }
+        existed = !chosen.is_empty();
+        if existed { admin.delete_offsets(group, &chosen).await } else { Ok(()) }
     };
     match deleted {
-        Ok(()) if topics.is_empty() => tell(&format!("group '{shown}' is deleted")),
-        Ok(()) => tell(&format!("group '{shown}' has forgotten its offsets there")),
-        Err(error) if if_exists && error.code() == Some(ErrorCode::GroupIdNotFound) => {}
+        Ok(()) if topics.is_empty() => args.output.step(&format!("group '{shown}' is deleted")),
+        Ok(()) => args.output.step(&format!("group '{shown}' has forgotten its offsets there")),
+        Err(error) if if_exists && error.code() == Some(ErrorCode::GroupIdNotFound) => {
+            existed = false
+        }
         Err(error) => return Err(explained(admin, group, error, changed(group)).await),
     }
-    Ok(())
+    Ok(existed)
 }
 
 /// For [`explained`]: what a change of a group failed with.

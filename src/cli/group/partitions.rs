@@ -1,6 +1,5 @@
-//! Partitions as people name them, and how far behind a group is in them.
+//! How far behind a group is in its partitions.
 
-use crate::cli::failure::Failure;
 use crate::client::Admin;
 use crate::client::admin::TopicPartition;
 use crate::client::group::Committed;
@@ -11,40 +10,6 @@ use std::time::Duration;
 /// How long one topic's leaders may take to tell its offsets: a listing must not hang on a partition
 /// whose leader is away.
 const TELL_MAX: Duration = Duration::from_secs(3);
-
-/// A topic, or some of its partitions: `TOPIC` or `TOPIC:0,3`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Selection {
-    pub(super) topic: String,
-    /// Empty for all.
-    pub(super) partitions: Vec<i32>,
-}
-
-impl Selection {
-    pub(super) fn parse_all(texts: &[String]) -> Result<Vec<Self>, Failure> {
-        let wrong = |text: &String| {
-            Failure::Usage(format!("--topic '{text}' is neither TOPIC nor TOPIC:0,1,…"))
-        };
-        let parse = |text: &String| Self::parse(text).ok_or_else(|| wrong(text));
-        texts.iter().map(parse).collect()
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        let (topic, partitions) = match text.split_once(':') {
-            None => (text, Vec::new()),
-            Some((topic, numbers)) => {
-                let number =
-                    |number: &str| number.trim().parse().ok().filter(|number| *number >= 0);
-                (topic, numbers.split(',').map(number).collect::<Option<Vec<i32>>>()?)
-            }
-        };
-        (!topic.is_empty()).then(|| Self { topic: topic.to_owned(), partitions })
-    }
-
-    pub(super) fn has(&self, topic: &str, partition: i32) -> bool {
-        self.topic == topic && (self.partitions.is_empty() || self.partitions.contains(&partition))
-    }
-}
 
 /// Start and end of each partition of the topics that were asked about so far.
 #[derive(Debug, Default)]
@@ -94,16 +59,6 @@ pub(super) fn lag(committed: Offset, (start, end): (Offset, Offset)) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn partitions_are_named_by_topic_and_number() {
-        let read = |text: &str| Selection::parse(text).map(|one| (one.topic, one.partitions));
-        assert_eq!(read("orders"), Some(("orders".to_owned(), vec![])));
-        assert_eq!(read("orders:0,3"), Some(("orders".to_owned(), vec![0, 3])));
-        for bad in ["", ":1", "orders:", "orders:x", "orders:-1", "orders:1,"] {
-            assert_eq!(read(bad), None, "{bad}");
-        }
-    }
 
     #[test]
     fn lag_counts_what_can_still_be_read() {

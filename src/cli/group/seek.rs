@@ -1,14 +1,15 @@
 //! `purlin group seek`.
 
-use super::partitions::{Lags, Selection, lag};
+use super::partitions::{Lags, lag};
 use super::{changed, explained, has_members};
 use crate::cli::connect::Connect;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
+use crate::cli::selection::{self, Selection};
 use crate::cli::text::start_at;
 use crate::client::admin::TopicPartition;
 use crate::client::group::Committed;
-use crate::client::{Admin, Error, StartAt};
+use crate::client::{Admin, StartAt};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::types::Offset;
@@ -143,31 +144,16 @@ async fn chosen(
     topics: &[Selection],
     committed: impl Iterator<Item = &TopicPartition>,
 ) -> Result<BTreeMap<String, Vec<i32>>, Failure> {
-    let mut chosen: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-    if topics.is_empty() {
-        let existing = admin.all_topics().await?;
-        for (topic, partition) in committed {
-            // Offsets outlive their topic for a while.
-            if existing.topics.get(topic).is_some_and(|info| info.partition(*partition).is_some()) {
-                chosen.entry(topic.clone()).or_default().push(*partition);
-            }
-        }
-        return Ok(chosen);
+    if !topics.is_empty() {
+        return selection::resolve(admin, topics).await;
     }
-    for Selection { topic, partitions } in topics {
-        let info = admin.topic(topic).await?;
-        let count = info.partitions.len();
-        if let Some(wrong) = partitions.iter().find(|number| info.partition(**number).is_none()) {
-            let topic = topic.clone();
-            return Err(Error::UnknownPartition { topic, partition: *wrong, count }.into());
+    let mut chosen: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+    let existing = admin.all_topics().await?;
+    for (topic, partition) in committed {
+        // Offsets outlive their topic for a while.
+        if existing.topics.get(topic).is_some_and(|info| info.partition(*partition).is_some()) {
+            chosen.entry(topic.clone()).or_default().push(*partition);
         }
-        let all = chosen.entry(topic.clone()).or_default();
-        match partitions.as_slice() {
-            [] => all.extend(0..count as i32),
-            some => all.extend(some),
-        }
-        all.sort_unstable();
-        all.dedup();
     }
     Ok(chosen)
 }

@@ -3,14 +3,15 @@
 use crate::cli::connect::Connect;
 use crate::cli::failure::Failure;
 use crate::cli::layout::LOOK_EVERY;
+use crate::cli::output::Output;
 use crate::cli::progress::StatusLine;
 use crate::cli::text::counted;
-use crate::cli::topic::tell;
 use crate::client::admin::{ConfigChange, Resource};
 use crate::client::cluster::Snapshot;
 use crate::client::{Admin, Error};
 use crate::metadata::state::configs::DRAIN;
 use crate::types::NodeId;
+use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// How long leaderships may take to move.
@@ -30,6 +31,8 @@ pub(in crate::cli) struct DrainArgs {
     undo: bool,
     #[command(flatten)]
     connect: Connect,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub(super) async fn run(args: DrainArgs) -> Result<(), Failure> {
@@ -44,15 +47,19 @@ pub(super) async fn run(args: DrainArgs) -> Result<(), Failure> {
             .map_err(|error| undecided(error, node))?;
         // What is preferred here comes back at once, and not at the controller's next look.
         admin.elect_preferred(None).await.map_err(|error| undecided(error, node))?;
-        tell(&format!("node {node} may lead again"));
-        return Ok(());
+        let result = json!({ "node": node, "draining": false });
+        return args.output.done(&result, &format!("node {node} may lead again"));
     }
     begin(&admin, node).await?;
     let kept = wait(&admin, node).await?;
+    let result = json!({ "node": node, "draining": true, "still_leads": kept });
     if kept.is_empty() {
-        tell(&format!("node {node} leads nothing; to undo: purlin node drain {node} --undo"));
-        return Ok(());
+        return args.output.done(
+            &result,
+            &format!("node {node} leads nothing; to undo: purlin node drain {node} --undo"),
+        );
     }
+    args.output.one(&result, |_| Ok(String::new()))?;
     Err(Failure::new(
         format!(
             "node {node} goes on leading {}, with no other replica in sync: {}",

@@ -4,13 +4,13 @@ use super::drain;
 use crate::cli::connect::Connect;
 use crate::cli::failure::Failure;
 use crate::cli::layout::{LOOK_EVERY, carry_out, layout};
+use crate::cli::output::Output;
 use crate::cli::progress::StatusLine;
 use crate::cli::text::counted;
-use crate::cli::topic::tell;
 use crate::client::Admin;
 use crate::metadata::state::plan::plan_removal;
 use crate::types::NodeId;
-use std::io::Write as _;
+use serde_json::json;
 
 /// Rounds of planning: topics may come while the first plan is carried out.
 const ROUNDS_MAX: usize = 10;
@@ -26,6 +26,8 @@ pub(in crate::cli) struct RemoveArgs {
     dry_run: bool,
     #[command(flatten)]
     connect: Connect,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
@@ -33,15 +35,20 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
     let node = NodeId(args.node);
     drain::require(&admin, node).await?;
     let plan = plan(&admin, node, "nothing was changed").await?;
+    let moves = plan
+        .iter()
+        .map(|one| json!({ "topic": one.topic, "partition": one.partition.0, "to": one.replicas }));
+    let result =
+        json!({ "node": node, "removed": !args.dry_run, "moves": moves.collect::<Vec<_>>() });
     if args.dry_run {
-        let mut out = std::io::stdout().lock();
+        let mut text = String::new();
         for one in &plan {
             let ids =
                 |ids: &[NodeId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
             let to = one.replicas.as_deref().map_or_else(String::new, ids);
-            writeln!(out, "{}-{} -> {to}", one.topic, one.partition)?;
+            text += &format!("{}-{} -> {to}\n", one.topic, one.partition);
         }
-        return Ok(());
+        return args.output.one(&result, |_| Ok(text));
     }
     // From here on nothing new is put there, and it leads only what it alone can lead.
     drain::begin(&admin, node).await?;
@@ -65,11 +72,11 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
     }
     let unregistered = admin.unregister(node).await;
     unregistered.map_err(|error| Failure::of_change(error, "purlin node list"))?;
-    tell(&format!(
+    let text = format!(
         "node {node} is removed: if its process still runs, it ends by itself; its data directory \
          can be deleted, and its id is not given out again"
-    ));
-    Ok(())
+    );
+    args.output.done(&result, &text)
 }
 
 /// Waits for moves that others began off the node. Returns whether there were any.

@@ -7,6 +7,7 @@ use super::connect::{Connect, block_on};
 use super::failure::Failure;
 use super::framing::FramingArgs;
 use super::interrupt::Interrupts;
+use super::output::Output;
 use super::progress::Progress;
 use super::sending::{AcksName, Codec};
 use super::text::{timestamp, unescape};
@@ -99,6 +100,8 @@ pub(super) struct ProduceArgs {
     quiet: bool,
     #[command(flatten)]
     connect: Connect,
+    #[command(flatten)]
+    output: Output,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -115,6 +118,17 @@ enum PartitionerName {
 }
 
 impl ProduceArgs {
+    /// Prints the result as JSON, if that was asked for. The summary for people goes to stderr.
+    fn print_totals(
+        &self,
+        records: u64,
+        bytes: u64,
+        transactions: Option<usize>,
+    ) -> Result<(), Failure> {
+        let totals = serde_json::json!({ "topic": self.topic, "records": records, "bytes": bytes, "transactions": transactions });
+        self.output.one(&totals, |_| Ok(String::new()))
+    }
+
     fn options(&self) -> ProducerOptions {
         let acks = Acks::from(self.acks);
         ProducerOptions {
@@ -304,5 +318,5 @@ fn conclude(
         }
         let _ = writeln!(std::io::stderr(), "{text}");
     }
-    Ok(())
+    args.print_totals(totals.acknowledged, progress.bytes, None)
 }

@@ -91,7 +91,8 @@ pub(super) async fn produce(
             let transactions = counted(writer.transactions, "transaction");
             note(&format!("{} to '{}' in {transactions}", writer.progress.text(), args.topic));
         }
-        return Ok(());
+        let Progress { records, bytes, .. } = writer.progress;
+        return args.print_totals(records, bytes, Some(writer.transactions));
     };
     // If the abort fails or is out of order, the coordinator ends the transaction by itself.
     let aborted = tokio::select! {

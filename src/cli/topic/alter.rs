@@ -1,14 +1,16 @@
 //! `purlin topic alter`.
 
-use super::{pair, refuse_unknown, tell, with_key_suggestion};
+use super::{pair, refuse_unknown, with_key_suggestion};
 use crate::cli::connect::Connect;
 use crate::cli::failure::Failure;
 use crate::cli::layout::{carry_out, layout};
+use crate::cli::output::Output;
 use crate::client::Admin;
 use crate::client::admin::{ConfigChange, Resource};
 use crate::metadata::state::Reassignment;
 use crate::metadata::state::plan::plan_replication_factor;
 use crate::types::rebalance::{Order, Phase};
+use serde::Serialize;
 
 /// Rounds of planning: a rebalance may change partitions between a plan and its start.
 const ROUNDS_MAX: usize = 3;
@@ -55,6 +57,21 @@ pub(in crate::cli) struct AlterArgs {
     unpin: bool,
     #[command(flatten)]
     connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// What was changed; absent fields were not.
+#[derive(Serialize)]
+struct Altered<'a> {
+    /// Absent with `--all`.
+    topic: Option<&'a str>,
+    configs: Vec<&'a str>,
+    partitions: Option<i32>,
+    replication_factor: Option<i16>,
+    pinned: Option<bool>,
+    /// Partitions whose replicas change.
+    reassigned: usize,
 }
 
 pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
@@ -76,8 +93,17 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
     }
     let cluster = args.connect.cluster().await?;
     let admin = Admin::new(cluster.clone());
+    let mut altered = Altered {
+        topic: args.topic.as_deref(),
+        configs: changes.iter().map(ConfigChange::name).collect(),
+        partitions: args.partitions,
+        replication_factor: args.replication_factor,
+        pinned: (args.pin || args.unpin).then_some(args.pin),
+        reassigned: 0,
+    };
     let Some(topic) = &args.topic else {
-        return replicate(&admin, None, &args).await;
+        altered.reassigned = replicate(&admin, None, &args).await?;
+        return args.output.one(&altered, |_| Ok(String::new()));
     };
     cluster.require_topic(topic).await?;
     refuse_unknown(&admin, &args.delete_configs).await?;
@@ -97,16 +123,17 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
         let order = Order::Pin { topic: topic.clone(), pinned: args.pin };
         admin.rebalance(&order).await.map_err(|error| Failure::of_change(error, &look))?;
     }
-    if args.replication_factor.is_some() {
-        replicate(&admin, Some(topic), &args).await?;
-    }
-    tell(&format!("topic '{topic}' is altered"));
-    Ok(())
+    altered.reassigned = replicate(&admin, Some(topic), &args).await?;
+    args.output.done(&altered, &format!("topic '{topic}' is altered"))
 }
 
-/// Gives the partitions of a topic, or of all, the wanted number of replicas.
-async fn replicate(admin: &Admin, topic: Option<&String>, args: &AlterArgs) -> Result<(), Failure> {
-    let Some(wanted) = args.replication_factor else { return Ok(()) };
+/// Gives the partitions of a topic, or of all, the wanted number of replicas, and counts those that change.
+async fn replicate(
+    admin: &Admin,
+    topic: Option<&String>,
+    args: &AlterArgs,
+) -> Result<usize, Failure> {
+    let Some(wanted) = args.replication_factor else { return Ok(0) };
     let what = format!("raising or lowering to {wanted} replicas");
     let mut changed = std::collections::BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
@@ -124,8 +151,10 @@ async fn replicate(admin: &Admin, topic: Option<&String>, args: &AlterArgs) -> R
     }
     let name = topic.map_or_else(|| "every topic".to_owned(), |topic| format!("topic '{topic}'"));
     let done = if args.no_wait { "is on its way to" } else { "has" };
-    tell(&format!("{name} {done} {wanted} replicas of each partition ({} changed)", changed.len()));
-    Ok(())
+    let count = changed.len();
+    args.output
+        .step(&format!("{name} {done} {wanted} replicas of each partition ({count} changed)"));
+    Ok(count)
 }
 
 /// The reassignments, and whether a rebalance ran while they were planned. Its moves are replaced.

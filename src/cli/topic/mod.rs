@@ -1,8 +1,10 @@
 //! `purlin topic …`.
 
 mod alter;
+mod delete_records;
 mod describe;
 
+use super::confirm::Confirm;
 use super::connect::{Connect, block_on};
 use super::failure::{Failure, nearest};
 use super::output::Output;
@@ -26,6 +28,8 @@ pub(super) enum TopicCommand {
     Alter(alter::AlterArgs),
     /// Delete topics, with all their records
     Delete(DeleteArgs),
+    /// Delete the records before an offset or a time
+    DeleteRecords(delete_records::DeleteRecordsArgs),
 }
 
 /// Flags of `topic create`.
@@ -77,7 +81,11 @@ pub(super) struct DeleteArgs {
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]
+    confirm: Confirm,
+    #[command(flatten)]
     connect: Connect,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub(super) fn run(command: TopicCommand) -> Result<(), Failure> {
@@ -87,6 +95,7 @@ pub(super) fn run(command: TopicCommand) -> Result<(), Failure> {
         TopicCommand::Describe(args) => block_on(describe::run(args)),
         TopicCommand::Alter(args) => block_on(alter::run(args)),
         TopicCommand::Delete(args) => block_on(delete(args)),
+        TopicCommand::DeleteRecords(args) => block_on(delete_records::run(args)),
     }
 }
 
@@ -251,21 +260,58 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
     args.output.rows(&columns, &rows)
 }
 
+#[derive(Serialize)]
+struct DeletedRow<'a> {
+    topic: &'a str,
+    deleted: bool,
+}
+
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
-    let cluster = args.connect.cluster().await?;
-    let admin = Admin::new(cluster.clone());
+    let admin = Admin::new(args.connect.cluster().await?);
     for name in &args.topics {
-        match admin.delete_topic(name).await {
-            Ok(()) => tell(&format!("topic '{name}' is deleted")),
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-                if args.if_exists {
-                    continue;
-                }
-                let known = admin.all_topics().await?.topics.keys().cloned().collect();
-                return Err(Error::UnknownTopic { topic: name.clone(), known }.into());
-            }
-            Err(error) => return Err(Failure::of_change(error, "purlin topic list")),
+        if let Some(holds) = internal_contents(name) {
+            args.confirm
+                .ask(&format!("Topic '{name}' is internal: it holds {holds}. Delete it?"))?;
         }
     }
-    Ok(())
+    let (mut rows, mut failure) = (Vec::new(), None);
+    for topic in &args.topics {
+        let outcome = delete_one(&admin, topic, args.if_exists).await;
+        let deleted = matches!(outcome, Ok(true));
+        rows.push(DeletedRow { topic, deleted });
+        if deleted {
+            args.output.step(&format!("topic '{topic}' is deleted"));
+        }
+        failure = outcome.err();
+        if failure.is_some() {
+            break;
+        }
+    }
+    let printed = args.output.steps(&rows);
+    failure.map_or(printed, Err)
+}
+
+/// What the cluster itself keeps in a topic.
+fn internal_contents(topic: &str) -> Option<&'static str> {
+    match topic {
+        "__consumer_offsets" => Some("the members and committed offsets of every group"),
+        "__transaction_state" => Some("the state of every transaction"),
+        "_purlin_connect" => Some("the positions of every pipeline"),
+        _ => None,
+    }
+}
+
+/// Whether the topic existed.
+async fn delete_one(admin: &Admin, name: &str, if_exists: bool) -> Result<bool, Failure> {
+    match admin.delete_topic(name).await {
+        Ok(()) => Ok(true),
+        Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
+            Err(Failure::of_change(error, "purlin topic list"))
+        }
+        Err(_) if if_exists => Ok(false),
+        Err(_) => {
+            let known = admin.all_topics().await?.topics.keys().cloned().collect();
+            Err(Error::UnknownTopic { topic: name.to_owned(), known }.into())
+        }
+    }
 }

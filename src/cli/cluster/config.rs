@@ -1,0 +1,206 @@
+//! `purlin cluster config get|set|unset`: broker settings of a running cluster.
+
+use super::ClusterArgs;
+use crate::cli::failure::{Failure, nearest};
+use crate::client::Admin;
+use crate::client::admin::{ConfigChange, ConfigEntry, Resource};
+use crate::metadata::state::configs::{BROKER_CONFIGS, ConfigKind, Dynamic};
+use crate::protocol::ErrorCode;
+use crate::types::NodeId;
+use serde::Serialize;
+
+const ALL: &str = "purlin cluster config get --all, which lists every setting";
+
+/// Commands about the broker settings of a running cluster.
+#[derive(Debug, clap::Subcommand)]
+pub(in crate::cli) enum ConfigCommand {
+    /// Show broker settings and the source of each
+    Get(GetArgs),
+    /// Change broker settings without a restart, for all nodes or for one
+    Set(SetArgs),
+    /// Remove broker settings that were changed at run time
+    Unset(UnsetArgs),
+}
+
+/// Flags of `cluster config get`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct GetArgs {
+    /// Names of settings [default: those that do not have their default]
+    #[arg(value_name = "KEY")]
+    keys: Vec<String>,
+    /// Include the settings that have their default
+    #[arg(short = 'a', long, conflicts_with = "keys")]
+    all: bool,
+    /// Only this node [default: every node that is not fenced]
+    #[arg(long, value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..))]
+    node: Option<i32>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Flags of `cluster config set`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    purlin cluster config set log.retention.ms=86400000\n  \
+    purlin cluster config set max.connections=500 --node 2")]
+pub(in crate::cli) struct SetArgs {
+    /// Settings under Kafka's names; all change, or none
+    #[arg(required = true, value_name = "KEY=VALUE", value_parser = assignment)]
+    settings: Vec<ConfigChange>,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+/// Flags of `cluster config unset`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct UnsetArgs {
+    /// Names of settings
+    #[arg(required = true, value_name = "KEY")]
+    keys: Vec<String>,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+#[derive(Debug, clap::Args)]
+struct ChangeArgs {
+    /// Change this node's own value [default: the cluster's, which a node's own overrides]
+    #[arg(long, value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..))]
+    node: Option<i32>,
+    /// Check the change, and do not make it
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+fn assignment(text: &str) -> Result<ConfigChange, &'static str> {
+    match text.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {
+        Some((key, value)) if !key.is_empty() => {
+            Ok(ConfigChange::Set(key.to_owned(), value.to_owned()))
+        }
+        _ => Err("write KEY=VALUE"),
+    }
+}
+
+pub(super) async fn run(command: ConfigCommand) -> Result<(), Failure> {
+    match command {
+        ConfigCommand::Get(args) => get(args).await,
+        ConfigCommand::Set(args) => change(args.settings, args.change).await,
+        ConfigCommand::Unset(args) => {
+            change(args.keys.into_iter().map(ConfigChange::Delete).collect(), args.change).await
+        }
+    }
+}
+
+/// The nodes to ask: the named one, or all that are not fenced.
+async fn nodes(admin: &Admin, named: Option<i32>) -> Result<Vec<NodeId>, Failure> {
+    let brokers = admin.describe_cluster().await?.brokers;
+    match named.map(NodeId) {
+        None => Ok(brokers.iter().filter(|one| !one.fenced).map(|one| one.id).collect()),
+        Some(node) if brokers.iter().any(|one| one.id == node) => Ok(vec![node]),
+        Some(node) => {
+            Err(Failure::new(format!("the cluster has no node {node}"), "purlin node list"))
+        }
+    }
+}
+
+fn unknown<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Failure {
+    let near = nearest(key, known).map(|near| format!("; did you mean '{near}'?"));
+    Failure::new(format!("brokers have no setting '{key}'{}", near.unwrap_or_default()), ALL)
+}
+
+/// One value of a setting, and the nodes that have it.
+#[derive(Serialize)]
+struct Setting {
+    key: String,
+    value: Option<String>,
+    /// `broker`, `cluster`, `static` or `default`, by precedence.
+    source: &'static str,
+    nodes: Vec<NodeId>,
+    /// Whether `set` can change it.
+    dynamic: bool,
+}
+
+async fn get(args: GetArgs) -> Result<(), Failure> {
+    let admin = Admin::new(args.cluster.connect.cluster().await?);
+    let mut rows: Vec<Setting> = Vec::new();
+    for node in nodes(&admin, args.node).await? {
+        let entries = admin.describe_configs(&Resource::Broker(Some(node)), false).await?;
+        let names = || entries.iter().map(|entry| entry.name.as_str());
+        if let Some(key) = args.keys.iter().find(|key| names().all(|name| name != *key)) {
+            return Err(unknown(key, names()));
+        }
+        for ConfigEntry { name, value, source, read_only, .. } in entries {
+            let is_shown = args.keys.contains(&name)
+                || args.all
+                || (args.keys.is_empty() && source != "default");
+            match rows
+                .iter_mut()
+                .find(|row| (&row.key, &row.value, row.source) == (&name, &value, source))
+            {
+                Some(row) => row.nodes.push(node),
+                None if is_shown => rows.push(Setting {
+                    key: name,
+                    value,
+                    source,
+                    nodes: vec![node],
+                    dynamic: !read_only,
+                }),
+                None => {}
+            }
+        }
+    }
+    rows.sort_by(|a, b| a.key.cmp(&b.key));
+    args.cluster.output.rows(&["key", "value", "source", "nodes", "dynamic"], &rows)
+}
+
+#[derive(Serialize)]
+struct Changed<'a> {
+    key: &'a str,
+    /// Absent when it was removed.
+    value: Option<&'a str>,
+    /// Absent for the whole cluster.
+    node: Option<i32>,
+    changed: bool,
+}
+
+async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Failure> {
+    let admin = Admin::new(args.cluster.connect.cluster().await?);
+    nodes(&admin, args.node).await?;
+    let definition = |key: &str| BROKER_CONFIGS.iter().find(|one| one.name == key);
+    let resource = Resource::Broker(args.node.map(NodeId));
+    // Brokers accept the removal of any key, so a misspelled one would pass for done.
+    if let Some(ConfigChange::Delete(key)) =
+        changes.iter().find(|one| definition(one.name()).is_none())
+        && admin.describe_configs(&resource, false).await?.iter().all(|entry| entry.name != *key)
+    {
+        return Err(unknown(key, BROKER_CONFIGS.iter().map(|one| one.name)));
+    }
+    if let Err(error) = admin.alter_configs(&resource, &changes, args.dry_run).await {
+        let is_static = |one: &ConfigChange| {
+            definition(one.name()).is_some_and(|it| it.dynamic == Dynamic::ReadOnly)
+        };
+        return Err(match error.code() {
+            Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest)
+                if changes.iter().any(is_static) =>
+            {
+                Failure::new(
+                    error.to_string(),
+                    "set it in each node's config file or with --set, and restart the nodes",
+                )
+            }
+            Some(ErrorCode::InvalidConfig) => Failure::new(error.to_string(), ALL),
+            _ => Failure::of_change(error, "purlin cluster config get"),
+        });
+    }
+    let rows = changes.iter().map(|one| {
+        let is_secret = definition(one.name()).is_some_and(|it| it.kind == ConfigKind::Password);
+        let value = match one {
+            ConfigChange::Set(..) if is_secret => Some("(hidden)"),
+            ConfigChange::Set(_, value) => Some(value.as_str()),
+            _ => None,
+        };
+        Changed { key: one.name(), value, node: args.node, changed: !args.dry_run }
+    });
+    args.cluster.output.rows(&["key", "value", "node", "changed"], &rows.collect::<Vec<_>>())
+}

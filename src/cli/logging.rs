@@ -1,0 +1,66 @@
+//! Logs on stderr, as text or JSON.
+
+use super::output::EscapedFields;
+use crate::env::loggers;
+use std::io::{self, IsTerminal as _, Write as _};
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, Layer as _, fmt, reload};
+
+/// openraft reports an absent member at every heartbeat; the node logs what matters of that itself.
+const NODE: &str = "info,openraft=error,openraft::replication=off,openraft::raft=off,\
+    openraft::core=off,sled=warn,tarpc=off";
+
+/// fuser reports each unmount that it did not do itself.
+const COMMAND: &str = "warn,fuser=off";
+
+/// The form of log lines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum LogFormat {
+    Text,
+    Json,
+}
+
+/// Flags of every command.
+#[derive(Debug, clap::Args)]
+pub(super) struct LogFlags {
+    /// Form of the logs on stderr: text, or one JSON object per line
+    #[arg(long, global = true, env = "PURLIN_LOG_FORMAT", value_name = "FORMAT", value_parser = format,
+        default_value = "text", display_order = 900)]
+    log_format: LogFormat,
+}
+
+/// Templates leave a variable empty to say that it is not set.
+fn format(text: &str) -> Result<LogFormat, String> {
+    match text.trim() {
+        "" => Ok(LogFormat::Text),
+        text => clap::ValueEnum::from_str(text, true).map_err(|_| "use text or json".to_owned()),
+    }
+}
+
+/// Starts logging: a node's from `info` on, a command's only when something is wrong.
+pub(super) fn start(flags: &LogFlags, serves: bool) {
+    let default = if serves { NODE } else { COMMAND };
+    let filter = match std::env::var("PURLIN_LOG") {
+        Ok(wanted) if !wanted.is_empty() => EnvFilter::try_new(format!("tarpc=off,{wanted}"))
+            .unwrap_or_else(|error| {
+                let _ = writeln!(io::stderr(), "PURLIN_LOG is ignored: {error}");
+                EnvFilter::new(default)
+            }),
+        _ => EnvFilter::new(default),
+    };
+    let directives = filter.to_string();
+    let (filter, handle) = reload::Layer::new(filter);
+    // A stderr that takes no more (a full disk) must not end the node.
+    let lines = fmt::layer().with_writer(io::stderr).log_internal_errors(false);
+    let lines = match flags.log_format {
+        LogFormat::Text => lines
+            .fmt_fields(EscapedFields)
+            .with_ansi(io::stderr().is_terminal())
+            .with_target(serves)
+            .boxed(),
+        LogFormat::Json => lines.json().flatten_event(true).with_span_list(false).boxed(),
+    };
+    tracing_subscriber::registry().with(filter).with(lines).init();
+    loggers::install(directives, move |new| drop(handle.reload(EnvFilter::new(new))));
+}

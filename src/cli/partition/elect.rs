@@ -1,0 +1,75 @@
+//! `purlin partition elect`.
+
+use crate::cli::confirm::Confirm;
+use crate::cli::connect::Connect;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Output, table};
+use crate::cli::selection::{self, Selection};
+use crate::client::Admin;
+use crate::protocol::ErrorCode;
+use serde::Serialize;
+
+/// Flags of `partition elect`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    purlin partition elect --all\n  \
+    purlin partition elect orders:3 --unclean")]
+pub(in crate::cli) struct ElectArgs {
+    /// Topics, or some of their partitions
+    #[arg(value_name = "TOPIC[:N,…]", value_parser = Selection::argument, required_unless_present = "all")]
+    topics: Vec<Selection>,
+    /// Every partition of the cluster
+    #[arg(long, conflicts_with = "topics")]
+    all: bool,
+    /// Give leaderless partitions a live replica as leader; acknowledged records may be lost
+    #[arg(long)]
+    unclean: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Serialize)]
+struct Row {
+    topic: String,
+    partition: i32,
+    /// `elected`, `not needed` or `failed`.
+    result: &'static str,
+    error: Option<String>,
+}
+
+pub(super) async fn run(args: ElectArgs) -> Result<(), Failure> {
+    let admin = Admin::new(args.connect.cluster().await?);
+    let chosen = selection::resolve(&admin, &args.topics).await?;
+    if args.unclean {
+        args.confirm.ask("An unclean election can lose acknowledged records. Continue?")?;
+    }
+    let outcomes = admin.elect_leaders((!args.all).then_some(&chosen), args.unclean).await;
+    let outcomes =
+        outcomes.map_err(|error| Failure::of_change(error, "purlin topic describe TOPIC"))?;
+    let mut rows = Vec::new();
+    for ((topic, partition), outcome) in outcomes {
+        let (result, error) = match outcome {
+            Ok(()) => ("elected", None),
+            Err(error) if error.code() == Some(ErrorCode::ElectionNotNeeded) => {
+                ("not needed", None)
+            }
+            Err(error) => ("failed", Some(error.to_string())),
+        };
+        rows.push(Row { topic, partition, result, error });
+    }
+    args.output.list(&rows, || match rows.as_slice() {
+        [] => Ok("no partition needs an election\n".to_owned()),
+        rows => table(&["topic", "partition", "result", "error"], rows),
+    })?;
+    match rows.iter().filter(|row| row.error.is_some()).count() {
+        0 => Ok(()),
+        failed => Err(Failure::new(
+            format!("{failed} of {} elections failed", rows.len()),
+            "purlin cluster health, for the replicas that are down or out of sync",
+        )),
+    }
+}

@@ -1,0 +1,27 @@
+//! `purlin partition …`.
+
+mod elect;
+mod plan_file;
+mod reassign;
+
+use super::connect::block_on;
+use super::failure::Failure;
+
+/// Commands about partitions.
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum PartitionCommand {
+    /// Move partitions to the given replicas, or cancel their moves
+    Reassign(reassign::ReassignArgs),
+    /// List the reassignments in progress
+    Reassignments(reassign::ListArgs),
+    /// Elect preferred leaders, or force a leader on partitions that have none
+    Elect(elect::ElectArgs),
+}
+
+pub(super) fn run(command: PartitionCommand) -> Result<(), Failure> {
+    match command {
+        PartitionCommand::Reassign(args) => block_on(reassign::run(args)),
+        PartitionCommand::Reassignments(args) => block_on(reassign::list(args)),
+        PartitionCommand::Elect(args) => block_on(elect::run(args)),
+    }
+}

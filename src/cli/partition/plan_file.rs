@@ -1,0 +1,71 @@
+//! Reassignment plans in the JSON format of `kafka-reassign-partitions.sh`.
+
+use crate::cli::failure::Failure;
+use crate::client::admin::Move;
+use crate::types::NodeId;
+use serde::Deserialize;
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::path::Path;
+
+/// Enough for 100,000 partitions.
+const FILE_BYTES_MAX: u64 = 32 * 1024 * 1024;
+
+const EXAMPLE: &str =
+    r#"{"version":1,"partitions":[{"topic":"orders","partition":0,"replicas":[1,2,3]}]}"#;
+
+/// Other keys, such as `log_dirs`, are ignored: a node has one data directory.
+#[derive(Deserialize)]
+struct Plan {
+    version: Option<u32>,
+    partitions: Vec<Entry>,
+}
+
+#[derive(Deserialize)]
+struct Entry {
+    topic: String,
+    partition: i32,
+    replicas: Vec<NodeId>,
+}
+
+/// Reads a plan; `-` is stdin.
+pub(super) fn read(path: &Path) -> Result<Vec<Move>, Failure> {
+    let load = || -> std::io::Result<Vec<u8>> {
+        let input: Box<dyn Read> = if path == Path::new("-") {
+            Box::new(std::io::stdin())
+        } else {
+            Box::new(std::fs::File::open(path)?)
+        };
+        let mut bytes = Vec::new();
+        input.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    };
+    let moves = load().map_err(|error| error.to_string()).and_then(|bytes| parse(&bytes));
+    moves.map_err(|why| Failure::Usage(format!("{}: {why}", path.display())))
+}
+
+fn parse(bytes: &[u8]) -> Result<Vec<Move>, String> {
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(format!("larger than {} MiB; split the plan", FILE_BYTES_MAX >> 20));
+    }
+    if bytes.iter().take(4).any(|byte| *byte == 0) {
+        return Err("it looks like UTF-16; save it as UTF-8".to_owned());
+    }
+    let json = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+    let plan: Plan = serde_json::from_slice(json)
+        .map_err(|error| format!("{error}; a plan looks like {EXAMPLE}"))?;
+    if let Some(version) = plan.version.filter(|version| *version != 1) {
+        return Err(format!("version {version} is not supported; only 1 is"));
+    }
+    if plan.partitions.is_empty() {
+        return Err("the plan names no partition".to_owned());
+    }
+    let mut seen = BTreeSet::new();
+    if let Some(one) = plan.partitions.iter().find(|one| !seen.insert((&one.topic, one.partition)))
+    {
+        return Err(format!("{}-{} is listed twice", one.topic, one.partition));
+    }
+    let to_move =
+        |Entry { topic, partition, replicas }| Move { topic, partition, replicas: Some(replicas) };
+    Ok(plan.partitions.into_iter().map(to_move).collect())
+}

@@ -1,0 +1,217 @@
+//! `purlin partition reassign` and `reassignments`.
+
+use super::plan_file;
+use crate::cli::connect::Connect;
+use crate::cli::failure::Failure;
+use crate::cli::layout::{LOOK_EVERY, wait_for_moves};
+use crate::cli::output::{Output, table};
+use crate::cli::selection::{self, Selection};
+use crate::client::admin::{Move, TopicPartition};
+use crate::client::{Admin, Error};
+use crate::limits::REASSIGNMENTS_PER_REQUEST_MAX;
+use crate::types::NodeId;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+const LOOK: &str = "purlin partition reassignments";
+
+/// Looks at a partition whose move has ended, before its replicas count as different.
+const SETTLE_ROUNDS_MAX: usize = 25;
+
+/// Flags of `partition reassign`.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("target").required(true).args(["to", "file", "cancel"]),
+    after_help = "A reassigned partition is pinned: rebalances leave it where it is.\n\nExamples:\n  \
+    purlin partition reassign orders:0,1 --to 4,2,3\n  \
+    purlin partition reassign --file plan.json --no-wait\n  \
+    purlin partition reassign orders --cancel")]
+pub(in crate::cli) struct ReassignArgs {
+    /// Topics, or some of their partitions
+    #[arg(value_name = "TOPIC[:N,…]", value_parser = Selection::argument,
+        required_unless_present = "file", conflicts_with = "file")]
+    topics: Vec<Selection>,
+    /// The new replicas, the preferred leader first
+    #[arg(long, value_name = "NODE,…", value_delimiter = ',', value_parser = node)]
+    to: Vec<NodeId>,
+    /// A plan in the JSON format of kafka-reassign-partitions.sh; - is stdin
+    #[arg(short = 'f', long, value_name = "FILE", alias = "reassignment-json-file")]
+    file: Option<PathBuf>,
+    /// Cancel the moves in progress, and keep the original replicas
+    #[arg(long)]
+    cancel: bool,
+    /// Start the moves, and do not wait for them
+    #[arg(long)]
+    no_wait: bool,
+    /// Check and show the moves, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Flags of `partition reassignments`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct ListArgs {
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+fn node(text: &str) -> Result<NodeId, &'static str> {
+    text.trim().parse().map(NodeId).map_err(|_| "write node ids, such as 1,2,3")
+}
+
+#[derive(Serialize)]
+struct Row {
+    topic: String,
+    partition: i32,
+    from: Vec<NodeId>,
+    /// Absent for a cancellation.
+    to: Option<Vec<NodeId>>,
+    /// `planned`, `started`, `done`, `cancelled`, `superseded` or `failed`.
+    state: &'static str,
+    error: Option<String>,
+}
+
+pub(super) async fn run(args: ReassignArgs) -> Result<(), Failure> {
+    let from_file = args.file.as_deref().map(plan_file::read).transpose()?;
+    let admin = Admin::new(args.connect.cluster().await?);
+    let moves = match from_file {
+        Some(moves) => moves,
+        None => selected(&admin, &args).await?,
+    };
+    let mut rows = check(&admin, &moves).await?;
+    let mut failure = None;
+    if !args.dry_run {
+        failure = start(&admin, &moves, &mut rows).await;
+        if !args.no_wait {
+            finish(&admin, &mut rows).await?;
+        }
+    }
+    args.output.list(&rows, || match rows.as_slice() {
+        [] => Ok("none of these partitions is being reassigned\n".to_owned()),
+        rows => table(&["topic", "partition", "from", "to", "state"], rows),
+    })?;
+    if rows.iter().any(|row| row.state == "superseded") {
+        failure.get_or_insert(Failure::new("a move was cancelled or replaced meanwhile", LOOK));
+    }
+    failure.map_or(Ok(()), Err)
+}
+
+async fn selected(admin: &Admin, args: &ReassignArgs) -> Result<Vec<Move>, Failure> {
+    let replicas = (!args.cancel).then(|| args.to.clone());
+    let mut moves = Vec::new();
+    for (topic, partitions) in selection::resolve(admin, &args.topics).await? {
+        let one = |partition| Move { topic: topic.clone(), partition, replicas: replicas.clone() };
+        moves.extend(partitions.into_iter().map(one));
+    }
+    if args.cancel {
+        let moving = admin.moving().await?;
+        moves.retain(|one| moving.contains_key(&(one.topic.clone(), one.partition)));
+    }
+    Ok(moves)
+}
+
+/// Checks the whole plan before any of it starts.
+async fn check(admin: &Admin, moves: &[Move]) -> Result<Vec<Row>, Failure> {
+    let nodes: BTreeSet<NodeId> =
+        admin.describe_cluster().await?.brokers.iter().map(|one| one.id).collect();
+    let topics = admin.all_topics().await?.topics;
+    let mut rows = Vec::new();
+    for Move { topic, partition, replicas } in moves.iter().cloned() {
+        let Some(info) = topics.get(&topic) else {
+            return Err(
+                Error::UnknownTopic { topic, known: topics.keys().cloned().collect() }.into()
+            );
+        };
+        let Some(current) = info.partition(partition) else {
+            let count = info.partitions.len();
+            return Err(Error::UnknownPartition { topic, partition, count }.into());
+        };
+        if let Some(replicas) = &replicas {
+            let distinct: BTreeSet<NodeId> = replicas.iter().copied().collect();
+            if distinct.is_empty() || distinct.len() < replicas.len() {
+                let why = format!(
+                    "the replicas of {topic}-{partition} must be one or more different nodes"
+                );
+                return Err(Failure::Usage(why));
+            }
+            if let Some(unknown) = distinct.difference(&nodes).next() {
+                let cause = format!("the cluster has no node {unknown}; nothing was changed");
+                return Err(Failure::new(cause, "purlin node list"));
+            }
+        }
+        let from = current.replicas.clone();
+        rows.push(Row { topic, partition, from, to: replicas, state: "planned", error: None });
+    }
+    Ok(rows)
+}
+
+/// Returns the first failure.
+async fn start(admin: &Admin, moves: &[Move], rows: &mut [Row]) -> Option<Failure> {
+    let mut failure = None;
+    let size = REASSIGNMENTS_PER_REQUEST_MAX;
+    for (moves, rows) in moves.chunks(size).zip(rows.chunks_mut(size)) {
+        let outcomes =
+            admin.reassign(moves).await.unwrap_or_else(|error| vec![Err(error); moves.len()]);
+        for (row, outcome) in rows.iter_mut().zip(outcomes) {
+            match outcome {
+                Ok(()) => row.state = if row.to.is_some() { "started" } else { "cancelled" },
+                Err(error) => {
+                    (row.state, row.error) = ("failed", Some(error.to_string()));
+                    failure.get_or_insert(Failure::of_change(error, LOOK));
+                }
+            }
+        }
+    }
+    failure
+}
+
+/// Waits for the started moves, and looks where they ended.
+async fn finish(admin: &Admin, rows: &mut [Row]) -> Result<(), Failure> {
+    let place = |row: &Row| -> TopicPartition { (row.topic.clone(), row.partition) };
+    let started = rows.iter().filter(|row| row.state == "started").map(place).collect();
+    wait_for_moves(admin, "reassigning", started).await?;
+    // The broker that describes topics may be behind the one that accepted or listed the moves.
+    for _ in 0..SETTLE_ROUNDS_MAX {
+        let topics = admin.all_topics().await?.topics;
+        for row in rows.iter_mut().filter(|row| row.state == "started") {
+            let now = topics.get(&row.topic).and_then(|topic| topic.partition(row.partition));
+            if now.map(|now| &now.replicas) == row.to.as_ref() {
+                row.state = "done";
+            }
+        }
+        let open: BTreeSet<_> =
+            rows.iter().filter(|row| row.state == "started").map(place).collect();
+        if open.is_empty() {
+            return Ok(());
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+        wait_for_moves(admin, "reassigning", open).await?;
+    }
+    rows.iter_mut().filter(|row| row.state == "started").for_each(|row| row.state = "superseded");
+    Ok(())
+}
+
+#[derive(Serialize)]
+struct MovingRow {
+    topic: String,
+    partition: i32,
+    adding: Vec<NodeId>,
+    removing: Vec<NodeId>,
+}
+
+pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
+    let admin = Admin::new(args.connect.cluster().await?);
+    let rows = admin.moving().await?.into_iter().map(|((topic, partition), one)| MovingRow {
+        topic,
+        partition,
+        adding: one.adding,
+        removing: one.removing,
+    });
+    args.output.rows(&["topic", "partition", "adding", "removing"], &rows.collect::<Vec<_>>())
+}

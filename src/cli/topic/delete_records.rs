@@ -1,0 +1,84 @@
+//! `purlin topic delete-records`.
+
+use crate::cli::connect::Connect;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::selection::{self, Selection};
+use crate::cli::text::start_at;
+use crate::client::Admin;
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::protocol::ErrorCode;
+use serde::Serialize;
+
+/// Flags of `topic delete-records`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    purlin topic delete-records logs --before @-7d --dry-run\n  \
+    purlin topic delete-records orders:3 --before 1200\n  \
+    purlin topic delete-records scratch --before latest")]
+pub(in crate::cli) struct DeleteRecordsArgs {
+    /// Topics, or some of their partitions
+    #[arg(required = true, value_name = "TOPIC[:N,…]", value_parser = Selection::argument)]
+    topics: Vec<Selection>,
+    /// The first record to keep: an offset, latest to keep none, -N to keep the last N, or
+    /// @TIMESTAMP (milliseconds, a date, or a span before now such as @-7d)
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
+    before: String,
+    /// Show what would be deleted, and delete nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Serialize)]
+struct Row {
+    topic: String,
+    partition: i32,
+    /// The log start offset before and after.
+    from: Option<i64>,
+    to: Option<i64>,
+    deleted: bool,
+    error: Option<String>,
+}
+
+pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
+    let before = start_at(&args.before, SystemClock.now())
+        .map_err(|why| Failure::Usage(format!("--before: {why}")))?;
+    let admin = Admin::new(args.connect.cluster().await?);
+    // Every position is resolved first, so that a mistake in one deletes nothing.
+    let mut plan = Vec::new();
+    for (topic, partitions) in selection::resolve(&admin, &args.topics).await? {
+        let offsets = admin.find_offsets(&topic, &partitions, before).await?;
+        plan.push((admin.offsets(&topic).await?, offsets, topic));
+    }
+    let (mut rows, mut failure) = (Vec::new(), None);
+    for (ranges, offsets, topic) in plan {
+        let outcomes = if args.dry_run {
+            offsets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect()
+        } else {
+            admin.delete_records(&topic, &offsets).await
+        };
+        for (partition, outcome) in outcomes {
+            let from = ranges.get(&partition).map(|(start, _)| start.0);
+            let to = outcome.as_ref().ok().map(|start| start.0);
+            let error = outcome.as_ref().err().map(ToString::to_string);
+            let deleted = !args.dry_run && to > from;
+            rows.push(Row { topic: topic.clone(), partition, from, to, deleted, error });
+            if let Err(error) = outcome {
+                let look = format!("purlin topic describe {topic}");
+                failure.get_or_insert(match error.code() {
+                    Some(ErrorCode::PolicyViolation) => Failure::new(
+                        format!("topic '{topic}' is only compacted, so its records cannot be deleted by offset"),
+                        format!("purlin topic alter {topic} --append cleanup.policy=delete, which also enables retention"),
+                    ),
+                    _ => Failure::of_change(error, &look),
+                });
+            }
+        }
+    }
+    args.output.rows(&["topic", "partition", "from", "to", "deleted"], &rows)?;
+    failure.map_or(Ok(()), Err)
+}

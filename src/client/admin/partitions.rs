@@ -1,0 +1,129 @@
+//! Leader elections and record deletion, with an outcome for each partition.
+
+use super::{Admin, TopicPartition, check, left_out, moved};
+use crate::client::Error;
+use crate::client::cluster::Purpose;
+use crate::protocol::messages::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use crate::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use crate::protocol::{ErrorCode, Str};
+use crate::types::{NodeId, Offset, PartitionIndex};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+impl Admin {
+    /// Elects the preferred replicas, or with `unclean` any live replica of a leaderless partition.
+    /// Without `of` it covers all partitions, and omits those that needed no election.
+    pub(crate) async fn elect_leaders(
+        &self,
+        of: Option<&BTreeMap<String, Vec<i32>>>,
+        unclean: bool,
+    ) -> Result<BTreeMap<TopicPartition, Result<(), Error>>, Error> {
+        let topic = |(topic, partitions): (&String, &Vec<i32>)| TopicPartitions {
+            topic: Str::from(topic.as_str()),
+            partitions: partitions.iter().copied().map(PartitionIndex).collect(),
+            ..TopicPartitions::default()
+        };
+        let request = ElectLeadersRequest {
+            election_type: i8::from(unclean),
+            topic_partitions: of.map(|topics| topics.iter().map(topic).collect()),
+            timeout_ms: self.timeout_ms(),
+            ..ElectLeadersRequest::default()
+        };
+        let response = self.to_controller(&request, |response| moved(response.error_code)).await?;
+        check("electing leaders".to_owned(), response.error_code, None)?;
+        let mut outcomes = BTreeMap::new();
+        for topic in &response.replica_election_results {
+            for one in &topic.partition_result {
+                let what = format!("electing a leader of {}-{}", topic.topic, one.partition_id);
+                let outcome = check(what, one.error_code, one.error_message.as_deref());
+                outcomes.insert((topic.topic.to_string(), one.partition_id.0), outcome);
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// Deletes the records before each offset, and returns the new log start offsets. Repeating that
+    /// is harmless, so retriable errors are retried until the request timeout.
+    pub(crate) async fn delete_records(
+        &self,
+        topic: &str,
+        before: &BTreeMap<i32, Offset>,
+    ) -> BTreeMap<i32, Result<Offset, Error>> {
+        let timeout = Duration::from_millis(self.cluster.options().request_timeout_ms);
+        let (begun, mut backoff) = (Instant::now(), self.cluster.backoff());
+        let mut outcomes = BTreeMap::new();
+        let mut pending = before.clone();
+        loop {
+            let mut by_leader: BTreeMap<NodeId, Vec<(i32, Offset)>> = BTreeMap::new();
+            for (&partition, &offset) in &pending {
+                match self.cluster.leader(topic, partition) {
+                    Some((leader, _)) => {
+                        by_leader.entry(leader).or_default().push((partition, offset))
+                    }
+                    None => {
+                        let error = Error::refused(
+                            deleting(topic, partition),
+                            ErrorCode::LeaderNotAvailable,
+                            None,
+                        );
+                        outcomes.insert(partition, Err(error));
+                    }
+                }
+            }
+            let calls =
+                by_leader.iter().map(|(leader, wanted)| self.delete_on(*leader, topic, wanted));
+            outcomes.extend(futures::future::join_all(calls).await.into_iter().flatten());
+            pending.retain(|partition, _| {
+                matches!(outcomes.get(partition), Some(Err(error)) if error.is_retriable())
+            });
+            if pending.is_empty() || begun.elapsed() >= timeout {
+                return outcomes;
+            }
+            backoff.wait().await;
+            // If this fails, the next round reports the partitions' own errors.
+            let _ = self.cluster.refresh(Some(&[topic])).await;
+        }
+    }
+
+    async fn delete_on(
+        &self,
+        leader: NodeId,
+        topic: &str,
+        wanted: &[(i32, Offset)],
+    ) -> Vec<(i32, Result<Offset, Error>)> {
+        let partitions = wanted.iter().map(|&(partition, offset)| DeleteRecordsPartition {
+            partition_index: PartitionIndex(partition),
+            offset,
+            ..DeleteRecordsPartition::default()
+        });
+        let request = DeleteRecordsRequest {
+            topics: vec![DeleteRecordsTopic {
+                name: Str::from(topic),
+                partitions: partitions.collect(),
+                ..DeleteRecordsTopic::default()
+            }],
+            timeout_ms: self.timeout_ms(),
+            ..DeleteRecordsRequest::default()
+        };
+        let call =
+            async { self.cluster.connection(leader, Purpose::Control).await?.call(&request).await };
+        let rows = call.await.map(|response| {
+            let rows = response.topics.into_iter().flat_map(|topic| topic.partitions);
+            rows.map(|row| (row.partition_index.0, row)).collect::<BTreeMap<_, _>>()
+        });
+        let outcome = |partition: i32| {
+            let what = deleting(topic, partition);
+            let Some(row) = rows.as_ref().map_err(Clone::clone)?.get(&partition) else {
+                return Err(left_out(what));
+            };
+            check(what, row.error_code, None).map(|()| row.low_watermark)
+        };
+        wanted.iter().map(|&(partition, _)| (partition, outcome(partition))).collect()
+    }
+}
+
+fn deleting(topic: &str, partition: i32) -> String {
+    format!("deleting records of {topic}-{partition}")
+}
