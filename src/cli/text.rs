@@ -2,6 +2,9 @@
 
 use crate::client::StartAt;
 use crate::types::{Offset, TimestampMs};
+use jiff::Unit;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz;
 
 /// A count with its noun: `1 node`, `3 nodes`.
 pub(super) fn counted(count: usize, noun: &str) -> String {
@@ -96,11 +99,8 @@ pub(super) fn timestamp(text: &str, now: TimestampMs) -> Result<TimestampMs, Str
 /// Says which forms there are.
 pub(super) fn absolute_time(text: &str) -> Result<TimestampMs, String> {
     let text = text.trim();
-    let compact_date = text.starts_with("20") && text.len() == 8 && {
-        let part = |range| text.get(range).unwrap_or_default();
-        iso_8601(&format!("{}-{}-{}", part(0..4), part(4..6), part(6..8))).is_some()
-    };
-    let ms = text.parse().ok().filter(|_| !compact_date).or_else(|| iso_8601(text));
+    let compact_date = text.starts_with("20") && text.len() == 8 && iso_8601(text).is_some();
+    let ms = text.parse().ok().or_else(|| iso_8601(text)).filter(|_| !compact_date);
     ms.filter(|ms| *ms >= 0).map(TimestampMs).ok_or_else(|| {
         let shown: String = text.chars().take(100).collect();
         format!(
@@ -135,54 +135,17 @@ fn span_ms(text: &str) -> Option<i64> {
     number.checked_mul(unit_ms)
 }
 
-/// `YYYY-MM-DD`, then perhaps `T` or a blank and `HH:MM[:SS[.fff]]`, then perhaps `Z` or `±HH:MM`.
+/// An ISO 8601 date, with an optional time and offset. The default is midnight UTC.
 fn iso_8601(text: &str) -> Option<i64> {
-    let number = |part: &str| part.parse::<u16>().ok().map(i64::from);
-    let (date, time) = match text.split_at_checked(10)? {
-        (date, "") => (date, "00:00:00Z"),
-        (date, rest) => (date, rest.strip_prefix(['T', ' '])?),
+    let pieces = Pieces::parse(text).ok()?;
+    let offset = match (pieces.to_numeric_offset(), pieces.time_zone_annotation()) {
+        (Some(offset), _) => offset,
+        (None, None) => tz::Offset::UTC,
+        // Reading a named zone as UTC would be wrong by hours.
+        (None, Some(_)) => return None,
     };
-    let mut fields = date.split('-');
-    let (year, month, day) =
-        (number(fields.next()?)?, number(fields.next()?)?, number(fields.next()?)?);
-    if fields.next().is_some() || !(1..=12).contains(&month) {
-        return None;
-    }
-    let days = days_since_1970(year, month, day);
-    if day < 1 || days >= days_since_1970(year + month / 12, month % 12 + 1, 1) {
-        return None;
-    }
-    let (clock, offset_minutes) = match time.find(['Z', '+', '-']) {
-        None => (time, 0),
-        Some(at) => match &time[at..] {
-            "Z" => (&time[..at], 0),
-            zone => {
-                let (hours, minutes) = zone[1..].split_once(':')?;
-                let minutes = number(hours)? * 60 + number(minutes)?;
-                (&time[..at], if zone.starts_with('-') { -minutes } else { minutes })
-            }
-        },
-    };
-    let mut fields = clock.split(':');
-    let (hour, minute) = (number(fields.next()?)?, number(fields.next()?)?);
-    let seconds: f64 = fields.next().unwrap_or("0").parse().ok()?;
-    let in_range = (0..24).contains(&hour) && (0..60).contains(&minute);
-    if !in_range || !(0.0..61.0).contains(&seconds) {
-        return None;
-    }
-    let minutes = days * 1_440 + hour * 60 + minute - offset_minutes;
-    Some(minutes * 60_000 + (seconds * 1_000.0).round() as i64)
-}
-
-/// Days of the Gregorian calendar, counted in years that begin in March, so that the leap day is
-/// the last of its year.
-fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let months_since_march = (month + 9) % 12;
-    let days = (153 * months_since_march + 2) / 5 + day - 1;
-    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    // Day 0 of this count is the first of March of year 0, 719,468 days before 1970.
-    year * 365 + leap_days + days - 719_468
+    let time = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    offset.to_timestamp(time).ok()?.round(Unit::Millisecond).ok().map(|at| at.as_millisecond())
 }
 
 /// Bytes with a unit, for people.
@@ -221,7 +184,19 @@ mod tests {
         assert_eq!(read("2000-02-29T12:00:00Z"), Some(951_825_600_000));
         assert_eq!(read("2023-11-14T22:13:20.123Z"), Some(1_700_000_000_123));
         assert_eq!(read("2023-11-14 23:13:20+01:00"), Some(1_700_000_000_000));
-        for bad in ["", "yesterday", "2023-13-01", "2023-1-1", "2023-11-14T25:00", "-5", "-5y"] {
+        assert_eq!(read("2023-11-14T23:13:20+0100"), Some(1_700_000_000_000));
+        for bad in [
+            "20231114",
+            "2023-02-29",
+            "2023-11-14T12:00[Asia/Tokyo]",
+            "",
+            "yesterday",
+            "2023-13-01",
+            "2023-1-1",
+            "2023-11-14T25:00",
+            "-5",
+            "-5y",
+        ] {
             assert_eq!(read(bad), None, "{bad}");
         }
     }

@@ -1,29 +1,33 @@
 //! What comes before what, and circles in it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use petgraph::algo::{astar, kosaraju_scc};
+use petgraph::graph::{DiGraph, NodeIndex};
+use petgraph::visit::NodeFiltered;
+use std::collections::BTreeSet;
 
-/// Edges to each node.
+/// A dependency graph whose nodes are numbered from 0.
 #[derive(Default)]
-pub(super) struct Graph {
-    edges: Vec<Vec<usize>>,
-}
+pub(super) struct Graph(DiGraph<(), (), usize>);
 
 impl Graph {
     /// Nodes without edges.
     pub(super) fn new(nodes: usize) -> Self {
-        Self { edges: vec![Vec::new(); nodes] }
+        let mut graph = Self::default();
+        for _ in 0..nodes {
+            graph.node();
+        }
+        graph
     }
 
     /// One node more.
     pub(super) fn node(&mut self) -> usize {
-        self.edges.push(Vec::new());
-        self.edges.len() - 1
+        self.0.add_node(()).index()
     }
 
     /// `from` comes before `to`.
     pub(super) fn add(&mut self, from: usize, to: usize) {
         if from != to {
-            self.edges[from].push(to);
+            self.0.add_edge(from.into(), to.into(), ());
         }
     }
 }
@@ -39,77 +43,24 @@ fn circle_of(graph: &Graph, component: &[usize], count: usize) -> Vec<usize> {
     let inside: BTreeSet<usize> = component.iter().copied().collect();
     let mut operations = component.iter().copied().filter(|node| *node < count);
     let edge = operations.find_map(|from| {
-        let mut next = graph.edges[from].iter();
-        next.find(|to| **to < count && inside.contains(to)).map(|to| (from, *to))
+        let mut next = graph.0.neighbors(from.into()).map(NodeIndex::index);
+        next.find(|to| *to < count && inside.contains(to)).map(|to| (from, to))
     });
     let Some((last, first)) = edge else { return component.to_vec() };
-    // Who was reached from where.
-    let mut reached = BTreeMap::from([(first, first)]);
-    let mut open = VecDeque::from([first]);
-    while let Some(node) = open.pop_front().filter(|node| *node != last) {
-        for next in graph.edges[node].iter().filter(|next| inside.contains(next)) {
-            if !reached.contains_key(next) {
-                reached.insert(*next, node);
-                open.push_back(*next);
-            }
-        }
-    }
-    let mut circle = vec![last];
-    while let Some(before) = circle.last().and_then(|at| reached.get(at)).copied()
-        && circle.last() != Some(&first)
-    {
-        circle.push(before);
-    }
-    circle.reverse();
-    circle
+    let within = NodeFiltered::from_fn(&graph.0, |node| inside.contains(&node.index()));
+    let back = astar(&within, first.into(), |node| node.index() == last, |_| 1, |_| 0);
+    back.map_or_else(|| component.to_vec(), |(_, path)| path.iter().map(|at| at.index()).collect())
 }
 
-/// The strongly connected components with more than one node (Tarjan's way, without recursion).
+/// The strongly connected components with more than one node.
 pub(super) fn circles(graph: &Graph) -> Vec<Vec<usize>> {
-    const UNSEEN: usize = usize::MAX;
-    let count = graph.edges.len();
-    let (mut order, mut low) = (vec![UNSEEN; count], vec![0; count]);
-    let (mut is_open, mut open) = (vec![false; count], Vec::new());
-    let (mut found, mut next) = (Vec::new(), 0);
-    for start in 0..count {
-        if order[start] != UNSEEN {
-            continue;
-        }
-        // A node, and how many of its edges were followed.
-        let mut path = vec![(start, 0)];
-        while let Some((node, followed)) = path.last_mut() {
-            let node = *node;
-            if *followed == 0 {
-                (order[node], low[node]) = (next, next);
-                next += 1;
-                open.push(node);
-                is_open[node] = true;
-            }
-            if let Some(to) = graph.edges[node].get(*followed).copied() {
-                *followed += 1;
-                if order[to] == UNSEEN {
-                    path.push((to, 0));
-                } else if is_open[to] {
-                    low[node] = low[node].min(order[to]);
-                }
-                // An edge that was followed must not look like none.
-                continue;
-            }
-            path.pop();
-            if let Some((above, _)) = path.last() {
-                low[*above] = low[*above].min(low[node]);
-            }
-            if low[node] == order[node] {
-                let from = open.iter().rposition(|one| *one == node).unwrap_or_default();
-                let circle = open.split_off(from);
-                circle.iter().for_each(|one| is_open[*one] = false);
-                if circle.len() > 1 {
-                    found.push(circle);
-                }
-            }
-        }
-    }
-    found
+    // Unlike petgraph's Tarjan, this is iterative: a long history would overflow the stack.
+    let components = kosaraju_scc(&graph.0).into_iter().filter(|nodes| nodes.len() > 1);
+    let sorted = |mut nodes: Vec<NodeIndex<usize>>| {
+        nodes.sort_unstable();
+        nodes.into_iter().map(NodeIndex::index).collect()
+    };
+    components.map(sorted).collect()
 }
 
 #[cfg(test)]
@@ -140,7 +91,7 @@ mod tests {
         assert!(circle.len() < 6, "{circle:?}");
         for (place, from) in circle.iter().enumerate() {
             let to = circle[(place + 1) % circle.len()];
-            assert!(graph.edges[*from].contains(&to), "{circle:?}");
+            assert!(graph.0.contains_edge((*from).into(), to.into()), "{circle:?}");
         }
     }
 }

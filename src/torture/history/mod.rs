@@ -12,6 +12,7 @@
 
 mod edn;
 mod json;
+mod line;
 mod words;
 
 pub use edn::write as write_edn;
