@@ -1,0 +1,175 @@
+//! The server side of TLS, from files that may change while the node runs.
+
+use super::pem::{self, Error};
+use super::{Identity, provider};
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::metrics;
+use aws_lc_rs::digest;
+use rustls::ServerConfig;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use zeroize::Zeroizing;
+
+/// Kafka's `ssl.client.auth`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ClientAuth {
+    None,
+    /// A client without a certificate is anonymous.
+    Requested,
+    Required,
+}
+
+/// The PEM files of a TLS port.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ServerFiles {
+    /// The chain, leaf first.
+    pub(crate) certificate: PathBuf,
+    /// May be the same file.
+    pub(crate) key: PathBuf,
+    /// The CAs of client certificates.
+    pub(crate) ca: Option<PathBuf>,
+    pub(crate) client_auth: ClientAuth,
+}
+
+/// The current TLS configuration of a port.
+#[derive(Debug)]
+pub(crate) struct Acceptor {
+    name: String,
+    files: ServerFiles,
+    loaded: Mutex<Loaded>,
+}
+
+#[derive(Debug)]
+struct Loaded {
+    config: Arc<ServerConfig>,
+    leaf: CertificateDer<'static>,
+    /// Of the files' content.
+    digest: Vec<u8>,
+    /// The last reload's error, and how often in a row it occurred.
+    failure: Option<(Error, u32)>,
+}
+
+struct Content {
+    chain: Zeroizing<Vec<u8>>,
+    key: Zeroizing<Vec<u8>>,
+    ca: Option<Zeroizing<Vec<u8>>>,
+}
+
+impl Acceptor {
+    /// Reads the files. `name` identifies the port in logs and metrics.
+    pub(crate) fn load(name: &str, files: ServerFiles) -> Result<Self, Error> {
+        let loaded = files.build(&files.read()?)?;
+        announce(name, &loaded.leaf);
+        Ok(Self { name: name.to_owned(), files, loaded: Mutex::new(loaded) })
+    }
+
+    /// The configuration for the next handshake.
+    pub(crate) fn config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.lock().config)
+    }
+
+    /// Whether a client that connects to `host` would accept the certificate's names.
+    pub(crate) fn is_valid_for(&self, host: &str) -> bool {
+        let leaf = self.lock().leaf.clone();
+        ParsedCertificate::try_from(&leaf).is_ok_and(|leaf| {
+            ServerName::try_from(host)
+                .is_ok_and(|name| rustls::client::verify_server_name(&leaf, &name).is_ok())
+        })
+    }
+
+    /// Adopts changed files. Files that cannot be used leave the configuration as it is. Blocks.
+    pub(crate) fn refresh(&self) {
+        let digest = self.lock().digest.clone();
+        let changed = self.files.read().and_then(|content| {
+            (content.digest() != digest).then(|| self.files.build(&content)).transpose()
+        });
+        let mut loaded = self.lock();
+        match changed {
+            Ok(None) => loaded.failure = None,
+            Ok(Some(new)) => {
+                tracing::info!(listener = self.name, "TLS certificates reloaded");
+                announce(&self.name, &new.leaf);
+                *loaded = new;
+            }
+            Err(error) => {
+                let earlier = loaded.failure.take().filter(|(earlier, _)| *earlier == error);
+                let times = earlier.map_or(1, |(_, times)| times.saturating_add(1));
+                // The first time, the certificate may have been replaced and its key not yet.
+                if times == 2 {
+                    tracing::error!(
+                        listener = self.name,
+                        "{error}; keeping the loaded certificates"
+                    );
+                }
+                loaded.failure = Some((error, times));
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Loaded> {
+        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn announce(name: &str, leaf: &CertificateDer<'_>) {
+    let Some(expiry) = pem::not_after(leaf) else { return };
+    metrics::certificate_expiry(name, expiry);
+    if expiry < SystemClock.now().0 / 1000 {
+        let when = super::failure::date(expiry);
+        tracing::warn!(listener = name, "the TLS certificate expired at {when}; replace its file");
+    }
+}
+
+impl Content {
+    fn digest(&self) -> Vec<u8> {
+        let mut context = digest::Context::new(&digest::SHA256);
+        for part in [&self.chain, &self.key].into_iter().chain(&self.ca) {
+            context.update(part);
+        }
+        context.finish().as_ref().to_vec()
+    }
+}
+
+impl ServerFiles {
+    fn read(&self) -> Result<Content, Error> {
+        let chain = pem::read_file(&self.certificate)?;
+        let key =
+            if self.key == self.certificate { chain.clone() } else { pem::read_file(&self.key)? };
+        let ca = self.ca.as_deref().filter(|_| self.client_auth != ClientAuth::None);
+        Ok(Content { chain, key, ca: ca.map(pem::read_file).transpose()? })
+    }
+
+    fn build(&self, content: &Content) -> Result<Loaded, Error> {
+        let mut source = self.certificate.display().to_string();
+        if self.key != self.certificate {
+            source = format!("{source} with {}", self.key.display());
+        }
+        let pair = pem::key_pair(&content.chain, &content.key, &source)?;
+        let verifier = match (&content.ca, &self.ca) {
+            (Some(pem), Some(path)) => {
+                let roots = pem::roots(pem, &path.display().to_string())?;
+                let mut builder =
+                    WebPkiClientVerifier::builder_with_provider(roots.into(), provider());
+                if self.client_auth == ClientAuth::Requested {
+                    builder = builder.allow_unauthenticated();
+                }
+                builder.build().map_err(|error| Error::new(path.display(), error))?
+            }
+            _ if self.client_auth == ClientAuth::None => WebPkiClientVerifier::no_client_auth(),
+            _ => return Err(Error::new(source, "client certificates need a CA file")),
+        };
+        let leaf = pair.cert[0].clone();
+        let mut config = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| Error::new(&source, error))?
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Identity::new(pair));
+        config.ignore_client_order = true;
+        // A resumed session would skip the check of the client's certificate.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Ok(Loaded { config: Arc::new(config), leaf, digest: content.digest(), failure: None })
+    }
+}

@@ -1,0 +1,121 @@
+//! Why a TLS handshake failed, for people and for metrics.
+
+use super::pem::V1_ADVICE;
+use rustls::{AlertDescription as Alert, CertificateError as Bad};
+use std::io;
+
+/// A failed handshake, as one side sees it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct Failure {
+    /// The metric label.
+    pub(crate) reason: &'static str,
+    /// The cause and the next step.
+    pub(crate) message: String,
+}
+
+impl Failure {
+    /// The reason of a connection that ended without a TLS error.
+    pub(crate) const CLOSED: &str = "closed";
+
+    pub(crate) fn new(reason: &'static str, message: impl Into<String>) -> Self {
+        Self { reason, message: message.into() }
+    }
+
+    /// Explains an I/O error that TLS caused. In TLS 1.3, a client learns at its first read that
+    /// its certificate was rejected.
+    pub(crate) fn of(error: &io::Error) -> Option<Self> {
+        Some(match error.get_ref()?.downcast_ref::<rustls::Error>()? {
+            rustls::Error::InvalidCertificate(error) => of_certificate(error),
+            rustls::Error::AlertReceived(alert) => of_alert(*alert),
+            rustls::Error::NoCertificatesPresented => {
+                Self::new("no_certificate", "the peer sent no certificate, but one is required")
+            }
+            rustls::Error::InvalidMessage(_) => {
+                Self::new("plaintext", "the peer does not speak TLS")
+            }
+            rustls::Error::PeerIncompatible(why) => Self::new(
+                "protocol",
+                format!("no TLS version or cipher in common ({why:?}); use TLS 1.2 or 1.3"),
+            ),
+            other => Self::new("protocol", format!("TLS error: {other}")),
+        })
+    }
+
+    pub(super) fn of_handshake(error: &io::Error) -> Self {
+        Self::of(error).unwrap_or_else(|| {
+            Self::new(Self::CLOSED, "the peer closed the connection during the TLS handshake")
+        })
+    }
+}
+
+pub(super) fn date(unix_seconds: impl TryInto<i64>) -> String {
+    let time = unix_seconds.try_into().ok().and_then(|s| jiff::Timestamp::from_second(s).ok());
+    time.map_or_else(|| "an invalid time".to_owned(), |time| time.to_string())
+}
+
+fn of_certificate(error: &Bad) -> Failure {
+    // rustls passes these on from webpki, whose error type it does not export.
+    let is = |name: &str| matches!(error, Bad::Other(other) if format!("{other:?}").contains(name));
+    let (reason, problem) = match error {
+        Bad::ExpiredContext { not_after, .. } => {
+            ("expired", format!("expired at {}; renew it", date(not_after.as_secs())))
+        }
+        Bad::Expired => ("expired", "has expired; renew it".to_owned()),
+        Bad::NotValidYet | Bad::NotValidYetContext { .. } => {
+            ("not_yet_valid", "is not valid yet; check the clocks".to_owned())
+        }
+        Bad::UnknownIssuer | Bad::BadSignature => (
+            "unknown_ca",
+            "is not signed by a trusted CA; check the CA file, and that the peer sends its \
+             intermediate certificates"
+                .to_owned(),
+        ),
+        Bad::NotValidForNameContext { expected, presented } => (
+            "wrong_name",
+            format!(
+                "is not valid for {}: its subjectAltName has [{}]; connect by one of those names, \
+                 or reissue it",
+                expected.to_str(),
+                presented.join(", ").replace('"', "").escape_debug()
+            ),
+        ),
+        Bad::InvalidPurpose | Bad::InvalidPurposeContext { .. } => (
+            "bad_certificate",
+            "has the wrong extendedKeyUsage; clients need clientAuth, and servers serverAuth"
+                .to_owned(),
+        ),
+        _ if is("UnsupportedCertVersion") => {
+            ("x509_v1", format!("is X.509 version 1; {V1_ADVICE}"))
+        }
+        _ if is("CaUsedAsEndEntity") => (
+            "bad_certificate",
+            "is a CA certificate; issue one with basicConstraints=CA:FALSE".to_owned(),
+        ),
+        other => ("bad_certificate", format!("is invalid: {other}")),
+    };
+    Failure::new(reason, format!("the peer's certificate {problem}"))
+}
+
+fn of_alert(alert: Alert) -> Failure {
+    let (reason, message) = match alert {
+        Alert::CertificateExpired => {
+            ("expired", "the peer rejected our certificate as expired; renew it".to_owned())
+        }
+        Alert::UnknownCA | Alert::DecryptError => {
+            ("unknown_ca", "the peer does not trust the CA of our certificate".to_owned())
+        }
+        Alert::CertificateRequired => (
+            "no_certificate",
+            "the peer requires a client certificate; set ssl.certificate.location and \
+             ssl.key.location"
+                .to_owned(),
+        ),
+        Alert::BadCertificate | Alert::CertificateUnknown | Alert::UnsupportedCertificate => (
+            "bad_certificate",
+            "the peer rejected our certificate; check its CA, host names and dates".to_owned(),
+        ),
+        other => ("protocol", format!("the peer ended the TLS session with the alert {other:?}")),
+    };
+    Failure::new(reason, message)
+}

@@ -1,0 +1,279 @@
+//! A TCP stream that may be encrypted, and its two halves.
+//!
+//! Every protocol above has framed messages, so an end without TLS's `close_notify` reads as an
+//! ordinary end.
+
+use super::Failure;
+use super::socket::{self, Socket};
+use crate::limits::login::TLS_WRITE_BUFFER_BYTES;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, ServerConfig};
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+
+/// A fatal `protocol_version` alert. Kafka clients recognise it, and suggest TLS to their user.
+const NOT_TLS_ALERT: [u8; 7] = [0x15, 0x03, 0x03, 0x00, 0x02, 0x02, 0x46];
+
+/// Time that a rejected peer gets to read the alert.
+const LINGER: Duration = Duration::from_millis(500);
+
+type Session = Box<TlsStream<Socket>>;
+
+/// Whether a connection that begins with this byte opens a TLS handshake.
+pub(crate) fn is_tls(first_byte: u8) -> bool {
+    first_byte == 0x16
+}
+
+/// A connection. TLS buffers writes, so flush after the last one.
+#[derive(Debug)]
+pub(crate) enum Stream {
+    Plain(TcpStream),
+    Tls(Session),
+}
+
+/// The reading half of a [`Stream`].
+#[derive(Debug)]
+pub(crate) enum ReadHalf {
+    Plain(OwnedReadHalf),
+    Tls(tokio::io::ReadHalf<Session>),
+}
+
+/// The writing half of a [`Stream`].
+#[derive(Debug)]
+pub(crate) struct WriteHalf {
+    socket: Arc<OwnedWriteHalf>,
+    tls: Option<tokio::io::WriteHalf<Session>>,
+}
+
+impl Stream {
+    /// Runs the server's side of a handshake. The caller bounds the time.
+    pub(crate) async fn accept(
+        mut tcp: TcpStream,
+        config: Arc<ServerConfig>,
+    ) -> Result<Self, Failure> {
+        let mut first = [0];
+        if !matches!(tcp.peek(&mut first).await, Ok(1)) {
+            return Err(Failure::new(Failure::CLOSED, "the peer left before the TLS handshake"));
+        }
+        if !is_tls(first[0]) {
+            let _ = tcp.write_all(&NOT_TLS_ALERT).await;
+            linger(tcp).await;
+            return Err(Failure::new("plaintext", "the peer sent plaintext to a TLS port"));
+        }
+        let accepting = TlsAcceptor::from(config).accept_with(Socket::new(tcp), |session| {
+            session.set_buffer_limit(Some(TLS_WRITE_BUFFER_BYTES));
+        });
+        match accepting.into_fallible().await {
+            Ok(session) => Ok(Self::Tls(Box::new(session.into()))),
+            Err((error, socket)) => {
+                linger(socket).await;
+                Err(Failure::of_handshake(&error))
+            }
+        }
+    }
+
+    /// Runs the client's side of a handshake with `host`. The caller bounds the time.
+    pub(crate) async fn connect(
+        tcp: TcpStream,
+        config: Arc<ClientConfig>,
+        host: &str,
+    ) -> Result<Self, Failure> {
+        let name = ServerName::try_from(host.to_owned()).map_err(|_| {
+            Failure::new("wrong_name", format!("{host:?} is neither a DNS name nor an IP address"))
+        })?;
+        let connecting =
+            TlsConnector::from(config).connect_with(name, Socket::new(tcp), |session| {
+                session.set_buffer_limit(Some(TLS_WRITE_BUFFER_BYTES));
+            });
+        let session = connecting.await.map_err(|error| Failure::of_handshake(&error))?;
+        Ok(Self::Tls(Box::new(session.into())))
+    }
+
+    pub(crate) fn tcp(&self) -> &TcpStream {
+        match self {
+            Self::Plain(tcp) => tcp,
+            Self::Tls(session) => (*session.get_ref().0.write).as_ref(),
+        }
+    }
+
+    /// The peer's verified chain, leaf first; empty if it sent none.
+    pub(crate) fn peer_certificates(&self) -> &[CertificateDer<'static>] {
+        match self {
+            Self::Plain(_) => &[],
+            Self::Tls(session) => session.get_ref().1.peer_certificates().unwrap_or_default(),
+        }
+    }
+
+    /// A key that only the two ends of this TLS session know (RFC 5705).
+    pub(crate) fn export_key(&self, label: &[u8]) -> Option<[u8; 32]> {
+        let Self::Tls(session) = self else { return None };
+        match &**session {
+            TlsStream::Client(side) => {
+                side.get_ref().1.export_keying_material([0; 32], label, None)
+            }
+            TlsStream::Server(side) => {
+                side.get_ref().1.export_keying_material([0; 32], label, None)
+            }
+        }
+        .ok()
+    }
+
+    /// The halves of a plain stream share no lock.
+    pub(crate) fn into_split(self) -> (ReadHalf, WriteHalf) {
+        match self {
+            Self::Plain(tcp) => {
+                let (read, write) = tcp.into_split();
+                (ReadHalf::Plain(read), WriteHalf { socket: Arc::new(write), tls: None })
+            }
+            Self::Tls(session) => {
+                let socket = Arc::clone(&session.get_ref().0.write);
+                let (read, write) = tokio::io::split(session);
+                (ReadHalf::Tls(read), WriteHalf { socket, tls: Some(write) })
+            }
+        }
+    }
+
+    fn writer(&mut self) -> Pin<&mut (dyn AsyncWrite + Unpin)> {
+        match self {
+            Self::Plain(tcp) => Pin::new(tcp),
+            Self::Tls(session) => Pin::new(session),
+        }
+    }
+}
+
+/// Closing with unread bytes resets the connection, which can discard the alert that was just sent.
+async fn linger(mut socket: impl AsyncRead + AsyncWrite + Unpin) {
+    let _ = socket.shutdown().await;
+    let mut rest = socket.take(64 * 1024);
+    let _ = tokio::time::timeout(LINGER, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
+}
+
+/// rustls returns one record at a time; this takes all that have arrived.
+fn read_records(
+    session: &mut (impl AsyncRead + Unpin),
+    context: &mut Context<'_>,
+    buffer: &mut ReadBuf<'_>,
+) -> Poll<io::Result<()>> {
+    let start = buffer.filled().len();
+    loop {
+        let before = buffer.filled().len();
+        match Pin::new(&mut *session).poll_read(context, buffer) {
+            Poll::Ready(Ok(())) if buffer.filled().len() > before && buffer.remaining() > 0 => {}
+            // The next call meets the error or the end again.
+            _ if before > start => return Poll::Ready(Ok(())),
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                return Poll::Ready(Ok(()));
+            }
+            polled => return polled,
+        }
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(tcp) => Pin::new(tcp).poll_read(context, buffer),
+            Self::Tls(session) => read_records(session, context, buffer),
+        }
+    }
+}
+
+impl AsyncRead for ReadHalf {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(tcp) => Pin::new(tcp).poll_read(context, buffer),
+            Self::Tls(session) => read_records(session, context, buffer),
+        }
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.get_mut().writer().poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.get_mut().writer().poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.get_mut().writer().poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.get_mut().writer().poll_shutdown(context)
+    }
+}
+
+impl WriteHalf {
+    /// The TCP socket, for closing it from elsewhere.
+    pub(crate) fn socket(&self) -> &Arc<OwnedWriteHalf> {
+        &self.socket
+    }
+}
+
+impl AsyncWrite for WriteHalf {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match &mut self.tls {
+            None => socket::poll_write(&self.socket, context, slices),
+            Some(session) => Pin::new(session).poll_write_vectored(context, slices),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut self.tls {
+            None => Poll::Ready(Ok(())),
+            Some(session) => Pin::new(session).poll_flush(context),
+        }
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut self.tls {
+            None => Poll::Ready(socket::shutdown(&self.socket)),
+            Some(session) => Pin::new(session).poll_shutdown(context),
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! From a client certificate to a user name, by Kafka's `ssl.principal.mapping.rules` (KIP-371).
+
+use regex_lite::Regex;
+use rustls::pki_types::CertificateDer;
+use std::fmt::Write as _;
+use x509_parser::asn1_rs::ToDer as _;
+use x509_parser::x509::AttributeTypeAndValue;
+
+/// The attributes that RFC 2253 names. Java prints any other by number, with its value in hex.
+const KEYWORDS: [(&str, &str); 9] = [
+    ("2.5.4.3", "CN"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+];
+
+/// A certificate's subject in RFC 2253 form, which is how Kafka's ACLs name it.
+pub(crate) fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let mut names = Vec::new();
+    for name in parsed.subject().iter() {
+        names.push(name.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));
+    }
+    names.reverse();
+    Some(names.join(","))
+}
+
+fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let oid = attribute.attr_type().to_id_string();
+    let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
+    let mut text = format!("{}=", keyword.unwrap_or(&oid));
+    let Some(value) = keyword.and(attribute.as_str().ok()) else {
+        text.push('#');
+        for byte in attribute.attr_value().to_der_vec().ok()? {
+            let _ = write!(text, "{byte:02x}");
+        }
+        return Some(text);
+    };
+    let inner =
+        value.len() - value.trim_start_matches(' ').len()..value.trim_end_matches(' ').len();
+    for (at, character) in value.char_indices() {
+        if ",=+<>#;\"\\".contains(character) || !inner.contains(&at) {
+            text.push('\\');
+        }
+        text.push(character);
+    }
+    Some(text)
+}
+
+/// Rules of the form `RULE:pattern/replacement/[LU]` or `DEFAULT`. The first that matches applies.
+#[derive(Debug, Clone)]
+pub(crate) struct MappingRules(Vec<Rule>);
+
+#[derive(Debug, Clone)]
+enum Rule {
+    Default,
+    Replace { pattern: Regex, replacement: Vec<Piece>, case: Option<char> },
+}
+
+#[derive(Debug, Clone)]
+enum Piece {
+    Character(char),
+    Group(usize),
+}
+
+impl MappingRules {
+    /// Parses rules that are separated by commas.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        const SYNTAX: &str = "write each rule as RULE:pattern/replacement/[L|U] or DEFAULT";
+        let mut rules = Vec::new();
+        let mut rest = text.trim();
+        while !rest.is_empty() {
+            if let Some(after) = rest.strip_prefix("DEFAULT") {
+                rules.push(Rule::Default);
+                rest = after;
+            } else {
+                let (pattern, after) = rest.strip_prefix("RULE:").and_then(field).ok_or(SYNTAX)?;
+                let (replacement, after) = field(after).ok_or(SYNTAX)?;
+                let case = after.chars().next().filter(|case| matches!(case, 'L' | 'U'));
+                rest = &after[usize::from(case.is_some())..];
+                // Checked alone first: `a)|(b` would escape the anchors.
+                let pattern = Regex::new(pattern)
+                    .and_then(|_| Regex::new(&format!("^(?:{pattern})$")))
+                    .map_err(|error| {
+                        format!("rule {} has a bad pattern: {error}", rules.len() + 1)
+                    })?;
+                let replacement = pieces(replacement, pattern.captures_len());
+                rules.push(Rule::Replace { pattern, replacement, case });
+            }
+            rest = rest.trim_start();
+            if !rest.is_empty() {
+                rest = rest.strip_prefix(',').ok_or(SYNTAX)?.trim_start();
+            }
+        }
+        Ok(Self(if rules.is_empty() { vec![Rule::Default] } else { rules }))
+    }
+
+    /// The user name for a subject, unless no rule gives one.
+    pub(crate) fn apply(&self, subject: &str) -> Option<String> {
+        let name = self.0.iter().find_map(|rule| {
+            let Rule::Replace { pattern, replacement, case } = rule else {
+                return Some(subject.to_owned());
+            };
+            let groups = pattern.captures(subject)?;
+            let mut name = String::new();
+            for piece in replacement {
+                match piece {
+                    Piece::Character(character) => name.push(*character),
+                    Piece::Group(index) => name.extend(groups.get(*index).map(|one| one.as_str())),
+                }
+            }
+            Some(match case {
+                Some('L') => name.to_lowercase(),
+                Some(_) => name.to_uppercase(),
+                None => name,
+            })
+        });
+        name.filter(|name| !name.is_empty())
+    }
+}
+
+/// Splits at the first slash that is not escaped.
+fn field(text: &str) -> Option<(&str, &str)> {
+    let mut escaped = false;
+    let end = text.find(|character| {
+        let is_end = character == '/' && !escaped;
+        escaped = character == '\\' && !escaped;
+        is_end
+    })?;
+    Some((&text[..end], &text[end + 1..]))
+}
+
+/// As in Kafka, a reference to a group that does not exist is literal text.
+fn pieces(replacement: &str, groups: usize) -> Vec<Piece> {
+    let mut pieces = Vec::new();
+    let mut characters = replacement.chars().peekable();
+    while let Some(character) = characters.next() {
+        let mut group = None;
+        while character == '$'
+            && let Some(digit) = characters.peek().and_then(|next| next.to_digit(10))
+            && let longer = group.unwrap_or(0) * 10 + digit as usize
+            && longer < groups
+        {
+            group = Some(longer);
+            characters.next();
+        }
+        pieces.push(match group {
+            Some(group) => Piece::Group(group),
+            None if character == '\\' => Piece::Character(characters.next().unwrap_or('\\')),
+            None => Piece::Character(character),
+        });
+    }
+    pieces
+}
