@@ -23,6 +23,7 @@ mod saved;
 mod sources;
 
 pub use broker::BrokerConfig;
+pub(crate) use file::decode as decode_text;
 pub(crate) use layer::{Origin, Setting};
 pub use sources::{KnownBrokerKeys, NodeFlags};
 pub(crate) use sources::{OWN_KEYS, Resolved, Sources};

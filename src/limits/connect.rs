@@ -1,1 +1,116 @@
 //! Limits of connectors.
+
+/// Bytes of a pipeline file, or of a file that holds a secret.
+pub(crate) const FILE_BYTES_MAX: u64 = 64 * 1024;
+
+/// Characters of a pipeline's or an instance's name.
+pub(crate) const NAME_CHARS_MAX: usize = 100;
+
+/// Key, value and headers of one record, unless `max_record_bytes` is set.
+pub(crate) const RECORD_BYTES_DEFAULT: usize = 1024 * 1024;
+
+/// The largest `max_record_bytes`.
+pub(crate) const RECORD_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// Bytes of one batch from a source, and of one batch to a topic.
+pub(crate) const BATCH_BYTES: usize = 256 * 1024;
+
+/// Records of one batch from a source.
+pub(crate) const BATCH_RECORDS_MAX: usize = 4_096;
+
+/// Batches that a source reads ahead of the producer.
+pub(crate) const READ_AHEAD_BATCHES: usize = 4;
+
+/// Unacknowledged bytes of a producer, besides one record of the largest size.
+pub(crate) const PRODUCER_BYTES: usize = 2 * 1024 * 1024;
+
+/// Bytes of one fetch from one broker.
+pub(crate) const FETCH_BYTES: usize = 2 * 1024 * 1024;
+
+/// Memory of the records in one write to a sink.
+pub(crate) const WRITE_BYTES: usize = 4 * 1024 * 1024;
+
+/// Topics that one pipeline writes to.
+pub(crate) const TOPICS_MAX: usize = 10_000;
+
+/// How long records are collected for one commit, unless `commit_interval` is set.
+pub(crate) const COMMIT_INTERVAL_MS_DEFAULT: u64 = 100;
+
+/// The longest `commit_interval`.
+pub(crate) const COMMIT_INTERVAL_MS_MAX: u64 = 10_000;
+
+/// After this time, the coordinator aborts the transaction of a dead instance.
+pub(crate) const TRANSACTION_MS: u64 = 60_000;
+
+/// How long the client retries by itself, before the runner reports an outage.
+pub(crate) const CLIENT_RETRY_MS: u64 = 20_000;
+
+/// How long a dead instance's transaction may keep the stored positions from being read.
+pub(crate) const LOAD_MS_MAX: u64 = TRANSACTION_MS + 30_000;
+
+/// An idle source commits this often, to find out whether it is fenced.
+pub(crate) const FENCE_CHECK_MS: u64 = 3_000;
+
+/// The first wait after an outage. It doubles with each further one.
+pub(crate) const BACKOFF_MS_MIN: u64 = 100;
+
+/// The longest wait after an outage.
+pub(crate) const BACKOFF_MS_MAX: u64 = 10_000;
+
+/// How long the last commit may take at shutdown.
+pub(crate) const SHUTDOWN_MS: u64 = 20_000;
+
+/// How long a step may take whose failure is harmless, such as storing the status.
+pub(crate) const BEST_EFFORT_MS: u64 = 5_000;
+
+/// How often an instance stores its status.
+pub(crate) const STATUS_MS: u64 = 2_000;
+
+/// An instance without a newer status counts as lost.
+pub(crate) const STATUS_STALE_MS: i64 = 20_000;
+
+/// A starting instance removes older statuses of other instances.
+pub(crate) const STATUS_KEPT_MS: i64 = 3_600_000;
+
+/// Characters of a stored error, or of a dead letter's cause.
+pub(crate) const CAUSE_CHARS_MAX: usize = 1_000;
+
+/// Instances of one pipeline on one host.
+pub(crate) const INSTANCES_PER_HOST_MAX: usize = 1_000;
+
+/// With `--exit-at-end`: how long a group must be stable before other members' offsets count.
+pub(crate) const GROUP_SETTLE_MS: u64 = 3_000;
+
+/// Files that one source follows, rotated ones included.
+pub(crate) const FILES_MAX: usize = 10_000;
+
+/// The shortest time between two scans for files.
+pub(crate) const POLL_MS: u64 = 50;
+
+/// How long a rotated or deleted file may stay unchanged before it counts as complete.
+pub(crate) const ROTATE_WAIT_MS_DEFAULT: u64 = 10_000;
+
+/// How long the position of a file that has disappeared is kept, in case it returns.
+pub(crate) const FILE_REMEMBERED_MS: u64 = 600_000;
+
+/// A file is recognised by a checksum of this many bytes at its start, and before its position.
+pub(crate) const FINGERPRINT_BYTES: usize = 1024;
+
+/// How long a jq filter may run on one record.
+pub(crate) const JQ_MS_MAX: u64 = 5_000;
+
+/// Memory of the jq process, besides [`JQ_MEMORY_PER_RECORD_BYTE`].
+pub(crate) const JQ_MEMORY_BYTES: u64 = 256 * 1024 * 1024;
+
+/// More memory for each byte of `max_record_bytes`: parsed JSON is larger than its text.
+pub(crate) const JQ_MEMORY_PER_RECORD_BYTE: u64 = 64;
+
+/// Results of a jq filter for one record.
+pub(crate) const JQ_RESULTS_MAX: usize = 100_000;
+
+/// Bytes of those results, besides one record of the largest size.
+pub(crate) const JQ_RESULT_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+const _: () = assert!(2 * RECORD_BYTES_MAX <= super::CLIENT_RECORD_BYTES_MAX);
+const _: () = assert!(COMMIT_INTERVAL_MS_MAX + CLIENT_RETRY_MS < TRANSACTION_MS);
+const _: () = assert!(STATUS_MS + 2 * BEST_EFFORT_MS < STATUS_STALE_MS as u64);

@@ -1,0 +1,168 @@
+//! What a running instance tells about itself: to the terminal, the metrics and the state topic.
+
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::limits::connect::CAUSE_CHARS_MAX;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The state of an instance or a pipeline, best first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum State {
+    /// Moving records, or waiting for some.
+    Running,
+    /// Not connected yet.
+    #[default]
+    Starting,
+    /// Backing off after an outage.
+    Retrying,
+    /// Ended by an error.
+    Failed,
+    /// Ended cleanly.
+    Stopped,
+    /// No longer reporting: killed, or cut off from the cluster.
+    #[serde(other)]
+    Lost,
+}
+
+impl State {
+    /// The name in listings.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Starting => "starting",
+            Self::Retrying => "retrying",
+            Self::Failed => "failed",
+            Self::Stopped => "stopped",
+            Self::Lost => "lost",
+        }
+    }
+
+    /// Whether a process is there.
+    pub(crate) fn is_alive(self) -> bool {
+        self <= Self::Retrying
+    }
+}
+
+/// Committed work since an instance started.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Counts {
+    /// Records taken from the source.
+    pub(crate) read: u64,
+    /// Records given to the sink.
+    pub(crate) written: u64,
+    /// Their keys, values and headers.
+    pub(crate) written_bytes: u64,
+    /// Records sent to the dead-letter topic.
+    pub(crate) dead_letters: u64,
+}
+
+/// The status of one instance, as it is stored.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Status {
+    /// The instance's name.
+    pub(crate) instance: String,
+    /// Its state.
+    pub(crate) state: State,
+    /// The source, in one line.
+    pub(crate) source: String,
+    /// The sink, in one line.
+    pub(crate) sink: String,
+    /// The topics that it reads.
+    pub(crate) topics: Vec<String>,
+    /// What the connector keeps outside the cluster.
+    pub(crate) external_state: Option<String>,
+    /// Its work.
+    pub(crate) counts: Counts,
+    /// Commits since it started.
+    pub(crate) commits: u64,
+    /// Outages since it started.
+    pub(crate) retries: u64,
+    /// Unread offsets of `topics`; without topics, unread bytes.
+    pub(crate) lag: Option<u64>,
+    /// The connector's own numbers.
+    pub(crate) gauges: BTreeMap<String, u64>,
+    /// The last outage or failure.
+    pub(crate) last_error: Option<String>,
+    /// When that was, in milliseconds since 1970.
+    pub(crate) last_error_ms: Option<i64>,
+    /// When this status was taken.
+    pub(crate) updated_ms: i64,
+}
+
+impl Status {
+    /// The unit of `lag`.
+    pub(crate) fn lag_unit(&self) -> &'static str {
+        if self.topics.is_empty() { "bytes" } else { "records" }
+    }
+}
+
+/// The current [`Status`], shared by the tasks of an instance.
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    status: Mutex<Status>,
+    help: Mutex<BTreeMap<&'static str, &'static str>>,
+}
+
+impl Report {
+    /// How many bytes a source has yet to read.
+    pub(crate) fn set_lag_bytes(&self, bytes: u64) {
+        self.update(|status| status.lag = Some(bytes));
+    }
+
+    /// A number for `describe`, and the metric `purlin_connect_<name>`.
+    pub(crate) fn set_gauge(&self, name: &'static str, help: &'static str, value: u64) {
+        lock(&self.help).insert(name, help);
+        self.update(|status| {
+            status.gauges.insert(name.to_owned(), value);
+        });
+    }
+
+    /// The status now.
+    pub(crate) fn status(&self) -> Status {
+        Status { updated_ms: SystemClock.now().0, ..lock(&self.status).clone() }
+    }
+
+    pub(super) fn help(&self, gauge: &str) -> &'static str {
+        lock(&self.help).get(gauge).copied().unwrap_or_default()
+    }
+
+    pub(super) fn update(&self, change: impl FnOnce(&mut Status)) {
+        change(&mut lock(&self.status));
+    }
+
+    pub(super) fn committed(&self, counts: Counts) {
+        self.update(|status| {
+            status.commits += 1;
+            status.counts.read += counts.read;
+            status.counts.written += counts.written;
+            status.counts.written_bytes += counts.written_bytes;
+            status.counts.dead_letters += counts.dead_letters;
+        });
+    }
+
+    pub(super) fn failed(&self, state: State, cause: &str) {
+        self.update(|status| {
+            status.state = state;
+            status.retries += u64::from(state == State::Retrying);
+            status.last_error = Some(shorten(cause));
+            status.last_error_ms = Some(SystemClock.now().0);
+        });
+    }
+}
+
+/// The start of a cause, which may quote a large record.
+pub(super) fn shorten(cause: &str) -> String {
+    match cause.char_indices().nth(CAUSE_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &cause[..end]),
+        None => cause.to_owned(),
+    }
+}
+
+/// Locks data that stays valid after a panic.
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,272 @@
+//! Typed access to one table of a pipeline file. Errors name the file, the line and the key.
+//!
+//! A message never quotes a value or a line: either may hold a password.
+
+use super::error::Error;
+use crate::limits::connect::FILE_BYTES_MAX;
+use std::fmt;
+use std::io::{self, Read as _};
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+use zeroize::Zeroizing;
+
+/// A value that `Debug` does not show.
+#[derive(Clone)]
+pub(crate) struct Secret(Zeroizing<String>);
+
+impl Secret {
+    /// The value. Keep it out of errors and logs.
+    pub(crate) fn expose(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(..)")
+    }
+}
+
+/// One table. Each getter returns `None` for an absent key, and marks the key as known.
+pub(crate) struct Settings<'a> {
+    file: &'a str,
+    text: &'a str,
+    /// `[source]`, or empty at the top level.
+    section: String,
+    /// Where the table starts in the text.
+    start: Option<usize>,
+    table: DeTable<'a>,
+    known: Vec<&'static str>,
+}
+
+impl<'a> Settings<'a> {
+    /// The top level of `text`. `file` is its name in messages.
+    pub(super) fn parse(file: &'a str, text: &'a str) -> Result<Self, Error> {
+        let table = DeTable::parse(text).map_err(|error| {
+            let at = error.span().map_or(0, |span| span.start);
+            let line = line_at(text, at);
+            let hint = syntax_hint(text.lines().nth(line - 1).unwrap_or_default());
+            let cause = error.message().trim();
+            Error::Settings(format!("{file}:{line}: not valid TOML: {cause}{hint}"))
+        })?;
+        let table = table.into_inner();
+        Ok(Self { file, text, section: String::new(), start: None, table, known: Vec::new() })
+    }
+
+    /// A nested table.
+    pub(super) fn section(&mut self, key: &'static str) -> Result<Option<Self>, Error> {
+        let Some(value) = self.get(key) else { return Ok(None) };
+        let start = Some(value.span().start);
+        let DeValue::Table(table) = value.into_inner() else {
+            return Err(self.invalid(key, format!("must be one section, written [{key}]")));
+        };
+        Ok(Some(Self { section: format!("[{key}]"), start, table, known: Vec::new(), ..*self }))
+    }
+
+    /// A string that is not empty.
+    pub(crate) fn string(&mut self, key: &'static str) -> Result<Option<String>, Error> {
+        self.typed(key, "a string in quotes, and not empty", text_of)
+    }
+
+    /// A list of strings that is not empty. One string counts as a list.
+    pub(crate) fn strings(&mut self, key: &'static str) -> Result<Option<Vec<String>>, Error> {
+        self.typed(
+            key,
+            "a list of one or more strings, such as [\"a\", \"b\"]",
+            |value| match value.as_array() {
+                Some(items) if items.is_empty() => None,
+                Some(items) => items.iter().map(|item| text_of(item.get_ref())).collect(),
+                None => Some(vec![text_of(value)?]),
+            },
+        )
+    }
+
+    /// `true` or `false`.
+    pub(crate) fn boolean(&mut self, key: &'static str) -> Result<Option<bool>, Error> {
+        self.typed(key, "true or false, without quotes", |value| value.as_bool())
+    }
+
+    /// A whole number within `range`.
+    pub(crate) fn integer(
+        &mut self,
+        key: &'static str,
+        range: RangeInclusive<u64>,
+    ) -> Result<Option<u64>, Error> {
+        let (min, max) = (range.start(), range.end());
+        self.typed(key, &format!("a whole number from {min} to {max}, without quotes"), |value| {
+            let digits = value.as_integer()?;
+            let number = u64::from_str_radix(digits.as_str(), digits.radix()).ok()?;
+            range.contains(&number).then_some(number)
+        })
+    }
+
+    /// A time span with its unit, of at most a week.
+    pub(crate) fn duration(&mut self, key: &'static str) -> Result<Option<Duration>, Error> {
+        let wanted = "a time span with its unit, such as \"250ms\" or \"10s\", of at most a week";
+        self.typed(key, wanted, |value| {
+            let span: jiff::SignedDuration = value.as_str()?.trim().parse().ok()?;
+            Duration::try_from(span).ok().filter(|span| span.as_secs() <= 7 * 86_400)
+        })
+    }
+
+    /// One of `choices`, by name.
+    pub(crate) fn choice<T: Copy>(
+        &mut self,
+        key: &'static str,
+        choices: &[(&str, T)],
+    ) -> Result<Option<T>, Error> {
+        let names: Vec<String> = choices.iter().map(|(name, _)| format!("\"{name}\"")).collect();
+        self.typed(key, &format!("one of {}", names.join(", ")), |value| {
+            let chosen = value.as_str()?;
+            choices.iter().find(|(name, _)| *name == chosen).map(|(_, choice)| *choice)
+        })
+    }
+
+    /// A path. A relative one starts at the working directory.
+    pub(crate) fn path(&mut self, key: &'static str) -> Result<Option<PathBuf>, Error> {
+        let Some(path) = self.string(key)? else { return Ok(None) };
+        self.check_path(key, &path)?;
+        Ok(Some(PathBuf::from(path)))
+    }
+
+    /// Rejects a path that was written for a shell.
+    pub(crate) fn check_path(&self, key: &str, path: &str) -> Result<(), Error> {
+        if path.starts_with("~/") || path.starts_with('$') || path.contains("${") {
+            return Err(self.invalid(key, "must be spelled out: ~ and $NAME are not expanded"));
+        }
+        if path.contains(char::is_control) || path.trim() != path {
+            let cause = "must not contain control characters, or start or end with a space";
+            return Err(self.invalid(key, cause));
+        }
+        Ok(())
+    }
+
+    /// A string, `{ env = "NAME" }` or `{ file = "PATH" }`. A file's final newline is dropped.
+    pub(crate) fn secret(&mut self, key: &'static str) -> Result<Option<Secret>, Error> {
+        let wanted = "a string, { env = \"NAME\" } or { file = \"PATH\" }";
+        let found = self.typed(key, wanted, |value| match value.as_table() {
+            Some(table) if table.len() == 1 => {
+                let (kind, name) = table.iter().next()?;
+                let kind = ["env", "file"].into_iter().find(|known| **kind.get_ref() == **known)?;
+                Some((kind, text_of(name.get_ref())?))
+            }
+            _ => Some(("text", text_of(value)?)),
+        })?;
+        let value = match found {
+            None => return Ok(None),
+            Some(("env", name)) => std::env::var(&name).map_err(|_| {
+                self.invalid(key, format!("needs the environment variable {name}; set it"))
+            })?,
+            Some(("file", path)) => {
+                let text = Zeroizing::new(read_text(Path::new(&path)).map_err(|error| {
+                    self.invalid(key, format!("needs the file {path}: {error}"))
+                })?);
+                text.trim_end_matches(['\r', '\n']).to_owned()
+            }
+            Some((_, text)) if text.starts_with("${") && text.ends_with('}') => {
+                let cause = "does not expand ${NAME}; write { env = \"NAME\" }, without quotes";
+                return Err(self.invalid(key, cause));
+            }
+            Some((_, text)) => text,
+        };
+        Ok(Some(Secret(Zeroizing::new(value))))
+    }
+
+    /// The error for an absent key that is required.
+    pub(crate) fn missing(&self, key: &str, example: &str) -> Error {
+        match self.unknown().find(|found| is_alike(found, key)) {
+            Some(found) => self.invalid(found, format!("is unknown; did you mean `{key}`?")),
+            None => {
+                let subject = if self.section.is_empty() { "the file" } else { &self.section };
+                self.error_at(self.start, &format!("{subject} needs `{key}`, as in: {example}"))
+            }
+        }
+    }
+
+    /// The error for a bad value. `cause` continues a sentence that starts with the key.
+    pub(crate) fn invalid(&self, key: &str, cause: impl fmt::Display) -> Error {
+        let at = self.table.iter().find(|(name, _)| **name.get_ref() == *key);
+        let at = at.map(|(name, _)| name.span().start).or(self.start);
+        let shown: String = key.chars().take(100).flat_map(char::escape_debug).collect();
+        let section =
+            if self.section.is_empty() { String::new() } else { format!(" in {}", self.section) };
+        self.error_at(at, &format!("`{shown}`{section} {cause}"))
+    }
+
+    /// Rejects any key that nobody has asked for.
+    pub(super) fn finish(&self) -> Result<(), Error> {
+        let Some(key) = self.unknown().next() else { return Ok(()) };
+        Err(match self.known.iter().find(|known| is_alike(key, known)) {
+            Some(known) => self.invalid(key, format!("is unknown; did you mean `{known}`?")),
+            None => self.invalid(key, format!("is unknown; use {}", self.known.join(", "))),
+        })
+    }
+
+    fn unknown(&self) -> impl Iterator<Item = &str> {
+        let keys = self.table.iter().map(|(key, _)| &**key.get_ref());
+        keys.filter(|key| !self.known.iter().any(|known| known == key))
+    }
+
+    fn get(&mut self, key: &'static str) -> Option<Spanned<DeValue<'a>>> {
+        if !self.known.contains(&key) {
+            self.known.push(key);
+        }
+        self.table.iter().find(|(name, _)| **name.get_ref() == *key).map(|(_, value)| value.clone())
+    }
+
+    fn typed<T>(
+        &mut self,
+        key: &'static str,
+        wanted: &str,
+        convert: impl FnOnce(&DeValue<'a>) -> Option<T>,
+    ) -> Result<Option<T>, Error> {
+        let Some(value) = self.get(key) else { return Ok(None) };
+        let converted = convert(value.get_ref());
+        converted.map(Some).ok_or_else(|| self.invalid(key, format!("must be {wanted}")))
+    }
+
+    fn error_at(&self, at: Option<usize>, message: &str) -> Error {
+        let line = at.map(|at| format!(":{}", line_at(self.text, at))).unwrap_or_default();
+        Error::Settings(format!("{}{line}: {message}", self.file))
+    }
+}
+
+/// A small text file, without its byte order mark.
+pub(super) fn read_text(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
+    }
+    crate::config::decode_text(&bytes).map_err(io::Error::other)
+}
+
+fn text_of(value: &DeValue<'_>) -> Option<String> {
+    value.as_str().filter(|text| !text.trim().is_empty()).map(str::to_owned)
+}
+
+fn line_at(text: &str, at: usize) -> usize {
+    text.as_bytes()[..at.min(text.len())].split(|byte| *byte == b'\n').count()
+}
+
+fn is_alike(found: &str, known: &str) -> bool {
+    let found = found.to_lowercase().replace(['-', '.'], "_");
+    strsim::osa_distance(&found, known) <= if known.len() > 4 { 2 } else { 1 }
+}
+
+fn syntax_hint(line: &str) -> &'static str {
+    if line.contains(['“', '”', '‘', '’']) {
+        "; replace the typographic quotes with \" or '"
+    } else if line.contains(['\u{a0}', '\u{200b}', '\u{feff}']) {
+        "; the line contains an invisible character, such as a no-break space"
+    } else if line.contains(':') && !line.contains('=') {
+        "; write key = \"value\""
+    } else if line.contains('\\') || line.matches('"').count() > 2 {
+        "; text with \" or \\ goes between single quotes"
+    } else {
+        ""
+    }
+}

@@ -1,0 +1,63 @@
+//! Finds and creates the topics that a pipeline writes to.
+
+use super::error::Error;
+use crate::client::admin::{NewTopic, Resource};
+use crate::client::{self, Admin, Cluster};
+use crate::protocol::ErrorCode;
+use std::sync::Arc;
+
+/// A topic, with the settings that decide whether it accepts a record.
+#[derive(Debug, Clone)]
+pub(super) struct Topic {
+    pub(super) name: Arc<str>,
+    pub(super) partitions: usize,
+    /// `max.message.bytes`.
+    pub(super) batch_bytes_max: usize,
+    /// A compacted topic rejects records without a key.
+    pub(super) is_compacted: bool,
+    /// Whether retention deletes records; unknown without permission to read the settings.
+    pub(super) expires: Option<bool>,
+}
+
+/// A topic to create with the cluster's defaults.
+pub(super) fn plain(name: &str, partitions: Option<i32>) -> NewTopic {
+    NewTopic { name: name.to_owned(), partitions, ..NewTopic::default() }
+}
+
+/// The topic, if it exists.
+pub(super) async fn find(cluster: &Arc<Cluster>, name: &str) -> Result<Option<Topic>, Error> {
+    let info = match cluster.require_topic(name).await {
+        Err(client::Error::UnknownTopic { .. }) => return Ok(None),
+        result => result?,
+    };
+    let resource = Resource::Topic(name.to_owned());
+    let configs = match Admin::new(cluster.clone()).describe_configs(&resource, false).await {
+        Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Vec::new(),
+        result => result?,
+    };
+    let config = |key: &str| configs.iter().find(|entry| entry.name == key)?.value.as_deref();
+    let policy = config("cleanup.policy");
+    let batch_bytes_max = config("max.message.bytes").and_then(|bytes| bytes.parse().ok());
+    Ok(Some(Topic {
+        name: Arc::from(name),
+        partitions: info.partitions.len(),
+        batch_bytes_max: batch_bytes_max.unwrap_or(crate::limits::BATCH_BYTES_MAX_DEFAULT as usize),
+        is_compacted: policy.is_some_and(|policy| policy.contains("compact")),
+        expires: policy.map(|policy| policy.contains("delete")),
+    }))
+}
+
+/// The topic, created if it does not exist.
+pub(super) async fn open(cluster: &Arc<Cluster>, topic: &NewTopic) -> Result<Topic, Error> {
+    if let Some(found) = find(cluster, &topic.name).await? {
+        return Ok(found);
+    }
+    match Admin::new(cluster.clone()).create_topic(topic, false).await {
+        Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => {
+            return Err(error.into());
+        }
+        _ => {}
+    }
+    let pending = || Error::Outage(format!("topic {} is still being created", topic.name));
+    find(cluster, &topic.name).await?.ok_or_else(pending)
+}
