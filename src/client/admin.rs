@@ -1,6 +1,7 @@
 //! Administration: topics, partitions, settings, groups, transactions, the cluster.
 
 mod groups;
+pub(crate) mod health;
 mod partitions;
 mod replicas;
 mod reports;

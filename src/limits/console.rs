@@ -1,1 +1,51 @@
 //! Limits of the console.
+
+/// Milliseconds between two samples of a node's traffic.
+pub(crate) const SAMPLE_MS: u64 = 2_000;
+/// Samples that a node keeps: five minutes.
+pub(crate) const SAMPLES_MAX: usize = 150;
+
+/// Milliseconds that one node may take before a response leaves its data out.
+pub(crate) const NODE_WAIT_MS: u64 = 3_000;
+/// Milliseconds that an API request may take in all.
+pub(crate) const REQUEST_MS_MAX: u64 = 20_000;
+/// Milliseconds for which a user's requests share metadata and health reports.
+pub(crate) const METADATA_AGE_MS: u64 = 1_000;
+/// The same for replica sizes, which cost more to collect.
+pub(crate) const SIZES_AGE_MS: u64 = 4_000;
+
+/// Users whose Kafka clients stay connected. The least recently used makes way.
+pub(crate) const SESSIONS_MAX: usize = 16;
+/// Milliseconds after which an unused client is closed.
+pub(crate) const SESSION_IDLE_MS: u64 = 60_000;
+
+/// Rows or records in a response, unless the request says otherwise.
+pub(crate) const PAGE_ROWS_DEFAULT: usize = 50;
+/// The most that a request may ask for.
+pub(crate) const PAGE_ROWS_MAX: usize = 500;
+/// Groups in one OffsetFetch.
+pub(crate) const GROUPS_PER_REQUEST: usize = 100;
+/// Groups that can be sorted by lag, which reads the offsets of all of them.
+pub(crate) const LAG_SORT_GROUPS_MAX: usize = 2_000;
+
+/// Record requests served at once.
+pub(crate) const RECORD_READS_MAX: usize = 4;
+/// Partitions that one record request reads together.
+pub(crate) const RECORD_PARTITIONS_MAX: usize = 128;
+/// Bytes of keys, values and headers that one record request holds.
+pub(crate) const RECORD_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Bytes shown of a key, a value or all headers, unless the request says otherwise.
+pub(crate) const FIELD_BYTES_DEFAULT: usize = 16 * 1024;
+/// The most that a request may ask for.
+pub(crate) const FIELD_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Headers shown of one record.
+pub(crate) const HEADERS_MAX: usize = 100;
+/// Bytes of one partition in one fetch.
+pub(crate) const FETCH_PARTITION_BYTES: usize = 128 * 1024;
+/// Milliseconds that a record request may spend on one leader.
+pub(crate) const RECORD_READ_MS_MAX: u64 = 8_000;
+
+// One record of every partition fits in a request's budget.
+const _: () = assert!(3 * FIELD_BYTES_DEFAULT * RECORD_PARTITIONS_MAX <= RECORD_BYTES_MAX);
+const _: () = assert!(3 * FIELD_BYTES_MAX <= RECORD_BYTES_MAX);
+const _: () = assert!(NODE_WAIT_MS + RECORD_READ_MS_MAX < REQUEST_MS_MAX);

@@ -61,7 +61,24 @@ pub(crate) struct Report {
     pub(crate) applied_count: u64,
     pub(crate) finalized: MetadataVersion,
     pub(crate) versions: Vec<NodeVersions>,
+    /// Absent from older releases.
+    #[serde(default)]
+    pub(crate) activity: Option<Activity>,
 }
+
+/// A node's recent load, for the console's charts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Activity {
+    pub(crate) uptime_ms: u64,
+    pub(crate) connections: u64,
+    /// Oldest first.
+    pub(crate) samples: Vec<Sample>,
+}
+
+/// Rates per second: the end of the interval in Unix milliseconds, bytes produced, bytes fetched
+/// by consumers, and requests. A tuple, to keep reports small.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Sample(pub(crate) i64, pub(crate) u64, pub(crate) u64, pub(crate) u64);
 
 /// Whether a node with these findings should receive clients.
 pub(crate) fn is_ready(findings: &[Finding]) -> bool {

@@ -105,7 +105,7 @@ impl Admin {
         }
     }
 
-    async fn groups_of(&self, node: NodeId) -> Result<Vec<GroupListing>, Error> {
+    pub(crate) async fn groups_of(&self, node: NodeId) -> Result<Vec<GroupListing>, Error> {
         let connection = self.cluster.connection(node, Purpose::Control).await?;
         let answer = connection.call(&ListGroupsRequest::default()).await?;
         check(format!("listing the groups of broker {node}"), answer.error_code, None)?;

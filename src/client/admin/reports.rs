@@ -2,6 +2,7 @@
 
 use super::{Admin, ClusterBroker, check, moved};
 use crate::client::Error;
+use crate::client::cluster::Purpose;
 use crate::protocol::Str;
 use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
 use crate::protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
@@ -31,7 +32,12 @@ impl Admin {
     async fn report(&self, broker: &ClusterBroker) -> Result<Option<Report>, Error> {
         let mut request = DescribeClusterRequest::default();
         request.unknown_tagged_fields.push(REPORT_TAG, Bytes::new());
-        let response = self.cluster.open(&broker.address).await?.call(&request).await?;
+        // The console asks every few seconds, and a new connection costs a login.
+        let connection = match self.cluster.open_connection(broker.id, Purpose::Control) {
+            Some(open) if *open.address() == broker.address => open,
+            _ => self.cluster.open(&broker.address).await?,
+        };
+        let response = connection.call(&request).await?;
         let fields = response.unknown_tagged_fields.as_slice();
         let Some((_, json)) = fields.iter().find(|(tag, _)| *tag == REPORT_TAG) else {
             return Ok(None);

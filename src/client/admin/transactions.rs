@@ -118,7 +118,7 @@ impl Admin {
         Ok(by_id.into_values().collect())
     }
 
-    async fn transactions_of(
+    pub(crate) async fn transactions_of(
         &self,
         node: NodeId,
         request: &ListTransactionsRequest,

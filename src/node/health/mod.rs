@@ -1,5 +1,6 @@
 //! The node's one health assessment, behind `/readyz`, metrics and the report that tools request.
 
+pub(super) mod activity;
 pub(super) mod disk_monitor;
 mod disk_state;
 pub(super) mod metadata_check;
@@ -25,6 +26,7 @@ pub(super) struct Conditions {
     found: Mutex<Found>,
     /// Held during a partition scan, so that a hung disk blocks one thread at most.
     scan: Arc<tokio::sync::Mutex<()>>,
+    history: activity::History,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -201,5 +203,6 @@ async fn report(vitals: Arc<Vitals>) -> Report {
         applied_count: image.applied_count(),
         finalized: state.metadata_version(),
         versions: versions.collect(),
+        activity: Some(activity::current(&vitals)),
     }
 }

@@ -1,0 +1,464 @@
+//! The cluster's health: what is degraded, and what still works. `purlin cluster health` and the
+//! console both show it.
+
+use super::{Admin, ClusterInfo, QuorumInfo};
+use crate::client::Error;
+use crate::client::cluster::{PartitionInfo, Snapshot};
+use crate::protocol::Str;
+use crate::protocol::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
+use crate::types::NodeId;
+use crate::types::health::{CLUSTER_WIDE, Finding, Impact, Report};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+#[cfg(test)]
+pub(crate) mod tests;
+
+const TOPIC_RESOURCE: i8 = 2;
+const TOPICS_PER_REQUEST: usize = 500;
+/// How many partitions a reason names.
+const NAMED_MAX: usize = 5;
+
+/// How long one node, or the controller, may take over its answer.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+/// The whole verdict.
+#[derive(Serialize)]
+pub(crate) struct Health {
+    pub(crate) healthy: bool,
+    /// `healthy`; `degraded` while all partitions can be read and written; `impaired` while some
+    /// cannot, or the metadata cannot change.
+    pub(crate) status: &'static str,
+    pub(crate) cluster: String,
+    pub(crate) controller: Option<i32>,
+    pub(crate) brokers: usize,
+    pub(crate) topics: usize,
+    pub(crate) partitions: usize,
+    /// Nodes that the controller keeps from leading: it does not hear of them.
+    pub(crate) fenced: Vec<i32>,
+    /// Nodes that do not answer here, fenced or not.
+    pub(crate) unreachable: Vec<i32>,
+    /// Partitions with replicas that are not in sync.
+    pub(crate) under_replicated: Vec<String>,
+    /// Partitions with fewer living replicas in sync than `min.insync.replicas`: `acks=all` is not
+    /// answered with success.
+    pub(crate) below_min_isr: Vec<String>,
+    /// Partitions that wait with `acks=all` for a replica in sync that is down, while nobody can take
+    /// it out of the ISR.
+    pub(crate) stalled: Vec<String>,
+    /// Partitions with an in-sync replica on a hung or full disk: `acks=all` fails.
+    pub(crate) disk_blocked: Vec<String>,
+    /// Partitions that a replica serves in read-only mode.
+    pub(crate) read_only: Vec<String>,
+    /// Partitions without a leader: neither read nor written.
+    pub(crate) offline: Vec<String>,
+    /// Partitions whose leader does not answer here: neither read nor written.
+    pub(crate) leader_unreachable: Vec<String>,
+    /// The metadata group; none when nobody answers for it.
+    pub(crate) quorum: Option<Quorum>,
+    /// What the nodes report about themselves.
+    pub(crate) findings: Vec<NodeFinding>,
+    /// All that is degraded, in sentences.
+    pub(crate) reasons: Vec<Reason>,
+    /// All that still works, in sentences.
+    pub(crate) works: Vec<String>,
+}
+
+/// One sentence about a problem. Its JSON form is the text alone.
+#[derive(Serialize)]
+#[serde(transparent)]
+pub(crate) struct Reason {
+    pub(crate) text: String,
+    #[serde(skip)]
+    pub(crate) cause: Cause,
+}
+
+/// The kind of a [`Reason`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Cause {
+    NoController,
+    NodeDown(NodeId),
+    NodeFenced(NodeId),
+    NodeUnreachable(NodeId),
+    Finding(NodeId, Finding),
+    Offline,
+    LeaderUnreachable,
+    ReadOnly,
+    BelowMinIsr,
+    Stalled,
+    DiskBlocked,
+    UnderReplicated,
+    VoterMissing,
+}
+
+/// A finding, and the node that reports it.
+#[derive(Serialize)]
+pub(crate) struct NodeFinding {
+    pub(crate) node: NodeId,
+    #[serde(flatten)]
+    pub(crate) finding: Finding,
+}
+
+/// The metadata group.
+#[derive(Serialize)]
+pub(crate) struct Quorum {
+    pub(crate) voters: Vec<i32>,
+    /// Voters that answer.
+    pub(crate) alive: Vec<i32>,
+    /// How many of them there have to be.
+    pub(crate) majority: usize,
+    /// How many more may fail before the metadata cannot change any more.
+    pub(crate) may_fail: usize,
+}
+
+/// What was found out, before it is judged.
+pub(crate) struct Facts {
+    pub(crate) cluster: ClusterInfo,
+    pub(crate) topics: Snapshot,
+    pub(crate) unreachable: BTreeSet<NodeId>,
+    pub(crate) quorum: Option<QuorumInfo>,
+    /// `min.insync.replicas` by topic, of those with a replica that is not in sync or does not
+    /// answer, as far as brokers tell.
+    pub(crate) min_isr: BTreeMap<String, usize>,
+    pub(crate) reports: BTreeMap<NodeId, Report>,
+}
+
+impl Admin {
+    /// Asks every node, and assesses the cluster.
+    pub(crate) async fn health(&self) -> Result<Health, Error> {
+        Ok(judge(&self.health_facts().await?))
+    }
+
+    pub(crate) async fn health_facts(&self) -> Result<Facts, Error> {
+        // First, because it moves the client from a read-only node to the majority, if there is one.
+        let topics = self.all_topics().await?;
+        let cluster = self.describe_cluster().await?;
+        let reports = self.reports(&cluster.brokers).await;
+        let ids = cluster.brokers.iter().map(|broker| broker.id);
+        let unreachable: BTreeSet<NodeId> = ids.filter(|id| !reports.contains_key(id)).collect();
+        let reports = reports.into_iter().filter_map(|(id, one)| Some((id, one?))).collect();
+        let min_isr = self.min_isr(&topics, &unreachable).await;
+        let quorum = tokio::time::timeout(ANSWER_MAX, self.describe_quorum()).await;
+        let quorum = quorum.ok().and_then(Result::ok);
+        Ok(Facts { cluster, topics, unreachable, quorum, min_isr, reports })
+    }
+
+    /// `min.insync.replicas` of the topics where it may not be reached.
+    async fn min_isr(
+        &self,
+        topics: &Snapshot,
+        unreachable: &BTreeSet<NodeId>,
+    ) -> BTreeMap<String, usize> {
+        let lacking = |one: &PartitionInfo| {
+            one.isr.len() < one.replicas.len() || one.isr.iter().any(|id| unreachable.contains(id))
+        };
+        let affected = topics.topics.values().filter(|topic| topic.partitions.iter().any(lacking));
+        let resources: Vec<_> = affected
+            .map(|topic| DescribeConfigsResource {
+                resource_type: TOPIC_RESOURCE,
+                resource_name: Str::from(topic.name.as_str()),
+                configuration_keys: Some(vec![Str::from_static("min.insync.replicas")]),
+                ..Default::default()
+            })
+            .collect();
+        let mut found = BTreeMap::new();
+        for resources in resources.chunks(TOPICS_PER_REQUEST) {
+            let request =
+                DescribeConfigsRequest { resources: resources.to_vec(), ..Default::default() };
+            let Ok(response) = self.cluster.ask_any(&request).await else { break };
+            found.extend(response.results.iter().filter_map(|result| {
+                let minimum: usize = result.configs.first()?.value.as_ref()?.parse().ok()?;
+                Some((result.resource_name.to_string(), minimum))
+            }));
+        }
+        found
+    }
+}
+
+/// What one partition takes now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Access {
+    All,
+    /// Reads; `acks=all` waits for a replica in sync that nobody can take out of the ISR.
+    Stalled,
+    /// Reads; too few living replicas are in sync for `acks=all`.
+    BelowMinIsr,
+    /// Reads of the records that one replica knows to be committed.
+    ReadOnly,
+    /// Nothing: its leader does not answer here.
+    LeaderUnreachable,
+    /// Nothing: it has no leader.
+    Offline,
+}
+
+/// `gone` are the nodes that are fenced or do not answer; `elects` is whether the metadata can
+/// change, so that the ISR can shrink.
+fn access(
+    one: &PartitionInfo,
+    min_isr: Option<usize>,
+    unreachable: &BTreeSet<NodeId>,
+    gone: &BTreeSet<NodeId>,
+    elects: bool,
+) -> Access {
+    let Some(leader) = one.leader else { return Access::Offline };
+    if unreachable.contains(&leader) {
+        return Access::LeaderUnreachable;
+    }
+    if one.is_read_only() {
+        return Access::ReadOnly;
+    }
+    let alive = one.isr.iter().filter(|id| !gone.contains(id)).count();
+    // A partition with fewer replicas than that needs all it has.
+    if alive < min_isr.unwrap_or(1).min(one.replicas.len()) {
+        return Access::BelowMinIsr;
+    }
+    if alive < one.isr.len() && !elects {
+        return Access::Stalled;
+    }
+    Access::All
+}
+
+pub(crate) fn judge(facts: &Facts) -> Health {
+    let Facts { cluster, topics, unreachable, quorum, min_isr, reports } = facts;
+    let mut findings = Vec::new();
+    for (&node, report) in reports {
+        let found = report.findings.iter().cloned();
+        findings.extend(found.map(|finding| NodeFinding { node, finding }));
+    }
+    let with_impact = |impact: Impact| -> BTreeSet<NodeId> {
+        findings.iter().filter(|one| one.finding.impact == impact).map(|one| one.node).collect()
+    };
+    let (unwritable, lossy) = (with_impact(Impact::Unwritable), with_impact(Impact::Impaired));
+    let fenced: Vec<NodeId> =
+        cluster.brokers.iter().filter(|broker| broker.fenced).map(|broker| broker.id).collect();
+    let gone: BTreeSet<NodeId> = fenced.iter().chain(unreachable).copied().collect();
+    // Brokers go on naming who was the controller last when nobody is it any more.
+    let controller = quorum.as_ref().and_then(|quorum| quorum.leader);
+    let quorum = quorum.as_ref().map(|quorum| count_votes(quorum, &gone));
+    let mut health = Health {
+        healthy: false,
+        status: "healthy",
+        cluster: cluster.id.clone(),
+        controller: controller.map(|node| node.0),
+        brokers: cluster.brokers.len(),
+        topics: topics.topics.len(),
+        partitions: 0,
+        fenced: fenced.iter().map(|node| node.0).collect(),
+        unreachable: unreachable.iter().map(|node| node.0).collect(),
+        under_replicated: Vec::new(),
+        below_min_isr: Vec::new(),
+        stalled: Vec::new(),
+        disk_blocked: Vec::new(),
+        read_only: Vec::new(),
+        offline: Vec::new(),
+        leader_unreachable: Vec::new(),
+        quorum,
+        findings,
+        reasons: Vec::new(),
+        works: Vec::new(),
+    };
+    let elects = metadata_works(&health);
+    for topic in topics.topics.values() {
+        let minimum = min_isr.get(&topic.name).copied();
+        for (number, one) in topic.partitions.iter().enumerate() {
+            let name = || format!("{}-{number}", topic.name);
+            health.partitions += 1;
+            if one.isr.len() < one.replicas.len() {
+                health.under_replicated.push(name());
+            }
+            match access(one, minimum, unreachable, &gone, elects) {
+                Access::All if one.isr.iter().any(|id| unwritable.contains(id)) => {
+                    health.disk_blocked.push(name());
+                }
+                Access::All => {}
+                Access::Stalled => health.stalled.push(name()),
+                Access::BelowMinIsr => health.below_min_isr.push(name()),
+                Access::LeaderUnreachable => health.leader_unreachable.push(name()),
+                Access::ReadOnly => health.read_only.push(name()),
+                Access::Offline => health.offline.push(name()),
+            }
+        }
+    }
+    health.reasons = reasons(&health, cluster);
+    health.works = works(&health);
+    health.healthy = health.reasons.is_empty();
+    let impaired = !elects || !lossy.is_empty() || written(&health) < health.partitions;
+    health.status = match (health.healthy, impaired) {
+        (true, _) => "healthy",
+        (false, false) => "degraded",
+        (false, true) => "impaired",
+    };
+    health
+}
+
+fn count_votes(quorum: &QuorumInfo, gone: &BTreeSet<NodeId>) -> Quorum {
+    let voters: Vec<i32> = quorum.voters.iter().map(|member| member.id.0).collect();
+    let alive: Vec<i32> = quorum
+        .voters
+        .iter()
+        .filter(|member| !gone.contains(&member.id))
+        .map(|member| member.id.0)
+        .collect();
+    let majority = voters.len() / 2 + 1;
+    let may_fail = alive.len().saturating_sub(majority);
+    Quorum { voters, alive, majority, may_fail }
+}
+
+/// Only the controller can tell of the group, so without an answer there is none.
+pub(crate) fn metadata_works(health: &Health) -> bool {
+    let majority = |quorum: &Quorum| quorum.alive.len() >= quorum.majority;
+    health.controller.is_some() && health.quorum.as_ref().is_some_and(majority)
+}
+
+/// Why the metadata cannot change, if it cannot.
+fn no_controller(health: &Health) -> Option<String> {
+    if metadata_works(health) {
+        return None;
+    }
+    let cause = match &health.quorum {
+        None => {
+            "nobody answers for the metadata group, most likely because a majority of its voters \
+                 is missing"
+                .to_owned()
+        }
+        Some(quorum) if quorum.alive.len() < quorum.majority => format!(
+            "{} of {} voters of the metadata group answer, {} have to",
+            quorum.alive.len(),
+            quorum.voters.len(),
+            quorum.majority
+        ),
+        Some(_) => "the metadata group is without a leader".to_owned(),
+    };
+    Some(format!(
+        "no controller: {cause}; nothing can be created, changed or elected until there is one"
+    ))
+}
+
+/// What is wrong, the worst first.
+fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<Reason> {
+    let mut reasons = Vec::new();
+    let mut add = |cause: Cause, text: String| reasons.push(Reason { text, cause });
+    if let Some(text) = no_controller(health) {
+        add(Cause::NoController, text);
+    }
+    for broker in &cluster.brokers {
+        let (id, address) = (broker.id, &broker.address);
+        match (broker.fenced, health.unreachable.contains(&id.0)) {
+            (true, true) => add(
+                Cause::NodeDown(id),
+                format!("node {id} is down: fenced, and no answer at {address}"),
+            ),
+            (true, false) => add(
+                Cause::NodeFenced(id),
+                format!("node {id} is fenced: it misses heartbeats or lags in metadata"),
+            ),
+            (false, true) => {
+                add(Cause::NodeUnreachable(id), format!("node {id} does not answer at {address}"));
+            }
+            (false, false) => {}
+        }
+    }
+    for NodeFinding { node, finding } in &health.findings {
+        let fenced = finding.code == "fenced" && health.fenced.contains(&node.0);
+        let counted = CLUSTER_WIDE.contains(&&*finding.code) && !health.under_replicated.is_empty();
+        if !fenced && !counted && finding.impact != Impact::Notice {
+            add(
+                Cause::Finding(*node, finding.clone()),
+                format!("node {node}: {}", finding.message),
+            );
+        }
+    }
+    let all = health.partitions;
+    let mut count = |cause, names: &[String], what: &str| {
+        if !names.is_empty() {
+            add(cause, format!("{} of {all} partitions {what}: {}", names.len(), name_some(names)));
+        }
+    };
+    count(Cause::Offline, &health.offline, "are offline (no leader: neither read nor written)");
+    count(
+        Cause::LeaderUnreachable,
+        &health.leader_unreachable,
+        "have a leader that does not answer (neither read nor written)",
+    );
+    count(
+        Cause::ReadOnly,
+        &health.read_only,
+        "are read-only (newer records may exist on other replicas)",
+    );
+    count(
+        Cause::BelowMinIsr,
+        &health.below_min_isr,
+        "have fewer living replicas in sync than min.insync.replicas (reads work, acks=all does not)",
+    );
+    count(
+        Cause::Stalled,
+        &health.stalled,
+        "wait for a replica in sync that is down, and no controller takes it out of the ISR (reads \
+         work, acks=all does not)",
+    );
+    count(
+        Cause::DiskBlocked,
+        &health.disk_blocked,
+        "have an in-sync replica on a hung or full disk (acks=all fails)",
+    );
+    count(Cause::UnderReplicated, &health.under_replicated, "are under-replicated");
+    if let Some(quorum) = &health.quorum
+        && quorum.alive.len() < quorum.voters.len()
+        && quorum.alive.len() >= quorum.majority
+    {
+        let text = format!(
+            "{} of {} voters of the metadata group answer: {} more may fail",
+            quorum.alive.len(),
+            quorum.voters.len(),
+            quorum.may_fail
+        );
+        add(Cause::VoterMissing, text);
+    }
+    reasons
+}
+
+/// The first few names.
+pub(crate) fn name_some(names: &[String]) -> String {
+    let shown: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
+    let more = names.len().saturating_sub(NAMED_MAX);
+    let rest = if more > 0 { format!(" and {more} more") } else { String::new() };
+    format!("{}{rest}", shown.join(", "))
+}
+
+/// Partitions that can be read.
+pub(crate) fn read(health: &Health) -> usize {
+    health.partitions - health.offline.len() - health.leader_unreachable.len()
+}
+
+/// Partitions that take writes with `acks=all`.
+pub(crate) fn written(health: &Health) -> usize {
+    read(health)
+        - health.read_only.len()
+        - health.below_min_isr.len()
+        - health.stalled.len()
+        - health.disk_blocked.len()
+}
+
+/// What can be relied on now.
+fn works(health: &Health) -> Vec<String> {
+    let all = health.partitions;
+    let (read, written) = (read(health), written(health));
+    let mut works = Vec::new();
+    if all > 0 {
+        works.push(format!("reads: {read} of {all} partitions"));
+        works.push(format!("writes with acks=all: {written} of {all} partitions"));
+    }
+    if metadata_works(health) {
+        let may_fail = health.quorum.as_ref().map_or(0, |quorum| quorum.may_fail);
+        let bears = match may_fail {
+            0 => "no voter more may fail".to_owned(),
+            1 => "1 voter more may fail".to_owned(),
+            n => format!("{n} voters more may fail"),
+        };
+        works.push(format!("metadata changes and failover ({bears})"));
+    }
+    works
+}
