@@ -28,6 +28,7 @@ mod logging;
 mod node;
 mod output;
 mod partition;
+mod pipeline;
 mod produce;
 mod progress;
 mod selection;
@@ -88,6 +89,9 @@ enum Command {
     /// List, describe and abort transactions
     #[command(subcommand)]
     Txn(txn::TxnCommand),
+    /// Run pipelines between topics, files and PostgreSQL
+    #[command(subcommand)]
+    Connect(pipeline::PipelineCommand),
     /// Look into the files of a data directory
     #[command(subcommand)]
     Log(log::LogCommand),
@@ -132,6 +136,7 @@ pub fn run() -> ExitCode {
         Command::Consume(args) => consume::run(*args),
         Command::Group(command) => group::run(command),
         Command::Txn(command) => txn::run(command),
+        Command::Connect(command) => pipeline::run(command),
         Command::Log(command) => log::run(command),
         Command::Cluster(command) => cluster::run(command),
         Command::Bench(args) => bench::run(&args),

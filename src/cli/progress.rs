@@ -75,6 +75,14 @@ impl StatusLine {
         Self(Progress::new(true).bar)
     }
 
+    /// Hides the line while `print` writes to the terminal.
+    pub(super) fn suspend(&self, print: impl FnOnce()) {
+        match &self.0 {
+            Some(bar) => bar.suspend(print),
+            None => print(),
+        }
+    }
+
     /// Replaces the line.
     pub(super) fn show(&self, text: &str) {
         if let Some(bar) = &self.0 {

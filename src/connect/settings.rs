@@ -11,24 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
-use zeroize::Zeroizing;
 
-/// A value that `Debug` does not show.
-#[derive(Clone)]
-pub(crate) struct Secret(Zeroizing<String>);
-
-impl Secret {
-    /// The value. Keep it out of errors and logs.
-    pub(crate) fn expose(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret(..)")
-    }
-}
+pub(crate) use crate::security::tls::Secret;
 
 /// One table. Each getter returns `None` for an absent key, and marks the key as known.
 pub(crate) struct Settings<'a> {
@@ -161,10 +145,8 @@ impl<'a> Settings<'a> {
                 self.invalid(key, format!("needs the environment variable {name}; set it"))
             })?,
             Some(("file", path)) => {
-                let text = Zeroizing::new(read_text(Path::new(&path)).map_err(|error| {
-                    self.invalid(key, format!("needs the file {path}: {error}"))
-                })?);
-                text.trim_end_matches(['\r', '\n']).to_owned()
+                let unreadable = |error| self.invalid(key, format!("needs its file: {error}"));
+                return Secret::read(Path::new(&path)).map(Some).map_err(unreadable);
             }
             Some((_, text)) if text.starts_with("${") && text.ends_with('}') => {
                 let cause = "does not expand ${NAME}; write { env = \"NAME\" }, without quotes";
@@ -172,7 +154,7 @@ impl<'a> Settings<'a> {
             }
             Some((_, text)) => text,
         };
-        Ok(Some(Secret(Zeroizing::new(value))))
+        Ok(Some(Secret::new(value)))
     }
 
     /// The error for an absent key that is required.

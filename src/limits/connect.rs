@@ -1,6 +1,6 @@
 //! Limits of connectors.
 
-/// Bytes of a pipeline file, or of a file that holds a secret.
+/// Bytes of a pipeline file.
 pub(crate) const FILE_BYTES_MAX: u64 = 64 * 1024;
 
 /// Characters of a pipeline's or an instance's name.

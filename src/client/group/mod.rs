@@ -174,6 +174,18 @@ impl GroupConsumer {
     /// # Errors
     /// [`Error::Settings`], [`Error::UnknownTopic`], and those of asking brokers.
     pub async fn join(cluster: Arc<Cluster>, options: GroupOptions) -> Result<Self, Error> {
+        Self::join_as(cluster, options, &TopicId(rng::id_bytes()).to_string(), true).await
+    }
+
+    /// Joins under a chosen member id. A dead member with that id is replaced at once, without its
+    /// session timeout. Unless `resets_gaps`, an offset that is out of range is an error, and
+    /// `reset` applies only where nothing was committed.
+    pub(crate) async fn join_as(
+        cluster: Arc<Cluster>,
+        options: GroupOptions,
+        member_id: &str,
+        resets_gaps: bool,
+    ) -> Result<Self, Error> {
         if options.group.is_empty() || (options.topics.is_empty() && options.pattern.is_none()) {
             let what = "a group consumer needs the name of its group, and topics or a pattern";
             return Err(Error::Settings(what.to_owned()));
@@ -199,7 +211,7 @@ impl GroupConsumer {
             poll_interval_ms_max: options.poll_interval_ms_max,
             patience_ms: options.consumer.patience_ms,
         };
-        let id = Str::from(TopicId(rng::id_bytes()).to_string());
+        let id = Str::from(member_id);
         let shared = Arc::new(Shared::new(Member::new(wishes, id, 0), options.commit_interval_ms));
         let coordinator = Arc::new(Coordinator::new(cluster.clone(), &options.group));
         let (stop, stopped) = shutdown::channel();
@@ -208,8 +220,9 @@ impl GroupConsumer {
         drop(spawn::spawn("group-heartbeats", heartbeats));
         let commits = tasks::commits(shared.clone(), coordinator.clone(), stopped);
         drop(spawn::spawn("group-commits", commits));
+        let reset = options.consumer.reset.filter(|_| resets_gaps);
         Ok(Self {
-            consumer: Consumer::new(cluster, options.consumer.clone()),
+            consumer: Consumer::new(cluster, ConsumerOptions { reset, ..options.consumer.clone() }),
             coordinator,
             shared,
             held: BTreeMap::new(),

@@ -1,0 +1,162 @@
+//! `purlin connect …`.
+
+mod run;
+mod show;
+
+use super::connect::{Connect, block_on};
+use super::failure::{Failure, nearest};
+use super::output::Output;
+use super::text::counted;
+use crate::client::Cluster;
+use crate::connect::{self, Pipeline};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Commands about pipelines.
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum PipelineCommand {
+    /// Run one pipeline until it is stopped
+    Run(run::RunArgs),
+    /// Validate a pipeline file and test its connections, without changing anything
+    Check(CheckArgs),
+    /// List pipelines with their state, lag and last error
+    List(ListArgs),
+    /// Show a pipeline's instances, positions and last error
+    Describe(DescribeArgs),
+    /// Remove a pipeline's stored state; its next run starts from the beginning
+    Delete(DeleteArgs),
+    /// Run a jq filter for `connect run`
+    #[command(hide = true)]
+    JqWorker,
+}
+
+/// Flags of `connect check`.
+#[derive(Debug, clap::Args)]
+pub(super) struct CheckArgs {
+    /// The pipeline file
+    file: PathBuf,
+    /// Only validate the file
+    #[arg(long)]
+    offline: bool,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Flags of `connect list`.
+#[derive(Debug, clap::Args)]
+pub(super) struct ListArgs {
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Flags of `connect describe`.
+#[derive(Debug, clap::Args)]
+pub(super) struct DescribeArgs {
+    /// The pipeline's name, or its file
+    #[arg(value_name = "NAME|FILE")]
+    pipeline: String,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Flags of `connect delete`.
+#[derive(Debug, clap::Args)]
+pub(super) struct DeleteArgs {
+    /// The pipeline's name, or its file; with the file, state outside the cluster is removed too,
+    /// such as a replication slot or a sink's offsets
+    #[arg(value_name = "NAME|FILE")]
+    pipeline: String,
+    /// Also if an instance has reported in the last 20 seconds
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+pub(super) fn run(command: PipelineCommand) -> Result<(), Failure> {
+    match command {
+        PipelineCommand::Run(args) => block_on(run::run(args)),
+        PipelineCommand::Check(args) => block_on(check(args)),
+        PipelineCommand::List(args) => block_on(list(args)),
+        PipelineCommand::Describe(args) => block_on(describe(args)),
+        PipelineCommand::Delete(args) => block_on(delete(args)),
+        PipelineCommand::JqWorker => Ok(connect::serve_jq()?),
+    }
+}
+
+impl From<connect::Error> for Failure {
+    fn from(error: connect::Error) -> Self {
+        match error {
+            connect::Error::Settings(cause) => Self::Usage(cause),
+            error => Self::plain(error.to_string()),
+        }
+    }
+}
+
+async fn check(args: CheckArgs) -> Result<(), Failure> {
+    let pipeline = Pipeline::load(&args.file)?;
+    let mut findings = vec![connect::Finding::valid(&pipeline)];
+    if !args.offline {
+        findings.extend(connect::check(&args.connect.cluster().await?, &pipeline).await);
+    }
+    args.output.rows(&["part", "ok", "message"], &findings)?;
+    match findings.iter().filter(|finding| !finding.ok).collect::<Vec<_>>().as_slice() {
+        [] => Ok(()),
+        failed @ [first, ..] => Err(Failure::plain(format!(
+            "{} failed; {}: {}",
+            counted(failed.len(), "check"),
+            first.part,
+            first.message
+        ))),
+    }
+}
+
+async fn list(args: ListArgs) -> Result<(), Failure> {
+    let pipelines = connect::list(&args.connect.cluster().await?).await?;
+    let columns = ["name", "state", "instances", "source", "sink", "lag", "lag_unit", "last_error"];
+    args.output.rows(&columns, &pipelines)
+}
+
+async fn describe(args: DescribeArgs) -> Result<(), Failure> {
+    let (name, _) = resolve(&args.pipeline)?;
+    let cluster = args.connect.cluster().await?;
+    match connect::describe(&cluster, &name).await? {
+        Some(description) => args.output.one(&description, show::description),
+        None => Err(unknown(&cluster, &name).await),
+    }
+}
+
+async fn delete(args: DeleteArgs) -> Result<(), Failure> {
+    let (name, file) = resolve(&args.pipeline)?;
+    let cluster = args.connect.cluster().await?;
+    match connect::delete(&cluster, &name, file.as_ref(), args.force).await? {
+        Some(deleted) => args.output.one(&deleted, |deleted| Ok(show::deleted(deleted))),
+        None => Err(unknown(&cluster, &name).await),
+    }
+}
+
+/// An argument with a slash, or that ends in `.toml`, is a file.
+fn resolve(argument: &str) -> Result<(String, Option<Pipeline>), Failure> {
+    if argument.contains('/') || argument.ends_with(".toml") {
+        let pipeline = Pipeline::load(Path::new(argument))?;
+        return Ok((pipeline.name.clone(), Some(pipeline)));
+    }
+    connect::check_name(argument)
+        .map_err(|cause| Failure::Usage(format!("a pipeline's name {cause}")))?;
+    Ok((argument.to_owned(), None))
+}
+
+async fn unknown(cluster: &Arc<Cluster>, name: &str) -> Failure {
+    let known = connect::list(cluster).await.unwrap_or_default();
+    let near = nearest(name, known.iter().map(|pipeline| pipeline.name.as_str()));
+    let hint = near.map(|near| format!("; did you mean '{near}'?")).unwrap_or_default();
+    Failure::new(format!("pipeline '{name}' has no stored state{hint}"), "purlin connect list")
+}

@@ -1,0 +1,121 @@
+//! `purlin connect run`.
+
+use crate::cli::connect::Connect;
+use crate::cli::failure::Failure;
+use crate::cli::interrupt::Interrupts;
+use crate::cli::output::printable;
+use crate::cli::progress::{StatusLine, note};
+use crate::cli::text::{bytes_for_people, counted};
+use crate::cli::topic::tell;
+use crate::client::Cluster;
+use crate::connect::{self, Pipeline, Runner, State, Status};
+use crate::env::{shutdown, spawn};
+use std::path::PathBuf;
+use std::pin::pin;
+use std::time::{Duration, Instant};
+use tokio::net::TcpListener;
+
+const DRAW_EVERY: Duration = Duration::from_millis(100);
+
+/// Flags of `connect run`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "A pipeline file:\n  \
+    name = \"errors\"\n  \
+    [source]\n  \
+    type = \"file\"                  # file, postgres or topic\n  \
+    paths = [\"logs/*.log\"]\n  \
+    [transform]                    # optional\n  \
+    jq = 'select(.level == \"error\")'\n  \
+    [sink]\n  \
+    type = \"topic\"                 # topic, file or postgres\n  \
+    topic = \"errors\"")]
+pub(in crate::cli) struct RunArgs {
+    /// The pipeline file
+    file: PathBuf,
+    /// Stop once the source has been read to its current end
+    #[arg(short = 'e', long)]
+    exit_at_end: bool,
+    /// Serve Prometheus metrics at /metrics on this address
+    #[arg(long, value_name = "HOST:PORT")]
+    metrics: Option<String>,
+    /// A name that is unique among the pipeline's instances, and the same after a restart
+    /// [default: the host's name and a number]
+    #[arg(long, value_name = "NAME")]
+    instance: Option<String>,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+pub(super) async fn run(args: RunArgs) -> Result<(), Failure> {
+    let pipeline = Pipeline::load(&args.file)?;
+    let name = pipeline.name.clone();
+    if let Some(Err(cause)) = args.instance.as_deref().map(connect::check_name) {
+        return Err(Failure::Usage(format!("--instance {cause}")));
+    }
+    let cluster = args.connect.options()?;
+    let mut interrupts = Interrupts::listen()?;
+    let (trigger, shutdown) = shutdown::channel();
+    interrupts.at_first(move || trigger.begin());
+    let options = connect::Options {
+        instance: args.instance,
+        exit_at_end: args.exit_at_end,
+        connect: Box::new(move || Box::pin(Cluster::connect(cluster.clone()))),
+        shutdown,
+    };
+    let runner = Runner::new(pipeline, options)?;
+    let report = runner.report();
+    let mut ready = format!("ready pipeline={name} instance={}", report.status().instance);
+    if let Some(address) = &args.metrics {
+        let listener = TcpListener::bind(address).await.map_err(|error| {
+            Failure::new(format!("cannot serve metrics on {address}: {error}"), "another --metrics")
+        })?;
+        ready.push_str(&format!(" metrics={}", listener.local_addr()?));
+        let serve = connect::serve_metrics(listener, name.clone(), report.clone());
+        drop(spawn::spawn("connect-metrics", serve));
+    }
+    let (line, started, mut ready) = (StatusLine::new(), Instant::now(), Some(ready));
+    let (mut running, mut ticks) = (pin!(runner.run()), tokio::time::interval(DRAW_EVERY));
+    let result = loop {
+        tokio::select! {
+            result = &mut running => break result.map_err(Failure::from),
+            () = interrupts.wait(2) => {
+                break Err(Failure::plain("interrupted; the next run continues from the stored position"));
+            }
+            _ = ticks.tick() => {
+                let status = report.status();
+                if let Some(ready) = ready.take_if(|_| status.state == State::Running) {
+                    line.suspend(|| tell(&ready));
+                }
+                line.show(&printable(&progress(&status, started)));
+            }
+        }
+    };
+    line.finish();
+    if let (Some(ready), true) = (ready, result.is_ok() && args.exit_at_end) {
+        tell(&ready);
+    }
+    if result.is_ok() {
+        note(&format!("{name}: {}", progress(&report.status(), started)));
+    }
+    result
+}
+
+/// `running: 12 records read, 3 written (1.2 kB), 40 records/s, lag 0 bytes`.
+fn progress(status: &Status, started: Instant) -> String {
+    let counts = status.counts;
+    let mut text = format!(
+        "{}: {} read, {} written ({}), {:.0} records/s",
+        status.state.as_str(),
+        counted(counts.read as usize, "record"),
+        counts.written,
+        bytes_for_people(counts.written_bytes),
+        counts.read as f64 / started.elapsed().as_secs_f64().max(0.001),
+    );
+    if counts.dead_letters > 0 {
+        text.push_str(&format!(", {}", counted(counts.dead_letters as usize, "dead letter")));
+    }
+    if let Some(lag) = status.lag {
+        text.push_str(&format!(", lag {lag} {}", status.lag_unit()));
+    }
+    text
+}

@@ -1,0 +1,68 @@
+//! The text of `connect describe` and `connect delete`.
+
+use crate::cli::failure::Failure;
+use crate::cli::output::{printable, table};
+use crate::connect::{Deleted, Description, Status};
+use serde_json::json;
+
+pub(super) fn description(description: &Description) -> Result<String, Failure> {
+    let Description { summary, statuses, positions, partitions } = description;
+    let mut text = String::new();
+    let mut field = |name: &str, value: &str| {
+        text.push_str(&format!("{:<14} {}\n", format!("{name}:"), printable(value)));
+    };
+    field("name", &summary.name);
+    field("state", summary.state.as_str());
+    field("source", &summary.source);
+    field("sink", &summary.sink);
+    field("lag", &summary.lag.map_or("-".to_owned(), |lag| format!("{lag} {}", summary.lag_unit)));
+    if let Some(latest) = statuses.first() {
+        latest.external_state.iter().for_each(|state| field("also stores", state));
+        for (name, value) in &latest.gauges {
+            field(&name.replace('_', " "), &value.to_string());
+        }
+    }
+    match (&summary.last_error, summary.last_error_ms) {
+        (Some(cause), Some(ms)) => field("last error", &format!("{} {cause}", time(ms))),
+        _ => field("last error", "-"),
+    }
+    let columns = ["instance", "state", "read", "written", "dead_letters", "retries", "updated"];
+    let mut tables = vec![table(&columns, &statuses.iter().map(instance).collect::<Vec<_>>())?];
+    if !partitions.is_empty() {
+        tables.push(table(&["topic", "partition", "offset", "end", "lag"], partitions)?);
+    }
+    if !positions.is_empty() {
+        let rows =
+            positions.iter().map(|(key, position)| json!({"key": key, "position": position}));
+        tables.push(table(&["key", "position"], &rows.collect::<Vec<_>>())?);
+    }
+    Ok(format!("{text}\n{}", tables.join("\n")))
+}
+
+fn instance(status: &Status) -> serde_json::Value {
+    json!({
+        "instance": status.instance,
+        "state": status.state,
+        "read": status.counts.read,
+        "written": status.counts.written,
+        "dead_letters": status.counts.dead_letters,
+        "retries": status.retries,
+        "updated": time(status.updated_ms),
+    })
+}
+
+fn time(ms: i64) -> String {
+    jiff::Timestamp::from_second(ms / 1000).map_or_else(|_| ms.to_string(), |at| at.to_string())
+}
+
+pub(super) fn deleted(deleted: &Deleted) -> String {
+    let mut text = format!("pipeline '{}' is deleted\n", deleted.name);
+    if let Some(removed) = &deleted.removed {
+        text.push_str(&format!("also removed: {}\n", printable(removed)));
+    }
+    if let Some(remaining) = &deleted.remaining {
+        text.push_str(&format!("not removed: {}\n", printable(remaining)));
+        text.push_str("to remove that too, run: purlin connect delete FILE\n");
+    }
+    text
+}

@@ -1,0 +1,131 @@
+//! The identity of a file, and how far it has been read.
+//!
+//! Device and inode are not enough: inodes are reused, and a truncated file keeps its own. A position
+//! also has the file's birth time, and checksums of the first and the last bytes that were read.
+
+use crate::limits::connect::FINGERPRINT_BYTES;
+use serde::{Deserialize, Serialize};
+use std::fs::{File, Metadata};
+use std::io;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::time::UNIX_EPOCH;
+
+/// Device and inode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FileId {
+    pub(super) device: u64,
+    pub(super) inode: u64,
+}
+
+impl FileId {
+    pub(super) fn of(metadata: &Metadata) -> Self {
+        Self { device: metadata.dev(), inode: metadata.ino() }
+    }
+
+    /// The key of the file's stored position.
+    pub(super) fn key(self) -> String {
+        format!("file:{}:{}", self.device, self.inode)
+    }
+
+    pub(super) fn from_key(key: &str) -> Option<Self> {
+        let (device, inode) = key.strip_prefix("file:")?.split_once(':')?;
+        Some(Self { device: device.parse().ok()?, inode: inode.parse().ok()? })
+    }
+}
+
+/// When a file was created, if its file system records that.
+pub(super) fn born_ns(metadata: &Metadata) -> Option<u64> {
+    u64::try_from(metadata.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()
+}
+
+/// An offset in a file, with checksums of the content before it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Mark {
+    pub(super) offset: u64,
+    /// Of the first [`Self::window`] bytes.
+    head_crc: u32,
+    /// Of the last [`Self::window`] bytes before the offset.
+    tail_crc: u32,
+}
+
+impl Mark {
+    /// The mark at `offset`; `None` if the file is shorter.
+    pub(super) fn at(file: &File, offset: u64) -> io::Result<Option<Self>> {
+        let window = Self { offset, ..Self::default() }.window();
+        let (head, tail) = (read(file, 0, window)?, read(file, offset - window as u64, window)?);
+        let (head_crc, tail_crc) = (crc32c::crc32c(&head), crc32c::crc32c(&tail));
+        Ok((tail.len() == window).then_some(Self { offset, head_crc, tail_crc }))
+    }
+
+    /// How many bytes each checksum covers. It grows with a short file.
+    pub(super) fn window(self) -> usize {
+        self.offset.min(FINGERPRINT_BYTES as u64) as usize
+    }
+
+    /// Whether `file` still has the content that this mark was taken of.
+    pub(super) fn fits(self, file: &File) -> io::Result<bool> {
+        Ok(Self::at(file, self.offset)? == Some(self))
+    }
+
+    /// Whether `file` starts with the marked content, or is too short to tell.
+    pub(super) fn may_start_as(self, file: &File) -> bool {
+        read(file, 0, self.window())
+            .is_ok_and(|head| head.len() < self.window() || crc32c::crc32c(&head) == self.head_crc)
+    }
+
+    /// Whether `buffer`, read from [`Self::window`] bytes before the offset, continues this mark.
+    pub(super) fn is_continued_by(self, buffer: &[u8]) -> bool {
+        buffer.get(..self.window()).is_some_and(|tail| crc32c::crc32c(tail) == self.tail_crc)
+    }
+
+    /// The mark `count` bytes later, for such a buffer.
+    pub(super) fn after(self, buffer: &[u8], count: usize) -> Self {
+        let mut next = Self { offset: self.offset + count as u64, ..self };
+        let end = self.window() + count;
+        next.tail_crc = crc32c::crc32c(&buffer[end - next.window()..end]);
+        if self.window() < FINGERPRINT_BYTES {
+            next.head_crc = crc32c::crc32c(&buffer[..next.window()]);
+        }
+        next
+    }
+}
+
+/// The stored position of a followed file.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    /// Where the file was last seen.
+    pub(super) path: String,
+    #[serde(flatten)]
+    pub(super) mark: Mark,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) born_ns: Option<u64>,
+    /// The offset is inside a line that was rejected for its length.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) in_long_line: bool,
+}
+
+impl Position {
+    pub(super) fn to_json(&self) -> serde_json::Value {
+        serde_json::to_value(self).expect("invariant: a position is plain data")
+    }
+
+    /// False if the file is known to be a later one with the same inode.
+    pub(super) fn is_born_with(&self, metadata: &Metadata) -> bool {
+        self.born_ns.zip(born_ns(metadata)).is_none_or(|(stored, found)| stored == found)
+    }
+}
+
+/// Reads up to `count` bytes: fewer only at the end of the file.
+pub(super) fn read(file: &File, offset: u64, count: usize) -> io::Result<Vec<u8>> {
+    let (mut buffer, mut filled) = (vec![0; count], 0);
+    while filled < count {
+        match file.read_at(&mut buffer[filled..], offset + filled as u64) {
+            Ok(0) => break,
+            Ok(bytes) => filled += bytes,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    buffer.truncate(filled);
+    Ok(buffer)
+}

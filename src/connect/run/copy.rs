@@ -1,0 +1,59 @@
+//! From topics to a topic. Records and the group's offsets are committed in one transaction.
+
+use super::Attempt;
+use super::reader::{Mode, Reader};
+use super::writer::{Targets, Writer};
+use crate::connect::error::Error;
+use crate::connect::pipeline::{TopicSink, TopicSource};
+use crate::limits::connect as limits;
+use std::collections::VecDeque;
+use tokio::time::Instant;
+
+pub(super) async fn run(
+    mut attempt: Attempt<'_>,
+    source: &TopicSource,
+    sink: &TopicSink,
+) -> Result<(), Error> {
+    let mut targets = Targets::open(attempt.cluster, sink).await?;
+    // First the producer: it aborts a predecessor's transaction, whose offsets would block the reader.
+    let mut writer = Writer::open(&attempt, attempt.client_id()).await?;
+    let mut reader = Reader::open(&attempt, source, Mode::Transactional).await?;
+    let result = pump(&mut attempt, &mut reader, &mut targets, &mut writer).await;
+    writer.close().await;
+    reader.close(&result).await;
+    result
+}
+
+async fn pump(
+    attempt: &mut Attempt<'_>,
+    reader: &mut Reader,
+    targets: &mut Targets<'_>,
+    writer: &mut Writer,
+) -> Result<(), Error> {
+    let runner = attempt.runner;
+    let mut input = VecDeque::new();
+    loop {
+        let due = Instant::now() + runner.pipeline.commit_interval;
+        let (mut stop, mut is_revoking, mut has_work) = (None, false, false);
+        while Instant::now() < due && stop.is_none() && !is_revoking {
+            is_revoking = reader.gather(&mut input, limits::BATCH_BYTES, due).await?;
+            has_work |= !input.is_empty();
+            stop = writer.deliver(attempt, targets, &mut input).await?;
+        }
+        if reader.epoch().is_some() {
+            attempt.set_running();
+        }
+        if has_work {
+            reader.put_back(&input);
+            writer.send_offsets(&reader.group_offsets()?).await?;
+            runner.context.report.committed(writer.commit().await?);
+        }
+        reader.done();
+        if let Some(error) = stop {
+            return Err(error);
+        }
+        if runner.options.shutdown.has_begun() || reader.tend().await? {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! From a source to topics. Records and positions are committed in one transaction (KIP-618).
+
+use super::writer::{Targets, Writer};
+use super::{Attempt, Task};
+use crate::connect::connector::{Batch, PositionChanges, Positions, Source, SourceConnector};
+use crate::connect::error::Error;
+use crate::connect::pipeline::TopicSink;
+use crate::connect::store::{self, Entry, View};
+use crate::env::rng;
+use crate::limits::connect as limits;
+use crate::types::TopicId;
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+/// Identifies this process as the source's reader.
+///
+/// Each attempt starts a new producer, which fences all others. The stored owner keeps a replaced
+/// instance from taking the pipeline back that way.
+pub(super) struct Ownership {
+    token: String,
+    is_stored: bool,
+}
+
+impl Ownership {
+    pub(super) fn new() -> Self {
+        Self { token: TopicId(rng::id_bytes()).to_string(), is_stored: false }
+    }
+}
+
+pub(super) async fn run(
+    attempt: Attempt<'_>,
+    connector: &dyn SourceConnector,
+    sink: &TopicSink,
+    ownership: &mut Ownership,
+) -> Result<(), Error> {
+    let (cluster, context) = (attempt.cluster, &attempt.runner.context);
+    let name = &context.pipeline;
+    if ownership.is_stored {
+        // Not the complete view: that would wait for this instance's own unfinished transaction.
+        let owner = store::load(cluster, name, View::Stable).await?.owner;
+        if owner.as_ref() != Some(&ownership.token) {
+            return Err(Error::Fenced);
+        }
+    }
+    let targets = Targets::open(cluster, sink).await?;
+    let mut writer = Writer::open(&attempt, store::client_name(name)).await?;
+    writer.send(store::set(name, Entry::Owner, &ownership.token)).await?;
+    writer.commit().await?;
+    // Only now that earlier instances are fenced are the positions final.
+    let stored = store::load(cluster, name, View::Complete).await?;
+    ownership.is_stored = true;
+    let (committed, positions) = watch::channel(stored.positions);
+    let source = connector.open(context, positions).await?;
+    let (sender, batches) = mpsc::channel(limits::READ_AHEAD_BATCHES);
+    let _reader = Task::start("connect-source", read_ahead(source, sender));
+    let (token, changes) = (ownership.token.as_str(), PositionChanges::new());
+    let mut import = Import { attempt, targets, writer, committed, changes, token };
+    let result = import.pump(batches).await;
+    import.writer.close().await;
+    result
+}
+
+async fn read_ahead(mut source: Box<dyn Source>, batches: mpsc::Sender<Result<Batch, Error>>) {
+    loop {
+        let batch = source.read().await;
+        let has_failed = batch.is_err();
+        if batches.send(batch).await.is_err() || has_failed {
+            return;
+        }
+    }
+}
+
+struct Import<'a> {
+    attempt: Attempt<'a>,
+    targets: Targets<'a>,
+    writer: Writer,
+    committed: watch::Sender<Positions>,
+    /// The positions of the open transaction.
+    changes: PositionChanges,
+    token: &'a str,
+}
+
+impl Import<'_> {
+    async fn pump(
+        &mut self,
+        mut batches: mpsc::Receiver<Result<Batch, Error>>,
+    ) -> Result<(), Error> {
+        let runner = self.attempt.runner;
+        let mut shutdown = runner.options.shutdown.clone();
+        let idle = Duration::from_millis(limits::FENCE_CHECK_MS);
+        let (mut due, mut has_work, mut is_first) = (Instant::now() + idle, false, true);
+        loop {
+            let batch = tokio::select! {
+                biased;
+                () = shutdown.wait() => return self.commit(has_work).await,
+                () = tokio::time::sleep_until(due) => {
+                    self.commit(has_work).await?;
+                    (due, has_work) = (Instant::now() + idle, false);
+                    continue;
+                }
+                batch = batches.recv() => batch,
+            };
+            let batch = match batch {
+                Some(Ok(batch)) => batch,
+                Some(Err(error)) => return self.commit(has_work).await.and(Err(error)),
+                None => return Err(Error::Fatal("the source panicked; see the log".to_owned())),
+            };
+            let is_empty = batch.records.is_empty() && batch.positions.is_empty();
+            if !is_empty && !std::mem::replace(&mut has_work, true) {
+                due = Instant::now() + runner.pipeline.commit_interval;
+            }
+            self.deliver(batch).await?;
+            // The first batch fixes where the source starts, so it is stored before `ready`.
+            if std::mem::take(&mut is_first) {
+                self.commit(std::mem::take(&mut has_work)).await?;
+                self.attempt.set_running();
+            }
+            if is_empty && runner.options.exit_at_end {
+                return self.commit(has_work).await;
+            }
+        }
+    }
+
+    async fn deliver(&mut self, batch: Batch) -> Result<(), Error> {
+        let mut input = VecDeque::from(batch.records);
+        let stop = self.writer.deliver(&mut self.attempt, &mut self.targets, &mut input).await?;
+        let Some(error) = stop else {
+            self.changes.extend(batch.positions);
+            return Ok(());
+        };
+        if let (Some(positions_before), Some(bad)) = (batch.positions_before, input.front()) {
+            self.changes.extend(positions_before(bad));
+            self.commit(true).await?;
+        }
+        Err(error)
+    }
+
+    /// Without work, this only tests the fence.
+    async fn commit(&mut self, has_work: bool) -> Result<(), Error> {
+        let context = &self.attempt.runner.context;
+        let name = &context.pipeline;
+        if !has_work {
+            self.writer.send(store::set(name, Entry::Owner, &self.token)).await?;
+            return self.writer.commit().await.map(drop);
+        }
+        for (key, position) in &self.changes {
+            let record = match position {
+                Some(position) => store::set(name, Entry::Position(key), position),
+                None => store::remove(name, Entry::Position(key)),
+            };
+            self.writer.send(record).await?;
+        }
+        context.report.committed(self.writer.commit().await?);
+        let changes = std::mem::take(&mut self.changes);
+        self.committed.send_modify(|positions| {
+            for (key, position) in changes {
+                match position {
+                    Some(position) => positions.insert(key, position),
+                    None => positions.remove(&key),
+                };
+            }
+        });
+        Ok(())
+    }
+}

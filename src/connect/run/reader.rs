@@ -1,0 +1,309 @@
+//! Reads committed records from topics: a share of the partitions in a group, or all of them alone.
+
+use super::{Attempt, best_effort};
+use crate::client::consumer::{Batch, Isolation, OffsetQuery, list_offsets};
+use crate::client::group::Next;
+use crate::client::{
+    self, Admin, Cluster, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, StartAt,
+};
+use crate::connect::connector::Partition;
+use crate::connect::error::Error;
+use crate::connect::pipeline::TopicSource;
+use crate::connect::record::{Origin, Record};
+use crate::connect::store;
+use crate::limits::connect as limits;
+use crate::types::{Offset, TopicId};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// An offset for each topic and partition.
+pub(super) type Offsets = BTreeMap<(String, i32), Offset>;
+
+/// How the partitions are divided, and who commits the group's offsets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// In a group. The caller commits the offsets in its transactions.
+    Transactional,
+    /// In a group. Its offsets only show the lag.
+    Shared,
+    /// All partitions. The group's offsets only show the lag.
+    Alone,
+}
+
+enum Input {
+    Group(Box<GroupConsumer>),
+    Alone(Box<Consumer>),
+}
+
+pub(super) struct Reader {
+    cluster: Arc<Cluster>,
+    group: String,
+    input: Input,
+    /// Id and partition count of each topic, when reading began.
+    topics: BTreeMap<String, (TopicId, usize)>,
+    /// With `--exit-at-end`: the ends of the partitions that are not empty.
+    ends: Option<Offsets>,
+    /// The group's epoch, and since when it has been the same.
+    epoch: (Option<i32>, Instant),
+    refresh_due: Instant,
+    /// Offsets of [`Mode::Alone`] that the group has yet to learn.
+    unpublished: Option<Offsets>,
+}
+
+impl Reader {
+    pub(super) async fn open(
+        attempt: &Attempt<'_>,
+        source: &TopicSource,
+        mode: Mode,
+    ) -> Result<Self, Error> {
+        let cluster = attempt.cluster.clone();
+        let group = store::client_name(&attempt.runner.pipeline.name);
+        let exit_at_end = attempt.runner.options.exit_at_end;
+        let (mut topics, mut ends) = (BTreeMap::new(), Offsets::new());
+        for name in &source.topics {
+            let info = match cluster.require_topic(name).await {
+                // The pipeline that writes the topic may be about to create it.
+                Err(error @ client::Error::UnknownTopic { .. }) if !exit_at_end => {
+                    return Err(Error::Outage(error.to_string()));
+                }
+                result => result?,
+            };
+            topics.insert(name.clone(), (info.id, info.partitions.len()));
+            if exit_at_end {
+                ends.extend(find_ends(&cluster, name, info.partitions.len()).await?);
+            }
+        }
+        let consumer = ConsumerOptions {
+            fetch_bytes_max: limits::FETCH_BYTES,
+            patience_ms: limits::CLIENT_RETRY_MS,
+            reset: source.skips_deleted.then_some(StartAt::Earliest),
+            ..ConsumerOptions::default()
+        };
+        let input = if mode == Mode::Alone {
+            let mut consumer = Consumer::new(cluster.clone(), consumer);
+            for name in &source.topics {
+                consumer.assign(name, &[], StartAt::Earliest).await?;
+            }
+            Input::Alone(Box::new(consumer))
+        } else {
+            let options = GroupOptions {
+                group: group.clone(),
+                topics: source.topics.clone(),
+                commit_interval_ms: (mode == Mode::Shared).then_some(limits::STATUS_MS),
+                consumer: ConsumerOptions { reset: Some(StartAt::Earliest), ..consumer },
+                ..GroupOptions::default()
+            };
+            let (id, skips) = (attempt.client_id(), source.skips_deleted);
+            Input::Group(Box::new(
+                GroupConsumer::join_as(cluster.clone(), options, &id, skips).await?,
+            ))
+        };
+        let (ends, now) = (exit_at_end.then_some(ends), Instant::now());
+        let (epoch, refresh_due) = ((None, now), now);
+        Ok(Self { cluster, group, input, topics, ends, epoch, refresh_due, unpublished: None })
+    }
+
+    /// Adds records to `into` until they take `bytes_max` of memory, or until `deadline`. Returns
+    /// true if partitions are about to be revoked: the caller must commit before the next call.
+    pub(super) async fn gather(
+        &mut self,
+        into: &mut VecDeque<Record>,
+        bytes_max: usize,
+        deadline: Instant,
+    ) -> Result<bool, Error> {
+        let (mut bytes, mut is_revoking) = (0, false);
+        while bytes < bytes_max && !is_revoking {
+            let Ok(next) = tokio::time::timeout_at(deadline, self.next()).await else { break };
+            match next.map_err(explain)? {
+                Next::Records(batch) => bytes += append(into, batch)?,
+                Next::Revoking => is_revoking = true,
+                Next::End => break,
+            }
+        }
+        self.check_topics()?;
+        Ok(is_revoking)
+    }
+
+    async fn next(&mut self) -> Result<Next, client::Error> {
+        match &mut self.input {
+            Input::Group(consumer) => consumer.next().await,
+            Input::Alone(consumer) => Ok(consumer.next().await?.map_or(Next::End, Next::Records)),
+        }
+    }
+
+    /// The consumer fetches by this same metadata, so no record of a recreated topic gets past here.
+    fn check_topics(&self) -> Result<(), Error> {
+        for (name, (id, count)) in &self.topics {
+            let change = match self.cluster.topic(name) {
+                Some(info) if info.id != *id => "was recreated",
+                Some(info) if info.partitions.len() > *count => "has new partitions",
+                _ => continue,
+            };
+            return Err(Error::Outage(format!("topic {name} {change}")));
+        }
+        Ok(())
+    }
+
+    /// The group's epoch; `None` while this instance is not a member.
+    pub(super) fn epoch(&self) -> Option<i32> {
+        match &self.input {
+            Input::Group(consumer) => consumer.membership().map(|membership| membership.epoch),
+            Input::Alone(_) => Some(0),
+        }
+    }
+
+    /// The offset after the gathered records, in each partition that this instance has.
+    pub(super) fn positions(&self) -> Offsets {
+        match &self.input {
+            Input::Group(consumer) => {
+                consumer.membership().map(|membership| membership.positions).unwrap_or_default()
+            }
+            Input::Alone(consumer) => {
+                let all = consumer.progress().into_iter();
+                all.map(|at| ((at.topic.to_string(), at.partition), at.position)).collect()
+            }
+        }
+    }
+
+    pub(super) fn partition(&self, (topic, index): &(String, i32)) -> Partition {
+        let topic_id = self.topics.get(topic).map_or(TopicId::ZERO, |(id, _)| *id);
+        Partition { topic: Arc::from(topic.as_str()), topic_id, index: *index }
+    }
+
+    pub(super) fn seek(&mut self, (topic, partition): &(String, i32), offset: Offset) {
+        let topic = Arc::from(topic.as_str());
+        match &mut self.input {
+            Input::Group(consumer) => consumer.seek(&topic, *partition, offset),
+            Input::Alone(consumer) => consumer.seek(&topic, *partition, offset),
+        }
+    }
+
+    /// Moves back to before records that were gathered but not delivered.
+    pub(super) fn put_back(&mut self, records: &VecDeque<Record>) {
+        for (place, offset) in first_offsets(records) {
+            self.seek(&place, offset);
+        }
+    }
+
+    /// The offsets to commit with a transaction.
+    pub(super) fn group_offsets(&self) -> Result<client::GroupOffsets, Error> {
+        match &self.input {
+            Input::Group(consumer) => Ok(consumer.offsets()?),
+            Input::Alone(_) => Ok(client::GroupOffsets::new(&self.group)),
+        }
+    }
+
+    /// Everything before the current positions is committed.
+    pub(super) fn done(&mut self) {
+        match &mut self.input {
+            Input::Group(consumer) => consumer.done(),
+            Input::Alone(_) => self.unpublished = Some(self.positions()),
+        }
+    }
+
+    /// Periodic work between commits. Returns whether the end was reached.
+    pub(super) async fn tend(&mut self) -> Result<bool, Error> {
+        if Instant::now() >= self.refresh_due {
+            self.publish().await;
+            let names: Vec<&str> = self.topics.keys().map(String::as_str).collect();
+            best_effort(self.cluster.refresh(Some(&names))).await;
+            self.refresh_due = Instant::now() + Duration::from_millis(limits::STATUS_MS);
+        }
+        let Some(ends) = &self.ends else { return Ok(false) };
+        let positions = self.positions();
+        if positions.iter().any(|(place, at)| ends.get(place).is_some_and(|end| at < end)) {
+            return Ok(false);
+        }
+        let mut others =
+            ends.iter().filter(|(place, _)| !positions.contains_key(*place)).peekable();
+        if others.peek().is_none() {
+            return Ok(true);
+        }
+        if self.epoch() != self.epoch.0 {
+            self.epoch = (self.epoch(), Instant::now());
+        }
+        let settle = Duration::from_millis(limits::GROUP_SETTLE_MS);
+        if self.epoch.0.is_none() || self.epoch.1.elapsed() < settle {
+            return Ok(false);
+        }
+        let committed = Admin::new(self.cluster.clone()).committed(&self.group).await?;
+        Ok(others.all(|(place, end)| committed.get(place).is_some_and(|at| at.offset >= *end)))
+    }
+
+    async fn publish(&mut self) {
+        if let Some(offsets) = &self.unpublished {
+            let admin = Admin::new(self.cluster.clone());
+            if best_effort(admin.commit(&self.group, offsets)).await == Some(Ok(())) {
+                self.unpublished = None;
+            }
+        }
+    }
+
+    /// Leaves the group, unless this member id is about to be used again.
+    pub(super) async fn close(mut self, result: &Result<(), Error>) {
+        if matches!(result, Err(Error::Outage(_) | Error::Fenced)) {
+            return;
+        }
+        self.publish().await;
+        if let Input::Group(consumer) = self.input {
+            best_effort(consumer.close()).await;
+        }
+    }
+}
+
+/// The offset of the first of `records` in each partition.
+pub(super) fn first_offsets(records: &VecDeque<Record>) -> Offsets {
+    let mut first = BTreeMap::new();
+    for record in records {
+        if let Origin::Topic { topic, partition, offset } = &record.origin {
+            first.entry((&**topic, *partition)).or_insert(Offset(*offset));
+        }
+    }
+    first.into_iter().map(|((topic, index), offset)| ((topic.to_owned(), index), offset)).collect()
+}
+
+/// The log start offset of a partition.
+pub(super) async fn find_start(cluster: &Cluster, partition: &Partition) -> Result<Offset, Error> {
+    let Partition { topic, index, .. } = partition;
+    let (query, isolation) = (OffsetQuery::Earliest, Isolation::ReadCommitted);
+    let starts = list_offsets(cluster, topic, &[*index], query, isolation).await?;
+    Ok(starts.get(index).copied().unwrap_or(Offset::ZERO))
+}
+
+/// The high watermarks: a transaction that has just committed may not have its markers yet.
+async fn find_ends(cluster: &Cluster, topic: &str, count: usize) -> Result<Offsets, Error> {
+    let all = Vec::from_iter(0..count as i32);
+    let find = |query| list_offsets(cluster, topic, &all, query, Isolation::ReadUncommitted);
+    let starts = find(OffsetQuery::Earliest).await?;
+    let ends = find(OffsetQuery::Latest).await?.into_iter();
+    let filled = ends.filter(|(partition, end)| starts.get(partition) != Some(end));
+    Ok(filled.map(|(partition, end)| ((topic.to_owned(), partition), end)).collect())
+}
+
+/// Returns the memory that the records take.
+fn append(into: &mut VecDeque<Record>, batch: Batch) -> Result<usize, Error> {
+    let mut bytes = 0;
+    for read in batch {
+        let read = read?;
+        let (topic, partition, offset) = (read.topic, read.partition, read.offset.0);
+        let mut record =
+            Record::new(read.key, read.value, Origin::Topic { topic, partition, offset });
+        record.headers = read.headers;
+        record.timestamp_ms = Some(read.timestamp.0).filter(|ms| *ms >= 0);
+        bytes += record.bytes() + size_of::<Record>();
+        into.push_back(record);
+    }
+    Ok(bytes)
+}
+
+fn explain(error: client::Error) -> Error {
+    match error {
+        client::Error::OffsetOutOfRange { .. } => Error::Fatal(format!(
+            "{error}; records were deleted before they were read; to continue at the earliest \
+             offset, set deleted_records = \"skip\" in [source]"
+        )),
+        error => error.into(),
+    }
+}

@@ -1,0 +1,256 @@
+//! Writes records and dead letters to topics, in transactions.
+
+use super::{Attempt, best_effort, stop_at_fault};
+use crate::client::partitioner::Partitioner;
+use crate::client::{
+    Cluster, GroupOffsets, ProducerOptions, ProducerRecord, TransactionOptions,
+    TransactionalProducer,
+};
+use crate::connect::error::Error;
+use crate::connect::pipeline::{TABLE_PLACEHOLDER, TopicSink, is_name_char};
+use crate::connect::record::{Origin, Record};
+use crate::connect::report::{Counts, shorten};
+use crate::connect::topics::{self, Topic};
+use crate::limits::connect as limits;
+use crate::protocol::records::{self, BatchHeader, Header};
+use bytes::Bytes;
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+/// Starts a producer, which fences earlier ones with the same id.
+pub(in crate::connect) async fn producer(
+    cluster: &Arc<Cluster>,
+    transactional_id: String,
+    record_bytes_max: usize,
+) -> Result<TransactionalProducer, Error> {
+    let mut options = TransactionOptions::new(transactional_id);
+    options.timeout_ms = limits::TRANSACTION_MS;
+    options.producer = ProducerOptions {
+        batch_bytes: limits::BATCH_BYTES,
+        buffer_bytes: limits::PRODUCER_BYTES + record_bytes_max,
+        request_timeout_ms: limits::CLIENT_RETRY_MS,
+        delivery_timeout_ms: limits::CLIENT_RETRY_MS,
+        ..ProducerOptions::default()
+    };
+    Ok(TransactionalProducer::init(cluster.clone(), options).await?)
+}
+
+/// Rejects a topic that would not keep every dead letter.
+pub(in crate::connect) fn verify_dead_letters(topic: &Topic) -> Result<(), Error> {
+    if topic.is_compacted {
+        let name = &topic.name;
+        let cause = format!("the dead-letter topic {name} is compacted; choose one that is not");
+        return Err(Error::Fatal(cause));
+    }
+    Ok(())
+}
+
+/// A transactional producer that begins a transaction when it is needed.
+pub(super) struct Writer {
+    producer: TransactionalProducer,
+    is_open: bool,
+    pipeline: Bytes,
+    dead_letters: Option<Topic>,
+    record_bytes_max: usize,
+    /// The work of the open transaction.
+    counts: Counts,
+}
+
+impl Writer {
+    pub(super) async fn open(attempt: &Attempt<'_>, id: String) -> Result<Self, Error> {
+        let pipeline = &attempt.runner.pipeline;
+        let dead_letters = match &pipeline.dead_letter {
+            Some(name) => Some(topics::open(attempt.cluster, &topics::plain(name, None)).await?),
+            None => None,
+        };
+        dead_letters.iter().try_for_each(verify_dead_letters)?;
+        Ok(Self {
+            producer: producer(attempt.cluster, id, pipeline.record_bytes_max).await?,
+            is_open: false,
+            pipeline: Bytes::from(pipeline.name.clone()),
+            dead_letters,
+            record_bytes_max: pipeline.record_bytes_max,
+            counts: Counts::default(),
+        })
+    }
+
+    /// Transforms and sends all of `input`. At a bad record that stops the pipeline, it returns
+    /// that error, and leaves the unsent records in `input`. The transaction may still commit.
+    pub(super) async fn deliver(
+        &mut self,
+        attempt: &mut Attempt<'_>,
+        targets: &mut Targets<'_>,
+        input: &mut VecDeque<Record>,
+    ) -> Result<Option<Error>, Error> {
+        let mut stop = None;
+        self.counts.read += input.len() as u64;
+        while !input.is_empty() && stop.is_none() {
+            let mut output = attempt.process(input).await?;
+            targets.admit(attempt.cluster, &mut output).await?;
+            if self.dead_letters.is_none() {
+                stop = stop_at_fault(&mut output, input);
+            }
+            for record in output {
+                if record.fault.is_some() {
+                    self.send_dead_letter(record).await?;
+                    continue;
+                }
+                self.counts.written += 1;
+                self.counts.written_bytes += record.bytes() as u64;
+                let topic = targets.topic_of(&record).expect("invariant: the record was admitted");
+                let (name, count) = (topic.name.clone(), topic.partitions);
+                if record.broadcast {
+                    for partition in 0..count as i32 {
+                        self.send(outgoing(name.clone(), partition, record.clone())).await?;
+                    }
+                } else {
+                    self.send(outgoing(name, self.partition(&record, count), record)).await?;
+                }
+            }
+        }
+        self.counts.read = self.counts.read.saturating_sub(input.len() as u64);
+        Ok(stop)
+    }
+
+    /// Records without a key keep their order: those of one source partition, or of one pipeline,
+    /// share a partition.
+    fn partition(&self, record: &Record, count: usize) -> i32 {
+        let key = match (&record.key, &record.origin) {
+            (Some(key), _) => key,
+            (None, Origin::Topic { partition, .. }) => return partition % count as i32,
+            (None, _) => &self.pipeline,
+        };
+        Partitioner::Murmur2.by_key(Some(key), count).map_or(0, |partition| partition.0)
+    }
+
+    /// Sends a bad record with its position and cause. One that is too large is truncated.
+    pub(super) async fn send_dead_letter(&mut self, mut record: Record) -> Result<(), Error> {
+        let Some(topic) = &self.dead_letters else { return Err(record.to_error()) };
+        let header =
+            |key: &'static str, value: Bytes| Header { key: key.into(), value: Some(value) };
+        let cause = shorten(record.fault.as_deref().unwrap_or_default());
+        let mut notes = vec![
+            header("purlin.pipeline", self.pipeline.clone()),
+            header("purlin.origin", record.origin.to_string().into()),
+            header("purlin.error", cause.into()),
+        ];
+        let room = topic.batch_bytes_max.min(self.record_bytes_max + limits::BATCH_BYTES);
+        if encoded_bytes(&record) + records::record_bytes(None, None, &notes) > room {
+            notes.push(header("purlin.truncated", "true".into()));
+            let notes_bytes = BatchHeader::SIZE + 2 * records::record_bytes(None, None, &notes);
+            let room = room.saturating_sub(notes_bytes);
+            record.headers.clear();
+            record.key.iter_mut().for_each(|key| key.truncate(room / 2));
+            let room = room - record.key.as_ref().map_or(0, Bytes::len);
+            record.value.iter_mut().for_each(|value| value.truncate(room));
+        }
+        record.headers.append(&mut notes);
+        // Retention counts from now, not from when the record was first written.
+        record.timestamp_ms = None;
+        self.counts.dead_letters += 1;
+        let partition = self.partition(&record, topic.partitions);
+        self.send(outgoing(topic.name.clone(), partition, record)).await
+    }
+
+    pub(super) async fn send(&mut self, record: ProducerRecord) -> Result<(), Error> {
+        self.begin().await?;
+        self.producer.send(record).await?;
+        Ok(())
+    }
+
+    pub(super) async fn send_offsets(&mut self, offsets: &GroupOffsets) -> Result<(), Error> {
+        self.begin().await?;
+        Ok(self.producer.send_offsets(offsets).await?)
+    }
+
+    async fn begin(&mut self) -> Result<(), Error> {
+        if !self.is_open {
+            self.producer.begin().await?;
+            self.is_open = true;
+        }
+        Ok(())
+    }
+
+    /// Commits the open transaction, if any, and returns its work.
+    pub(super) async fn commit(&mut self) -> Result<Counts, Error> {
+        if self.is_open {
+            self.producer.commit().await?;
+            self.is_open = false;
+        }
+        Ok(std::mem::take(&mut self.counts))
+    }
+
+    /// Aborts the open transaction, so that readers need not wait for its timeout.
+    pub(super) async fn close(mut self) {
+        if self.is_open {
+            best_effort(self.producer.abort()).await;
+        }
+    }
+}
+
+fn outgoing(topic: Arc<str>, partition: i32, record: Record) -> ProducerRecord {
+    let Record { key, value, headers, timestamp_ms, .. } = record;
+    ProducerRecord { topic, partition: Some(partition), timestamp_ms, key, value, headers }
+}
+
+/// An upper bound of the size of a batch with only this record.
+fn encoded_bytes(record: &Record) -> usize {
+    let Record { key, value, headers, .. } = record;
+    BatchHeader::SIZE + records::record_bytes(key.as_deref(), value.as_deref(), headers)
+}
+
+/// The topics of a topic sink.
+pub(super) struct Targets<'a> {
+    sink: &'a TopicSink,
+    /// Set unless the name depends on the table.
+    fixed: Option<Topic>,
+    by_table: HashMap<String, Topic>,
+}
+
+impl<'a> Targets<'a> {
+    pub(super) async fn open(cluster: &Arc<Cluster>, sink: &'a TopicSink) -> Result<Self, Error> {
+        let fixed = match sink.topic.contains(TABLE_PLACEHOLDER) {
+            true => None,
+            false => {
+                Some(topics::open(cluster, &topics::plain(&sink.topic, sink.partitions)).await?)
+            }
+        };
+        Ok(Self { sink, fixed, by_table: HashMap::new() })
+    }
+
+    fn topic_of(&self, record: &Record) -> Option<&Topic> {
+        self.fixed.as_ref().or_else(|| self.by_table.get(record.origin.name()))
+    }
+
+    /// Opens the records' topics, and sets the fault of those that a broker would reject.
+    async fn admit(&mut self, cluster: &Arc<Cluster>, records: &mut [Record]) -> Result<(), Error> {
+        for record in records.iter_mut().filter(|record| record.fault.is_none()) {
+            let topic = match self.topic_of(record) {
+                Some(topic) => topic,
+                None => self.add_table(cluster, record.origin.name()).await?,
+            };
+            let Topic { name, batch_bytes_max, .. } = topic;
+            if topic.is_compacted && record.key.is_none() {
+                let cause = format!("it has no key, and topic {name} is compacted");
+                record.fault = Some(cause.into());
+            } else if encoded_bytes(record) > *batch_bytes_max {
+                let cause = format!(
+                    "it is larger than max.message.bytes of topic {name} ({batch_bytes_max})"
+                );
+                record.fault = Some(cause.into());
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_table(&mut self, cluster: &Arc<Cluster>, table: &str) -> Result<&Topic, Error> {
+        if self.by_table.len() >= limits::TOPICS_MAX {
+            let cause = format!("more than {} tables; split the pipeline", limits::TOPICS_MAX);
+            return Err(Error::Fatal(cause));
+        }
+        let legal = table.replace(|character| !is_name_char(character), "_");
+        let name = self.sink.topic.replace(TABLE_PLACEHOLDER, &legal);
+        let topic = topics::open(cluster, &topics::plain(&name, self.sink.partitions)).await?;
+        Ok(self.by_table.entry(table.to_owned()).or_insert(topic))
+    }
+}
