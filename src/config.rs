@@ -11,6 +11,7 @@
 //!
 //! Must never: bind, create or look at anything but the settings files.
 
+mod access;
 mod broker;
 mod environment;
 mod file;

@@ -84,10 +84,7 @@ fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
         if names().any(|name| name == key) {
             return true;
         }
-        if key == "authorizer.class.name" && !setting.value.is_empty() {
-            let reason = "Purlin would not enforce these ACLs; remove the key to run without them";
-            problems.errors.push(setting.invalid(key, reason));
-        } else if NOT_APPLICABLE.iter().any(|prefix| key.starts_with(prefix)) {
+        if NOT_APPLICABLE.iter().any(|prefix| key.starts_with(prefix)) {
             not_applicable.push(excerpt(key));
             file.clone_from(&setting.source_name);
         } else if key.contains("retention")

@@ -3,7 +3,7 @@
 use super::Settings;
 use super::group::record::{Encoded, Record};
 use super::group::{
-    Call, Caller, Effects, Groups, Now, Request, Response, Ticket, Topics, TopicsChange,
+    Call, Caller, Effects, Groups, Now, Request, Response, Ticket, Topics, TopicsChange, Viewer,
 };
 use super::machine::{Access, Entry, Machine, Output, ReplayError};
 use super::runtime::Driver;
@@ -16,7 +16,7 @@ use std::convert::Infallible;
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "the large variant is the common one")]
 pub(super) enum GroupRequest {
-    Plain(Caller, Request),
+    Plain(Caller, Request, Option<Viewer>),
     /// TxnOffsetCommit of the given version. The response is [`Response::OffsetCommit`].
     TxnOffsetCommit {
         version: i16,
@@ -65,8 +65,8 @@ impl Machine for Groups {
         request: GroupRequest,
     ) -> Output<Self> {
         match request {
-            GroupRequest::Plain(caller, request) => {
-                Self::handle(self, now, topics, Call { ticket, caller, request }).into()
+            GroupRequest::Plain(caller, request, viewer) => {
+                self.handle_as(now, topics, Call { ticket, caller, request }, viewer).into()
             }
             GroupRequest::TxnOffsetCommit { version, producer_id, request } => {
                 self.handle_txn_commit(now, topics, ticket, version, producer_id, request).into()
@@ -84,8 +84,8 @@ impl Machine for Groups {
 
     fn access(request: &GroupRequest) -> Access {
         Access {
-            is_read: matches!(request, GroupRequest::Plain(_, request) if request.is_read()),
-            must_be_current: matches!(request, GroupRequest::Plain(_, Request::OffsetFetch(_))),
+            is_read: matches!(request, GroupRequest::Plain(_, request, _) if request.is_read()),
+            must_be_current: matches!(request, GroupRequest::Plain(_, Request::OffsetFetch(_), _)),
         }
     }
 

@@ -139,10 +139,21 @@ impl Coordinators {
         caller: Caller,
         request: Request,
     ) -> Result<Response, Error> {
+        self.call_as(group, caller, request, None).await
+    }
+
+    /// As [`Self::call`], for a caller that may see only some topics.
+    pub(crate) async fn call_as(
+        self: &Arc<Self>,
+        group: &str,
+        caller: Caller,
+        request: Request,
+        viewer: Option<group::Viewer>,
+    ) -> Result<Response, Error> {
         if group.len() > GROUP_NAME_BYTES_MAX {
             return Err(Error::InvalidGroup);
         }
-        self.groups.shard_of(group).await?.call(GroupRequest::Plain(caller, request)).await
+        self.groups.shard_of(group).await?.call(GroupRequest::Plain(caller, request, viewer)).await
     }
 
     /// As [`Self::call`], for each shard of this node that serves. Those that are being loaded make
@@ -155,7 +166,7 @@ impl Coordinators {
         caller: &Caller,
         request: &Request,
     ) -> Result<Vec<Response>, Error> {
-        self.groups.call_all(|| GroupRequest::Plain(caller.clone(), request.clone())).await
+        self.groups.call_all(|| GroupRequest::Plain(caller.clone(), request.clone(), None)).await
     }
 
     /// The partition of the offsets topic that a group belongs to, whoever leads it; nothing while

@@ -1,15 +1,18 @@
-//! From a frame to the handler of its API, and back to bytes.
+//! From a frame to its row in the API table, and back to bytes.
 //!
-//! Invariant: a request whose API, version or body is not served is never answered by guessing:
+//! Invariants: a request whose API, version or body is not served is never answered by guessing:
 //! the connection is closed. The one exception is ApiVersions, whose answer to a version that is
-//! too new tells the client what to use instead (KIP-511).
+//! too new tells the client what to use instead (KIP-511). It is also the only API that is served
+//! before authentication.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::FutureExt as _;
 
+use super::access::{Access, Restrictions};
+use super::apis;
 use super::budget::{Budget, Lease};
 use super::connection::{Answer, Outcome, Service};
 use super::context::Context;
@@ -18,10 +21,13 @@ use super::handlers;
 use super::metrics::Metrics;
 use super::producer_ids::ProducerIds;
 use super::read_only::{self, Referrals};
-use crate::limits;
-use crate::protocol::header::{decode_request, encode_response};
+use super::throttle::{self, Mute, Quotas};
 use crate::protocol::messages::served;
-use crate::protocol::{ApiKey, DecodeError, Reader, Request, RequestHeader, Str};
+use crate::protocol::{
+    ApiKey, DecodeError, Message as _, Reader, Request, RequestHeader, ResponseHeader, Str, Writer,
+};
+use crate::security::access::{Meters, Policy, Principal, Session};
+use crate::{limits, metrics};
 
 /// What all connections share.
 #[derive(Debug)]
@@ -37,19 +43,36 @@ pub(super) struct Broker {
     pub(super) producer_ids: ProducerIds,
     /// Topics that are being created because a Metadata request named them.
     pub(super) auto_creations: handlers::AutoCreations,
+    pub(super) policy: Arc<Policy>,
+    meters: Arc<Meters>,
 }
 
 impl Broker {
     /// Shared state around a context.
     pub(super) fn new(context: Context, hooks: super::Hooks) -> Self {
         Self {
+            policy: Arc::new(context.config.access_policy()),
             context,
             hooks,
             sessions: SessionCache::default(),
             responses: Budget::new(limits::RESPONSE_BYTES_IN_FLIGHT_MAX),
             producer_ids: ProducerIds::default(),
             auto_creations: handlers::AutoCreations::default(),
+            meters: Arc::default(),
         }
+    }
+
+    /// Waits for the address's connection quota. False if the new connection must be closed.
+    pub(super) async fn admit_connection(&self, peer: IpAddr) -> bool {
+        let rules = Arc::clone(self.context.metadata.image().state().access());
+        let Some(delay) = throttle::connection_delay(&rules, &self.meters, peer) else {
+            tracing::debug!(%peer, "closing a connection beyond connection_creation_rate");
+            return false;
+        };
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        true
     }
 }
 
@@ -68,6 +91,11 @@ pub(super) struct Call {
     pub(super) frame_bytes: usize,
     /// The connection's state in read-only mode.
     pub(super) referrals: Arc<Referrals>,
+    /// The principal, address and listener.
+    pub(super) session: Arc<Session>,
+    pub(super) access: Access,
+    pub(super) quotas: Quotas,
+    pub(super) received_at: Instant,
 }
 
 impl Call {
@@ -82,8 +110,12 @@ impl Call {
         response: &R::Response,
         lease: Option<Lease>,
     ) -> Answer {
-        let chunks = encode_response::<R>(response, self.version, self.correlation_id);
-        Answer { chunks, lease }
+        let mut writer = Writer::framed();
+        ResponseHeader::new(self.correlation_id).encode(&mut writer, R::KEY, self.version);
+        response.encode(&mut writer, self.version);
+        writer.errors().iter().for_each(|code| metrics::request_error(R::KEY, *code));
+        metrics::request(R::KEY, self.received_at.elapsed());
+        Answer { chunks: writer.into_chunks(), lease }
     }
 }
 
@@ -93,13 +125,47 @@ pub(super) struct Requests {
     broker: Arc<Broker>,
     client_host: Str,
     referrals: Arc<Referrals>,
+    /// The session until [`Self::authenticate`] is called.
+    unauthenticated: Arc<Session>,
+    authenticated: OnceLock<(Arc<Session>, Option<Arc<Restrictions>>)>,
+    mute: Arc<Mute>,
 }
 
 impl Requests {
-    /// For a new connection.
-    pub(super) fn new(broker: Arc<Broker>, peer: IpAddr) -> Self {
-        let referrals = Arc::new(Referrals::new(&broker));
-        Self { broker, client_host: Str::from(format!("/{}", peer.to_canonical())), referrals }
+    /// For a new connection, which is not authenticated yet.
+    pub(super) fn new(broker: Arc<Broker>, peer: IpAddr, listener: Arc<str>) -> Self {
+        let address = peer.to_canonical();
+        Self {
+            client_host: Str::from(format!("/{address}")),
+            referrals: Arc::new(Referrals::new(&broker)),
+            broker,
+            unauthenticated: Arc::new(Session {
+                principal: Principal::anonymous(),
+                address,
+                listener,
+            }),
+            authenticated: OnceLock::new(),
+            mute: Arc::default(),
+        }
+    }
+
+    /// Sets the principal. A connection keeps its first one.
+    pub(super) fn authenticate(&self, principal: Principal) {
+        self.authenticated.get_or_init(|| {
+            let session = Arc::new(Session { principal, ..Session::clone(&self.unauthenticated) });
+            let Broker { policy, context, .. } = &*self.broker;
+            let restrictions = Restrictions::of(policy, &session, &context.metadata);
+            (session, restrictions)
+        });
+    }
+
+    pub(super) fn principal(&self) -> Option<&Principal> {
+        self.authenticated.get().map(|(session, _)| &session.principal)
+    }
+
+    /// The time for which no request may be read, because of a quota.
+    pub(super) fn muted_for(&self) -> Option<Duration> {
+        self.mute.remaining()
     }
 }
 
@@ -114,9 +180,12 @@ impl Service for Requests {
     }
 
     async fn call(&self, frame: Bytes) -> Outcome {
+        if let Some(left) = self.muted_for() {
+            tokio::time::sleep(left).await;
+        }
         let metrics = &self.broker.context.metrics;
         Metrics::add(&metrics.requests, 1);
-        let outcome = self.dispatch(frame).await;
+        let outcome = self.dispatch(frame).await.unwrap_or_else(Outcome::Close);
         if matches!(outcome, Outcome::Close(_)) {
             Metrics::add(&metrics.requests_rejected, 1);
         }
@@ -125,266 +194,87 @@ impl Service for Requests {
 }
 
 impl Requests {
-    async fn dispatch(&self, frame: Bytes) -> Outcome {
-        let (api_key, call, reader) = match begin(frame, &self.client_host, &self.referrals) {
-            Ok(begun) => begun,
-            Err(error) => return Outcome::Close(format!("request header: {error}")),
-        };
-        let name = api_key.name();
-        let Some(api) = served(api_key) else {
-            return Outcome::Close(format!("API {name} is not served"));
-        };
+    /// An error is the reason to close the connection.
+    async fn dispatch(&self, frame: Bytes) -> Result<Outcome, String> {
+        let frame_bytes = frame.len();
+        let (header, reader) = begin(frame).map_err(|error| format!("request header: {error}"))?;
+        let key = header.api_key;
+        let call = self.call_of(header, frame_bytes);
+        let api = served(key).ok_or_else(|| format!("API {key} is not served"))?;
         if !api.versions.contains(&call.version) {
-            if api_key == ApiKey::ApiVersions {
-                return Outcome::Answer(handlers::api_versions::refuse_version(&call));
+            if key == ApiKey::ApiVersions {
+                return Ok(Outcome::Answer(handlers::api_versions::refuse_version(&call)));
             }
-            return Outcome::Close(format!("{name} version {} is not served", call.version));
+            return Err(format!("{key} version {} is not served", call.version));
         }
-        if api_key == ApiKey::InitProducerId && read_only::is_without_quorum(&self.broker) {
-            // After an error the client would retry on this connection for ever.
-            return Outcome::Close("a producer id needs the metadata quorum".to_owned());
+        self.check_state(key, &call)?;
+        let handler =
+            async { Ok::<_, String>(apis::route(key, &self.broker, &call, reader)?.await) };
+        let outcome = call.quotas.timed(handler).await?;
+        if matches!(outcome, Outcome::Nothing | Outcome::Close(_)) {
+            metrics::request(key, call.received_at.elapsed());
         }
-        self.handle(api_key, call, reader).await
+        Ok(outcome)
     }
 
-    /// Runs the handler. Each is boxed: the state of an idle connection must not be as large as
-    /// the largest of them.
-    async fn handle(&self, api: ApiKey, call: Call, reader: Reader) -> Outcome {
-        use crate::protocol::messages as m;
-        let broker = &self.broker;
-        macro_rules! answer {
-            ($request:ty, $handler:path) => {
-                with_body::<$request, _>(call, reader, |call, request| {
-                    async move {
-                        let response = $handler(broker, &call, request).await;
-                        Outcome::Answer(call.answer::<$request>(&response))
-                    }
-                    .boxed()
-                })
-                .await
-            };
+    /// Whether the connection and the node can serve this API now.
+    fn check_state(&self, key: ApiKey, call: &Call) -> Result<(), String> {
+        if key == ApiKey::ApiVersions {
+            return Ok(());
         }
-        match api {
-            ApiKey::Produce => {
-                with_body::<m::produce::ProduceRequest, _>(call, reader, |call, request| {
-                    async move { handlers::produce::handle(broker, &call, request).await }.boxed()
-                })
-                .await
+        if self.principal().is_none() {
+            return Err(format!("{key} was sent before authentication"));
+        }
+        if call.access.is_restricted() && self.broker.context.metadata.has_outdated_access() {
+            // Clients retry after a disconnect, but give up on an authorisation error.
+            return Err("this node's ACLs may be outdated until it reaches the quorum".to_owned());
+        }
+        if key == ApiKey::InitProducerId && read_only::is_without_quorum(&self.broker) {
+            // After an error the client would retry on this connection for ever.
+            return Err("a producer id needs the metadata quorum".to_owned());
+        }
+        Ok(())
+    }
+
+    fn call_of(&self, header: RequestHeader, frame_bytes: usize) -> Call {
+        let (session, access, quotas) = match self.authenticated.get() {
+            Some((session, restrictions)) => {
+                let image = self.broker.context.metadata.image();
+                let (rules, client_id) = (image.state().access(), header.client_id.as_ref());
+                let quotas =
+                    Quotas::new(rules, &self.broker.meters, &self.mute, session, client_id);
+                (session, Access::new(restrictions.as_ref(), header.api_key), quotas)
             }
-            ApiKey::Fetch => {
-                with_body::<m::fetch::FetchRequest, _>(call, reader, |call, request| {
-                    async move { handlers::fetch::handle(broker, &call, request).await }.boxed()
-                })
-                .await
-            }
-            ApiKey::ListOffsets => {
-                answer!(m::list_offsets::ListOffsetsRequest, handlers::list_offsets::handle)
-            }
-            ApiKey::Metadata => answer!(m::metadata::MetadataRequest, handlers::metadata::handle),
-            ApiKey::FindCoordinator => answer!(
-                m::find_coordinator::FindCoordinatorRequest,
-                handlers::find_coordinator::handle
-            ),
-            ApiKey::ApiVersions => {
-                answer!(m::api_versions::ApiVersionsRequest, handlers::api_versions::handle)
-            }
-            ApiKey::CreateTopics => {
-                answer!(m::create_topics::CreateTopicsRequest, handlers::create_topics::handle)
-            }
-            ApiKey::DeleteTopics => {
-                answer!(m::delete_topics::DeleteTopicsRequest, handlers::delete_topics::handle)
-            }
-            ApiKey::DeleteRecords => {
-                answer!(m::delete_records::DeleteRecordsRequest, handlers::delete_records::handle)
-            }
-            ApiKey::InitProducerId => answer!(
-                m::init_producer_id::InitProducerIdRequest,
-                handlers::init_producer_id::handle
-            ),
-            ApiKey::OffsetForLeaderEpoch => answer!(
-                m::offset_for_leader_epoch::OffsetForLeaderEpochRequest,
-                handlers::offset_for_leader_epoch::handle
-            ),
-            ApiKey::DescribeConfigs => answer!(
-                m::describe_configs::DescribeConfigsRequest,
-                handlers::describe_configs::handle
-            ),
-            ApiKey::AlterConfigs => {
-                answer!(m::alter_configs::AlterConfigsRequest, handlers::alter_configs::handle)
-            }
-            ApiKey::IncrementalAlterConfigs => answer!(
-                m::incremental_alter_configs::IncrementalAlterConfigsRequest,
-                handlers::incremental_alter_configs::handle
-            ),
-            ApiKey::DescribeLogDirs => answer!(
-                m::describe_log_dirs::DescribeLogDirsRequest,
-                handlers::describe_log_dirs::handle
-            ),
-            ApiKey::CreatePartitions => answer!(
-                m::create_partitions::CreatePartitionsRequest,
-                handlers::create_partitions::handle
-            ),
-            ApiKey::DescribeCluster => answer!(
-                m::describe_cluster::DescribeClusterRequest,
-                handlers::describe_cluster::handle
-            ),
-            ApiKey::DescribeProducers => answer!(
-                m::describe_producers::DescribeProducersRequest,
-                handlers::describe_producers::handle
-            ),
-            ApiKey::DescribeTopicPartitions => answer!(
-                m::describe_topic_partitions::DescribeTopicPartitionsRequest,
-                handlers::describe_topic_partitions::handle
-            ),
-            ApiKey::AlterReplicaLogDirs => answer!(
-                m::alter_replica_log_dirs::AlterReplicaLogDirsRequest,
-                handlers::alter_replica_log_dirs::handle
-            ),
-            ApiKey::ListConfigResources => answer!(
-                m::list_config_resources::ListConfigResourcesRequest,
-                handlers::list_config_resources::handle
-            ),
-            ApiKey::ListPartitionReassignments => answer!(
-                m::list_partition_reassignments::ListPartitionReassignmentsRequest,
-                handlers::list_partition_reassignments::handle
-            ),
-            ApiKey::UpdateFeatures => answer!(
-                m::update_features::UpdateFeaturesRequest,
-                handlers::update_features::handle
-            ),
-            ApiKey::AlterPartitionReassignments => answer!(
-                m::alter_partition_reassignments::AlterPartitionReassignmentsRequest,
-                handlers::alter_partition_reassignments::handle
-            ),
-            ApiKey::DescribeQuorum => answer!(
-                m::describe_quorum::DescribeQuorumRequest,
-                handlers::describe_quorum::handle
-            ),
-            ApiKey::ElectLeaders => {
-                answer!(m::elect_leaders::ElectLeadersRequest, handlers::elect_leaders::handle)
-            }
-            ApiKey::UnregisterBroker => answer!(
-                m::unregister_broker::UnregisterBrokerRequest,
-                handlers::unregister_broker::handle
-            ),
-            ApiKey::OffsetCommit => {
-                answer!(m::offset_commit::OffsetCommitRequest, handlers::offset_commit::handle)
-            }
-            ApiKey::OffsetFetch => {
-                answer!(m::offset_fetch::OffsetFetchRequest, handlers::offset_fetch::handle)
-            }
-            ApiKey::JoinGroup => {
-                answer!(m::join_group::JoinGroupRequest, handlers::join_group::handle)
-            }
-            ApiKey::Heartbeat => {
-                answer!(m::heartbeat::HeartbeatRequest, handlers::heartbeat::handle)
-            }
-            ApiKey::LeaveGroup => {
-                answer!(m::leave_group::LeaveGroupRequest, handlers::leave_group::handle)
-            }
-            ApiKey::SyncGroup => {
-                answer!(m::sync_group::SyncGroupRequest, handlers::sync_group::handle)
-            }
-            ApiKey::DescribeGroups => {
-                answer!(
-                    m::describe_groups::DescribeGroupsRequest,
-                    handlers::describe_groups::handle
-                )
-            }
-            ApiKey::ListGroups => {
-                answer!(m::list_groups::ListGroupsRequest, handlers::list_groups::handle)
-            }
-            ApiKey::DeleteGroups => {
-                answer!(m::delete_groups::DeleteGroupsRequest, handlers::delete_groups::handle)
-            }
-            ApiKey::OffsetDelete => {
-                answer!(m::offset_delete::OffsetDeleteRequest, handlers::offset_delete::handle)
-            }
-            ApiKey::ConsumerGroupHeartbeat => {
-                answer!(
-                    m::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
-                    handlers::consumer_group_heartbeat::handle
-                )
-            }
-            ApiKey::ConsumerGroupDescribe => {
-                answer!(
-                    m::consumer_group_describe::ConsumerGroupDescribeRequest,
-                    handlers::consumer_group_describe::handle
-                )
-            }
-            ApiKey::AddOffsetsToTxn => answer!(
-                m::add_offsets_to_txn::AddOffsetsToTxnRequest,
-                handlers::add_offsets_to_txn::handle
-            ),
-            ApiKey::AddPartitionsToTxn => answer!(
-                m::add_partitions_to_txn::AddPartitionsToTxnRequest,
-                handlers::add_partitions_to_txn::handle
-            ),
-            ApiKey::DescribeTransactions => answer!(
-                m::describe_transactions::DescribeTransactionsRequest,
-                handlers::describe_transactions::handle
-            ),
-            ApiKey::EndTxn => answer!(m::end_txn::EndTxnRequest, handlers::end_txn::handle),
-            ApiKey::ListTransactions => answer!(
-                m::list_transactions::ListTransactionsRequest,
-                handlers::list_transactions::handle
-            ),
-            ApiKey::TxnOffsetCommit => answer!(
-                m::txn_offset_commit::TxnOffsetCommitRequest,
-                handlers::txn_offset_commit::handle
-            ),
-            ApiKey::WriteTxnMarkers => answer!(
-                m::write_txn_markers::WriteTxnMarkersRequest,
-                handlers::write_txn_markers::handle
-            ),
-            other => Outcome::Close(format!("API {} is not served", other.name())),
+            None => (&self.unauthenticated, Access::default(), Quotas::default()),
+        };
+        Call {
+            version: header.api_version,
+            correlation_id: header.correlation_id,
+            client_id: header.client_id,
+            client_host: self.client_host.clone(),
+            frame_bytes,
+            referrals: Arc::clone(&self.referrals),
+            session: Arc::clone(session),
+            access,
+            quotas,
+            received_at: Instant::now(),
         }
     }
 }
 
 /// Takes the header off a frame. Only the reader holds the frame afterwards: records can then be stamped
 /// where they are, once it is gone.
-fn begin(
-    frame: Bytes,
-    client_host: &Str,
-    referrals: &Arc<Referrals>,
-) -> Result<(ApiKey, Call, Reader), DecodeError> {
-    let frame_bytes = frame.len();
+fn begin(frame: Bytes) -> Result<(RequestHeader, Reader), DecodeError> {
     let mut reader = Reader::new(frame);
     let header = RequestHeader::decode(&mut reader)?;
-    let call = Call {
-        version: header.api_version,
-        correlation_id: header.correlation_id,
-        client_id: header.client_id.as_ref().map(Str::detach),
-        client_host: client_host.clone(),
-        frame_bytes,
-        referrals: Arc::clone(referrals),
-    };
-    Ok((header.api_key, call, reader))
-}
-
-/// Decodes the body and hands it to `handler`.
-async fn with_body<'a, R, H>(call: Call, mut reader: Reader, handler: H) -> Outcome
-where
-    R: Request,
-    H: FnOnce(Call, R) -> futures::future::BoxFuture<'a, Outcome>,
-{
-    match decode_request::<R>(&mut reader, call.version) {
-        Ok(request) => {
-            drop(reader);
-            handler(call, request).await
-        }
-        Err(error) => {
-            let name = R::KEY.name();
-            Outcome::Close(format!("{name} version {} does not decode: {error}", call.version))
-        }
-    }
+    let client_id = header.client_id.as_ref().map(Str::detach);
+    Ok((RequestHeader { client_id, unknown_tagged_fields: Default::default(), ..header }, reader))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::header::encode_request;
+    use crate::protocol::header::{decode_request, encode_request};
     use crate::protocol::messages::produce::{
         PartitionProduceData, ProduceRequest, TopicProduceData,
     };
@@ -400,8 +290,9 @@ mod tests {
         let request = ProduceRequest { topic_data: vec![topic], ..Default::default() };
         let chunks = encode_request(&request, 13, 1, Some(&Str::from("a client")));
         let frame = Bytes::from(chunks.concat()).slice(4..);
-        let (_, call, mut reader) = begin(frame, &Str::EMPTY, &Arc::default()).expect("a header");
-        let mut request: ProduceRequest = decode_request(&mut reader, call.version).expect("ours");
+        let (header, mut reader) = begin(frame).expect("a header");
+        let mut request: ProduceRequest =
+            decode_request(&mut reader, header.api_version).expect("ours");
         drop(reader);
         let records = request.topic_data[0].partition_data[0].records.take().expect("records");
         assert!(records.try_into_mut().is_ok(), "somebody else holds the frame");

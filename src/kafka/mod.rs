@@ -11,6 +11,9 @@
 //! Must never: decide about replication, storage or metadata; it asks those rooms, and says what
 //! they said.
 
+mod access;
+mod apis;
+mod audit;
 mod budget;
 mod connection;
 mod context;
@@ -26,8 +29,10 @@ mod listener;
 mod metrics;
 mod producer_ids;
 mod read_only;
+mod rules;
 #[cfg(test)]
 mod testing;
+mod throttle;
 mod view;
 
 pub use context::Context;
@@ -87,9 +92,16 @@ pub(crate) async fn serve_with(
         metrics,
         shutdown.clone(),
         move |socket, peer| {
-            let service = dispatch::Requests::new(Arc::clone(&broker), peer.ip());
-            let (options, shutdown) = (options.clone(), shutdown.clone());
-            async move { connection::run(socket, peer, &options, &service, shutdown).await }
+            let (broker, options, shutdown) =
+                (Arc::clone(&broker), options.clone(), shutdown.clone());
+            async move {
+                if broker.admit_connection(peer.ip()).await {
+                    let listener = Arc::clone(&broker.context.listener_name);
+                    let service = dispatch::Requests::new(broker, peer.ip(), listener);
+                    service.authenticate(crate::security::access::Principal::anonymous());
+                    connection::run(socket, peer, &options, &service, shutdown).await;
+                }
+            }
         },
     )
     .await;

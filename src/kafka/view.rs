@@ -8,6 +8,7 @@
 //! Pure: a function of one image.
 
 use super::context::Context;
+use super::dispatch::Call;
 use crate::metadata::Image;
 use crate::metadata::state::{Broker, Endpoint, Partition};
 use crate::protocol::{ErrorCode, Str};
@@ -53,11 +54,11 @@ pub(super) struct LeaderHint {
 
 impl<'a> View<'a> {
     /// What this node tells now.
-    pub(super) fn of(context: &'a Context, image: &'a Image) -> Self {
+    pub(super) fn of(context: &'a Context, call: &'a Call, image: &'a Image) -> Self {
         Self {
             image,
             here: context.node_id,
-            listener: &context.listener_name,
+            listener: &call.session.listener,
             isolated: context.metadata.is_isolated(),
         }
     }

@@ -1,5 +1,6 @@
 //! How the rest of the node talks to the metadata group.
 
+mod access;
 mod serve;
 mod start;
 

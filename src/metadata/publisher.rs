@@ -22,6 +22,8 @@ pub(super) struct Publisher {
     changed: AtomicU64,
     /// How many entries the node's partitions follow.
     taken_up: watch::Sender<u64>,
+    /// The entry count that includes the last change of ACLs or users in the log at startup.
+    access_logged: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -45,11 +47,21 @@ impl Publisher {
             applied: watch::Sender::new(0),
             changed: AtomicU64::new(0),
             taken_up: watch::Sender::new(0),
+            access_logged: AtomicU64::new(0),
         })
     }
 
     pub(super) fn image(&self) -> Arc<Image> {
         Arc::clone(&self.image.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn set_access_logged(&self, count: u64) {
+        self.access_logged.store(count, Ordering::Release);
+    }
+
+    /// Whether the image has every change of ACLs and users that an earlier process can have applied.
+    pub(super) fn has_applied_access(&self) -> bool {
+        self.image().applied_count() >= self.access_logged.load(Ordering::Acquire)
     }
 
     fn readers(&self) -> MutexGuard<'_, Readers> {

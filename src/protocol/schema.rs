@@ -154,7 +154,6 @@ wire_number! {
     i32 => i32, std::convert::identity, std::convert::identity;
     i64 => i64, std::convert::identity, std::convert::identity;
     f64 => f64, std::convert::identity, std::convert::identity;
-    ErrorCode => i16, ErrorCode::from_i16, ErrorCode::to_i16;
     NodeId => i32, NodeId, |id: NodeId| id.0;
     PartitionIndex => i32, PartitionIndex, |index: PartitionIndex| index.0;
     Offset => i64, Offset, |offset: Offset| offset.0;
@@ -164,6 +163,29 @@ wire_number! {
     ProducerId => i64, ProducerId, |id: ProducerId| id.0;
     ProducerEpoch => i16, ProducerEpoch, |epoch: ProducerEpoch| epoch.0;
     Sequence => i32, Sequence, |sequence: Sequence| sequence.0;
+}
+
+impl Wire for ErrorCode {
+    #[inline]
+    fn bytes_min(layout: Layout) -> usize {
+        i16::bytes_min(layout)
+    }
+    #[inline]
+    fn read(reader: &mut Reader, layout: Layout) -> Result<Self, DecodeError> {
+        i16::read(reader, layout).map(Self::from_i16)
+    }
+    #[inline]
+    fn write(&self, writer: &mut Writer, layout: Layout) {
+        writer.note_error(*self);
+        self.to_i16().write(writer, layout);
+    }
+    #[inline]
+    fn absent() -> Self {
+        Self::None
+    }
+    fn sample(tape: &mut Tape<'_>, layout: Layout) -> Self {
+        Self::from_i16(i16::sample(tape, layout))
+    }
 }
 
 macro_rules! wire_uuid {

@@ -206,7 +206,7 @@ fn a_kafka_server_properties_file_is_translated() {
 
     for (line, cause) in [
         ("listeners=SASL_SSL://:9093", "not PLAINTEXT"),
-        ("authorizer.class.name=StandardAuthorizer", "ACLs"),
+        ("authorizer.class.name=com.example.Custom", "standard"),
         ("log.dirs=/a,/b", "one data directory"),
         ("retention.ms=-1", "did you mean 'log.retention.ms'?"),
         ("num.partitons=3", "did you mean 'num.partitions'?"),

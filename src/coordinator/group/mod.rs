@@ -45,7 +45,7 @@ use crate::protocol::{ErrorCode, Str};
 use crate::types::{Offset, ProducerId, TopicId};
 use classic::ClassicGroup;
 use consumer::ConsumerGroup;
-pub(crate) use consumer::Pattern;
+pub(crate) use consumer::{Pattern, Viewer};
 use offsets::Offsets;
 use record::Record;
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,7 +99,19 @@ impl Groups {
     /// Decides what one request does. Its answer is among the effects, now or in those of a later
     /// step.
     pub fn handle(&mut self, now: Now, topics: &dyn Topics, call: Call) -> Effects {
+        self.handle_as(now, topics, call, None)
+    }
+
+    /// As [`Self::handle`], for a caller that may see only some topics.
+    pub(super) fn handle_as(
+        &mut self,
+        now: Now,
+        topics: &dyn Topics,
+        call: Call,
+        viewer: Option<Viewer>,
+    ) -> Effects {
         let mut step = Step::new(now, topics);
+        step.viewer = viewer;
         let Call { ticket, caller, request } = call;
         let response = match request {
             Request::JoinGroup(request) => self.join_group(&mut step, ticket, &caller, request),

@@ -66,6 +66,8 @@ pub struct Effects {
 pub(super) struct Step<'a> {
     pub(super) now: Now,
     pub(super) topics: &'a dyn Topics,
+    /// Set if ACLs limit the topics that the caller may describe.
+    pub(super) viewer: Option<super::Viewer>,
     effects: Effects,
     bytes: usize,
     /// Whether the step has taken its time already.
@@ -74,7 +76,7 @@ pub(super) struct Step<'a> {
 
 impl<'a> Step<'a> {
     pub(super) fn new(now: Now, topics: &'a dyn Topics) -> Self {
-        Self { now, topics, effects: Effects::default(), bytes: 0, has_worked: false }
+        Self { now, topics, viewer: None, effects: Effects::default(), bytes: 0, has_worked: false }
     }
 
     /// Answers a call: this one, or one that has waited.

@@ -14,7 +14,7 @@ use crate::types::TopicPartition;
 use std::collections::BTreeSet;
 
 const FENCED_SINCE: i16 = 2;
-const BATCHED_SINCE: i16 = 4;
+pub(in crate::kafka) const BATCHED_SINCE: i16 = 4;
 const ABORTABLE_SINCE: i16 = 5;
 
 /// Answers the request.

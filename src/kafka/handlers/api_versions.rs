@@ -183,6 +183,14 @@ mod tests {
             client_host: Str::EMPTY,
             frame_bytes: 0,
             referrals: Default::default(),
+            session: std::sync::Arc::new(crate::security::access::Session {
+                principal: crate::security::access::Principal::anonymous(),
+                address: [127, 0, 0, 1].into(),
+                listener: "PLAINTEXT".into(),
+            }),
+            access: Default::default(),
+            quotas: Default::default(),
+            received_at: std::time::Instant::now(),
         };
         let mut frame = BytesMut::new();
         for chunk in refuse_version(&call).chunks {

@@ -12,7 +12,7 @@ use crate::coordinator::OFFSETS_TOPIC;
 use crate::kafka::context::Context;
 use crate::limits;
 use crate::metadata::Image;
-use crate::partition::Partition;
+use crate::partition::{Appended, Partition};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::{PartitionIndex, TopicName, TopicPartition};
 
@@ -50,6 +50,14 @@ pub(super) fn is_internal(name: &str) -> bool {
 /// Whether this client may write to an internal topic.
 pub(super) fn may_write_internal(client_id: Option<&Str>) -> bool {
     client_id.is_some_and(|id| id.as_str() == ADMIN_CLIENT_ID)
+}
+
+/// Adds an appended batch to its topic's traffic.
+pub(super) fn count_produced(topic: &TopicName, appended: &Appended, bytes: u64) {
+    if !appended.duplicate {
+        let records = appended.last_offset.0.abs_diff(appended.base_offset.0) + 1;
+        crate::metrics::produced(topic.as_str(), records, bytes);
+    }
 }
 
 /// A partition by name, if the name could be a topic's at all.

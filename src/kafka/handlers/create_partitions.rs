@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::common;
+use super::{common, mutations};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::metadata::state::{Command, CreatePartitions, MorePartitions, Response};
@@ -12,10 +12,13 @@ use crate::protocol::messages::create_partitions::{
 };
 use crate::protocol::{ErrorCode, Str};
 
+/// First version that knows `THROTTLING_QUOTA_EXCEEDED`.
+const QUOTA_ERROR_SINCE: i16 = 3;
+
 /// Answers the request. Every topic that was asked for appears once.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
-    _: &Call,
+    call: &Call,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let deadline = common::admin_deadline(request.timeout_ms);
@@ -38,6 +41,11 @@ pub(in crate::kafka) async fn handle(
                 ErrorCode::InvalidPartitions,
                 Some("groups are found by the number of partitions of this topic, so it cannot change"),
             )),
+            Some(_) if !request.validate_only && !admit(broker, call, topic) => rows.push(row(
+                &topic.name,
+                ErrorCode::ThrottlingQuotaExceeded,
+                Some(mutations::EXCEEDED),
+            )),
             Some(_) => wanted.push(more(topic)),
         }
     }
@@ -49,6 +57,13 @@ pub(in crate::kafka) async fn handle(
         }
     }
     CreatePartitionsResponse { results: rows, ..Default::default() }
+}
+
+fn admit(broker: &Broker, call: &Call, topic: &CreatePartitionsTopic) -> bool {
+    let wanted = usize::try_from(topic.count).unwrap_or(0);
+    broker.context.metadata.image().topic_by_name(&topic.name).is_none_or(|known| {
+        mutations::admit(call, QUOTA_ERROR_SINCE, wanted.saturating_sub(known.partition_count()))
+    })
 }
 
 fn more(topic: &CreatePartitionsTopic) -> MorePartitions {

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::common;
+use super::{common, mutations};
 use crate::env::rng;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
@@ -18,10 +18,13 @@ use crate::protocol::messages::create_topics::{
 use crate::protocol::{ErrorCode, Str};
 use crate::types::TopicId;
 
+/// First version that knows `THROTTLING_QUOTA_EXCEEDED`.
+const QUOTA_ERROR_SINCE: i16 = 6;
+
 /// Answers the request. Every topic that was asked for appears once.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
-    _: &Call,
+    call: &Call,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let deadline = common::admin_deadline(request.timeout_ms);
@@ -45,6 +48,11 @@ pub(in crate::kafka) async fn handle(
                 ErrorCode::InvalidRequest,
                 "this topic belongs to the cluster and cannot be created",
             )),
+            Some(_) if !request.validate_only && !admit(broker, call, topic) => rows.push(failed(
+                &topic.name,
+                ErrorCode::ThrottlingQuotaExceeded,
+                mutations::EXCEEDED,
+            )),
             Some(_) => wanted.push(new_topic(topic)),
         }
     }
@@ -56,6 +64,17 @@ pub(in crate::kafka) async fn handle(
         }
     }
     CreateTopicsResponse { topics: rows, ..Default::default() }
+}
+
+/// A topic that exists is refused later, and is not charged.
+fn admit(broker: &Broker, call: &Call, topic: &CreatableTopic) -> bool {
+    let partitions = match (topic.assignments.len(), topic.num_partitions) {
+        (0, -1) => usize::try_from(broker.context.config.partitions_default()).unwrap_or(0),
+        (0, count) => usize::try_from(count).unwrap_or(0),
+        (assigned, _) => assigned,
+    };
+    broker.context.metadata.image().topic_by_name(&topic.name).is_some()
+        || mutations::admit(call, QUOTA_ERROR_SINCE, partitions)
 }
 
 fn new_topic(topic: &CreatableTopic) -> NewTopic {

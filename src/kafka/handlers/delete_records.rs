@@ -21,7 +21,7 @@ use crate::types::{NodeId, Offset};
 /// Answers the request, once the records are gone from every replica that is alive.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
-    _: &Call,
+    call: &Call,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
     let image = broker.context.metadata.image();
@@ -29,7 +29,7 @@ pub(in crate::kafka) async fn handle(
     let rows = request.topics.iter().map(|topic| {
         let image = &image;
         join_all(topic.partitions.iter().map(move |asked| async move {
-            let deleted = delete(broker, image, &topic.name, asked, deadline).await;
+            let deleted = delete(broker, call, image, &topic.name, asked, deadline).await;
             let (error_code, low_watermark) = match deleted {
                 Ok(low_watermark) => (ErrorCode::None, low_watermark),
                 Err(code) => (code, Offset::NONE),
@@ -52,6 +52,7 @@ pub(in crate::kafka) async fn handle(
 
 async fn delete(
     broker: &Broker,
+    call: &Call,
     image: &Image,
     name: &str,
     asked: &DeleteRecordsPartition,
@@ -69,7 +70,7 @@ async fn delete(
     loop {
         // Who is not alive deletes when it is back.
         let image = context.metadata.image();
-        let view = View::of(context, &image);
+        let view = View::of(context, call, &image);
         let state = image.partition(partition.topic_partition());
         let state = state.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let offline = view.offline(state);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::mutations;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::metadata::state::{Command, DeleteTopics, DeletedTopic, Response, TopicSelector};
@@ -15,6 +16,8 @@ const STATES_SINCE: i16 = 6;
 
 /// First version whose clients know `TOPIC_DELETION_DISABLED`.
 const DISABLED_SINCE: i16 = 3;
+/// First version that knows `THROTTLING_QUOTA_EXCEEDED`.
+const QUOTA_ERROR_SINCE: i16 = 5;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -62,18 +65,30 @@ pub(in crate::kafka) async fn handle(
         }
     }
     selectors.retain(|selector| {
-        let repeated = times_named.get(selector) > Some(&1);
-        if repeated {
-            let (name, topic) = described(selector);
-            let message = "the topic is named more than once in the request";
-            rows.push(failed(name, &topic, ErrorCode::InvalidRequest, message));
-        }
-        !repeated
+        let (code, message) = if times_named.get(selector) > Some(&1) {
+            (ErrorCode::InvalidRequest, "the topic is named more than once in the request")
+        } else if !admit(broker, call, selector) {
+            (ErrorCode::ThrottlingQuotaExceeded, mutations::EXCEEDED)
+        } else {
+            return true;
+        };
+        let (name, topic) = described(selector);
+        rows.push(failed(name, &topic, code, message));
+        false
     });
     if !selectors.is_empty() {
         rows.extend(delete(broker, selectors).await);
     }
     DeleteTopicsResponse { responses: rows, ..Default::default() }
+}
+
+fn admit(broker: &Broker, call: &Call, selector: &TopicSelector) -> bool {
+    let image = broker.context.metadata.image();
+    let topic = match selector {
+        TopicSelector::Name(name) => image.topic_by_name(name),
+        TopicSelector::Id(id) => image.topic_by_id(*id),
+    };
+    topic.is_none_or(|topic| mutations::admit(call, QUOTA_ERROR_SINCE, topic.partition_count()))
 }
 
 /// The topic that is meant, if it is named in exactly one way.

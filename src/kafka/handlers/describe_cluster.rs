@@ -28,7 +28,7 @@ pub(in crate::kafka) async fn handle(
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     let image = broker.context.metadata.image();
-    let view = View::of(&broker.context, &image);
+    let view = View::of(&broker.context, call, &image);
     let mut response = match request.endpoint_type {
         CONTROLLERS => {
             let voters = broker.context.metadata.status().voters;

@@ -12,17 +12,19 @@ use crate::protocol::messages::describe_topic_partitions::{
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 use crate::protocol::{ErrorCode, Str};
+use crate::security::access::{Operation, Resource};
 use crate::types::{NodeId, PartitionIndex, TopicName};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
-    _: &Call,
+    call: &Call,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let image = broker.context.metadata.image();
-    let wanted: BTreeSet<&str> = if request.topics.is_empty() {
-        image.topics().map(|topic| topic.name.as_str()).collect()
+    let mut wanted: BTreeSet<&str> = if request.topics.is_empty() {
+        let all = image.topics().map(|topic| topic.name.as_str());
+        all.filter(|name| call.access.sees_topic(name)).collect()
     } else {
         request.topics.iter().map(|topic| &*topic.name).collect()
     };
@@ -34,13 +36,29 @@ pub(in crate::kafka) async fn handle(
     }
     let room = request.response_partition_limit.clamp(1, limits::DESCRIBE_PARTITIONS_MAX);
     let all = request.topics.is_empty();
-    page(
-        View::of(&broker.context, &image),
+    let mut denied = Vec::new();
+    wanted.retain(|name| {
+        let is_allowed = all || call.access.may(Operation::Describe, Resource::topic(name));
+        denied.extend((!is_allowed).then(|| DescribeTopicPartitionsResponseTopic {
+            error_code: ErrorCode::TopicAuthorizationFailed,
+            ..unknown(name)
+        }));
+        is_allowed
+    });
+    let mut response = page(
+        View::of(&broker.context, call, &image),
         wanted,
         request.cursor.as_ref(),
         room.unsigned_abs() as usize,
         all,
-    )
+    );
+    for topic in &mut response.topics {
+        let resource = Resource::topic(topic.name.as_deref().unwrap_or_default());
+        topic.topic_authorized_operations =
+            call.access.operations(topic.topic_authorized_operations, resource);
+    }
+    response.topics.extend(denied);
+    response
 }
 
 /// There is no error field for the whole response: every topic that was asked for gets it.

@@ -29,6 +29,7 @@ use crate::protocol::messages::fetch::{
     PartitionData,
 };
 use crate::protocol::{Str, messages};
+use crate::security::access::QuotaKind;
 use crate::types::{NodeId, Offset};
 
 mod pass;
@@ -66,7 +67,7 @@ pub(in crate::kafka) async fn handle(
     } else {
         fetch(broker, call, &request, &mut plan).await
     };
-    let response = respond(broker, plan, rows);
+    let response = respond(broker, call, plan, rows);
     Outcome::Answer(call.paid_answer::<FetchRequest>(&response, lease))
 }
 
@@ -191,14 +192,16 @@ async fn fetch(
 ) -> (Vec<(PartitionKey, Row)>, Option<Lease>) {
     let config = &broker.context.config;
     let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(config.fetch_bytes_max());
+    let quota_bytes = call.quotas.fetch_bytes_max();
+    let bytes_max = bytes_max.min(quota_bytes);
     let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max);
     let wait_ms = request.max_wait_ms.clamp(0, limits::FETCH_WAIT_MS_MAX).unsigned_abs();
     let deadline = Instant::now() + Duration::from_millis(u64::from(wait_ms));
     let isolation = Isolation::from_wire(request.isolation_level);
     let rack = &*request.rack_id;
     let reader = Reader { broker, call, version: call.version, isolation, rack };
-    let limits =
-        Limits { bytes_max, memory_deadline: deadline.max(Instant::now() + MEMORY_WAIT_MIN) };
+    let memory_deadline = deadline.max(Instant::now() + MEMORY_WAIT_MIN);
+    let limits = Limits { bytes_max, is_over_quota: quota_bytes == 0, memory_deadline };
 
     let mut pass = Pass::new(plan);
     pass.read(&reader, &limits).await;
@@ -213,7 +216,12 @@ async fn fetch(
     pass.finish()
 }
 
-fn respond(broker: &Broker, plan: Plan, rows: Vec<(PartitionKey, Row)>) -> FetchResponse {
+fn respond(
+    broker: &Broker,
+    call: &Call,
+    plan: Plan,
+    rows: Vec<(PartitionKey, Row)>,
+) -> FetchResponse {
     let Answered { session_id, error, partitions } = broker.sessions.finish(plan, rows, Row::seen);
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
     let mut node_endpoints: Vec<NodeEndpoint> = Vec::new();
@@ -221,6 +229,7 @@ fn respond(broker: &Broker, plan: Plan, rows: Vec<(PartitionKey, Row)>) -> Fetch
     let mut record_bytes = 0;
     for ((topic, _), row) in partitions {
         record_bytes += row.record_bytes();
+        count_fetched(broker, &topic, row.record_bytes());
         if let Some(address) = row.endpoint
             && !node_endpoints.iter().any(|known| known.node_id == address.node_id)
         {
@@ -242,12 +251,26 @@ fn respond(broker: &Broker, plan: Plan, rows: Vec<(PartitionKey, Row)>) -> Fetch
     }
     Metrics::add(&broker.context.metrics.fetch_bytes, record_bytes as u64);
     Metrics::set(&broker.context.metrics.fetch_sessions, broker.sessions.len() as u64);
+    call.quotas.charge(QuotaKind::Fetch, record_bytes);
     FetchResponse {
+        throttle_time_ms: call.quotas.throttle_time_ms(),
         error_code: error.map_or(ErrorCode::None, errors::session_code),
         session_id,
         responses,
         node_endpoints,
         ..Default::default()
+    }
+}
+
+fn count_fetched(broker: &Broker, topic: &TopicRef, bytes: usize) {
+    match topic {
+        _ if bytes == 0 => {}
+        TopicRef::Name(name) => crate::metrics::fetched(name, bytes as u64),
+        TopicRef::Id(id) => {
+            if let Some(topic) = broker.context.metadata.image().topic_by_id(*id) {
+                crate::metrics::fetched(topic.name.as_str(), bytes as u64);
+            }
+        }
     }
 }
 

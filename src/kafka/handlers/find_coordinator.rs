@@ -20,10 +20,10 @@ use crate::types::{NodeId, TopicName, TopicPartition};
 /// Kinds of keys: group, transactional id, share group (version 6 and later).
 const KEY_TYPES: std::ops::RangeInclusive<i8> = 0..=1;
 const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
-const NO_PORT: i32 = -1;
+pub(in crate::kafka) const TRANSACTION: i8 = 1;
+pub(in crate::kafka) const NO_PORT: i32 = -1;
 /// First version with several keys in one request.
-const BATCHED_SINCE: i16 = 4;
+pub(in crate::kafka) const BATCHED_SINCE: i16 = 4;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -75,7 +75,7 @@ fn row(broker: &Broker, call: &Call, key_type: i8, key: Str, turn: Option<usize>
         (key_type == TRANSACTION).then(|| transactions::refusal(broker, call.version, &key));
     let found = match refusal.flatten() {
         Some((code, message)) => Err((code, Str::from(message))),
-        None => find(broker, key_type, &key, turn)
+        None => find(broker, call, key_type, &key, turn)
             .map_err(|code| (code, Str::from_static(code.message()))),
     };
     match found {
@@ -102,6 +102,7 @@ fn row(broker: &Broker, call: &Call, key_type: i8, key: Str, turn: Option<usize>
 /// turn.
 fn find(
     broker: &Broker,
+    call: &Call,
     key_type: i8,
     key: &str,
     turn: Option<usize>,
@@ -117,7 +118,7 @@ fn find(
     };
     let index = index.ok_or(unavailable)?;
     let image = context.metadata.image();
-    let view = View::of(context, &image);
+    let view = View::of(context, call, &image);
     let topic = TopicName::new(topic).map_err(|_| unavailable)?;
     let state = image.partition(&TopicPartition::new(topic, index)).ok_or(unavailable)?;
     let leader = match turn {

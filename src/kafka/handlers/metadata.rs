@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::common::{self, CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
+use super::mutations;
 use crate::env::{rng, spawn};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only::Mode;
@@ -18,6 +19,7 @@ use crate::protocol::messages::metadata::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
 use crate::protocol::{ErrorCode, Str};
+use crate::security::access::{Operation, Resource};
 use crate::types::{NodeId, PartitionIndex, TopicId, TopicName};
 
 /// First version in which an empty list means "no topics" rather than "all".
@@ -43,8 +45,9 @@ pub(in crate::kafka) async fn handle(
     let turn = mode.as_ref().map_or(0, Mode::next_turn);
     let (image, mut topics) = loop {
         let image = context.metadata.image();
-        let view = View::of(context, &image);
-        let topics = Lookup { broker, view, mode: mode.as_ref(), turn, version: call.version };
+        let view = View::of(context, call, &image);
+        let topics =
+            Lookup { broker, call, view, mode: mode.as_ref(), turn, version: call.version };
         let topics = topics.topics(&request);
         // A leader that may be gone: better told a moment later than wrong.
         let in_doubt = context.metadata.in_doubt();
@@ -55,14 +58,16 @@ pub(in crate::kafka) async fn handle(
             break (image, topics);
         }
     };
-    let view = View::of(context, &image);
+    let view = View::of(context, call, &image);
     if request.include_topic_authorized_operations {
         for topic in topics.iter_mut().filter(|topic| topic.error_code.is_ok()) {
-            topic.topic_authorized_operations = TOPIC_OPERATIONS;
+            let resource = Resource::topic(topic.name.as_deref().unwrap_or_default());
+            topic.topic_authorized_operations = call.access.operations(TOPIC_OPERATIONS, resource);
         }
     }
-    let cluster_authorized_operations =
+    let operations =
         if request.include_cluster_authorized_operations { CLUSTER_OPERATIONS } else { i32::MIN };
+    let cluster_authorized_operations = call.access.operations(operations, Resource::CLUSTER);
     MetadataResponse {
         brokers: brokers(view, mode.as_ref().filter(|_| !is_all_unknown(&topics))),
         cluster_id: Some(Str::from(image.cluster_id().to_string())),
@@ -103,6 +108,7 @@ fn brokers(view: View<'_>, mode: Option<&Mode<'_>>) -> Vec<MetadataResponseBroke
 
 struct Lookup<'a> {
     broker: &'a Arc<Broker>,
+    call: &'a Call,
     view: View<'a>,
     mode: Option<&'a Mode<'a>>,
     /// See [`Mode::next_turn`].
@@ -115,7 +121,11 @@ impl Lookup<'_> {
         let named = match &request.topics {
             Some(named) if !named.is_empty() || self.version >= EMPTY_IS_NONE_SINCE => named,
             // All topics. That never creates any.
-            _ => return self.view.image.topics().map(|topic| self.found(topic)).collect(),
+            _ => {
+                let all = self.view.image.topics();
+                let visible = all.filter(|topic| self.call.access.sees_topic(topic.name.as_str()));
+                return visible.map(|topic| self.found(topic)).collect();
+            }
         };
         if named.iter().any(|topic| self.is_malformed(topic)) {
             return named.iter().map(|topic| failed(topic, ErrorCode::InvalidRequest)).collect();
@@ -133,7 +143,7 @@ impl Lookup<'_> {
             rows.push(self.one(topic, may_create, &mut missing));
         }
         if !missing.is_empty() {
-            AutoCreations::begin(self.broker, missing);
+            AutoCreations::begin(self.broker, self.call, missing);
         }
         rows
     }
@@ -153,18 +163,26 @@ impl Lookup<'_> {
         may_create: bool,
         missing: &mut Vec<TopicName>,
     ) -> MetadataResponseTopic {
+        let access = &self.call.access;
+        let may_describe = |name: &str| access.may(Operation::Describe, Resource::topic(name));
         if !topic.topic_id.is_zero() {
-            return match self.view.image.topic_by_id(topic.topic_id) {
-                Some(found) => self.found(found),
-                None => MetadataResponseTopic {
-                    error_code: ErrorCode::UnknownTopicId,
-                    name: None,
-                    topic_id: topic.topic_id,
-                    ..Default::default()
-                },
+            let error_code = match self.view.image.topic_by_id(topic.topic_id) {
+                Some(found) if may_describe(found.name.as_str()) => return self.found(found),
+                Some(_) => ErrorCode::TopicAuthorizationFailed,
+                None => ErrorCode::UnknownTopicId,
+            };
+            let topic_id = topic.topic_id;
+            return MetadataResponseTopic {
+                error_code,
+                name: None,
+                topic_id,
+                ..Default::default()
             };
         }
         let name = topic.name.as_deref().unwrap_or_default();
+        if !may_describe(name) {
+            return failed(topic, ErrorCode::TopicAuthorizationFailed);
+        }
         if let Some(found) = self.view.image.topic_by_name(name) {
             return self.found(found);
         }
@@ -173,6 +191,9 @@ impl Lookup<'_> {
         };
         // Internal topics are made by their coordinators, with configs of their own.
         if may_create && !common::is_internal(name) && name != common::CLUSTER_METADATA_TOPIC {
+            if !access.may_create_topic(name) {
+                return failed(topic, ErrorCode::TopicAuthorizationFailed);
+            }
             missing.push(valid);
         }
         match self.mode.is_some_and(Mode::has_outdated_metadata) {
@@ -246,13 +267,16 @@ pub(in crate::kafka) struct AutoCreations(Mutex<BTreeSet<TopicName>>);
 impl AutoCreations {
     /// Creates the topics in the background, as far as that is not under way, and within
     /// [`limits::AUTO_CREATIONS_IN_FLIGHT_MAX`].
-    fn begin(broker: &Arc<Broker>, wanted: Vec<TopicName>) {
+    fn begin(broker: &Arc<Broker>, call: &Call, wanted: Vec<TopicName>) {
+        let partitions = usize::try_from(broker.context.config.partitions_default()).unwrap_or(1);
         let fresh: Vec<TopicName> = {
             let mut running = broker.auto_creations.lock();
             wanted
                 .into_iter()
                 .filter(|name| {
                     running.len() < limits::AUTO_CREATIONS_IN_FLIGHT_MAX
+                        && !running.contains(name)
+                        && mutations::admit(call, 0, partitions)
                         && running.insert(name.clone())
                 })
                 .collect()

@@ -26,7 +26,10 @@ pub(in crate::kafka) async fn handle(
 }
 
 /// The same error for every partition: the response has no other place for it.
-pub(super) fn refused(topics: &[OffsetCommitTopic], error_code: ErrorCode) -> OffsetCommitResponse {
+pub(in crate::kafka) fn refused(
+    topics: &[OffsetCommitTopic],
+    error_code: ErrorCode,
+) -> OffsetCommitResponse {
     let topic = |topic: &OffsetCommitTopic| {
         let partitions = topic.partitions.iter().map(|partition| OffsetCommitPartitionResult {
             partition_index: partition.partition_index,

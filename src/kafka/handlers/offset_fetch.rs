@@ -12,10 +12,10 @@ use crate::protocol::messages::offset_fetch::{
 use crate::types::{LeaderEpoch, Offset};
 
 /// First version with several groups in one request.
-const BATCHED_SINCE: i16 = 8;
+pub(in crate::kafka) const BATCHED_SINCE: i16 = 8;
 
 /// First version with an error of the whole group.
-const GROUP_ERROR_SINCE: i16 = 2;
+pub(in crate::kafka) const GROUP_ERROR_SINCE: i16 = 2;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

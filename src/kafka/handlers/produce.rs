@@ -30,6 +30,7 @@ use crate::protocol::messages::produce::{
 };
 use crate::protocol::records::{BatchError, BatchHeader, Compression};
 use crate::protocol::{ErrorCode, Str};
+use crate::security::access::{Operation, QuotaKind, Resource};
 use crate::types::{Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
 use verify::Verified;
 
@@ -61,17 +62,28 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: ProduceRequest,
 ) -> Outcome {
+    call.quotas.charge(QuotaKind::Produce, call.frame_bytes);
     if restore::is_restore(&request) {
         return restore::handle(broker, call, request);
     }
     let acks = Acks::from_wire(request.acks);
+    let may_write = |id: &Str| call.access.may(Operation::Write, Resource::transactional_id(id));
+    let accepted = match acks {
+        _ if !request.transactional_id.as_ref().is_none_or(may_write) => {
+            Err(ErrorCode::TransactionalIdAuthorizationFailed)
+        }
+        acks => acks.ok_or(ErrorCode::InvalidRequiredAcks),
+    };
     let image = broker.context.metadata.image();
-    let verified = Verified::of(broker, call, &image, &request).await;
+    let verified = match accepted {
+        Ok(_) => Verified::of(broker, call, &image, &request).await,
+        Err(_) => Verified::default(),
+    };
     // It would keep the frame shared, and every batch would be copied.
     drop(request.transactional_id);
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for topic in request.topic_data {
-        topics.push(append_topic(broker, call, &image, topic, acks, &verified).await);
+        topics.push(append_topic(broker, call, &image, topic, accepted, &verified).await);
     }
 
     if acks == Some(Acks::None) {
@@ -83,7 +95,7 @@ pub(in crate::kafka) async fn handle(
     }
     let waits = topics.iter().flat_map(|topic| &topic.rows).any(|(_, row)| row.is_waiting());
     if !waits {
-        let response = respond(broker, call.version, &image, topics);
+        let response = respond(broker, call, &image, topics);
         return Outcome::Answer(call.answer::<ProduceRequest>(&response));
     }
     let wait_ms = request.timeout_ms.clamp(0, limits::PRODUCE_WAIT_MS_MAX).unsigned_abs();
@@ -94,7 +106,7 @@ pub(in crate::kafka) async fn handle(
         wait_for_commits(&mut topics, deadline, call.version).await;
         // Whoever lost a partition meanwhile is told by the newest image who has it.
         let image = broker.context.metadata.image();
-        let response = respond(&broker, call.version, &image, topics);
+        let response = respond(&broker, &call, &image, topics);
         call.answer::<ProduceRequest>(&response)
     };
     Outcome::Later(later.boxed())
@@ -120,7 +132,7 @@ async fn append_topic(
     call: &Call,
     image: &Image,
     mut topic: TopicProduceData,
-    acks: Option<Acks>,
+    acks: Result<Acks, ErrorCode>,
     verified: &Verified,
 ) -> TopicRows {
     // Apart from the frame: when only the records hold it, they are stamped where they are.
@@ -129,9 +141,8 @@ async fn append_topic(
     let mut rows = Vec::with_capacity(topic.partition_data.len());
     for data in topic.partition_data {
         let row = match (&named, acks) {
-            (_, None) => Row::Failed(ErrorCode::InvalidRequiredAcks.into()),
-            (Err(code), _) => Row::Failed((*code).into()),
-            (Ok(name), Some(acks)) => {
+            (_, Err(code)) | (&Err(code), _) => Row::Failed(code.into()),
+            (Ok(name), Ok(acks)) => {
                 let name = TopicPartition::new(name.clone(), data.index);
                 append(broker, call, image, &name, data.records, acks, verified).await
             }
@@ -149,6 +160,9 @@ fn resolve(call: &Call, image: &Image, topic: &TopicProduceData) -> Result<Topic
     } else {
         TopicName::new(&topic.name).map_err(|_| ErrorCode::UnknownTopicOrPartition)?
     };
+    if !call.access.may(Operation::Write, Resource::topic(name.as_str())) {
+        return Err(ErrorCode::TopicAuthorizationFailed);
+    }
     if common::is_internal(name.as_str()) && !common::may_write_internal(call.client_id.as_ref()) {
         return Err(ErrorCode::InvalidTopicException);
     }
@@ -204,6 +218,7 @@ async fn append(
     match appended {
         Ok(appended) => {
             Metrics::add(&broker.context.metrics.produce_bytes, batch_bytes);
+            common::count_produced(&name.topic, &appended, batch_bytes);
             if acks == Acks::All {
                 Row::Waiting { partition, appended }
             } else {
@@ -263,24 +278,19 @@ async fn wait_for_commits(topics: &mut [TopicRows], deadline: Instant, version: 
     join_all(waits).await;
 }
 
-fn respond(
-    broker: &Broker,
-    version: i16,
-    image: &Image,
-    topics: Vec<TopicRows>,
-) -> ProduceResponse {
+fn respond(broker: &Broker, call: &Call, image: &Image, topics: Vec<TopicRows>) -> ProduceResponse {
     let mut node_endpoints: Vec<NodeEndpoint> = Vec::new();
     let mut responses = Vec::with_capacity(topics.len());
     for topic in topics {
         let mut partition_responses = Vec::with_capacity(topic.rows.len());
         for (index, row) in topic.rows {
             let mut response = row_response(index, row);
-            if version >= LEADER_HINTS_SINCE
+            if call.version >= LEADER_HINTS_SINCE
                 && response.error_code == ErrorCode::NotLeaderOrFollower
                 && let Some(name) = &topic.topic
             {
                 let name = TopicPartition::new(name.clone(), index);
-                let hint = View::of(&broker.context, image).leader_hint(&name);
+                let hint = View::of(&broker.context, call, image).leader_hint(&name);
                 response.current_leader = leader(&hint);
                 add_endpoint(&mut node_endpoints, hint);
             }
@@ -293,7 +303,8 @@ fn respond(
             ..Default::default()
         });
     }
-    ProduceResponse { responses, node_endpoints, ..Default::default() }
+    let throttle_time_ms = call.quotas.throttle_time_ms();
+    ProduceResponse { responses, throttle_time_ms, node_endpoints, ..Default::default() }
 }
 
 fn leader(hint: &LeaderHint) -> LeaderIdAndEpoch {

@@ -15,15 +15,15 @@ use crate::types::{NodeId, TopicName};
 use std::collections::HashMap;
 
 /// Kafka's number for topics.
-pub(super) const TOPIC: i8 = 2;
+pub(in crate::kafka) const TOPIC: i8 = 2;
 /// Kafka's number for brokers; an empty name stands for all of them.
-pub(super) const BROKER: i8 = 4;
+pub(in crate::kafka) const BROKER: i8 = 4;
 /// Kafka's number for the log levels of one broker.
-pub(super) const BROKER_LOGGER: i8 = 8;
+pub(in crate::kafka) const BROKER_LOGGER: i8 = 8;
 /// Kafka's number for subscriptions to client metrics.
 pub(super) const CLIENT_METRICS: i8 = 16;
 /// Kafka's number for groups.
-pub(super) const GROUP: i8 = 32;
+pub(in crate::kafka) const GROUP: i8 = 32;
 
 /// A resource of any type.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -21,6 +21,7 @@ use crate::protocol::messages::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
 };
 use crate::protocol::{ErrorCode, Str};
+use crate::security::access::{Operation, Resource};
 use crate::types::restore::RESTORE_TAG;
 use crate::types::version::Feature;
 use crate::types::{Offset, TopicName, TopicPartition};
@@ -62,7 +63,9 @@ pub(super) fn handle(broker: &Broker, call: &Call, request: ProduceRequest) -> O
             },
             Err(failure) => Err(failure),
         };
-        call.answer::<ProduceRequest>(&respond(&request, &result))
+        let throttle_time_ms = call.quotas.throttle_time_ms();
+        let response = ProduceResponse { throttle_time_ms, ..respond(&request, &result) };
+        call.answer::<ProduceRequest>(&response)
     };
     Outcome::Later(later.boxed())
 }
@@ -85,6 +88,11 @@ fn append(
         }
     };
     let name = &image.topic_by_id(topic.topic_id).ok_or(ErrorCode::UnknownTopicId)?.name;
+    // A restore sets offsets and producer state, which Write alone does not allow.
+    let may = |operation| call.access.may(operation, Resource::topic(name.as_str()));
+    if !(may(Operation::Write) && may(Operation::Alter)) {
+        return Err(ErrorCode::TopicAuthorizationFailed.into());
+    }
     if common::is_internal(name.as_str())
         || image.running_restore(name).map(str::as_bytes) != restore_id(request)
     {
@@ -98,6 +106,7 @@ fn append(
         .restore(batches)
         .map_err(|error| errors::produce_failure(&error, call.version))?;
     Metrics::add(&broker.context.metrics.produce_bytes, batches.len() as u64);
+    common::count_produced(&name.topic, &appended, batches.len() as u64);
     Ok((partition, appended))
 }
 

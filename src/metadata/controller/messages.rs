@@ -118,6 +118,8 @@ pub(crate) enum ControlCall {
     Rebalance(Change),
     /// Needs `Feature::Rebalance`. Any node responds for itself.
     ReplicaSizes,
+    /// Needs `Feature::Security`. A proposal, with the response of one.
+    AlterAccess(Vec<crate::security::access::Change>),
 }
 
 /// The answer to a [`ControlCall`], in kind.

@@ -90,12 +90,12 @@ impl Service {
                 Ok(ControlAnswer::Proposed { response, applied_count })
             }
             ControlCall::SetNamedConfigs(updates) => {
-                let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-                let written =
-                    self.proposer.write(Extension::SetNamedConfigs(updates), within).await?;
-                let (response, applied_count) = (written.response, written.applied_count);
-                Ok(ControlAnswer::Proposed { response, applied_count })
+                self.write(Extension::SetNamedConfigs(updates)).await
             }
+            ControlCall::AlterAccess(_) if !self.proposer.leads() => {
+                Err(self.proposer.not_controller())
+            }
+            ControlCall::AlterAccess(changes) => self.write(Extension::AlterAccess(changes)).await,
             ControlCall::Digest if !self.proposer.leads() => Err(self.proposer.not_controller()),
             ControlCall::Digest => {
                 let image = self.proposer.publisher.image();
@@ -140,6 +140,13 @@ impl Service {
                 Ok(ControlAnswer::TakenUp)
             }
         }
+    }
+
+    async fn write(&self, entry: Extension) -> Result<ControlAnswer, Error> {
+        let written =
+            self.proposer.write(entry, Duration::from_millis(CONTROL_CALL_MS_MAX)).await?;
+        let (response, applied_count) = (written.response, written.applied_count);
+        Ok(ControlAnswer::Proposed { response, applied_count })
     }
 
     /// Nothing goes by another node's clock, but what people see does: timestamps of records, and

@@ -52,6 +52,7 @@ pub(super) use types::{Peer, Raft, node_id, raft_id};
 pub(super) use voter::Voter;
 
 use super::publisher::Publisher;
+use super::state::proposal::{Extension, Proposal};
 use super::{MetadataOptions, StartAs};
 use crate::env::disk::Disk;
 use crate::limits::{RAFT_SNAPSHOT_PIECE_BYTES, RAFT_SNAPSHOT_PIECE_MS_MAX};
@@ -61,7 +62,7 @@ use inspect::Inspection;
 use log_store::{LogStore, Opened};
 use machine::Machine;
 use network::Network;
-use openraft::SnapshotPolicy;
+use openraft::{EntryPayload, LogIdOptionExt as _, SnapshotPolicy};
 use room::Room;
 use rules::Trust;
 use salvage::Salvage;
@@ -188,6 +189,7 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
     log.forget_leader();
     let start = choose(&log, ends, newest, store.as_ref(), owner)?;
     log.view().progress().note_state(&start.state);
+    publisher.set_access_logged(access_logged(&log, &start, ends));
     let (writer, thread) = match store {
         Some(store) => {
             let reset = (store.applied.as_ref() != Some(&start)).then(|| start.clone());
@@ -205,6 +207,19 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
         room.clone(),
     );
     Ok(Member { log, machine, threads, room, trust, publisher })
+}
+
+/// The entry count up to the last unapplied change of ACLs or users; 0 if there is none. An
+/// unreadable entry counts as one.
+fn access_logged(log: &LogStore, start: &Applied, ends: Opened) -> u64 {
+    let is_other = |index: u64| {
+        let payload = log.entry(index).ok().flatten().map(|entry| entry.payload);
+        payload.is_some_and(|payload| {
+            !matches!(payload, EntryPayload::Normal(Proposal::Extension(Extension::AlterAccess(_))))
+        })
+    };
+    let mut unapplied = start.last.next_index()..ends.last.next_index();
+    unapplied.rfind(|index| !is_other(*index)).map_or(0, |index| index + 1)
 }
 
 /// Inspects the files, then refuses without a change, or leaves a directory that opens.

@@ -11,6 +11,7 @@
 //! Must never: touch a clock, randomness, a file or a task, iterate a hash map, or panic on any
 //! command.
 
+mod access;
 mod brokers;
 pub mod codec;
 mod command;

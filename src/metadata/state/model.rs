@@ -8,6 +8,7 @@ use super::configs::ConfigResource;
 use super::configs::named::Named;
 use super::rebalance::{Pins, Rebalancing};
 use super::recovery::RiskyElection;
+use crate::security::access::Rules;
 use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex,
@@ -40,6 +41,7 @@ pub struct State {
     pub(super) features: RedBlackTreeMapSync<String, i16>,
     pub(super) producer_id_next: ProducerId,
     pub(super) rebalancing: Arc<Rebalancing>,
+    pub(super) access: Arc<Rules>,
     /// Partitions of all topics together. Follows from `topics`.
     pub(super) partition_count: usize,
 }
@@ -59,6 +61,7 @@ impl Default for State {
             features: RedBlackTreeMapSync::new_sync(),
             producer_id_next: ProducerId(0),
             rebalancing: Arc::default(),
+            access: Arc::default(),
             partition_count: 0,
         }
     }

@@ -8,6 +8,7 @@ use super::rebalance;
 use super::recovery::{self, ElectRecovered};
 use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate, WithPins, unpinned};
 use super::{Command, Delta, Response, State};
+use crate::security::access::Change;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use serde::de::value::{EnumAccessDeserializer, U32Deserializer};
@@ -35,6 +36,7 @@ pub(crate) enum Extension {
     AddTopicsWithPins(WithPins<AddedTopic>),
     AddPartitionsWithPins(WithPins<AddedPartitions>),
     Rebalance(rebalance::Change),
+    AlterAccess(Vec<Change>),
 }
 
 impl Proposal {
@@ -50,6 +52,7 @@ impl Proposal {
             Extension::AddTopicsWithPins(_)
             | Extension::AddPartitionsWithPins(_)
             | Extension::Rebalance(_) => Feature::Rebalance,
+            Extension::AlterAccess(_) => Feature::Security,
         })
     }
 
@@ -72,6 +75,7 @@ impl Proposal {
             }
             Extension::Rebalance(change) => return rebalance::apply(state, change, delta),
             Extension::SetConfigs(updates) => super::configs::set(state, &updates, delta),
+            Extension::AlterAccess(changes) => super::access::apply(state, changes),
             Extension::SetNamedConfigs(updates) => named::set(state, updates),
             Extension::ElectRecovered(command) => {
                 return Response::ElectLeaders(recovery::elect(state, command, delta));

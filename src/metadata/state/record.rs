@@ -15,6 +15,7 @@
 //! 's' node id u32                    latest broker epoch that was unfenced
 //! 't' topic id 16                    name, creation time, number of partitions
 //! 'w' topic id 16                    replication factor to restore after a forced recovery
+//! 'x' item                           an ACL, a SCRAM credential or a quota
 //! ```
 //!
 //! Numbers in keys are big-endian, so that keys sort as numbers do. Values are in the form of
@@ -30,7 +31,7 @@ use super::delta::{Delta, TopicChange};
 use super::model::{Broker, ConfigMap, Node, Partition, State, Topic};
 use super::rebalance::{Pins, Rebalancing};
 use super::recovery::RiskyElection;
-use super::topics;
+use super::{access, topics};
 use crate::types::{NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName};
 use rpds::{RedBlackTreeMapSync, VectorSync};
 use serde::{Deserialize, Serialize};
@@ -38,7 +39,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Version of all values below.
-const VERSION: u8 = 2;
+pub(super) const VERSION: u8 = 2;
 
 /// Why records are not a state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -176,6 +177,7 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
             each(risky_election_key(topic.id, *index), codec::encode(VERSION, election));
         }
     }
+    access::visit(state, &mut each);
 }
 
 /// One record that differs between two states.
@@ -270,6 +272,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
             }
         }
     }
+    access::changes(before, after, &mut out);
     out
 }
 
@@ -391,6 +394,7 @@ impl Loader {
                 let id = TopicId(rest.try_into().map_err(|_| unknown())?);
                 self.replenish_to.insert(id, codec::decode(VERSION, value).map_err(wrong)?);
             }
+            &access::KEY => access::load(&mut self.state, key, value).map_err(wrong)?,
             _ => return Err(unknown()),
         }
         Ok(())

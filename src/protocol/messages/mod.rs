@@ -5,17 +5,23 @@
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
+pub mod alter_client_quotas;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
+pub mod alter_user_scram_credentials;
 pub mod api_versions;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
+pub mod create_acls;
 pub mod create_partitions;
 pub mod create_topics;
+pub mod delete_acls;
 pub mod delete_groups;
 pub mod delete_records;
 pub mod delete_topics;
+pub mod describe_acls;
+pub mod describe_client_quotas;
 pub mod describe_cluster;
 pub mod describe_configs;
 pub mod describe_groups;
@@ -24,6 +30,7 @@ pub mod describe_producers;
 pub mod describe_quorum;
 pub mod describe_topic_partitions;
 pub mod describe_transactions;
+pub mod describe_user_scram_credentials;
 pub mod elect_leaders;
 pub mod end_txn;
 pub mod fetch;
@@ -129,6 +136,13 @@ static ADDED: &[ServedApi] = &[
     api::<end_txn::EndTxnRequest>(),
     api::<write_txn_markers::WriteTxnMarkersRequest>(),
     api::<txn_offset_commit::TxnOffsetCommitRequest>(),
+    api::<describe_acls::DescribeAclsRequest>(),
+    api::<create_acls::CreateAclsRequest>(),
+    api::<delete_acls::DeleteAclsRequest>(),
+    api::<describe_client_quotas::DescribeClientQuotasRequest>(),
+    api::<alter_client_quotas::AlterClientQuotasRequest>(),
+    api::<describe_user_scram_credentials::DescribeUserScramCredentialsRequest>(),
+    api::<alter_user_scram_credentials::AlterUserScramCredentialsRequest>(),
     api::<describe_transactions::DescribeTransactionsRequest>(),
     api::<list_transactions::ListTransactionsRequest>(),
 ];

@@ -1,6 +1,7 @@
 //! Collects the pieces of one message.
 
 use super::TaggedFields;
+use crate::protocol::ErrorCode;
 use bytes::{BufMut, Bytes, BytesMut};
 
 /// A piece of what was written.
@@ -33,6 +34,7 @@ pub struct Writer {
     /// Bytes in `pieces`.
     before: usize,
     framed: bool,
+    errors: Vec<ErrorCode>,
 }
 
 impl Writer {
@@ -50,6 +52,18 @@ impl Writer {
         writer.put(&[0; 4]);
         writer.framed = true;
         writer
+    }
+
+    /// Notes an error code that is being written.
+    pub(crate) fn note_error(&mut self, code: ErrorCode) {
+        if code.is_err() && !self.errors.contains(&code) {
+            self.errors.push(code);
+        }
+    }
+
+    /// The distinct errors of the message so far, outside of tagged fields.
+    pub(crate) fn errors(&self) -> &[ErrorCode] {
+        &self.errors
     }
 
     /// Bytes written so far, the frame's length included.

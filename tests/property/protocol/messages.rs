@@ -123,6 +123,20 @@ every_api! {
     list_partition_reassignments: list_partition_reassignments::ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse;
     unregister_broker: unregister_broker::UnregisterBrokerRequest, UnregisterBrokerResponse;
     update_features: update_features::UpdateFeaturesRequest, UpdateFeaturesResponse;
+    describe_acls:
+        describe_acls::DescribeAclsRequest, DescribeAclsResponse;
+    create_acls:
+        create_acls::CreateAclsRequest, CreateAclsResponse;
+    delete_acls:
+        delete_acls::DeleteAclsRequest, DeleteAclsResponse;
+    describe_client_quotas:
+        describe_client_quotas::DescribeClientQuotasRequest, DescribeClientQuotasResponse;
+    alter_client_quotas:
+        alter_client_quotas::AlterClientQuotasRequest, AlterClientQuotasResponse;
+    describe_user_scram_credentials:
+        describe_user_scram_credentials::DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse;
+    alter_user_scram_credentials:
+        alter_user_scram_credentials::AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse;
     add_offsets_to_txn:
         add_offsets_to_txn::AddOffsetsToTxnRequest, AddOffsetsToTxnResponse;
     add_partitions_to_txn:

@@ -51,12 +51,14 @@ impl Groups {
                 self.drop_unused_patterns(step, group);
             }
             if is_other_pattern && has_pattern {
+                self.note_viewer(step, group, id);
                 self.look_up_new_patterns(step, group);
             }
             if is_other || assignor != self.assignor_of(group) {
                 self.bump_epoch(step, group);
             }
         }
+        self.note_viewer(step, group, id);
         self.refresh_topics(step, group);
         self.refresh_target(step, group);
         self.reconcile_member(step, group, id, owned).unwrap_or(false)

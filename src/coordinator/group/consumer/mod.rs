@@ -15,7 +15,7 @@
 //! | `membership` | what becomes of a member and its group |
 //! | `reconcile` | one member's next step towards its target |
 //! | `target`, `assignor` | who should have what |
-//! | `pattern`, `patterns` | subscriptions by regular expression |
+//! | `pattern`, `patterns`, `viewer` | subscriptions by regular expression |
 //! | `classic` | members that speak the classic protocol |
 //! | `migrate` | groups that change their protocol |
 //! | `state` | what is stored |
@@ -35,6 +35,8 @@ mod state;
 mod target;
 #[cfg(test)]
 mod tests;
+mod viewer;
 
 pub(crate) use pattern::Pattern;
 pub(super) use state::ConsumerGroup;
+pub(crate) use viewer::Viewer;

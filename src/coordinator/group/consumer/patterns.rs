@@ -1,5 +1,6 @@
 //! Looks up what the patterns of a group stand for, some names at a time.
 
+use super::Viewer;
 use super::pattern::Pattern;
 use super::state::ConsumerGroup;
 use crate::coordinator::group::record::{PatternValue, Record};
@@ -31,14 +32,16 @@ struct Search {
     text: Str,
     /// Nothing for one that is not a pattern to us: a newer release may have let it in.
     pattern: Option<Pattern>,
+    viewer: Option<Viewer>,
     topics: Vec<Str>,
 }
 
 impl Scan {
-    fn new(patterns: impl Iterator<Item = Str>) -> Self {
+    fn new(patterns: impl Iterator<Item = Str>, group: &ConsumerGroup) -> Self {
         let searches = patterns.map(|text| {
             let pattern = Pattern::new(&text);
-            Search { text, pattern, topics: Vec::new() }
+            let viewer = group.viewers.get(&text).map(|(_, viewer)| viewer.clone());
+            Search { text, pattern, viewer, topics: Vec::new() }
         });
         Self { searches: searches.collect(), bytes: 0, after: None, is_outdated: false }
     }
@@ -64,6 +67,7 @@ impl Scan {
             for search in &mut self.searches {
                 if self.bytes + name.len() <= GROUP_PATTERN_NAMES_BYTES_MAX
                     && search.pattern.as_mut().is_some_and(|pattern| pattern.matches(name))
+                    && search.viewer.as_ref().is_none_or(|viewer| viewer.sees(name))
                 {
                     self.bytes += name.len();
                     search.topics.push(shared.get_or_insert_with(|| Str::from(name)).clone());
@@ -116,7 +120,7 @@ impl Groups {
                 if wanted.is_empty() {
                     return false;
                 }
-                Scan::new(wanted.into_iter())
+                Scan::new(wanted.into_iter(), group)
             }
         };
         let scan = group.scan.insert(scan);

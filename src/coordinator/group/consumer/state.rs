@@ -53,6 +53,8 @@ pub(in crate::coordinator::group) struct ConsumerGroup {
     pub(super) is_stale: bool,
     /// The look at all topics that is under way for the group's patterns.
     pub(super) scan: Option<Scan>,
+    /// For each pattern that ACLs limit: the member whose rights apply, and those rights.
+    pub(super) viewers: BTreeMap<Str, (Str, super::Viewer)>,
 }
 
 impl Default for ConsumerGroup {
@@ -71,6 +73,7 @@ impl Default for ConsumerGroup {
             bytes: 0,
             is_stale: true,
             scan: None,
+            viewers: BTreeMap::new(),
         }
     }
 }

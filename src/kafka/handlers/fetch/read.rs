@@ -38,6 +38,8 @@ const LEADER_HINTS_SINCE: i16 = 16;
 pub(super) struct Limits {
     /// Bytes of records.
     pub(super) bytes_max: usize,
+    /// Whether not even one batch may be returned.
+    pub(super) is_over_quota: bool,
     /// When to answer without records because memory is short.
     pub(super) memory_deadline: Instant,
 }
@@ -114,7 +116,7 @@ impl Reader<'_> {
         // Without memory nothing is read; with little, less than was asked for.
         let paid = lease.as_ref().map_or(0, Lease::bytes);
         let mut left = limits.bytes_max.min(paid);
-        let mut at_least_one = lease.is_some();
+        let mut at_least_one = lease.is_some() && !limits.is_over_quota;
         let mode = Mode::of(self.broker, self.call);
         let mut total = 0;
         for ((key, wanted), slot) in wanted.iter().zip(rows).filter(|(_, row)| row.is_none()) {
@@ -142,7 +144,8 @@ impl Reader<'_> {
         at_least_one: bool,
     ) -> Row {
         let name = match resolve(image, key) {
-            Ok(name) => name,
+            Ok(name) if self.call.access.may_read(&name.topic) => name,
+            Ok(_) => return Row::failed(key, ErrorCode::TopicAuthorizationFailed),
             Err(code) => return Row::failed(key, code),
         };
         let limit = usize::try_from(wanted.bytes_max).unwrap_or(0);
@@ -298,7 +301,7 @@ impl Reader<'_> {
         if self.version < NEARBY_SINCE || self.rack.is_empty() {
             return None;
         }
-        let view = View::of(&self.broker.context, image);
+        let view = View::of(&self.broker.context, self.call, image);
         let racks = racks(view, image.partition(name)?);
         partition.preferred_read_replica(self.rack, &racks, wanted.fetch_offset)
     }
@@ -345,7 +348,7 @@ impl Reader<'_> {
             && !read_only::is_without_quorum(self.broker)
         {
             let LeaderHint { leader, epoch, endpoint } =
-                View::of(&self.broker.context, image).leader_hint(name);
+                View::of(&self.broker.context, self.call, image).leader_hint(name);
             row.data.current_leader =
                 LeaderIdAndEpoch { leader_id: leader, leader_epoch: epoch, ..Default::default() };
             row.endpoint = endpoint;

@@ -6,6 +6,7 @@
 use super::definition::{ConfigDef, ConfigKind, Dynamic, Valid};
 use super::topic::{CLEANUP_POLICIES, COMPRESSION_TYPES, RECORD_BYTES_UNLIMITED};
 use crate::limits::PAGE_WINDOW_BYTES;
+use crate::security::access::AUTHORIZERS;
 use ConfigKind::{Boolean, Double, Int, List, Long, Short, String as Text};
 use Dynamic::{ClusterWide, PerBroker, ReadOnly};
 
@@ -31,6 +32,10 @@ const FROM_1: Valid = Valid::AtLeast(1);
 pub static BROKER_CONFIGS: &[ConfigDef] = &[
     define("advertised.listeners", Text, None, Valid::Any, ReadOnly,
         "Where clients are told to connect."),
+    define("allow.everyone.if.no.acl.found", Boolean, Some("false"), Valid::Any, ReadOnly,
+        "Whether everyone may use a resource that has no ACLs."),
+    define("authorizer.class.name", Text, Some(""), Valid::OneOf(AUTHORIZERS), ReadOnly,
+        "Set it to standard to enforce ACLs. Kafka's class names mean the same."),
     define("auto.create.topics.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
         "Whether a client that asks for a topic that isn't there brings it into being."),
     define("auto.leader.rebalance.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
@@ -252,6 +257,8 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "Bytes of the largest request."),
     define("socket.send.buffer.bytes", Int, Some("102400"), Valid::Any, ReadOnly,
         "Bytes of the send buffer of a client connection. Taken, shown and not acted on."),
+    define("super.users", Text, None, Valid::Any, ReadOnly,
+        "Principals that ACLs do not apply to, separated by semicolons."),
     define("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some("10000"), FROM_1, ReadOnly,
         "Longest delay, in milliseconds, between a transaction's timeout and its abort."),
     define("transaction.max.timeout.ms", Int, Some("900000"), FROM_1, ReadOnly,

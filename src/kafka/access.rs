@@ -1,0 +1,146 @@
+//! What the sender of a request may do.
+//!
+//! Every check reads the current ACLs, so a revocation also reaches requests that are waiting.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::coordinator::group::Viewer;
+use crate::metadata::{self, Image};
+use crate::protocol::{ApiKey, ErrorCode};
+use crate::security::access::{Operation, Policy, Resource, ResourceType, Session};
+use crate::types::{TopicId, TopicName};
+
+/// Checks for one request. The default allows everything.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Access(Option<(Arc<Restrictions>, ApiKey)>);
+
+/// The checks of one connection whose principal is subject to ACLs.
+#[derive(Debug)]
+pub(super) struct Restrictions {
+    policy: Arc<Policy>,
+    session: Arc<Session>,
+    metadata: metadata::Handle,
+    /// The topic that was last found readable, and the ACL revision at the time.
+    readable: Mutex<Option<(u64, TopicName)>>,
+}
+
+impl Restrictions {
+    /// `None` without an authoriser, and for super users.
+    pub(super) fn of(
+        policy: &Arc<Policy>,
+        session: &Arc<Session>,
+        metadata: &metadata::Handle,
+    ) -> Option<Arc<Self>> {
+        policy.restricts(&session.principal).then(|| {
+            let (policy, session) = (Arc::clone(policy), Arc::clone(session));
+            Arc::new(Self {
+                policy,
+                session,
+                metadata: metadata.clone(),
+                readable: Mutex::default(),
+            })
+        })
+    }
+}
+
+impl Access {
+    pub(super) fn new(restrictions: Option<&Arc<Restrictions>>, api: ApiKey) -> Self {
+        Self(restrictions.map(|restrictions| (Arc::clone(restrictions), api)))
+    }
+
+    pub(super) fn is_restricted(&self) -> bool {
+        self.0.is_some()
+    }
+
+    fn check(&self, decide: impl FnOnce(&Restrictions, &Image, ApiKey) -> bool) -> bool {
+        self.0.as_ref().is_none_or(|(this, api)| decide(this, &this.metadata.image(), *api))
+    }
+
+    /// Decides, and audits a denial.
+    pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.check(|this, image, api| {
+            let rules = image.state().access();
+            this.policy.authorize(rules, &this.session, operation, resource, api.name())
+        })
+    }
+
+    /// Decides silently: for listings, and for the first of two alternatives.
+    pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.check(|this, image, _| {
+            this.policy.allows(image.state().access(), &this.session, operation, resource)
+        })
+    }
+
+    /// Whether a listing may show this topic.
+    pub(super) fn sees_topic(&self, name: &str) -> bool {
+        self.allows(Operation::Describe, Resource::topic(name))
+    }
+
+    pub(super) fn may_write_some_topic(&self) -> bool {
+        self.check(|this, image, _| {
+            let rules = image.state().access();
+            this.policy.allows_any(rules, &this.session, Operation::Write, ResourceType::Topic)
+        })
+    }
+
+    /// Create on the cluster covers every topic.
+    pub(super) fn may_create_topic(&self, name: &str) -> bool {
+        self.allows(Operation::Create, Resource::CLUSTER)
+            || self.may(Operation::Create, Resource::topic(name))
+    }
+
+    /// As [`Self::may`] with Read. A fetch asks once per partition, so the last topic is cached.
+    pub(super) fn may_read(&self, topic: &TopicName) -> bool {
+        self.check(|this, image, _| {
+            let revision = image.state().access().acls().revision();
+            let mut readable = this.readable.lock().unwrap_or_else(PoisonError::into_inner);
+            if readable.as_ref().is_some_and(|(at, name)| *at == revision && name == topic) {
+                return true;
+            }
+            let is_allowed = self.may(Operation::Read, Resource::topic(topic.as_str()));
+            *readable = is_allowed.then(|| (revision, topic.clone()));
+            is_allowed
+        })
+    }
+
+    /// The name of a topic that a restricted request gives by id.
+    pub(super) fn topic_name(&self, id: TopicId) -> Option<TopicName> {
+        let image = self.0.as_ref()?.0.metadata.image();
+        image.topic_by_id(id).map(|topic| topic.name.clone())
+    }
+
+    /// Checks a topic that is given by its id, unless that is zero.
+    pub(super) fn check_topic(
+        &self,
+        operation: Operation,
+        name: &str,
+        id: TopicId,
+    ) -> Result<(), ErrorCode> {
+        let is_allowed = if id.is_zero() || !self.is_restricted() {
+            self.may(operation, Resource::topic(name))
+        } else {
+            let name = self.topic_name(id).ok_or(ErrorCode::UnknownTopicId)?;
+            self.may(operation, Resource::topic(name.as_str()))
+        };
+        is_allowed.then_some(()).ok_or(ErrorCode::TopicAuthorizationFailed)
+    }
+
+    /// The allowed ones among `operations`, as the bits of KIP-430. `i32::MIN` means "not
+    /// requested", and is kept.
+    pub(super) fn operations(&self, operations: i32, resource: Resource<'_>) -> i32 {
+        let bit = |operation: &Operation| 1 << (*operation as i8);
+        let asked = Operation::ALL.iter().filter(|operation| operations & bit(operation) != 0);
+        let denied = asked.filter(|operation| !self.allows(**operation, resource));
+        denied.fold(operations, |left, operation| left & !bit(operation))
+    }
+
+    /// The topics that this sender's regular expressions may match, under the current ACLs.
+    pub(super) fn viewer(&self) -> Option<Viewer> {
+        let (this, _) = self.0.as_ref()?;
+        let rules = Arc::clone(this.metadata.image().state().access());
+        let (policy, session) = (Arc::clone(&this.policy), Arc::clone(&this.session));
+        Some(Viewer::new(rules.acls().revision(), move |topic| {
+            policy.allows(&rules, &session, Operation::Describe, Resource::topic(topic))
+        }))
+    }
+}

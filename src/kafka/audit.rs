@@ -1,0 +1,215 @@
+//! Audit lines for administrative requests: one per item that the caller was allowed to change.
+//!
+//! Config values are left out, because they may be secrets. A request that only validates is not
+//! logged.
+
+use super::dispatch::Call;
+use super::handlers::resources;
+use crate::limits::access::CHANGES_PER_REQUEST_MAX;
+use crate::protocol::messages::alter_configs::AlterConfigsRequest;
+use crate::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
+use crate::protocol::messages::create_partitions::CreatePartitionsRequest;
+use crate::protocol::messages::create_topics::CreateTopicsRequest;
+use crate::protocol::messages::delete_groups::DeleteGroupsRequest;
+use crate::protocol::messages::delete_records::DeleteRecordsRequest;
+use crate::protocol::messages::delete_topics::DeleteTopicsRequest;
+use crate::protocol::messages::elect_leaders::ElectLeadersRequest;
+use crate::protocol::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
+use crate::protocol::messages::offset_delete::OffsetDeleteRequest;
+use crate::protocol::messages::unregister_broker::UnregisterBrokerRequest;
+use crate::protocol::messages::update_features::UpdateFeaturesRequest;
+use crate::protocol::messages::write_txn_markers::WriteTxnMarkersRequest;
+use crate::protocol::{ApiKey, ErrorCode, Message, Str, Writer};
+use crate::security::access::audit;
+use crate::types::rebalance::REBALANCE_TAG;
+
+/// The lines of one request. They are written on drop, so that a client cannot avoid them by
+/// disconnecting while its change is being committed.
+pub(super) struct Entry<'a> {
+    call: &'a Call,
+    api: ApiKey,
+    subjects: Vec<String>,
+    errors: Option<Vec<ErrorCode>>,
+}
+
+impl<'a> Entry<'a> {
+    pub(super) fn new(call: &'a Call, api: ApiKey, subjects: Vec<String>) -> Self {
+        Self { call, api, subjects, errors: None }
+    }
+
+    pub(super) fn finish(mut self, errors: &[ErrorCode]) {
+        self.errors = Some(errors.to_vec());
+    }
+
+    /// Takes the outcome from the errors of a response.
+    pub(super) fn finish_with(self, response: &impl Message) {
+        if !self.subjects.is_empty() {
+            let mut writer = Writer::new();
+            response.encode(&mut writer, self.call.version);
+            self.finish(writer.errors());
+        }
+    }
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        if self.subjects.is_empty() {
+            return;
+        }
+        let outcome = match self.errors.as_deref() {
+            None => "unknown: the connection ended first".to_owned(),
+            Some([]) => "ok".to_owned(),
+            Some(errors) => {
+                let names = errors.iter().map(|code| code.name()).collect::<Vec<_>>().join(", ");
+                if self.subjects.len() == 1 { names } else { format!("some items: {names}") }
+            }
+        };
+        for subject in &self.subjects {
+            audit::attempted(&self.call.session, self.api.name(), subject, &outcome);
+        }
+    }
+}
+
+/// A request that changes the cluster.
+pub(super) trait Audited {
+    /// Describes each item.
+    fn subjects(&self) -> Vec<String>;
+}
+
+/// The items of a request that is carried out, up to a bound.
+fn list(is_carried_out: bool, items: impl Iterator<Item = String>) -> Vec<String> {
+    let mut items = items.take_while(|_| is_carried_out);
+    let mut listed: Vec<String> = items.by_ref().take(CHANGES_PER_REQUEST_MAX).collect();
+    listed.extend(items.next().map(|_| "further items".to_owned()));
+    listed
+}
+
+fn configs<'a>(kind: i8, name: &str, keys: impl Iterator<Item = &'a Str>) -> String {
+    let kind = match kind {
+        resources::TOPIC => "topic",
+        resources::GROUP => "group",
+        resources::BROKER => "broker",
+        resources::BROKER_LOGGER => "loggers of broker",
+        _ => "client metrics",
+    };
+    let name = if name.is_empty() { "defaults" } else { name };
+    format!("{kind} {name}: {}", keys.map(Str::as_str).collect::<Vec<_>>().join(", "))
+}
+
+impl Audited for CreateTopicsRequest {
+    fn subjects(&self) -> Vec<String> {
+        list(!self.validate_only, self.topics.iter().map(|topic| format!("topic {}", topic.name)))
+    }
+}
+
+impl Audited for CreatePartitionsRequest {
+    fn subjects(&self) -> Vec<String> {
+        let items =
+            self.topics.iter().map(|it| format!("topic {}: {} partitions", it.name, it.count));
+        list(!self.validate_only, items)
+    }
+}
+
+impl Audited for DeleteTopicsRequest {
+    fn subjects(&self) -> Vec<String> {
+        let by_name = |name: &Str| format!("topic {name}");
+        let newer = self.topics.iter().map(|topic| {
+            topic.name.as_ref().map_or_else(|| format!("topic id {}", topic.topic_id), by_name)
+        });
+        list(true, newer.chain(self.topic_names.iter().map(by_name)))
+    }
+}
+
+impl Audited for DeleteRecordsRequest {
+    fn subjects(&self) -> Vec<String> {
+        let items = self.topics.iter().flat_map(|topic| {
+            let partitions = topic.partitions.iter();
+            partitions
+                .map(|it| format!("{}-{} before {}", topic.name, it.partition_index, it.offset))
+        });
+        list(true, items)
+    }
+}
+
+impl Audited for AlterConfigsRequest {
+    fn subjects(&self) -> Vec<String> {
+        let items = self.resources.iter().map(|it| {
+            configs(it.resource_type, &it.resource_name, it.configs.iter().map(|key| &key.name))
+        });
+        list(!self.validate_only, items)
+    }
+}
+
+impl Audited for IncrementalAlterConfigsRequest {
+    fn subjects(&self) -> Vec<String> {
+        let items = self.resources.iter().map(|it| {
+            configs(it.resource_type, &it.resource_name, it.configs.iter().map(|key| &key.name))
+        });
+        list(!self.validate_only, items)
+    }
+}
+
+impl Audited for DeleteGroupsRequest {
+    fn subjects(&self) -> Vec<String> {
+        list(true, self.groups_names.iter().map(|group| format!("group {group}")))
+    }
+}
+
+impl Audited for OffsetDeleteRequest {
+    fn subjects(&self) -> Vec<String> {
+        list(
+            true,
+            self.topics.iter().map(|it| format!("group {}: topic {}", self.group_id, it.name)),
+        )
+    }
+}
+
+impl Audited for WriteTxnMarkersRequest {
+    fn subjects(&self) -> Vec<String> {
+        let items = self.markers.iter().flat_map(|marker| {
+            let end = if marker.transaction_result { "commit" } else { "abort" };
+            let producer = marker.producer_id;
+            marker.topics.iter().map(move |it| format!("{end} producer {producer} in {}", it.name))
+        });
+        list(true, items)
+    }
+}
+
+impl Audited for AlterPartitionReassignmentsRequest {
+    fn subjects(&self) -> Vec<String> {
+        let fields = self.unknown_tagged_fields.as_slice().iter();
+        let orders = fields.filter(|(tag, _)| *tag == REBALANCE_TAG);
+        let orders = orders.map(|(_, json)| format!("rebalance {}", String::from_utf8_lossy(json)));
+        let topics = self.topics.iter();
+        let moves =
+            topics.map(|it| format!("topic {}: {} partitions", it.name, it.partitions.len()));
+        list(true, orders.chain(moves))
+    }
+}
+
+impl Audited for ElectLeadersRequest {
+    fn subjects(&self) -> Vec<String> {
+        let kind = if self.election_type == 0 { "preferred" } else { "unclean" };
+        match &self.topic_partitions {
+            None => vec![format!("{kind} election in all topics")],
+            Some(all) => {
+                list(true, all.iter().map(|it| format!("{kind} election in {}", it.topic)))
+            }
+        }
+    }
+}
+
+impl Audited for UpdateFeaturesRequest {
+    fn subjects(&self) -> Vec<String> {
+        let updates = self.feature_updates.iter();
+        let items =
+            updates.map(|it| format!("feature {}: level {}", it.feature, it.max_version_level));
+        list(!self.validate_only, items)
+    }
+}
+
+impl Audited for UnregisterBrokerRequest {
+    fn subjects(&self) -> Vec<String> {
+        vec![format!("node {}", self.broker_id)]
+    }
+}

@@ -1,0 +1,128 @@
+//! What the handlers for ACLs, users and quotas share: preconditions, filters and the commit.
+
+use std::sync::Arc;
+
+use super::resources::Refused;
+use crate::kafka::audit::Entry;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::limits::access::{ACLS_MAX, CHANGES_PER_REQUEST_MAX, CREDENTIALS_MAX, QUOTAS_MAX};
+use crate::protocol::messages::delete_acls::DeleteAclsFilter;
+use crate::protocol::{ApiKey, ErrorCode, Str};
+use crate::security::access::{
+    AclFilter, Change, NameMatch, Operation, PatternType, Permission, ResourceType, Rules,
+};
+use crate::types::version::Feature;
+
+/// In filters: every value.
+const ANY: i8 = 1;
+/// As a filter's pattern type: every pattern that selects the name.
+const MATCH: i8 = 2;
+
+/// The code and message of a response row.
+pub(super) fn outcome<T>(result: &Result<T, Refused>) -> (ErrorCode, Option<Str>) {
+    match result {
+        Ok(_) => (ErrorCode::None, None),
+        Err(refused) => (refused.code, Some(Str::from(&refused.message))),
+    }
+}
+
+/// ACLs that nothing enforces would give a false sense of safety.
+pub(super) fn require_authorizer(broker: &Broker) -> Result<(), Refused> {
+    if broker.policy.is_enabled() {
+        return Ok(());
+    }
+    let message = "this node has no authorizer; set authorizer.class.name=standard on every node";
+    Err(Refused { code: ErrorCode::SecurityDisabled, message: message.to_owned() })
+}
+
+/// The rules as this node has applied them.
+pub(super) fn applied(broker: &Broker) -> Arc<Rules> {
+    Arc::clone(broker.context.metadata.image().state().access())
+}
+
+/// The rules with every change that was acknowledged so far, so that a removal misses nothing.
+pub(super) async fn latest(broker: &Broker) -> Result<Arc<Rules>, Refused> {
+    require_version(broker)?;
+    broker.context.metadata.alter_access(Vec::new()).await?;
+    Ok(applied(broker))
+}
+
+fn require_version(broker: &Broker) -> Result<(), Refused> {
+    let version = broker.context.metadata.image().state().metadata_version();
+    let enabled = version.require(Feature::Security, "managing users, ACLs and quotas");
+    enabled.map_err(|message| Refused { code: ErrorCode::UnsupportedVersion, message })
+}
+
+pub(super) fn check_count(items: usize) -> Result<(), Refused> {
+    if items <= CHANGES_PER_REQUEST_MAX {
+        return Ok(());
+    }
+    let message = format!("one request may change {CHANGES_PER_REQUEST_MAX} items; split it");
+    Err(Refused { code: ErrorCode::PolicyViolation, message })
+}
+
+/// Commits validated changes, all or none, and audits them.
+pub(super) async fn commit(
+    broker: &Broker,
+    call: &Call,
+    api: ApiKey,
+    changes: Vec<Change>,
+) -> Result<(), Refused> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    require_version(broker)?;
+    check_count(changes.len())?;
+    check_room(&applied(broker), &changes)?;
+    let entry = Entry::new(call, api, changes.iter().map(Change::to_string).collect());
+    let result = broker.context.metadata.alter_access(changes).await.map_err(Refused::from);
+    entry.finish(result.as_ref().err().map(|refused| refused.code).as_slice());
+    result
+}
+
+/// Concurrent requests can exceed a limit by their own size.
+fn check_room(rules: &Rules, changes: &[Change]) -> Result<(), Refused> {
+    let (mut acls, mut credentials, mut quotas) =
+        (rules.acls().len(), rules.credentials().len(), rules.quotas().len());
+    for change in changes {
+        let (count, limit, what) = match change {
+            Change::AddAcl(acl) if !rules.acls().contains(acl) => (&mut acls, ACLS_MAX, "ACLs"),
+            Change::SetCredential { user, mechanism, .. }
+                if rules.credential(user, *mechanism).is_none() =>
+            {
+                (&mut credentials, CREDENTIALS_MAX, "credentials")
+            }
+            Change::SetQuota(quota) if rules.quota(&quota.entity, quota.kind).is_none() => {
+                (&mut quotas, QUOTAS_MAX, "quotas")
+            }
+            _ => continue,
+        };
+        *count += 1;
+        if *count > limit {
+            let message = format!("a cluster may have {limit} {what}; remove some first");
+            return Err(Refused { code: ErrorCode::PolicyViolation, message });
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn acl_filter(wire: &DeleteAclsFilter) -> Result<AclFilter, Refused> {
+    fn optional<T>(code: i8, read: fn(i8) -> Result<T, String>) -> Result<Option<T>, Refused> {
+        (code != ANY).then(|| read(code)).transpose().map_err(Refused::invalid_request)
+    }
+    let text = |text: &Option<Str>| text.as_deref().map(str::to_owned);
+    Ok(AclFilter {
+        resource_type: optional(wire.resource_type_filter, ResourceType::from_wire)?,
+        name: text(&wire.resource_name_filter),
+        name_match: match wire.pattern_type_filter {
+            MATCH => NameMatch::Selecting,
+            code => {
+                optional(code, PatternType::from_wire)?.map_or(NameMatch::Any, NameMatch::Exact)
+            }
+        },
+        principal: text(&wire.principal_filter),
+        host: text(&wire.host_filter),
+        operation: optional(wire.operation, Operation::from_wire)?,
+        permission: optional(wire.permission_type, Permission::from_wire)?,
+    })
+}

@@ -1,0 +1,55 @@
+//! AlterClientQuotas: sets and removes quotas; of one entity, all or none (KIP-546).
+
+use std::collections::BTreeSet;
+
+use super::access_changes::{check_count, commit, outcome};
+use super::resources::Refused;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::ApiKey;
+use crate::protocol::messages::alter_client_quotas::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, EntryData, EntryResult,
+};
+use crate::security::access::{Change, Entity, Quota, QuotaKind};
+
+/// Answers the request.
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: AlterClientQuotasRequest,
+) -> AlterClientQuotasResponse {
+    let mut seen = BTreeSet::new();
+    let checked = request.entries.iter().map(|entry| {
+        check_count(request.entries.len())?;
+        read(entry, &mut seen).map_err(Refused::invalid_request)
+    });
+    let checked: Vec<Result<Vec<Change>, Refused>> = checked.collect();
+    let changes = checked.iter().flatten().flatten().filter(|_| !request.validate_only).cloned();
+    let changes = changes.collect();
+    let committed = commit(broker, call, ApiKey::AlterClientQuotas, changes).await;
+    let entries = request.entries.into_iter().zip(checked).map(|(entry, checked)| {
+        let (error_code, error_message) = outcome(&checked.and(committed.clone()));
+        EntryResult { error_code, error_message, entity: entry.entity, ..Default::default() }
+    });
+    AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
+}
+
+fn read(entry: &EntryData, seen: &mut BTreeSet<Entity>) -> Result<Vec<Change>, String> {
+    let parts = entry.entity.iter().map(|part| (&*part.entity_type, part.entity_name.as_deref()));
+    let entity = Entity::from_parts(parts)?;
+    if !seen.insert(entity.clone()) {
+        return Err("the entity is named more than once in the request".to_owned());
+    }
+    let mut kinds = BTreeSet::new();
+    let changes = entry.ops.iter().map(|op| {
+        let (entity, kind) = (entity.clone(), QuotaKind::from_key(&op.key)?);
+        entity.check(kind)?;
+        if !kinds.insert(kind) {
+            return Err(format!("{} is given twice", kind.key()));
+        }
+        Ok(match op.remove {
+            true => Change::RemoveQuota { entity, kind },
+            false => Change::SetQuota(Quota { entity, kind, rate: kind.rate(op.value)? }),
+        })
+    });
+    changes.collect()
+}

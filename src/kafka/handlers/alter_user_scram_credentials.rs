@@ -1,0 +1,103 @@
+//! AlterUserScramCredentials: sets and removes passwords; of one user, all or none (KIP-554).
+//!
+//! As KIP-554 specifies, a request may change several mechanisms of a user, but may not both set and
+//! remove them.
+
+use std::collections::BTreeMap;
+
+use super::access_changes::{applied, check_count, commit, latest, outcome};
+use super::resources::Refused;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::messages::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    AlterUserScramCredentialsResult, ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use crate::protocol::{ApiKey, ErrorCode, Str};
+use crate::security::access::{
+    CREDENTIAL_TAG, Change, Rules, ScramCredential, ScramMechanism, check_user_name,
+};
+
+/// Answers the request.
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: AlterUserScramCredentialsRequest,
+) -> AlterUserScramCredentialsResponse {
+    let rules = match check_count(request.deletions.len() + request.upsertions.len()) {
+        Err(refused) => Err(refused),
+        Ok(()) if request.deletions.is_empty() => Ok(applied(broker)),
+        Ok(()) => latest(broker).await,
+    };
+    let rules = || rules.as_deref().map_err(Refused::clone);
+    let mut users: BTreeMap<&Str, Result<Vec<Change>, Refused>> = BTreeMap::new();
+    let removals =
+        request.deletions.iter().map(|it| (&it.name, rules().and_then(|r| removal(r, it))));
+    let updates = request.upsertions.iter().map(|it| (&it.name, rules().and_then(|_| update(it))));
+    for (user, change) in removals.chain(updates) {
+        let earlier = users.remove(user).unwrap_or(Ok(Vec::new()));
+        users.insert(user, earlier.and_then(|earlier| add(earlier, change?)));
+    }
+    let changes = users.values().flatten().flatten().cloned().collect();
+    let committed = commit(broker, call, ApiKey::AlterUserScramCredentials, changes).await;
+    let results = users.into_iter().map(|(user, checked)| {
+        let (error_code, error_message) = outcome(&checked.and(committed.clone()));
+        let user = user.clone();
+        AlterUserScramCredentialsResult { user, error_code, error_message, ..Default::default() }
+    });
+    AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
+}
+
+fn refused(code: ErrorCode, message: impl Into<String>) -> Refused {
+    Refused { code, message: message.into() }
+}
+
+fn unacceptable(message: impl Into<String>) -> Refused {
+    refused(ErrorCode::UnacceptableCredential, message)
+}
+
+fn add(mut changes: Vec<Change>, change: Change) -> Result<Vec<Change>, Refused> {
+    let conflicts = |earlier: &Change| {
+        earlier.removal() == change.removal()
+            || std::mem::discriminant(earlier) != std::mem::discriminant(&change)
+    };
+    if changes.iter().any(conflicts) {
+        let message = "a request may set or remove a user's credentials, each once";
+        return Err(refused(ErrorCode::DuplicateResource, message));
+    }
+    changes.push(change);
+    Ok(changes)
+}
+
+fn mechanism(user: &str, code: i8) -> Result<ScramMechanism, Refused> {
+    check_user_name(user).map_err(unacceptable)?;
+    ScramMechanism::from_wire(code).ok_or_else(|| {
+        refused(ErrorCode::UnsupportedSaslMechanism, format!("unknown SCRAM mechanism {code}"))
+    })
+}
+
+fn removal(rules: &Rules, item: &ScramCredentialDeletion) -> Result<Change, Refused> {
+    let mechanism = mechanism(&item.name, item.mechanism)?;
+    if rules.credential(&item.name, mechanism).is_none() {
+        let message = format!("the user has no {} credential", mechanism.name());
+        return Err(refused(ErrorCode::ResourceNotFound, message));
+    }
+    Ok(Change::RemoveCredential { user: item.name.to_string(), mechanism })
+}
+
+fn update(item: &ScramCredentialUpsertion) -> Result<Change, Refused> {
+    let mechanism = mechanism(&item.name, item.mechanism)?;
+    let iterations = u32::try_from(item.iterations).unwrap_or(0);
+    let mut fields = item.unknown_tagged_fields.as_slice().iter();
+    let credential = match fields.find(|(tag, _)| *tag == CREDENTIAL_TAG) {
+        Some((_, exported)) => ScramCredential::import(mechanism, iterations, exported),
+        None => (item.salted_password.len() == mechanism.key_bytes()).then(|| {
+            let (salted, salt) = (&item.salted_password, item.salt.to_vec());
+            ScramCredential::from_salted_password(mechanism, salted, salt, iterations)
+        }),
+    };
+    let credential = credential.ok_or_else(|| {
+        unacceptable(format!("the salted password must have {} bytes", mechanism.key_bytes()))
+    })?;
+    credential.check(mechanism).map_err(unacceptable)?;
+    Ok(Change::SetCredential { user: item.name.to_string(), mechanism, credential })
+}

@@ -1,0 +1,48 @@
+//! CreateAcls: adds the valid ACLs of a request. Adding one twice is no error (KIP-140).
+
+use super::access_changes::{check_count, commit, outcome, require_authorizer};
+use super::resources::Refused;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::ApiKey;
+use crate::protocol::messages::create_acls::{
+    AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
+};
+use crate::security::access::{Acl, Change, Operation, PatternType, Permission, ResourceType};
+
+/// Answers the request.
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: CreateAclsRequest,
+) -> CreateAclsResponse {
+    let row = |result: &Result<(), Refused>| {
+        let (error_code, error_message) = outcome(result);
+        AclCreationResult { error_code, error_message, ..Default::default() }
+    };
+    let count = request.creations.len();
+    let accepted = require_authorizer(broker).and_then(|()| check_count(count));
+    if accepted.is_err() {
+        return CreateAclsResponse { results: vec![row(&accepted); count], ..Default::default() };
+    }
+    let acls: Vec<_> = request.creations.iter().map(read).collect();
+    let changes = acls.iter().flatten().cloned().map(Change::AddAcl).collect();
+    let committed = commit(broker, call, ApiKey::CreateAcls, changes).await;
+    let results = acls.into_iter().map(|acl| match acl {
+        Ok(_) => row(&committed),
+        Err(why) => row(&Err(Refused::invalid_request(why))),
+    });
+    CreateAclsResponse { results: results.collect(), ..Default::default() }
+}
+
+fn read(wire: &AclCreation) -> Result<Acl, String> {
+    let acl = Acl {
+        resource_type: ResourceType::from_wire(wire.resource_type)?,
+        pattern_type: PatternType::from_wire(wire.resource_pattern_type)?,
+        name: wire.resource_name.to_string(),
+        principal: wire.principal.to_string(),
+        host: wire.host.to_string(),
+        operation: Operation::from_wire(wire.operation)?,
+        permission: Permission::from_wire(wire.permission_type)?,
+    };
+    acl.check().map(|()| acl)
+}

@@ -1,0 +1,71 @@
+//! DeleteAcls: removes the ACLs that match filters, and lists them (KIP-140).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::access_changes::{acl_filter, check_count, commit, latest, outcome, require_authorizer};
+use super::resources::Refused;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::messages::delete_acls::{
+    DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,
+    DeleteAclsResponse,
+};
+use crate::protocol::{ApiKey, Str};
+use crate::security::access::{Acl, Change};
+
+type Matches = Result<Vec<Arc<Acl>>, Refused>;
+
+/// Answers the request.
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: DeleteAclsRequest,
+) -> DeleteAclsResponse {
+    let filter_results = match delete(broker, call, &request.filters).await {
+        Ok(results) => results.iter().map(row).collect(),
+        Err(refused) => vec![row(&Err(refused)); request.filters.len()],
+    };
+    DeleteAclsResponse { filter_results, ..Default::default() }
+}
+
+async fn delete(
+    broker: &Broker,
+    call: &Call,
+    filters: &[DeleteAclsFilter],
+) -> Result<Vec<Matches>, Refused> {
+    require_authorizer(broker)?;
+    check_count(filters.len())?;
+    let rules = latest(broker).await?;
+    let acls: Vec<&Arc<Acl>> = rules.acls().iter().collect();
+    let (mut results, mut count) = (Vec::new(), 0);
+    for filter in filters {
+        let matches: Matches = acl_filter(filter).map(|filter| {
+            acls.iter().copied().filter(|acl| filter.matches(acl)).cloned().collect()
+        });
+        count += matches.as_ref().map_or(0, Vec::len);
+        check_count(count)?;
+        results.push(matches);
+        // Each filter visits every ACL.
+        tokio::task::yield_now().await;
+    }
+    let matched: BTreeSet<&Acl> = results.iter().flatten().flatten().map(|acl| &**acl).collect();
+    let changes = matched.into_iter().cloned().map(Change::RemoveAcl).collect();
+    commit(broker, call, ApiKey::DeleteAcls, changes).await?;
+    Ok(results)
+}
+
+fn row(matches: &Matches) -> DeleteAclsFilterResult {
+    let (error_code, error_message) = outcome(matches);
+    let acls = matches.iter().flatten().map(|acl| DeleteAclsMatchingAcl {
+        resource_type: acl.resource_type as i8,
+        resource_name: Str::from(&acl.name),
+        pattern_type: acl.pattern_type as i8,
+        principal: Str::from(&acl.principal),
+        host: Str::from(&acl.host),
+        operation: acl.operation as i8,
+        permission_type: acl.permission as i8,
+        ..Default::default()
+    });
+    let matching_acls = acls.collect();
+    DeleteAclsFilterResult { error_code, error_message, matching_acls, ..Default::default() }
+}

@@ -1,0 +1,65 @@
+//! DescribeUserScramCredentials: users and their mechanisms (KIP-554). A backup also asks for the
+//! stored credentials, with a tagged field.
+
+use std::collections::BTreeMap;
+
+use super::access_changes::applied;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::messages::describe_user_scram_credentials::{
+    CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+    DescribeUserScramCredentialsResult,
+};
+use crate::protocol::{ApiKey, ErrorCode, Str};
+use crate::security::access::{CREDENTIAL_TAG, Rules, ScramMechanism, audit};
+
+/// Answers the request.
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: DescribeUserScramCredentialsRequest,
+) -> DescribeUserScramCredentialsResponse {
+    let rules = applied(broker);
+    let mut fields = request.unknown_tagged_fields.as_slice().iter();
+    let exports = fields.any(|(tag, _)| *tag == CREDENTIAL_TAG);
+    if exports && rules.has_users() {
+        let api = ApiKey::DescribeUserScramCredentials.name();
+        audit::changed(&call.session, api, "export stored credentials");
+    }
+    let mut times_named: BTreeMap<&str, usize> = BTreeMap::new();
+    for user in request.users.iter().flatten() {
+        *times_named.entry(&user.name).or_default() += 1;
+    }
+    if times_named.is_empty() {
+        times_named = rules.credentials().map(|(user, ..)| (user, 1)).collect();
+    }
+    let results = times_named.into_iter().map(|(user, times)| {
+        let infos = credentials(&rules, user, exports);
+        let (error_code, message, credential_infos) = match times {
+            2.. => (ErrorCode::DuplicateResource, Some("the user is named more than once"), vec![]),
+            _ if infos.is_empty() => (ErrorCode::ResourceNotFound, Some("no such user"), infos),
+            _ => (ErrorCode::None, None, infos),
+        };
+        DescribeUserScramCredentialsResult {
+            user: user.into(),
+            error_code,
+            error_message: message.map(Str::from_static),
+            credential_infos,
+            ..Default::default()
+        }
+    });
+    DescribeUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
+}
+
+fn credentials(rules: &Rules, user: &str, exports: bool) -> Vec<CredentialInfo> {
+    let info = |mechanism| {
+        let stored = rules.credential(user, mechanism)?;
+        let iterations = stored.iterations.cast_signed();
+        let mut info =
+            CredentialInfo { mechanism: mechanism as i8, iterations, ..Default::default() };
+        if exports {
+            info.unknown_tagged_fields.push(CREDENTIAL_TAG, stored.export().into());
+        }
+        Some(info)
+    };
+    ScramMechanism::ALL.into_iter().filter_map(info).collect()
+}

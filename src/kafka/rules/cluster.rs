@@ -1,0 +1,180 @@
+//! Rules of cluster-wide APIs that need more than one check, or report a refusal per item.
+
+use super::{Verdict, message, require};
+use crate::kafka::dispatch::Call;
+use crate::protocol::messages::alter_client_quotas::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, EntryResult,
+};
+use crate::protocol::messages::alter_replica_log_dirs::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
+    AlterReplicaLogDirsResponse,
+};
+use crate::protocol::messages::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    AlterUserScramCredentialsResult,
+};
+use crate::protocol::messages::create_acls::{
+    AclCreationResult, CreateAclsRequest, CreateAclsResponse,
+};
+use crate::protocol::messages::delete_acls::{
+    DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse,
+};
+use crate::protocol::messages::describe_cluster::{
+    DescribeClusterRequest, DescribeClusterResponse,
+};
+use crate::protocol::messages::describe_user_scram_credentials::{
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+};
+use crate::protocol::messages::elect_leaders::{
+    ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
+};
+use crate::protocol::{ErrorCode, Str, TaggedFields};
+use crate::security::access::{CREDENTIAL_TAG, Operation, Resource};
+use crate::types::health::REPORT_TAG;
+use std::collections::BTreeSet;
+
+const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
+
+fn unless<T>(call: &Call, operation: Operation, refusal: impl FnOnce() -> T) -> Verdict<T> {
+    match call.access.may(operation, Resource::CLUSTER) {
+        true => Verdict::Allow,
+        false => Verdict::Refuse(refusal()),
+    }
+}
+
+fn has(fields: &TaggedFields, wanted: u32) -> bool {
+    fields.as_slice().iter().any(|(tag, _)| *tag == wanted)
+}
+
+/// Everyone may list the brokers. The health report names topics, so it needs Describe.
+pub(in crate::kafka) fn describe_cluster(
+    call: &Call,
+    request: &mut DescribeClusterRequest,
+) -> Verdict<DescribeClusterResponse> {
+    if has(&request.unknown_tagged_fields, REPORT_TAG)
+        && !call.access.may(Operation::Describe, Resource::CLUSTER)
+    {
+        return Verdict::Refuse(DescribeClusterResponse {
+            error_code: DENIED,
+            error_message: message(DENIED),
+            ..Default::default()
+        });
+    }
+    let access = call.access.clone();
+    Verdict::then(move |response: &mut DescribeClusterResponse| {
+        response.cluster_authorized_operations =
+            access.operations(response.cluster_authorized_operations, Resource::CLUSTER);
+    })
+}
+
+pub(in crate::kafka) fn alter_replica_log_dirs(
+    call: &Call,
+    request: &mut AlterReplicaLogDirsRequest,
+) -> Verdict<AlterReplicaLogDirsResponse> {
+    let results = request.dirs.iter().flat_map(|dir| &dir.topics).map(|topic| {
+        let rows = topic.partitions.iter().map(|index| AlterReplicaLogDirPartitionResult {
+            partition_index: *index,
+            error_code: DENIED,
+            ..Default::default()
+        });
+        let (topic_name, partitions) = (topic.name.clone(), rows.collect());
+        AlterReplicaLogDirTopicResult { topic_name, partitions, ..Default::default() }
+    });
+    unless(call, Operation::Alter, || AlterReplicaLogDirsResponse {
+        results: results.collect(),
+        ..Default::default()
+    })
+}
+
+/// Version 0 has no top-level error, so the rows carry it too.
+pub(in crate::kafka) fn elect_leaders(
+    call: &Call,
+    request: &mut ElectLeadersRequest,
+) -> Verdict<ElectLeadersResponse> {
+    let results = request.topic_partitions.iter().flatten().map(|topic| {
+        let rows = topic.partitions.iter().map(|index| PartitionResult {
+            partition_id: *index,
+            error_code: DENIED,
+            ..Default::default()
+        });
+        let (topic, partition_result) = (topic.topic.clone(), rows.collect());
+        ReplicaElectionResult { topic, partition_result, ..Default::default() }
+    });
+    unless(call, Operation::Alter, || ElectLeadersResponse {
+        error_code: DENIED,
+        replica_election_results: results.collect(),
+        ..Default::default()
+    })
+}
+
+pub(in crate::kafka) fn create_acls(
+    call: &Call,
+    request: &mut CreateAclsRequest,
+) -> Verdict<CreateAclsResponse> {
+    let row = AclCreationResult {
+        error_code: DENIED,
+        error_message: message(DENIED),
+        ..Default::default()
+    };
+    unless(call, Operation::Alter, || CreateAclsResponse {
+        results: vec![row; request.creations.len()],
+        ..Default::default()
+    })
+}
+
+pub(in crate::kafka) fn delete_acls(
+    call: &Call,
+    request: &mut DeleteAclsRequest,
+) -> Verdict<DeleteAclsResponse> {
+    let error_message = message(DENIED);
+    let row = DeleteAclsFilterResult { error_code: DENIED, error_message, ..Default::default() };
+    unless(call, Operation::Alter, || DeleteAclsResponse {
+        filter_results: vec![row; request.filters.len()],
+        ..Default::default()
+    })
+}
+
+pub(in crate::kafka) fn alter_client_quotas(
+    call: &Call,
+    request: &mut AlterClientQuotasRequest,
+) -> Verdict<AlterClientQuotasResponse> {
+    let rows = request.entries.iter().map(|entry| EntryResult {
+        error_code: DENIED,
+        error_message: message(DENIED),
+        entity: entry.entity.clone(),
+        ..Default::default()
+    });
+    unless(call, Operation::AlterConfigs, || AlterClientQuotasResponse {
+        entries: rows.collect(),
+        ..Default::default()
+    })
+}
+
+/// Stored credentials are exported only to principals that could replace them.
+pub(in crate::kafka) fn describe_credentials(
+    call: &Call,
+    request: &mut DescribeUserScramCredentialsRequest,
+) -> Verdict<DescribeUserScramCredentialsResponse> {
+    type R = DescribeUserScramCredentialsRequest;
+    let exports = has(&request.unknown_tagged_fields, CREDENTIAL_TAG);
+    let operation = if exports { Operation::Alter } else { Operation::Describe };
+    require!(call.access.may(operation, Resource::CLUSTER), ClusterAuthorizationFailed)
+}
+
+pub(in crate::kafka) fn alter_credentials(
+    call: &Call,
+    request: &mut AlterUserScramCredentialsRequest,
+) -> Verdict<AlterUserScramCredentialsResponse> {
+    unless(call, Operation::Alter, || {
+        let deleted = request.deletions.iter().map(|item| &item.name);
+        let users: BTreeSet<&Str> =
+            deleted.chain(request.upsertions.iter().map(|item| &item.name)).collect();
+        let rows = users.into_iter().map(|user| AlterUserScramCredentialsResult {
+            user: user.clone(),
+            error_code: DENIED,
+            error_message: message(DENIED),
+            ..Default::default()
+        });
+        AlterUserScramCredentialsResponse { results: rows.collect(), ..Default::default() }
+    })
+}

@@ -1,0 +1,184 @@
+//! Rules of the APIs that find, describe and delete groups, and of the consumer protocol.
+
+use super::{Verdict, message, take_refused};
+use crate::kafka::access::Access;
+use crate::kafka::dispatch::Call;
+use crate::kafka::handlers::find_coordinator::{BATCHED_SINCE, NO_PORT, TRANSACTION};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::consumer_group_describe::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedConsumerGroup,
+};
+use crate::protocol::messages::consumer_group_heartbeat::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+};
+use crate::protocol::messages::delete_groups::{
+    DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup,
+};
+use crate::protocol::messages::describe_groups::{
+    DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
+};
+use crate::protocol::messages::find_coordinator::{
+    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
+};
+use crate::protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
+use crate::security::access::{Operation, Resource};
+use crate::types::NodeId;
+
+const DENIED: ErrorCode = ErrorCode::GroupAuthorizationFailed;
+
+pub(super) fn denies(call: &Call, operation: Operation, group: &str) -> bool {
+    !call.access.may(operation, Resource::group(group))
+}
+
+pub(in crate::kafka) fn find_coordinator(
+    call: &Call,
+    request: &mut FindCoordinatorRequest,
+) -> Verdict<FindCoordinatorResponse> {
+    let is_transaction = request.key_type == TRANSACTION;
+    let error_code =
+        if is_transaction { ErrorCode::TransactionalIdAuthorizationFailed } else { DENIED };
+    let is_denied = |key: &str| {
+        let resource = if is_transaction { Resource::transactional_id } else { Resource::group };
+        !call.access.may(Operation::Describe, resource(key))
+    };
+    let (error_message, node_id, port) = (message(error_code), NodeId::NONE, NO_PORT);
+    if call.version < BATCHED_SINCE {
+        let refusal = FindCoordinatorResponse {
+            error_code,
+            error_message,
+            node_id,
+            port,
+            ..Default::default()
+        };
+        return if is_denied(&request.key) { Verdict::Refuse(refusal) } else { Verdict::Allow };
+    }
+    let refusal = Coordinator { error_code, error_message, node_id, port, ..Default::default() };
+    let coordinators = take_refused(&mut request.coordinator_keys, |key| {
+        is_denied(key).then(|| Coordinator { key: key.clone(), ..refusal.clone() })
+    });
+    if request.coordinator_keys.is_empty() {
+        // The handler would create the coordinator's topic.
+        return Verdict::Refuse(FindCoordinatorResponse { coordinators, ..Default::default() });
+    }
+    Verdict::then(|response: &mut FindCoordinatorResponse| {
+        response.coordinators.extend(coordinators);
+    })
+}
+
+/// The coordinator matches a regular expression only against topics that one of its members may
+/// describe. Members can have different principals, so each assignment is filtered too.
+pub(in crate::kafka) fn consumer_group_heartbeat(
+    call: &Call,
+    request: &mut ConsumerGroupHeartbeatRequest,
+) -> Verdict<ConsumerGroupHeartbeatResponse> {
+    let refuse = |error_code| {
+        Verdict::Refuse(ConsumerGroupHeartbeatResponse { error_code, ..Default::default() })
+    };
+    if denies(call, Operation::Read, &request.group_id) {
+        return refuse(DENIED);
+    }
+    let mut topics = request.subscribed_topic_names.iter().flatten();
+    if !topics.all(|topic| call.access.may(Operation::Describe, Resource::topic(topic))) {
+        return refuse(ErrorCode::TopicAuthorizationFailed);
+    }
+    let access = call.access.clone();
+    Verdict::then(move |response: &mut ConsumerGroupHeartbeatResponse| {
+        if let Some(assignment) = &mut response.assignment {
+            assignment.topic_partitions.retain(|assigned| {
+                let name = access.topic_name(assigned.topic_id);
+                name.is_some_and(|name| access.sees_topic(name.as_str()))
+            });
+        }
+    })
+}
+
+pub(in crate::kafka) fn consumer_group_describe(
+    call: &Call,
+    request: &mut ConsumerGroupDescribeRequest,
+) -> Verdict<ConsumerGroupDescribeResponse> {
+    let refused = take_refused(&mut request.group_ids, |group| {
+        denies(call, Operation::Describe, group).then(|| DescribedConsumerGroup {
+            group_id: group.clone(),
+            error_code: DENIED,
+            ..Default::default()
+        })
+    });
+    let access = call.access.clone();
+    Verdict::then(move |response: &mut ConsumerGroupDescribeResponse| {
+        response.groups.iter_mut().for_each(|group| hide_topics(&access, group));
+        response.groups.extend(refused);
+    })
+}
+
+fn hide_topics(access: &Access, group: &mut DescribedConsumerGroup) {
+    let sees_all = (group.members.iter())
+        .flat_map(|member| [&member.assignment, &member.target_assignment])
+        .flat_map(|assignment| &assignment.topic_partitions)
+        .all(|topic| access.sees_topic(&topic.topic_name));
+    if !sees_all {
+        *group = DescribedConsumerGroup {
+            group_id: group.group_id.clone(),
+            error_code: ErrorCode::TopicAuthorizationFailed,
+            error_message: Some(
+                "the group reads topics that this principal may not describe".into(),
+            ),
+            ..Default::default()
+        };
+    }
+    for member in &mut group.members {
+        member.subscribed_topic_names.retain(|topic| access.sees_topic(topic));
+    }
+    group.authorized_operations =
+        access.operations(group.authorized_operations, Resource::group(&group.group_id));
+}
+
+pub(in crate::kafka) fn describe_groups(
+    call: &Call,
+    request: &mut DescribeGroupsRequest,
+) -> Verdict<DescribeGroupsResponse> {
+    let refused = take_refused(&mut request.groups, |group| {
+        denies(call, Operation::Describe, group).then(|| DescribedGroup {
+            group_id: group.clone(),
+            error_code: DENIED,
+            ..Default::default()
+        })
+    });
+    let access = call.access.clone();
+    Verdict::then(move |response: &mut DescribeGroupsResponse| {
+        for group in &mut response.groups {
+            group.authorized_operations =
+                access.operations(group.authorized_operations, Resource::group(&group.group_id));
+        }
+        response.groups.extend(refused);
+    })
+}
+
+/// Describe on the cluster shows every group.
+pub(in crate::kafka) fn list_groups(
+    call: &Call,
+    _: &mut ListGroupsRequest,
+) -> Verdict<ListGroupsResponse> {
+    let access = call.access.clone();
+    if access.allows(Operation::Describe, Resource::CLUSTER) {
+        return Verdict::Allow;
+    }
+    Verdict::then(move |response: &mut ListGroupsResponse| {
+        response
+            .groups
+            .retain(|it| access.allows(Operation::Describe, Resource::group(&it.group_id)));
+    })
+}
+
+pub(in crate::kafka) fn delete_groups(
+    call: &Call,
+    request: &mut DeleteGroupsRequest,
+) -> Verdict<DeleteGroupsResponse> {
+    let refused = take_refused(&mut request.groups_names, |group| {
+        denies(call, Operation::Delete, group).then(|| DeletedGroup {
+            group_id: group.clone(),
+            error_code: DENIED,
+            ..Default::default()
+        })
+    });
+    Verdict::then(|response: &mut DeleteGroupsResponse| response.results.extend(refused))
+}

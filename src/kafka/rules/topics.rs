@@ -1,0 +1,180 @@
+//! Rules of the APIs that name topics.
+
+use super::{Verdict, message, take_refused};
+use crate::kafka::dispatch::Call;
+use crate::protocol::messages::create_partitions::{
+    CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
+};
+use crate::protocol::messages::create_topics::{
+    CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
+};
+use crate::protocol::messages::delete_records::{
+    DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
+    DeleteRecordsTopicResult,
+};
+use crate::protocol::messages::delete_topics::{
+    DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
+};
+use crate::protocol::messages::describe_producers::{
+    DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, TopicResponse,
+};
+use crate::protocol::messages::list_offsets::{
+    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
+};
+use crate::protocol::messages::offset_for_leader_epoch::{
+    EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+    OffsetForLeaderTopicResult,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::security::access::{Operation, Resource};
+use crate::types::{Offset, TopicId};
+
+const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
+
+fn denies(call: &Call, operation: Operation, topic: &str) -> bool {
+    !call.access.may(operation, Resource::topic(topic))
+}
+
+pub(in crate::kafka) fn list_offsets(
+    call: &Call,
+    request: &mut ListOffsetsRequest,
+) -> Verdict<ListOffsetsResponse> {
+    let refused = take_refused(&mut request.topics, |topic| {
+        let rows = topic.partitions.iter().map(|asked| ListOffsetsPartitionResponse {
+            partition_index: asked.partition_index,
+            error_code: DENIED,
+            ..Default::default()
+        });
+        denies(call, Operation::Describe, &topic.name).then(|| ListOffsetsTopicResponse {
+            name: topic.name.clone(),
+            partitions: rows.collect(),
+            ..Default::default()
+        })
+    });
+    Verdict::then(|response: &mut ListOffsetsResponse| response.topics.extend(refused))
+}
+
+pub(in crate::kafka) fn offset_for_leader_epoch(
+    call: &Call,
+    request: &mut OffsetForLeaderEpochRequest,
+) -> Verdict<OffsetForLeaderEpochResponse> {
+    let refused = take_refused(&mut request.topics, |topic| {
+        let rows = topic.partitions.iter().map(|asked| EpochEndOffset {
+            partition: asked.partition,
+            error_code: DENIED,
+            ..Default::default()
+        });
+        denies(call, Operation::Describe, &topic.topic).then(|| OffsetForLeaderTopicResult {
+            topic: topic.topic.clone(),
+            partitions: rows.collect(),
+            ..Default::default()
+        })
+    });
+    Verdict::then(|response: &mut OffsetForLeaderEpochResponse| response.topics.extend(refused))
+}
+
+pub(in crate::kafka) fn describe_producers(
+    call: &Call,
+    request: &mut DescribeProducersRequest,
+) -> Verdict<DescribeProducersResponse> {
+    let refused = take_refused(&mut request.topics, |topic| {
+        let rows = topic.partition_indexes.iter().map(|index| PartitionResponse {
+            partition_index: *index,
+            error_code: DENIED,
+            error_message: message(DENIED),
+            ..Default::default()
+        });
+        denies(call, Operation::Read, &topic.name).then(|| TopicResponse {
+            name: topic.name.clone(),
+            partitions: rows.collect(),
+            ..Default::default()
+        })
+    });
+    Verdict::then(|response: &mut DescribeProducersResponse| response.topics.extend(refused))
+}
+
+pub(in crate::kafka) fn create_topics(
+    call: &Call,
+    request: &mut CreateTopicsRequest,
+) -> Verdict<CreateTopicsResponse> {
+    let refused = take_refused(&mut request.topics, |topic| {
+        (!call.access.may_create_topic(&topic.name)).then(|| CreatableTopicResult {
+            name: topic.name.clone(),
+            error_code: DENIED,
+            error_message: message(DENIED),
+            configs: Some(Vec::new()),
+            ..Default::default()
+        })
+    });
+    let access = call.access.clone();
+    Verdict::then(move |response: &mut CreateTopicsResponse| {
+        for row in response.topics.iter_mut().filter(|row| row.error_code.is_ok()) {
+            if !access.allows(Operation::DescribeConfigs, Resource::topic(&row.name)) {
+                row.topic_config_error_code = DENIED;
+                (row.num_partitions, row.replication_factor) = (-1, -1);
+                row.configs = Some(Vec::new());
+            }
+        }
+        response.topics.extend(refused);
+    })
+}
+
+pub(in crate::kafka) fn create_partitions(
+    call: &Call,
+    request: &mut CreatePartitionsRequest,
+) -> Verdict<CreatePartitionsResponse> {
+    let refused = take_refused(&mut request.topics, |topic| {
+        denies(call, Operation::Alter, &topic.name).then(|| CreatePartitionsTopicResult {
+            name: topic.name.clone(),
+            error_code: DENIED,
+            error_message: message(DENIED),
+            ..Default::default()
+        })
+    });
+    Verdict::then(|response: &mut CreatePartitionsResponse| response.results.extend(refused))
+}
+
+/// Delete on the cluster covers every topic. A refusal does not reveal the name behind an id.
+pub(in crate::kafka) fn delete_topics(
+    call: &Call,
+    request: &mut DeleteTopicsRequest,
+) -> Verdict<DeleteTopicsResponse> {
+    if call.access.allows(Operation::Delete, Resource::CLUSTER) {
+        return Verdict::Allow;
+    }
+    let refuse = |name: Option<&Str>, topic_id: TopicId| {
+        let text = name.map_or("", Str::as_str);
+        let error_code = call.access.check_topic(Operation::Delete, text, topic_id).err()?;
+        Some(DeletableTopicResult {
+            name: name.cloned(),
+            topic_id,
+            error_code,
+            error_message: message(error_code),
+            ..Default::default()
+        })
+    };
+    let mut refused =
+        take_refused(&mut request.topics, |topic| refuse(topic.name.as_ref(), topic.topic_id));
+    refused.extend(take_refused(&mut request.topic_names, |it| refuse(Some(it), TopicId::ZERO)));
+    Verdict::then(|response: &mut DeleteTopicsResponse| response.responses.extend(refused))
+}
+
+pub(in crate::kafka) fn delete_records(
+    call: &Call,
+    request: &mut DeleteRecordsRequest,
+) -> Verdict<DeleteRecordsResponse> {
+    let refused = take_refused(&mut request.topics, |topic| {
+        let rows = topic.partitions.iter().map(|asked| DeleteRecordsPartitionResult {
+            partition_index: asked.partition_index,
+            low_watermark: Offset::NONE,
+            error_code: DENIED,
+            ..Default::default()
+        });
+        denies(call, Operation::Delete, &topic.name).then(|| DeleteRecordsTopicResult {
+            name: topic.name.clone(),
+            partitions: rows.collect(),
+            ..Default::default()
+        })
+    });
+    Verdict::then(|response: &mut DeleteRecordsResponse| response.topics.extend(refused))
+}

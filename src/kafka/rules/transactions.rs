@@ -1,0 +1,201 @@
+//! Rules of the APIs for producer ids and transactions.
+
+use super::{Verdict, groups, require, take_refused};
+use crate::kafka::dispatch::Call;
+use crate::kafka::handlers::add_partitions_to_txn::BATCHED_SINCE;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::add_offsets_to_txn::{
+    AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
+};
+use crate::protocol::messages::add_partitions_to_txn::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
+    AddPartitionsToTxnTopicResult,
+};
+use crate::protocol::messages::describe_transactions::{
+    DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionState,
+};
+use crate::protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
+use crate::protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use crate::protocol::messages::list_transactions::{
+    ListTransactionsRequest, ListTransactionsResponse,
+};
+use crate::protocol::messages::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
+    TxnOffsetCommitResponseTopic,
+};
+use crate::protocol::messages::write_txn_markers::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopic,
+    WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use crate::security::access::{Operation, Resource};
+use crate::types::ProducerEpoch;
+
+const DENIED: ErrorCode = ErrorCode::TransactionalIdAuthorizationFailed;
+
+fn may_write(call: &Call, id: &str) -> bool {
+    call.access.may(Operation::Write, Resource::transactional_id(id))
+}
+
+/// The error of a transaction that may not commit this group's offsets.
+fn offsets_denial(call: &Call, id: &str, group: &str) -> Option<ErrorCode> {
+    if !may_write(call, id) {
+        return Some(DENIED);
+    }
+    groups::denies(call, Operation::Read, group).then_some(ErrorCode::GroupAuthorizationFailed)
+}
+
+/// Every producer is idempotent by default, so Write on any topic suffices (KIP-679).
+pub(in crate::kafka) fn init_producer_id(
+    call: &Call,
+    request: &mut InitProducerIdRequest,
+) -> Verdict<InitProducerIdResponse> {
+    let error_code = match &request.transactional_id {
+        Some(id) if may_write(call, id) => return Verdict::Allow,
+        Some(_) => DENIED,
+        None if call.access.may_write_some_topic()
+            || call.access.may(Operation::IdempotentWrite, Resource::CLUSTER) =>
+        {
+            return Verdict::Allow;
+        }
+        None => ErrorCode::ClusterAuthorizationFailed,
+    };
+    let producer_epoch = ProducerEpoch::NONE;
+    Verdict::Refuse(InitProducerIdResponse { error_code, producer_epoch, ..Default::default() })
+}
+
+/// Adds all partitions or none. The batched versions are for brokers.
+pub(in crate::kafka) fn add_partitions(
+    call: &Call,
+    request: &mut AddPartitionsToTxnRequest,
+) -> Verdict<AddPartitionsToTxnResponse> {
+    type R = AddPartitionsToTxnRequest;
+    if call.version >= BATCHED_SINCE {
+        let is_broker = call.access.may(Operation::ClusterAction, Resource::CLUSTER);
+        return require!(is_broker, ClusterAuthorizationFailed);
+    }
+    let owns_id = may_write(call, &request.v3_and_below_transactional_id);
+    let mut is_denied = !owns_id;
+    let rows = request.v3_and_below_topics.iter().map(|topic| {
+        let partition_error_code = if !owns_id {
+            DENIED
+        } else if call.access.may(Operation::Write, Resource::topic(&topic.name)) {
+            ErrorCode::OperationNotAttempted
+        } else {
+            is_denied = true;
+            ErrorCode::TopicAuthorizationFailed
+        };
+        let rows = topic.partitions.iter().map(|index| AddPartitionsToTxnPartitionResult {
+            partition_index: *index,
+            partition_error_code,
+            ..Default::default()
+        });
+        AddPartitionsToTxnTopicResult {
+            name: topic.name.clone(),
+            results_by_partition: rows.collect(),
+            ..Default::default()
+        }
+    });
+    let results_by_topic_v3_and_below = rows.collect();
+    let refusal =
+        AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() };
+    if is_denied { Verdict::Refuse(refusal) } else { Verdict::Allow }
+}
+
+pub(in crate::kafka) fn add_offsets(
+    call: &Call,
+    request: &mut AddOffsetsToTxnRequest,
+) -> Verdict<AddOffsetsToTxnResponse> {
+    let refusal = |error_code| AddOffsetsToTxnResponse { error_code, ..Default::default() };
+    let denial = offsets_denial(call, &request.transactional_id, &request.group_id);
+    denial.map(refusal).map_or(Verdict::Allow, Verdict::Refuse)
+}
+
+pub(in crate::kafka) fn commit_offsets(
+    call: &Call,
+    request: &mut TxnOffsetCommitRequest,
+) -> Verdict<TxnOffsetCommitResponse> {
+    let denial = offsets_denial(call, &request.transactional_id, &request.group_id);
+    let topics = take_refused(&mut request.topics, |topic| {
+        let of_topic = || call.access.check_topic(Operation::Read, &topic.name, topic.topic_id);
+        let error_code = denial.or_else(|| of_topic().err())?;
+        let rows = topic.partitions.iter().map(|asked| TxnOffsetCommitResponsePartition {
+            partition_index: asked.partition_index,
+            error_code,
+            ..Default::default()
+        });
+        Some(TxnOffsetCommitResponseTopic {
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            partitions: rows.collect(),
+            ..Default::default()
+        })
+    });
+    if request.topics.is_empty() {
+        return Verdict::Refuse(TxnOffsetCommitResponse { topics, ..Default::default() });
+    }
+    Verdict::then(|response: &mut TxnOffsetCommitResponse| response.topics.extend(topics))
+}
+
+pub(in crate::kafka) fn end(call: &Call, request: &mut EndTxnRequest) -> Verdict<EndTxnResponse> {
+    type R = EndTxnRequest;
+    require!(may_write(call, &request.transactional_id), TransactionalIdAuthorizationFailed)
+}
+
+pub(in crate::kafka) fn describe(
+    call: &Call,
+    request: &mut DescribeTransactionsRequest,
+) -> Verdict<DescribeTransactionsResponse> {
+    let refused = take_refused(&mut request.transactional_ids, |id| {
+        let is_denied = !call.access.may(Operation::Describe, Resource::transactional_id(id));
+        is_denied.then(|| TransactionState {
+            transactional_id: id.clone(),
+            error_code: DENIED,
+            ..Default::default()
+        })
+    });
+    let access = call.access.clone();
+    Verdict::then(move |response: &mut DescribeTransactionsResponse| {
+        for state in &mut response.transaction_states {
+            state.topics.retain(|topic| access.sees_topic(&topic.topic));
+        }
+        response.transaction_states.extend(refused);
+    })
+}
+
+pub(in crate::kafka) fn list(
+    call: &Call,
+    _: &mut ListTransactionsRequest,
+) -> Verdict<ListTransactionsResponse> {
+    let access = call.access.clone();
+    Verdict::then(move |response: &mut ListTransactionsResponse| {
+        response.transaction_states.retain(|state| {
+            access.allows(Operation::Describe, Resource::transactional_id(&state.transactional_id))
+        });
+    })
+}
+
+pub(in crate::kafka) fn write_markers(
+    call: &Call,
+    request: &mut WriteTxnMarkersRequest,
+) -> Verdict<WriteTxnMarkersResponse> {
+    if call.access.allows(Operation::ClusterAction, Resource::CLUSTER)
+        || call.access.may(Operation::Alter, Resource::CLUSTER)
+    {
+        return Verdict::Allow;
+    }
+    let topic = |topic: &WritableTxnMarkerTopic| {
+        let rows = topic.partition_indexes.iter().map(|index| WritableTxnMarkerPartitionResult {
+            partition_index: *index,
+            error_code: ErrorCode::ClusterAuthorizationFailed,
+            ..Default::default()
+        });
+        let (name, partitions) = (topic.name.clone(), rows.collect());
+        WritableTxnMarkerTopicResult { name, partitions, ..Default::default() }
+    };
+    let markers = request.markers.iter().map(|marker| WritableTxnMarkerResult {
+        producer_id: marker.producer_id,
+        topics: marker.topics.iter().map(topic).collect(),
+        ..Default::default()
+    });
+    Verdict::Refuse(WriteTxnMarkersResponse { markers: markers.collect(), ..Default::default() })
+}

@@ -1,0 +1,142 @@
+//! Charges requests to their sender's quotas, and mutes the connection while it is over one.
+//!
+//! The response goes out at once and names the delay. No request is read until that has passed, so
+//! a client that ignores `throttle_time_ms` is slowed down too (KIP-219).
+
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::limits::access::{CONNECTION_DELAY_MS_MAX, FETCH_DEBT_MS_MAX, FETCH_SHARE_MS};
+use crate::metrics;
+use crate::protocol::Str;
+use crate::security::access::{Limit, Meters, QuotaKind, Rules, Session};
+
+/// The request quota's unit: 100 is one thread for one second.
+const PERCENT_PER_SECOND: f64 = 100.0;
+
+/// The end of a connection's mute.
+#[derive(Debug, Default)]
+pub(super) struct Mute(Mutex<Option<Instant>>);
+
+impl Mute {
+    fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The time that is left.
+    pub(super) fn remaining(&self) -> Option<Duration> {
+        self.lock().and_then(|until| until.checked_duration_since(Instant::now()))
+    }
+
+    fn extend(&self, kind: QuotaKind, delay: Duration) {
+        // A response cannot name a shorter delay; the debt stays on the meter.
+        if delay >= Duration::from_millis(1) {
+            metrics::throttled(kind.key(), delay);
+            let mut until = self.lock();
+            *until = (*until).max(Some(Instant::now() + delay));
+        }
+    }
+}
+
+/// The quotas of one request. The default has none.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Quotas(Option<Arc<Metered>>);
+
+#[derive(Debug)]
+struct Metered {
+    rules: Arc<Rules>,
+    meters: Arc<Meters>,
+    mute: Arc<Mute>,
+    session: Arc<Session>,
+    client_id: Str,
+}
+
+impl Metered {
+    fn charge(&self, limit: &Limit, amount: f64) -> Duration {
+        self.meters.charge(limit, amount, Instant::now())
+    }
+}
+
+impl Quotas {
+    pub(super) fn new(
+        rules: &Arc<Rules>,
+        meters: &Arc<Meters>,
+        mute: &Arc<Mute>,
+        session: &Arc<Session>,
+        client_id: Option<&Str>,
+    ) -> Self {
+        Self(rules.has_quotas().then(|| {
+            Arc::new(Metered {
+                rules: Arc::clone(rules),
+                meters: Arc::clone(meters),
+                mute: Arc::clone(mute),
+                session: Arc::clone(session),
+                client_id: client_id.cloned().unwrap_or_default(),
+            })
+        }))
+    }
+
+    fn limit(&self, kind: QuotaKind) -> Option<(&Metered, Limit)> {
+        let this = self.0.as_deref()?;
+        let limit =
+            this.rules.client_limit(kind, this.session.principal.name(), &this.client_id)?;
+        Some((this, limit))
+    }
+
+    /// Charges bytes or partitions, and mutes the connection if they exceed the quota.
+    pub(super) fn charge(&self, kind: QuotaKind, amount: usize) {
+        if let Some((this, limit)) = self.limit(kind) {
+            this.mute.extend(kind, this.charge(&limit, amount as f64));
+        }
+    }
+
+    /// Whether earlier requests have used up a quota.
+    pub(super) fn is_exceeded(&self, kind: QuotaKind) -> bool {
+        self.limit(kind).is_some_and(|(this, limit)| !this.charge(&limit, 0.0).is_zero())
+    }
+
+    /// The bytes that this fetch may return; 0 if its sender is far over the quota.
+    pub(super) fn fetch_bytes_max(&self) -> usize {
+        let Some((this, limit)) = self.limit(QuotaKind::Fetch) else { return usize::MAX };
+        if this.charge(&limit, 0.0) > Duration::from_millis(FETCH_DEBT_MS_MAX) {
+            return 0;
+        }
+        (limit.rate * Duration::from_millis(FETCH_SHARE_MS).as_secs_f64()).ceil() as usize
+    }
+
+    /// The value of a response's `throttle_time_ms`. Includes the debt of earlier requests' time.
+    pub(super) fn throttle_time_ms(&self) -> i32 {
+        let Some(this) = &self.0 else { return 0 };
+        self.charge(QuotaKind::Request, 0);
+        let left = this.mute.remaining().unwrap_or_default();
+        i32::try_from(left.as_micros().div_ceil(1000)).unwrap_or(i32::MAX)
+    }
+
+    /// Runs a handler, and charges the time that it occupies a thread. Waiting is free.
+    pub(super) async fn timed<T>(&self, handler: impl Future<Output = T>) -> T {
+        let Some((this, limit)) = self.limit(QuotaKind::Request) else { return handler.await };
+        let mut handler = pin!(handler);
+        std::future::poll_fn(|context| {
+            let began = Instant::now();
+            let polled = handler.as_mut().poll(context);
+            this.charge(&limit, began.elapsed().as_secs_f64() * PERCENT_PER_SECOND);
+            polled
+        })
+        .await
+    }
+}
+
+/// Applies `connection_creation_rate`: the wait before a new connection is served, or `None` if it
+/// must be closed (KIP-612).
+pub(super) fn connection_delay(rules: &Rules, meters: &Meters, peer: IpAddr) -> Option<Duration> {
+    let limit = rules.has_quotas().then(|| rules.connection_limit(peer)).flatten();
+    let Some(limit) = limit else { return Some(Duration::ZERO) };
+    let delay_max = Duration::from_millis(CONNECTION_DELAY_MS_MAX);
+    let delay = meters.charge_within(&limit, 1.0, delay_max, Instant::now());
+    if !delay.is_zero() {
+        metrics::throttled(limit.kind.key(), delay);
+    }
+    (delay <= delay_max).then_some(delay)
+}

@@ -1,0 +1,28 @@
+//! Changes ACLs, users and quotas.
+
+use super::Handle;
+use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
+use crate::metadata::controller::ControlCall;
+use crate::metadata::{Error, proposer};
+use crate::security::access::Change;
+use crate::types::version::Feature;
+use std::time::Duration;
+
+impl Handle {
+    /// Commits validated changes as one entry, and waits until it is applied here. Without changes,
+    /// it only brings this node's image up to date.
+    pub(crate) async fn alter_access(&self, changes: Vec<Change>) -> Result<(), Error> {
+        // An older controller could not decode the call.
+        let version = self.image().state().metadata_version();
+        version.require(Feature::Security, "this change").map_err(Error::Failed)?;
+        proposer::check_size(&changes)?;
+        let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+        self.commit(ControlCall::AlterAccess(changes), within).await.map(drop)
+    }
+
+    /// Whether a restart may have undone a change of ACLs or users: the log holds one that this
+    /// process has not applied yet. Until it has, the image may allow what was revoked.
+    pub(crate) fn has_outdated_access(&self) -> bool {
+        !self.has_caught_up() && !self.0.proposer.publisher.has_applied_access()
+    }
+}

@@ -1,0 +1,293 @@
+//! ACLs, the resources that they protect, and filters that select them (KIP-11, KIP-140, KIP-290).
+//!
+//! The order of variants and fields is the stored format. Discriminants are Kafka's wire numbers.
+
+use super::{Principal, check_name};
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::net::IpAddr;
+use std::str::FromStr;
+
+/// Every name, as a literal pattern; every address, as a host.
+pub(crate) const WILDCARD: &str = "*";
+/// The name of the only cluster resource.
+pub(crate) const CLUSTER_NAME: &str = "kafka-cluster";
+
+macro_rules! wire_enum {
+    ($(#[$meta:meta])* $name:ident, $what:literal { $($variant:ident = $code:literal,)* }) => {
+        $(#[$meta])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        pub(crate) enum $name {
+            $($variant = $code,)*
+        }
+
+        impl $name {
+            pub(crate) const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            pub(crate) fn from_wire(code: i8) -> Result<Self, String> {
+                let found = Self::ALL.iter().copied().find(|known| *known as i8 == code);
+                found.ok_or_else(|| format!("{code} is not a specific {}", $what))
+            }
+
+            pub(crate) const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => stringify!($variant),)*
+                }
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(self.name())
+            }
+        }
+
+        /// Ignores case, `-` and `_`.
+        impl FromStr for $name {
+            type Err = String;
+
+            fn from_str(text: &str) -> Result<Self, String> {
+                let text = text.replace(['-', '_'], "");
+                let mut all = Self::ALL.iter().copied();
+                all.find(|known| known.name().eq_ignore_ascii_case(&text)).ok_or_else(|| {
+                    format!("unknown {}; use one of {}", $what, [$(stringify!($variant)),*].join(", "))
+                })
+            }
+        }
+    };
+}
+
+wire_enum! {
+    /// Purlin has no resources of the last two types, but stores their ACLs for Kafka's tools.
+    ResourceType, "resource type" {
+        Topic = 2,
+        Group = 3,
+        Cluster = 4,
+        TransactionalId = 5,
+        DelegationToken = 6,
+        User = 7,
+    }
+}
+
+wire_enum! {
+    /// How an ACL's name selects resources.
+    PatternType, "pattern type" {
+        Literal = 3,
+        Prefixed = 4,
+    }
+}
+
+wire_enum! {
+    /// What is done to a resource. `All` occurs only in ACLs.
+    Operation, "operation" {
+        All = 2,
+        Read = 3,
+        Write = 4,
+        Create = 5,
+        Delete = 6,
+        Alter = 7,
+        Describe = 8,
+        ClusterAction = 9,
+        DescribeConfigs = 10,
+        AlterConfigs = 11,
+        IdempotentWrite = 12,
+        CreateTokens = 13,
+        DescribeTokens = 14,
+        TwoPhaseCommit = 15,
+    }
+}
+
+wire_enum! {
+    /// The effect of an ACL.
+    Permission, "permission" {
+        Deny = 2,
+        Allow = 3,
+    }
+}
+
+/// The object of an operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Resource<'a> {
+    pub(crate) kind: ResourceType,
+    pub(crate) name: &'a str,
+}
+
+impl<'a> Resource<'a> {
+    pub(crate) const CLUSTER: Self = Self { kind: ResourceType::Cluster, name: CLUSTER_NAME };
+
+    pub(crate) fn topic(name: &'a str) -> Self {
+        Self { kind: ResourceType::Topic, name }
+    }
+
+    pub(crate) fn group(name: &'a str) -> Self {
+        Self { kind: ResourceType::Group, name }
+    }
+
+    pub(crate) fn transactional_id(name: &'a str) -> Self {
+        Self { kind: ResourceType::TransactionalId, name }
+    }
+}
+
+/// Allows or denies one principal one operation, on the resources that a pattern selects.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) struct Acl {
+    pub(crate) resource_type: ResourceType,
+    pub(crate) pattern_type: PatternType,
+    pub(crate) name: String,
+    /// `User:NAME`, or `User:*` for everyone.
+    pub(crate) principal: String,
+    /// An address, a CIDR range, or `*`.
+    pub(crate) host: String,
+    pub(crate) operation: Operation,
+    pub(crate) permission: Permission,
+}
+
+impl Acl {
+    /// Allows an operation from every host.
+    pub(crate) fn allow(principal: &Principal, operation: Operation, on: Resource<'_>) -> Self {
+        Self {
+            resource_type: on.kind,
+            pattern_type: PatternType::Literal,
+            name: on.name.to_owned(),
+            principal: principal.to_string(),
+            host: WILDCARD.to_owned(),
+            operation,
+            permission: Permission::Allow,
+        }
+    }
+
+    /// Rejects an ACL that could never match, since a Deny would then be silently ineffective.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        check_name("resource name", &self.name)?;
+        check_name("principal", &self.principal)?;
+        if self.resource_type == ResourceType::Cluster && !self.selects(CLUSTER_NAME) {
+            return Err(format!("the cluster resource is named {CLUSTER_NAME}"));
+        }
+        let parts = self.principal.split_once(':');
+        if parts.is_none_or(|(kind, name)| kind.is_empty() || name.is_empty()) {
+            return Err(format!("principal {:?} is not of the form User:NAME", self.principal));
+        }
+        check_name("host", &self.host)?;
+        match Hosts::parse(&self.host) {
+            Hosts::None => Err(format!(
+                "host {:?} is not an IP address, a CIDR range or *; names are not resolved",
+                self.host
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the pattern selects a resource of this name.
+    pub(super) fn selects(&self, name: &str) -> bool {
+        match self.pattern_type {
+            PatternType::Literal => self.name == name || self.name == WILDCARD,
+            PatternType::Prefixed => name.starts_with(&self.name),
+        }
+    }
+
+    /// Whether it decides this operation. An Allow implies the matching Describe; a Deny does not.
+    pub(super) fn covers(&self, operation: Operation) -> bool {
+        use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+        let implies = matches!(
+            (self.operation, operation),
+            (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
+        );
+        [All, operation].contains(&self.operation)
+            || (implies && self.permission == Permission::Allow)
+    }
+}
+
+/// Safe for logs and terminals: names are quoted and escaped.
+impl fmt::Display for Acl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { resource_type, name, principal, host, operation, permission, .. } = self;
+        let prefix = if self.pattern_type == PatternType::Prefixed { "prefix " } else { "" };
+        let host = host.escape_debug();
+        write!(f, "{permission} {principal:?} {operation} on {resource_type} {prefix}{name:?}")?;
+        write!(f, " from host {host}")
+    }
+}
+
+/// The addresses that an ACL's host stands for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Hosts {
+    All,
+    Range(IpNet),
+    None,
+}
+
+impl Hosts {
+    pub(super) fn parse(host: &str) -> Self {
+        let single = || host.parse::<IpAddr>().map(|address| address.to_canonical().into()).ok();
+        match host {
+            WILDCARD => Self::All,
+            _ => host.parse().ok().or_else(single).map_or(Self::None, Self::Range),
+        }
+    }
+
+    pub(super) fn contains(self, address: IpAddr) -> bool {
+        match self {
+            Self::All => true,
+            Self::Range(range) => range.contains(&address.to_canonical()),
+            Self::None => false,
+        }
+    }
+}
+
+/// How a filter compares names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum NameMatch {
+    /// The same name, with either pattern type.
+    #[default]
+    Any,
+    /// Every pattern that selects a resource of this name.
+    Selecting,
+    Exact(PatternType),
+}
+
+/// Selects ACLs to list or delete. `None` matches everything.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct AclFilter {
+    pub(crate) resource_type: Option<ResourceType>,
+    pub(crate) name: Option<String>,
+    pub(crate) name_match: NameMatch,
+    pub(crate) principal: Option<String>,
+    pub(crate) host: Option<String>,
+    pub(crate) operation: Option<Operation>,
+    pub(crate) permission: Option<Permission>,
+}
+
+impl AclFilter {
+    pub(crate) fn matches(&self, acl: &Acl) -> bool {
+        fn is<T: PartialEq>(wanted: Option<&T>, value: &T) -> bool {
+            wanted.is_none_or(|wanted| wanted == value)
+        }
+        let name = self.name.as_ref();
+        let name_matches = match self.name_match {
+            NameMatch::Any => is(name, &acl.name),
+            NameMatch::Selecting => name.is_none_or(|name| acl.selects(name)),
+            NameMatch::Exact(kind) => kind == acl.pattern_type && is(name, &acl.name),
+        };
+        name_matches
+            && is(self.resource_type.as_ref(), &acl.resource_type)
+            && is(self.principal.as_ref(), &acl.principal)
+            && is(self.host.as_ref(), &acl.host)
+            && is(self.operation.as_ref(), &acl.operation)
+            && is(self.permission.as_ref(), &acl.permission)
+    }
+}
+
+impl From<Acl> for AclFilter {
+    fn from(acl: Acl) -> Self {
+        Self {
+            resource_type: Some(acl.resource_type),
+            name: Some(acl.name),
+            name_match: NameMatch::Exact(acl.pattern_type),
+            principal: Some(acl.principal),
+            host: Some(acl.host),
+            operation: Some(acl.operation),
+            permission: Some(acl.permission),
+        }
+    }
+}

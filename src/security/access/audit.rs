@@ -1,0 +1,105 @@
+//! The audit log: failed logins, denials and administrative changes.
+//!
+//! Clients choose much of the text, so it is escaped and truncated. They can also cause failures at
+//! will, so those lines are rate-limited. Metrics still count every denial.
+
+use super::{Decision, Operation, Resource, Session};
+use crate::limits::access::{AUDIT_LINES_PER_SECOND_MAX, AUDIT_TEXT_CHARS_MAX};
+use crate::metrics;
+use std::fmt::Display;
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+const TARGET: &str = "purlin::audit";
+
+static LOGINS: Mutex<Allowance> = Mutex::new(Allowance::NEW);
+static DENIALS: Mutex<Allowance> = Mutex::new(Allowance::NEW);
+
+/// The lines of one kind in the current second.
+struct Allowance {
+    since: Option<Instant>,
+    written: u32,
+    suppressed: u64,
+}
+
+impl Allowance {
+    const NEW: Self = Self { since: None, written: 0, suppressed: 0 };
+
+    /// Whether a line may be written now.
+    fn take(allowance: &Mutex<Self>, kind: &str) -> bool {
+        let now = Instant::now();
+        let mut this = allowance.lock().unwrap_or_else(PoisonError::into_inner);
+        if this.since.is_none_or(|since| now >= since + Duration::from_secs(1)) {
+            if this.suppressed > 0 {
+                tracing::warn!(target: TARGET, kind, lines = this.suppressed, "audit lines suppressed");
+            }
+            *this = Self { since: Some(now), ..Self::NEW };
+        }
+        let is_allowed = this.written < AUDIT_LINES_PER_SECOND_MAX;
+        this.written += u32::from(is_allowed);
+        this.suppressed += u64::from(!is_allowed);
+        is_allowed
+    }
+}
+
+/// Text for a string field, which the log formats quote and escape.
+fn excerpt(text: &str) -> &str {
+    text.char_indices().nth(AUDIT_TEXT_CHARS_MAX).map_or(text, |(end, _)| &text[..end])
+}
+
+pub(crate) fn login_failed(
+    address: IpAddr,
+    listener: &str,
+    mechanism: &str,
+    user: Option<&str>,
+    reason: &str,
+) {
+    if Allowance::take(&LOGINS, "login failed") {
+        let (mechanism, user, reason) = (excerpt(mechanism), user.map(excerpt), excerpt(reason));
+        tracing::warn!(target: TARGET, %address, listener, mechanism, user, reason, "login failed");
+    }
+}
+
+pub(super) fn denied(
+    session: &Session,
+    operation: Operation,
+    resource: Resource<'_>,
+    request: &str,
+    decision: Decision<'_>,
+) {
+    metrics::denied(resource.kind.name(), operation.name());
+    if Allowance::take(&DENIALS, "access denied") {
+        tracing::info!(
+            target: TARGET,
+            principal = excerpt(session.principal.as_str()),
+            address = %session.address,
+            listener = &*session.listener,
+            request = excerpt(request),
+            operation = operation.name(),
+            resource_type = resource.kind.name(),
+            resource = excerpt(resource.name),
+            reason = decision.reason().as_str(),
+            "access denied"
+        );
+    }
+}
+
+/// An administrative change that succeeded.
+pub(crate) fn changed(session: &Session, request: &str, subject: impl Display) {
+    attempted(session, request, &subject.to_string(), "ok");
+}
+
+/// An administrative change that was authorised, with its outcome.
+pub(crate) fn attempted(session: &Session, request: &str, subject: &str, outcome: &str) {
+    tracing::info!(
+        target: TARGET,
+        principal = excerpt(session.principal.as_str()),
+        address = %session.address,
+        listener = &*session.listener,
+        request,
+        subject = excerpt(subject),
+        outcome,
+        "administrative change"
+    );
+}

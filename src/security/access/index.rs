@@ -1,0 +1,137 @@
+//! All ACLs, indexed by pattern and principal, so that a decision takes a few map lookups.
+
+use super::acl::Hosts;
+use super::{Acl, Operation, PatternType, Resource, ResourceType, Session, WILDCARD};
+use rpds::RedBlackTreeMapSync as Map;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::ops::Bound::{Included, Unbounded};
+use std::sync::Arc;
+
+const EVERYONE: &str = "User:*";
+
+/// The ACLs of one pattern, by principal.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct Pattern(Map<Arc<str>, Map<Arc<Acl>, Hosts>>);
+
+impl Pattern {
+    /// The ACLs that decide this operation for this sender.
+    pub(super) fn deciding(
+        &self,
+        session: &Session,
+        operation: Operation,
+    ) -> impl Iterator<Item = &Acl> {
+        let own = [session.principal.as_str(), EVERYONE].map(|name| self.0.get(name));
+        let address = session.address;
+        own.into_iter().flatten().flatten().filter_map(move |(acl, hosts)| {
+            (acl.covers(operation) && hosts.contains(address)).then_some(&**acl)
+        })
+    }
+}
+
+/// A persistent set of ACLs. No inner map is empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Acls {
+    patterns: Map<(ResourceType, PatternType), Map<Arc<str>, Pattern>>,
+    count: usize,
+    /// The sum of the ACLs' hashes.
+    revision: u64,
+}
+
+fn hash(acl: &Acl) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    acl.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Changes the value under `key`, which starts as the default. Drops it if it ends as the default.
+fn update<K: Ord + Clone, V: Clone + Default + PartialEq, T>(
+    map: &mut Map<K, V>,
+    key: K,
+    change: impl FnOnce(&mut V) -> T,
+) -> T {
+    let mut value = map.get(&key).cloned().unwrap_or_default();
+    let result = change(&mut value);
+    if value == V::default() {
+        map.remove_mut(&key);
+    } else {
+        map.insert_mut(key, value);
+    }
+    result
+}
+
+impl Acls {
+    pub(crate) fn len(&self) -> usize {
+        self.count
+    }
+
+    /// Differs between different sets. Not stable across releases.
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// In the order of [`Acl`].
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Acl>> {
+        let patterns = self.patterns.values().flat_map(Map::values);
+        patterns.flat_map(|pattern| pattern.0.values()).flat_map(Map::keys)
+    }
+
+    pub(crate) fn contains(&self, acl: &Acl) -> bool {
+        let names = self.patterns.get(&(acl.resource_type, acl.pattern_type));
+        let own = names.and_then(|names| names.get(&*acl.name)?.0.get(&*acl.principal));
+        own.is_some_and(|own| own.contains_key(acl))
+    }
+
+    pub(crate) fn insert(&mut self, acl: &Acl) {
+        if !self.contains(acl) {
+            self.change(acl, |own| own.insert_mut(Arc::new(acl.clone()), Hosts::parse(&acl.host)));
+            self.count += 1;
+            self.revision = self.revision.wrapping_add(hash(acl));
+        }
+    }
+
+    pub(super) fn remove(&mut self, acl: &Acl) {
+        if self.change(acl, |own| own.remove_mut(acl)) {
+            self.count -= 1;
+            self.revision = self.revision.wrapping_sub(hash(acl));
+        }
+    }
+
+    fn change<T>(&mut self, acl: &Acl, change: impl FnOnce(&mut Map<Arc<Acl>, Hosts>) -> T) -> T {
+        update(&mut self.patterns, (acl.resource_type, acl.pattern_type), |names| {
+            update(names, acl.name.as_str().into(), |pattern| {
+                update(&mut pattern.0, acl.principal.as_str().into(), change)
+            })
+        })
+    }
+
+    /// Every pattern of a resource type.
+    pub(super) fn of_type(&self, kind: ResourceType) -> impl Iterator<Item = &Pattern> {
+        let maps = PatternType::ALL.iter().filter_map(move |by| self.patterns.get(&(kind, *by)));
+        maps.flat_map(Map::values)
+    }
+
+    /// The patterns that select a resource.
+    pub(super) fn selecting(&self, resource: Resource<'_>) -> impl Iterator<Item = &Pattern> {
+        let literal = self.patterns.get(&(resource.kind, PatternType::Literal));
+        let exact = [resource.name, WILDCARD].map(|name| literal?.get(name));
+        let prefixed = self.patterns.get(&(resource.kind, PatternType::Prefixed));
+        let mut rest = resource.name;
+        let prefixes = std::iter::from_fn(move || longest_prefix(prefixed?, &mut rest));
+        exact.into_iter().flatten().chain(prefixes)
+    }
+}
+
+/// The pattern whose name is the longest prefix of `rest`. Shortens `rest` to exclude it.
+fn longest_prefix<'a>(names: &'a Map<Arc<str>, Pattern>, rest: &mut &str) -> Option<&'a Pattern> {
+    while !rest.is_empty() {
+        // Every stored prefix of `rest` is also a prefix of its closest predecessor.
+        let (name, pattern) = names.range::<str, _>((Unbounded, Included(*rest))).next_back()?;
+        if rest.starts_with(&**name) {
+            *rest = &rest[..name.char_indices().next_back().map_or(0, |(last, _)| last)];
+            return Some(pattern);
+        }
+        let shared = rest.chars().zip(name.chars()).take_while(|(ours, theirs)| ours == theirs);
+        *rest = &rest[..shared.map(|(shared, _)| shared.len_utf8()).sum()];
+    }
+    None
+}

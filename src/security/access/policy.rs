@@ -1,0 +1,155 @@
+//! Decides requests as Kafka's StandardAuthorizer does (KIP-801).
+
+use super::{
+    Acl, Acls, Operation, PatternType, Permission, Principal, Resource, ResourceType, Rules,
+    Session, WILDCARD, audit,
+};
+use std::collections::BTreeSet;
+
+/// The values of `authorizer.class.name`. All but the empty one mean the same.
+pub(crate) const AUTHORIZERS: &[&str] = &[
+    "",
+    "standard",
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "kafka.security.authorizer.AclAuthorizer",
+];
+
+/// One node's authorisation settings. The default has no authoriser, and allows everything.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Policy {
+    is_enabled: bool,
+    super_users: BTreeSet<String>,
+    allows_without_acls: bool,
+}
+
+/// An outcome and its reason, in order of precedence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Decision<'a> {
+    NoAuthorizer,
+    SuperUser,
+    /// Its permission is the outcome.
+    Acl(&'a Acl),
+    /// The resource has no ACL for anyone, and `allow.everyone.if.no.acl.found` is on.
+    Unprotected,
+    NoMatch,
+}
+
+impl Decision<'_> {
+    pub(crate) fn is_allowed(self) -> bool {
+        match self {
+            Self::NoAuthorizer | Self::SuperUser | Self::Unprotected => true,
+            Self::Acl(acl) => acl.permission == Permission::Allow,
+            Self::NoMatch => false,
+        }
+    }
+
+    pub(crate) fn reason(self) -> String {
+        match self {
+            Self::NoAuthorizer => "authorizer.class.name is not set".to_owned(),
+            Self::SuperUser => "the principal is in super.users".to_owned(),
+            Self::Acl(acl) => format!("ACL: {acl}"),
+            Self::Unprotected => {
+                "the resource has no ACLs, and allow.everyone.if.no.acl.found is true".to_owned()
+            }
+            Self::NoMatch => "no ACL allows it".to_owned(),
+        }
+    }
+}
+
+impl Policy {
+    /// Reads the broker settings, by Kafka's names.
+    pub(crate) fn from_settings<'a>(setting: impl Fn(&str) -> Option<&'a str>) -> Self {
+        let value = |name| setting(name).unwrap_or_default().trim();
+        // Semicolons, because certificate subjects contain commas.
+        let super_users = value("super.users").split(';').map(str::trim);
+        Self {
+            is_enabled: !value("authorizer.class.name").is_empty(),
+            super_users: super_users.filter(|name| !name.is_empty()).map(str::to_owned).collect(),
+            allows_without_acls: value("allow.everyone.if.no.acl.found")
+                .eq_ignore_ascii_case("true"),
+        }
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
+    /// Whether ACLs apply to this principal.
+    pub(crate) fn restricts(&self, principal: &Principal) -> bool {
+        self.is_enabled && !self.super_users.contains(principal.as_str())
+    }
+
+    pub(crate) fn decide<'a>(
+        &self,
+        acls: &'a Acls,
+        session: &Session,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Decision<'a> {
+        if !self.restricts(&session.principal) {
+            return if self.is_enabled { Decision::SuperUser } else { Decision::NoAuthorizer };
+        }
+        let (mut is_protected, mut allowed_by) = (false, None);
+        for pattern in acls.selecting(resource) {
+            is_protected = true;
+            for acl in pattern.deciding(session, operation) {
+                if acl.permission == Permission::Deny {
+                    return Decision::Acl(acl);
+                }
+                allowed_by = allowed_by.or(Some(acl));
+            }
+        }
+        match allowed_by {
+            Some(acl) => Decision::Acl(acl),
+            None if self.allows_without_acls && !is_protected => Decision::Unprotected,
+            None => Decision::NoMatch,
+        }
+    }
+
+    /// Decides silently, as for the items of a listing.
+    pub(crate) fn allows(
+        &self,
+        rules: &Rules,
+        session: &Session,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        self.decide(rules.acls(), session, operation, resource).is_allowed()
+    }
+
+    /// Decides, and audits a denial. `request` names the API or route.
+    pub(crate) fn authorize(
+        &self,
+        rules: &Rules,
+        session: &Session,
+        operation: Operation,
+        resource: Resource<'_>,
+        request: &str,
+    ) -> bool {
+        let decision = self.decide(rules.acls(), session, operation, resource);
+        if !decision.is_allowed() {
+            audit::denied(session, operation, resource, request, decision);
+        }
+        decision.is_allowed()
+    }
+
+    /// Whether the operation is allowed on some resource of a type, existing or not (KIP-679).
+    pub(crate) fn allows_any(
+        &self,
+        rules: &Rules,
+        session: &Session,
+        operation: Operation,
+        kind: ResourceType,
+    ) -> bool {
+        // No real name contains it, so only prefixes and the wildcard select a name that does.
+        const UNNAMED: &str = "\0";
+        let allows = |name: &str| self.allows(rules, session, operation, Resource { kind, name });
+        let patterns = rules.acls().of_type(kind);
+        let mut candidates = patterns.flat_map(|pattern| pattern.deciding(session, operation));
+        allows(UNNAMED)
+            || candidates.any(|acl| match acl.pattern_type {
+                PatternType::Literal => acl.name != WILDCARD && allows(&acl.name),
+                PatternType::Prefixed => allows(&format!("{}{UNNAMED}", acl.name)),
+            })
+    }
+}

@@ -1,0 +1,192 @@
+//! The replicated security state: ACLs, users and quotas.
+
+use super::{
+    Acl, Acls, Entity, EntityName, Limit, Quota, QuotaKind, Rate, ScramCredential, ScramMechanism,
+};
+use rpds::RedBlackTreeMapSync as Map;
+use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
+use std::fmt;
+use std::net::IpAddr;
+
+/// One validated change. Applying it cannot fail, and applying it twice is harmless. The order of
+/// variants and fields is the stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Change {
+    AddAcl(Acl),
+    RemoveAcl(Acl),
+    SetCredential { user: String, mechanism: ScramMechanism, credential: ScramCredential },
+    RemoveCredential { user: String, mechanism: ScramMechanism },
+    SetQuota(Quota),
+    RemoveQuota { entity: Entity, kind: QuotaKind },
+}
+
+impl Change {
+    /// The change that removes what this one sets.
+    pub(crate) fn removal(&self) -> Self {
+        match self.clone() {
+            Self::AddAcl(acl) => Self::RemoveAcl(acl),
+            Self::SetCredential { user, mechanism, .. } => {
+                Self::RemoveCredential { user, mechanism }
+            }
+            Self::SetQuota(Quota { entity, kind, .. }) => Self::RemoveQuota { entity, kind },
+            removal => removal,
+        }
+    }
+}
+
+/// For the audit log. Names are escaped, and credentials are left out.
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AddAcl(acl) => write!(f, "add ACL: {acl}"),
+            Self::RemoveAcl(acl) => write!(f, "remove ACL: {acl}"),
+            Self::SetCredential { user, mechanism, .. } => {
+                write!(f, "set the {} password of {user:?}", mechanism.name())
+            }
+            Self::RemoveCredential { user, mechanism } => {
+                write!(f, "remove the {} password of {user:?}", mechanism.name())
+            }
+            Self::SetQuota(Quota { entity, kind, rate }) => {
+                write!(f, "set {}={} for {entity}", kind.key(), rate.get())
+            }
+            Self::RemoveQuota { entity, kind } => write!(f, "remove {} of {entity}", kind.key()),
+        }
+    }
+}
+
+/// All maps are persistent, so a clone costs a few reference counts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Rules {
+    acls: Acls,
+    credentials: Map<(String, ScramMechanism), ScramCredential>,
+    quotas: Map<(QuotaKind, Entity), Rate>,
+}
+
+impl Rules {
+    pub(crate) fn apply(&mut self, change: Change) {
+        match change {
+            Change::AddAcl(acl) => self.acls.insert(&acl),
+            Change::RemoveAcl(acl) => self.acls.remove(&acl),
+            Change::SetCredential { user, mechanism, credential } => {
+                self.credentials.insert_mut((user, mechanism), credential);
+            }
+            Change::RemoveCredential { user, mechanism } => {
+                self.credentials.remove_mut(&(user, mechanism));
+            }
+            Change::SetQuota(Quota { entity, kind, rate }) => {
+                self.quotas.insert_mut((kind, entity), rate);
+            }
+            Change::RemoveQuota { entity, kind } => {
+                self.quotas.remove_mut(&(kind, entity));
+            }
+        }
+    }
+
+    /// Calls `each` with every item that differs, as the changes that set it in `self` and `after`.
+    pub(crate) fn diff(&self, after: &Self, mut each: impl FnMut(Option<Change>, Option<Change>)) {
+        let [old, new] = [self, after].map(|rules| rules.acls.iter().map(|acl| (acl, &())));
+        diff(old, new, &mut each, |acl, ()| Change::AddAcl(Acl::clone(acl)));
+        let (old, new) = (self.credentials.iter(), after.credentials.iter());
+        diff(old, new, &mut each, |(user, mechanism), credential| Change::SetCredential {
+            user: user.clone(),
+            mechanism: *mechanism,
+            credential: credential.clone(),
+        });
+        diff(self.quotas.iter(), after.quotas.iter(), &mut each, |(kind, entity), rate| {
+            Change::SetQuota(Quota { entity: entity.clone(), kind: *kind, rate: *rate })
+        });
+    }
+
+    pub(crate) fn acls(&self) -> &Acls {
+        &self.acls
+    }
+
+    pub(crate) fn credential(
+        &self,
+        user: &str,
+        mechanism: ScramMechanism,
+    ) -> Option<&ScramCredential> {
+        self.credentials.get(&(user.to_owned(), mechanism))
+    }
+
+    /// Sorted by user.
+    pub(crate) fn credentials(
+        &self,
+    ) -> impl ExactSizeIterator<Item = (&str, ScramMechanism, &ScramCredential)> {
+        self.credentials.iter().map(|((user, mechanism), stored)| (&**user, *mechanism, stored))
+    }
+
+    pub(crate) fn has_users(&self) -> bool {
+        !self.credentials.is_empty()
+    }
+
+    pub(crate) fn quotas(&self) -> impl ExactSizeIterator<Item = (&Entity, QuotaKind, Rate)> {
+        self.quotas.iter().map(|((kind, entity), rate)| (entity, *kind, *rate))
+    }
+
+    pub(crate) fn has_quotas(&self) -> bool {
+        !self.quotas.is_empty()
+    }
+
+    pub(crate) fn quota(&self, entity: &Entity, kind: QuotaKind) -> Option<Rate> {
+        self.quotas.get(&(kind, entity.clone())).copied()
+    }
+
+    /// The most specific quota of a client, in Kafka's order of precedence.
+    pub(crate) fn client_limit(
+        &self,
+        kind: QuotaKind,
+        user: &str,
+        client_id: &str,
+    ) -> Option<Limit> {
+        let [users, clients] = [user, client_id]
+            .map(|name| [Some(EntityName::Named(name.into())), Some(EntityName::Default), None]);
+        let mut pairs = users.iter().flat_map(|user| clients.iter().map(move |id| (user, id)));
+        pairs.find_map(|(user, client_id)| {
+            let entity = Entity { user: user.clone(), client_id: client_id.clone(), ip: None };
+            let rate = self.quotas.get(&(kind, entity))?.get();
+            let owner = Entity {
+                user: user.as_ref().and(users[0].clone()),
+                client_id: client_id.as_ref().and(clients[0].clone()),
+                ip: None,
+            };
+            Some(Limit { kind, rate, owner })
+        })
+    }
+
+    /// The connection creation quota of an address.
+    pub(crate) fn connection_limit(&self, address: IpAddr) -> Option<Limit> {
+        let kind = QuotaKind::Connection;
+        let entity = |name| Entity { ip: Some(name), ..Entity::default() };
+        let owner = entity(EntityName::of_address(address));
+        let default = || self.quota(&entity(EntityName::Default), kind);
+        let rate = self.quota(&owner, kind).or_else(default)?.get();
+        Some(Limit { kind, rate, owner })
+    }
+}
+
+/// Compares two sorted maps.
+fn diff<'a, K: Ord + 'a, V: PartialEq + 'a>(
+    old: impl Iterator<Item = (&'a K, &'a V)>,
+    new: impl Iterator<Item = (&'a K, &'a V)>,
+    each: &mut impl FnMut(Option<Change>, Option<Change>),
+    change: impl Fn(&K, &V) -> Change,
+) {
+    let (mut old, mut new) = (old.peekable(), new.peekable());
+    loop {
+        let order = match (old.peek(), new.peek()) {
+            (None, None) => return,
+            (Some(_), None) => Ordering::Less,
+            (None, Some(_)) => Ordering::Greater,
+            // Unchanged entries are shared between the maps.
+            (Some(old), Some(new)) if std::ptr::eq(old.0, new.0) => Ordering::Equal,
+            (Some(old), Some(new)) => old.0.cmp(new.0),
+        };
+        let items = [old.next_if(|_| order.is_le()), new.next_if(|_| order.is_ge())];
+        if items[0].map(|item| item.1) != items[1].map(|item| item.1) {
+            let [old, new] = items.map(|item| item.map(|(key, value)| change(key, value)));
+            each(old, new);
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Who sends a request.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+const USER_PREFIX: &str = "User:";
+
+/// An authenticated identity, as ACLs name it: `User:alice`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Principal(Arc<str>);
+
+impl Principal {
+    pub(crate) fn user(name: &str) -> Self {
+        Self(format!("{USER_PREFIX}{name}").into())
+    }
+
+    /// The principal of a listener without authentication.
+    pub(crate) fn anonymous() -> Self {
+        Self::user("ANONYMOUS")
+    }
+
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// The name without `User:`.
+    pub(crate) fn name(&self) -> &str {
+        self.0.strip_prefix(USER_PREFIX).unwrap_or(&self.0)
+    }
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
+/// The sender of a connection's requests.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Session {
+    pub(crate) principal: Principal,
+    pub(crate) address: IpAddr,
+    /// The name of the listener that accepted the connection.
+    pub(crate) listener: Arc<str>,
+}

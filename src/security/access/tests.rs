@@ -1,0 +1,1 @@
+//! Decisions, the index, quota precedence and metering.
