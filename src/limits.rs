@@ -11,6 +11,7 @@ pub(crate) mod console;
 pub(crate) mod health;
 pub(crate) mod login;
 pub(crate) mod metrics;
+pub(crate) mod postgres;
 pub(crate) mod quorum;
 pub(crate) mod read_only;
 pub(crate) mod rebalance;

@@ -11,6 +11,7 @@ mod jq;
 mod manage;
 mod metrics;
 mod pipeline;
+mod postgres;
 mod record;
 mod registry;
 mod report;

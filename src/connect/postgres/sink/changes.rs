@@ -1,0 +1,312 @@
+//! Reads records as changes to tables: change events, plain JSON rows and tombstones.
+//!
+//! Names in a record only select among the configured tables and their columns.
+
+use crate::connect::postgres::catalog::Table;
+use crate::connect::postgres::values::{self, Documents, Text, UNCHANGED};
+use crate::connect::record::{Origin, Record};
+use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+use std::fmt;
+
+/// How rows are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// Replaces the row with the same key.
+    Upsert,
+    /// Always adds a row.
+    Insert,
+}
+
+/// A column's part of a change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Cell<'a> {
+    /// Keeps its value, or gets its default.
+    Absent,
+    Null,
+    Text(Cow<'a, str>),
+}
+
+impl Cell<'_> {
+    /// The value, unless it is absent or NULL.
+    pub(super) fn text(&self) -> Option<&str> {
+        match self {
+            Self::Text(text) => Some(text),
+            Self::Absent | Self::Null => None,
+        }
+    }
+}
+
+/// What to do to a table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Action {
+    Insert,
+    Upsert,
+    Delete,
+    Truncate,
+}
+
+/// An event's place in the stream of Purlin's source.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Place<'a> {
+    /// Sequences of different generations do not compare.
+    pub(super) generation: Cow<'a, str>,
+    /// The commit's LSN, and the count within the transaction.
+    pub(super) sequence: (u64, i64),
+}
+
+/// One record, understood.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Change<'a> {
+    /// The record's index in its batch.
+    pub(super) record: usize,
+    /// The table's index.
+    pub(super) table: usize,
+    pub(super) action: Action,
+    /// One for each column. An upsert or delete has text in all key columns.
+    pub(super) cells: Vec<Cell<'a>>,
+    pub(super) place: Option<Place<'a>>,
+}
+
+/// The sink's tables and rules.
+pub(super) struct Decoder {
+    pub(super) tables: Vec<Table>,
+    pub(super) mode: Mode,
+    /// Whether deletes, tombstones and truncations are applied.
+    pub(super) deletes: bool,
+}
+
+impl Decoder {
+    /// `None` for a deletion that the settings leave out. An error is the record's fault.
+    pub(super) fn decode<'a>(
+        &self,
+        index: usize,
+        record: &'a Record,
+    ) -> Result<Option<Change<'a>>, String> {
+        let value = record.value.as_deref().map(Object::parse).transpose();
+        let value = value.map_err(|error| format!("the value is not a JSON object: {error}"))?;
+        let event = value.as_ref().map(Event::of).transpose()?.flatten();
+        let mut action = match (&value, &event) {
+            (None, _) => Action::Delete,
+            (_, Some(event)) if matches!(event.action, Action::Delete | Action::Truncate) => {
+                event.action
+            }
+            _ if self.mode == Mode::Insert => Action::Insert,
+            _ => Action::Upsert,
+        };
+        if matches!(action, Action::Delete | Action::Truncate) {
+            if !self.deletes {
+                return Ok(None);
+            }
+            if self.mode == Mode::Insert {
+                return Err("mode \"insert\" does not delete; set `deletes = false` to ignore \
+                            deletions"
+                    .to_owned());
+            }
+        }
+        let target = match self.route(record, event.as_ref()) {
+            Ok(target) => target,
+            // In a topic that several tables share, the delete event before it named the table.
+            Err(_) if value.is_none() => return Ok(None),
+            Err(cause) => return Err(cause),
+        };
+        let table = &self.tables[target];
+        let mut cells = vec![Cell::Absent; table.columns.len()];
+        let is_deletion = action == Action::Delete;
+        match (&event, &value) {
+            (Some(event), _) => {
+                let fields = event.row.0.iter().filter(|(name, json)| !event.omits(name, json));
+                fill(table, fields, Documents::Quoted, is_deletion, &mut cells)?;
+            }
+            (None, Some(row)) => fill(table, row.0.iter(), Documents::Inline, false, &mut cells)?,
+            (None, None) => {}
+        }
+        let keyless = |cells: &[Cell<'_>]| {
+            table.key.iter().copied().find(|&column| cells[column].text().is_none())
+        };
+        if matches!(action, Action::Upsert | Action::Delete) && keyless(&cells).is_some() {
+            fill_from_key(table, record.key.as_deref(), &mut cells)?;
+            match keyless(&cells).map(|column| &table.columns[column]) {
+                None => {}
+                // The server draws the key, as for a serial column.
+                Some(column) if event.is_none() && !is_deletion && !column.is_required => {
+                    action = Action::Insert;
+                }
+                Some(column) => return Err(format!("key column {} has no value", column.name)),
+            }
+        }
+        let place = event.and_then(|event| event.place);
+        Ok(Some(Change { record: index, table: target, action, cells, place }))
+    }
+
+    /// The only table; or the one that the event names; or the one that the topic's name ends with.
+    fn route(&self, record: &Record, event: Option<&Event<'_>>) -> Result<usize, String> {
+        if self.tables.len() == 1 {
+            return Ok(0);
+        }
+        let named = event.and_then(|event| {
+            Some((event.source.string("schema").unwrap_or_default(), event.source.string("table")?))
+        });
+        let (schema, name) = match (&named, &record.origin) {
+            (Some((schema, name)), _) => (&**schema, &**name),
+            (None, Origin::Topic { topic, .. }) => {
+                let mut parts = topic.rsplit('.');
+                let name = parts.next().unwrap_or_default();
+                (parts.next().unwrap_or_default(), name)
+            }
+            (None, _) => return Err("the record names no table".to_owned()),
+        };
+        let mut namesakes = self.tables.iter().enumerate().filter(|(_, table)| table.name == name);
+        let exact = namesakes.clone().find(|(_, table)| table.schema == schema);
+        let found = exact.or_else(|| namesakes.next().filter(|_| namesakes.next().is_none()));
+        found.map(|(index, _)| index).ok_or_else(|| format!("`tables` does not list table {name}"))
+    }
+}
+
+fn fill<'a, 'b>(
+    table: &Table,
+    fields: impl Iterator<Item = &'b (Cow<'a, str>, &'a RawValue)>,
+    documents: Documents,
+    key_only: bool,
+    cells: &mut [Cell<'a>],
+) -> Result<(), String>
+where
+    'a: 'b,
+{
+    for (place, (name, json)) in fields.enumerate() {
+        // Fields usually come in the order of the columns.
+        let index = match table.columns.get(place) {
+            Some(column) if column.name == *name => Some(place),
+            _ => table.columns.iter().position(|column| column.name == *name),
+        };
+        if key_only && !index.is_some_and(|index| table.key.contains(&index)) {
+            continue;
+        }
+        let index = index.ok_or_else(|| format!("table {} has no column {name}", table.label()))?;
+        let column = &table.columns[index];
+        if !column.is_generated {
+            let text = column.format.text(json, documents);
+            let text = text.map_err(|cause| format!("column {name}: {cause}"))?;
+            cells[index] = text.map_or(Cell::Null, Cell::Text);
+        }
+    }
+    Ok(())
+}
+
+/// Takes missing key columns from the record's key: a JSON object, or the text of a single column.
+fn fill_from_key<'a>(
+    table: &Table,
+    key: Option<&'a [u8]>,
+    cells: &mut [Cell<'a>],
+) -> Result<(), String> {
+    let Some(key) = key else { return Ok(()) };
+    if let Ok(object) = Object::parse(key) {
+        let mut found = vec![Cell::Absent; cells.len()];
+        fill(table, object.0.iter(), Documents::Quoted, true, &mut found)?;
+        for (cell, found) in cells.iter_mut().zip(found) {
+            if cell.text().is_none() && found.text().is_some() {
+                *cell = found;
+            }
+        }
+    } else if let [column] = table.key[..] {
+        let text = str::from_utf8(key).map_err(|_| "the key is not UTF-8")?;
+        let unquoted = serde_json::from_str(text).map(|Text(text)| text);
+        cells[column] = Cell::Text(unquoted.unwrap_or(text.into()));
+    }
+    Ok(())
+}
+
+/// A change event in Debezium's envelope.
+struct Event<'a> {
+    action: Action,
+    /// `before` for a delete, and otherwise `after`.
+    row: Object<'a>,
+    source: Object<'a>,
+    place: Option<Place<'a>>,
+    /// The unchanged columns, if the source lists them.
+    unchanged: Option<Vec<Text<'a>>>,
+}
+
+impl<'a> Event<'a> {
+    /// `None` if `value` is a plain row.
+    fn of(value: &Object<'a>) -> Result<Option<Self>, String> {
+        let (Some(op), Some(source)) = (value.string("op"), value.object("source")) else {
+            return Ok(None);
+        };
+        if op != "t" && value.get("before").or(value.get("after")).is_none() {
+            return Ok(None);
+        }
+        let (action, row) = match &*op {
+            "c" | "r" | "u" => {
+                (Action::Upsert, value.object("after").ok_or("the event has no `after` row")?)
+            }
+            "d" => (Action::Delete, value.object("before").unwrap_or_default()),
+            "t" => (Action::Truncate, Object::default()),
+            _ => return Err("the event's `op` is not one of c, r, u, d and t".to_owned()),
+        };
+        let place = source.string("generation").and_then(|generation| {
+            let sequence = source.string("sequence")?;
+            let [commit, change]: [&str; 2] = serde_json::from_str(&sequence).ok()?;
+            Some(Place { generation, sequence: (commit.parse().ok()?, change.parse().ok()?) })
+        });
+        let unchanged = place.is_some().then(|| {
+            let list = source.get("unchanged");
+            list.and_then(|list| serde_json::from_str(list.get()).ok()).unwrap_or_default()
+        });
+        Ok(Some(Self { action, row, source, place, unchanged }))
+    }
+
+    /// Whether the field stands in for a value that the update did not change.
+    fn omits(&self, name: &str, json: &RawValue) -> bool {
+        let text = json.get().strip_prefix('"').and_then(|text| text.strip_suffix('"'));
+        text == Some(UNCHANGED)
+            && self.unchanged.as_ref().is_none_or(|names| names.iter().any(|other| other.0 == name))
+    }
+}
+
+/// A JSON object whose values are still text.
+#[derive(Default)]
+struct Object<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
+
+impl<'a> Object<'a> {
+    fn parse(json: &'a [u8]) -> Result<Self, serde_json::Error> {
+        serde_json::from_slice(json)
+    }
+
+    fn get(&self, name: &str) -> Option<&'a RawValue> {
+        self.0.iter().find(|(key, _)| key == name).map(|(_, json)| *json)
+    }
+
+    fn string(&self, name: &str) -> Option<Cow<'a, str>> {
+        values::string(self.get(name)?)
+    }
+
+    fn object(&self, name: &str) -> Option<Self> {
+        serde_json::from_str(self.get(name)?.get()).ok()
+    }
+}
+
+impl<'a> Deserialize<'a> for Object<'a> {
+    fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Fields;
+
+        impl<'a> Visitor<'a> for Fields {
+            type Value = Object<'a>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object")
+            }
+
+            fn visit_map<M: MapAccess<'a>>(self, mut map: M) -> Result<Object<'a>, M::Error> {
+                let mut fields = Vec::with_capacity(16);
+                while let Some((Text(name), json)) = map.next_entry()? {
+                    fields.push((name, json));
+                }
+                Ok(Object(fields))
+            }
+        }
+
+        deserializer.deserialize_map(Fields)
+    }
+}

@@ -1,0 +1,196 @@
+//! The sink's own tables: its offsets, and the last truncation of each table.
+//!
+//! A truncate event is in every partition of its topic, and partitions are read at different speeds.
+//! The first copy to arrive empties the table, before any later event can have been applied. From
+//! then on, earlier events and the other copies are obsolete.
+
+use super::changes::{Action, Change};
+use crate::connect::connector::{Advance, Partition};
+use crate::connect::error::Error;
+use crate::connect::postgres::catalog::Table;
+use crate::connect::postgres::database::OrCannot;
+use crate::types::Offset;
+use std::collections::HashMap;
+use tokio_postgres::types::{PgLsn, ToSql};
+use tokio_postgres::{Client, Statement};
+
+/// Prepared statements on the state of one pipeline.
+pub(super) struct State {
+    pipeline: String,
+    insert_offset: Statement,
+    update_offset: Statement,
+    share_truncations: Statement,
+    read_truncations: Statement,
+}
+
+/// Whether the tables exist.
+pub(super) async fn exists(client: &Client) -> Result<bool, Error> {
+    let query =
+        "SELECT num_nulls(to_regclass('purlin_offsets'), to_regclass('purlin_truncations'))";
+    let row = client.query_one(query, &[]).await.or_cannot("look up table purlin_offsets")?;
+    Ok(row.get::<_, i32>(0) == 0)
+}
+
+/// Fails unless the role may use the tables, or create them.
+pub(super) async fn check(client: &Client) -> Result<String, Error> {
+    if exists(client).await? {
+        let names = ["purlin_offsets".to_owned(), "purlin_truncations".to_owned()];
+        for table in Table::named(client, &names).await? {
+            table.require(client, &["SELECT", "INSERT", "UPDATE"]).await?;
+        }
+        return Ok("offsets are stored in table purlin_offsets".to_owned());
+    }
+    let query = "SELECT has_schema_privilege(current_schema(), 'CREATE') IS TRUE";
+    if client.query_one(query, &[]).await.or_cannot("read the role's privileges")?.get(0) {
+        return Ok("tables purlin_offsets and purlin_truncations will be created".to_owned());
+    }
+    Err(Error::Fatal(
+        "cannot create table purlin_offsets; grant the role CREATE on the first schema of its \
+         search_path"
+            .to_owned(),
+    ))
+}
+
+/// Removes the pipeline's rows.
+pub(super) async fn delete(client: &Client, pipeline: &str) -> Result<(), Error> {
+    const DELETE: &str = "
+        WITH truncations AS (DELETE FROM purlin_truncations WHERE pipeline = $1)
+        DELETE FROM purlin_offsets WHERE pipeline = $1";
+    if exists(client).await? {
+        client.execute(DELETE, &[&pipeline]).await.or_cannot("delete the stored offsets")?;
+    }
+    Ok(())
+}
+
+impl State {
+    /// Creates the tables if they are missing.
+    pub(super) async fn open(client: &Client, pipeline: &str) -> Result<Self, Error> {
+        // One transaction. Without the lock, concurrent creations would conflict.
+        const CREATE: &str = "
+            SELECT pg_advisory_xact_lock(hashtext('purlin_offsets'), 0);
+            CREATE TABLE IF NOT EXISTS purlin_offsets (
+                pipeline text, topic_id text, partition integer,
+                topic text NOT NULL, next_offset bigint NOT NULL,
+                PRIMARY KEY (pipeline, topic_id, partition));
+            CREATE TABLE IF NOT EXISTS purlin_truncations (
+                pipeline text, target text, generation text,
+                commit_lsn pg_lsn NOT NULL, change bigint NOT NULL,
+                PRIMARY KEY (pipeline, target, generation))";
+        if !exists(client).await? {
+            client.batch_execute(CREATE).await.or_cannot("create table purlin_offsets")?;
+        }
+        let statements = futures::try_join!(
+            client.prepare(
+                "INSERT INTO purlin_offsets (pipeline, topic_id, partition, next_offset, topic) \
+                 VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING"
+            ),
+            client.prepare(
+                "UPDATE purlin_offsets SET next_offset = $4 \
+                 WHERE pipeline = $1 AND topic_id = $2 AND partition = $3 AND next_offset = $5"
+            ),
+            client.prepare(
+                "SELECT pg_advisory_xact_lock_shared(hashtext('purlin_truncations'), hashtext($1))"
+            ),
+            client.prepare(
+                "SELECT target, generation, commit_lsn, change FROM purlin_truncations \
+                 WHERE pipeline = $1"
+            ),
+        );
+        let (insert_offset, update_offset, share_truncations, read_truncations) =
+            statements.or_cannot("use table purlin_offsets")?;
+        let pipeline = pipeline.to_owned();
+        Ok(Self { pipeline, insert_offset, update_offset, share_truncations, read_truncations })
+    }
+
+    /// The stored offset of the next record.
+    pub(super) async fn offset(
+        &self,
+        client: &Client,
+        partition: &Partition,
+    ) -> Result<Option<Offset>, Error> {
+        let query = "SELECT next_offset FROM purlin_offsets \
+                     WHERE pipeline = $1 AND topic_id = $2 AND partition = $3";
+        let topic_id = topic_key(partition);
+        let row = client.query_opt(query, &[&self.pipeline, &topic_id, &partition.index]).await;
+        Ok(row.or_cannot("read the stored offset")?.map(|row| Offset(row.get(0))))
+    }
+
+    /// Moves an offset in the open transaction. The condition fences a former owner.
+    pub(super) async fn advance(&self, client: &Client, advance: &Advance) -> Result<(), Error> {
+        let Advance { partition, from, to } = advance;
+        let (topic_id, topic) = (topic_key(partition), &*partition.topic);
+        let (statement, last): (_, &(dyn ToSql + Sync)) = match from {
+            Some(from) => (&self.update_offset, &from.0),
+            None => (&self.insert_offset, &topic),
+        };
+        let changed = client
+            .execute(statement, &[&self.pipeline, &topic_id, &partition.index, &to.0, last])
+            .await;
+        if changed.or_cannot("store the offset")? == 0 {
+            return Err(Error::Outage(format!(
+                "another instance has moved the stored offset of {topic}-{}",
+                partition.index
+            )));
+        }
+        Ok(())
+    }
+
+    /// Removes the changes that a truncation has made obsolete, and records new truncations. Other
+    /// instances cannot truncate until the open transaction ends.
+    pub(super) async fn drop_obsolete(
+        &self,
+        client: &Client,
+        tables: &[Table],
+        changes: &mut Vec<Change<'_>>,
+    ) -> Result<(), tokio_postgres::Error> {
+        const LOCK: &str =
+            "SELECT pg_advisory_xact_lock(hashtext('purlin_truncations'), hashtext($1))";
+        const RECORD: &str = "
+            INSERT INTO purlin_truncations (pipeline, target, generation, commit_lsn, change)
+            VALUES ($1, $2, $3, $4, $5) ON CONFLICT (pipeline, target, generation)
+            DO UPDATE SET commit_lsn = $4, change = $5";
+        if changes.iter().all(|change| change.place.is_none()) {
+            return Ok(());
+        }
+        if changes.iter().any(|change| change.action == Action::Truncate) {
+            client.execute(LOCK, &[&self.pipeline]).await?;
+        } else {
+            client.execute(&self.share_truncations, &[&self.pipeline]).await?;
+        }
+        let mut last: Vec<HashMap<String, (u64, i64)>> = vec![HashMap::new(); tables.len()];
+        for row in client.query(&self.read_truncations, &[&self.pipeline]).await? {
+            if let Some(table) =
+                tables.iter().position(|table| table.sql() == row.get::<_, &str>(0))
+            {
+                last[table].insert(row.get(1), (row.get::<_, PgLsn>(2).into(), row.get(3)));
+            }
+        }
+        changes.retain(|change| {
+            let Some(place) = &change.place else { return true };
+            let last = &mut last[change.table];
+            let is_current = last.get(&*place.generation).is_none_or(|last| place.sequence > *last);
+            if is_current && change.action == Action::Truncate {
+                last.insert(place.generation.to_string(), place.sequence);
+            }
+            is_current
+        });
+        for change in changes.iter().filter(|change| change.action == Action::Truncate) {
+            let Some(place) = &change.place else { continue };
+            let (target, generation) = (tables[change.table].sql(), &*place.generation);
+            let (commit, count) = (PgLsn::from(place.sequence.0), place.sequence.1);
+            client
+                .execute(RECORD, &[&self.pipeline, &target, &generation, &commit, &count])
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// The topic's id, or its name if the broker gives no ids.
+fn topic_key(partition: &Partition) -> String {
+    if partition.topic_id.is_zero() {
+        partition.topic.to_string()
+    } else {
+        partition.topic_id.to_string()
+    }
+}

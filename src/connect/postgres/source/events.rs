@@ -1,0 +1,223 @@
+//! Change events in Debezium's JSON envelope, without schemas.
+
+use super::position::Sequence;
+use crate::connect::postgres::values::{self, Format, UNCHANGED};
+use crate::connect::record::{Origin, Record};
+use bytes::Bytes;
+use pg_walstream::ColumnData;
+use std::io::Write as _;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The fields of `source` that all events of a pipeline share.
+pub(super) struct Identity {
+    pub(super) pipeline: String,
+    pub(super) database: String,
+    pub(super) generation: String,
+}
+
+/// The columns of a table's rows, with the JSON that its events share.
+pub(super) struct Layout {
+    label: Arc<str>,
+    /// `"source":{` and its constant fields.
+    source: String,
+    fields: Vec<Field>,
+}
+
+/// A column of a [`Layout`].
+pub(super) struct Field {
+    /// The name as a JSON string.
+    name: String,
+    format: Format,
+    is_key: bool,
+}
+
+impl Field {
+    /// A column with this name.
+    pub(super) fn new(name: &str, format: Format, is_key: bool) -> Self {
+        Self { name: json(name), format, is_key }
+    }
+}
+
+impl Layout {
+    /// The layout of `schema.table`.
+    pub(super) fn new(identity: &Identity, schema: &str, table: &str, fields: Vec<Field>) -> Self {
+        let source = format!(
+            r#""source":{{"version":"{}","connector":"postgresql","name":{},"generation":{},"db":{},"schema":{},"table":{}"#,
+            env!("CARGO_PKG_VERSION"),
+            json(&identity.pipeline),
+            json(&identity.generation),
+            json(&identity.database),
+            json(schema),
+            json(table),
+        );
+        Self { label: format!("{schema}.{table}").into(), source, fields }
+    }
+
+    /// The number of columns.
+    pub(super) fn width(&self) -> usize {
+        self.fields.len()
+    }
+
+    /// Whether two rows have the same key.
+    pub(super) fn same_key(&self, a: &[ColumnData], b: &[ColumnData]) -> bool {
+        self.fields.iter().zip(a.iter().zip(b)).all(|(field, (a, b))| !field.is_key || a == b)
+    }
+
+    fn write_row(&self, row: Option<&[ColumnData]>, key_only: bool, out: &mut Vec<u8>) {
+        let Some(row) = row else { return out.extend_from_slice(b"null") };
+        out.push(b'{');
+        let start = out.len();
+        for (field, cell) in self.fields.iter().zip(row) {
+            if key_only && !field.is_key {
+                continue;
+            }
+            if out.len() > start {
+                out.push(b',');
+            }
+            out.extend_from_slice(field.name.as_bytes());
+            out.push(b':');
+            if cell.is_null() {
+                out.extend_from_slice(b"null");
+            } else if cell.is_unchanged() {
+                values::write_string(UNCHANGED.as_bytes(), out);
+            } else {
+                field.format.write_json(cell.as_bytes(), out);
+            }
+        }
+        out.push(b'}');
+    }
+}
+
+fn json(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+/// When and where a change happened.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Stamp {
+    pub(super) sequence: Sequence,
+    /// The LSN of the change itself.
+    pub(super) lsn: u64,
+    /// The transaction id; `None` in a snapshot.
+    pub(super) xid: Option<u32>,
+    /// The time of the commit or snapshot.
+    pub(super) time_ms: i64,
+}
+
+/// What happened to a row or table.
+#[derive(Clone, Copy)]
+pub(super) enum Change<'a> {
+    Read(&'a [ColumnData]),
+    Create(&'a [ColumnData]),
+    Update { before: Option<&'a [ColumnData]>, after: &'a [ColumnData] },
+    Delete(&'a [ColumnData]),
+    Truncate,
+}
+
+/// The events of one batch, in one buffer.
+pub(super) struct Events {
+    buffer: Vec<u8>,
+    spans: Vec<Span>,
+    now_ms: i64,
+}
+
+struct Span {
+    key: Range<usize>,
+    value: Option<Range<usize>>,
+    origin: Origin,
+    is_truncate: bool,
+    is_withdrawn: bool,
+}
+
+impl Events {
+    /// An empty batch, processed at `now_ms`.
+    pub(super) fn new(now_ms: i64) -> Self {
+        Self { buffer: Vec::new(), spans: Vec::new(), now_ms }
+    }
+
+    /// The number of records so far.
+    pub(super) fn count(&self) -> usize {
+        self.spans.len()
+    }
+
+    /// Their size.
+    pub(super) fn bytes(&self) -> usize {
+        self.buffer.len()
+    }
+
+    /// Appends an event.
+    pub(super) fn push(&mut self, layout: &Layout, stamp: &Stamp, change: Change<'_>) {
+        let (op, before, after) = match change {
+            Change::Read(row) => ('r', None, Some(row)),
+            Change::Create(row) => ('c', None, Some(row)),
+            Change::Update { before, after } => ('u', before, Some(after)),
+            Change::Delete(row) => ('d', Some(row), None),
+            Change::Truncate => ('t', None, None),
+        };
+        let out = &mut self.buffer;
+        let key_start = out.len();
+        match after.or(before) {
+            Some(row) => layout.write_row(Some(row), true, out),
+            // A compacted topic accepts no record without a key.
+            None => drop(write!(out, r#"{{"truncate":{}}}"#, json(&layout.label))),
+        }
+        let value_start = out.len();
+        out.extend_from_slice(br#"{"before":"#);
+        layout.write_row(before, false, out);
+        out.extend_from_slice(br#","after":"#);
+        layout.write_row(after, false, out);
+        out.push(b',');
+        out.extend_from_slice(layout.source.as_bytes());
+        let Stamp { sequence: Sequence { commit, change }, lsn, xid, time_ms } = *stamp;
+        let _ = write!(
+            out,
+            r#","ts_ms":{time_ms},"sequence":"[\"{}\",\"{change}\"]","lsn":{lsn}"#,
+            commit.0
+        );
+        match xid {
+            Some(xid) => drop(write!(out, r#","snapshot":"false","txId":{xid}"#)),
+            None => out.extend_from_slice(br#","snapshot":"true","txId":null"#),
+        }
+        // The list tells the stand-in from a real value with the same text.
+        let unchanged: Vec<&str> = std::iter::zip(&layout.fields, after.unwrap_or_default())
+            .filter(|(_, cell)| cell.is_unchanged())
+            .map(|(field, _)| field.name.as_str())
+            .collect();
+        if !unchanged.is_empty() {
+            let _ = write!(out, r#","unchanged":[{}]"#, unchanged.join(","));
+        }
+        let _ = write!(out, r#"}},"transaction":null,"op":"{op}","ts_ms":{}}}"#, self.now_ms);
+        self.spans.push(Span {
+            key: key_start..value_start,
+            value: Some(value_start..out.len()),
+            origin: Origin::Table { table: layout.label.clone(), lsn: commit.0 },
+            is_truncate: op == 't',
+            is_withdrawn: false,
+        });
+    }
+
+    /// Appends a tombstone for the key of the last event.
+    pub(super) fn push_tombstone(&mut self) {
+        let last = self.spans.last().expect("invariant: a tombstone follows its delete event");
+        let (key, origin) = (last.key.clone(), last.origin.clone());
+        self.spans.push(Span { key, value: None, origin, ..*last });
+    }
+
+    /// Leaves these records out of the batch.
+    pub(super) fn withdraw(&mut self, records: Range<usize>) {
+        self.spans[records].iter_mut().for_each(|span| span.is_withdrawn = true);
+    }
+
+    /// The records, which share one allocation.
+    pub(super) fn into_records(self) -> Vec<Record> {
+        let buffer = Bytes::from(self.buffer.into_boxed_slice());
+        let record = |span: Span| {
+            let value = span.value.map(|value| buffer.slice(value));
+            let mut record = Record::new(Some(buffer.slice(span.key)), value, span.origin);
+            record.broadcast = span.is_truncate;
+            record
+        };
+        self.spans.into_iter().filter(|span| !span.is_withdrawn).map(record).collect()
+    }
+}

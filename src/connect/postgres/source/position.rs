@@ -1,0 +1,162 @@
+//! The source's stored position.
+//!
+//! Invariant: the topic holds exactly the rows that `copied` and `copying` name, as they were at
+//! `lsn` and after the changes that `transaction` counts.
+
+use crate::connect::connector::{PositionChanges, Positions};
+use crate::connect::error::Error;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
+
+const KEY: &str = "replication";
+
+/// A position in the WAL, stored in PostgreSQL's notation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(super) struct Lsn(pub(super) u64);
+
+impl fmt::Display for Lsn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&pg_walstream::format_lsn(self.0))
+    }
+}
+
+impl From<Lsn> for String {
+    fn from(lsn: Lsn) -> Self {
+        lsn.to_string()
+    }
+}
+
+impl TryFrom<String> for Lsn {
+    type Error = pg_walstream::ReplicationError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        pg_walstream::parse_lsn(&text).map(Self)
+    }
+}
+
+/// How far the source has read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    /// The replication slot. It is stored before it is created, so any other slot is foreign.
+    pub(super) slot: String,
+    /// Random, and constant until the pipeline is deleted. LSNs compare only within one.
+    pub(super) generation: String,
+    /// Every transaction that committed before this is complete. `None` until the first record.
+    pub(super) lsn: Option<Lsn>,
+    /// The part of the next transaction that is complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) transaction: Option<Sequence>,
+    /// The OIDs of the tables whose snapshot is complete.
+    pub(super) copied: BTreeSet<u32>,
+    /// The table whose snapshot is in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) copying: Option<Copying>,
+}
+
+/// A change's place in the stream. Its own LSN would not do: the rows of one `COPY` share theirs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Sequence {
+    /// The LSN of the transaction's commit, or of the snapshot.
+    pub(super) commit: Lsn,
+    /// The count of changes in the transaction, including this one; 0 in a snapshot.
+    pub(super) change: u64,
+}
+
+/// The progress of a table's snapshot, which is read in key order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Copying {
+    /// The table's OID.
+    pub(super) table: u32,
+    /// The numbers of the key's columns.
+    pub(super) columns: Vec<i16>,
+    /// The key of the last row.
+    pub(super) key: Vec<String>,
+}
+
+impl Position {
+    /// The position before anything is created or read.
+    pub(super) fn new(slot: String, generation: String) -> Self {
+        Self { slot, generation, lsn: None, transaction: None, copied: [].into(), copying: None }
+    }
+
+    /// `None` if nothing is stored.
+    pub(super) fn stored(positions: &Positions) -> Result<Option<Self>, Error> {
+        let foreign = || {
+            Error::Fatal(
+                "the stored position is not one of a PostgreSQL source; give the pipeline another \
+                 name, or delete it first"
+                    .to_owned(),
+            )
+        };
+        match positions.get(KEY) {
+            Some(value) => Self::deserialize(value).map(Some).map_err(|_| foreign()),
+            None if positions.is_empty() => Ok(None),
+            None => Err(foreign()),
+        }
+    }
+
+    /// The LSN in `positions`; 0 if there is none.
+    pub(super) fn stored_lsn(positions: &Positions) -> Lsn {
+        let lsn = positions.get(KEY).and_then(|position| position.get("lsn"));
+        lsn.and_then(|lsn| Lsn::deserialize(lsn).ok()).unwrap_or_default()
+    }
+
+    /// The changes that store this position.
+    pub(super) fn changes(&self) -> PositionChanges {
+        let value = serde_json::to_value(self).expect("invariant: a position has only text keys");
+        [(KEY.to_owned(), Some(value))].into()
+    }
+
+    /// Records that every transaction that committed before `lsn` is complete.
+    pub(super) fn advance(&mut self, lsn: Lsn) {
+        self.lsn = self.lsn.max(Some(lsn));
+        self.transaction.take_if(|transaction| transaction.commit < lsn);
+    }
+
+    /// Counts a change. Returns false if it was counted before a restart.
+    pub(super) fn count(&mut self, change: Sequence) -> bool {
+        let is_new = Some(change.commit) >= self.lsn && Some(change) > self.transaction;
+        if is_new {
+            self.transaction = Some(change);
+        }
+        is_new
+    }
+
+    /// The progress of this table's snapshot, if it is in progress.
+    pub(super) fn copying(&self, table: u32) -> Option<&Copying> {
+        self.copying.as_ref().filter(|copying| copying.table == table)
+    }
+
+    /// Whether the topic holds any rows of the table.
+    pub(super) fn has_started(&self, table: u32) -> bool {
+        self.copied.contains(&table) || self.copying(table).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replayed_transaction_resumes_after_its_counted_changes() {
+        let change = |commit, change| Sequence { commit: Lsn(commit), change };
+        let mut position = Position::new("slot".to_owned(), "a".to_owned());
+        position.advance(Lsn(100));
+        assert!(position.count(change(100, 1)) && position.count(change(100, 2)));
+
+        let stored = position.changes().into_iter().map(|(key, value)| (key, value.expect("set")));
+        let mut position = Position::stored(&stored.collect()).expect("valid").expect("stored");
+        // Keepalives while the server reads up to the transaction again.
+        position.advance(Lsn(40));
+        position.advance(Lsn(100));
+        assert!(!position.count(change(90, 7)));
+        assert!(!position.count(change(100, 1)) && !position.count(change(100, 2)));
+        assert!(position.count(change(100, 3)));
+
+        position.advance(Lsn(130));
+        assert_eq!((position.lsn, position.transaction), (Some(Lsn(130)), None));
+        assert!(position.count(change(130, 1)));
+    }
+}

@@ -1,0 +1,230 @@
+//! What the source needs on the server: settings, usable tables, a publication and a slot.
+
+use super::position::Lsn;
+use crate::connect::error::Error;
+use crate::connect::postgres::catalog::{Table, list, quote};
+use crate::connect::postgres::database::OrCannot;
+use crate::limits::postgres as limits;
+use tokio::time::Instant;
+use tokio_postgres::Client;
+use tokio_postgres::types::PgLsn;
+
+/// Fails unless the server supports logical replication. Returns its count of free slots.
+pub(super) async fn check_settings(client: &Client) -> Result<i64, Error> {
+    const QUERY: &str = "
+        SELECT current_setting('wal_level'), pg_is_in_recovery(),
+            current_setting('max_replication_slots')::int - count(*) FROM pg_replication_slots";
+    let row = client.query_one(QUERY, &[]).await.or_cannot("read the server's settings")?;
+    let wal_level: &str = row.get(0);
+    if wal_level != "logical" {
+        return Err(Error::Fatal(format!(
+            "wal_level is {wal_level}; run ALTER SYSTEM SET wal_level = logical, and restart the \
+             server"
+        )));
+    }
+    if row.get(1) {
+        return Err(Error::Outage("the server is a standby; connect to the primary".to_owned()));
+    }
+    Ok(row.get(2))
+}
+
+/// Fails unless the table can be published. Publishing a table without a replica identity would
+/// make the application's updates and deletes fail.
+pub(super) async fn check_table(
+    client: &Client,
+    table: &Table,
+    all: &[Table],
+) -> Result<(), Error> {
+    const QUERY: &str = "
+        SELECT c.relpersistence <> 'p', row_security_active(c.oid),
+            (SELECT a.relid::text FROM pg_partition_ancestors(c.oid) a
+             WHERE a.relid <> c.oid AND a.relid::oid = ANY($2) LIMIT 1),
+            CASE WHEN c.relreplident = 'n' THEN c.oid::regclass::text ELSE
+                (SELECT part.relid::text
+                 FROM pg_partition_tree(c.oid) part JOIN pg_class leaf ON leaf.oid = part.relid
+                 WHERE part.isleaf AND part.level > 0 AND leaf.relreplident <> 'f'
+                    AND (leaf.relreplident, c.relreplident) <> ('d', 'd') LIMIT 1)
+            END
+        FROM pg_class c WHERE c.oid = $1";
+    let refuse = |why: &str| Err(Error::Fatal(format!("table {} {why}", table.label())));
+    if table.key.is_empty() || table.key_columns().any(|column| column.is_generated) {
+        return refuse(
+            "has no usable primary key; add one that is neither deferrable nor computed, or set \
+             REPLICA IDENTITY USING INDEX",
+        );
+    }
+    let oids: Vec<u32> = all.iter().map(|table| table.oid).collect();
+    let row = client.query_one(QUERY, &[&table.oid, &oids]).await.or_cannot("read the catalog")?;
+    if row.get(0) {
+        return refuse(&format!("is not in the WAL; run: ALTER TABLE {} SET LOGGED", table.sql()));
+    }
+    if row.get(1) {
+        return refuse("has row security, which would hide rows; give the role BYPASSRLS");
+    }
+    if let Some(parent) = row.get::<_, Option<&str>>(2) {
+        return refuse(&format!("is a partition of {parent}; list only one of the two"));
+    }
+    if let Some(name) = row.get::<_, Option<&str>>(3) {
+        return refuse(&format!(
+            "has no usable replica identity; run: ALTER TABLE {name} REPLICA IDENTITY FULL"
+        ));
+    }
+    table.require(client, &["SELECT"]).await
+}
+
+/// A publication, by the tables whose changes it sends in full.
+pub(super) struct Publication {
+    pub(super) tables: Vec<u32>,
+}
+
+impl Publication {
+    /// `None` if it does not exist.
+    pub(super) async fn load(client: &Client, name: &str) -> Result<Option<Self>, Error> {
+        // Row filters and column lists came with version 15; `to_jsonb` also works without them.
+        const QUERY: &str = "
+            SELECT p.pubinsert AND p.pubupdate AND p.pubdelete AND p.pubtruncate, ARRAY(
+                SELECT t.relid FROM pg_get_publication_tables(p.pubname::text) t
+                WHERE NOT EXISTS (
+                    SELECT FROM pg_publication_rel r WHERE (r.prpubid, r.prrelid) = (p.oid, t.relid)
+                        AND coalesce(to_jsonb(r) ->> 'prqual', to_jsonb(r) ->> 'prattrs') <> ''))
+            FROM pg_publication p WHERE p.pubname = $1";
+        let row = client.query_opt(QUERY, &[&name]).await.or_cannot("read the publication")?;
+        match row {
+            Some(row) if !row.get::<_, bool>(0) => Err(Error::Fatal(format!(
+                "publication {name} omits some changes; run: ALTER PUBLICATION {name} SET \
+                 (publish = 'insert, update, delete, truncate')"
+            ))),
+            row => Ok(row.map(|row| Self { tables: row.get(1) })),
+        }
+    }
+
+    /// Fails unless the role may create the publication, and add these tables.
+    pub(super) async fn check_privileges(
+        client: &Client,
+        exists: bool,
+        tables: &[Table],
+    ) -> Result<(), Error> {
+        const QUERY: &str = "
+            SELECT has_database_privilege(current_database(), 'CREATE'),
+                (SELECT oid::regclass::text FROM pg_class
+                 WHERE oid = ANY($1) AND NOT pg_has_role(relowner, 'USAGE') LIMIT 1)";
+        let oids: Vec<u32> = tables.iter().map(|table| table.oid).collect();
+        let row =
+            client.query_one(QUERY, &[&oids]).await.or_cannot("read the role's privileges")?;
+        let cause = match row.get::<_, Option<&str>>(1) {
+            Some(table) => format!("does not own table {table}"),
+            None if !exists && !row.get::<_, bool>(0) => "lacks CREATE on the database".to_owned(),
+            None => return Ok(()),
+        };
+        Err(Error::Fatal(format!(
+            "cannot create the publication: the role {cause}; have the owner run CREATE \
+             PUBLICATION, and name it in `publication`"
+        )))
+    }
+
+    /// Creates or alters the publication so that it has exactly these tables.
+    pub(super) async fn set(
+        client: &Client,
+        name: &str,
+        exists: bool,
+        tables: &[Table],
+    ) -> Result<(), Error> {
+        let (quoted, tables) = (quote(name), list(tables.iter().map(Table::only_sql)));
+        let statement = if exists {
+            format!("ALTER PUBLICATION {quoted} SET TABLE {tables}")
+        } else {
+            format!(
+                "CREATE PUBLICATION {quoted} FOR TABLE {tables} \
+                 WITH (publish_via_partition_root = true)"
+            )
+        };
+        client.batch_execute(&statement).await.or_cannot(&format!("set up publication {name}"))
+    }
+}
+
+/// The state of a replication slot.
+pub(super) struct Slot {
+    /// Whether it belongs to this database, and uses `pgoutput`.
+    pub(super) is_usable: bool,
+    /// Whether the server has removed WAL that it needs.
+    pub(super) is_lost: bool,
+    /// The process that is using it.
+    pub(super) holder: Option<i32>,
+    pub(super) confirmed: Lsn,
+    /// The WAL that the server keeps for it.
+    pub(super) retained_bytes: u64,
+    /// The end of the server's flushed WAL.
+    pub(super) wal_end: Lsn,
+}
+
+impl Slot {
+    /// `None` if it does not exist.
+    pub(super) async fn load(client: &Client, name: &str) -> Result<Option<Self>, Error> {
+        const QUERY: &str = "
+            SELECT (database = current_database() AND plugin = 'pgoutput') IS TRUE,
+                (wal_status = 'lost') IS TRUE, active_pid, confirmed_flush_lsn, restart_lsn,
+                pg_current_wal_flush_lsn()
+            FROM pg_replication_slots WHERE slot_name = $1";
+        let row = client.query_opt(QUERY, &[&name]).await.or_cannot("read the replication slot")?;
+        Ok(row.map(|row| {
+            let lsn = |column: usize| row.get::<_, Option<PgLsn>>(column).map(u64::from);
+            let wal_end = lsn(5).unwrap_or_default();
+            Self {
+                is_usable: row.get(0),
+                is_lost: row.get(1),
+                holder: row.get(2),
+                confirmed: Lsn(lsn(3).unwrap_or_default()),
+                retained_bytes: lsn(4).map_or(0, |restart| wal_end.saturating_sub(restart)),
+                wal_end: Lsn(wal_end),
+            }
+        }))
+    }
+
+    /// Loads the slot once no session uses it. With `evict`, ends the session that does: it belongs
+    /// to an instance that is fenced or dead.
+    pub(super) async fn load_idle(
+        client: &Client,
+        name: &str,
+        evict: bool,
+    ) -> Result<Option<Self>, Error> {
+        let deadline = Instant::now() + limits::SLOT_RELEASE_TIMEOUT;
+        loop {
+            let holder = match Self::load(client, name).await? {
+                Some(Self { holder: Some(holder), is_usable: true, .. }) => holder,
+                slot => return Ok(slot),
+            };
+            if Instant::now() >= deadline {
+                return Err(Error::Outage(format!(
+                    "replication slot {name} is in use by server process {holder}; stop the \
+                     pipeline that reads it"
+                )));
+            }
+            if evict {
+                let ended = client.execute("SELECT pg_terminate_backend($1)", &[&holder]).await;
+                ended.or_cannot(&format!("take over replication slot {name}"))?;
+            }
+            tokio::time::sleep(limits::SLOT_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Fails unless the slot still has every change from `lsn` on.
+    pub(super) fn resumable(slot: Option<Self>, name: &str, lsn: Lsn) -> Result<Self, Error> {
+        let cause = match slot {
+            Some(slot) if slot.is_lost => {
+                "has lost its WAL (see max_slot_wal_keep_size)".to_owned()
+            }
+            Some(slot) if slot.confirmed > lsn => {
+                format!("is at {}, ahead of the stored position {lsn}", slot.confirmed)
+            }
+            Some(slot) if slot.wal_end < lsn => {
+                format!("is on a server whose WAL ends before the stored position {lsn}")
+            }
+            Some(slot) if slot.is_usable => return Ok(slot),
+            _ => "is gone".to_owned(),
+        };
+        Err(Error::Fatal(format!(
+            "replication slot {name} {cause}, so changes may be missing; to start again with a \
+             new snapshot, run `purlin connect delete` on the pipeline file"
+        )))
+    }
+}

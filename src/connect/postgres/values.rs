@@ -1,0 +1,280 @@
+//! Conversions between PostgreSQL's text form of a value and JSON. No number passes through a float.
+
+use crate::limits::postgres::ARRAY_DIMENSIONS_MAX;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+use std::fmt::Write as _;
+use tokio_postgres::types::Type;
+
+/// Debezium's stand-in for a large value that an update left unchanged, and the WAL omits.
+pub(super) const UNCHANGED: &str = "__debezium_unavailable_value";
+
+/// How a column's values appear in JSON.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Format {
+    kind: Kind,
+    is_array: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+enum Kind {
+    Boolean,
+    Number,
+    Bytes,
+    Timestamp,
+    Json,
+    #[default]
+    Text,
+}
+
+/// How a record holds the value of a `json` or `jsonb` column.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Documents {
+    /// As a string of JSON text, like a change event.
+    Quoted,
+    /// As any JSON value, like a plain row.
+    Inline,
+}
+
+impl Format {
+    /// The format of a base type, or of an array of it.
+    pub(super) fn of(type_oid: u32, is_array: bool) -> Self {
+        let kind = match Type::from_oid(type_oid).unwrap_or(Type::TEXT) {
+            Type::BOOL => Kind::Boolean,
+            Type::INT2 | Type::INT4 | Type::INT8 | Type::OID | Type::FLOAT4 | Type::FLOAT8 => {
+                Kind::Number
+            }
+            Type::BYTEA => Kind::Bytes,
+            Type::TIMESTAMP | Type::TIMESTAMPTZ => Kind::Timestamp,
+            Type::JSON | Type::JSONB => Kind::Json,
+            _ => Kind::Text,
+        };
+        Self { kind, is_array }
+    }
+
+    /// Appends the JSON for `text`. Text of an unexpected form becomes a string.
+    pub(super) fn write_json(self, text: &[u8], out: &mut Vec<u8>) {
+        let start = out.len();
+        let written = if self.is_array {
+            self.kind.write_array(text, 1, out).filter(|rest| rest.is_empty()).map(drop)
+        } else {
+            self.kind.write_scalar(text, out)
+        };
+        if written.is_none() {
+            out.truncate(start);
+            write_string(text, out);
+        }
+    }
+
+    /// The text that the server parses into this JSON value; `None` is NULL.
+    pub(super) fn text(
+        self,
+        json: &RawValue,
+        documents: Documents,
+    ) -> Result<Option<Cow<'_, str>>, String> {
+        if !self.is_array {
+            self.kind.scalar_text(json, documents)
+        } else if json.get().starts_with('[') {
+            let mut literal = String::new();
+            self.kind.array_text(json, documents, 1, &mut literal)?;
+            Ok(Some(literal.into()))
+        } else {
+            Kind::Text.scalar_text(json, documents)
+        }
+    }
+}
+
+impl Kind {
+    /// `None`, with nothing written, if the value is to be a plain string.
+    fn write_scalar(self, text: &[u8], out: &mut Vec<u8>) -> Option<()> {
+        match (self, text) {
+            (Self::Boolean, b"t") => out.extend_from_slice(b"true"),
+            (Self::Boolean, b"f") => out.extend_from_slice(b"false"),
+            // Not NaN or Infinity.
+            (Self::Number, [.., b'0'..=b'9']) => out.extend_from_slice(text),
+            (Self::Bytes, [b'\\', b'x', digits @ ..]) => {
+                let digit = |byte: &u8| char::from(*byte).to_digit(16);
+                let bytes: Option<Vec<u8>> = digits
+                    .chunks(2)
+                    .map(|pair| Some((digit(pair.first()?)? << 4 | digit(pair.get(1)?)?) as u8))
+                    .collect();
+                write_string(BASE64.encode(bytes?).as_bytes(), out);
+            }
+            // Not infinity, or a year BC.
+            (Self::Timestamp, [.., b'0'..=b'9']) => {
+                let (date, time) = text.split_at(text.iter().position(|&byte| byte == b' ')?);
+                let time = time.get(1..)?;
+                let (time, zone) = time.strip_suffix(b"+00").map_or((time, ""), |time| (time, "Z"));
+                for part in [b"\"", date, b"T", time, zone.as_bytes(), b"\""] {
+                    out.extend_from_slice(part);
+                }
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Converts the array at the start of `text`, and returns the text after it.
+    fn write_array<'a>(self, text: &'a [u8], depth: usize, out: &mut Vec<u8>) -> Option<&'a [u8]> {
+        let mut rest = text.strip_prefix(b"{").filter(|_| depth <= ARRAY_DIMENSIONS_MAX)?;
+        out.push(b'[');
+        loop {
+            rest = match rest {
+                [b'}', after @ ..] => {
+                    out.push(b']');
+                    return Some(after);
+                }
+                [b'{', ..] => self.write_array(rest, depth + 1, out)?,
+                [b'"', quoted @ ..] => {
+                    let (mut bytes, mut element) = (quoted.iter(), Vec::new());
+                    loop {
+                        match bytes.next()? {
+                            b'"' => break,
+                            b'\\' => element.push(*bytes.next()?),
+                            byte => element.push(*byte),
+                        }
+                    }
+                    Format { kind: self, is_array: false }.write_json(&element, out);
+                    bytes.as_slice()
+                }
+                _ => {
+                    let end = rest.iter().position(|byte| matches!(byte, b',' | b'}'))?;
+                    let (element, after) = rest.split_at(end);
+                    match element {
+                        b"NULL" => out.extend_from_slice(b"null"),
+                        _ => Format { kind: self, is_array: false }.write_json(element, out),
+                    }
+                    after
+                }
+            };
+            match rest {
+                [b',', after @ ..] if !after.starts_with(b"}") => {
+                    out.push(b',');
+                    rest = after;
+                }
+                [b'}', ..] => {}
+                _ => return None,
+            }
+        }
+    }
+
+    fn scalar_text(
+        self,
+        json: &RawValue,
+        documents: Documents,
+    ) -> Result<Option<Cow<'_, str>>, String> {
+        let raw = json.get();
+        if raw == "null" {
+            return Ok(None);
+        }
+        if !raw.starts_with('"') || (self == Self::Json && documents == Documents::Inline) {
+            return Ok(Some(raw.into()));
+        }
+        let text = string(json).ok_or("the string is not valid Unicode")?;
+        if self != Self::Bytes {
+            return Ok(Some(text));
+        }
+        let bytes = BASE64.decode(&*text).map_err(|_| "a bytea value must be in base64")?;
+        let mut hex = String::from("\\x");
+        for byte in bytes {
+            let _ = write!(hex, "{byte:02x}");
+        }
+        Ok(Some(hex.into()))
+    }
+
+    fn array_text(
+        self,
+        json: &RawValue,
+        documents: Documents,
+        depth: usize,
+        out: &mut String,
+    ) -> Result<(), String> {
+        if depth > ARRAY_DIMENSIONS_MAX {
+            return Err(format!("an array has at most {ARRAY_DIMENSIONS_MAX} dimensions"));
+        }
+        let elements: Vec<&RawValue> =
+            serde_json::from_str(json.get()).map_err(|error| error.to_string())?;
+        let nests = !(self == Self::Json && documents == Documents::Inline);
+        out.push('{');
+        for (index, element) in elements.into_iter().enumerate() {
+            if index > 0 {
+                out.push(',');
+            }
+            if nests && element.get().starts_with('[') {
+                self.array_text(element, documents, depth + 1, out)?;
+            } else if let Some(text) = self.scalar_text(element, documents)? {
+                let _ = write!(out, "\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
+            } else {
+                out.push_str("NULL");
+            }
+        }
+        out.push('}');
+        Ok(())
+    }
+}
+
+/// Appends a JSON string. The server has checked that `text` is UTF-8.
+pub(super) fn write_string(text: &[u8], out: &mut Vec<u8>) {
+    let text = str::from_utf8(text).map_or_else(|_| String::from_utf8_lossy(text), Cow::Borrowed);
+    serde_json::to_writer(out, &text).expect("invariant: writing to memory cannot fail");
+}
+
+/// A JSON string that is copied only if it has escapes.
+#[derive(Deserialize)]
+pub(super) struct Text<'a>(#[serde(borrow)] pub(super) Cow<'a, str>);
+
+/// The content of a JSON string.
+pub(super) fn string(json: &RawValue) -> Option<Cow<'_, str>> {
+    serde_json::from_str(json.get()).ok().map(|Text(text)| text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::rng::Seeded;
+
+    fn json(format: Format, text: &[u8]) -> String {
+        let mut out = Vec::new();
+        format.write_json(text, &mut out);
+        String::from_utf8(out).expect("JSON is UTF-8")
+    }
+
+    #[test]
+    fn values_have_their_documented_form() {
+        for (of, is_array, text, expected) in [
+            (Type::FLOAT8, false, "-1e+300", "-1e+300"),
+            (Type::FLOAT8, false, "-Infinity", r#""-Infinity""#),
+            (Type::NUMERIC, false, "0.10", r#""0.10""#),
+            (Type::BYTEA, false, r"\x00ff", r#""AP8=""#),
+            (Type::TIMESTAMPTZ, false, "2024-02-29 01:02:03.5+00", r#""2024-02-29T01:02:03.5Z""#),
+            (Type::TIMESTAMP, false, "0044-03-15 12:00:00 BC", r#""0044-03-15 12:00:00 BC""#),
+            (Type::INT4, true, "{{1,NULL},{3,4}}", "[[1,null],[3,4]]"),
+            (Type::INT4, true, "[0:1]={1,2}", r#""[0:1]={1,2}""#),
+            (Type::TEXT, true, r#"{"NULL","a\"}",""}"#, r#"["NULL","a\"}",""]"#),
+        ] {
+            assert_eq!(json(Format::of(of.oid(), is_array), text.as_bytes()), expected);
+        }
+    }
+
+    #[test]
+    fn any_text_gives_valid_json_and_any_array_of_strings_survives() {
+        const PARTS: [&str; 10] = ["{", "}", ",", "\"", "\\", "NULL", " ", "é", "\n", "1"];
+        let format = Format::of(Type::TEXT.oid(), true);
+        let mut rng = Seeded::new(30);
+        let mut text = || -> String {
+            (0..rng.below(9)).map(|_| PARTS[rng.below(PARTS.len() as u64) as usize]).collect()
+        };
+        for _ in 0..5_000 {
+            let garbage = json(format, format!("{{{}", text()).as_bytes());
+            assert!(serde_json::from_str::<serde_json::Value>(&garbage).is_ok(), "{garbage}");
+
+            let array = serde_json::value::to_raw_value(&[Some(text()), None, Some(text())]);
+            let array = array.expect("strings serialize");
+            let literal = format.text(&array, Documents::Quoted).expect("valid").expect("not null");
+            assert_eq!(json(format, literal.as_bytes()), array.get());
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Limits of the PostgreSQL connectors.
+
+use std::time::Duration;
+
+/// The oldest supported server, as in `server_version_num`.
+pub(crate) const SERVER_VERSION_MIN: i32 = 140_000;
+
+/// Tables of one source or sink. The source's position lists them.
+pub(crate) const TABLES_MAX: usize = 1_000;
+
+/// Bytes of an identifier in PostgreSQL.
+pub(crate) const IDENTIFIER_BYTES_MAX: usize = 63;
+
+/// Dimensions of an array in PostgreSQL.
+pub(crate) const ARRAY_DIMENSIONS_MAX: usize = 6;
+
+/// Time to connect and log in.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Time after which a connection to an unreachable server is closed.
+pub(crate) const TCP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Idle time before, and time between, TCP keepalive probes.
+pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(10);
+
+/// Time that a statement waits for a lock.
+pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Time after which the server ends the open transaction of a frozen sink, and frees its locks.
+pub(crate) const SINK_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time between status messages on a replication connection. `wal_sender_timeout` must be longer.
+pub(crate) const STATUS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Time between commits of a position that advanced without records.
+pub(crate) const IDLE_COMMIT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Time between measurements of lag and retained WAL.
+pub(crate) const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Time to wait for another session to release the replication slot.
+pub(crate) const SLOT_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time between looks at a slot that is in use.
+pub(crate) const SLOT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Bytes of replication messages that are handed to the decoder at once.
+pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
+
+/// Prepared statements of a sink: one for each table and set of columns.
+pub(crate) const STATEMENTS_MAX: usize = 256;
