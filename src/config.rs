@@ -13,21 +13,27 @@
 
 mod access;
 mod broker;
+pub(crate) mod client_file;
 mod environment;
 mod file;
 mod history;
 mod kafka_names;
 mod layer;
+mod listener_security;
+mod listeners;
 mod properties;
 mod released;
 mod saved;
 mod sources;
 
 pub use broker::BrokerConfig;
+pub(crate) use client_file::read_client_file;
 pub(crate) use file::decode as decode_text;
 pub(crate) use layer::{Origin, Setting};
+pub(crate) use listener_security::{SaslSettings, split_listener_key};
+pub(crate) use listeners::ListenerConfig;
 pub use sources::{KnownBrokerKeys, NodeFlags};
-pub(crate) use sources::{OWN_KEYS, Resolved, Sources};
+pub(crate) use sources::{OWN_KEYS, Resolved, Sources, derived_from};
 
 use crate::types::NodeId;
 use std::fmt;

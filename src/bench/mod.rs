@@ -29,7 +29,8 @@ pub use outcome::{Broker, Flow, Latency, Outcome};
 use crate::client::admin::NewTopic;
 use crate::client::producer::Totals;
 use crate::client::{
-    Admin, Cluster, ClusterOptions, ConsumerOptions, Error as ClientError, ProducerOptions, StartAt,
+    Admin, Cluster, ClusterOptions, ConsumerOptions, Error as ClientError, ProducerOptions,
+    Security, StartAt,
 };
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::shutdown::Shutdown;
@@ -145,6 +146,18 @@ const READ_SHARE_MIN: f64 = 0.95;
 /// Writers that have written less of what was due do not keep up.
 const RATE_SHARE_MIN: f64 = 0.98;
 
+/// The cluster under test. Each writer and reader connects to it separately.
+struct Target {
+    options: ClusterOptions,
+    security: Security,
+}
+
+impl Target {
+    async fn connect(&self) -> Result<Arc<Cluster>, ClientError> {
+        Cluster::connect_with(self.options.clone(), self.security.clone()).await
+    }
+}
+
 /// Runs it. `tell` hears how it goes, for people; when `stop` begins, it ends with what there is.
 ///
 /// # Errors
@@ -153,12 +166,27 @@ pub async fn run(
     cluster: &ClusterOptions,
     options: &Options,
     stop: Shutdown,
+    tell: impl FnMut(&str),
+) -> Result<Report, Error> {
+    run_with(cluster, &Security::default(), options, stop, tell).await
+}
+
+/// As [`run`], with TLS and a login as `security` says.
+///
+/// # Errors
+/// Those of [`run`].
+pub async fn run_with(
+    cluster: &ClusterOptions,
+    security: &Security,
+    options: &Options,
+    stop: Shutdown,
     mut tell: impl FnMut(&str),
 ) -> Result<Report, Error> {
+    let cluster = &Target { options: cluster.clone(), security: security.clone() };
     if let Some(gone) = options.watched.iter().find(|pid| usage::of(Some(**pid)).is_none()) {
         return Err(Error::NoProcess(*gone));
     }
-    let admin = Admin::new(Cluster::connect(cluster.clone()).await?);
+    let admin = Admin::new(cluster.connect().await?);
     let topic = match &options.topic {
         Some(topic) => topic.clone(),
         None => {
@@ -225,7 +253,7 @@ impl Snapshot {
 }
 
 async fn measure(
-    cluster: &ClusterOptions,
+    cluster: &Target,
     options: &Options,
     topic: &str,
     mut stop: Shutdown,
@@ -332,7 +360,7 @@ fn per_second(records: u64, within: Duration) -> u64 {
 /// Writes what is to be read later, and says how many records that are. How long it takes is no part of the
 /// results.
 async fn write_backlog(
-    cluster: &ClusterOptions,
+    cluster: &Target,
     options: &Options,
     topic: &str,
     meter: &Meter,

@@ -3,7 +3,7 @@
 use super::meter::Meter;
 use super::seen::Seen;
 use super::{Error, Options, payload};
-use crate::client::{Cluster, ClusterOptions, Consumer, Error as ClientError, StartAt};
+use crate::client::{Consumer, Error as ClientError, StartAt};
 use crate::env::shutdown::{Shutdown, Trigger, channel};
 use crate::env::spawn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -48,7 +48,7 @@ pub(super) struct Readers {
 impl Readers {
     /// Starts them; they begin at `start`, which is looked up before this returns.
     pub(super) async fn start(
-        cluster: &ClusterOptions,
+        cluster: &super::Target,
         options: &Options,
         topic: &str,
         meter: &Arc<Meter>,
@@ -59,7 +59,7 @@ impl Readers {
         for _ in 0..options.groups {
             let group = Arc::new(Group::default());
             for member in 0..options.consumers {
-                let cluster = Cluster::connect(cluster.clone()).await?;
+                let cluster = cluster.connect().await?;
                 let count = cluster.require_topic(topic).await?.partitions.len();
                 let all = 0..i32::try_from(count).unwrap_or(i32::MAX);
                 let step = usize::try_from(options.consumers).unwrap_or(usize::MAX);

@@ -7,7 +7,7 @@ use super::meter::Meter;
 use super::payload::{Filling, Head};
 use super::{Error, Options};
 use crate::client::producer::{Delivery, Totals};
-use crate::client::{Cluster, ClusterOptions, Error as ClientError, Producer, ProducerRecord};
+use crate::client::{Error as ClientError, Producer, ProducerRecord};
 use crate::env::shutdown::{Shutdown, Trigger, channel};
 use crate::env::spawn;
 use crate::limits::BENCH_HANDOVERS_MAX;
@@ -50,7 +50,7 @@ pub(super) struct Plan {
 
 impl Writers {
     pub(super) async fn start(
-        cluster: &ClusterOptions,
+        cluster: &super::Target,
         options: &Options,
         topic: &str,
         meter: &Arc<Meter>,
@@ -63,7 +63,7 @@ impl Writers {
         let count = u64::from(options.producers);
         let mut producers = Vec::new();
         for _ in 0..count {
-            let cluster = Cluster::connect(cluster.clone()).await?;
+            let cluster = cluster.connect().await?;
             cluster.require_topic(topic).await?;
             producers.push(Arc::new(Producer::start(cluster, options.producer.clone()).await?));
         }

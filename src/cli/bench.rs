@@ -173,7 +173,7 @@ impl BenchArgs {
 
 pub(super) fn run(args: &BenchArgs) -> Result<(), Failure> {
     let options = args.options()?;
-    let cluster = args.connect.options()?;
+    let (cluster, security) = (args.connect.options()?, args.connect.security()?);
     if args.png {
         // To learn that it is missing before the run, not after it.
         rasterise(&["--version"], Path::new("."))?;
@@ -194,7 +194,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<(), Failure> {
         let (trigger, stop) = shutdown::channel();
         interrupts.at_first(move || trigger.begin());
         tokio::select! {
-            report = bench::run(&cluster, &options, stop, note) => Ok(report?),
+            report = bench::run_with(&cluster, &security, &options, stop, note) => Ok(report?),
             () = interrupts.wait(2) => Err(Failure::plain("interrupted before it was over")),
         }
     });

@@ -1,9 +1,12 @@
 //! `purlin config …`: the settings that a node would start with.
 
+use super::command_config::{JavaArgs, print_java};
 use super::failure::{Failure, warn};
 use super::output::Output;
 use super::text::counted;
-use crate::config::{NodeFlags, OWN_KEYS, Origin, Resolved, Setting};
+use crate::config::{
+    NodeFlags, OWN_KEYS, Origin, Resolved, Setting, derived_from, split_listener_key,
+};
 use crate::metadata::state::configs::ConfigKind;
 use crate::node::settings;
 use serde::Serialize;
@@ -19,6 +22,8 @@ pub(super) enum ConfigCommand {
     Check(Inputs),
     /// Show the settings that a node would start with, and the source of each
     Show(ShowArgs),
+    /// Print a client's settings file for Java clients and Kafka's tools, secrets included
+    Java(JavaArgs),
 }
 
 /// The sources of `node start`.
@@ -53,7 +58,7 @@ struct Verdict {
 
 #[derive(Serialize)]
 struct Row {
-    key: &'static str,
+    key: String,
     value: Option<String>,
     source: String,
     /// Whether SIGHUP applies a change.
@@ -64,6 +69,7 @@ pub(super) fn run(command: ConfigCommand) -> Result<(), Failure> {
     match command {
         ConfigCommand::Check(inputs) => check(&inputs),
         ConfigCommand::Show(args) => show(&args),
+        ConfigCommand::Java(args) => print_java(args),
     }
 }
 
@@ -77,7 +83,8 @@ impl Inputs {
 }
 
 fn check(inputs: &Inputs) -> Result<(), Failure> {
-    let resolved = inputs.resolve();
+    let mut resolved = inputs.resolve();
+    resolved.problems.errors.extend(crate::node::check_certificates(&resolved.config).err());
     let verdict = Verdict {
         valid: resolved.problems.errors.is_empty(),
         settings: resolved.settings.len(),
@@ -109,10 +116,10 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
     let resolved = args.inputs.resolve();
     require_valid(&resolved)?;
     let values = resolved.config.values();
-    let row = |key: &'static str, default: Option<&str>| {
-        let alias = || resolved.settings.get("broker.rack").filter(|_| key == "rack");
+    let row = |key: &str, default: Option<&str>| {
+        let alias = || resolved.settings.get(derived_from(key)?);
         Row {
-            key,
+            key: key.to_owned(),
             value: values.get(key).cloned().or_else(|| default.map(str::to_owned)),
             source: resolved.settings.get(key).or_else(alias).map_or("default".to_owned(), source),
             reloadable: settings::is_reloadable(key),
@@ -132,6 +139,8 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
             rows.push(row);
         }
     }
+    let of_listeners = values.keys().filter(|key| split_listener_key(key).is_some());
+    rows.extend(of_listeners.map(|key| row(key, None)));
     args.inputs.output.rows(&["key", "value", "source", "reloadable"], &rows)
 }
 

@@ -1,48 +1,84 @@
 //! Flags of every command that talks to a cluster, and the runtime it runs in.
 
+use super::command_config::{ClientSettings, CommandConfig};
 use super::failure::Failure;
-use crate::client::{Address, Cluster, ClusterOptions};
+use crate::client::{Address, Cluster, ClusterOptions, Error, Security};
+use crate::config::KAFKA_ADDRESS_DEFAULT;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// How to reach the cluster.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Connect {
-    /// Where to find a broker; several, separated by commas, are tried in turn
+    /// Where to find a broker; several, separated by commas, are tried in turn [default: 127.0.0.1:9092]
     #[arg(
         short = 'b',
         long,
+        visible_alias = "bootstrap-server",
         env = "PURLIN_BOOTSTRAP",
-        value_name = "HOST:PORT,…",
-        default_value = "127.0.0.1:9092"
+        value_name = "HOST:PORT,…"
     )]
-    bootstrap: String,
+    bootstrap: Option<String>,
     /// Seconds to look for a broker that answers
     #[arg(long, value_name = "SECONDS", default_value_t = 3.0)]
     connect_timeout: f64,
+    #[command(flatten)]
+    config: CommandConfig,
+    /// The file is read once, because it may be a pipe.
+    #[arg(skip)]
+    loaded: OnceLock<ClientSettings>,
 }
 
 impl Connect {
     /// Reaches the cluster.
     pub(super) async fn cluster(&self) -> Result<Arc<Cluster>, Failure> {
-        Ok(Cluster::connect(self.options()?).await?)
+        Cluster::connect_with(self.options()?, self.security()?).await.map_err(
+            |error| match error {
+                // The flags were valid; the broker did not agree with them.
+                Error::Settings(cause) => Failure::new(
+                    cause,
+                    "--command-config FILE, with the cluster's TLS and SASL settings",
+                ),
+                other => other.into(),
+            },
+        )
+    }
+
+    /// The TLS and SASL settings.
+    pub(super) fn security(&self) -> Result<Security, Failure> {
+        Ok(self.settings()?.security.clone())
+    }
+
+    fn settings(&self) -> Result<&ClientSettings, Failure> {
+        if let Some(settings) = self.loaded.get() {
+            return Ok(settings);
+        }
+        let settings = self.config.load()?;
+        settings.warn_of_unused();
+        Ok(self.loaded.get_or_init(|| settings))
     }
 
     /// How to reach it, for whoever needs several clients.
     pub(super) fn options(&self) -> Result<ClusterOptions, Failure> {
-        let bootstrap = Address::parse_list(&self.bootstrap)
+        let settings = self.settings()?;
+        let list = self.bootstrap.as_deref().or(settings.bootstrap());
+        let bootstrap = Address::parse_list(list.unwrap_or(KAFKA_ADDRESS_DEFAULT))
             .map_err(|error| Failure::Usage(format!("--bootstrap: {error}")))?;
         let seconds = self.connect_timeout;
         if !(seconds > 0.0 && seconds < 86_400.0) {
             return Err(Failure::Usage("--connect-timeout must be between 0 and 86400".to_owned()));
         }
         let wait_ms = (seconds * 1000.0).ceil() as u64;
+        let defaults = ClusterOptions::default();
         Ok(ClusterOptions {
             bootstrap,
-            client_id: "purlin-cli".to_owned(),
+            client_id: settings.client_id().unwrap_or("purlin-cli").to_owned(),
+            request_timeout_ms: settings
+                .request_timeout_ms()?
+                .unwrap_or(defaults.request_timeout_ms),
             reach_timeout_ms: wait_ms,
             connect_timeout_ms: wait_ms.max(1_000),
-            ..ClusterOptions::default()
+            ..defaults
         })
     }
 }

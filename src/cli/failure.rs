@@ -173,6 +173,7 @@ fn next_step_for(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::InvalidConfig => "purlin topic describe TOPIC --all, which lists every setting",
         ErrorCode::MessageTooLarge => "purlin topic alter TOPIC --config max.message.bytes=BYTES",
         ErrorCode::RecordListTooLarge => "purlin topic alter TOPIC --config segment.bytes=BYTES",
+        ErrorCode::SaslAuthenticationFailed => "check the sasl.* settings of --command-config",
         ErrorCode::GroupIdNotFound => "purlin group list",
         ErrorCode::NonEmptyGroup | ErrorCode::GroupMaxSizeReached => {
             "purlin group describe GROUP --members, to see who is in it"

@@ -11,6 +11,7 @@
 
 mod bench;
 mod cluster;
+mod command_config;
 mod completion;
 mod config;
 mod confirm;

@@ -93,6 +93,8 @@ pub(super) struct TortureArgs {
     /// A cluster that stands already; its faults are left to you
     #[arg(long, value_name = "HOST:PORT,…", conflicts_with_all = ["nodes", "faults", "target", "file_system", "unprivileged", "set"])]
     cluster: Option<String>,
+    #[command(flatten)]
+    client: super::command_config::CommandConfig,
     /// What clients do [default: all of it]
     #[arg(long, value_name = "WORKLOAD,…", value_delimiter = ',', value_parser = workload_names())]
     workload: Vec<String>,
@@ -381,7 +383,13 @@ impl TortureArgs {
 
     fn extras(&self, target: &Target) -> Result<Extras, Failure> {
         let has_txn = self.workload.is_empty() || self.workload.iter().any(|name| name == TXN);
-        let Target::Own(own) = target else { return Ok(Extras { has_txn, ..Extras::default() }) };
+        let Target::Own(own) = target else {
+            let security = self.client.load()?.security;
+            return Ok(Extras { has_txn, security, ..Extras::default() });
+        };
+        if !self.client.client_setting.is_empty() {
+            return Err(Failure::Usage("-X applies only with --cluster".to_owned()));
+        }
         let has = |name: &str| self.faults.iter().any(|wanted| wanted == name);
         let mut scenarios = Scenario::value_variants().to_vec();
         scenarios.retain(|scenario| has(COMPOSED) || has(scenario.name()));
@@ -397,6 +405,7 @@ impl TortureArgs {
             scenarios: self.possible(scenarios, Scenario::name, |scenario| scenario.lacks(own))?,
             has_txn,
             binary: self.binary.as_ref().map(resolve).transpose()?,
+            ..Extras::default()
         })
     }
 

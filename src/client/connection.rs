@@ -1,15 +1,21 @@
-//! One TCP connection to one broker: version negotiation, pipelining, order, time limits.
+//! One connection to one broker: TLS, version negotiation, pipelining, order, time limits.
 //!
 //! A broker answers the requests of a connection in their order, so the open requests stand in a
 //! queue. A request that is late would hold up all behind it: it closes the connection.
 
-use super::{Address, Error};
+mod login;
+
+use super::{Address, Error, Security};
 use crate::env::shutdown::{self, Shutdown, Trigger};
 use crate::env::spawn;
 use crate::limits;
 use crate::protocol::header::{decode_response, encode_request};
 use crate::protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use crate::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
+use crate::protocol::messages::sasl_handshake::SaslHandshakeRequest;
 use crate::protocol::{ApiKey, ErrorCode, Request, Str};
+use crate::security::login::Credentials;
+use crate::security::tls::{self, ReadHalf, Stream, WriteHalf};
 use bytes::{Buf as _, Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -21,7 +27,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader, BufWriter, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -30,7 +35,7 @@ use tokio::time::Instant;
 pub struct ConnectionOptions {
     /// What the broker shows in its logs and quotas.
     pub client_id: String,
-    /// For the TCP handshake and the version exchange together.
+    /// For the TCP and TLS handshakes, the version exchange and the login together.
     pub connect_timeout_ms: u64,
     /// For any other request.
     pub request_timeout_ms: u64,
@@ -58,7 +63,9 @@ struct Shared {
     open: Mutex<Open>,
     permits: Arc<Semaphore>,
     /// Why the connection ended, once it has.
-    ended: OnceLock<String>,
+    ended: OnceLock<Error>,
+    /// Set once the versions are known.
+    login: OnceLock<login::Plan>,
     /// How long this client has been busy with what came.
     taking_in_ns: AtomicU64,
 }
@@ -105,6 +112,19 @@ impl Connection {
     /// [`Error::Disconnected`] when nothing listens there, [`Error::Timeout`],
     /// [`Error::Protocol`] when the peer is no Kafka broker.
     pub async fn open(address: &Address, options: &ConnectionOptions) -> Result<Self, Error> {
+        Self::open_with(address, options, &Security::default()).await
+    }
+
+    /// As [`Self::open`], with TLS and a login as `security` says.
+    ///
+    /// # Errors
+    /// Those of [`Self::open`]; [`Error::Settings`] when TLS fails; [`Error::Refused`] when the
+    /// login does.
+    pub async fn open_with(
+        address: &Address,
+        options: &ConnectionOptions,
+        security: &Security,
+    ) -> Result<Self, Error> {
         let limit = Duration::from_millis(options.connect_timeout_ms);
         let opening = async {
             let disconnected =
@@ -113,8 +133,17 @@ impl Connection {
                 .await
                 .map_err(disconnected)?;
             stream.set_nodelay(true).map_err(disconnected)?;
+            let stream = match security.tls() {
+                Some(config) => Box::pin(Stream::connect(stream, config.clone(), &address.host))
+                    .await
+                    .map_err(|failure| tls_error(address, &failure))?,
+                None => Stream::Plain(stream),
+            };
             let connection = Self::start(stream, address, options);
             connection.negotiate().await?;
+            if let Some(credentials) = security.credentials() {
+                connection.log_in(credentials).await?;
+            }
             Ok(connection)
         };
         tokio::time::timeout(limit, opening).await.unwrap_or_else(|_| {
@@ -126,7 +155,7 @@ impl Connection {
         })
     }
 
-    fn start(stream: TcpStream, address: &Address, options: &ConnectionOptions) -> Self {
+    fn start(stream: Stream, address: &Address, options: &ConnectionOptions) -> Self {
         let (read, write) = stream.into_split();
         let (stop, stopped) = shutdown::channel();
         let (outgoing, queue) = mpsc::channel(limits::CLIENT_IN_FLIGHT_MAX);
@@ -135,11 +164,16 @@ impl Connection {
             open: Mutex::default(),
             permits: Arc::new(Semaphore::new(limits::CLIENT_IN_FLIGHT_MAX)),
             ended: OnceLock::new(),
+            login: OnceLock::new(),
             taking_in_ns: AtomicU64::new(0),
         });
+        let (to_login, responses) = mpsc::channel(1);
+        let session = login::Session::new(responses);
+        let reading = read_answers(shared.clone(), read, to_login, stopped.clone());
+        let writing = write_requests(shared.clone(), write, session, queue, stopped);
         // The tasks end by themselves; nobody has to join them.
-        drop(spawn::spawn("client-read", read_answers(shared.clone(), read, stopped.clone())));
-        drop(spawn::spawn("client-write", write_requests(shared.clone(), write, queue, stopped)));
+        drop(spawn::spawn("client-read", reading));
+        drop(spawn::spawn("client-write", writing));
         Self(Arc::new(Inner {
             shared,
             outgoing,
@@ -186,6 +220,25 @@ impl Connection {
             let offered = named.map_or(0, |api| api.max_version);
             version = if (0..version).contains(&offered) { offered } else { 0 };
         }
+    }
+
+    /// The writer logs in before its next write, so this gives it an empty one.
+    async fn log_in(&self, credentials: &Credentials) -> Result<(), Error> {
+        let plan = login::Plan {
+            credentials: credentials.clone(),
+            version: self.negotiated::<SaslAuthenticateRequest>(i16::MAX)?,
+            client_id: self.0.client_id.clone(),
+        };
+        let _ = self.0.shared.login.set(plan);
+        self.write(Vec::new()).await
+    }
+
+    /// The SASL mechanisms that the broker demands on a connection without a login, if any. The
+    /// broker may close the connection afterwards.
+    pub(crate) async fn required_mechanisms(&self) -> Vec<Str> {
+        let response = self.call(&SaslHandshakeRequest::default()).await.ok();
+        let response = response.filter(|one| one.error_code == ErrorCode::UnsupportedSaslMechanism);
+        response.map(|response| response.mechanisms).unwrap_or_default()
     }
 
     /// The broker's address.
@@ -263,10 +316,15 @@ impl Connection {
     /// [`Error::Disconnected`], [`Error::Unsupported`].
     pub async fn send_only<R: Request>(&self, request: &R, version_max: i16) -> Result<(), Error> {
         let version = self.negotiated::<R>(version_max)?;
-        let permit = self.0.shared.permits.clone().acquire_owned().await;
-        let permit = permit.map_err(|_| self.disconnected())?;
         let correlation_id = self.lock_open().next_id();
         let chunks = self.encode(request, version, correlation_id);
+        self.write(chunks).await
+    }
+
+    /// Waits until the system has these bytes.
+    async fn write(&self, chunks: Vec<Bytes>) -> Result<(), Error> {
+        let permit = self.0.shared.permits.clone().acquire_owned().await;
+        let permit = permit.map_err(|_| self.disconnected())?;
         let (sender, written) = oneshot::channel();
         let outgoing = Outgoing { chunks, written: Some((sender, permit)) };
         self.0.outgoing.send(outgoing).await.map_err(|_| self.disconnected())?;
@@ -398,13 +456,20 @@ impl Open {
 
 impl Shared {
     fn disconnected(&self) -> Error {
-        let cause = self.ended.get().map_or("closed", String::as_str).to_owned();
-        Error::Disconnected { address: self.address.clone(), cause }
+        self.ended.get().cloned().unwrap_or_else(|| self.ended_by("closed"))
     }
 
-    /// Marks the end and fails all open requests; the first cause wins.
+    fn ended_by(&self, cause: &str) -> Error {
+        Error::Disconnected { address: self.address.clone(), cause: cause.to_owned() }
+    }
+
     fn end(&self, cause: &str) {
-        let _ = self.ended.set(cause.to_owned());
+        self.fail(self.ended_by(cause));
+    }
+
+    /// Marks the end and fails all open requests; the first error wins.
+    fn fail(&self, error: Error) {
+        let _ = self.ended.set(error);
         self.permits.close();
         let waiting = {
             let mut open = self.open.lock().expect("invariant: nothing panics under this lock");
@@ -412,6 +477,14 @@ impl Shared {
         };
         drop(waiting);
     }
+}
+
+fn tls_error(address: &Address, failure: &tls::Failure) -> Error {
+    if failure.reason == tls::Failure::CLOSED {
+        let cause = format!("{failure}; is this a TLS port?");
+        return Error::Disconnected { address: address.clone(), cause };
+    }
+    Error::Settings(format!("TLS with {address} failed: {failure}"))
 }
 
 /// The system's words without its number.
@@ -424,29 +497,57 @@ fn words(error: &io::Error) -> String {
     }
 }
 
-async fn read_answers(shared: Arc<Shared>, read: OwnedReadHalf, mut stopped: Shutdown) {
+async fn read_answers(
+    shared: Arc<Shared>,
+    read: ReadHalf,
+    to_login: mpsc::Sender<login::Response>,
+    mut stopped: Shutdown,
+) {
     let read = Timed { socket: read, shared: shared.clone() };
     let mut read = BufReader::with_capacity(limits::CLIENT_READ_BUFFER_BYTES, read);
+    let mut is_first = true;
     let cause = loop {
         let frame = tokio::select! {
             frame = read_frame(&mut read) => frame,
             () = stopped.wait() => break "closed".to_owned(),
         };
         match frame {
+            Ok(frame) if frame.starts_with(&login::CORRELATION_ID.to_be_bytes()) => {
+                // A refusal must be recorded before the end of the stream that follows it.
+                let (handled, done) = oneshot::channel();
+                if to_login.try_send((frame, handled)).is_err() {
+                    break "a login response that nobody asked for".to_owned();
+                }
+                tokio::select! {
+                    _ = done => {}
+                    () = stopped.wait() => break "closed".to_owned(),
+                }
+            }
             Ok(frame) => {
                 if let Err(cause) = hand_over(&shared, frame) {
                     break cause;
                 }
             }
-            Err(error) => break words(&error),
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                let address = &shared.address;
+                return shared.fail(Error::Settings(format!(
+                    "{address} is a TLS port; set security.protocol to SSL or SASL_SSL"
+                )));
+            }
+            // Later TLS errors are a broken connection, which a new one may cure.
+            Err(error) => match tls::Failure::of(&error).filter(|_| is_first) {
+                Some(failure) => return shared.fail(tls_error(&shared.address, &failure)),
+                None => break words(&error),
+            },
         }
+        is_first = false;
     };
     shared.end(&cause);
 }
 
 /// A socket that notes how long it takes to copy what is there.
 struct Timed {
-    socket: OwnedReadHalf,
+    socket: ReadHalf,
     shared: Arc<Shared>,
 }
 
@@ -468,6 +569,10 @@ impl AsyncRead for Timed {
 
 async fn read_frame(read: &mut BufReader<Timed>) -> io::Result<Bytes> {
     let length = read.read_i32().await?;
+    // A TLS alert.
+    if length >> 16 == 0x1503 {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
     let length = usize::try_from(length)
         .ok()
         .filter(|length| (4..=limits::CLIENT_RESPONSE_BYTES_MAX).contains(length))
@@ -508,7 +613,8 @@ fn hand_over(shared: &Shared, frame: Bytes) -> Result<(), String> {
 
 async fn write_requests(
     shared: Arc<Shared>,
-    write: OwnedWriteHalf,
+    write: WriteHalf,
+    mut session: login::Session,
     mut queue: mpsc::Receiver<Outgoing>,
     mut stopped: Shutdown,
 ) {
@@ -523,10 +629,12 @@ async fn write_requests(
         let Some(outgoing) = outgoing else { return };
         let is_last = queue.is_empty();
         let writing = async {
+            let broken = |error| shared.ended_by(&words(&error));
+            session.renew(&shared, &mut write).await?;
             for chunk in &outgoing.chunks {
-                write.write_all(chunk).await?;
+                write.write_all(chunk).await.map_err(broken)?;
             }
-            if is_last { write.flush().await } else { Ok(()) }
+            if is_last { write.flush().await.map_err(broken) } else { Ok(()) }
         };
         let written = tokio::select! {
             written = writing => written,
@@ -534,8 +642,7 @@ async fn write_requests(
         };
         unflushed.extend(outgoing.written);
         if let Err(error) = written {
-            shared.end(&words(&error));
-            return;
+            return shared.fail(error);
         }
         if is_last {
             for (written, _permit) in unflushed.drain(..) {

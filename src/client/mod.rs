@@ -22,6 +22,7 @@ pub mod error;
 pub mod group;
 pub mod partitioner;
 pub mod producer;
+pub(crate) mod security;
 
 pub use address::Address;
 pub use admin::Admin;
@@ -33,6 +34,7 @@ pub use producer::{
     GroupOffsets, Producer, ProducerOptions, ProducerRecord, TransactionError, TransactionOptions,
     TransactionalProducer,
 };
+pub use security::Security;
 
 #[cfg(test)]
 mod tests;

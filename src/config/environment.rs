@@ -1,6 +1,7 @@
 //! Settings from `PURLIN_*` variables.
 
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, misspelled, nearest};
+use super::listener_security::listener_key_of_variable;
 use super::{Error, kafka_names, suggestion_text};
 use std::collections::BTreeMap;
 
@@ -9,8 +10,11 @@ const PREFIX: &str = "PURLIN_";
 /// Variables of other commands under our prefix.
 const OTHER_VARIABLES: &[&str] = &[
     "PURLIN_BOOTSTRAP",
+    "PURLIN_COMMAND_CONFIG",
     "PURLIN_LOG",
     "PURLIN_LOG_FORMAT",
+    "PURLIN_SASL_PASSWORD",
+    "PURLIN_SASL_USERNAME",
     #[cfg(any(debug_assertions, feature = "mutants"))]
     "PURLIN_MUTANT",
 ];
@@ -35,11 +39,12 @@ pub(super) fn read(
         let Some(short) = name.strip_prefix(PREFIX).filter(|_| !is_foreign(&name)) else {
             continue;
         };
-        if let Some(key) = keys.get(short) {
+        let key = keys.get(short).map(|key| (*key).to_owned());
+        if let Some(key) = key.or_else(|| listener_key_of_variable(short)) {
             // Templates leave a variable empty to say that there is no file.
-            if !(value.is_empty() && *key == "config") {
+            if !(value.is_empty() && key == "config") {
                 let setting = Setting::new(value, &format!("variable {name}"), Origin::Variable);
-                layer.insert((*key).to_owned(), setting);
+                layer.insert(key, setting);
             }
             continue;
         }

@@ -10,7 +10,7 @@ use std::path::Path;
 const ENTRIES_MAX: usize = 2_000;
 
 /// Keys and values. A key may repeat.
-pub(super) type Entries = Vec<(String, String)>;
+pub(crate) type Entries = Vec<(String, String)>;
 
 /// The syntax of a file, which also decides whether Kafka's own keys are translated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

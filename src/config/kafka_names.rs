@@ -1,15 +1,14 @@
 //! Translates the keys of Kafka's `server.properties` that Purlin names differently or lacks.
 
-use super::layer::{Layer, Problems, Setting, excerpt, misspelled, nearest, unknown};
+use super::layer::{Layer, Problems, Setting, excerpt, is_known, misspelled, nearest, unknown};
+use super::listeners::{ADVERTISED, LISTENERS, items};
 
 /// Kafka's keys with ours. Of two keys for the same setting, the first wins.
-const RENAMED: [(&str, &str); 6] = [
+const RENAMED: [(&str, &str); 4] = [
     ("node.id", "node-id"),
     ("broker.id", "node-id"),
     ("log.dirs", "data-dir"),
     ("log.dir", "data-dir"),
-    ("listeners", "kafka"),
-    ("advertised.listeners", "advertise"),
 ];
 
 /// Prefixes of Kafka's keys for parts that Purlin does not have, or configures otherwise.
@@ -49,7 +48,7 @@ pub(super) fn translate(
     names: &[&str],
     problems: &mut Problems,
 ) {
-    let listener = client_listener(layer, problems);
+    keep_client_listeners(layer);
     for (key, own) in RENAMED {
         let Some(setting) = layer.remove(key) else { continue };
         let value = match own {
@@ -59,7 +58,6 @@ pub(super) fn translate(
                 Err("a node has one data directory; name one, or pass --data-dir".to_owned())
             }
             "data-dir" => Ok(items(&setting.value).next().map(str::to_owned)),
-            "kafka" | "advertise" => address(&setting.value, listener.as_deref(), own == "kafka"),
             _ => Ok(Some(setting.value.clone())),
         };
         match value {
@@ -77,14 +75,17 @@ pub(super) fn translate(
 
 /// Kafka ignores unknown keys. Here they are errors where ignoring one could lose or expose data.
 fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
+    let is_setting = |key: &str| is_known(key, names);
     let names = || names.iter().copied();
     let mut not_applicable = Vec::new();
     let mut file = String::new();
     layer.retain(|key, setting| {
-        if names().any(|name| name == key) {
+        if is_setting(key) {
             return true;
         }
-        if NOT_APPLICABLE.iter().any(|prefix| key.starts_with(prefix)) {
+        // Ignoring `ssl.client.auht` would let anyone in.
+        let is_misspelled = misspelled(key, names()).is_some();
+        if NOT_APPLICABLE.iter().any(|prefix| key.starts_with(prefix)) && !is_misspelled {
             not_applicable.push(excerpt(key));
             file.clone_from(&setting.source_name);
         } else if key.contains("retention")
@@ -107,56 +108,20 @@ fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
     }
 }
 
-fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|item| !item.is_empty())
-}
-
-/// The name of the listener that clients use: the first that is not for controllers, preferring
-/// one that is not for brokers.
-fn client_listener(layer: &Layer, problems: &mut Problems) -> Option<String> {
-    let value = |key: &str| layer.get(key).map_or("", |setting| setting.value.as_str());
-    let (key, setting) = ["listeners", "advertised.listeners"]
-        .into_iter()
-        .find_map(|key| Some((key, layer.get(key)?)))?;
-    let for_controllers = |name: &str| {
-        items(value("controller.listener.names")).any(|other| other.eq_ignore_ascii_case(name))
+/// Removes the controllers' listeners, whose work the rpc port does, and puts the brokers' last.
+fn keep_client_listeners(layer: &mut Layer) {
+    let value = |key: &str| layer.get(key).map_or(String::new(), |setting| setting.value.clone());
+    let (controllers, brokers) =
+        (value("controller.listener.names"), value("inter.broker.listener.name"));
+    let is_among = |item: &str, names: &str| {
+        let name = item.split("://").next().unwrap_or_default();
+        items(names).any(|other| other.eq_ignore_ascii_case(name))
     };
-    let names: Vec<&str> = items(&setting.value)
-        .filter_map(|item| Some(item.split_once("://")?.0))
-        .filter(|name| !for_controllers(name))
-        .collect();
-    let for_brokers = |name: &str| value("inter.broker.listener.name").eq_ignore_ascii_case(name);
-    let chosen = *names.iter().find(|name| !for_brokers(name)).or(names.first())?;
-    let protocol = items(value("listener.security.protocol.map"))
-        .filter_map(|item| item.split_once(':'))
-        .find(|(name, _)| name.trim().eq_ignore_ascii_case(chosen))
-        .map_or(chosen, |(_, protocol)| protocol.trim());
-    if !protocol.eq_ignore_ascii_case("PLAINTEXT") {
-        let reason = format!(
-            "listener {} is not PLAINTEXT, the only security protocol that Purlin serves",
-            excerpt(chosen)
-        );
-        problems.errors.push(setting.invalid(key, reason));
-    } else if names.len() > 1 {
-        problems.warnings.push(format!(
-            "a node has one client listener; of '{key}' in {}, only {} is used",
-            setting.source_name,
-            excerpt(chosen)
-        ));
-    }
-    Some(chosen.to_owned())
-}
-
-/// `HOST:PORT` of the named listener. An empty host binds every interface, and advertises the
-/// default.
-fn address(list: &str, listener: Option<&str>, binds: bool) -> Result<Option<String>, String> {
-    let found = items(list)
-        .filter_map(|item| item.split_once("://"))
-        .find(|(name, _)| listener.is_some_and(|wanted| wanted.eq_ignore_ascii_case(name)));
-    match found {
-        Some((_, port)) if port.starts_with(':') => Ok(binds.then(|| format!("0.0.0.0{port}"))),
-        Some((_, address)) => Ok(Some(address.to_owned())),
-        None if list.trim().is_empty() => Ok(None),
-        None => Err("it names no listener for clients; write PLAINTEXT://HOST:PORT".to_owned()),
+    for key in [LISTENERS, ADVERTISED] {
+        let Some(setting) = layer.get_mut(key) else { continue };
+        let mut kept: Vec<&str> =
+            items(&setting.value).filter(|item| !is_among(item, &controllers)).collect();
+        kept.sort_by_key(|item| is_among(item, &brokers));
+        setting.value = kept.join(",");
     }
 }

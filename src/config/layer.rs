@@ -40,6 +40,11 @@ impl Setting {
     }
 }
 
+/// Whether `key` is one of `names`, or a listener's own form of one.
+pub(super) fn is_known(key: &str, names: &[&str]) -> bool {
+    names.contains(&super::split_listener_key(key).map_or(key, |(_, plain)| plain))
+}
+
 /// Settings by key.
 pub(crate) type Layer = BTreeMap<String, Setting>;
 

@@ -3,7 +3,7 @@
 //! The first release rejects unknown keys, so all that it does not know is in comments: the
 //! origins, and the settings that were added since.
 
-use super::layer::{Layer, Origin, Setting, excerpt};
+use super::layer::{Layer, Origin, Setting, excerpt, is_known};
 use super::{Error, file, released};
 use std::fmt::Write as _;
 use std::path::Path;
@@ -67,7 +67,7 @@ pub(super) fn read(
             }
             (Some(_), Ok(entries)) => {
                 for (key, value) in entries {
-                    if names.contains(&key.as_str()) {
+                    if is_known(&key, names) {
                         layer.entry(key).or_insert(Setting { origin, ..setting(value) });
                     } else {
                         let key = excerpt(&key);

@@ -1,9 +1,10 @@
 //! Merges settings from flags, environment and files, in that order of precedence.
 
 use super::file::{self, Dialect};
-use super::layer::{Layer, Origin, Problems, Setting, excerpt, unknown};
+use super::layer::{Layer, Origin, Problems, Setting, excerpt, is_known, unknown};
+use super::listeners::{ADVERTISED, LISTENERS};
 use super::{BrokerConfig, Error, HostPort, KEPT_SETTINGS_FILE, NodeConfig, StartMode};
-use super::{environment, kafka_names, saved};
+use super::{environment, kafka_names, saved, split_listener_key};
 use crate::types::NodeId;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -235,6 +236,16 @@ fn render(layer: &Layer) -> String {
     saved::render(layer.iter().map(|(key, one)| (key.as_str(), one.value.as_str(), one.origin)))
 }
 
+/// Kafka's key that gives one of our own keys its value.
+pub(crate) fn derived_from(key: &str) -> Option<&'static str> {
+    match key {
+        "rack" => Some("broker.rack"),
+        "kafka" => Some(LISTENERS),
+        "advertise" => Some(ADVERTISED),
+        _ => None,
+    }
+}
+
 /// Replaces what was saved from a file with the file that is given now.
 fn replace_saved(
     saved: &mut Layer,
@@ -245,7 +256,7 @@ fn replace_saved(
 ) {
     let path = path.display();
     for (key, setting) in saved.iter() {
-        let derived = key == "rack" && file.contains_key("broker.rack");
+        let derived = derived_from(key).is_some_and(|source| file.contains_key(source));
         if file.contains_key(key) || overrides.contains_key(key) {
             continue;
         }
@@ -306,7 +317,7 @@ fn layer_of_flags(flags: &NodeFlags, known: KnownBrokerKeys<'_>, problems: &mut 
     for pair in &flags.set {
         match pair.split_once('=').map(|(key, value)| (key.trim(), setting(value))) {
             None => problems.errors.push(setting("").invalid(pair, "write it as KEY=VALUE")),
-            Some((key, setting)) if known.names.contains(&key) => {
+            Some((key, setting)) if is_known(key, known.names) => {
                 layer.insert(key.to_owned(), setting);
             }
             Some((key, setting)) if OWN_KEYS.contains(&key) => {
@@ -336,7 +347,9 @@ fn layer_of_file(path: &Path, overrides: &Layer, names: &[&str], problems: &mut 
     for (key, value) in entries {
         let earlier = layer.insert(key.clone(), Setting::new(&value, &source_name, Origin::File));
         if earlier.is_some_and(|earlier| earlier.value != value) {
-            let (key, value) = (excerpt(&key), excerpt(&value));
+            let is_secret = key.contains("password") || key.contains("jaas");
+            let value = if is_secret { "the last value".to_owned() } else { excerpt(&value) };
+            let key = excerpt(&key);
             problems.warnings.push(format!("{source_name} sets {key} twice; {value} is used"));
         }
     }
@@ -349,7 +362,7 @@ fn layer_of_file(path: &Path, overrides: &Layer, names: &[&str], problems: &mut 
 
 fn reject_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
     layer.retain(|key, setting| {
-        let is_known = names.contains(&key.as_str());
+        let is_known = is_known(key, names);
         if !is_known {
             problems.errors.push(unknown(key, &setting.source_name, names.iter().copied()));
         }
@@ -374,6 +387,8 @@ fn build(
         config.rack = Some(setting.value.trim().to_owned());
         config.broker.history.origins.insert("rack".to_owned(), setting.origin);
     }
+    config.align_first_listener(settings);
+    problems.errors.extend(config.check_listeners(settings).err());
     config
 }
 
@@ -408,7 +423,8 @@ fn apply(
             let id = number.ok_or_else(|| bad("a node id is a number from 0 up"))?;
             config.node_id = Some(NodeId(id));
         }
-        name => {
+        _ => {
+            let name = split_listener_key(key).map_or(key, |(_, plain)| plain);
             (known.check)(name, value).map_err(|reason| {
                 // The check repeats the value, which may be long.
                 let reason = reason.replace(&format!("{name} cannot be '{value}': "), "");
@@ -417,7 +433,10 @@ fn apply(
                 }
                 bad(&reason)
             })?;
-            config.broker.set(name, value);
+            // The value is saved, and a later start may have another working directory.
+            let path = name.ends_with(".location").then(|| std::path::absolute(value).ok());
+            let path = path.flatten().map(|path| path.to_string_lossy().into_owned());
+            config.broker.set(key, path.as_deref().unwrap_or(value));
         }
     }
     Ok(())

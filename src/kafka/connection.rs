@@ -24,7 +24,7 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -34,6 +34,7 @@ use super::frame::{FrameBudgets, FrameError, FrameOptions, FrameReader};
 use super::intake::Intake;
 use crate::env::shutdown::Shutdown;
 use crate::limits;
+use crate::security::tls::Stream;
 
 /// Slices that one write takes at most (the kernel's own bound is 1,024).
 const WRITE_SLICES_MAX: usize = 64;
@@ -66,6 +67,17 @@ pub(super) enum Outcome {
     Close(String),
 }
 
+/// What a connection may read next.
+pub(super) enum Next {
+    Request,
+    /// A small frame from a client that has not logged in.
+    Login {
+        bytes_max: usize,
+    },
+    /// Nothing: close after the answers that are owed.
+    Close(String),
+}
+
 /// Handles the requests of one connection.
 pub(super) trait Service: Send + Sync {
     /// Called once, before the first request.
@@ -74,6 +86,16 @@ pub(super) trait Service: Send + Sync {
     /// Whether the request has to be handled even if its sender has left.
     fn outlives_peer(&self, _frame: &[u8]) -> bool {
         false
+    }
+
+    /// Asked before each frame.
+    fn next(&self) -> Next {
+        Next::Request
+    }
+
+    /// The time for which no frame may be read, because of a quota.
+    fn muted_for(&self) -> Option<Duration> {
+        None
     }
 
     /// Handles one frame.
@@ -106,17 +128,16 @@ enum QueuedOutcome {
     Later(BoxFuture<'static, Answer>),
 }
 
-/// Serves `socket` until it is closed from either side. Says why it ended.
+/// Serves `stream` until it is closed from either side.
 pub(super) async fn run(
-    socket: TcpStream,
+    stream: Stream,
     peer: SocketAddr,
     options: &ConnectionOptions,
     service: &impl Service,
     shutdown: Shutdown,
 ) {
-    let (read_half, write_half) = socket.into_split();
-    let write_half = Arc::new(write_half);
-    service.opened(&write_half);
+    let (read_half, write_half) = stream.into_split();
+    service.opened(write_half.socket());
     let budgets = FrameBudgets {
         node: options.request_budget.clone(),
         intake: options.intake.clone(),
@@ -147,15 +168,29 @@ pub(super) async fn run(
 
 /// Reads and handles requests until the connection has to end; says why.
 async fn read_requests(
-    frames: &mut FrameReader,
+    frames: &mut FrameReader<impl AsyncRead + Unpin>,
     service: &impl Service,
     sender: mpsc::Sender<Queued>,
     mut shutdown: Shutdown,
 ) -> String {
     let waiting_answers = Budget::new(limits::CONNECTION_RESPONSE_BYTES_QUEUED_MAX);
     loop {
+        let login_bytes_max = match service.next() {
+            Next::Request => None,
+            Next::Login { bytes_max } => Some(bytes_max),
+            Next::Close(why) => return why,
+        };
+        let next = async {
+            if let Some(left) = service.muted_for() {
+                tokio::time::sleep(left).await;
+            }
+            match login_bytes_max {
+                None => frames.next().await,
+                Some(bytes_max) => Box::pin(frames.next_of_login(bytes_max)).await,
+            }
+        };
         let frame = tokio::select! {
-            frame = frames.next() => frame,
+            frame = next => frame,
             () = shutdown.wait() => return "the node is shutting down".to_owned(),
         };
         let frame = match frame {
@@ -197,7 +232,7 @@ async fn read_requests(
 
 /// Writes answers in order until the queue is closed and empty.
 async fn write_answers(
-    socket: Arc<OwnedWriteHalf>,
+    mut socket: impl AsyncWrite + Unpin,
     mut queue: mpsc::Receiver<Queued>,
     stall_max: Duration,
 ) -> io::Result<()> {
@@ -219,13 +254,13 @@ async fn write_answers(
                 }
             }
         }
-        write_all(&socket, &mut answers, stall_max).await?;
+        write_all(&mut socket, &mut answers, stall_max).await?;
         drop(paid);
         if next.is_none() {
             next = queue.recv().await;
         }
     }
-    Ok(())
+    socket.shutdown().await
 }
 
 impl Queued {
@@ -250,7 +285,7 @@ impl Queued {
 
 /// Writes all chunks, many to a call.
 async fn write_all(
-    socket: &OwnedWriteHalf,
+    socket: &mut (impl AsyncWrite + Unpin),
     answers: &mut [Answer],
     stall_max: Duration,
 ) -> io::Result<()> {
@@ -259,17 +294,15 @@ async fn write_all(
         .flat_map(|answer| std::mem::take(&mut answer.chunks))
         .filter(|chunk| !chunk.is_empty())
         .collect();
+    let stalled = |_| io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading");
     while !chunks.is_empty() {
-        timeout(stall_max, socket.writable())
-            .await
-            .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading"))??;
         let slices: Vec<IoSlice<'_>> =
             chunks.iter().take(WRITE_SLICES_MAX).map(|chunk| IoSlice::new(chunk)).collect();
-        let mut written = match socket.try_write_vectored(&slices) {
-            Ok(written) => written,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
-            Err(error) => return Err(error),
-        };
+        let mut written =
+            timeout(stall_max, socket.write_vectored(&slices)).await.map_err(stalled)??;
+        if written == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
         while let Some(front) = chunks.front_mut() {
             if written < front.len() {
                 front.advance(written);
@@ -279,7 +312,7 @@ async fn write_all(
             chunks.pop_front();
         }
     }
-    Ok(())
+    timeout(stall_max, socket.flush()).await.map_err(stalled)?
 }
 
 #[cfg(test)]

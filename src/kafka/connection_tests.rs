@@ -5,8 +5,8 @@ use crate::env::{shutdown, spawn};
 use crate::kafka::frame::FrameOptions;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpListener;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
 /// The third byte of a request (after an API key) says what to do with it.
@@ -85,7 +85,7 @@ async fn setup_sharing(
     };
     let service = Scripted(Arc::clone(&script));
     let ended = spawn::spawn("test", async move {
-        run(socket, peer, &options, &service, shutdown).await;
+        run(Stream::Plain(socket), peer, &options, &service, shutdown).await;
     });
     Setup { client, script, budget, ended, trigger }
 }

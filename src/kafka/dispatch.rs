@@ -162,11 +162,6 @@ impl Requests {
     pub(super) fn principal(&self) -> Option<&Principal> {
         self.authenticated.get().map(|(session, _)| &session.principal)
     }
-
-    /// The time for which no request may be read, because of a quota.
-    pub(super) fn muted_for(&self) -> Option<Duration> {
-        self.mute.remaining()
-    }
 }
 
 impl Service for Requests {
@@ -179,10 +174,11 @@ impl Service for Requests {
         frame.starts_with(&ApiKey::Produce.to_i16().to_be_bytes())
     }
 
+    fn muted_for(&self) -> Option<Duration> {
+        self.mute.remaining()
+    }
+
     async fn call(&self, frame: Bytes) -> Outcome {
-        if let Some(left) = self.muted_for() {
-            tokio::time::sleep(left).await;
-        }
         let metrics = &self.broker.context.metrics;
         Metrics::add(&metrics.requests, 1);
         let outcome = self.dispatch(frame).await.unwrap_or_else(Outcome::Close);

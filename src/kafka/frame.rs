@@ -12,8 +12,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use tokio::io::AsyncReadExt as _;
-use tokio::net::tcp::OwnedReadHalf;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::budget::{Budget, Lease};
@@ -55,6 +54,9 @@ pub(super) enum FrameError {
         /// What is allowed.
         max: usize,
     },
+    /// The length is the start of a TLS handshake.
+    #[error("the client began a TLS handshake, but this listener has no TLS")]
+    Tls,
     /// The socket failed.
     #[error("the socket failed: {0}")]
     Io(#[from] io::Error),
@@ -94,8 +96,8 @@ pub(super) struct FrameOptions {
 
 /// Reads the frames of one connection.
 #[derive(Debug)]
-pub(super) struct FrameReader {
-    socket: OwnedReadHalf,
+pub(super) struct FrameReader<R> {
+    socket: R,
     buffer: BytesMut,
     /// Size of the first read: requests of one client are much alike.
     ahead: usize,
@@ -103,9 +105,9 @@ pub(super) struct FrameReader {
     options: FrameOptions,
 }
 
-impl FrameReader {
+impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// A reader on `socket`.
-    pub(super) fn new(socket: OwnedReadHalf, budgets: FrameBudgets, options: FrameOptions) -> Self {
+    pub(super) fn new(socket: R, budgets: FrameBudgets, options: FrameOptions) -> Self {
         Self { socket, buffer: BytesMut::new(), ahead: FIRST_READ_BYTES, budgets, options }
     }
 
@@ -143,6 +145,24 @@ impl FrameReader {
             self.large(length, weight).await?
         };
         Ok(Frame { bytes: bytes.freeze(), leases: [connection, node] })
+    }
+
+    /// The next frame of a client that has not logged in. It may be a bare SASL message, and takes
+    /// nothing from the budgets. The caller bounds the time.
+    pub(super) async fn next_of_login(&mut self, bytes_max: usize) -> Result<Frame, FrameError> {
+        while self.buffer.len() < LENGTH_BYTES {
+            if let Err(error) = self.read(FIRST_READ_BYTES).await {
+                return Err(if self.buffer.is_empty() { FrameError::Closed } else { error });
+            }
+        }
+        let claimed = self.buffer.get_i32();
+        let length = usize::try_from(claimed).ok().filter(|length| *length <= bytes_max);
+        let length = length.ok_or_else(|| bad_length(claimed, bytes_max))?;
+        while self.buffer.len() < length {
+            self.read(FIRST_READ_BYTES).await?;
+        }
+        let leases = [self.budgets.connection.take(0).await, self.budgets.connection.take(0).await];
+        Ok(Frame { bytes: self.buffer.split_to(length).freeze(), leases })
     }
 
     /// A frame whose beginning is in the buffer, in memory of its own and of its size.
@@ -218,7 +238,7 @@ impl FrameReader {
         match usize::try_from(length) {
             // The API key alone takes two bytes.
             Ok(bytes) if (2..=max).contains(&bytes) => Ok(bytes),
-            _ => Err(FrameError::Length { length, max }),
+            _ => Err(bad_length(length, max)),
         }
     }
 
@@ -238,10 +258,18 @@ impl FrameReader {
     }
 }
 
+fn bad_length(length: i32, max: usize) -> FrameError {
+    if length >> 16 == 0x1603 {
+        crate::metrics::tls_failed("kafka", "no_tls_listener");
+        return FrameError::Tls;
+    }
+    FrameError::Length { length, max }
+}
+
 /// Waits for bytes and reads up to `count` of them into `buffer`, which holds no memory while it is empty:
 /// there are many idle connections.
 async fn read(
-    socket: &mut OwnedReadHalf,
+    socket: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,
     count: usize,
 ) -> Result<(), FrameError> {

@@ -4,10 +4,12 @@
 //! clients' share of the descriptors; one that would is closed at once and counted.
 
 use std::collections::HashMap;
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
@@ -86,26 +88,27 @@ impl Drop for Counted {
     }
 }
 
-/// Accepts connections and runs `serve` on each as a task of its own, until the shutdown. Returns
-/// once the last of them ended.
+/// Accepts connections and runs `serve` on each, with its listener's index, as a task of its own,
+/// until the shutdown. Returns once the last of them ended. The caps cover all listeners together.
 pub(super) async fn accept_all<F, S>(
-    listener: TcpListener,
+    listeners: Vec<TcpListener>,
     caps: impl Fn() -> ConnectionCaps,
     descriptors: impl Fn() -> usize,
     metrics: Arc<Metrics>,
     mut shutdown: Shutdown,
     serve: F,
 ) where
-    F: Fn(TcpStream, SocketAddr) -> S,
+    F: Fn(usize, TcpStream, SocketAddr) -> S,
     S: Future<Output = ()> + Send + 'static,
 {
     let census = Arc::new(Census { counts: Mutex::default(), metrics });
     // Closed once every connection dropped its end.
     let (alive, mut all_ended) = tokio::sync::mpsc::channel::<()>(1);
     let refusal_told = AtomicBool::new(false);
+    let mut index = 0;
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            accepted = poll_fn(|context| poll_accept(&listeners, &mut index, context)) => accepted,
             () = shutdown.wait() => break,
         };
         let (socket, peer) = match accepted {
@@ -127,15 +130,31 @@ pub(super) async fn accept_all<F, S>(
         if let Err(error) = configure(&socket) {
             tracing::debug!(%peer, %error, "a socket option was refused");
         }
-        let connection = serve(socket, peer);
+        let connection = serve(index, socket, peer);
         let alive = alive.clone();
         spawn::spawn("kafka connection", async move {
             let _held = (counted, alive);
             connection.await;
         });
     }
-    drop((listener, alive));
+    drop((listeners, alive));
     let _ = all_ended.recv().await;
+}
+
+/// Polls the listeners in turn, so that a busy one starves no other. Sets `index` to the one that
+/// is ready.
+fn poll_accept(
+    listeners: &[TcpListener],
+    index: &mut usize,
+    context: &mut Context<'_>,
+) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
+    for _ in listeners {
+        *index = (*index + 1) % listeners.len();
+        if let Poll::Ready(accepted) = listeners[*index].poll_accept(context) {
+            return Poll::Ready(accepted);
+        }
+    }
+    Poll::Pending
 }
 
 fn configure(socket: &TcpStream) -> io::Result<()> {
@@ -166,12 +185,12 @@ mod tests {
         let _client = TcpStream::connect(listener.local_addr().expect("bound")).await;
         let (trigger, shutdown) = crate::env::shutdown::channel();
         let caps = ConnectionCaps { total: 1, per_address: 1 };
-        let serve = |socket: TcpStream, _| {
+        let serve = |_, socket: TcpStream, _| {
             assert!(SockRef::from(&socket).keepalive().expect("readable"));
             trigger.begin();
             async {}
         };
-        accept_all(listener, || caps, || 1, Arc::default(), shutdown, serve).await;
+        accept_all(vec![listener], || caps, || 1, Arc::default(), shutdown, serve).await;
     }
 
     #[test]

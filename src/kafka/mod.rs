@@ -1,6 +1,7 @@
-//! The client port: Kafka's protocol over TCP.
+//! The client port: Kafka's protocol over TCP or TLS.
 //!
-//! Floor 5. `listener` accepts, `frame` and `connection` carry requests in and answers out in
+//! Floor 5. `listener` accepts, `login` and `sasl` authenticate,
+//! `frame` and `connection` carry requests in and answers out in
 //! order, `dispatch` checks versions and finds the handler, `handlers` hold one file per API,
 //! `errors` turns the errors of other rooms into Kafka's codes.
 //!
@@ -26,10 +27,12 @@ mod handlers;
 mod hooks;
 mod intake;
 mod listener;
+mod login;
 mod metrics;
 mod producer_ids;
 mod read_only;
 mod rules;
+mod sasl;
 #[cfg(test)]
 mod testing;
 mod throttle;
@@ -37,6 +40,7 @@ mod view;
 
 pub use context::Context;
 pub(crate) use hooks::{ClientSockets, Hooks, Reporter};
+pub(crate) use login::{Listener, Sasl, Tls};
 pub use metrics::Metrics;
 pub(crate) use read_only::{Outage, ReadOnly};
 
@@ -53,14 +57,15 @@ use crate::limits;
 /// ended. Answers that are owed by then are still written, within
 /// [`limits::DRAIN_MS_MAX`] milliseconds.
 pub async fn serve(context: Context, listener: TcpListener, shutdown: Shutdown) {
-    serve_with(context, Hooks::default(), listener, shutdown).await;
+    let open = Listener { name: Arc::clone(&context.listener_name), tls: None, sasl: None };
+    serve_with(context, Hooks::default(), vec![(listener, open)], shutdown).await;
 }
 
-/// As [`serve`], connected to the node's health checks.
+/// As [`serve`], on several listeners that share the node's budgets, and connected to the node's health checks.
 pub(crate) async fn serve_with(
     context: Context,
     hooks: Hooks,
-    listener: TcpListener,
+    listeners: Vec<(TcpListener, Listener)>,
     shutdown: Shutdown,
 ) {
     let of_caps = context.clone();
@@ -85,24 +90,11 @@ pub(crate) async fn serve_with(
     };
     let metrics = Arc::clone(&context.metrics);
     let broker = Arc::new(dispatch::Broker::new(context, hooks));
-    listener::accept_all(
-        listener,
-        caps,
-        descriptors,
-        metrics,
-        shutdown.clone(),
-        move |socket, peer| {
-            let (broker, options, shutdown) =
-                (Arc::clone(&broker), options.clone(), shutdown.clone());
-            async move {
-                if broker.admit_connection(peer.ip()).await {
-                    let listener = Arc::clone(&broker.context.listener_name);
-                    let service = dispatch::Requests::new(broker, peer.ip(), listener);
-                    service.authenticate(crate::security::access::Principal::anonymous());
-                    connection::run(socket, peer, &options, &service, shutdown).await;
-                }
-            }
-        },
-    )
+    let port = Arc::new(login::Port::new(options, shutdown.clone()));
+    let (sockets, listeners): (Vec<_>, Vec<_>) =
+        listeners.into_iter().map(|(socket, listener)| (socket, Arc::new(listener))).unzip();
+    listener::accept_all(sockets, caps, descriptors, metrics, shutdown, |index, socket, peer| {
+        Arc::clone(&port).serve(Arc::clone(&broker), Arc::clone(&listeners[index]), socket, peer)
+    })
     .await;
 }

@@ -16,7 +16,7 @@ use crate::limits::read_only::{END_LINGER_MS, REFERRAL_MS, SETTLE_MS_MAX};
 use crate::metadata::Image;
 use crate::metadata::state::{self, Endpoint};
 use crate::partition::Partition;
-use crate::protocol::{ErrorCode, Str};
+use crate::protocol::ErrorCode;
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -32,8 +32,8 @@ pub(crate) enum Outage {
     NoQuorum {
         /// The other nodes that respond on their rpc port.
         reachable: BTreeSet<NodeId>,
-        /// This node's address, which a restart may have changed since it last registered.
-        endpoint: Endpoint,
+        /// This node's addresses, which a restart may have changed since it last registered.
+        endpoints: Vec<Endpoint>,
     },
     /// The other node of two is down. This one is the only voter, so it still has its quorum, but
     /// an election may be waiting for the other replica.
@@ -156,15 +156,13 @@ impl<'a> Mode<'a> {
 
     /// Every known broker, because any of them may be up.
     pub(super) fn brokers(&self, view: View<'_>) -> Option<Vec<NodeAddress>> {
-        let Outage::NoQuorum { endpoint, .. } = &*self.outage else { return None };
+        let Outage::NoQuorum { endpoints, .. } = &*self.outage else { return None };
         let address = |broker: &'_ Arc<state::Broker>| {
-            let known = view.address(broker)?;
-            Some(if broker.id == view.here {
-                let (host, port) = (Str::from(endpoint.host.as_str()), i32::from(endpoint.port));
-                NodeAddress { host, port, ..known }
-            } else {
-                known
-            })
+            if broker.id != view.here {
+                return view.address(broker);
+            }
+            let own = endpoints.iter().find(|endpoint| endpoint.listener == view.listener)?;
+            Some(NodeAddress::new(broker, own))
         };
         Some(view.image.brokers().filter_map(address).collect())
     }

@@ -40,6 +40,17 @@ pub(super) struct NodeAddress {
     pub(super) rack: Option<Str>,
 }
 
+impl NodeAddress {
+    pub(super) fn new(broker: &Broker, endpoint: &Endpoint) -> Self {
+        Self {
+            node_id: broker.id,
+            host: Str::from(endpoint.host.as_str()),
+            port: i32::from(endpoint.port),
+            rack: broker.rack.as_deref().filter(|rack| !rack.is_empty()).map(Str::from),
+        }
+    }
+}
+
 /// Who leads a partition as far as this node knows, and where, for clients that asked the wrong
 /// node (KIP-951). Without a leader both numbers are -1.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,13 +118,7 @@ impl<'a> View<'a> {
 
     /// The address of a broker on this listener.
     pub(super) fn address(&self, broker: &'a Broker) -> Option<NodeAddress> {
-        let endpoint = self.endpoint(broker)?;
-        Some(NodeAddress {
-            node_id: broker.id,
-            host: Str::from(endpoint.host.as_str()),
-            port: i32::from(endpoint.port),
-            rack: broker.rack.as_deref().filter(|rack| !rack.is_empty()).map(Str::from),
-        })
+        Some(NodeAddress::new(broker, self.endpoint(broker)?))
     }
 
     /// The leader of a partition, if it lives.

@@ -3,26 +3,33 @@
 use crate::config::{HostPort, NodeConfig};
 use crate::env::disk::{Disk as _, OpenMode, RealDisk};
 use crate::limits::ADVERTISED_CHECK_MS_MAX;
+use crate::metadata::state::Endpoint;
+use crate::types::NodeId;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-/// An address as it was set. A port 0 stands for the bound one.
+/// An address as it was set. A port 0 stands for the bound one, and an empty host for the machine's name.
 fn as_set(wanted: &HostPort, bound: SocketAddr) -> HostPort {
     let port = if wanted.port == 0 { bound.port() } else { wanted.port };
-    HostPort { host: wanted.host.clone(), port }
+    let host = if wanted.host.is_empty() { machine_name() } else { wanted.host.clone() };
+    HostPort { host, port }
 }
 
 /// The address that clients are told: as set, or the bound one; behind a listener on all addresses,
 /// the machine's name.
-pub(super) fn advertised(config: &NodeConfig, bound: SocketAddr) -> HostPort {
-    match &config.advertise {
+pub(super) fn advertised(
+    bind: &HostPort,
+    wanted: Option<&HostPort>,
+    bound: SocketAddr,
+) -> HostPort {
+    match wanted {
         Some(wanted) => as_set(wanted, bound),
         None if bound.ip().is_unspecified() => {
             HostPort { host: machine_name(), port: bound.port() }
         }
         // A name that was given as the listener is what its giver calls this machine.
-        None => HostPort { host: config.kafka.host.clone(), port: bound.port() },
+        None => HostPort { host: bind.host.clone(), port: bound.port() },
     }
 }
 
@@ -65,8 +72,31 @@ pub(super) async fn check(advertised: HostPort) {
     };
     tracing::warn!(
         "clients are told to connect to {advertised}, which cannot be reached from here ({reason}); \
-         if it cannot be reached from the clients' machines either, set --advertise HOST:PORT"
+         if it cannot be reached from the clients' machines either, set --advertise HOST:PORT or advertised.listeners"
     );
+}
+
+/// The ways in which another node's listeners strand the clients of ours.
+pub(super) fn conflicts(ours: &[Endpoint], other: NodeId, theirs: &[Endpoint]) -> Vec<String> {
+    let conflict = |own: &Endpoint| {
+        let Endpoint { listener: name, host, port, .. } = own;
+        Some(match theirs.iter().find(|their| their.listener == *name) {
+            None => format!(
+                "node {other} has no listener {name}, so clients of that listener cannot use its \
+                 partitions; give every node the same listener names"
+            ),
+            Some(their) if their.security_protocol != own.security_protocol => format!(
+                "listener {name} has another security protocol on node {other}, so no client can \
+                 use both nodes; give every node the same listener.security.protocol.map"
+            ),
+            Some(their) if (&their.host, &their.port) == (host, port) => format!(
+                "node {other} also advertises {host}:{port} for listener {name}, so clients reach \
+                 the wrong node; give each node an address of its own"
+            ),
+            Some(_) => return None,
+        })
+    };
+    ours.iter().filter_map(conflict).collect()
 }
 
 #[cfg(test)]
@@ -77,6 +107,9 @@ mod tests {
     #[test]
     fn clients_are_told_an_address_that_they_can_use() {
         let mut config = NodeConfig::new(StartMode::Init, "unused".into());
+        let advertised = |config: &NodeConfig, bound| {
+            advertised(&config.kafka, config.advertise.as_ref(), bound)
+        };
         let bound = |text: &str| text.parse::<SocketAddr>().expect("valid");
         config.kafka = HostPort::parse("localhost:0").expect("valid");
         assert_eq!(advertised(&config, bound("127.0.0.1:5555")).to_string(), "localhost:5555");

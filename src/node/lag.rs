@@ -1,19 +1,23 @@
 //! How far the groups that this node coordinates are behind, by group and topic, for `/metrics`.
 //!
-//! Ends of partitions that are not on this node are asked of their leaders, through the client port like
-//! any other client. What cannot be had now is left out, never guessed.
+//! Ends of partitions that are not on this node are asked of their leaders, on the rpc port; before
+//! metadata version 6, on the plaintext client port. What cannot be had now is left out, never guessed.
 
-use super::kafka_listener;
 use crate::client::{Address, Admin, Cluster, ClusterOptions};
 use crate::coordinator::{Committed, Coordinators};
 use crate::env::shutdown::Shutdown;
 use crate::limits::{GROUP_LAG_LOOK_MS, GROUP_LAG_OFFSETS_MAX};
 use crate::metadata;
 use crate::partition::Table;
-use crate::types::{Offset, PartitionIndex, TopicName, TopicPartition};
+use crate::security::login::Protocol;
+use crate::types::version::Feature;
+use crate::types::{NodeId, Offset, PartitionIndex, TopicName, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+
+/// Partitions that one call asks about.
+const CALL_PARTITIONS_MAX: usize = 2_000;
 
 /// Records behind, by group and topic.
 type ByGroup = BTreeMap<(String, String), i64>;
@@ -73,6 +77,27 @@ async fn find(committed: &[Committed], table: &Table, metadata: &metadata::Handl
     if elsewhere.is_empty() {
         return lags;
     }
+    let image = metadata.image();
+    if image.state().metadata_version().supports(Feature::Security) {
+        let mut by_leader: BTreeMap<NodeId, Vec<(TopicPartition, &Committed)>> = BTreeMap::new();
+        for one in elsewhere.into_values().flatten() {
+            let Ok(topic) = TopicName::new(&one.whose.topic) else { continue };
+            let name = TopicPartition::new(topic, one.whose.partition);
+            if let Some(leader) = image.partition(&name).and_then(|state| state.leader) {
+                by_leader.entry(leader).or_default().push((name, one));
+            }
+        }
+        for (leader, rows) in &by_leader {
+            for rows in rows.chunks(CALL_PARTITIONS_MAX) {
+                let names = rows.iter().map(|(name, _)| name.clone()).collect();
+                let ends = metadata.high_watermarks_on(*leader, names).await;
+                for ((_, one), end) in rows.iter().zip(ends) {
+                    end.into_iter().for_each(|end| count(one, end));
+                }
+            }
+        }
+        return lags;
+    }
     let Some(admin) = admin(metadata).await else { return lags };
     for (topic, rows) in elsewhere {
         let Ok(ends) = admin.offsets(topic).await else { continue };
@@ -93,7 +118,8 @@ fn end_here(table: &Table, topic: &str, partition: PartitionIndex) -> Option<Off
 
 async fn admin(metadata: &metadata::Handle) -> Option<Admin> {
     let image = metadata.image();
-    let endpoints = image.brokers_alive().filter_map(|one| one.endpoint(kafka_listener::NAME));
+    let endpoints = image.brokers_alive().flat_map(|one| &one.endpoints);
+    let endpoints = endpoints.filter(|one| one.security_protocol == Protocol::Plaintext as i16);
     let bootstrap = endpoints.map(|one| Address::new(&one.host, one.port)).collect();
     let options = ClusterOptions { bootstrap, request_timeout_ms: 5_000, ..Default::default() };
     Cluster::connect(options).await.ok().map(Admin::new)

@@ -19,10 +19,13 @@ mod discovery;
 mod error;
 mod evidence;
 mod founding;
+#[doc(hidden)]
+pub mod fuzz;
 mod health;
 mod join;
 mod lag;
 mod lifecycle;
+mod listeners;
 mod maintenance;
 mod metrics;
 mod outage;
@@ -41,31 +44,15 @@ mod version;
 
 pub use error::Error;
 pub use lifecycle::{RunningNode, Signals};
+pub(crate) use listeners::check_certificates;
 pub use start::start;
 
 use crate::config::{self, NodeConfig, NodeFlags, StartMode};
 use crate::metadata::state::configs::VERSION;
 
-/// The one listener for Kafka clients.
-mod kafka_listener {
-    /// Its name, in Kafka's sense.
-    pub(super) const NAME: &str = "PLAINTEXT";
-    /// Kafka's number of its security protocol.
-    pub(super) const PLAINTEXT: i16 = 0;
-}
-
 /// Broker configs that follow from flags of our own, and are not taken as settings.
-const DERIVED: [&str; 9] = [
-    "advertised.listeners",
-    "broker.id",
-    "cluster.id",
-    "listeners",
-    "log.dir",
-    "log.dirs",
-    "node.id",
-    "process.roles",
-    VERSION,
-];
+const DERIVED: [&str; 7] =
+    ["broker.id", "cluster.id", "log.dir", "log.dirs", "node.id", "process.roles", VERSION];
 
 /// Puts the settings of a node together from flags, the process's environment and files.
 ///

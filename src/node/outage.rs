@@ -144,10 +144,9 @@ async fn switch(vitals: &Vitals) {
 
 fn outage(vitals: &Vitals) -> Option<Outage> {
     if vitals.is_controller_silent() {
-        let endpoint = vitals.broker.registration.endpoints.first()?.clone();
         return Some(Outage::NoQuorum {
             reachable: vitals.outage.reachable.borrow().clone(),
-            endpoint,
+            endpoints: vitals.broker.registration.endpoints.clone(),
         });
     }
     let image = vitals.metadata.image();

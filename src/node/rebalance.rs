@@ -7,7 +7,7 @@ use crate::limits::rebalance::LEFTOVER_CHECK_MS;
 use crate::metadata::state::configs::StaticConfigs;
 use crate::metadata::{self, LocalNode};
 use crate::partition::{Partition, Table};
-use crate::types::{PartitionIndex, TopicId};
+use crate::types::{Offset, PartitionIndex, TopicId, TopicPartition};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -23,6 +23,10 @@ impl LocalNode for Local {
             (partition.topic_id(), partition.topic_partition().partition, partition.size_bytes())
         };
         self.table.upgrade().iter().flat_map(|table| table.all()).map(size).collect()
+    }
+
+    fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
+        Some(self.table.upgrade()?.get(partition)?.offsets().ok()?.high_watermark)
     }
 
     fn setting(&self, name: &str) -> Option<&str> {

@@ -11,13 +11,14 @@ use super::health;
 use super::join::{self, Joiner};
 use super::lag;
 use super::lifecycle::{Parts, RunningNode, Signals, Task};
+use super::listeners::Listeners;
 use super::maintenance::{self, NodeNotices};
 use super::outage;
 use super::peers::PoolPeers;
 use super::petitions;
 use super::reconcile::{Reconciler, removal};
 use super::services::{ControlService, RaftService, ReplicaService};
-use super::{Error, discovery, kafka_listener, replenish, version};
+use super::{Error, discovery, replenish, version};
 use crate::config::{HostPort, NodeConfig, StartMode};
 use crate::coordinator::Coordinators;
 use crate::coordinator::transactions::Network;
@@ -36,7 +37,7 @@ use crate::limits::{
 use crate::log::flush::Flusher;
 use crate::log::{Shared, SharedBounds, checkpoint};
 use crate::metadata::state::configs::{StaticConfigs, VERSION};
-use crate::metadata::state::{Endpoint, RegisterBroker, features};
+use crate::metadata::state::{RegisterBroker, features};
 use crate::metadata::{
     self, Admission, ControllerOptions, MetadataOptions, RaftTiming, SnapshotOptions, StartAs,
 };
@@ -104,15 +105,15 @@ fn launch(config: NodeConfig) -> Result<Launched, Error> {
     let data = runtime("purlin-data", cores.min(DATA_THREADS_MAX), DATA_BLOCKING_THREADS_MAX)?;
 
     // Listeners first: a port that is taken should be said before anything is changed.
-    let kafka = data.block_on(listen(&config.kafka, "kafka"))?;
+    let listeners = data.block_on(Listeners::bind(&config))?;
     let rpc = control.block_on(listen(&config.rpc, "rpc"))?;
     let admin = control.block_on(listen(&config.admin, "admin"))?;
 
     let startup = Startup {
         incarnation: IncarnationId(rng::id_bytes()),
-        advertised: advertise::advertised(&config, kafka.address),
         advertised_rpc: advertise::advertised_rpc(&config, rpc.address).to_string(),
-        addresses: [kafka.address, rpc.address, admin.address],
+        addresses: [listeners.address(), rpc.address, admin.address],
+        listeners,
         config,
         disk,
         disk_activity,
@@ -122,24 +123,22 @@ fn launch(config: NodeConfig) -> Result<Launched, Error> {
         control,
         data,
     };
-    startup.launch(Listeners { kafka: kafka.socket, rpc: rpc.socket, admin: admin.socket })
+    startup.launch(Sockets { rpc: rpc.socket, admin: admin.socket })
 }
 
-struct Listeners {
-    kafka: TcpListener,
+struct Sockets {
     rpc: TcpListener,
     admin: TcpListener,
 }
 
-struct Listener {
-    socket: TcpListener,
-    address: SocketAddr,
+pub(super) struct Listener {
+    pub(super) socket: TcpListener,
+    pub(super) address: SocketAddr,
 }
 
 struct Startup {
     incarnation: IncarnationId,
-    /// What clients are told.
-    advertised: HostPort,
+    listeners: Listeners,
     /// What other nodes are told.
     advertised_rpc: String,
     addresses: [SocketAddr; 3],
@@ -187,7 +186,7 @@ fn runtime(name: &str, threads: usize, blocking_threads: usize) -> Result<Runtim
         .map_err(|error| Error::System { what: "a runtime's threads", error })
 }
 
-async fn listen(wanted: &HostPort, flag: &'static str) -> Result<Listener, Error> {
+pub(super) async fn listen(wanted: &HostPort, flag: &'static str) -> Result<Listener, Error> {
     let cannot = |error: io::Error| match error.kind() {
         io::ErrorKind::AddrInUse => Error::PortTaken { address: wanted.to_string(), flag },
         _ => Error::CannotListen { address: wanted.to_string(), flag, error },
@@ -198,7 +197,7 @@ async fn listen(wanted: &HostPort, flag: &'static str) -> Result<Listener, Error
 }
 
 impl Startup {
-    fn launch(mut self, listeners: Listeners) -> Result<Launched, Error> {
+    fn launch(mut self, sockets: Sockets) -> Result<Launched, Error> {
         let (background, stop_background) = shutdown::channel();
         let is_joining = self.dir.joining().is_some();
         let probes = Arc::new(Probes {
@@ -211,16 +210,18 @@ impl Startup {
             },
             vitals: OnceLock::new(),
         });
-        let probed = admin::serve(listeners.admin, Arc::clone(&probes), stop_background.clone());
+        let probed = admin::serve(sockets.admin, Arc::clone(&probes), stop_background.clone());
         let mut tasks = vec![self.spawn_control("admin port", probed)];
         if is_joining {
             self.be_admitted()?;
         }
+        self.listeners.load_built_in()?;
+        self.listeners.warn(HostPort::parse(&self.advertised_rpc));
         let membership = self.become_member()?;
         let table = Arc::new(Table::new());
         let coordinators = self.coordinators(&membership, &table);
         tasks.extend(self.serve_nodes(
-            listeners.rpc,
+            sockets.rpc,
             &membership,
             &table,
             &coordinators,
@@ -241,6 +242,9 @@ impl Startup {
         let vitals = Arc::clone(probes.vitals.get_or_init(|| Arc::new(vitals)));
         let monitoring = outage::monitor(Arc::clone(&vitals), stop_background.clone());
         tasks.push(self.spawn_control("quorum monitor", monitoring));
+        let node = (broker.node_id(), metadata.clone());
+        let maintaining = self.listeners.maintain(node, stop_background.clone());
+        tasks.push(self.spawn_control("listeners", maintaining));
         let parts = Parts {
             reconciler,
             notices,
@@ -251,7 +255,7 @@ impl Startup {
             stop_background,
             tasks,
         };
-        Ok(self.serve_clients(listeners.kafka, parts))
+        Ok(self.serve_clients(parts))
     }
 
     fn spawn_control(
@@ -477,13 +481,14 @@ impl Startup {
     }
 
     /// Starts the client port. It accepts connections once the node is ready or read-only.
-    fn serve_clients(self, listener: TcpListener, parts: Parts) -> Launched {
+    fn serve_clients(mut self, parts: Parts) -> Launched {
+        let listeners = self.listeners.take();
         let node_id = self.dir.identity().node_id;
         let (clients, mut stop_clients) = shutdown::channel();
         let coordinators = Arc::clone(&parts.vitals.coordinators);
         let context = kafka::Context {
             node_id,
-            listener_name: kafka_listener::NAME.into(),
+            listener_name: Arc::clone(&listeners[0].1.name),
             metadata: parts.metadata.clone(),
             partitions: Arc::clone(&parts.reconciler.table),
             coordinators: Arc::clone(&coordinators),
@@ -509,7 +514,7 @@ impl Startup {
                     () = stop_clients.wait() => return,
                     _ = accepts.wait_for(|accepts| *accepts) => {}
                 }
-                kafka::serve_with(context, hooks, listener, stop_clients).await;
+                kafka::serve_with(context, hooks, listeners, stop_clients).await;
             })
         };
         Launched { startup: self, parts, coordinators, sockets, clients, serving }
@@ -565,12 +570,12 @@ impl Startup {
         let identity = self.dir.identity();
         let mut values = self.config.broker.given().clone();
         let mut put = |name: &str, value: String| values.insert(name.to_owned(), value);
-        let name = kafka_listener::NAME;
+        let [bound, advertised] = self.listeners.describe();
         put("node.id", identity.node_id.to_string());
         put("broker.id", identity.node_id.to_string());
         put("cluster.id", identity.cluster_id.to_string());
-        put("listeners", format!("{name}://{}", self.config.kafka));
-        put("advertised.listeners", format!("{name}://{}", self.advertised));
+        put("listeners", bound);
+        put("advertised.listeners", advertised);
         put("log.dirs", self.dir.logs_dir().display().to_string());
         put("process.roles", "broker,controller".to_owned());
         put(VERSION, env!("CARGO_PKG_VERSION").to_owned());
@@ -586,12 +591,7 @@ impl Startup {
         RegisterBroker {
             node_id: identity.node_id,
             incarnation: self.incarnation,
-            endpoints: vec![Endpoint {
-                listener: kafka_listener::NAME.to_owned(),
-                host: self.advertised.host.clone(),
-                port: self.advertised.port,
-                security_protocol: kafka_listener::PLAINTEXT,
-            }],
+            endpoints: self.listeners.endpoints(),
             rpc: self.advertised_rpc.clone(),
             rack: self.config.rack.clone(),
             directories: vec![identity.directory_id],
@@ -651,16 +651,15 @@ impl Launched {
             let overseeing = Arc::clone(coordinators).oversee(parts.stop_background.clone());
             parts.tasks.push(spawn::spawn("groups", overseeing));
         }
-        drop(
-            startup
-                .spawn_control("advertised address", advertise::check(startup.advertised.clone())),
-        );
+        // Another listener may advertise a port that only a host or a load balancer forwards.
+        let first = startup.listeners.first_advertised().clone();
+        drop(startup.spawn_control("advertised address", advertise::check(first)));
         parts.vitals.outage.accepts_clients.send_replace(true);
         parts.vitals.enter(Phase::Ready);
         let identity = startup.dir.identity();
         tracing::info!(
             node = %identity.node_id, cluster = %identity.cluster_id,
-            advertised = %startup.advertised, rpc = startup.advertised_rpc,
+            advertised = startup.listeners.describe()[1], rpc = startup.advertised_rpc,
             settings = startup.config.broker.summary(),
             took_ms = startup.started.elapsed().as_millis(),
             "the node serves"

@@ -142,6 +142,8 @@ pub(crate) struct Extras {
     pub(crate) has_txn: bool,
     /// The program that the nodes run, instead of this one.
     pub(crate) binary: Option<PathBuf>,
+    /// How clients connect to a standing cluster.
+    pub(crate) security: crate::client::Security,
 }
 
 /// Settings of the nodes of a run: members of groups that fall silent are missed, and logs compacted, within
@@ -206,7 +208,14 @@ pub(crate) async fn run_with(
             Target::Standing(_) => None,
         },
     };
-    let world = World::prepare(bootstrap, load, options.seed, Arc::clone(&recorder)).await?;
+    let world = World::prepare(
+        bootstrap,
+        extras.security.clone(),
+        load,
+        options.seed,
+        Arc::clone(&recorder),
+    )
+    .await?;
     let is_standing = site.is_none();
     if is_standing {
         tell(&format!("topics and groups of this run are called {}-…", world.name()));

@@ -205,7 +205,7 @@ fn a_kafka_server_properties_file_is_translated() {
     );
 
     for (line, cause) in [
-        ("listeners=SASL_SSL://:9093", "not PLAINTEXT"),
+        ("listeners=INSIDE://:9093", "no security protocol"),
         ("authorizer.class.name=com.example.Custom", "standard"),
         ("log.dirs=/a,/b", "one data directory"),
         ("retention.ms=-1", "did you mean 'log.retention.ms'?"),

@@ -10,7 +10,7 @@ mod reach;
 pub use metadata::{BrokerInfo, PartitionInfo, Snapshot, TopicInfo};
 
 use super::connection::{Connection, ConnectionOptions};
-use super::{Address, Error};
+use super::{Address, Error, Security};
 use crate::limits;
 use crate::protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse,
@@ -71,6 +71,7 @@ pub(crate) enum Purpose {
 #[derive(Debug)]
 pub struct Cluster {
     options: ClusterOptions,
+    security: Security,
     state: Mutex<State>,
 }
 
@@ -93,12 +94,32 @@ impl Cluster {
     /// # Errors
     /// [`Error::Unreachable`] after `reach_timeout_ms`.
     pub async fn connect(options: ClusterOptions) -> Result<Arc<Self>, Error> {
+        Self::connect_with(options, Security::default()).await
+    }
+
+    /// As [`Self::connect`], with TLS and a login as `security` says.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`]; [`Error::Settings`] when TLS fails, or the listener has another
+    /// security protocol; [`Error::Refused`] when the login fails.
+    pub async fn connect_with(
+        options: ClusterOptions,
+        security: Security,
+    ) -> Result<Arc<Self>, Error> {
         if options.bootstrap.is_empty() {
             return Err(Error::Settings("the bootstrap list is empty".to_owned()));
         }
-        let cluster = Arc::new(Self { options, state: Mutex::default() });
-        cluster.refresh(Some(&[])).await?;
-        Ok(cluster)
+        let cluster = Arc::new(Self { options, security, state: Mutex::default() });
+        match cluster.refresh(Some(&[])).await {
+            Ok(()) => Ok(cluster),
+            Err(error) => Err(cluster.missing_login(&error).await.unwrap_or(error)),
+        }
+    }
+
+    /// The TLS and SASL settings.
+    #[must_use]
+    pub fn security(&self) -> &Security {
+        &self.security
     }
 
     /// The settings.
@@ -295,8 +316,7 @@ impl Cluster {
             }
             (cell.clone(), address)
         };
-        let options = self.connection_options();
-        cell.get_or_try_init(|| Connection::open(&address, &options)).await.cloned()
+        cell.get_or_try_init(|| self.open(&address)).await.cloned()
     }
 
     /// An open connection to a broker, if there is one at this moment.

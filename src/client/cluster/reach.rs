@@ -5,6 +5,7 @@ use crate::client::connection::Connection;
 use crate::client::error::Attempt;
 use crate::client::{Address, Error};
 use crate::limits;
+use crate::protocol::ErrorCode;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use std::time::Duration;
@@ -32,6 +33,7 @@ impl Cluster {
         let mut backoff = Backoff::new(self.options.retry_backoff_ms.min(50));
         loop {
             let mut hopeless = true;
+            let mut refusal = None;
             let mut untried = self.candidates().into_iter();
             let mut pending = FuturesUnordered::new();
             loop {
@@ -49,12 +51,16 @@ impl Cluster {
                         self.lock().any = Some(connection.clone());
                         return Ok(connection);
                     }
+                    Err(error) if is_refusal(&error) => refusal = Some(error),
                     Err(error) => {
                         // Another program listens there; it will not turn into a broker.
                         hopeless &= matches!(error, Error::Protocol { .. });
                         note(&mut attempts, address, &error);
                     }
                 }
+            }
+            if let Some(refusal) = refusal {
+                return Err(refusal);
             }
             if hopeless || begun.elapsed() >= limit {
                 let waited_ms = begun.elapsed().as_millis() as u64;
@@ -136,14 +142,34 @@ impl Cluster {
 
     /// A connection outside the pool, which also reaches brokers that metadata omits.
     pub(crate) async fn open(&self, address: &Address) -> Result<Connection, Error> {
-        Connection::open(address, &self.connection_options()).await
+        Connection::open_with(address, &self.connection_options(), &self.security).await
+    }
+
+    /// A SASL listener closes a connection that has not logged in, and does not say why.
+    pub(super) async fn missing_login(&self, error: &Error) -> Option<Error> {
+        let (Error::Disconnected { address, .. }, None) = (error, self.security.credentials())
+        else {
+            return None;
+        };
+        let connection = self.open(address).await.ok()?;
+        let limit = Duration::from_millis(self.options.connect_timeout_ms);
+        let offered = tokio::time::timeout(limit, connection.required_mechanisms()).await.ok()?;
+        let offered: Vec<&str> = offered.iter().map(|name| &**name).collect();
+        let protocol = if self.security.tls().is_some() { "SASL_SSL" } else { "SASL_PLAINTEXT" };
+        (!offered.is_empty()).then(|| {
+            Error::Settings(format!(
+                "{address} requires a login; set security.protocol={protocol}, and sasl.mechanism \
+                 to one of {}",
+                offered.join(", ")
+            ))
+        })
     }
 
     async fn try_address(&self, address: &Address, rest: Duration) -> Result<Connection, Error> {
         let mut options = self.connection_options();
         let rest_ms = rest.as_millis() as u64;
         options.connect_timeout_ms = options.connect_timeout_ms.min(rest_ms.max(1));
-        Connection::open(address, &options).await
+        Connection::open_with(address, &options, &self.security).await
     }
 
     /// Brokers that metadata named, then the bootstrap list.
@@ -163,6 +189,16 @@ impl Cluster {
         all.rotate_left(after.map_or(0, |place| place + 1));
         all
     }
+}
+
+/// Whether TLS or the login failed, which another attempt would only repeat.
+fn is_refusal(error: &Error) -> bool {
+    use ErrorCode::{IllegalSaslState, SaslAuthenticationFailed, UnsupportedSaslMechanism};
+    matches!(error, Error::Settings(_))
+        || matches!(
+            error.code(),
+            Some(IllegalSaslState | SaslAuthenticationFailed | UnsupportedSaslMechanism)
+        )
 }
 
 fn note(attempts: &mut Vec<Attempt>, address: Address, error: &Error) {

@@ -9,7 +9,8 @@ use super::super::state::rebalance::Change;
 use super::super::state::recovery::LogReports;
 use super::super::state::{Command, Refusal, RegisterBroker, Response};
 use crate::types::{
-    BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId, PartitionIndex, TopicId,
+    BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId, Offset, PartitionIndex, TopicId,
+    TopicPartition,
 };
 use serde::{Deserialize, Serialize};
 
@@ -120,6 +121,8 @@ pub(crate) enum ControlCall {
     ReplicaSizes,
     /// Needs `Feature::Security`. A proposal, with the response of one.
     AlterAccess(Vec<crate::security::access::Change>),
+    /// Needs `Feature::Security`. Any node responds for its own replicas.
+    HighWatermarks(Vec<TopicPartition>),
 }
 
 /// The answer to a [`ControlCall`], in kind.
@@ -147,6 +150,8 @@ pub(crate) enum ControlAnswer {
     LogsReported,
     /// `None` while the node is starting or its disk is slow.
     ReplicaSizes(Option<ReplicaSizes>),
+    /// In the order of the call.
+    HighWatermarks(Vec<Option<Offset>>),
 }
 
 impl ControlAnswer {

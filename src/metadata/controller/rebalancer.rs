@@ -11,9 +11,9 @@ use super::messages::{ControlAnswer, ControlCall, ReplicaSizes};
 use crate::env::spawn;
 use crate::limits::rebalance::STEP_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
-use crate::types::NodeId;
 use crate::types::rebalance::{AUTO_CONFIG, Order, Query, Reply};
 use crate::types::version::Feature;
+use crate::types::{NodeId, Offset, TopicPartition};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -22,10 +22,13 @@ use tokio::time::{Instant, sleep, timeout};
 const CALL_TIMEOUT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
 
-/// What rebalancing needs from the node above the metadata.
+/// What calls between nodes need from the node above the metadata.
 pub(crate) trait LocalNode: Send + Sync + fmt::Debug {
     /// May wait for the disk.
     fn replica_sizes(&self) -> ReplicaSizes;
+
+    /// Of the replica on this node, if there is one. May wait for the disk.
+    fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset>;
 
     /// A setting that the process was started with.
     fn setting(&self, name: &str) -> Option<&str>;
@@ -102,6 +105,14 @@ impl Rebalancer {
         timeout(CALL_TIMEOUT, sizes).await.ok()?
     }
 
+    /// Empty while the node is starting or its disk is slow.
+    pub(super) async fn local_ends(&self, partitions: Vec<TopicPartition>) -> Vec<Option<Offset>> {
+        let Some(node) = self.node.get().cloned() else { return Vec::new() };
+        let read = move || partitions.iter().map(|one| node.high_watermark(one)).collect();
+        let ends = timeout(CALL_TIMEOUT, spawn::blocking("high watermarks", read)).await;
+        ends.ok().flatten().unwrap_or_default()
+    }
+
     async fn sizes_on(&self, node: NodeId, address: &str) -> Option<ReplicaSizes> {
         if node == self.proposer.node_id {
             return self.local_sizes().await;
@@ -139,6 +150,24 @@ impl Handle {
     /// Lets this node report its replicas' sizes, and run rebalances while it is the controller.
     pub(crate) fn enable_rebalancing(&self, node: Arc<dyn LocalNode>) {
         let _ = self.rebalancer().node.set(node);
+    }
+
+    /// The high watermarks of partitions on another node, in order; none if it does not respond.
+    /// Needs `Feature::Security`.
+    pub(crate) async fn high_watermarks_on(
+        &self,
+        node: NodeId,
+        partitions: Vec<TopicPartition>,
+    ) -> Vec<Option<Offset>> {
+        let Some(address) = self.image().broker(node).map(|broker| broker.rpc.clone()) else {
+            return Vec::new();
+        };
+        let call = wire::pack(&ControlCall::HighWatermarks(partitions));
+        let response = self.rebalancer().peers.control(node, &address, call, CALL_TIMEOUT).await;
+        match response.as_ref().map(wire::unpack) {
+            Ok(Ok(ControlAnswer::HighWatermarks(ends))) => ends,
+            _ => Vec::new(),
+        }
     }
 
     /// Proposes reassignments that an operator chose, and pins them if the version allows it.

@@ -117,6 +117,9 @@ impl Service {
             ControlCall::ReplicaSizes => {
                 Ok(ControlAnswer::ReplicaSizes(self.rebalancer.local_sizes().await))
             }
+            ControlCall::HighWatermarks(partitions) => {
+                Ok(ControlAnswer::HighWatermarks(self.rebalancer.local_ends(partitions).await))
+            }
             ControlCall::Quorum => {
                 let quorum = quorum::describe(&self.proposer, &self.contacts, self.clock.now());
                 quorum.map(ControlAnswer::Quorum).ok_or_else(|| self.proposer.not_controller())

@@ -51,6 +51,8 @@ pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod produce;
+pub mod sasl_authenticate;
+pub mod sasl_handshake;
 pub mod sync_group;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
@@ -145,6 +147,8 @@ static ADDED: &[ServedApi] = &[
     api::<alter_user_scram_credentials::AlterUserScramCredentialsRequest>(),
     api::<describe_transactions::DescribeTransactionsRequest>(),
     api::<list_transactions::ListTransactionsRequest>(),
+    api::<sasl_handshake::SaslHandshakeRequest>(),
+    api::<sasl_authenticate::SaslAuthenticateRequest>(),
 ];
 
 /// Every API that is served.

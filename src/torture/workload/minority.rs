@@ -51,7 +51,7 @@ impl Pinned {
         world: &World,
         address: &Address,
     ) -> Result<Self, Error> {
-        let cluster = World::connect(vec![address.clone()], "torture-minority").await?;
+        let cluster = world.connect(vec![address.clone()], "torture-minority").await?;
         let options = ProducerOptions {
             request_timeout_ms: PATIENCE_MS,
             delivery_timeout_ms: DELIVERY_MS_MAX,
@@ -65,7 +65,7 @@ impl Pinned {
             ..consumer_options()
         };
         // A separate client, so that the producer's errors do not refresh its metadata.
-        let own = World::connect(vec![address.clone()], "torture-minority").await?;
+        let own = world.connect(vec![address.clone()], "torture-minority").await?;
         let mut consumer = Consumer::new(own, options);
         for topic in world.topics() {
             consumer.assign(&topic, &[], StartAt::Tail(10)).await?;
@@ -215,7 +215,7 @@ impl Probe {
             connect_timeout_ms: PATIENCE_MS,
             request_timeout_ms: PATIENCE_MS,
         };
-        let connection = Connection::open(&self.address, &options).await?;
+        let connection = Connection::open_with(&self.address, &options, &world.security).await?;
         world.recorder.look(|ops| self.learn_ends(ops));
         for (key, end) in self.ends.clone() {
             let position = self.positions.get(&key).copied().unwrap_or_default();

@@ -43,7 +43,7 @@ pub(super) use recorder::Recorder;
 
 use super::history::{Key, Process, Value};
 use crate::client::admin::NewTopic;
-use crate::client::{Address, Admin, Cluster, ClusterOptions, Error};
+use crate::client::{Address, Admin, Cluster, ClusterOptions, Error, Security};
 use crate::env::rng::{self, Seeded};
 use crate::env::spawn;
 use crate::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
@@ -111,6 +111,7 @@ pub(super) struct Load {
 pub(super) struct World {
     pub(super) recorder: Arc<Recorder>,
     pub(super) bootstrap: Vec<Address>,
+    pub(super) security: Security,
     pub(super) load: Load,
     /// What keeps the topics of this run apart from those of others on the same cluster.
     name: String,
@@ -136,6 +137,7 @@ impl World {
     /// Makes the topics. Leaves out what the brokers do not speak: [`Self::workloads`].
     pub(super) async fn prepare(
         bootstrap: Vec<Address>,
+        security: Security,
         load: Load,
         seed: u64,
         recorder: Arc<Recorder>,
@@ -144,6 +146,7 @@ impl World {
         let mut world = Self {
             recorder,
             bootstrap,
+            security,
             name: format!("torture-{seed}-{:x}", rng::positive_i32()),
             load,
             seed,
@@ -276,10 +279,14 @@ impl World {
     async fn cluster_via(&self, first: usize, client_id: &str) -> Result<Arc<Cluster>, Error> {
         let mut bootstrap = self.bootstrap.clone();
         bootstrap.rotate_left(first % self.bootstrap.len().max(1));
-        Self::connect(bootstrap, client_id).await
+        self.connect(bootstrap, client_id).await
     }
 
-    async fn connect(bootstrap: Vec<Address>, client_id: &str) -> Result<Arc<Cluster>, Error> {
+    async fn connect(
+        &self,
+        bootstrap: Vec<Address>,
+        client_id: &str,
+    ) -> Result<Arc<Cluster>, Error> {
         let options = ClusterOptions {
             bootstrap,
             client_id: client_id.to_owned(),
@@ -291,7 +298,7 @@ impl World {
             // A node that was cut off may have told old news.
             metadata_age_ms_max: 2_000,
         };
-        Cluster::connect(options).await
+        Cluster::connect_with(options, self.security.clone()).await
     }
 
     fn topic(&self, number: u32) -> String {

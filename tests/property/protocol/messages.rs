@@ -137,6 +137,8 @@ every_api! {
         describe_user_scram_credentials::DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse;
     alter_user_scram_credentials:
         alter_user_scram_credentials::AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse;
+    sasl_handshake: sasl_handshake::SaslHandshakeRequest, SaslHandshakeResponse;
+    sasl_authenticate: sasl_authenticate::SaslAuthenticateRequest, SaslAuthenticateResponse;
     add_offsets_to_txn:
         add_offsets_to_txn::AddOffsetsToTxnRequest, AddOffsetsToTxnResponse;
     add_partitions_to_txn:

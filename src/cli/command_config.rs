@@ -1,0 +1,152 @@
+//! `--command-config` and `-X`: the client settings of a command.
+
+use super::failure::{Failure, warn};
+use crate::client::Security;
+use crate::config::read_client_file;
+use std::path::PathBuf;
+
+const BOOTSTRAP: &str = "bootstrap.servers";
+const CLIENT_ID: &str = "client.id";
+const REQUEST_TIMEOUT: &str = "request.timeout.ms";
+
+/// Variables that override the file, with their keys.
+const VARIABLES: [(&str, &str); 2] =
+    [("PURLIN_SASL_USERNAME", "sasl.username"), ("PURLIN_SASL_PASSWORD", "sasl.password")];
+
+/// Where client settings come from.
+#[derive(Clone, Default, clap::Args)]
+pub(super) struct CommandConfig {
+    /// Client settings for TLS and SASL, with librdkafka's or Java's keys
+    #[arg(long, env = "PURLIN_COMMAND_CONFIG", value_name = "FILE")]
+    pub(super) command_config: Option<PathBuf>,
+    /// One client setting, such as sasl.username=alice; may be repeated
+    #[arg(short = 'X', value_name = "KEY=VALUE")]
+    pub(super) client_setting: Vec<String>,
+}
+
+/// `-X` may hold a password.
+impl std::fmt::Debug for CommandConfig {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CommandConfig").field("file", &self.command_config).finish_non_exhaustive()
+    }
+}
+
+/// The merged settings.
+#[derive(Debug, Clone)]
+pub(super) struct ClientSettings {
+    pub(super) security: Security,
+    /// Those that are not about security, in order.
+    pub(super) others: Vec<(String, String)>,
+}
+
+impl CommandConfig {
+    /// Reads the file, then the variables, then `-X`; the last value of a key counts.
+    pub(super) fn load(&self) -> Result<ClientSettings, Failure> {
+        let mut entries = Vec::new();
+        if let Some(path) = &self.command_config {
+            entries = read_client_file(path)
+                .map_err(|why| Failure::Usage(format!("cannot use {}: {why}", path.display())))?;
+        }
+        let in_file = entries.len();
+        for pair in &self.client_setting {
+            let (key, value) = pair.split_once('=').ok_or_else(|| {
+                Failure::Usage("write -X as KEY=VALUE, such as sasl.username=alice".to_owned())
+            })?;
+            entries.push((key.trim().to_owned(), value.to_owned()));
+        }
+        for (index, (key, _)) in entries.iter().enumerate() {
+            check_key(key, index >= in_file)?;
+        }
+        // The variables must not affect a command that reaches a plaintext cluster.
+        if entries.iter().any(|(key, _)| key == "security.protocol") {
+            let set = VARIABLES.into_iter().filter_map(|(name, key)| {
+                Some((key.to_owned(), std::env::var(name).ok().filter(|value| !value.is_empty())?))
+            });
+            entries.splice(in_file..in_file, set);
+        }
+        let (security, others): (Vec<_>, _) =
+            entries.into_iter().partition(|(key, _)| Security::is_key(key));
+        Ok(ClientSettings { security: Security::from_properties(security)?, others })
+    }
+}
+
+fn is_used(key: &str) -> bool {
+    Security::is_key(key)
+        || [BOOTSTRAP, "metadata.broker.list", CLIENT_ID, REQUEST_TIMEOUT].contains(&key)
+}
+
+/// A file may also serve other clients, so it may have other keys, unless they look misspelled.
+fn check_key(key: &str, is_flag: bool) -> Result<(), Failure> {
+    if is_used(key) {
+        return Ok(());
+    }
+    let plain = key.to_ascii_lowercase().replace(['_', '-'], ".");
+    let mut known = Security::keys().chain([BOOTSTRAP]);
+    match known.find(|known| strsim::osa_distance(&plain, known) <= 2) {
+        Some(known) => {
+            Err(Failure::Usage(format!("unknown client setting '{key}'; did you mean '{known}'?")))
+        }
+        None if is_flag => Err(Failure::Usage(format!(
+            "-X does not take '{key}', only security settings, {BOOTSTRAP}, {CLIENT_ID} and \
+             {REQUEST_TIMEOUT}; see --help for this command's flags"
+        ))),
+        None => Ok(()),
+    }
+}
+
+impl ClientSettings {
+    fn last(&self, keys: &[&str]) -> Option<&str> {
+        let entry = self.others.iter().rfind(|(key, _)| keys.contains(&key.as_str()));
+        entry.map(|(_, value)| value.as_str())
+    }
+
+    pub(super) fn bootstrap(&self) -> Option<&str> {
+        self.last(&[BOOTSTRAP, "metadata.broker.list"])
+    }
+
+    pub(super) fn client_id(&self) -> Option<&str> {
+        self.last(&[CLIENT_ID])
+    }
+
+    pub(super) fn request_timeout_ms(&self) -> Result<Option<u64>, Failure> {
+        let parse = |text: &str| {
+            text.parse().ok().filter(|ms| (1..=86_400_000).contains(ms)).ok_or_else(|| {
+                Failure::Usage(format!("{REQUEST_TIMEOUT} must be a number from 1 to 86400000"))
+            })
+        };
+        self.last(&[REQUEST_TIMEOUT]).map(parse).transpose()
+    }
+
+    pub(super) fn warn_of_unused(&self) {
+        let keys = self.others.iter().map(|(key, _)| key.as_str());
+        let unused: Vec<&str> = keys.filter(|key| !is_used(key)).collect();
+        if !unused.is_empty() {
+            warn(&format!("ignoring client settings that do not apply: {}", unused.join(", ")));
+        }
+    }
+}
+
+/// Flags of `config java`.
+#[derive(Debug, clap::Args)]
+pub(super) struct JavaArgs {
+    /// Client settings with librdkafka's keys, such as admin.properties
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    config: CommandConfig,
+}
+
+/// Prints the settings as a Java client reads them.
+pub(super) fn print_java(args: JavaArgs) -> Result<(), Failure> {
+    let config =
+        CommandConfig { command_config: args.file.or(args.config.command_config), ..args.config };
+    if config.command_config.is_none() && config.client_setting.is_empty() {
+        return Err(Failure::Usage("name a file: purlin config java admin.properties".to_owned()));
+    }
+    let mut settings = config.load()?;
+    for (key, _) in settings.others.iter_mut().filter(|(key, _)| key == "metadata.broker.list") {
+        BOOTSTRAP.clone_into(key);
+    }
+    let text = settings.security.to_java(&settings.others).map_err(Failure::plain)?;
+    Ok(std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes())?)
+}

@@ -1,0 +1,133 @@
+//! Logging in on a connection, and again before the session expires (KIP-368).
+//!
+//! The writer task does both, so that no other request comes between the messages of a login.
+
+use super::{Error, Shared, decode_answer, words};
+use crate::limits::login::LOGIN_REQUESTS_MAX;
+use crate::protocol::header::encode_request;
+use crate::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
+use crate::protocol::messages::sasl_handshake::SaslHandshakeRequest;
+use crate::protocol::{ErrorCode, Request, Str};
+use crate::security::login::Credentials;
+use crate::security::tls::WriteHalf;
+use bytes::Bytes;
+use std::time::Duration;
+use tokio::io::{AsyncWriteExt as _, BufWriter};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+/// Marks the requests of a login. Other requests count up from 0.
+pub(super) const CORRELATION_ID: i32 = -2;
+
+/// A frame, and what holds the reader back until it is dropped.
+pub(super) type Response = (Bytes, oneshot::Sender<()>);
+
+/// How a connection logs in.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) credentials: Credentials,
+    /// Of SaslAuthenticate.
+    pub(super) version: i16,
+    pub(super) client_id: Str,
+}
+
+/// The login state of the writer task.
+pub(super) struct Session {
+    responses: mpsc::Receiver<Response>,
+    reader: Option<oneshot::Sender<()>>,
+    /// `None` once a login is valid for ever.
+    due: Option<Instant>,
+}
+
+impl Session {
+    pub(super) fn new(responses: mpsc::Receiver<Response>) -> Self {
+        Self { responses, reader: None, due: Some(Instant::now()) }
+    }
+
+    /// Logs in if that is due. The timeouts of the waiting requests bound the time.
+    pub(super) async fn renew(
+        &mut self,
+        shared: &Shared,
+        socket: &mut BufWriter<WriteHalf>,
+    ) -> Result<(), Error> {
+        let Some(plan) = shared.login.get() else { return Ok(()) };
+        let begun = Instant::now();
+        if self.due.is_some_and(|due| due <= begun) {
+            let lifetime_ms = Box::pin(self.log_in(plan, shared, socket)).await?;
+            self.reader = None;
+            let lifetime = u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0);
+            self.due = lifetime.and_then(|ms| begun.checked_add(Duration::from_millis(ms / 3 * 2)));
+        }
+        Ok(())
+    }
+
+    /// Returns the session's lifetime.
+    async fn log_in(
+        &mut self,
+        plan: &Plan,
+        shared: &Shared,
+        socket: &mut BufWriter<WriteHalf>,
+    ) -> Result<i64, Error> {
+        let mechanism = plan.credentials.mechanism().name();
+        let what = format!("{mechanism} login at {}", shared.address);
+        let refused = |code, message: &str| Error::refused(&what, code, Some(message));
+        let failed = |message: &str| refused(ErrorCode::SaslAuthenticationFailed, message);
+        // An identity provider may recover, so that is no refusal.
+        let (mut message, mut exchange) = (plan.credentials.start().await)
+            .map_err(|cause| Error::Disconnected { address: shared.address.clone(), cause })?;
+
+        let handshake = SaslHandshakeRequest {
+            mechanism: Str::from_static(mechanism),
+            ..SaslHandshakeRequest::default()
+        };
+        let response = self.call(plan, shared, socket, &handshake, 1).await?;
+        match response.error_code {
+            ErrorCode::None => {}
+            code @ ErrorCode::UnsupportedSaslMechanism => {
+                let offered: Vec<&str> = response.mechanisms.iter().map(|name| &**name).collect();
+                let offered = offered.join(", ");
+                return Err(refused(code, &format!("set sasl.mechanism to one of {offered}")));
+            }
+            code => {
+                return Err(refused(code, "this listener has no SASL; check security.protocol"));
+            }
+        }
+        for _ in 0..LOGIN_REQUESTS_MAX {
+            let request = SaslAuthenticateRequest {
+                auth_bytes: message.into(),
+                ..SaslAuthenticateRequest::default()
+            };
+            let response = self.call(plan, shared, socket, &request, plan.version).await?;
+            if response.error_code != ErrorCode::None {
+                let message = response.error_message.as_deref().unwrap_or_default();
+                return Err(refused(response.error_code, message));
+            }
+            match exchange.step(&response.auth_bytes).map_err(|cause| failed(&cause))? {
+                Some(next) => message = next,
+                None => return Ok(response.session_lifetime_ms),
+            }
+        }
+        Err(failed("the broker does not end the exchange"))
+    }
+
+    async fn call<R: Request>(
+        &mut self,
+        plan: &Plan,
+        shared: &Shared,
+        socket: &mut BufWriter<WriteHalf>,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, Error> {
+        let frame =
+            encode_request(request, version, CORRELATION_ID, Some(&plan.client_id)).concat();
+        let broken =
+            |error| Error::Disconnected { address: shared.address.clone(), cause: words(&error) };
+        self.reader = None;
+        socket.write_all(&frame).await.map_err(broken)?;
+        socket.flush().await.map_err(broken)?;
+        let (response, reader) =
+            self.responses.recv().await.ok_or_else(|| shared.disconnected())?;
+        self.reader = Some(reader);
+        decode_answer::<R>(&shared.address, response, version)
+    }
+}

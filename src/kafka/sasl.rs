@@ -1,0 +1,384 @@
+//! SaslHandshake and SaslAuthenticate, in front of all other requests of a connection.
+//!
+//! Invariants: on a SASL listener, only ApiVersions is served without a valid session. A connection
+//! never changes its principal or mechanism (KIP-368). A failed login closes it.
+
+use super::connection::{Answer, Next, Outcome, Service};
+use super::context::Context;
+use super::dispatch::Requests;
+use super::login::{Listener, Port, Sasl};
+use super::metrics::Metrics;
+use crate::env::spawn;
+use crate::limits::login::{LOGIN_FAILURE_INTERVAL_MS, LOGIN_REQUESTS_MAX, LOGIN_THROTTLE_MS_MAX};
+use crate::metrics;
+use crate::protocol::header::{decode_request, encode_response};
+use crate::protocol::messages::sasl_authenticate::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse,
+};
+use crate::protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
+use crate::protocol::{ApiKey, DecodeError, ErrorCode, Reader, Request, RequestHeader, Str};
+use crate::security::access::{Principal, audit};
+use crate::security::login::{
+    Exchange, Login, Mechanism, PendingLogin, Rejection, Step, verify_password,
+};
+use bytes::Bytes;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::net::tcp::OwnedWriteHalf;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+/// Kafka's minimum time between two re-authentications.
+const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// The requests of one connection, behind its login.
+#[derive(Debug)]
+pub(super) struct Gate<'a> {
+    requests: Requests,
+    port: &'a Arc<Port>,
+    context: &'a Context,
+    listener: &'a Listener,
+    peer: IpAddr,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Held until the first login.
+    pending: Option<PendingLogin>,
+    /// Requests before the first login.
+    early_requests: u32,
+    attempt: Option<Box<Attempt>>,
+    session: Option<Session>,
+    /// Set after a response that must be the last.
+    closing: Option<String>,
+}
+
+/// A login in progress.
+#[derive(Debug)]
+struct Attempt {
+    mechanism: Mechanism,
+    exchange: Exchange,
+    /// After SaslHandshake version 0, messages have a length but no header.
+    is_raw: bool,
+}
+
+#[derive(Debug)]
+struct Session {
+    mechanism: Mechanism,
+    user: String,
+    expires: Option<Instant>,
+    renewable: Instant,
+}
+
+/// What to tell the client after one of its messages.
+enum Reply {
+    Message {
+        bytes: Vec<u8>,
+        lifetime_ms: u64,
+    },
+    Refusal(ErrorCode, String),
+    /// Clients retry after a closed connection, but give up after a refusal.
+    Close(&'static str),
+}
+
+impl Service for Gate<'_> {
+    fn opened(&self, socket: &Arc<OwnedWriteHalf>) {
+        self.requests.opened(socket);
+    }
+
+    fn outlives_peer(&self, frame: &[u8]) -> bool {
+        self.requests.outlives_peer(frame)
+    }
+
+    fn muted_for(&self) -> Option<Duration> {
+        self.requests.muted_for()
+    }
+
+    fn next(&self) -> Next {
+        let Some(sasl) = &self.listener.sasl else { return Next::Request };
+        let mut state = self.state();
+        match state.closing.take() {
+            Some(why) => Next::Close(why),
+            None if state.session.is_some() => Next::Request,
+            None => Next::Login { bytes_max: sasl.settings.frame_bytes_max },
+        }
+    }
+
+    async fn call(&self, frame: Bytes) -> Outcome {
+        if self.passes(&frame) {
+            return self.requests.call(frame).await;
+        }
+        Box::pin(self.intercept(frame)).await
+    }
+}
+
+fn is_api(frame: &[u8], api: ApiKey) -> bool {
+    frame.starts_with(&api.to_i16().to_be_bytes())
+}
+
+fn is_sasl(frame: &[u8]) -> bool {
+    is_api(frame, ApiKey::SaslHandshake) || is_api(frame, ApiKey::SaslAuthenticate)
+}
+
+fn answer<R: Request>(header: &RequestHeader, response: &R::Response) -> Outcome {
+    let chunks = encode_response::<R>(response, header.api_version, header.correlation_id);
+    Outcome::Answer(Answer { chunks, lease: None })
+}
+
+impl<'a> Gate<'a> {
+    pub(super) fn new(
+        requests: Requests,
+        port: &'a Arc<Port>,
+        context: &'a Context,
+        listener: &'a Listener,
+        peer: IpAddr,
+        pending: Option<PendingLogin>,
+    ) -> Self {
+        let state = Mutex::new(State { pending, ..State::default() });
+        Self { requests, port, context, listener, peer, state }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether this is an ordinary request of a connection that may send one.
+    fn passes(&self, frame: &[u8]) -> bool {
+        let is_valid = |session: &Session| session.expires.is_none_or(|at| Instant::now() < at);
+        !is_sasl(frame)
+            && (self.listener.sasl.is_none() || self.state().session.as_ref().is_some_and(is_valid))
+    }
+
+    async fn intercept(&self, frame: Bytes) -> Outcome {
+        let (has_session, is_raw, early_requests) = {
+            let mut state = self.state();
+            let is_early = state.pending.is_some();
+            state.early_requests += u32::from(is_early);
+            let is_raw = state.attempt.as_ref().is_some_and(|attempt| attempt.is_raw);
+            (state.session.is_some(), is_raw, state.early_requests)
+        };
+        if early_requests > LOGIN_REQUESTS_MAX {
+            return self.close("malformed", "too many requests before the login");
+        }
+        if is_raw {
+            return match self.advance(&frame).await {
+                Reply::Message { bytes, .. } => {
+                    let length = (bytes.len() as u32).to_be_bytes();
+                    let chunks = vec![[&length[..], &bytes].concat().into()];
+                    Outcome::Answer(Answer { chunks, lease: None })
+                }
+                Reply::Refusal(..) | Reply::Close(_) => Outcome::Close("login failed".to_owned()),
+            };
+        }
+        if !is_sasl(&frame) {
+            return match (has_session, is_api(&frame, ApiKey::ApiVersions)) {
+                (true, _) => self.close("session_expired", "the client did not re-authenticate"),
+                (false, true) => self.requests.call(frame).await,
+                (false, false) => self.close("no_login", "the client did not use SASL"),
+            };
+        }
+        Metrics::add(&self.context.metrics.requests, 1);
+        let outcome = self.handle(frame).await;
+        outcome.unwrap_or_else(|_| self.close("malformed", "a SASL request does not decode"))
+    }
+
+    async fn handle(&self, frame: Bytes) -> Result<Outcome, DecodeError> {
+        let begun = Instant::now();
+        let mut reader = Reader::new(frame);
+        let header = RequestHeader::decode(&mut reader)?;
+        let (outcome, code) = if header.api_key == ApiKey::SaslHandshake {
+            let request: SaslHandshakeRequest = decode_request(&mut reader, header.api_version)?;
+            let error_code = self.handshake(&request.mechanism, header.api_version).await;
+            // kafkajs looks for its mechanism here even on success.
+            let enabled = self.listener.sasl.iter().flat_map(|sasl| &sasl.settings.mechanisms);
+            let mechanisms = enabled.map(|mechanism| Str::from_static(mechanism.name())).collect();
+            let response = SaslHandshakeResponse { error_code, mechanisms, ..Default::default() };
+            (answer::<SaslHandshakeRequest>(&header, &response), error_code)
+        } else {
+            let request: SaslAuthenticateRequest = decode_request(&mut reader, header.api_version)?;
+            let mut response = SaslAuthenticateResponse::default();
+            match self.advance(&request.auth_bytes).await {
+                Reply::Message { bytes, lifetime_ms } => {
+                    response.auth_bytes = bytes.into();
+                    response.session_lifetime_ms = lifetime_ms.cast_signed();
+                }
+                Reply::Refusal(code, message) => {
+                    (response.error_code, response.error_message) = (code, Some(message.into()));
+                }
+                Reply::Close(why) => return Ok(Outcome::Close(why.to_owned())),
+            }
+            (answer::<SaslAuthenticateRequest>(&header, &response), response.error_code)
+        };
+        metrics::request(header.api_key, begun.elapsed());
+        metrics::request_error(header.api_key, code);
+        Ok(outcome)
+    }
+
+    async fn handshake(&self, name: &str, version: i16) -> ErrorCode {
+        let Some(sasl) = &self.listener.sasl else { return ErrorCode::IllegalSaslState };
+        let enabled = sasl.settings.mechanisms.iter().find(|enabled| enabled.name() == name);
+        let Some(&mechanism) = enabled else {
+            let message = format!("the mechanism '{name}' is not enabled");
+            self.refuse(None, &Rejection::new("unsupported_mechanism", message)).await;
+            return ErrorCode::UnsupportedSaslMechanism;
+        };
+        let (is_repeated, earlier) = {
+            let state = self.state();
+            let earlier = state.session.as_ref().map(|one| (one.mechanism, one.renewable));
+            (state.attempt.is_some(), earlier)
+        };
+        if is_repeated || earlier.is_some_and(|(used, _)| used != mechanism || version == 0) {
+            let rejection = Rejection::malformed("the handshake is repeated, or changes mechanism");
+            self.refuse(Some(mechanism), &rejection).await;
+            return ErrorCode::IllegalSaslState;
+        }
+        if let Some((_, renewable)) = earlier {
+            sleep_until(renewable).await;
+        }
+        let attempt =
+            Attempt { mechanism, exchange: Exchange::Begun(mechanism), is_raw: version == 0 };
+        self.state().attempt = Some(Box::new(attempt));
+        ErrorCode::None
+    }
+
+    /// Handles one message of the mechanism.
+    async fn advance(&self, message: &[u8]) -> Reply {
+        let Some(sasl) = &self.listener.sasl else {
+            return Reply::Refusal(ErrorCode::IllegalSaslState, "this listener has no SASL".into());
+        };
+        let attempt = self.state().attempt.take();
+        let Some(attempt) = attempt.filter(|_| message.len() <= sasl.settings.frame_bytes_max)
+        else {
+            let rejection =
+                Rejection::malformed("the SASL message is too large, or has no handshake");
+            self.refuse(None, &rejection).await;
+            return Reply::Refusal(ErrorCode::IllegalSaslState, rejection.message);
+        };
+        let Attempt { mechanism, exchange, is_raw } = *attempt;
+        let limit = Duration::from_millis(LOGIN_THROTTLE_MS_MAX);
+        let Ok(Some(step)) = timeout(limit, self.step(sasl, exchange, message)).await else {
+            let why = "too many logins from this address failed, or the node is overloaded";
+            self.report(Some(mechanism), &Rejection::new("throttled", why));
+            return Reply::Close(why);
+        };
+        let rejection = match step {
+            Step::Challenge(bytes, exchange) => {
+                // Some clients leave instead of acknowledging the error.
+                if let Exchange::Doomed(rejection) = &exchange {
+                    self.report(Some(mechanism), rejection);
+                }
+                self.state().attempt = Some(Box::new(Attempt { mechanism, exchange, is_raw }));
+                return Reply::Message { bytes, lifetime_ms: 0 };
+            }
+            Step::Accept(bytes, login) => match self.accept(sasl, mechanism, login) {
+                Ok(lifetime_ms) => return Reply::Message { bytes, lifetime_ms },
+                Err(rejection) => rejection,
+            },
+            Step::Reject(rejection) => rejection,
+            Step::Acknowledged(rejection) => {
+                self.end().await;
+                return Reply::Refusal(ErrorCode::SaslAuthenticationFailed, rejection.message);
+            }
+            Step::CheckPassword { .. } | Step::CheckToken { .. } => {
+                return Reply::Close("the credential was not checked");
+            }
+        };
+        self.refuse(Some(mechanism), &rejection).await;
+        Reply::Refusal(ErrorCode::SaslAuthenticationFailed, rejection.message)
+    }
+
+    /// Takes one step when it is this address's turn, with the slow checks on a blocking thread.
+    async fn step(&self, sasl: &Sasl, exchange: Exchange, message: &[u8]) -> Option<Step> {
+        let (port, peer) = (Arc::clone(self.port), self.peer);
+        let image = self.context.metadata.image();
+        let decoy_key = image.cluster_id().0;
+        let credential =
+            |user: &str, scram| image.state().access().credential(user, scram).cloned();
+        let is_proof = matches!(exchange, Exchange::Challenged(_));
+        let step = exchange.step(message, credential, &decoy_key);
+        if let (Step::CheckToken { token, .. }, Some(tokens)) = (&step, &sasl.tokens) {
+            tokens.learn_key_of(token).await;
+        }
+        if !is_proof && !matches!(step, Step::CheckPassword { .. } | Step::CheckToken { .. }) {
+            return Some(step);
+        }
+        // A right and a wrong guess wait alike. The permit keeps parallel guesses from all passing
+        // before the first is counted.
+        let permit = loop {
+            let permit = Arc::clone(&port.checks).acquire_owned().await.ok()?;
+            if port.throttle.admit(peer) {
+                break permit;
+            }
+            drop(permit);
+            sleep(Duration::from_millis(LOGIN_FAILURE_INTERVAL_MS / 2)).await;
+        };
+        let (tokens, now) = (sasl.tokens.clone(), self.context.clock.now());
+        let check = move || {
+            let step = match (step, tokens) {
+                (Step::CheckPassword { user, password }, _) => {
+                    let matches = verify_password(image.state().access(), &user, password.expose());
+                    Step::after_password(user, matches)
+                }
+                (Step::CheckToken { token, acting_as }, Some(tokens)) => {
+                    let checked = tokens.validate(&token, now.0);
+                    Step::after_token(checked, acting_as.as_deref())
+                }
+                (step, _) => step,
+            };
+            if !matches!(step, Step::Accept(..)) {
+                port.throttle.failed(peer);
+            }
+            drop(permit);
+            step
+        };
+        if is_proof { Some(check()) } else { spawn::blocking("login", check).await }
+    }
+
+    /// Begins a session, and returns its lifetime; 0 if it does not end.
+    fn accept(&self, sasl: &Sasl, mechanism: Mechanism, login: Login) -> Result<u64, Rejection> {
+        let mut state = self.state();
+        let now = Instant::now();
+        let renewable = match &state.session {
+            Some(session) if session.user != login.user => {
+                let message = "re-authentication must not change the user";
+                return Err(Rejection::new("impersonation", message).of(&login.user));
+            }
+            Some(_) => now + RENEWAL_INTERVAL_MIN,
+            None => now,
+        };
+        let lifetime_ms =
+            [login.valid_ms, sasl.settings.session_ms_max].into_iter().flatten().min();
+        let expires = lifetime_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
+        self.requests.authenticate(Principal::user(&login.user));
+        state.session = Some(Session { mechanism, user: login.user, expires, renewable });
+        (state.pending, state.early_requests) = (None, 0);
+        Ok(lifetime_ms.unwrap_or(0))
+    }
+
+    fn report(&self, mechanism: Option<Mechanism>, rejection: &Rejection) {
+        let mechanism = mechanism.map_or("none", Mechanism::name);
+        let Rejection { reason, message, user } = rejection;
+        metrics::authentication_failed(mechanism, reason);
+        audit::login_failed(self.peer, &self.listener.name, mechanism, user.as_deref(), message);
+    }
+
+    /// Reports a failure, and makes the next response the last.
+    async fn refuse(&self, mechanism: Option<Mechanism>, rejection: &Rejection) {
+        self.report(mechanism, rejection);
+        self.end().await;
+    }
+
+    async fn end(&self) {
+        self.state().closing = Some("login failed".to_owned());
+        let delay_ms = self.listener.sasl.as_ref().map_or(0, |sasl| sasl.settings.failure_delay_ms);
+        sleep(Duration::from_millis(delay_ms)).await;
+    }
+
+    /// Reports a failure that gets no response.
+    fn close(&self, reason: &'static str, message: &str) -> Outcome {
+        let mechanism = self.state().session.as_ref().map(|session| session.mechanism);
+        self.report(mechanism, &Rejection::new(reason, message));
+        Outcome::Close(message.to_owned())
+    }
+}

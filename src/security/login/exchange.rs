@@ -1,0 +1,132 @@
+//! The server's side of one SASL exchange. It decides, and leaves slow checks to its caller.
+
+use super::{Mechanism, oauth, plain, scram};
+use crate::security::access::{ScramCredential, ScramMechanism};
+use crate::security::tls::Secret;
+
+/// Why a login failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Rejection {
+    /// The metric label.
+    pub(crate) reason: &'static str,
+    /// For the client and the audit log. It never tells whether a user exists.
+    pub(crate) message: String,
+    /// The name that the client claimed.
+    pub(crate) user: Option<String>,
+}
+
+impl Rejection {
+    pub(crate) fn new(reason: &'static str, message: impl Into<String>) -> Self {
+        Self { reason, message: message.into(), user: None }
+    }
+
+    pub(crate) fn malformed(message: &str) -> Self {
+        Self::new("malformed", message)
+    }
+
+    pub(crate) fn bad_credentials(user: &str) -> Self {
+        Self::new("bad_credentials", "wrong user name or password").of(user)
+    }
+
+    pub(crate) fn impersonation(user: &str) -> Self {
+        Self::new("impersonation", "the authorization id differs from the user name").of(user)
+    }
+
+    pub(crate) fn of(self, user: &str) -> Self {
+        Self { user: Some(user.to_owned()), ..self }
+    }
+}
+
+/// A successful login.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Login {
+    pub(crate) user: String,
+    /// How long the credential stays valid, if it expires.
+    pub(crate) valid_ms: Option<u64>,
+}
+
+/// The state between two messages of the client.
+#[derive(Debug)]
+pub(crate) enum Exchange {
+    Begun(Mechanism),
+    Challenged(Box<scram::Challenge>),
+    /// OAUTHBEARER fails only once the client has acknowledged the error.
+    Doomed(Rejection),
+}
+
+/// What follows a message of the client.
+#[derive(Debug)]
+pub(crate) enum Step {
+    /// Send this, and wait for another message.
+    Challenge(Vec<u8>, Exchange),
+    /// Send this; the client is authenticated.
+    Accept(Vec<u8>, Login),
+    Reject(Rejection),
+    /// The client has seen the error challenge; reject it now.
+    Acknowledged(Rejection),
+    /// Check the password, and continue with [`Step::after_password`].
+    CheckPassword {
+        user: String,
+        password: Secret,
+    },
+    /// Check the token, and continue with [`Step::after_token`].
+    CheckToken {
+        token: Secret,
+        acting_as: Option<String>,
+    },
+}
+
+impl Exchange {
+    /// Handles a message. `decoy_key` gives unknown users stable salts, and is unknown to
+    /// unauthenticated clients.
+    pub(crate) fn step(
+        self,
+        message: &[u8],
+        credential: impl FnOnce(&str, ScramMechanism) -> Option<ScramCredential>,
+        decoy_key: &[u8],
+    ) -> Step {
+        let step = match self {
+            Self::Begun(Mechanism::Scram(mechanism)) => {
+                scram::ClientFirst::parse(message).map(|first| {
+                    let decoy = scram::decoy(mechanism, decoy_key, &first.user);
+                    let credential = credential(&first.user, mechanism).unwrap_or(decoy);
+                    let (reply, next) = first.challenge(mechanism, credential, &scram::nonce());
+                    Step::Challenge(reply, Self::Challenged(Box::new(next)))
+                })
+            }
+            Self::Challenged(challenge) => challenge
+                .verify(message)
+                .map(|reply| Step::Accept(reply, Login { user: challenge.user, valid_ms: None })),
+            Self::Begun(Mechanism::Plain) => {
+                plain::parse(message).map(|(user, password)| Step::CheckPassword { user, password })
+            }
+            Self::Begun(Mechanism::OAuthBearer) => oauth::parse(message)
+                .map(|(token, acting_as)| Step::CheckToken { token, acting_as }),
+            Self::Doomed(rejection) => Ok(Step::Acknowledged(rejection)),
+        };
+        step.unwrap_or_else(Step::Reject)
+    }
+}
+
+impl Step {
+    /// The reply is empty, because old versions of franz-go fail on any other.
+    pub(crate) fn after_password(user: String, matches: bool) -> Self {
+        if matches {
+            Self::Accept(Vec::new(), Login { user, valid_ms: None })
+        } else {
+            Self::Reject(Rejection::bad_credentials(&user))
+        }
+    }
+
+    pub(crate) fn after_token(checked: Result<Login, Rejection>, acting_as: Option<&str>) -> Self {
+        match checked {
+            Ok(login) if acting_as.is_some_and(|other| other != login.user) => {
+                Self::Reject(Rejection::impersonation(&login.user))
+            }
+            Ok(login) => Self::Accept(Vec::new(), login),
+            Err(rejection) => {
+                Self::Challenge(oauth::ERROR_CHALLENGE.to_vec(), Exchange::Doomed(rejection))
+            }
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Feeds arbitrary bytes to every SASL parser.
+
+use super::{ClientExchange, Exchange, Location, Mechanism, Step, TokenSettings, jwks, scram};
+use crate::security::access::ScramMechanism;
+use crate::security::tls::Secret;
+
+/// A public key whose private half nobody has.
+const KEYS: &str = r#"{"keys":[{"kty":"OKP","crv":"Ed25519",
+    "x":"WGZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmZmU"}]}"#;
+
+/// Treats `data` as the messages of a client, separated by `0xff`.
+///
+/// # Panics
+/// If they authenticate: there are no users, and no valid tokens.
+pub(crate) fn sasl(data: &[u8]) {
+    let settings = TokenSettings {
+        jwks: Location::File("unused".into()),
+        ca: None,
+        refresh_ms: 0,
+        issuer: None,
+        audiences: Vec::new(),
+        user_claim: "sub".to_owned(),
+        clock_skew_s: 0,
+    };
+    let keys = jwks::parse_keys(KEYS.as_bytes()).expect("invariant: the document is valid");
+    let _ = jwks::parse_keys(data);
+    for mechanism in Mechanism::ALL {
+        let mut exchange = Exchange::Begun(mechanism);
+        for message in data.split(|byte| *byte == 0xff) {
+            // The server's nonce is random, so the input refers to it as `\0`.
+            let message = match &exchange {
+                Exchange::Challenged(challenge) => challenge.with_nonce(message),
+                _ => message.to_vec(),
+            };
+            let step = match exchange.step(&message, |_, _| None, b"key") {
+                Step::CheckToken { token, acting_as } => {
+                    let checked = jwks::validate(&settings, &keys, token.expose(), 0);
+                    Step::after_token(checked, acting_as.as_deref())
+                }
+                other => other,
+            };
+            match step {
+                Step::Challenge(_, next) => exchange = next,
+                Step::Accept(_, login) => panic!("{login:?} without a credential"),
+                _ => break,
+            }
+        }
+    }
+    let (_, client) =
+        scram::Client::start(ScramMechanism::Sha256, "user", Secret::new("password"), "n".into());
+    let mut client = ClientExchange::ScramFirst(client);
+    for message in data.split(|byte| *byte == 0xff).take(2) {
+        assert_ne!(client.step(message), Ok(None), "a server without the password was accepted");
+    }
+}

@@ -1,0 +1,86 @@
+//! Bounds the connections that have not authenticated yet.
+//!
+//! Refusing new ones would let one idle peer lock everyone out. So the address with the most such
+//! connections loses its oldest.
+
+use super::throttle::origin;
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::watch;
+
+/// The unauthenticated connections of a node.
+#[derive(Debug)]
+pub(crate) struct PendingLogins {
+    count_max: usize,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    by_origin: HashMap<IpAddr, BTreeMap<u64, watch::Sender<bool>>>,
+    count: usize,
+    serial: u64,
+}
+
+/// Counts one connection until it is dropped.
+#[derive(Debug)]
+pub(crate) struct PendingLogin {
+    all: Arc<PendingLogins>,
+    key: (IpAddr, u64),
+    evicted: watch::Receiver<bool>,
+}
+
+impl State {
+    fn remove(&mut self, (origin, serial): (IpAddr, u64)) -> Option<watch::Sender<bool>> {
+        let of_origin = self.by_origin.get_mut(&origin)?;
+        let removed = of_origin.remove(&serial)?;
+        if of_origin.is_empty() {
+            self.by_origin.remove(&origin);
+        }
+        self.count -= 1;
+        Some(removed)
+    }
+
+    fn victim(&self) -> Option<(IpAddr, u64)> {
+        let oldest = self.by_origin.iter().filter_map(|(origin, connections)| {
+            Some((connections.len(), std::cmp::Reverse(*connections.keys().next()?), *origin))
+        });
+        oldest.max().map(|(_, serial, origin)| (origin, serial.0))
+    }
+}
+
+impl PendingLogins {
+    pub(crate) fn new(count_max: usize) -> Arc<Self> {
+        Arc::new(Self { count_max, state: Mutex::default() })
+    }
+
+    pub(crate) fn add(self: &Arc<Self>, address: IpAddr) -> PendingLogin {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.count >= self.count_max
+            && let Some(victim) = state.victim().and_then(|key| state.remove(key))
+        {
+            victim.send_replace(true);
+        }
+        let (sender, evicted) = watch::channel(false);
+        state.serial += 1;
+        state.count += 1;
+        let key = (origin(address), state.serial);
+        state.by_origin.entry(key.0).or_default().insert(key.1, sender);
+        PendingLogin { all: Arc::clone(self), key, evicted }
+    }
+}
+
+impl PendingLogin {
+    /// Resolves to `true` when the connection must close, and to `false` once `self` is dropped.
+    pub(crate) fn eviction(&self) -> impl Future<Output = bool> + use<> {
+        let mut evicted = self.evicted.clone();
+        async move { evicted.wait_for(|evicted| *evicted).await.is_ok() }
+    }
+}
+
+impl Drop for PendingLogin {
+    fn drop(&mut self) {
+        self.all.state.lock().unwrap_or_else(PoisonError::into_inner).remove(self.key);
+    }
+}

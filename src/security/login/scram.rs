@@ -1,0 +1,235 @@
+//! SCRAM (RFC 5802), as Kafka's clients speak it: no channel binding, and no SASLprep.
+
+use super::exchange::Rejection;
+use crate::limits::login::{CREDENTIAL_BYTES_MAX, SCRAM_CLIENT_ITERATIONS};
+use crate::security::access::{ScramCredential, ScramMechanism};
+use crate::security::tls::Secret;
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::{digest, hmac};
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use zeroize::Zeroizing;
+
+fn algorithm(mechanism: ScramMechanism) -> hmac::Algorithm {
+    match mechanism {
+        ScramMechanism::Sha256 => hmac::HMAC_SHA256,
+        ScramMechanism::Sha512 => hmac::HMAC_SHA512,
+    }
+}
+
+fn sign(mechanism: ScramMechanism, key: &[u8], message: &str) -> Zeroizing<Vec<u8>> {
+    let tag = hmac::sign(&hmac::Key::new(algorithm(mechanism), key), message.as_bytes());
+    Zeroizing::new(tag.as_ref().to_vec())
+}
+
+fn hash(mechanism: ScramMechanism, bytes: &[u8]) -> digest::Digest {
+    digest::digest(algorithm(mechanism).digest_algorithm(), bytes)
+}
+
+fn xor(left: &[u8], right: &[u8]) -> Zeroizing<Vec<u8>> {
+    Zeroizing::new(left.iter().zip(right).map(|(left, right)| left ^ right).collect())
+}
+
+/// A nonce without commas.
+pub(super) fn nonce() -> String {
+    let mut bytes = [0; 24];
+    aws_lc_rs::rand::fill(&mut bytes).expect("invariant: the system provides random bytes");
+    URL_SAFE_NO_PAD.encode(bytes)
+}
+
+/// Stands in for an unknown user, who must not be distinguishable from one with another password.
+/// `key` is the same on all nodes, so the salt is stable. No password matches.
+pub(super) fn decoy(mechanism: ScramMechanism, key: &[u8], user: &str) -> ScramCredential {
+    let mut salt = sign(mechanism, key, user).to_vec();
+    salt.truncate(ScramCredential::random_salt().len());
+    let nothing = vec![0; algorithm(mechanism).tag_len()];
+    let iterations = *SCRAM_CLIENT_ITERATIONS.start();
+    ScramCredential { salt, stored_key: nothing.clone(), server_key: nothing, iterations }
+}
+
+/// Decodes a `saslname`.
+pub(super) fn unescape(name: &str) -> Option<String> {
+    let mut parts = name.split('=');
+    let mut text = parts.next()?.to_owned();
+    for part in parts {
+        let (code, rest) = part.split_at_checked(2)?;
+        text.push(match code {
+            "2C" => ',',
+            "3D" => '=',
+            _ => return None,
+        });
+        text.push_str(rest);
+    }
+    Some(text)
+        .filter(|text| (1..=CREDENTIAL_BYTES_MAX).contains(&text.len()) && !text.contains('\0'))
+}
+
+/// Splits a message into the authorisation id of its GS2 header, and the rest.
+pub(super) fn split_gs2(message: &str) -> Option<(Option<String>, &str)> {
+    let rest = message.strip_prefix("n,").or_else(|| message.strip_prefix("y,"))?;
+    let (acting_as, rest) = rest.split_once(',')?;
+    if acting_as.is_empty() {
+        return Some((None, rest));
+    }
+    Some((Some(unescape(acting_as.strip_prefix("a=")?)?), rest))
+}
+
+/// The client's first message.
+#[derive(Debug)]
+pub(super) struct ClientFirst<'a> {
+    header: &'a str,
+    bare: &'a str,
+    nonce: &'a str,
+    pub(super) user: String,
+}
+
+impl<'a> ClientFirst<'a> {
+    pub(super) fn parse(message: &'a [u8]) -> Result<Self, Rejection> {
+        let malformed = || Rejection::malformed("the first SCRAM message is malformed");
+        let message = std::str::from_utf8(message).map_err(|_| malformed())?;
+        if message.starts_with("p=") {
+            return Err(Rejection::malformed("SCRAM channel binding is not supported"));
+        }
+        let (acting_as, bare) = split_gs2(message).ok_or_else(malformed)?;
+        let mut fields = bare.split(',');
+        let mut field = |prefix: &str| fields.next()?.strip_prefix(prefix);
+        let user = field("n=").and_then(unescape).ok_or_else(malformed)?;
+        let is_nonce = |nonce: &&str| {
+            (1..=CREDENTIAL_BYTES_MAX).contains(&nonce.len())
+                && nonce.bytes().all(|byte| byte.is_ascii_graphic())
+        };
+        let nonce = field("r=").filter(is_nonce).ok_or_else(malformed)?;
+        for extension in fields {
+            let (key, value) = extension.split_once('=').ok_or_else(malformed)?;
+            if key == "tokenauth" && value.eq_ignore_ascii_case("true") {
+                return Err(Rejection::malformed("delegation tokens are not supported").of(&user));
+            }
+        }
+        if acting_as.is_some_and(|other| other != user) {
+            return Err(Rejection::impersonation(&user));
+        }
+        Ok(Self { header: &message[..message.len() - bare.len()], bare, nonce, user })
+    }
+
+    /// The server's first message, and the state that checks the client's proof.
+    pub(super) fn challenge(
+        self,
+        mechanism: ScramMechanism,
+        credential: ScramCredential,
+        server_nonce: &str,
+    ) -> (Vec<u8>, Challenge) {
+        let nonce = format!("{}{server_nonce}", self.nonce);
+        let salt = STANDARD.encode(&credential.salt);
+        let message = format!("r={nonce},s={salt},i={}", credential.iterations);
+        let challenge = Challenge {
+            mechanism,
+            credential,
+            binding: STANDARD.encode(self.header),
+            client_nonce: self.nonce.to_owned(),
+            nonce,
+            transcript: format!("{},{message}", self.bare),
+            user: self.user,
+        };
+        (message.into_bytes(), challenge)
+    }
+}
+
+/// A server that waits for the client's proof.
+#[derive(Debug)]
+pub(crate) struct Challenge {
+    mechanism: ScramMechanism,
+    credential: ScramCredential,
+    binding: String,
+    client_nonce: String,
+    nonce: String,
+    transcript: String,
+    pub(super) user: String,
+}
+
+impl Challenge {
+    /// Replaces each NUL byte with the combined nonce, which a fuzzer cannot guess.
+    pub(super) fn with_nonce(&self, message: &[u8]) -> Vec<u8> {
+        message.split(|byte| *byte == 0).collect::<Vec<_>>().join(self.nonce.as_bytes())
+    }
+
+    /// Checks the client's final message, and returns the server's.
+    pub(super) fn verify(&self, message: &[u8]) -> Result<Vec<u8>, Rejection> {
+        let malformed = |what| Rejection::malformed(what).of(&self.user);
+        let parse = || {
+            let (signed, proof) = std::str::from_utf8(message).ok()?.rsplit_once(",p=")?;
+            let mut fields = signed.split(',');
+            let binding = fields.next()?.strip_prefix("c=")?;
+            let nonce = fields.next()?.strip_prefix("r=")?;
+            Some((signed, binding, nonce, STANDARD.decode(proof).ok()?))
+        };
+        let (signed, binding, nonce, proof) =
+            parse().ok_or_else(|| malformed("the final SCRAM message is malformed"))?;
+        // librdkafka before 2.6.1 repeats its own nonce before the combined one.
+        let is_ours =
+            nonce == self.nonce || nonce.strip_prefix(&self.client_nonce) == Some(&self.nonce);
+        if !is_ours || binding != self.binding {
+            return Err(malformed("the final SCRAM message does not belong to this exchange"));
+        }
+        let transcript = format!("{},{signed}", self.transcript);
+        let signature = sign(self.mechanism, &self.credential.stored_key, &transcript);
+        let stored_key = hash(self.mechanism, &xor(&proof, &signature));
+        let matches = verify_slices_are_equal(stored_key.as_ref(), &self.credential.stored_key);
+        if matches.is_err() || proof.len() != signature.len() {
+            return Err(Rejection::bad_credentials(&self.user));
+        }
+        let ours = sign(self.mechanism, &self.credential.server_key, &transcript);
+        Ok(format!("v={}", STANDARD.encode(&*ours)).into_bytes())
+    }
+}
+
+/// A client that has sent its first message.
+#[derive(Debug)]
+pub(crate) struct Client {
+    mechanism: ScramMechanism,
+    password: Secret,
+    nonce: String,
+    bare: String,
+}
+
+impl Client {
+    pub(super) fn start(
+        mechanism: ScramMechanism,
+        user: &str,
+        password: Secret,
+        nonce: String,
+    ) -> (Vec<u8>, Self) {
+        let bare = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
+        (format!("n,,{bare}").into_bytes(), Self { mechanism, password, nonce, bare })
+    }
+
+    /// The final message, and the server's that must follow it.
+    pub(super) fn prove(&self, challenge: &[u8]) -> Result<(Vec<u8>, Secret), String> {
+        let parse = || {
+            let text = std::str::from_utf8(challenge).ok()?;
+            let mut fields = text.split(',');
+            let mut field = |prefix: &str| fields.next()?.strip_prefix(prefix);
+            let nonce = field("r=").filter(|nonce| nonce.starts_with(&self.nonce))?;
+            let salt = STANDARD.decode(field("s=")?).ok()?;
+            Some((text, nonce, salt, field("i=")?.parse::<u32>().ok()?))
+        };
+        let (text, nonce, salt, iterations) =
+            parse().ok_or("the broker's SCRAM challenge is malformed")?;
+        if !SCRAM_CLIENT_ITERATIONS.contains(&iterations) {
+            return Err(format!(
+                "the broker asks for {iterations} SCRAM iterations, outside \
+                 {SCRAM_CLIENT_ITERATIONS:?}"
+            ));
+        }
+        let mechanism = self.mechanism;
+        let salted =
+            mechanism.salted_password(self.password.expose().as_bytes(), &salt, iterations);
+        let client_key = sign(mechanism, &salted, "Client Key");
+        let signed = format!("c=biws,r={nonce}");
+        let transcript = format!("{},{text},{signed}", self.bare);
+        let signature = sign(mechanism, hash(mechanism, &client_key).as_ref(), &transcript);
+        let proof = STANDARD.encode(&*xor(&client_key, &signature));
+        let theirs = sign(mechanism, &sign(mechanism, &salted, "Server Key"), &transcript);
+        let expected = Secret::new(format!("v={}", STANDARD.encode(&*theirs)));
+        Ok((format!("{signed},p={proof}").into_bytes(), expected))
+    }
+}

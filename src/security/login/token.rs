@@ -1,0 +1,91 @@
+//! Where a client gets its OAUTHBEARER token.
+
+use super::{Location, http};
+use crate::env::spawn;
+use crate::security::tls::Secret;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+use std::fmt::Write as _;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The lifetime assumed if the provider states none.
+const LIFETIME_S_DEFAULT: u64 = 60;
+const LIFETIME_S_MAX: u64 = 86_400;
+
+/// A source of tokens.
+#[derive(Debug, Clone)]
+pub(crate) enum TokenSource {
+    Fixed(Secret),
+    /// Read at each login, because another process renews it.
+    File(PathBuf),
+    Provider(Arc<ClientCredentials>),
+}
+
+/// OAuth 2's client credentials grant (RFC 6749, section 4.4).
+#[derive(Debug)]
+pub(crate) struct ClientCredentials {
+    url: ureq::http::Uri,
+    ca: Option<PathBuf>,
+    authorization: Secret,
+    scope: Option<String>,
+    /// The last token, and when to replace it.
+    cached: Mutex<Option<(Secret, Instant)>>,
+}
+
+impl ClientCredentials {
+    pub(crate) fn new(
+        url: ureq::http::Uri,
+        ca: Option<PathBuf>,
+        (id, secret): (&str, &str),
+        scope: Option<String>,
+    ) -> Self {
+        let pair = Secret::new(format!("{}:{}", form_encoded(id), form_encoded(secret)));
+        let authorization = Secret::new(format!("Basic {}", STANDARD.encode(pair.expose())));
+        Self { url, ca, authorization, scope, cached: Mutex::default() }
+    }
+
+    fn token(&self) -> Result<Secret, String> {
+        // Held during the request, so that connections share one token.
+        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((token, _)) = cached.as_ref().filter(|(_, until)| Instant::now() < *until) {
+            return Ok(token.clone());
+        }
+        let mut form = vec![("grant_type", "client_credentials")];
+        form.extend(self.scope.as_deref().map(|scope| ("scope", scope)));
+        let body = http::post(&self.url, self.ca.as_deref(), &self.authorization, &form)?;
+        let response: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let token = response["access_token"].as_str().ok_or("the response has no access_token")?;
+        let lifetime_s = response["expires_in"].as_u64().unwrap_or(LIFETIME_S_DEFAULT);
+        let until = Instant::now() + Duration::from_secs(lifetime_s.min(LIFETIME_S_MAX)) / 2;
+        Ok(cached.insert((Secret::new(token), until)).0.clone())
+    }
+}
+
+fn form_encoded(text: &str) -> String {
+    let mut encoded = String::new();
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            encoded.push(char::from(byte));
+        } else {
+            let _ = write!(encoded, "%{byte:02X}");
+        }
+    }
+    encoded
+}
+
+impl TokenSource {
+    pub(super) async fn token(&self) -> Result<Secret, String> {
+        let source = self.clone();
+        let fetch = move || match source {
+            Self::Fixed(token) => Ok(token),
+            Self::File(path) => Secret::read(&path).map_err(|error| error.to_string()),
+            Self::Provider(provider) => provider.token().map_err(|error| {
+                format!("no token from {}: {error}", Location::Url(provider.url.clone()))
+            }),
+        };
+        spawn::blocking("token", fetch).await.ok_or("the token request failed")?
+    }
+}
