@@ -2,13 +2,15 @@
 #
 #   docker compose -f deploy/compose.yaml up --build
 #   docker compose -f deploy/compose.yaml exec node1 purlin cluster health
-#   docker compose -f deploy/compose.yaml exec node1 purlin topic create orders -p 12 -r 3
+#   purlin topic create orders -p 12 -r 3 --bootstrap 127.0.0.1:19092
 #
-# The nodes tell clients their names in this network (node1:9092 and so on), so clients run in it,
-# too. Each command does the right thing again after a restart: `--or-start` serves with the node
-# that the volume holds. A node1 that lost its volume asks the others first: while one of them runs,
-# it refuses to found a second cluster. Give it node2's command then, with its own --advertise, and
-# take the old node out with `purlin node remove 1`.
+# Containers in this network connect to node1:9092, node2:9092 and node3:9092. Programs on the host
+# connect to 127.0.0.1:19092, 29092 and 39092, and find the console at http://127.0.0.1:19644.
+# For TLS and logins, add `-f deploy/compose.secure.yaml`.
+#
+# Each command works again after a restart: `--or-start` starts the node that the volume holds.
+# If node1 loses its volume while another node runs, it refuses to create a second cluster. Replace
+# its `init` with `join` then, and remove the old node with `purlin node remove 1`.
 #
 # No node waits for another to be healthy: after a full stop, node1 needs one of them for its quorum.
 
@@ -35,7 +37,12 @@ services:
     <<: *node
     command: >-
       node init --or-start --seed node2:9192,node3:9192 --data-dir /var/lib/purlin
-      --kafka 0.0.0.0:9092 --rpc 0.0.0.0:9192 --admin 0.0.0.0:9644 --advertise node1:9092
+      --rpc 0.0.0.0:9192 --advertise-rpc node1:9192 --admin 0.0.0.0:9644
+      --set listeners=INTERNAL://0.0.0.0:9092,HOST://0.0.0.0:9094
+      --set advertised.listeners=INTERNAL://node1:9092,HOST://127.0.0.1:19092
+    ports:
+      - 127.0.0.1:19092:9094
+      - 127.0.0.1:19644:9644
     volumes:
       - node1:/var/lib/purlin
 
@@ -43,7 +50,12 @@ services:
     <<: *node
     command: >-
       node join --or-start --seed node1:9192,node3:9192 --data-dir /var/lib/purlin
-      --kafka 0.0.0.0:9092 --rpc 0.0.0.0:9192 --admin 0.0.0.0:9644 --advertise node2:9092
+      --rpc 0.0.0.0:9192 --advertise-rpc node2:9192 --admin 0.0.0.0:9644
+      --set listeners=INTERNAL://0.0.0.0:9092,HOST://0.0.0.0:9094
+      --set advertised.listeners=INTERNAL://node2:9092,HOST://127.0.0.1:29092
+    ports:
+      - 127.0.0.1:29092:9094
+      - 127.0.0.1:29644:9644
     volumes:
       - node2:/var/lib/purlin
     depends_on:
@@ -53,7 +65,12 @@ services:
     <<: *node
     command: >-
       node join --or-start --seed node1:9192,node2:9192 --data-dir /var/lib/purlin
-      --kafka 0.0.0.0:9092 --rpc 0.0.0.0:9192 --admin 0.0.0.0:9644 --advertise node3:9092
+      --rpc 0.0.0.0:9192 --advertise-rpc node3:9192 --admin 0.0.0.0:9644
+      --set listeners=INTERNAL://0.0.0.0:9092,HOST://0.0.0.0:9094
+      --set advertised.listeners=INTERNAL://node3:9092,HOST://127.0.0.1:39092
+    ports:
+      - 127.0.0.1:39092:9094
+      - 127.0.0.1:39644:9644
     volumes:
       - node3:/var/lib/purlin
     depends_on:

@@ -1,0 +1,46 @@
+{{- $name := include "purlin.name" . -}}
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-nodes
+  labels: {{- include "purlin.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  # No pod is ready without a quorum, so they must find each other before.
+  publishNotReadyAddresses: true
+  selector: {{- include "purlin.selector" . | nindent 4 }}
+  ports:
+    - { name: kafka, port: 9092 }
+    - { name: rpc, port: 9192 }
+    - { name: admin, port: 9644 }
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {{- include "purlin.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "purlin.selector" . | nindent 4 }}
+  ports:
+    - { name: kafka, port: 9092 }
+    - { name: admin, port: 9644 }
+{{- if .Values.external.enabled }}
+{{- range $ordinal := until (int .Values.replicas) }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-{{ $ordinal }}-external
+  labels: {{- include "purlin.labels" $ | nindent 4 }}
+  annotations:
+    external-dns.alpha.kubernetes.io/hostname: {{ $name }}-{{ $ordinal }}.{{ $.Values.external.domain }}
+    {{- with $.Values.external.annotations }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  type: {{ $.Values.external.serviceType }}
+  publishNotReadyAddresses: true
+  selector: {{- include "purlin.selector" $ | nindent 4 }}
+    statefulset.kubernetes.io/pod-name: {{ $name }}-{{ $ordinal }}
+  ports:
+    - { name: kafka, port: {{ $.Values.external.port }} }
+{{- end }}
+{{- end }}

@@ -1,0 +1,197 @@
+{{- $name := include "purlin.name" . -}}
+{{- $host := printf "$(POD_NAME).%s" (include "purlin.domain" .) -}}
+{{- $scheme := ternary "HTTPS" "HTTP" .Values.security.enabled -}}
+{{- $readsNode := eq .Values.rack.source "nodeLabel" -}}
+{{- $listeners := "INTERNAL://0.0.0.0:9092" -}}
+{{- $advertised := printf "INTERNAL://%s:9092" $host -}}
+{{- with .Values.external }}{{ if .enabled }}
+{{- $domain := required "external.domain is required with external.enabled" .domain -}}
+{{- $listeners = printf "%s,EXTERNAL://0.0.0.0:%d" $listeners (int .port) -}}
+{{- $advertised = printf "%s,EXTERNAL://$(POD_NAME).%s:%d" $advertised $domain (int .port) -}}
+{{- end }}{{ end -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "purlin.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $name }}-nodes
+  # After a full stop, pod 0 cannot become ready before another voter runs.
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ .Values.minReadySeconds }}
+  selector:
+    matchLabels: {{- include "purlin.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "purlin.selector" . | nindent 8 }}
+      annotations:
+        checksum/config: {{ include "purlin.config" . | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      serviceAccountName: {{ $name }}
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ . | quote }}
+        {{- end }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ . | quote }}
+      {{- end }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- if .Values.requireSeparateNodes }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "purlin.selector" . | nindent 18 }}
+      {{- end }}
+      topologySpreadConstraints:
+        - topologyKey: {{ .Values.rack.label }}
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "purlin.selector" . | nindent 14 }}
+      {{- if $readsNode }}
+      initContainers:
+        - name: rack
+          image: {{ .Values.rack.image | quote }}
+          securityContext: {{- include "purlin.containerSecurity" . | nindent 12 }}
+          command:
+            - sh
+            - -ec
+            - |
+              read -r token </var/run/api/token || test -n "$token"
+              curl --fail --silent --show-error --max-time 10 --retry 5 --cacert /var/run/api/ca.crt \
+                --header "Authorization: Bearer $token" --output /etc/purlin/node.json \
+                "https://kubernetes.default.svc/api/v1/nodes/$NODE_NAME"
+              cp /etc/purlin-chart/purlin.toml /etc/purlin/purlin.toml
+              sed -n 's|.*"{{ .Values.rack.label }}": *\("[^"]*"\).*|rack = \1|p' /etc/purlin/node.json |
+                sed 1q >>/etc/purlin/purlin.toml
+          env:
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef: { fieldPath: spec.nodeName }
+          resources:
+            requests: { cpu: 10m, memory: 16Mi }
+          volumeMounts:
+            - { name: api, mountPath: /var/run/api, readOnly: true }
+            - { name: config, mountPath: /etc/purlin-chart, readOnly: true }
+            - { name: config-with-rack, mountPath: /etc/purlin }
+      {{- end }}
+      containers:
+        - name: purlin
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          securityContext: {{- include "purlin.containerSecurity" . | nindent 12 }}
+          args:
+            - node
+            - join
+            - --or-start
+            {{- if .Values.bootstrap }}
+            - --or-init
+            {{- end }}
+            - --seed={{ include "purlin.seeds" . }}
+            - --data-dir=/var/lib/purlin/data
+            - --config=/etc/purlin/purlin.toml
+            - --set=listeners={{ $listeners }}
+            - --set=advertised.listeners={{ $advertised }}
+            - --rpc=0.0.0.0:9192
+            - --advertise-rpc={{ $host }}:9192
+            - --admin=0.0.0.0:9644
+            - --log-format={{ .Values.logFormat }}
+            {{- if .Values.security.enabled }}
+            - --cluster-secret-file=/etc/purlin-secret/cluster-secret
+            - --admin-password-file=/etc/purlin-secret/admin-password
+            - --cert-name={{ include "purlin.certificateNames" . }}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            {{- if eq .Values.rack.source "podLabel" }}
+            - name: PURLIN_RACK
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['{{ .Values.rack.label }}']" }
+            {{- end }}
+            {{- if .Values.security.enabled }}
+            # Commands under `kubectl exec` log in as admin.
+            - name: PURLIN_COMMAND_CONFIG
+              value: /var/lib/purlin/data/admin.properties
+            {{- end }}
+            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          ports:
+            - { name: kafka, containerPort: 9092 }
+            - { name: rpc, containerPort: 9192 }
+            - { name: admin, containerPort: 9644 }
+            {{- if .Values.external.enabled }}
+            - { name: external, containerPort: {{ .Values.external.port }} }
+            {{- end }}
+          # Liveness never depends on the quorum: a restart would not bring it back.
+          startupProbe:
+            httpGet: { path: /livez, port: admin, scheme: {{ $scheme }} }
+            periodSeconds: 2
+            timeoutSeconds: 6
+            failureThreshold: 150
+          livenessProbe:
+            httpGet: { path: /livez, port: admin, scheme: {{ $scheme }} }
+            periodSeconds: 10
+            timeoutSeconds: 6
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: admin, scheme: {{ $scheme }} }
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 3
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/purlin }
+            - { name: {{ ternary "config-with-rack" "config" $readsNode }}, mountPath: /etc/purlin, readOnly: true }
+            {{- if .Values.security.enabled }}
+            - { name: secret, mountPath: /etc/purlin-secret, readOnly: true }
+            {{- end }}
+      volumes:
+        - name: config
+          configMap: { name: {{ $name }} }
+        {{- if .Values.security.enabled }}
+        - name: secret
+          # 288 is mode 0440.
+          secret: { secretName: {{ include "purlin.secret" . | quote }}, defaultMode: 288 }
+        {{- end }}
+        {{- if $readsNode }}
+        - name: config-with-rack
+          emptyDir: {}
+        # Only the init container gets a token.
+        - name: api
+          projected:
+            sources:
+              - serviceAccountToken: { path: token, expirationSeconds: 600 }
+              - configMap: { name: kube-root-ca.crt }
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ . | quote }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.storage.size }}

@@ -1,0 +1,81 @@
+# docs/KUBERNETES.md explains these values.
+
+# Remove a node with `purlin node remove` before you lower this.
+replicas: 3
+
+# Build it from deploy/Dockerfile, and push it to your registry.
+image:
+  repository: purlin
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Whether pod 0 may create a cluster when its volume is empty and pods 1 and 2 belong to none or do not respond.
+# Set this to false after the first start.
+bootstrap: true
+
+clusterDomain: cluster.local
+
+# Broker settings under Kafka's names, such as `log.retention.ms: 604800000`. A change restarts the pods.
+config: {}
+
+# text or json.
+logFormat: json
+
+security:
+  # TLS on every port, SCRAM logins and ACLs. Choose before the first start.
+  enabled: true
+  # A Secret with the keys cluster-secret and admin-password. Without one, the chart generates it.
+  existingSecret: ""
+  # More DNS names or addresses for the nodes' certificates.
+  certificateNames: []
+
+rack:
+  # Where a pod finds its zone:
+  #   nodeLabel  an init container reads the label of the Kubernetes node; needs a ClusterRole
+  #   podLabel   the pod's own label, on clusters that copy topology labels to pods
+  #   none       no rack
+  source: nodeLabel
+  label: topology.kubernetes.io/zone
+  # The init container's image. It needs sh, sed and curl.
+  image: curlimages/curl:8.11.1
+
+# A listener for clients outside Kubernetes, with one Service per pod.
+external:
+  enabled: false
+  # Clients are told POD.DOMAIN:PORT. You create those DNS records.
+  domain: ""
+  port: 9094
+  serviceType: LoadBalancer
+  annotations: {}
+
+storage:
+  size: 100Gi
+  # Empty for the default class.
+  className: ""
+
+resources:
+  requests:
+    cpu: "1"
+    memory: 1Gi
+
+# One pod per Kubernetes node. Turn this off on a test cluster with fewer nodes than replicas.
+requireSeparateNodes: true
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+extraEnv: []
+
+# Seconds for a restarted pod to catch up before a rolling update takes the next one.
+minReadySeconds: 30
+terminationGracePeriodSeconds: 90
+
+# For the Prometheus Operator.
+podMonitor:
+  enabled: false
+  interval: 15s
+  labels: {}
+  # With security: a Secret with the keys username, password and ca.pem.
+  secret: ""

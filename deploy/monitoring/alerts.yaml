@@ -1,0 +1,173 @@
+# Alert rules for Prometheus. docs/MONITORING.md has a runbook entry for each.
+# They expect one scrape job per cluster, with "purlin" in its name.
+
+groups:
+  - name: purlin
+    rules:
+      - alert: PurlinNodeDown
+        expr: up{job=~".*purlin.*"} == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped"
+          runbook: docs/MONITORING.md#purlinnodedown
+
+      - alert: PurlinBrokerMissing
+        expr: max by (job) (purlin_brokers - purlin_brokers_alive) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} registered nodes of {{ $labels.job }} are fenced or unreachable"
+          runbook: docs/MONITORING.md#purlinbrokermissing
+
+      - alert: PurlinQuorumLost
+        expr: max by (job) (purlin_metadata_has_quorum) == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has no controller; its nodes serve only reads"
+          runbook: docs/MONITORING.md#purlinquorumlost
+
+      - alert: PurlinPartitionsOffline
+        expr: max by (job) (purlin_partitions_offline) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} have no leader"
+          runbook: docs/MONITORING.md#purlinpartitionsoffline
+
+      - alert: PurlinUnderMinIsr
+        expr: sum by (job) (purlin_partitions_under_min_isr) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} reject writes with acks=all"
+          runbook: docs/MONITORING.md#purlinunderminisr
+
+      - alert: PurlinUnderReplicated
+        expr: sum by (job) (purlin_partitions_under_replicated) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} lack an in-sync replica"
+          runbook: docs/MONITORING.md#purlinunderreplicated
+
+      - alert: PurlinDiskFull
+        expr: purlin_health_finding{code="disk_full"} == 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full"
+          runbook: docs/MONITORING.md#purlindiskfull
+
+      - alert: PurlinDiskFilling
+        expr: purlin_disk_free_bytes / purlin_disk_size_bytes < 0.1 or predict_linear(purlin_disk_free_bytes[1h], 4 * 3600) < 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is over 90% full, or will fill within 4 hours"
+          runbook: docs/MONITORING.md#purlindiskfilling
+
+      - alert: PurlinDiskHung
+        expr: purlin_health_finding{code="disk_hung"} == 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} does not respond"
+          runbook: docs/MONITORING.md#purlindiskhung
+
+      - alert: PurlinSlowFsync
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(purlin_fsync_duration_seconds_bucket[5m]))) > 0.5
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The p99 of fsync on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
+          runbook: docs/MONITORING.md#purlinslowfsync
+
+      - alert: PurlinReplicaFailed
+        expr: purlin_partitions_failed > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} stopped after an I/O error"
+          runbook: docs/MONITORING.md#purlinreplicafailed
+
+      - alert: PurlinCorruptionFound
+        expr: increase(purlin_corrupt_ranges_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} found corrupt records"
+          runbook: docs/MONITORING.md#purlincorruptionfound
+
+      - alert: PurlinRecordsLost
+        expr: purlin_health_finding{code=~"records_lost|records_unreadable|committed_truncated"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Records on {{ $labels.instance }} are lost or unreadable ({{ $labels.code }})"
+          runbook: docs/MONITORING.md#purlinrecordslost
+
+      - alert: PurlinUncleanElection
+        expr: increase(purlin_unclean_leader_elections_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} became a leader through an unclean election"
+          runbook: docs/MONITORING.md#purlinuncleanelection
+
+      - alert: PurlinTransactionHanging
+        expr: purlin_health_finding{code="transaction_hanging"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A transaction blocks read_committed consumers on {{ $labels.instance }}"
+          runbook: docs/MONITORING.md#purlintransactionhanging
+
+      - alert: PurlinDescriptorsLow
+        expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) purlin_build_info
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
+          runbook: docs/MONITORING.md#purlindescriptorslow
+
+      - alert: PurlinCertificateExpiring
+        expr: purlin_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate {{ $labels.certificate }} of {{ $labels.instance }} expires within 7 days"
+          runbook: docs/MONITORING.md#purlincertificateexpiring
+
+      - alert: PurlinPanic
+        expr: increase(purlin_panics_caught_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A task panicked on {{ $labels.instance }}"
+          runbook: docs/MONITORING.md#purlinpanic
+
+      - alert: PurlinNodeUnhealthy
+        expr: purlin_health_finding{code!~"under_replicated|below_min_isr|offline|possible_loss|disk_.*|records_.*|committed_truncated|replica_failed|transaction_hanging"} == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.code }}"
+          runbook: docs/MONITORING.md#purlinnodeunhealthy
