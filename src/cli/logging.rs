@@ -7,12 +7,10 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _, fmt, reload};
 
-/// openraft reports an absent member at every heartbeat; the node logs what matters of that itself.
-const NODE: &str = "info,openraft=error,openraft::replication=off,openraft::raft=off,\
-    openraft::core=off,sled=warn,tarpc=off";
-
-/// fuser reports each unmount that it did not do itself.
-const COMMAND: &str = "warn,fuser=off";
+/// Libraries that warn of normal events: openraft of late messages and, at every heartbeat, of an
+/// absent member; fuser of each unmount. Purlin logs what matters of that itself.
+const LIBRARIES: &str = "openraft=error,openraft::replication=off,openraft::raft=off,\
+    openraft::core=off,sled=warn,tarpc=off,fuser=off,pg_walstream=warn";
 
 /// The form of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -40,14 +38,14 @@ fn format(text: &str) -> Result<LogFormat, String> {
 
 /// Starts logging: a node's from `info` on, a command's only when something is wrong.
 pub(super) fn start(flags: &LogFlags, serves: bool) {
-    let default = if serves { NODE } else { COMMAND };
+    let default = format!("{},{LIBRARIES}", if serves { "info" } else { "warn" });
     let filter = match std::env::var("PURLIN_LOG") {
         Ok(wanted) if !wanted.is_empty() => EnvFilter::try_new(format!("tarpc=off,{wanted}"))
             .unwrap_or_else(|error| {
                 let _ = writeln!(io::stderr(), "PURLIN_LOG is ignored: {error}");
-                EnvFilter::new(default)
+                EnvFilter::new(&default)
             }),
-        _ => EnvFilter::new(default),
+        _ => EnvFilter::new(&default),
     };
     let directives = filter.to_string();
     let (filter, handle) = reload::Layer::new(filter);

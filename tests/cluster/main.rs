@@ -13,6 +13,7 @@ mod harness;
 mod health;
 mod lifecycle;
 mod nodes;
+mod operations;
 mod quorum_faults;
 mod read_only;
 mod rebalance;

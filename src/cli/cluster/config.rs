@@ -189,7 +189,14 @@ async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Fail
                     "set it in each node's config file or with --set, and restart the nodes",
                 )
             }
-            Some(ErrorCode::InvalidConfig) => Failure::new(error.to_string(), ALL),
+            Some(ErrorCode::InvalidConfig) => {
+                let keys = changes.iter().map(ConfigChange::name);
+                let mut unknown = keys.filter(|key| definition(key).is_none());
+                let near =
+                    unknown.find_map(|key| nearest(key, BROKER_CONFIGS.iter().map(|one| one.name)));
+                let near = near.map(|near| format!("; did you mean '{near}'?"));
+                Failure::new(format!("{error}{}", near.unwrap_or_default()), ALL)
+            }
             _ => Failure::of_change(error, "purlin cluster config get"),
         });
     }

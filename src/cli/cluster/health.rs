@@ -1,14 +1,36 @@
 //! `purlin cluster health`: is all well, and if not, what exactly is degraded, and what still works.
 
-use super::ClusterArgs;
+use super::{ClusterArgs, watch};
 use crate::cli::failure::Failure;
 use crate::cli::output::printable;
 use crate::cli::text::counted;
 use crate::client::Admin;
 use crate::client::admin::health::Health;
 use crate::types::health::Impact;
+use std::time::Duration;
 
-pub(super) async fn run(args: ClusterArgs) -> Result<(), Failure> {
+/// Flags of `cluster health`.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("repeat").multiple(true).args(["watch", "until_healthy"]))]
+pub(in crate::cli) struct HealthArgs {
+    /// Keep checking, and print each change with its time
+    #[arg(short = 'w', long)]
+    watch: bool,
+    /// Watch until the cluster is healthy, then exit with 0
+    #[arg(long)]
+    pub(super) until_healthy: bool,
+    /// Seconds between two checks
+    #[arg(long, value_name = "SECONDS", default_value = "2", requires = "repeat", value_parser = watch::interval)]
+    pub(super) interval: Duration,
+    #[command(flatten)]
+    pub(super) cluster: ClusterArgs,
+}
+
+pub(super) async fn run(args: HealthArgs) -> Result<(), Failure> {
+    if args.watch || args.until_healthy {
+        return watch::run(&args).await;
+    }
+    let args = args.cluster;
     let admin = Admin::new(args.connect.cluster().await?);
     let health = admin.health().await?;
     args.output.one(&health, |health| Ok(as_text(health)))?;
@@ -20,7 +42,7 @@ pub(super) async fn run(args: ClusterArgs) -> Result<(), Failure> {
     Err(Failure::new(cause, "purlin node list; purlin topic describe TOPIC"))
 }
 
-fn as_text(health: &Health) -> String {
+pub(super) fn as_text(health: &Health) -> String {
     let mut text = format!(
         "{}: {}, {}, {}\n",
         health.status,

@@ -6,6 +6,7 @@ mod health;
 mod rebalance;
 mod restore;
 mod upgrade;
+mod watch;
 
 use super::connect::{Connect, block_on};
 use super::failure::Failure;
@@ -21,7 +22,7 @@ pub(super) enum ClusterCommand {
     /// Show the cluster's id, controller, nodes and how much it holds
     Describe(ClusterArgs),
     /// Say whether all is well; if not, what is degraded and what still works; then exit code 1
-    Health(ClusterArgs),
+    Health(health::HealthArgs),
     /// Show and change broker settings while the cluster runs
     #[command(subcommand)]
     Config(config::ConfigCommand),

@@ -296,7 +296,7 @@ fn internal_contents(topic: &str) -> Option<&'static str> {
     match topic {
         "__consumer_offsets" => Some("the members and committed offsets of every group"),
         "__transaction_state" => Some("the state of every transaction"),
-        "_purlin_connect" => Some("the positions of every pipeline"),
+        crate::connect::STATE_TOPIC => Some("the positions of every pipeline"),
         _ => None,
     }
 }

@@ -1,0 +1,73 @@
+//! `purlin cluster health --watch`.
+
+use super::health::{HealthArgs, as_text};
+use crate::cli::failure::Failure;
+use crate::cli::interrupt::Interrupts;
+use crate::cli::output::Format;
+use crate::client::Admin;
+use crate::client::admin::health::Health;
+use crate::env::clock::{Clock as _, SystemClock};
+use serde_json::json;
+use std::time::Duration;
+
+/// Checks until interrupted, or with `--until-healthy` until the cluster is healthy.
+pub(super) async fn run(args: &HealthArgs) -> Result<(), Failure> {
+    let mut interrupts = Interrupts::listen()?;
+    tokio::select! {
+        result = print_changes(args) => result,
+        () = interrupts.wait(1) => match args.until_healthy {
+            true => Err(Failure::plain("interrupted before the cluster was healthy")),
+            false => Ok(()),
+        },
+    }
+}
+
+async fn print_changes(args: &HealthArgs) -> Result<(), Failure> {
+    let output = &args.cluster.output;
+    let (mut admin, mut shown) = (None, String::new());
+    loop {
+        let (mut report, text, healthy) = match check(args, &mut admin).await {
+            Ok(health) => (json!(health), as_text(&health), health.healthy),
+            Err(Failure::Failed { cause, .. }) => {
+                let text = format!("unreachable: {cause}\n");
+                (
+                    json!({ "healthy": false, "status": "unreachable", "reasons": [cause] }),
+                    text,
+                    false,
+                )
+            }
+            Err(misuse) => return Err(misuse),
+        };
+        let current =
+            if output.format == Format::Table { text.clone() } else { report.to_string() };
+        if current != shown {
+            let now = jiff::Timestamp::from_millisecond(SystemClock.now().0).unwrap_or_default();
+            let time = format!("{now:.0}");
+            report["time"] = json!(time);
+            output.one(&report, |_| Ok(format!("{time} {text}")))?;
+            shown = current;
+        }
+        if healthy && args.until_healthy {
+            return Ok(());
+        }
+        tokio::time::sleep(args.interval).await;
+    }
+}
+
+/// Keeps the connections between checks, and drops them after a failure.
+async fn check(args: &HealthArgs, kept: &mut Option<Admin>) -> Result<Health, Failure> {
+    let admin = match kept.take() {
+        Some(admin) => admin,
+        None => Admin::new(args.cluster.connect.cluster().await?),
+    };
+    let health = admin.health().await?;
+    *kept = Some(admin);
+    Ok(health)
+}
+
+/// Parses `--interval`.
+pub(super) fn interval(text: &str) -> Result<Duration, &'static str> {
+    let seconds = text.trim().trim_end_matches('s').parse::<f64>().ok();
+    let seconds = seconds.filter(|seconds| (0.1..=86_400.0).contains(seconds));
+    seconds.map(Duration::from_secs_f64).ok_or("write seconds, from 0.1 to 86400")
+}
