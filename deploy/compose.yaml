@@ -21,6 +21,8 @@ x-node: &node
   build:
     context: ..
     dockerfile: deploy/Dockerfile
+  environment:
+    PURLIN_LISTENER_SECURITY_PROTOCOL_MAP: INTERNAL:PLAINTEXT,HOST:PLAINTEXT
   restart: unless-stopped
   # Time to hand over leaderships and to close every log.
   stop_grace_period: 60s

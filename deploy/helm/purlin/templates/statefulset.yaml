@@ -3,6 +3,7 @@
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.security.enabled -}}
 {{- $readsNode := eq .Values.rack.source "nodeLabel" -}}
 {{- $listeners := "INTERNAL://0.0.0.0:9092" -}}
+{{- $protocol := ternary "SASL_SSL" "PLAINTEXT" .Values.security.enabled -}}
 {{- $advertised := printf "INTERNAL://%s:9092" $host -}}
 {{- with .Values.external }}{{ if .enabled }}
 {{- $domain := required "external.domain is required with external.enabled" .domain -}}
@@ -112,6 +113,7 @@ spec:
             - --config=/etc/purlin/purlin.toml
             - --set=listeners={{ $listeners }}
             - --set=advertised.listeners={{ $advertised }}
+            - --set=listener.security.protocol.map=INTERNAL:{{ $protocol }},EXTERNAL:{{ $protocol }}
             - --rpc=0.0.0.0:9192
             - --advertise-rpc={{ $host }}:9192
             - --admin=0.0.0.0:9644
