@@ -91,9 +91,11 @@ fn say(dir: &Path, nodes: &[RunningNode]) -> Result<(), Failure> {
     for node in nodes {
         writeln!(out, "{}", node.ready_line())?;
     }
+    let console = nodes.first().map(|node| node.admin_address().to_string()).unwrap_or_default();
     writeln!(
         out,
-        "\n{} in {}; Ctrl-C stops them and removes it\n\n  \
+        "\n{} in {}; Ctrl-C stops them and removes it\n\n\
+         console: http://{console}/\n\n  \
          export PURLIN_BOOTSTRAP={bootstrap}\n  \
          purlin topic create hello -p 3\n  \
          echo world | purlin produce hello\n  \

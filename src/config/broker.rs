@@ -150,6 +150,11 @@ impl BrokerConfig {
         self.flag("purlin.metrics.detail.enable", true)
     }
 
+    /// `purlin.console.remote.records.enable`: whether the console shows records to anyone.
+    pub(crate) fn serves_remote_records(&self) -> bool {
+        self.flag("purlin.console.remote.records.enable", false)
+    }
+
     /// `purlin.scrub.bytes.per.second`: the read rate of the background scrub; 0 turns it off.
     pub(crate) fn scrub_bytes_per_second(&self) -> u64 {
         self.number("purlin.scrub.bytes.per.second", 16 * 1024 * 1024)

@@ -1,1 +1,74 @@
 //! The read-only web console and its JSON API, served on the admin port.
+//!
+//! Cluster data comes through the Kafka port, as a client with the caller's own login. The brokers
+//! therefore apply their ACLs, quotas and audit log. They see this node's address, so each result
+//! is checked again for the browser's address.
+//!
+//! Invariants:
+//! - No request changes the cluster. Looking up a coordinator can create its internal topic, so
+//!   only ids from a listing are looked up.
+//! - A node that does not respond leaves a marked gap; it does not fail the response.
+//! - API work runs on a thread of its own, and never delays Raft or clients.
+
+mod api;
+mod assets;
+mod cached;
+mod error;
+mod exposure;
+mod login;
+mod params;
+mod session;
+mod survey;
+mod worker;
+
+use crate::config::BrokerConfig;
+use crate::env::shutdown::Shutdown;
+use crate::metadata::Image;
+use crate::metadata::state::Endpoint;
+use crate::types::NodeId;
+use crate::types::health::Finding;
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use futures::future::BoxFuture;
+use std::path::PathBuf;
+use std::sync::Arc;
+use worker::Worker;
+
+/// The node that serves the console.
+pub(crate) trait Host: Send + Sync {
+    /// The node's current state, or the stage of its start while it has none.
+    fn local(&self) -> Result<Local, &'static str>;
+
+    /// The node's own findings, for when the cluster cannot be asked.
+    fn findings(&self) -> BoxFuture<'_, Vec<Finding>>;
+}
+
+/// What the console uses of its node.
+pub(crate) struct Local {
+    pub(crate) node: NodeId,
+    pub(crate) image: Arc<Image>,
+    pub(crate) config: Arc<BrokerConfig>,
+    /// Its Kafka listeners, as advertised.
+    pub(crate) endpoints: Vec<Endpoint>,
+    pub(crate) data_dir: PathBuf,
+}
+
+/// The page, its assets and the API.
+pub(crate) fn routes(host: impl Host + 'static, shutdown: Shutdown) -> Router {
+    Router::new()
+        .route("/", get(assets::serve))
+        .route("/assets/{*name}", get(assets::serve))
+        .route("/api/{*path}", get(serve_api))
+        .with_state(Arc::new(Worker::new(Arc::new(host), shutdown)))
+}
+
+async fn serve_api(State(worker): State<Arc<Worker>>, request: Request) -> Response {
+    let mut response = match worker.call(request.into_parts().0).await {
+        Ok(json) => api::json_response(json),
+        Err(error) => error.into_response(),
+    };
+    assets::protect(response.headers_mut(), "no-store");
+    response
+}

@@ -9,6 +9,8 @@ pub(crate) const SAMPLES_MAX: usize = 150;
 pub(crate) const NODE_WAIT_MS: u64 = 3_000;
 /// Milliseconds that an API request may take in all.
 pub(crate) const REQUEST_MS_MAX: u64 = 20_000;
+/// API requests served at once. As many again may wait.
+pub(crate) const REQUESTS_MAX: usize = 32;
 /// Milliseconds for which a user's requests share metadata and health reports.
 pub(crate) const METADATA_AGE_MS: u64 = 1_000;
 /// The same for replica sizes, which cost more to collect.

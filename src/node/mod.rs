@@ -13,6 +13,7 @@ mod advertise;
 mod broker;
 mod changes;
 mod cleaner;
+mod console;
 mod counts;
 mod data_dir;
 mod discovery;

@@ -374,7 +374,13 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<Reason> {
     let all = health.partitions;
     let mut count = |cause, names: &[String], what: &str| {
         if !names.is_empty() {
-            add(cause, format!("{} of {all} partitions {what}: {}", names.len(), name_some(names)));
+            // Users' own topics come before the internal ones.
+            let mut names = names.to_vec();
+            names.sort_by_key(|name| name.starts_with('_'));
+            add(
+                cause,
+                format!("{} of {all} partitions {what}: {}", names.len(), name_some(&names)),
+            );
         }
     };
     count(Cause::Offline, &health.offline, "are offline (no leader: neither read nor written)");

@@ -3,9 +3,9 @@
 use super::{Admin, ClusterBroker, check, moved};
 use crate::client::Error;
 use crate::client::cluster::Purpose;
-use crate::protocol::Str;
 use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
 use crate::protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
+use crate::protocol::{ErrorCode, Str};
 use crate::types::NodeId;
 use crate::types::health::{REPORT_TAG, Report};
 use crate::types::version::{FEATURE_NAME, MetadataVersion};
@@ -33,9 +33,12 @@ impl Admin {
         let mut request = DescribeClusterRequest::default();
         request.unknown_tagged_fields.push(REPORT_TAG, Bytes::new());
         // The console asks every few seconds, and a new connection costs a login.
-        let connection = match self.cluster.open_connection(broker.id, Purpose::Control) {
-            Some(open) if *open.address() == broker.address => open,
-            _ => self.cluster.open(&broker.address).await?,
+        let connection = match self.cluster.connection(broker.id, Purpose::Report).await {
+            // Metadata omits fenced brokers.
+            Err(Error::Refused { code: ErrorCode::BrokerNotAvailable, .. }) => {
+                self.cluster.open(&broker.address).await?
+            }
+            pooled => pooled?,
         };
         let response = connection.call(&request).await?;
         let fields = response.unknown_tagged_fields.as_slice();

@@ -65,6 +65,8 @@ pub(crate) enum Purpose {
     Control,
     Produce,
     Fetch,
+    /// Health reports: a broker whose report is late counts as unreachable.
+    Report,
 }
 
 /// The shared picture. Hold it in an `Arc`; producer, consumer and admin may share one.

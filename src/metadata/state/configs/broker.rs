@@ -230,6 +230,8 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "Every node is both."),
     define("producer.id.expiration.ms", Int, Some("86400000"), FROM_1, ClusterWide,
         "Milliseconds after which a silent producer's state is forgotten."),
+    define("purlin.console.remote.records.enable", Boolean, Some("false"), Valid::Any, ReadOnly,
+        "Whether the console of a node without security serves record contents to other machines, and not only on loopback."),
     define(super::DISK_TIMEOUT, Long, Some("3000"), Valid::AtLeast(500), ClusterWide,
         "Milliseconds that a disk operation may take before the node gives up leadership and leaves its ISRs."),
     define(super::DRAIN, Boolean, Some("false"), Valid::Any, PerBroker,

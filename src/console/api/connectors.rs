@@ -1,0 +1,24 @@
+//! Connector pipelines, from the topic in which they keep their state.
+
+use super::{Call, Error, to_json};
+use crate::connect;
+use crate::security::access::{Operation, Resource};
+use serde_json::json;
+
+pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
+    let params = call.params(&["search", "skip", "limit"])?;
+    let state = Resource::topic(connect::STATE_TOPIC);
+    call.may.require(Operation::Read, state, "read the connectors' state topic")?;
+    let session = call.session().await?;
+    let listed = connect::list(&session.cluster).await;
+    let mut all = listed.map_err(|error| Error::Unavailable(error.to_string()))?;
+    let matches = params.search();
+    all.retain(|one| matches(&one.name));
+    // An error may quote the record that caused it.
+    if call.check_exposure().is_err() {
+        for error in all.iter_mut().filter_map(|one| one.last_error.as_mut()) {
+            "hidden, as record contents are".clone_into(error);
+        }
+    }
+    to_json(&json!({ "connectors": params.page(all)? }))
+}

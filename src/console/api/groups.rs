@@ -1,0 +1,219 @@
+//! Consumer groups and their lag.
+
+use super::{Call, Error, to_json};
+use crate::client::admin::{GroupListing, GroupMember, TopicPartition};
+use crate::client::cluster::Snapshot;
+use crate::console::session::Session;
+use crate::console::survey::{self, Bounds, ByPartition};
+use crate::limits::console::{GROUPS_PER_REQUEST, LAG_SORT_GROUPS_MAX};
+use crate::protocol::Str;
+use crate::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchRequest};
+use crate::security::access::{Operation, Resource};
+use crate::types::NodeId;
+use futures::future::join_all;
+use serde_json::{Value, json};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The last version of OffsetFetch that names topics.
+const OFFSET_FETCH_BY_NAME: i16 = 9;
+
+type Offsets = BTreeMap<TopicPartition, i64>;
+
+/// The groups that the caller may see, by name, and the coordinators that did not respond.
+async fn listing(
+    call: &Call<'_>,
+    session: &Session,
+    snapshot: &Snapshot,
+) -> (Vec<GroupListing>, Vec<NodeId>) {
+    let nodes: Vec<NodeId> = snapshot.brokers.keys().copied().collect();
+    let lists = nodes.iter().map(|node| survey::promptly(session.admin.groups_of(*node)));
+    let (mut groups, mut missing) = (BTreeMap::new(), Vec::new());
+    for (node, list) in nodes.iter().zip(join_all(lists).await) {
+        match list {
+            Some(list) => groups.extend(list.into_iter().map(|one| (one.group.clone(), one))),
+            None => missing.push(*node),
+        }
+    }
+    groups.retain(|name, _| call.may.allows(Operation::Describe, Resource::group(name)));
+    (groups.into_values().collect(), missing)
+}
+
+/// The committed offsets of each group whose coordinator responds.
+async fn committed(
+    call: &Call<'_>,
+    session: &Session,
+    groups: &[GroupListing],
+) -> BTreeMap<String, Offsets> {
+    let mut by_node: BTreeMap<NodeId, Vec<OffsetFetchGroup>> = BTreeMap::new();
+    for one in groups {
+        let group_id = Str::from(one.group.as_str());
+        let all_topics = OffsetFetchGroup { group_id, topics: None, ..Default::default() };
+        by_node.entry(one.coordinator).or_default().push(all_topics);
+    }
+    let mut calls = Vec::new();
+    for (node, groups) in by_node {
+        for groups in groups.chunks(GROUPS_PER_REQUEST) {
+            let request = OffsetFetchRequest { groups: groups.to_vec(), ..Default::default() };
+            calls.push(survey::promptly(async move {
+                let connection = session.cluster.broker(node).await?;
+                connection.call_within(&request, survey::NODE_WAIT, OFFSET_FETCH_BY_NAME).await
+            }));
+        }
+    }
+    let mut found = BTreeMap::new();
+    let results = join_all(calls).await.into_iter().flatten().flat_map(|response| response.groups);
+    for group in results.filter(|group| group.error_code.is_ok()) {
+        let mut offsets = Offsets::new();
+        for topic in group.topics.iter().filter(|topic| call.may.see_topic(&topic.name)) {
+            for one in topic.partitions.iter().filter(|one| one.committed_offset.0 >= 0) {
+                offsets.insert(
+                    (topic.name.to_string(), one.partition_index.0),
+                    one.committed_offset.0,
+                );
+            }
+        }
+        found.insert(group.group_id.to_string(), offsets);
+    }
+    found
+}
+
+/// Committed offsets, and the bounds of their partitions.
+struct Progress {
+    committed: BTreeMap<String, Offsets>,
+    bounds: ByPartition<Bounds>,
+}
+
+impl Progress {
+    async fn of(
+        call: &Call<'_>,
+        session: &Session,
+        snapshot: &Snapshot,
+        groups: &[GroupListing],
+        also: &[TopicPartition],
+    ) -> Self {
+        let committed = committed(call, session, groups).await;
+        let places = committed.values().flat_map(BTreeMap::keys).chain(also);
+        let places = places.map(|(topic, partition)| (topic.as_str(), *partition)).collect();
+        let bounds = survey::bounds(&session.cluster, snapshot, places).await;
+        Self { committed, bounds }
+    }
+
+    /// Unknown unless the group has offsets, and all their partitions have responded.
+    fn lag(&self, group: &str) -> Option<i64> {
+        let offsets = self.committed.get(group).filter(|offsets| !offsets.is_empty())?;
+        offsets.iter().map(|((topic, number), at)| self.bounds.get(topic, *number)?.lag(*at)).sum()
+    }
+
+    fn summary(&self, group: &GroupListing, members: Option<usize>) -> Value {
+        let offsets = self.committed.get(&group.group).into_iter().flat_map(BTreeMap::keys);
+        json!({
+            "id": group.group,
+            "type": group.kind,
+            "state": group.state,
+            "coordinator": group.coordinator,
+            "members": members,
+            "topics": offsets.map(|(topic, _)| topic).collect::<BTreeSet<_>>(),
+            "lag": self.lag(&group.group),
+        })
+    }
+}
+
+pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
+    let params = call.params(&["search", "sort", "skip", "limit"])?;
+    let by_lag = params.choice("sort", &["name", "lag"])? == "lag";
+    let session = call.session().await?;
+    let snapshot = session.topics().await?;
+    let (mut groups, missing) = listing(call, &session, &snapshot).await;
+    let matches = params.search();
+    groups.retain(|one| matches(&one.group));
+    let mut of_all = None;
+    if by_lag {
+        if groups.len() > LAG_SORT_GROUPS_MAX {
+            let limit = format!("at most {LAG_SORT_GROUPS_MAX} groups can be sorted by lag");
+            return Err(Error::BadRequest(format!("{limit}; narrow them down with a search")));
+        }
+        let progress = Progress::of(call, &session, &snapshot, &groups, &[]).await;
+        groups.sort_by_cached_key(|one| Reverse(progress.lag(&one.group)));
+        of_all = Some(progress);
+    }
+    let page = params.page(groups)?;
+    let progress = match of_all {
+        Some(progress) => progress,
+        None => Progress::of(call, &session, &snapshot, &page.items, &[]).await,
+    };
+    let members = join_all(page.items.iter().map(|one| member_count(&session, one))).await;
+    let mut members = members.into_iter();
+    let page = page.map(|one| progress.summary(&one, members.next().flatten()));
+    to_json(&json!({ "groups": page, "missing_nodes": missing }))
+}
+
+async fn member_count(session: &Session, group: &GroupListing) -> Option<usize> {
+    if group.state.as_deref() == Some("Empty") {
+        return Some(0);
+    }
+    Some(survey::promptly(session.admin.describe_group(&group.group)).await?.members.len())
+}
+
+pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
+    let params = call.params(&["id", "sort", "skip", "limit"])?;
+    let id = params.text("id").ok_or_else(|| Error::BadRequest("id is required".to_owned()))?;
+    let by_lag = params.choice("sort", &["partition", "lag"])? == "lag";
+    call.may.require(Operation::Describe, Resource::group(id), "describe this group")?;
+    let session = call.session().await?;
+    let snapshot = session.topics().await?;
+    let (groups, missing) = listing(call, &session, &snapshot).await;
+    let Some(listed) = groups.into_iter().find(|one| one.group == id) else {
+        return Err(match missing.first() {
+            Some(node) => Error::Unavailable(format!("node {node} does not list its groups")),
+            None => Error::NotFound("there is no such group".to_owned()),
+        });
+    };
+    let mut info = session.admin.describe_group(id).await?;
+    for member in &mut info.members {
+        member.partitions.retain(|(topic, _)| call.may.see_topic(topic));
+    }
+    let mut owners: BTreeMap<&TopicPartition, &GroupMember> = BTreeMap::new();
+    for member in &info.members {
+        owners.extend(member.partitions.iter().map(|place| (place, member)));
+    }
+    let assigned: Vec<TopicPartition> = owners.keys().map(|place| (*place).clone()).collect();
+    let listed = [listed];
+    let progress = Progress::of(call, &session, &snapshot, &listed, &assigned).await;
+    let no_offsets = Offsets::new();
+    let offsets = progress.committed.get(id).unwrap_or(&no_offsets);
+    let places: BTreeSet<&TopicPartition> = offsets.keys().chain(&assigned).collect();
+    let mut places: Vec<&TopicPartition> = places.into_iter().collect();
+    let bounds = |(topic, number): &TopicPartition| {
+        progress.bounds.get(topic, *number).copied().unwrap_or_default()
+    };
+    let lag = |place: &TopicPartition| bounds(place).lag(*offsets.get(place)?);
+    if by_lag {
+        places.sort_by_cached_key(|place| Reverse(lag(place)));
+    }
+    let partitions = params.page(places)?.map(|place| {
+        json!({
+            "topic": place.0,
+            "partition": place.1,
+            "committed": offsets.get(place),
+            "end_offset": bounds(place).end,
+            "lag": lag(place),
+            "member": owners.get(place).map(|member| &member.id),
+        })
+    });
+    let members = info.members.iter().map(|member| {
+        json!({
+            "id": member.id,
+            "instance_id": member.instance_id,
+            "client_id": member.client_id,
+            "host": member.host,
+            "partitions": member.partitions.len(),
+        })
+    });
+    to_json(&json!({
+        "group": progress.summary(&listed[0], Some(info.members.len())),
+        "assignor": Some(&info.assignor).filter(|name| !name.is_empty()),
+        "members": members.collect::<Vec<_>>(),
+        "partitions": partitions,
+    }))
+}

@@ -1,0 +1,144 @@
+//! Nodes, the metadata quorum, and where the replicas are.
+
+use super::{Call, Error, to_json};
+use crate::client::admin::health::Facts;
+use crate::client::admin::{self, ClusterBroker, ConfigEntry, QuorumMember};
+use crate::client::cluster::{PartitionInfo, TopicInfo};
+use crate::console::session::Session;
+use crate::console::survey::{self, Disks};
+use crate::metadata::state::configs::{DRAIN, VERSION};
+use crate::security::access::{Operation, Resource};
+use crate::types::NodeId;
+use crate::types::health::{READ_ONLY, is_ready};
+use futures::future::join_all;
+use serde_json::{Value, json};
+
+pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
+    call.params(&[])?;
+    call.may.require(Operation::Describe, Resource::CLUSTER, "describe the cluster")?;
+    let session = call.session().await?;
+    let facts = session.facts().await?;
+    let brokers = &facts.cluster.brokers;
+    let configs = join_all(brokers.iter().map(|broker| configs(call, &session, &facts, broker.id)));
+    let (configs, disks) = tokio::join!(configs, session.disks());
+    let nodes: Vec<Value> = brokers
+        .iter()
+        .zip(configs)
+        .map(|(one, configs)| node(&facts, &disks, one, &configs))
+        .collect();
+    to_json(&json!({ "nodes": nodes, "quorum": quorum(&facts) }))
+}
+
+async fn configs(
+    call: &Call<'_>,
+    session: &Session,
+    facts: &Facts,
+    id: NodeId,
+) -> Vec<ConfigEntry> {
+    if facts.unreachable.contains(&id)
+        || !call.may.allows(Operation::DescribeConfigs, Resource::CLUSTER)
+    {
+        return Vec::new();
+    }
+    let resource = admin::Resource::Broker(Some(id));
+    survey::promptly(session.admin.describe_configs(&resource, false)).await.unwrap_or_default()
+}
+
+fn node(facts: &Facts, disks: &Disks, broker: &ClusterBroker, configs: &[ConfigEntry]) -> Value {
+    let id = broker.id;
+    let config = |name: &str| configs.iter().find(|entry| entry.name == name)?.value.as_deref();
+    let report = facts.reports.get(&id);
+    let findings = report.map_or(&[][..], |report| &report.findings);
+    let state = match () {
+        () if facts.unreachable.contains(&id) && broker.fenced => "down",
+        () if facts.unreachable.contains(&id) => "unreachable",
+        () if findings.iter().any(|finding| finding.code == READ_ONLY) => "read-only",
+        () if broker.fenced => "fenced",
+        () if !is_ready(findings) => "unready",
+        () if config(DRAIN) == Some("true") => "draining",
+        () => "active",
+    };
+    let partitions = || facts.topics.topics.values().flat_map(|topic| &topic.partitions);
+    let activity = report.and_then(|report| report.activity.as_ref());
+    let disk = disks.nodes.get(&id);
+    json!({
+        "id": id,
+        "address": broker.address.to_string(),
+        "rack": broker.rack,
+        "state": state,
+        "controller": facts.quorum.as_ref().is_some_and(|quorum| quorum.leader == Some(id)),
+        "version": config(VERSION),
+        "leaders": partitions().filter(|one| one.leader == Some(id) && !one.is_read_only()).count(),
+        "replicas": partitions().filter(|one| one.replicas.contains(&id)).count(),
+        "log_bytes": disk.map(|disk| disk.log_bytes),
+        "disk_total_bytes": disk.and_then(|disk| disk.total_bytes),
+        "disk_free_bytes": disk.and_then(|disk| disk.free_bytes),
+        "uptime_ms": activity.map(|activity| activity.uptime_ms),
+        "connections": activity.map(|activity| activity.connections),
+        "findings": findings,
+        "samples": activity.map_or(&[][..], |activity| &activity.samples),
+    })
+}
+
+fn quorum(facts: &Facts) -> Option<Value> {
+    let quorum = facts.quorum.as_ref()?;
+    let member = |one: &QuorumMember, role: &str| {
+        json!({
+            "id": one.id,
+            "role": if quorum.leader == Some(one.id) { "leader" } else { role },
+            "reachable": !facts.unreachable.contains(&one.id),
+            "log_end": one.log_end,
+            "lag": one.log_end.map(|end| (quorum.high_watermark - end).max(0)),
+            "heard_at_ms": one.heard_at_ms,
+        })
+    };
+    let voters = quorum.voters.iter().map(|one| member(one, "voter"));
+    let learners = quorum.learners.iter().map(|one| member(one, "learner"));
+    Some(json!({
+        "leader": quorum.leader,
+        "term": quorum.term,
+        "high_watermark": quorum.high_watermark,
+        "metadata_version": facts.reports.values().map(|report| report.finalized).max(),
+        "members": voters.chain(learners).collect::<Vec<_>>(),
+    }))
+}
+
+/// The replica map: for each topic and node, one character per partition.
+pub(super) async fn replicas(call: &Call<'_>) -> Result<String, Error> {
+    let params = call.params(&["search", "internal", "skip", "limit"])?;
+    call.may.require(Operation::Describe, Resource::CLUSTER, "describe the cluster")?;
+    let (matches, internal) = (params.search(), params.flag("internal")?);
+    let facts = call.session().await?.facts().await?;
+    let mut topics: Vec<&TopicInfo> = Vec::new();
+    for topic in facts.topics.topics.values() {
+        if (internal || !topic.internal) && matches(&topic.name) && call.may.see_topic(&topic.name)
+        {
+            topics.push(topic);
+        }
+    }
+    let is_whole = |one: &PartitionInfo| {
+        one.replicas.iter().all(|node| matches!(mark(&facts, one, *node), 'L' | 'F'))
+    };
+    topics.sort_by_cached_key(|topic| topic.partitions.iter().all(is_whole));
+    let nodes: Vec<NodeId> = facts.cluster.brokers.iter().map(|broker| broker.id).collect();
+    let page = params.page(topics)?.map(|topic| {
+        let marks = |node: &NodeId| -> String {
+            topic.partitions.iter().map(|one| mark(&facts, one, *node)).collect()
+        };
+        json!({ "topic": topic.name, "replicas": nodes.iter().map(marks).collect::<Vec<_>>() })
+    });
+    to_json(&json!({ "nodes": nodes, "topics": page }))
+}
+
+fn mark(facts: &Facts, partition: &PartitionInfo, node: NodeId) -> char {
+    let leads = partition.leader == Some(node);
+    match () {
+        () if !partition.replicas.contains(&node) => '.',
+        () if facts.unreachable.contains(&node) => 'O',
+        () if leads && partition.is_read_only() => 'R',
+        () if partition.offline.contains(&node) => 'O',
+        () if leads => 'L',
+        () if partition.isr.contains(&node) => 'F',
+        () => 'B',
+    }
+}

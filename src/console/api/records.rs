@@ -1,0 +1,195 @@
+//! The record browser: a page of records from one or several partitions.
+//!
+//! A page is read forward from a position or backward from one. Its two cursors give the position
+//! of each partition before and after it, so paging neither skips nor repeats a record.
+
+mod merge;
+mod read;
+mod shown;
+
+use super::{Call, Error, to_json, topics};
+use crate::client::consumer::Isolation;
+use crate::console::params::Params;
+use crate::limits::console::{
+    FIELD_BYTES_DEFAULT, FIELD_BYTES_MAX, RECORD_BYTES_MAX, RECORD_PARTITIONS_MAX,
+    RECORD_READ_MS_MAX,
+};
+use crate::security::access::{Operation, Resource};
+use crate::types::NodeId;
+use futures::future::join_all;
+use read::{Plan, Run};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// An offset per partition, written `0:17,1:5`.
+type Cursor = BTreeMap<i32, i64>;
+
+/// Where a page lies.
+enum Seek {
+    /// Forward from the log start.
+    Earliest,
+    /// Forward from this offset in each partition.
+    Offset(i64),
+    /// Forward from the first record at or after this time.
+    Time(i64),
+    /// Forward from a cursor.
+    After(Cursor),
+    /// Backward from a cursor.
+    Before(Cursor),
+    /// Backward from the end, but not past the cursor.
+    Latest(Cursor),
+}
+
+impl Seek {
+    fn parse(params: &Params) -> Result<Self, Error> {
+        let names = ["offset", "time", "after", "before", "since"];
+        let mut given = names.iter().filter_map(|name| Some((*name, params.text(name)?.trim())));
+        let (name, text) = given.next().unwrap_or(("offset", "latest"));
+        if given.next().is_some() {
+            return Err(Error::BadRequest(format!("give only one of {}", names.join(", "))));
+        }
+        let number = text.parse::<i64>().ok().filter(|number| *number >= 0);
+        let cursor = "a cursor from an earlier response";
+        let (seek, expected) = match (name, text) {
+            ("offset", "latest") => return Ok(Self::Latest(Cursor::new())),
+            ("offset", "earliest") => return Ok(Self::Earliest),
+            ("offset", _) => (number.map(Self::Offset), "earliest, latest or an offset"),
+            ("time", _) => (number.map(Self::Time), "milliseconds since 1970"),
+            ("after", _) => (parse_cursor(text).map(Self::After), cursor),
+            ("before", _) => (parse_cursor(text).map(Self::Before), cursor),
+            _ => (parse_cursor(text).map(Self::Latest), cursor),
+        };
+        seek.ok_or_else(|| Error::BadRequest(format!("{name} must be {expected}")))
+    }
+
+    fn is_backward(&self) -> bool {
+        matches!(self, Self::Before(_) | Self::Latest(_))
+    }
+
+    fn cursor(&self) -> Option<&Cursor> {
+        match self {
+            Self::After(cursor) | Self::Before(cursor) | Self::Latest(cursor) => Some(cursor),
+            _ => None,
+        }
+    }
+}
+
+fn parse_cursor(text: &str) -> Option<Cursor> {
+    let entry = |entry: &str| {
+        let (partition, offset) = entry.split_once(':')?;
+        Some((partition.parse().ok()?, offset.parse().ok().filter(|offset| *offset >= 0)?))
+    };
+    text.split(',').map(entry).collect()
+}
+
+fn format_cursor(cursor: &Cursor) -> String {
+    let entries = cursor.iter().map(|(partition, offset)| format!("{partition}:{offset}"));
+    entries.collect::<Vec<_>>().join(",")
+}
+
+pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
+    call.check_exposure()?;
+    let params = call.params(&[
+        "partition",
+        "offset",
+        "time",
+        "after",
+        "before",
+        "since",
+        "limit",
+        "isolation",
+        "field_bytes",
+    ])?;
+    let (seek, limit) = (Seek::parse(&params)?, params.limit()?);
+    let isolation = match params.choice("isolation", &["read_committed", "read_uncommitted"])? {
+        "read_committed" => Isolation::ReadCommitted,
+        _ => Isolation::ReadUncommitted,
+    };
+    let field_bytes = params.number("field_bytes", 1..=FIELD_BYTES_MAX)?;
+    let (session, _, topic) = topics::find(call, name).await?;
+    call.may.require(Operation::Read, Resource::topic(name), "read this topic")?;
+    let count = topic.partitions.len();
+    let chosen = match params.number("partition", 0..=count.saturating_sub(1))? {
+        Some(partition) => partition..partition + 1,
+        None if count <= RECORD_PARTITIONS_MAX => 0..count,
+        None => {
+            let limit = format!("at most {RECORD_PARTITIONS_MAX} can be read together");
+            return Err(Error::BadRequest(format!(
+                "choose one of the {count} partitions: {limit}"
+            )));
+        }
+    };
+    let budget_bytes = RECORD_BYTES_MAX / chosen.len().max(1);
+    let field_bytes = field_bytes.unwrap_or(FIELD_BYTES_DEFAULT).min(budget_bytes / 3);
+    let plan = Plan { topic: name, seek: &seek, limit, isolation, field_bytes, budget_bytes };
+
+    let mut by_leader: BTreeMap<NodeId, Vec<i32>> = BTreeMap::new();
+    let mut failed: BTreeMap<i32, String> = BTreeMap::new();
+    for (number, partition) in (0..).zip(&topic.partitions).take(chosen.end).skip(chosen.start) {
+        match partition.leader {
+            Some(leader) => by_leader.entry(leader).or_default().push(number),
+            None => drop(failed.insert(number, "it has no leader".to_owned())),
+        }
+    }
+    let _turn = call.console.record_reads.acquire().await.map_err(|_| Error::Internal)?;
+    let reads = by_leader.values().map(|partitions| {
+        let limit = Duration::from_millis(RECORD_READ_MS_MAX);
+        tokio::time::timeout(limit, plan.read(&session.cluster, partitions))
+    });
+    let mut runs: Vec<Run> = Vec::new();
+    for ((leader, partitions), result) in by_leader.iter().zip(join_all(reads).await) {
+        let cause = match result.map(|result| result.map_err(Error::from)) {
+            Ok(Ok(read)) => {
+                runs.extend(read);
+                continue;
+            }
+            Ok(Err(error @ Error::Forbidden(_))) => return Err(error),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("node {leader} did not respond in time"),
+        };
+        failed.extend(partitions.iter().map(|partition| (*partition, cause.clone())));
+    }
+    runs.sort_by_key(|run| run.partition);
+    let records = merge::take(&mut runs, limit, seek.is_backward());
+    respond(&seek, &runs, &records, &failed)
+}
+
+fn respond(
+    seek: &Seek,
+    runs: &[Run],
+    records: &[shown::Record],
+    failed: &BTreeMap<i32, String>,
+) -> Result<String, Error> {
+    // A partition that failed keeps its position.
+    let cursor = |position: fn(&Run) -> i64| {
+        let mut cursor = seek.cursor().cloned().unwrap_or_default();
+        cursor.retain(|partition, _| failed.contains_key(partition));
+        cursor.extend(runs.iter().map(|run| (run.partition, position(run))));
+        format_cursor(&cursor)
+    };
+    let skipped = |run: &Run| match seek {
+        Seek::Latest(since) => since.get(&run.partition).map_or(0, |at| (run.from - at).max(0)),
+        _ => 0,
+    };
+    let partitions = runs.iter().map(|run| {
+        json!({
+            "partition": run.partition,
+            "start_offset": run.start,
+            "end_offset": run.end,
+            "read_only": run.is_read_only,
+        })
+    });
+    let failed =
+        failed.iter().map(|(partition, cause)| json!({ "partition": partition, "error": cause }));
+    to_json(&json!({
+        "records": records,
+        "before": cursor(|run| run.from),
+        "after": cursor(|run| run.to),
+        "has_older": runs.iter().any(|run| run.from > run.start),
+        "has_newer": runs.iter().any(|run| run.to < run.end),
+        "skipped": runs.iter().map(skipped).sum::<i64>(),
+        "partitions": partitions.collect::<Vec<_>>(),
+        "failed": failed.collect::<Vec<_>>(),
+    }))
+}

@@ -1,0 +1,97 @@
+//! A record as the API shows it. Fields are copied and truncated, so that it holds no batch.
+
+use crate::client::consumer::ConsumerRecord;
+use crate::limits::console::HEADERS_MAX;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+
+#[derive(Serialize)]
+pub(super) struct Record {
+    partition: i32,
+    pub(super) offset: i64,
+    pub(super) timestamp: i64,
+    key: Option<Field>,
+    value: Option<Field>,
+    headers: Vec<Header>,
+    /// Including those that were left out.
+    header_count: usize,
+}
+
+#[derive(Serialize)]
+struct Header {
+    key: Field,
+    value: Option<Field>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Field {
+    data: String,
+    /// `utf8` or `base64`.
+    encoding: &'static str,
+    /// The size before truncation.
+    bytes: usize,
+    truncated: bool,
+}
+
+impl Field {
+    fn of(all: &[u8], bytes_max: usize) -> Self {
+        let shown = all.get(..bytes_max).unwrap_or(all);
+        let truncated = shown.len() < all.len();
+        let text = match std::str::from_utf8(shown) {
+            // Truncation split a character.
+            Err(error) if truncated && error.error_len().is_none() => {
+                Some(shown.utf8_chunks().next().map_or("", |chunk| chunk.valid()))
+            }
+            result => result.ok(),
+        };
+        let (data, encoding) = match text {
+            Some(text) => (text.to_owned(), "utf8"),
+            None => (STANDARD.encode(shown), "base64"),
+        };
+        Self { data, encoding, bytes: all.len(), truncated }
+    }
+}
+
+impl Record {
+    /// The key, the value, and all headers together each get `field_bytes`.
+    pub(super) fn of(record: &ConsumerRecord, field_bytes: usize) -> Self {
+        let header_bytes = field_bytes / (2 * record.headers.len().clamp(1, HEADERS_MAX));
+        let headers = record.headers.iter().take(HEADERS_MAX).map(|header| Header {
+            key: Field::of(&header.key, header_bytes),
+            value: header.value.as_ref().map(|value| Field::of(value, header_bytes)),
+        });
+        Self {
+            partition: record.partition,
+            offset: record.offset.0,
+            timestamp: record.timestamp.0,
+            key: record.key.as_ref().map(|key| Field::of(key, field_bytes)),
+            value: record.value.as_ref().map(|value| Field::of(value, field_bytes)),
+            headers: headers.collect(),
+            header_count: record.headers.len(),
+        }
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        let of_headers = self.headers.iter().flat_map(|one| [Some(&one.key), one.value.as_ref()]);
+        let fields = [self.key.as_ref(), self.value.as_ref()].into_iter().chain(of_headers);
+        fields.flatten().map(|field| size_of::<Field>() + field.data.len()).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn truncation_keeps_text_as_text_and_binary_as_base64() {
+        let shown = |bytes: &[u8], max| {
+            let field = Field::of(bytes, max);
+            (field.data, field.encoding, field.truncated)
+        };
+        assert_eq!(shown("aé".as_bytes(), 3), ("aé".into(), "utf8", false));
+        assert_eq!(shown("aé".as_bytes(), 2), ("a".into(), "utf8", true));
+        assert_eq!(shown(b"a\xc3", 2), ("YcM=".into(), "base64", false));
+        assert_eq!(shown(b"\xff\xff\xff\xff", 3), ("////".into(), "base64", true));
+    }
+}

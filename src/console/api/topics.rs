@@ -1,0 +1,176 @@
+//! Topics, their partitions and their configs.
+
+use super::{Call, Error, to_json};
+use crate::client::admin;
+use crate::client::cluster::{PartitionInfo, Snapshot, TopicInfo};
+use crate::console::session::Session;
+use crate::console::survey::{self, Bounds, ByPartition, Disks};
+use crate::security::access::{Operation, Resource};
+use serde::Serialize;
+use serde_json::json;
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+/// How a partition is doing, best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum State {
+    Healthy,
+    UnderReplicated,
+    ReadOnly,
+    Offline,
+}
+
+impl State {
+    fn of(partition: &PartitionInfo) -> Self {
+        match partition.leader {
+            None => Self::Offline,
+            Some(_) if partition.is_read_only() => Self::ReadOnly,
+            Some(_) if partition.isr.len() < partition.replicas.len() => Self::UnderReplicated,
+            Some(_) => Self::Healthy,
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Summary<'a> {
+    name: &'a str,
+    id: String,
+    internal: bool,
+    partitions: usize,
+    replication_factor: usize,
+    /// That of its worst partition.
+    state: State,
+    unhealthy_partitions: usize,
+    bytes: Option<i64>,
+    records: Option<i64>,
+    end_offset_sum: Option<i64>,
+}
+
+impl<'a> Summary<'a> {
+    fn of(topic: &'a TopicInfo, disks: &Disks) -> Self {
+        let states = || topic.partitions.iter().map(State::of);
+        Self {
+            name: &topic.name,
+            id: topic.id.to_string(),
+            internal: topic.internal,
+            partitions: topic.partitions.len(),
+            replication_factor: topic.partitions.first().map_or(0, |one| one.replicas.len()),
+            state: states().max().unwrap_or(State::Offline),
+            unhealthy_partitions: states().filter(|state| *state != State::Healthy).count(),
+            bytes: disks.partitions.of_topic(&topic.name).copied().reduce(|sum, one| sum + one),
+            records: None,
+            end_offset_sum: None,
+        }
+    }
+
+    fn places(&self) -> impl Iterator<Item = (&'a str, i32)> + use<'a> {
+        let name = self.name;
+        (0..).take(self.partitions).map(move |number| (name, number))
+    }
+
+    /// Totals stay unknown unless every partition has responded.
+    fn count(&mut self, bounds: &ByPartition<Bounds>) {
+        let all = || self.places().map(|(topic, number)| bounds.get(topic, number).copied());
+        let (records, ends) = (all().map(|one| one?.len()).sum(), all().map(|one| one?.end).sum());
+        (self.records, self.end_offset_sum) = (records, ends);
+    }
+}
+
+/// Replica sizes need Describe on the cluster.
+async fn disks(call: &Call<'_>, session: &Session) -> Arc<Disks> {
+    if call.may.allows(Operation::Describe, Resource::CLUSTER) {
+        session.disks().await
+    } else {
+        Arc::default()
+    }
+}
+
+pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
+    let params = call.params(&["search", "internal", "sort", "skip", "limit"])?;
+    let (matches, internal) = (params.search(), params.flag("internal")?);
+    let sort = params.choice("sort", &["name", "partitions", "bytes", "state"])?;
+    let session = call.session().await?;
+    let snapshot = session.topics().await?;
+    let disks = disks(call, &session).await;
+    let mut all = Vec::new();
+    for topic in snapshot.topics.values() {
+        if (internal || !topic.internal) && matches(&topic.name) && call.may.see_topic(&topic.name)
+        {
+            all.push(Summary::of(topic, &disks));
+        }
+    }
+    match sort {
+        "partitions" => all.sort_by_key(|topic| Reverse(topic.partitions)),
+        "bytes" => all.sort_by_key(|topic| Reverse(topic.bytes)),
+        "state" => all.sort_by_key(|topic| Reverse(topic.state)),
+        _ => {}
+    }
+    let mut page = params.page(all)?;
+    let places = page.items.iter().flat_map(Summary::places).collect();
+    let bounds = survey::bounds(&session.cluster, &snapshot, places).await;
+    page.items.iter_mut().for_each(|topic| topic.count(&bounds));
+    to_json(&json!({ "topics": page }))
+}
+
+/// The metadata of a topic that the caller may describe.
+pub(super) async fn find(
+    call: &Call<'_>,
+    name: &str,
+) -> Result<(Arc<Session>, Snapshot, Arc<TopicInfo>), Error> {
+    crate::types::TopicName::new(name).map_err(|error| Error::NotFound(error.to_string()))?;
+    call.may.require(Operation::Describe, Resource::topic(name), "describe this topic")?;
+    let session = call.session().await?;
+    let topic = session.cluster.require_topic(name).await?;
+    let snapshot = session.cluster.snapshot();
+    Ok((session, snapshot, topic))
+}
+
+pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
+    let params = call.params(&["unhealthy", "skip", "limit"])?;
+    let only_unhealthy = params.flag("unhealthy")?;
+    let (session, snapshot, topic) = find(call, name).await?;
+    let disks = disks(call, &session).await;
+    let mut summary = Summary::of(&topic, &disks);
+    let bounds = survey::bounds(&session.cluster, &snapshot, summary.places().collect()).await;
+    summary.count(&bounds);
+    let mut all: Vec<(i32, &PartitionInfo)> = (0..).zip(&topic.partitions).collect();
+    all.retain(|(_, one)| !only_unhealthy || State::of(one) != State::Healthy);
+    let partitions = params.page(all)?.map(|(number, one)| {
+        let bounds = bounds.get(name, number).copied().unwrap_or_default();
+        json!({
+            "partition": number,
+            "state": State::of(one),
+            "leader": one.leader,
+            "leader_epoch": one.leader_epoch.0,
+            "replicas": one.replicas,
+            "isr": one.isr,
+            "offline": one.offline,
+            "start_offset": bounds.start,
+            "end_offset": bounds.end,
+            "bytes": disks.partitions.get(name, number),
+        })
+    });
+    to_json(&json!({ "topic": summary, "partitions": partitions }))
+}
+
+pub(super) async fn configs(call: &Call<'_>, name: &str) -> Result<String, Error> {
+    call.params(&[])?;
+    let (session, ..) = find(call, name).await?;
+    call.may.require(
+        Operation::DescribeConfigs,
+        Resource::topic(name),
+        "describe this topic's configs",
+    )?;
+    let resource = admin::Resource::Topic(name.to_owned());
+    let entries = session.admin.describe_configs(&resource, true).await?;
+    let configs = entries.iter().map(|entry| {
+        json!({
+            "name": entry.name,
+            "value": entry.value,
+            "source": entry.source,
+            "documentation": entry.documentation,
+        })
+    });
+    to_json(&json!({ "configs": configs.collect::<Vec<_>>() }))
+}

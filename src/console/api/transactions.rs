@@ -1,0 +1,95 @@
+//! Transactional ids, and transactions that no coordinator tracks.
+
+use super::{Call, Error, to_json};
+use crate::client::admin::TransactionListing;
+use crate::console::survey;
+use crate::protocol::Str;
+use crate::protocol::messages::describe_transactions::{
+    DescribeTransactionsRequest, TransactionState,
+};
+use crate::protocol::messages::list_transactions::ListTransactionsRequest;
+use crate::security::access::{Operation, Resource};
+use crate::types::NodeId;
+use futures::future::join_all;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+fn is_open(listing: &TransactionListing) -> bool {
+    listing.state == "Ongoing" || listing.state.starts_with("Prepare")
+}
+
+pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
+    let params = call.params(&["search", "open", "skip", "limit"])?;
+    let (matches, only_open) = (params.search(), params.flag("open")?);
+    let session = call.session().await?;
+    let nodes: Vec<NodeId> = session.topics().await?.brokers.keys().copied().collect();
+    let request = ListTransactionsRequest { duration_filter: -1, ..Default::default() };
+    let lists =
+        nodes.iter().map(|node| survey::promptly(session.admin.transactions_of(*node, &request)));
+    let (mut by_id, mut missing) = (BTreeMap::new(), Vec::new());
+    for (node, list) in nodes.iter().zip(join_all(lists).await) {
+        match list {
+            Some(list) => {
+                by_id.extend(list.into_iter().map(|one| (one.transactional_id.clone(), one)))
+            }
+            None => missing.push(*node),
+        }
+    }
+    by_id.retain(|id, one| {
+        matches(id)
+            && (!only_open || is_open(one))
+            && call.may.allows(Operation::Describe, Resource::transactional_id(id))
+    });
+    let mut all: Vec<TransactionListing> = by_id.into_values().collect();
+    all.sort_by_key(|one| !is_open(one));
+    let page = params.page(all)?;
+
+    let mut requests: BTreeMap<NodeId, DescribeTransactionsRequest> = BTreeMap::new();
+    for one in &page.items {
+        let request = requests.entry(one.coordinator).or_default();
+        request.transactional_ids.push(Str::from(one.transactional_id.as_str()));
+    }
+    let calls =
+        requests.iter().map(|(node, request)| survey::ask(&session.cluster, *node, request));
+    let responses = join_all(calls).await;
+    let states = responses.iter().flatten().flat_map(|response| &response.transaction_states);
+    let states: BTreeMap<&str, &TransactionState> = states
+        .filter(|one| one.error_code.is_ok())
+        .map(|one| (&*one.transactional_id, one))
+        .collect();
+    let page = page.map(|one| row(call, &one, states.get(one.transactional_id.as_str()).copied()));
+    to_json(&json!({ "transactions": page, "missing_nodes": missing }))
+}
+
+fn row(call: &Call<'_>, listing: &TransactionListing, state: Option<&TransactionState>) -> Value {
+    let topics = state.iter().flat_map(|state| &state.topics);
+    let topics = topics.filter(|one| call.may.see_topic(&one.topic));
+    let topics = topics.map(|one| json!({ "topic": &*one.topic, "partitions": one.partitions }));
+    json!({
+        "id": listing.transactional_id,
+        "state": state.map_or(listing.state.as_str(), |state| &*state.transaction_state),
+        "coordinator": listing.coordinator,
+        "producer_id": listing.producer_id.0,
+        "producer_epoch": state.map(|state| state.producer_epoch.0),
+        "timeout_ms": state.map(|state| state.transaction_timeout_ms),
+        "started_ms": state.map(|state| state.transaction_start_time_ms).filter(|ms| *ms >= 0),
+        "topics": topics.collect::<Vec<_>>(),
+    })
+}
+
+/// Asks the leader of every partition, so the page does it only on request.
+pub(super) async fn hanging(call: &Call<'_>) -> Result<String, Error> {
+    let params = call.params(&["skip", "limit"])?;
+    let mut all = call.session().await?.admin.hanging_transactions(None).await?;
+    all.retain(|one| call.may.allows(Operation::Read, Resource::topic(&one.topic)));
+    let page = params.page(all)?.map(|one| {
+        json!({
+            "topic": one.topic,
+            "partition": one.partition,
+            "start_offset": one.start_offset.0,
+            "producer_id": one.producer_id.0,
+            "last_timestamp_ms": one.last_timestamp.map(|time| time.0),
+        })
+    });
+    to_json(&json!({ "hanging": page }))
+}

@@ -1,0 +1,73 @@
+//! The page and its files, compiled into the binary.
+
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+
+macro_rules! assets {
+    ($($name:literal,)*) => { &[$(($name, include_bytes!(concat!("assets/", $name))),)*] };
+}
+
+const ASSETS: &[(&str, &[u8])] = assets![
+    "api.js",
+    "chart.js",
+    "console.css",
+    "dom.js",
+    "field.js",
+    "format.js",
+    "index.html",
+    "logo.svg",
+    "main.js",
+    "pages/connectors.js",
+    "pages/groups.js",
+    "pages/nodes.js",
+    "pages/overview.js",
+    "pages/records.js",
+    "pages/replicas.js",
+    "pages/topics.js",
+    "pages/transactions.js",
+    "vendor/uPlot.LICENSE",
+    "vendor/uPlot.iife.min.js",
+    "vendor/uPlot.min.css",
+    "widgets.js",
+];
+
+/// Only this origin's files load, and with Trusted Types no string can become markup or script.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+    require-trusted-types-for 'script'; trusted-types 'none'";
+
+pub(super) async fn serve(uri: Uri, request: HeaderMap) -> Response {
+    let name = uri.path().strip_prefix("/assets/").unwrap_or("index.html");
+    let Some((_, bytes)) = ASSETS.iter().find(|(known, _)| *known == name) else {
+        return StatusCode::NOT_FOUND.into_response();
+    };
+    let content_type = match name.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "text/plain; charset=utf-8",
+    };
+    let tag = format!("\"{:08x}\"", crc32c::crc32c(bytes));
+    let mut response = if request.get(header::IF_NONE_MATCH).is_some_and(|held| *held == *tag) {
+        (StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response()
+    } else {
+        ([(header::CONTENT_TYPE, content_type)], [(header::ETAG, tag)], *bytes).into_response()
+    };
+    // Revalidated at each load, so that an upgrade never mixes two releases.
+    protect(response.headers_mut(), "no-cache");
+    response
+}
+
+/// Adds the headers that every response of the console has.
+pub(super) fn protect(headers: &mut HeaderMap, cache_control: &'static str) {
+    for (name, value) in [
+        (header::CACHE_CONTROL, cache_control),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "no-referrer"),
+        (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
+    ] {
+        headers.insert(name, HeaderValue::from_static(value));
+    }
+}

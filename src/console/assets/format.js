@@ -1,0 +1,100 @@
+// Numbers, times, names and commands as text.
+
+/** @import { Maybe, Query } from './types' */
+
+export const UNKNOWN = '–'
+
+const whole = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 })
+const compact = new Intl.NumberFormat('en-US', { notation: 'compact', maximumFractionDigits: 1 })
+
+/** @param {Maybe<number>} value */
+export const count = (value) => (value === null ? UNKNOWN : whole.format(value))
+
+/** @param {number} value */
+export const short = (value) => compact.format(value)
+
+/**
+ * @param {number} value
+ * @param {string} noun
+ */
+export const counted = (value, noun) => `${count(value)} ${noun}${value === 1 ? '' : 's'}`
+
+/** @param {Maybe<number>} value */
+export function bytes(value) {
+  if (value === null) return UNKNOWN
+  const units = ['B', 'kB', 'MB', 'GB', 'TB', 'PB']
+  const power = Math.min(Math.floor(Math.log10(Math.max(value, 1)) / 3), units.length - 1)
+  const scaled = value / 1000 ** power
+  return `${Number(scaled.toFixed(power > 0 && scaled < 100 ? 1 : 0))} ${units[power]}`
+}
+
+/** @param {Maybe<number>} ms */
+export function duration(ms) {
+  if (ms === null) return UNKNOWN
+  const seconds = Math.max(0, Math.floor(ms / 1000))
+  if (seconds < 60) return `${seconds} s`
+  if (seconds < 3600) return `${Math.floor(seconds / 60)} min`
+  const [large, small, size, part] = seconds < 86400 ? ['h', 'min', 3600, 60] : ['d', 'h', 86400, 3600]
+  const rest = Math.floor((seconds % size) / part)
+  return `${count(Math.floor(seconds / size))} ${large}${rest ? ` ${rest} ${small}` : ''}`
+}
+
+/** @param {Maybe<number>} ms */
+export const ago = (ms) => (ms === null ? UNKNOWN : Date.now() - ms < 2000 ? 'just now' : `${duration(Date.now() - ms)} ago`)
+
+/**
+ * Local time, as `2026-01-31 14:05:09.042`.
+ * @param {number} ms
+ */
+export function time(ms) {
+  const local = new Date(ms - new Date(ms).getTimezoneOffset() * 60000)
+  if (ms < 0 || Number.isNaN(local.getTime())) return ms === -1 ? UNKNOWN : String(ms)
+  return local.toISOString().replace('T', ' ').replace('Z', '')
+}
+
+/** @param {string} text */
+export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1)
+
+// Control characters, and those that reorder or break the text around them.
+const UNPRINTABLE = /[\p{Cc}\u2028-\u202e\u2066-\u2069]/gu
+
+/** @param {string} character */
+const escaped = (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
+
+/**
+ * Text from a client, on one line.
+ * @param {string} text
+ */
+export const printable = (text) => text.replace(UNPRINTABLE, (one) => ({ '\n': '\\n', '\t': '\\t', '\r': '\\r' })[one] ?? escaped(one))
+
+/**
+ * The same, with line breaks and tabs kept.
+ * @param {string} text
+ */
+export const printableLines = (text) => text.replace(UNPRINTABLE, (one) => ('\n\t'.includes(one) ? one : printable(one)))
+
+/**
+ * One shell word, whatever it contains.
+ * @param {string} word
+ */
+export function quoted(word) {
+  if (/^[\w@%+:,./-]+$/.test(word)) return word
+  if (word.search(UNPRINTABLE) < 0) return `'${word.replaceAll("'", "'\\''")}'`
+  /** @param {string} character */
+  const inHex = (character) => [...new TextEncoder().encode(character)].map((byte) => `\\x${hex(byte)}`).join('')
+  return `$'${word.replace(/['\\!]/g, inHex).replace(UNPRINTABLE, inHex)}'`
+}
+
+/** @param {number} byte */
+export const hex = (byte) => byte.toString(16).padStart(2, '0')
+
+/**
+ * A path with the parameters that have a value.
+ * @param {string} path
+ * @param {Query} query
+ */
+export function withQuery(path, query = {}) {
+  const given = Object.entries(query).filter(([, value]) => value || value === 0)
+  const text = new URLSearchParams(given.map(([name, value]) => [name, String(value)])).toString()
+  return text ? `${path}?${text}` : path
+}

@@ -1,0 +1,117 @@
+// The responses of /api/v1, and what a page gives the router. For the type checker only.
+
+export type Maybe<T> = T | null
+export type Child = Node | string | number | null | undefined | false | Child[]
+export type Query = Record<string, string | number | boolean | null | undefined>
+export type Tone = 'good' | 'warn' | 'bad' | 'info' | 'plain'
+
+export interface Paged<T> { total: number; skip: number; limit: number; items: T[] }
+export interface Info { node: number; cluster: string; version: string; bootstrap: Maybe<string>; user: Maybe<string> }
+
+export interface Reason {
+  code: string; severity: 'warning' | 'degraded' | 'impaired'; node: Maybe<number>
+  message: string; next: Maybe<string>; command: Maybe<string>
+}
+export interface ClusterCounts {
+  controller: Maybe<number>; nodes: number; nodes_up: number; topics: number; partitions: number
+  readable: number; writable: number; under_replicated: number
+  quorum: Maybe<{ voters: number[]; alive: number[]; majority: number; may_fail: number }>
+}
+export interface Health { status: string; reasons: Reason[]; works: string[]; cluster: Maybe<ClusterCounts> }
+
+export interface ClusterNode {
+  id: number; address: string; rack: Maybe<string>; state: string; controller: boolean; version: Maybe<string>
+  leaders: number; replicas: number; log_bytes: Maybe<number>; disk_total_bytes: Maybe<number>
+  disk_free_bytes: Maybe<number>; uptime_ms: Maybe<number>; connections: Maybe<number>
+  findings: { code: string; impact: string; message: string }[]
+  samples: number[][]
+}
+export interface QuorumMember {
+  id: number; role: string; reachable: boolean; log_end: Maybe<number>; lag: Maybe<number>; heard_at_ms: Maybe<number>
+}
+export interface Quorum {
+  leader: Maybe<number>; term: number; high_watermark: number; metadata_version: Maybe<number>; members: QuorumMember[]
+}
+export interface Nodes { nodes: ClusterNode[]; quorum: Maybe<Quorum> }
+export interface Replicas { nodes: number[]; topics: Paged<{ topic: string; replicas: string[] }> }
+
+export interface Topic {
+  name: string; id: string; internal: boolean; partitions: number; replication_factor: number; state: string
+  unhealthy_partitions: number; bytes: Maybe<number>; records: Maybe<number>; end_offset_sum: Maybe<number>
+}
+export interface Partition {
+  partition: number; state: string; leader: Maybe<number>; leader_epoch: number; replicas: number[]; isr: number[]
+  offline: number[]; start_offset: Maybe<number>; end_offset: Maybe<number>; bytes: Maybe<number>
+}
+export interface TopicDetail { topic: Topic; partitions: Paged<Partition> }
+export interface Config { name: string; value: Maybe<string>; source: string; documentation: Maybe<string> }
+
+export interface Field { data: string; encoding: 'utf8' | 'base64'; bytes: number; truncated: boolean }
+export interface TopicRecord {
+  partition: number; offset: number; timestamp: number; key: Maybe<Field>; value: Maybe<Field>
+  headers: { key: Field; value: Maybe<Field> }[]; header_count: number
+}
+export interface Records {
+  records: TopicRecord[]; before: string; after: string; has_older: boolean; has_newer: boolean; skipped: number
+  partitions: { partition: number; start_offset: number; end_offset: number; read_only: boolean }[]
+  failed: { partition: number; error: string }[]
+}
+
+export interface Group {
+  id: string; type: Maybe<string>; state: Maybe<string>; coordinator: number; members: Maybe<number>
+  topics: string[]; lag: Maybe<number>
+}
+export interface GroupDetail {
+  group: Group; assignor: Maybe<string>
+  members: { id: string; instance_id: Maybe<string>; client_id: string; host: string; partitions: number }[]
+  partitions: Paged<{
+    topic: string; partition: number; committed: Maybe<number>; end_offset: Maybe<number>
+    lag: Maybe<number>; member: Maybe<string>
+  }>
+}
+
+export interface Transaction {
+  id: string; state: string; coordinator: number; producer_id: number; producer_epoch: Maybe<number>
+  timeout_ms: Maybe<number>; started_ms: Maybe<number>; topics: { topic: string; partitions: number[] }[]
+}
+export interface Hanging {
+  topic: string; partition: number; start_offset: number; producer_id: number; last_timestamp_ms: Maybe<number>
+}
+export interface Connector {
+  name: string; source: string; sink: string; state: string; instances: number; records: number
+  lag: Maybe<number>; lag_unit: string; last_error: Maybe<string>; last_error_ms: Maybe<number>; updated_ms: number
+}
+
+export interface Column<T> { title: Child; cell: (row: T) => Child; class?: string; sort?: string }
+
+/** The router's side of an open page. */
+export interface View {
+  /** The parameters in the address. */
+  query: URLSearchParams
+  /** Changes parameters, returns to the first page of a list unless `skip` is among them, and reloads. */
+  set(changes: Query): void
+  /** Fetches a resource, unless the page is left or reloaded meanwhile. */
+  get<T>(path: string, query?: Query): Promise<T>
+  /** Aborted when the page is left. */
+  closed: AbortSignal
+}
+
+export interface Page {
+  title: string
+  parent?: { title: string; href: string }
+  /** The subcommand, its operands and its options. */
+  command(): string[][]
+  body: Child
+  load(): Promise<void>
+  /** Milliseconds until the next load; null for none. Default: 2,000. */
+  pause?(): Maybe<number>
+}
+
+/** The part of uPlot that the console uses. */
+export interface Plot {
+  cursor: { idx?: Maybe<number> }
+  setData(data: Maybe<number>[][]): void
+  setSize(size: { width: number; height: number }): void
+  destroy(): void
+}
+export type PlotClass = new (options: object, data: Maybe<number>[][], target: HTMLElement) => Plot

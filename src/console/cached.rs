@@ -1,0 +1,34 @@
+//! A value that concurrent and closely following requests share.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+
+pub(super) struct Cached<T>(Mutex<Option<(Instant, Arc<T>)>>);
+
+impl<T> Default for Cached<T> {
+    fn default() -> Self {
+        Self(Mutex::new(None))
+    }
+}
+
+impl<T> Cached<T> {
+    /// The value, from `load` unless it is younger than `age_ms`. Callers wait for a load in flight.
+    pub(super) async fn get<E>(
+        &self,
+        age_ms: u64,
+        load: impl Future<Output = Result<T, E>>,
+    ) -> Result<Arc<T>, E> {
+        let mut slot = self.0.lock().await;
+        match &*slot {
+            Some((at, value)) if at.elapsed() < Duration::from_millis(age_ms) => {
+                Ok(Arc::clone(value))
+            }
+            _ => {
+                let value = Arc::new(load.await?);
+                *slot = Some((Instant::now(), Arc::clone(&value)));
+                Ok(value)
+            }
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The caller's identity: its login to the Kafka port, and what the ACLs allow it.
+
+use super::Local;
+use super::error::Error;
+use crate::client::{Address, Cluster, ClusterOptions, Security};
+use crate::limits::console::NODE_WAIT_MS;
+use crate::metadata::Image;
+use crate::metadata::state::Endpoint;
+use crate::security::access::{Operation, Policy, Principal, Resource, ScramMechanism, Session};
+use crate::security::trust::{AdminCaller, AdminLogin};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// Kafka's security protocols, by their number.
+const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+
+/// The ACLs for one caller, at the address of its browser.
+pub(super) struct Permissions {
+    policy: Policy,
+    image: Arc<Image>,
+    session: Session,
+}
+
+impl Permissions {
+    pub(super) fn of(local: &Local, caller: &AdminCaller) -> Self {
+        let login = caller.login.as_ref();
+        let session = Session {
+            principal: login
+                .map_or_else(Principal::anonymous, |login| Principal::user(&login.user)),
+            address: caller.address.ip().to_canonical(),
+            listener: Arc::from("admin"),
+        };
+        Self { policy: local.config.access_policy(), image: Arc::clone(&local.image), session }
+    }
+
+    /// For listings; a denial is not audited.
+    pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.policy.allows(self.image.state().access(), &self.session, operation, resource)
+    }
+
+    pub(super) fn see_topic(&self, name: &str) -> bool {
+        self.allows(Operation::Describe, Resource::topic(name))
+    }
+
+    /// Audits a denial. `action` completes "may not …".
+    pub(super) fn require(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+        action: &str,
+    ) -> Result<(), Error> {
+        let rules = self.image.state().access();
+        if self.policy.authorize(rules, &self.session, operation, resource, "console") {
+            return Ok(());
+        }
+        Err(Error::Forbidden(format!("{} may not {action}", self.session.principal)))
+    }
+}
+
+fn protocol(endpoint: &Endpoint) -> &'static str {
+    let number = usize::try_from(endpoint.security_protocol).unwrap_or(usize::MAX);
+    PROTOCOLS.get(number).copied().unwrap_or_default()
+}
+
+/// The listener through which the console reaches the cluster. A login goes without SASL only if no
+/// listener has it, as during a migration; [`Permissions`] still apply then.
+pub(super) fn listener(local: &Local, has_login: bool) -> Option<&Endpoint> {
+    let preferred: &[&str] = if has_login {
+        &["SASL_SSL", "SASL_PLAINTEXT", "PLAINTEXT", "SSL"]
+    } else {
+        &["PLAINTEXT", "SSL"]
+    };
+    // A listener for the host of a container advertises loopback, where the other nodes are not.
+    let is_loopback = |one: &&Endpoint| {
+        one.host == "localhost" || one.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    };
+    preferred.iter().find_map(|wanted| {
+        local.endpoints.iter().filter(|one| protocol(one) == *wanted).min_by_key(is_loopback)
+    })
+}
+
+pub(super) fn address(endpoint: &Endpoint) -> Address {
+    Address::new(&endpoint.host, endpoint.port)
+}
+
+/// A client that is logged in as the caller.
+pub(super) async fn connect(
+    local: &Local,
+    login: Option<&AdminLogin>,
+) -> Result<Arc<Cluster>, Error> {
+    let own = listener(local, login.is_some()).ok_or_else(|| {
+        let cause = "every Kafka listener needs a login, and the admin port asks for none";
+        Error::Unavailable(format!("{cause}; start the node with --secure"))
+    })?;
+    let others = local.image.brokers().filter(|broker| broker.id != local.node);
+    let others = others.filter_map(|broker| broker.endpoint(&own.listener));
+    let options = ClusterOptions {
+        bootstrap: std::iter::once(own).chain(others).map(address).collect(),
+        client_id: "purlin-console".to_owned(),
+        request_timeout_ms: 2 * NODE_WAIT_MS,
+        first_timeout_ms: NODE_WAIT_MS,
+        ..ClusterOptions::default()
+    };
+    Ok(Cluster::connect_with(options, security(local, own, login)?).await?)
+}
+
+fn security(
+    local: &Local,
+    endpoint: &Endpoint,
+    login: Option<&AdminLogin>,
+) -> Result<Security, Error> {
+    let setting = |key: &str| {
+        let specific = format!("listener.name.{}.{key}", endpoint.listener.to_lowercase());
+        local.config.get(&specific).or_else(|| local.config.get(key))
+    };
+    let built_in_ca = local.data_dir.join("tls/ca.pem");
+    let built_in_ca = built_in_ca.to_string_lossy();
+    let mut properties = vec![("security.protocol", protocol(endpoint))];
+    if protocol(endpoint).ends_with("SSL") {
+        // With a certificate of the operator's and no truststore, the system's roots apply.
+        let ca = match setting("ssl.keystore.location") {
+            Some(_) => setting("ssl.truststore.location"),
+            None => Some(&*built_in_ca),
+        };
+        properties.extend(ca.map(|path| ("ssl.ca.location", path)));
+    }
+    if let Some(login) = login.filter(|_| protocol(endpoint).starts_with("SASL")) {
+        let enabled = setting("sasl.enabled.mechanisms").map(str::to_uppercase);
+        let is_usable = |mechanism: &ScramMechanism| {
+            enabled.as_ref().is_none_or(|enabled| enabled.contains(mechanism.name()))
+                && local.image.state().access().credential(&login.user, *mechanism).is_some()
+        };
+        let scram = ScramMechanism::ALL.into_iter().find(is_usable);
+        properties.extend([
+            ("sasl.mechanism", scram.map_or("PLAIN", |mechanism| mechanism.name())),
+            ("sasl.username", login.user.as_str()),
+            ("sasl.password", login.password.expose()),
+        ]);
+    }
+    Ok(Security::from_literals(properties)?)
+}

@@ -1,0 +1,166 @@
+//! Questions to many brokers at once. Unlike the admin client's, these neither retry nor fail as a
+//! whole: a broker that does not respond is left out.
+
+use crate::client::cluster::Snapshot;
+use crate::client::{Cluster, Error};
+use crate::limits::console::NODE_WAIT_MS;
+use crate::protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+use crate::protocol::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use crate::protocol::{Request, Str};
+use crate::types::{NodeId, PartitionIndex};
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The timestamps by which ListOffsets asks for the two ends of a log.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+
+pub(super) const NODE_WAIT: Duration = Duration::from_millis(NODE_WAIT_MS);
+
+/// One broker's result, unless it fails or takes too long.
+pub(super) async fn promptly<T>(call: impl Future<Output = Result<T, Error>>) -> Option<T> {
+    tokio::time::timeout(NODE_WAIT, call).await.ok()?.ok()
+}
+
+pub(super) async fn ask<R: Request>(
+    cluster: &Cluster,
+    node: NodeId,
+    request: &R,
+) -> Option<R::Response> {
+    promptly(async { cluster.broker(node).await?.call(request).await }).await
+}
+
+/// A value per partition.
+pub(super) struct ByPartition<T>(BTreeMap<String, BTreeMap<i32, T>>);
+
+impl<T> Default for ByPartition<T> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<T> ByPartition<T> {
+    pub(super) fn get(&self, topic: &str, partition: i32) -> Option<&T> {
+        self.0.get(topic)?.get(&partition)
+    }
+
+    pub(super) fn of_topic(&self, topic: &str) -> impl Iterator<Item = &T> {
+        self.0.get(topic).into_iter().flat_map(BTreeMap::values)
+    }
+
+    fn topic_mut(&mut self, topic: &str) -> &mut BTreeMap<i32, T> {
+        self.0.entry(topic.to_owned()).or_default()
+    }
+}
+
+/// The space on one node.
+#[derive(Default)]
+pub(super) struct NodeDisk {
+    pub(super) log_bytes: i64,
+    pub(super) total_bytes: Option<i64>,
+    pub(super) free_bytes: Option<i64>,
+}
+
+#[derive(Default)]
+pub(super) struct Disks {
+    pub(super) nodes: BTreeMap<NodeId, NodeDisk>,
+    /// The size of each partition's largest replica.
+    pub(super) partitions: ByPartition<i64>,
+}
+
+pub(super) async fn disks(cluster: &Cluster) -> Disks {
+    let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
+    let nodes: Vec<NodeId> = cluster.snapshot().brokers.into_keys().collect();
+    let responses = join_all(nodes.iter().map(|node| ask(cluster, *node, &request))).await;
+    let mut disks = Disks::default();
+    for (node, response) in nodes.into_iter().zip(responses) {
+        for directory in response.iter().flat_map(|response| &response.results) {
+            let disk = disks.nodes.entry(node).or_default();
+            disk.total_bytes = Some(directory.total_bytes).filter(|bytes| *bytes >= 0);
+            disk.free_bytes = Some(directory.usable_bytes).filter(|bytes| *bytes >= 0);
+            for topic in &directory.topics {
+                let sizes = disks.partitions.topic_mut(&topic.name);
+                for one in &topic.partitions {
+                    disk.log_bytes += one.partition_size;
+                    let size = sizes.entry(one.partition_index.0).or_default();
+                    *size = one.partition_size.max(*size);
+                }
+            }
+        }
+    }
+    disks
+}
+
+/// The log start offset and high watermark of a partition. A read-only replica withholds the latter.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Bounds {
+    pub(super) start: Option<i64>,
+    pub(super) end: Option<i64>,
+}
+
+impl Bounds {
+    pub(super) fn len(self) -> Option<i64> {
+        Some((self.end? - self.start?).max(0))
+    }
+
+    /// Records that are still there to be read after `committed`.
+    pub(super) fn lag(self, committed: i64) -> Option<i64> {
+        Some((self.end? - committed.max(self.start?)).max(0))
+    }
+}
+
+/// The bounds of the `wanted` partitions, with two requests per leader.
+pub(super) async fn bounds(
+    cluster: &Cluster,
+    snapshot: &Snapshot,
+    wanted: Vec<(&str, i32)>,
+) -> ByPartition<Bounds> {
+    let mut by_leader: BTreeMap<NodeId, BTreeMap<&str, BTreeSet<i32>>> = BTreeMap::new();
+    for (topic, number) in wanted {
+        let partition = snapshot.topics.get(topic).and_then(|info| info.partition(number));
+        if let Some(leader) = partition.and_then(|partition| partition.leader) {
+            by_leader.entry(leader).or_default().entry(topic).or_default().insert(number);
+        }
+    }
+    let mut calls = Vec::new();
+    for (node, topics) in &by_leader {
+        for timestamp in [EARLIEST, LATEST] {
+            let (node, request) = (*node, list_offsets(topics, timestamp));
+            calls.push(async move { (timestamp, ask(cluster, node, &request).await) });
+        }
+    }
+    let mut found = ByPartition::<Bounds>::default();
+    for (timestamp, response) in join_all(calls).await {
+        for topic in response.iter().flat_map(|response| &response.topics) {
+            let partitions = found.topic_mut(&topic.name);
+            for one in topic.partitions.iter().filter(|one| one.error_code.is_ok()) {
+                let bounds = partitions.entry(one.partition_index.0).or_default();
+                let bound = if timestamp == LATEST { &mut bounds.end } else { &mut bounds.start };
+                *bound = Some(one.offset.0);
+            }
+        }
+    }
+    found
+}
+
+fn list_offsets(topics: &BTreeMap<&str, BTreeSet<i32>>, timestamp: i64) -> ListOffsetsRequest {
+    let partition = |number: &i32| ListOffsetsPartition {
+        partition_index: PartitionIndex(*number),
+        timestamp,
+        ..Default::default()
+    };
+    let topics = topics.iter().map(|(name, numbers)| ListOffsetsTopic {
+        name: Str::from(*name),
+        partitions: numbers.iter().map(partition).collect(),
+        ..Default::default()
+    });
+    ListOffsetsRequest {
+        replica_id: NodeId::NONE,
+        topics: topics.collect(),
+        timeout_ms: NODE_WAIT_MS as i32,
+        ..Default::default()
+    }
+}

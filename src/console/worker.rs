@@ -1,0 +1,97 @@
+//! The thread that serves API requests. The first request starts it.
+
+use super::error::Error;
+use super::session::Sessions;
+use super::{Host, api};
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::limits::console::{RECORD_READS_MAX, REQUEST_MS_MAX, REQUESTS_MAX, SESSION_IDLE_MS};
+use axum::http::request::Parts;
+use futures::{FutureExt as _, StreamExt as _};
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+/// The state that requests share.
+pub(super) struct Console {
+    pub(super) host: Arc<dyn Host>,
+    pub(super) sessions: Sessions,
+    pub(super) record_reads: Semaphore,
+}
+
+struct Job {
+    head: Parts,
+    reply: oneshot::Sender<Result<String, Error>>,
+}
+
+pub(super) struct Worker {
+    host: Arc<dyn Host>,
+    shutdown: Shutdown,
+    jobs: Mutex<Option<mpsc::Sender<Job>>>,
+}
+
+impl Worker {
+    pub(super) fn new(host: Arc<dyn Host>, shutdown: Shutdown) -> Self {
+        Self { host, shutdown, jobs: Mutex::default() }
+    }
+
+    /// The JSON body for a request. Dropping the future cancels the work.
+    pub(super) async fn call(&self, head: Parts) -> Result<String, Error> {
+        let (reply, response) = oneshot::channel();
+        let jobs = self.jobs();
+        let call = async {
+            jobs.send(Job { head, reply }).await.map_err(|_| Error::Internal)?;
+            response.await.unwrap_or(Err(Error::Internal))
+        };
+        let limit = Duration::from_millis(REQUEST_MS_MAX);
+        tokio::time::timeout(limit, call).await.unwrap_or(Err(Error::Timeout))
+    }
+
+    fn jobs(&self) -> mpsc::Sender<Job> {
+        let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        // A thread that could not start is tried again.
+        jobs.take_if(|sender| sender.is_closed());
+        jobs.get_or_insert_with(|| self.start()).clone()
+    }
+
+    fn start(&self) -> mpsc::Sender<Job> {
+        let (sender, jobs) = mpsc::channel(REQUESTS_MAX);
+        let (host, shutdown) = (Arc::clone(&self.host), self.shutdown.clone());
+        let failed =
+            |error: std::io::Error| tracing::error!(%error, "cannot start the console's thread");
+        let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => runtime.block_on(serve(host, jobs, shutdown)),
+            Err(error) => failed(error),
+        };
+        spawn::thread("purlin-console", run).map_or_else(failed, drop);
+        sender
+    }
+}
+
+async fn serve(host: Arc<dyn Host>, mut jobs: mpsc::Receiver<Job>, mut shutdown: Shutdown) {
+    let record_reads = Semaphore::new(RECORD_READS_MAX);
+    let console = Console { host, sessions: Sessions::default(), record_reads };
+    let jobs = futures::stream::poll_fn(|context| jobs.poll_recv(context));
+    let close_idle_sessions = async {
+        let pause = Duration::from_millis(SESSION_IDLE_MS / 4);
+        while tokio::time::timeout(pause, shutdown.wait()).await.is_err() {
+            console.sessions.close_idle();
+        }
+    };
+    tokio::select! {
+        () = jobs.for_each_concurrent(REQUESTS_MAX, |job| run(&console, job)) => {}
+        () = close_idle_sessions => {}
+    }
+}
+
+async fn run(console: &Console, Job { head, mut reply }: Job) {
+    let outcome = tokio::select! {
+        outcome = AssertUnwindSafe(api::respond(console, &head)).catch_unwind() => outcome,
+        () = reply.closed() => return,
+    };
+    match outcome {
+        Ok(response) => drop(reply.send(response)),
+        Err(panic) => spawn::count_panic("console request", panic.as_ref()),
+    }
+}

@@ -1,0 +1,51 @@
+//! Connects the web console to this node.
+
+use super::admin::Probes;
+use super::health::{self, activity};
+use crate::console::{self, Host, Local};
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::limits::console::SAMPLE_MS;
+use crate::types::health::Finding;
+use axum::Router;
+use futures::future::BoxFuture;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Starts sampling traffic for the charts, and returns the console's routes.
+pub(super) fn start(probes: &Arc<Probes>, shutdown: &Shutdown) -> Router {
+    spawn::spawn("traffic samples", sample(Arc::clone(probes), shutdown.clone()));
+    console::routes(Arc::clone(probes), shutdown.clone())
+}
+
+async fn sample(probes: Arc<Probes>, mut shutdown: Shutdown) {
+    loop {
+        let pause_ms = probes.vitals.get().map_or(SAMPLE_MS, |vitals| activity::sample(vitals));
+        if tokio::time::timeout(Duration::from_millis(pause_ms), shutdown.wait()).await.is_ok() {
+            return;
+        }
+    }
+}
+
+impl Host for Arc<Probes> {
+    fn local(&self) -> Result<Local, &'static str> {
+        let vitals = self.vitals.get().ok_or(self.stage)?;
+        Ok(Local {
+            node: vitals.broker.node_id(),
+            image: vitals.metadata.image(),
+            config: Arc::clone(&vitals.reconciler.config),
+            endpoints: vitals.broker.registration.endpoints.clone(),
+            data_dir: vitals.reconciler.logs_dir.parent().unwrap_or(Path::new(".")).to_owned(),
+        })
+    }
+
+    fn findings(&self) -> BoxFuture<'_, Vec<Finding>> {
+        Box::pin(async move {
+            match self.vitals.get() {
+                Some(vitals) => health::findings(vitals).await,
+                None => vec![health::not_serving(self.stage)],
+            }
+        })
+    }
+}

@@ -1,0 +1,343 @@
+// Opens every page of the console in Chromium, as a user would. Started by tests/console/run.
+/* global document */
+
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { mkdirSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { dirname, join } from 'node:path'
+import { Cluster, FIRST_TIMESTAMP, MARKUP } from './cluster.mjs'
+
+const { chromium } = createRequire(import.meta.url)('playwright-core')
+const [suite, binary, executablePath, screenshots] = process.argv.slice(2)
+const TIMEOUT_MS = 90000
+
+mkdirSync(screenshots, { recursive: true })
+let cluster = new Cluster(binary)
+const browser = await chromium.launch({ executablePath })
+const context = await browser.newContext({
+  viewport: { width: 1360, height: 860 },
+  timezoneId: 'UTC',
+  permissions: ['clipboard-read', 'clipboard-write'],
+  // The secure node has a CA of its own.
+  ignoreHTTPSErrors: true,
+  httpCredentials: { username: 'ann', password: 'a password' },
+})
+context.setDefaultTimeout(TIMEOUT_MS)
+const page = await context.newPage()
+const main = page.locator('main')
+
+const complaints = []
+page.on('pageerror', (error) => complaints.push(error.stack))
+// The browser also logs failed API requests, which the pages handle.
+page.on('console', (message) => message.type() === 'error' && !message.location().url.includes('/api/') && complaints.push(message.text()))
+page.on('request', (request) => {
+  if (request.method() !== 'GET' || !cluster.nodes.some((node) => node.admin === new URL(request.url()).host)) complaints.push(`requested ${request.url()}`)
+})
+
+const open = (path) => page.goto(`http://${cluster.nodes[0].admin}/#/${path}`)
+const click = (name, role = 'button') => main.getByRole(role, { name, exact: true }).first().click()
+const command = () => page.locator('.equivalent code').textContent()
+
+/** Waits for an element of `selector` with this text. */
+const shows = (selector, text) => main.locator(selector, { hasText: text }).first().waitFor()
+/** Waits for a table row that has all these texts. */
+const showsRow = (...texts) => texts.reduce((rows, hasText) => rows.filter({ hasText }), main.locator('tbody tr')).first().waitFor()
+const firstRowIs = (text) => shows('tbody tr:first-child', text)
+
+/** Runs the command that the page shows, through a shell. */
+async function runShownCommand() {
+  const env = { ...process.env, PATH: `${dirname(binary)}:${process.env.PATH}` }
+  return execFileSync('bash', ['-c', await command()], { env, encoding: 'utf8', timeout: TIMEOUT_MS, stdio: 'pipe' })
+}
+
+async function look(name) {
+  await page.locator('main:not([data-state=loading])').waitFor()
+  assert.match(await command(), /^purlin /)
+  assert.equal(await page.locator('#injected').count(), 0)
+  assert.equal(await page.evaluate(() => globalThis.injected), undefined)
+  assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= globalThis.innerWidth), 'the page fits its window')
+  assert.doesNotMatch(await main.innerText(), /\bundefined\b|\bNaN\b|\[object /)
+  await page.screenshot({ path: join(screenshots, `${name}.png`) })
+}
+
+async function step(title, work) {
+  const began = Date.now()
+  try {
+    await work()
+    assert.deepEqual(complaints, [])
+  } catch (error) {
+    await page.screenshot({ path: join(screenshots, 'failure.png') })
+    console.error(`FAILED: ${title}\n${error.stack}\n${complaints.join('\n')}\n${(await page.locator('body').innerText()).slice(0, 3000)}`)
+    process.exit(1)
+  }
+  console.log(`ok ${title} (${((Date.now() - began) / 1000).toFixed(1)} s)`)
+}
+
+async function everyPage() {
+  await step('nodes, quorum and replica map', async () => {
+    await open('nodes')
+    for (const node of cluster.nodes) await showsRow(node.kafka, 'Active', 'free')
+    await showsRow('leader')
+    await shows('.card', /Term \d+/)
+    await look('nodes')
+    assert.match(await runShownCommand(), /zone-c/)
+
+    await open('replicas')
+    const orders = main.locator('tr', { hasText: 'orders' })
+    await orders.locator('.leader').nth(11).waitFor()
+    await orders.locator('.follower').nth(23).waitFor()
+    await look('replicas')
+  })
+
+  await step('topics, partitions and configs', async () => {
+    await open('topics')
+    await showsRow('audit', 'Healthy', '120')
+    await click('Partitions')
+    await firstRowIs('page-views')
+    await look('topics')
+    await main.getByLabel('Internal topics').check()
+    await showsRow('__consumer_offsets')
+    await main.getByLabel('Search topics').fill('PAGE-')
+    await main.locator('tbody tr').nth(1).waitFor({ state: 'detached' })
+    await click('page-views', 'link')
+    await main.locator('tbody tr').nth(23).waitFor()
+    await shows('.chart strong', /^[1-9].*\/s$/)
+    await look('topic')
+    assert.match(await runShownCommand(), /page-views/)
+    await click('Configs', 'link')
+    await showsRow('retention.ms', '86400000', '1 d', 'topic')
+    await look('configs')
+    await open('topics/absent')
+    await shows('[role=alert]', "'absent' does not exist")
+    await look('unknown-topic')
+  })
+
+  await step('records: paging and seeking', async () => {
+    await open('topics/audit/records')
+    await firstRowIs('entry 119')
+    await click('Newer')
+    await shows('.pager', /50 records.*no newer ones/)
+    await click('Older')
+    await firstRowIs('entry 69')
+    await click('Older')
+    await firstRowIs('entry 19')
+    assert.ok(await main.getByRole('button', { name: 'Older' }).isDisabled())
+    await click('Newer')
+    await firstRowIs('entry 69')
+    await main.getByLabel('Start from').selectOption('From offset')
+    await main.getByLabel('Offset', { exact: true }).fill('77')
+    await click('Seek')
+    await firstRowIs('entry 77')
+    assert.equal(JSON.parse((await runShownCommand()).split('\n')[0]).value, 'entry 77')
+    await main.getByLabel('Start from').selectOption('From time')
+    await main.getByLabel('Time', { exact: true }).fill(new Date(FIRST_TIMESTAMP + 30.5 * 60000).toISOString().slice(0, 19))
+    await click('Seek')
+    await firstRowIs('entry 31')
+    await page.reload()
+    await firstRowIs('entry 31')
+    await look('records-by-time')
+    assert.equal(JSON.parse((await runShownCommand()).split('\n')[0]).value, 'entry 31')
+  })
+
+  await step('records: live tail and JSON', async () => {
+    await click('Live tail')
+    await shows('.pager', 'Following')
+    await cluster.produce('audit', [{ value: 'written while tailing' }])
+    await firstRowIs('written while tailing')
+    assert.equal(await main.locator('.record').count(), 51)
+
+    await open('topics/orders/records?live=true')
+    await main.locator('.record').nth(60).waitFor()
+    await main.locator('.record').nth(2).click()
+    await shows('.json-key', '"customer"')
+    await shows('.detail dt', 'source')
+    await look('records')
+  })
+
+  await step('markup stays text', async () => {
+    await open('topics/markup/records?from=earliest')
+    await showsRow(MARKUP.key, MARKUP.value)
+    await showsRow('binary', 'ff 00 01 02')
+    await showsRow('tombstone', 'null')
+    await showsRow('\\u001b[31m\\u202eevil')
+    for (const key of [MARKUP.key, 'json', 'large']) await main.locator('.record', { hasText: key }).click()
+    await shows('.detail dt', MARKUP.header)
+    await shows('.json-key', '<b id=injected>')
+    await shows('.json-literal', '12345678901234567890')
+    await click('Load all')
+    await shows('pre', 'xxTHE END')
+    await look('markup')
+
+    await open('groups')
+    await click(MARKUP.group, 'link')
+    await shows('h1', MARKUP.group)
+    await showsRow('markup', '6')
+    await look('markup-group')
+    assert.ok((await runShownCommand()).includes(MARKUP.group))
+    await click('Copy the command')
+    assert.equal(await page.evaluate(() => navigator.clipboard.readText()), await command())
+  })
+
+  await step('groups, transactions and connectors', async () => {
+    await open('groups')
+    await showsRow('billing', 'Stable', 'orders')
+    await click('Lag')
+    await firstRowIs('nightly-export')
+    await look('groups')
+    await click('billing', 'link')
+    await shows('.stat', /Members2/)
+    await shows('.chart strong', /\d/)
+    await look('group')
+
+    await open('transactions')
+    await showsRow(MARKUP.transaction, 'Ongoing', 'inventory')
+    await showsRow('settlement', 'CompleteCommit')
+    await click('Search all partitions')
+    await shows('.empty', 'No transaction is hanging')
+    await look('transactions')
+    assert.match(await runShownCommand(), /settlement/)
+
+    await open('connectors')
+    await showsRow('archive-payments', 'Running', '400')
+    await look('connectors')
+    assert.match(await runShownCommand(), /archive-payments/)
+  })
+
+  await step('overview, light, dark and narrow', async () => {
+    await open('')
+    await shows('.verdict h2', 'Healthy')
+    await shows('.stat', '3 of 3')
+    await shows('.chart strong', 'kB/s')
+    assert.equal(await main.locator('canvas').count(), 3)
+    await look('overview')
+    const brightness = () => page.evaluate(() => Number(globalThis.getComputedStyle(document.body).backgroundColor.match(/\d+/)[0]))
+    assert.ok(await brightness() > 200)
+    await page.emulateMedia({ colorScheme: 'dark' })
+    assert.ok(await brightness() < 50)
+    await look('overview-dark')
+    await page.getByLabel('Switch theme').click()
+    await page.reload()
+    await shows('.verdict h2', 'Healthy')
+    assert.ok(await brightness() > 200, 'the choice outlasts a reload')
+    await page.setViewportSize({ width: 400, height: 860 })
+    await look('overview-narrow')
+    await page.setViewportSize({ width: 1360, height: 860 })
+  })
+
+  await step('one node down', async () => {
+    await cluster.kill(3)
+    await shows('.reasons li', /Node 3 is down.*Restart the node/)
+    await shows('.verdict h2', 'Degraded')
+    await showsRow('Node 3', 'Down')
+    await look('down-overview')
+    await open('nodes')
+    await showsRow('Node 3', 'voter', 'Unreachable')
+    await shows('.notice', 'Cluster degraded')
+    await look('down-nodes')
+    await open('replicas')
+    await main.locator('tr', { hasText: 'orders' }).locator('.lost').nth(11).waitFor()
+    await look('down-replicas')
+    await open('topics')
+    await showsRow('audit', 'Under-replicated', '121')
+    await open('topics/orders')
+    await shows('.chips .lost', '3')
+    await look('down-topic')
+    for (const [path, ...texts] of [
+      ['topics/orders/configs', 'retention.ms'], ['topics/audit/records', 'written while tailing'], ['groups', 'nightly-export', 'orders'],
+      ['group?id=nightly-export', 'orders'], ['transactions', 'settlement'], ['connectors', 'archive-payments'],
+    ]) {
+      await open(path)
+      await showsRow(...texts)
+      await look(`down-${path.replace(/\W+/g, '-')}`)
+    }
+  })
+
+  await step('no quorum', async () => {
+    cluster.unload()
+    await cluster.kill(2)
+    await open('')
+    await shows('.reasons li', /No controller.*Start a majority/)
+    await showsRow('Node 1', 'Read-only')
+    await look('no-quorum-overview')
+    await open('topics')
+    await showsRow('audit', 'Read-only')
+    await open('topics/audit/records')
+    await firstRowIs('written while tailing')
+    await shows('.notice', 'Newer records may exist')
+    await look('no-quorum-records')
+    await open('groups')
+    await shows('.notice', 'This list may be incomplete')
+    await look('no-quorum-groups')
+    await open('nodes')
+    await shows('.empty', 'No controller responds')
+  })
+
+  await step('the serving node restarts', async () => {
+    await cluster.kill(1)
+    await shows('[role=alert]', /This node does not respond.*outdated/)
+    await look('unreachable')
+    await Promise.all([1, 2, 3].map((id) => cluster.startNode(id)))
+    await showsRow('Node 3', 'Active', 'free')
+    await page.locator('main[data-state=ready]').waitFor()
+  })
+
+  await step('a login with few rights', async () => {
+    await page.goto('about:blank')
+    cluster.stop()
+    cluster = new Cluster(binary)
+    const { admin } = await cluster.startNode(1, ['--secure'])
+    const asAdmin = (line, input) => cluster.run([...line.split(' '), '--command-config', 'node-1/admin.properties'], input)
+    await asAdmin('topic create allowed secret')
+    await asAdmin('produce allowed', 'for ann\n')
+    await asAdmin('user create ann --password-file -', 'a password')
+    await asAdmin('acl add --user ann --operation read --topic allowed')
+    await page.goto(`https://${admin}/`)
+    await shows('[role=alert]', 'User:ann may not describe the cluster')
+    await page.locator('#about dd', { hasText: 'ann' }).waitFor()
+    await look('login-refused')
+    await page.getByRole('link', { name: 'Topics' }).click()
+    await showsRow('allowed')
+    assert.equal(await main.locator('tbody tr').count(), 1)
+    await click('Browse', 'link')
+    await firstRowIs('for ann')
+    assert.match(await command(), /--command-config/)
+    await look('login-records')
+  })
+}
+
+async function largeCluster() {
+  await step('10,000 partitions', async () => {
+    const small = Array.from({ length: 60 }, (_, index) => `small-${String(index).padStart(3, '0')}`)
+    await cluster.run(['topic', 'create', 'wide', '-p', '4000', '-r', '1'])
+    await cluster.run(['topic', 'create', ...small, '-p', '100', '-r', '1'])
+    await cluster.produce('wide', [{ value: 'in the last partition' }], '-p', '3999')
+    for (const [path, selector, text] of [
+      ['overview', '.stat', /Partitions10,0\d\d/],
+      ['topics', 'footer', /1–50 of 6\d/],
+      ['replicas', 'footer', /1–25 of 6\d/],
+      ['replicas?search=wide', 'td', /1,33\d leader/],
+      ['topics/wide/records?partition=3999', 'td', 'in the last partition'],
+      ['topics/wide', 'footer', '1–50 of 4,000'],
+    ]) {
+      const began = Date.now()
+      await open(path)
+      await shows(selector, text)
+      const elements = await page.evaluate(() => document.querySelectorAll('*').length)
+      console.log(`  ${path}: ${Date.now() - began} ms, ${elements} elements`)
+      assert.ok(elements < 3000, 'the size of a page does not grow with the cluster')
+      await look(`large-${path.replace(/\W+/g, '-')}`)
+    }
+    await click('Last')
+    await shows('footer', '3,951–4,000 of 4,000')
+  })
+}
+
+await step('three loaded nodes', async () => {
+  await cluster.start()
+  await cluster.load()
+})
+
+await (suite === 'large' ? largeCluster() : everyPage())
+await browser.close()
+process.exit(0)
