@@ -244,6 +244,8 @@ fn syntax_hint(line: &str) -> &'static str {
         "; replace the typographic quotes with \" or '"
     } else if line.contains(['\u{a0}', '\u{200b}', '\u{feff}']) {
         "; the line contains an invisible character, such as a no-break space"
+    } else if line.starts_with("```") {
+        "; remove the Markdown fence"
     } else if line.contains(':') && !line.contains('=') {
         "; write key = \"value\""
     } else if line.contains('\\') || line.matches('"').count() > 2 {

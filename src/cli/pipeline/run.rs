@@ -52,14 +52,16 @@ pub(super) async fn run(args: RunArgs) -> Result<(), Failure> {
     if let Some(Err(cause)) = args.instance.as_deref().map(connect::check_name) {
         return Err(Failure::Usage(format!("--instance {cause}")));
     }
-    let cluster = args.connect.options()?;
+    let (cluster, security) = (args.connect.options()?, args.connect.security()?);
     let mut interrupts = Interrupts::listen()?;
     let (trigger, shutdown) = shutdown::channel();
     interrupts.at_first(move || trigger.begin());
     let options = connect::Options {
         instance: args.instance,
         exit_at_end: args.exit_at_end,
-        connect: Box::new(move || Box::pin(Cluster::connect(cluster.clone()))),
+        connect: Box::new(move || {
+            Box::pin(Cluster::connect_with(cluster.clone(), security.clone()))
+        }),
         shutdown,
     };
     let runner = Runner::new(pipeline, options)?;

@@ -39,6 +39,7 @@ struct Found {
     metadata: Metadata,
     path: PathBuf,
     is_match: bool,
+    peeked: Mark,
 }
 
 pub(super) struct Follower {
@@ -50,8 +51,8 @@ pub(super) struct Follower {
     tails: BTreeMap<FileId, Tail>,
     /// Positions of files that are not open, and since when.
     absent: BTreeMap<FileId, (Position, Instant)>,
-    /// Files that the last attempt opened, but stored no position of. They may be deleted by now.
-    uncommitted: Vec<Found>,
+    /// Open files without a position, for the next listing. They may be deleted by now.
+    carried: Vec<Found>,
     /// Apparent copies of followed files, with their last change.
     copies: BTreeMap<FileId, (Stamp, Instant)>,
     /// Files of the current round, with the size up to which each is read.
@@ -79,7 +80,7 @@ impl Follower {
             open_files,
             tails: BTreeMap::new(),
             absent: BTreeMap::new(),
-            uncommitted: Vec::new(),
+            carried: Vec::new(),
             copies: BTreeMap::new(),
             round: VecDeque::new(),
             changes: PositionChanges::new(),
@@ -102,12 +103,13 @@ impl Follower {
         let still_open = lock(&self.open_files).clone();
         for (file, path) in still_open.into_values() {
             let metadata = file.metadata().map_err(|error| failure("read", &path, &error))?;
-            let found = Found { file, metadata, path, is_match: true };
+            let peeked = Mark::peek(&file).map_err(|error| failure("read", &path, &error))?;
+            let found = Found { file, metadata, path, is_match: true, peeked };
             match self.recall(&found) {
                 Some(position) => self.follow(found, position),
                 None => {
                     lock(&self.open_files).remove(&FileId::of(&found.metadata));
-                    self.uncommitted.push(found);
+                    self.carried.push(found);
                 }
             }
         }
@@ -181,9 +183,18 @@ impl Follower {
 
     fn scan(&mut self) -> Result<(), Error> {
         let started = Instant::now();
-        // Before the listing, so that it has the copy that was made before each truncation.
-        let truncated = self.find_truncated()?;
+        let mut truncated = self.find_truncated()?;
         let mut new = self.discover()?;
+        // The listing must follow each truncation, to have the copy that was made before it.
+        for _ in 0..LISTINGS_MAX {
+            let later = self.find_truncated()?;
+            if later.is_subset(&truncated) {
+                break;
+            }
+            truncated.extend(later);
+            self.carried = new;
+            new = self.discover()?;
+        }
         for id in truncated {
             self.restart(id, &mut new)?;
         }
@@ -216,15 +227,11 @@ impl Follower {
         Ok(())
     }
 
-    fn find_truncated(&mut self) -> Result<Vec<FileId>, Error> {
-        let mut truncated = Vec::new();
+    fn find_truncated(&mut self) -> Result<BTreeSet<FileId>, Error> {
+        let mut truncated = BTreeSet::new();
         for tail in self.tails.values_mut() {
-            let mut check = || {
-                tail.refresh()?;
-                Ok(!std::mem::take(&mut tail.is_suspect) || tail.position.mark.fits(&tail.file)?)
-            };
-            if !check().map_err(|error| failure("read", &tail.path, &error))? {
-                truncated.push(tail.id);
+            if tail.is_truncated().map_err(|error| failure("read", &tail.path, &error))? {
+                truncated.insert(tail.id);
             }
         }
         Ok(truncated)
@@ -233,7 +240,7 @@ impl Follower {
     /// Lists the files, updates those that are followed, and returns the others, oldest first.
     fn discover(&mut self) -> Result<Vec<Found>, Error> {
         let mut new: BTreeMap<FileId, Found> =
-            self.uncommitted.drain(..).map(|found| (FileId::of(&found.metadata), found)).collect();
+            self.carried.drain(..).map(|found| (FileId::of(&found.metadata), found)).collect();
         let mut listed: BTreeMap<FileId, (PathBuf, bool)> = BTreeMap::new();
         for _ in 0..LISTINGS_MAX {
             let mut has_news = false;
@@ -327,10 +334,10 @@ impl Follower {
     }
 
     fn follow(&mut self, found: Found, position: Position) {
-        let Found { file, metadata, path, is_match } = found;
+        let Found { file, metadata, path, is_match, peeked } = found;
         let (shown, born_ns) = (path.display().to_string(), position::born_ns(&metadata));
         let mut tail =
-            Tail::new(file, &metadata, path, Position { path: shown, born_ns, ..position });
+            Tail::new(file, &metadata, path, Position { path: shown, born_ns, ..position }, peeked);
         tail.is_listed = true;
         // `update_names` refines this with the next scan.
         tail.retired_at = (!is_match).then(Instant::now);
@@ -354,8 +361,14 @@ impl Follower {
         let report = &self.context.report;
         let count = report.status().gauges.get("file_truncations").copied().unwrap_or(0);
         report.set_gauge("file_truncations", "Truncations since the instance started", count + 1);
-        let is_rotated =
-            |found: &Found| names::base_of(&found.path).is_some_and(|base| base == path);
+        if old.mark.offset == 0 {
+            return Ok(());
+        }
+        // The truncated file may have been renamed since.
+        let names = [names::base_of(&path), Some(path)];
+        let is_rotated = |found: &Found| {
+            names::base_of(&found.path).is_some_and(|base| names.contains(&Some(base)))
+        };
         let fits = |found: &Found| is_rotated(found) && old.mark.fits(&found.file).unwrap_or(false);
         // A copy that was made before the last lines were read has nothing new.
         let is_behind = |found: &Found| {
@@ -384,7 +397,7 @@ impl Follower {
         };
         let head = position::read(&found.file, 0, limits::FINGERPRINT_BYTES)?;
         let is_alike = position::read(&live.file, 0, head.len())? == head;
-        if !live.position.mark.fits(&live.file)? {
+        if !live.is_intact()? {
             live.is_suspect = true;
             return Ok(true);
         }
@@ -455,10 +468,10 @@ fn is_complete(tail: &Tail, rotate_wait: Duration) -> bool {
     tail.retired_at.is_some_and(|since| since.max(tail.changed_at).elapsed() >= rotate_wait)
 }
 
-/// Sorts the oldest file first. Within a clock tick, a higher rotation number is older.
-fn age(stamp: Stamp, born_ns: Option<u64>, path: &Path) -> (i128, i128, Reverse<(usize, PathBuf)>) {
-    let born_ns = born_ns.map_or(stamp.modified_ns, |ns| stamp.modified_ns.min(ns.into()));
-    (born_ns, stamp.modified_ns, Reverse((path.as_os_str().len(), path.to_owned())))
+/// Sorts the oldest file first, by its last write: a file is born before its copies, but has later
+/// lines. Within a clock tick, a higher rotation number is older.
+fn age(stamp: Stamp, born_ns: Option<u64>, path: &Path) -> impl Ord + use<> {
+    (stamp.modified_ns, born_ns, Reverse((path.as_os_str().len(), path.to_owned())))
 }
 
 fn position_at_end(found: &Found) -> Result<Position, Error> {
@@ -476,5 +489,9 @@ fn open_file(path: &Path, is_match: bool) -> io::Result<Option<Found>> {
         opened => Arc::new(opened?),
     };
     let metadata = file.metadata()?;
-    Ok(metadata.is_file().then(|| Found { file, metadata, path: path.to_owned(), is_match }))
+    if !metadata.is_file() {
+        return Ok(None);
+    }
+    let peeked = Mark::peek(&file)?;
+    Ok(Some(Found { file, metadata, path: path.to_owned(), is_match, peeked }))
 }

@@ -57,6 +57,12 @@ impl Mark {
         Ok((tail.len() == window).then_some(Self { offset, head_crc, tail_crc }))
     }
 
+    /// The mark after the first bytes of a file, however few.
+    pub(super) fn peek(file: &File) -> io::Result<Self> {
+        let head = read(file, 0, FINGERPRINT_BYTES)?;
+        Ok(Self::default().after(&head, head.len()))
+    }
+
     /// How many bytes each checksum covers. It grows with a short file.
     pub(super) fn window(self) -> usize {
         self.offset.min(FINGERPRINT_BYTES as u64) as usize

@@ -1,6 +1,6 @@
 //! One open file, read line by line. Its position moves only to the end of a line.
 
-use super::position::{self, FileId, Position};
+use super::position::{self, FileId, Mark, Position};
 use crate::connect::connector::{Batch, PositionChanges};
 use crate::connect::record::{Origin, Record};
 use crate::limits::connect as limits;
@@ -41,6 +41,8 @@ pub(super) struct Tail {
     pub(super) file: Arc<File>,
     pub(super) path: PathBuf,
     pub(super) position: Position,
+    /// The first bytes, as seen before the last listing. They reveal a truncation at offset 0.
+    pub(super) peeked: Mark,
     pub(super) stamp: Stamp,
     pub(super) changed_at: Instant,
     /// Whether the last scan found it.
@@ -59,12 +61,14 @@ impl Tail {
         metadata: &Metadata,
         path: PathBuf,
         position: Position,
+        peeked: Mark,
     ) -> Self {
         Self {
             id: FileId::of(metadata),
             file,
             path,
             position,
+            peeked,
             stamp: Stamp::of(metadata),
             changed_at: Instant::now(),
             is_listed: false,
@@ -88,9 +92,33 @@ impl Tail {
         Ok(())
     }
 
+    /// Whether the content that was read or peeked at is still there.
+    pub(super) fn is_intact(&self) -> io::Result<bool> {
+        let mark = self.position.mark;
+        if mark.offset == 0 { self.peeked } else { mark }.fits(&self.file)
+    }
+
+    /// Looks for a truncation, if the file has changed.
+    pub(super) fn is_truncated(&mut self) -> io::Result<bool> {
+        self.refresh()?;
+        if !std::mem::take(&mut self.is_suspect) {
+            return Ok(false);
+        }
+        let is_truncated = !self.is_intact()?;
+        if is_truncated || self.peeked.offset == 0 {
+            self.peeked = Mark::peek(&self.file)?;
+        }
+        Ok(is_truncated)
+    }
+
     /// Reads the next lines. In a complete file, the last line needs no newline.
     pub(super) fn read(&mut self, line_bytes_max: usize, is_complete: bool) -> io::Result<Read> {
         let mark = self.position.mark;
+        if mark.offset == 0 && self.peeked.offset == 0 {
+            // It was empty before the listing, and may have been copied and truncated since.
+            self.is_suspect = true;
+            return Ok(Read::End);
+        }
         let (window, unread) =
             (mark.window(), self.unread_bytes().try_into().unwrap_or(usize::MAX));
         // One read covers the checksummed bytes and the new ones, so no truncation fits in between.
@@ -102,7 +130,7 @@ impl Tail {
         if is_cut && buffer.get(window..).is_some_and(|new| !new.contains(&b'\n')) {
             buffer = fetch(line_bytes_max + 1)?;
         }
-        if !mark.is_continued_by(&buffer) {
+        if !mark.is_continued_by(&buffer) || !self.is_intact()? {
             self.is_suspect = true;
             return Ok(Read::Truncated);
         }

@@ -128,11 +128,15 @@ impl Runner {
         let mut ownership = import::Ownership::new();
         let (mut backoff_ms, mut commits) = (limits::BACKOFF_MS_MIN, 0);
         loop {
+            let started = tokio::time::Instant::now();
             let cause = match self.attempt(reporter, &mut ownership).await {
                 Err(Error::Outage(cause)) => cause,
                 result => return result,
             };
-            if std::mem::replace(&mut commits, report.status().commits) != commits {
+            let status = report.status();
+            let was_healthy = status.state == State::Running
+                && started.elapsed() >= Duration::from_millis(limits::BACKOFF_MS_MAX);
+            if std::mem::replace(&mut commits, status.commits) != commits || was_healthy {
                 backoff_ms = limits::BACKOFF_MS_MIN;
             }
             report.failed(State::Retrying, &cause);
