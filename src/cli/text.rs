@@ -120,7 +120,7 @@ pub(super) fn unit_mistaken_for_ms(number: i64) -> Option<(&'static str, i64)> {
     readings.into_iter().find(|(_, ms)| (1_000_000_000_000..4_102_444_800_000).contains(ms))
 }
 
-fn span_ms(text: &str) -> Option<i64> {
+pub(super) fn span_ms(text: &str) -> Option<i64> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let number: i64 = digits.parse().ok().filter(|number| *number >= 0)?;
     let unit_ms = match &text[digits.len()..] {

@@ -95,6 +95,9 @@ pub(super) struct TortureArgs {
     cluster: Option<String>,
     #[command(flatten)]
     client: super::command_config::CommandConfig,
+    /// Start a secure cluster: TLS on all ports, logins, and the authoriser
+    #[arg(long, conflicts_with = "cluster")]
+    secure: bool,
     /// What clients do [default: all of it]
     #[arg(long, value_name = "WORKLOAD,…", value_delimiter = ',', value_parser = workload_names())]
     workload: Vec<String>,
@@ -405,6 +408,7 @@ impl TortureArgs {
             scenarios: self.possible(scenarios, Scenario::name, |scenario| scenario.lacks(own))?,
             has_txn,
             binary: self.binary.as_ref().map(resolve).transpose()?,
+            is_secure: self.secure,
             ..Extras::default()
         })
     }

@@ -6,6 +6,7 @@ mod partitions;
 mod replicas;
 mod reports;
 mod transactions;
+mod trust;
 
 pub use groups::{GroupInfo, GroupListing, GroupMember, TopicPartition};
 pub use replicas::{Move, Moving, PartitionState, QuorumInfo, QuorumMember, ReplicaUsage};

@@ -19,6 +19,23 @@ const OTHER_VARIABLES: &[&str] = &[
     "PURLIN_MUTANT",
 ];
 
+/// Read by the node commands, and never saved.
+const SECURITY_VARIABLES: &[&str] = &[
+    "PURLIN_ADMIN_PASSWORD",
+    "PURLIN_ADMIN_PASSWORD_FILE",
+    "PURLIN_ALLOW_PLAINTEXT",
+    "PURLIN_CERT_LIFETIME",
+    "PURLIN_CERT_NAMES",
+    "PURLIN_CLUSTER_SECRET",
+    "PURLIN_CLUSTER_SECRET_FILE",
+    "PURLIN_PEER_CA",
+    "PURLIN_PEER_CERT",
+    "PURLIN_PEER_KEY",
+    "PURLIN_SECURE",
+    "PURLIN_TOKEN",
+    "PURLIN_TOKEN_FILE",
+];
+
 /// The variable of a key, without the prefix: `num.partitions` is `NUM_PARTITIONS`.
 fn variable_of(key: &str) -> String {
     key.replace(['.', '-'], "_").to_ascii_uppercase()
@@ -33,7 +50,9 @@ pub(super) fn read(
 ) -> Layer {
     let keys: BTreeMap<String, &str> =
         names.iter().chain(&["config"]).map(|key| (variable_of(key), *key)).collect();
-    let variables = || keys.keys().map(String::as_str);
+    // A misspelled PURLIN_SECURE must not start an open node.
+    let security = || SECURITY_VARIABLES.iter().filter_map(|name| name.strip_prefix(PREFIX));
+    let variables = || keys.keys().map(String::as_str).chain(security().map(|name| name as &str));
     let mut layer = Layer::new();
     for (name, value) in environment {
         let Some(short) = name.strip_prefix(PREFIX).filter(|_| !is_foreign(&name)) else {
@@ -71,6 +90,7 @@ pub(super) fn read(
 /// Kubernetes sets in every pod for a service that is called `purlin` or `purlin-…`.
 fn is_foreign(name: &str) -> bool {
     OTHER_VARIABLES.contains(&name)
+        || SECURITY_VARIABLES.contains(&name)
         || name.contains("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")
         || name.ends_with("_PORT")

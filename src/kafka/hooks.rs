@@ -14,6 +14,8 @@ pub(crate) struct Hooks {
     pub(crate) sockets: Arc<ClientSockets>,
     pub(crate) read_only: Arc<super::ReadOnly>,
     pub(crate) reporter: Option<Arc<dyn Reporter>>,
+    /// Issues join tokens and rotates the CA, on a secure node.
+    pub(crate) trust: Option<Arc<dyn crate::security::trust::control::Handler>>,
 }
 
 /// The source of the node's health report.

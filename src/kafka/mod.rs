@@ -36,6 +36,7 @@ mod sasl;
 #[cfg(test)]
 mod testing;
 mod throttle;
+mod trust;
 mod view;
 
 pub use context::Context;

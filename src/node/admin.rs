@@ -1,6 +1,10 @@
 //! The admin port: `/livez`, `/readyz`, `/healthz`, `/metrics`.
 
+mod auth;
+mod guard;
 mod listener;
+
+pub(super) use guard::Guard;
 
 use super::broker::Broker;
 use super::health::{self, Conditions};
@@ -111,20 +115,29 @@ impl Probes {
 }
 
 /// Serves the admin port until the shutdown begins.
-pub(super) async fn serve(listener: TcpListener, probes: Arc<Probes>, mut shutdown: Shutdown) {
-    let routes = routes(probes);
+pub(super) async fn serve(
+    listener: TcpListener,
+    guard: Option<Guard>,
+    probes: Arc<Probes>,
+    mut shutdown: Shutdown,
+) {
+    let needs_login = guard.as_ref().is_some_and(|guard| !guard.allows_plaintext);
+    let logins = auth::Logins::new(Arc::clone(&probes), needs_login);
+    let routes = routes(probes, logins).into_make_service_with_connect_info::<listener::Peer>();
     let stop = async move { shutdown.wait().await };
-    let listener = listener::Bounded::new(listener);
+    let listener = listener::Bounded::new(listener, guard);
     if let Err(error) = axum::serve(listener, routes).with_graceful_shutdown(stop).await {
         tracing::error!(%error, "the admin port stopped");
     }
 }
 
-fn routes(probes: Arc<Probes>) -> Router {
+fn routes(probes: Arc<Probes>, logins: Arc<auth::Logins>) -> Router {
     // Orchestrators call these without a login.
     let open = Router::new().route("/livez", get(live)).route("/readyz", get(ready));
     let protected =
         Router::new().route("/healthz", get(assess)).route("/metrics", get(show_metrics));
+    let protected =
+        protected.layer(axum::middleware::from_fn_with_state(logins, auth::authenticate));
     open.merge(protected).with_state(probes)
 }
 

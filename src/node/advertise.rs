@@ -47,7 +47,7 @@ pub(super) fn advertised_rpc(config: &NodeConfig, bound: SocketAddr) -> HostPort
     HostPort { host, port: bound.port() }
 }
 
-fn machine_name() -> String {
+pub(super) fn machine_name() -> String {
     const NAME_BYTES_MAX: usize = 256;
     let read = || -> std::io::Result<String> {
         let file = RealDisk.open(Path::new("/proc/sys/kernel/hostname"), OpenMode::Read)?;

@@ -5,7 +5,6 @@ use super::broker::{Broker, Gone};
 use crate::config::HostPort;
 use crate::env::shutdown::Shutdown;
 use crate::limits::recovery::DISCOVERY_MS;
-use crate::rpc;
 use crate::types::ClusterId;
 use futures::future::join_all;
 use std::sync::Arc;
@@ -33,7 +32,7 @@ pub(super) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown:
 }
 
 async fn ask(broker: &Broker, seed: &str) {
-    let Ok(found) = rpc::identify(seed).await else { return };
+    let Ok(found) = broker.peers.identify(seed).await else { return };
     let ours = broker.metadata.image().cluster_id();
     if found.cluster_id == ours {
         broker.metadata.found_at(found.node_id, seed);

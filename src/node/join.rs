@@ -6,12 +6,13 @@ use crate::config::HostPort;
 use crate::limits::JOIN_MS_MAX;
 use crate::metadata::{self, Admission, Admitted};
 use crate::rpc;
+use crate::security::trust::Trust;
 use crate::types::{IncarnationId, NodeId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Between two rounds over the seeds.
-const PAUSE: Duration = Duration::from_millis(200);
+pub(super) const PAUSE: Duration = Duration::from_millis(200);
 /// How long one seed may take over its answer.
 const ANSWER: Duration = Duration::from_secs(5);
 
@@ -22,6 +23,7 @@ pub(super) struct Joiner<'a> {
     pub(super) rpc: &'a str,
     /// The id that it would like to have.
     pub(super) wanted: Option<NodeId>,
+    pub(super) trust: Option<&'a Trust>,
 }
 
 /// What came of asking one seed.
@@ -77,15 +79,17 @@ pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<(),
             }
         }
         if begun.elapsed() >= Duration::from_millis(JOIN_MS_MAX) {
-            let tried: Vec<String> =
-                tried.into_iter().map(|(seed, reason)| format!("{seed}: {reason}")).collect();
-            return Err(Error::NoSeedAnswers {
-                tried: tried.join("; "),
-                waited_s: begun.elapsed().as_secs(),
-            });
+            return Err(no_seed_answers(tried, begun));
         }
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// The error after all seeds were `tried` in vain.
+pub(super) fn no_seed_answers(tried: BTreeMap<String, String>, begun: Instant) -> Error {
+    let tried: Vec<String> =
+        tried.into_iter().map(|(seed, reason)| format!("{seed}: {reason}")).collect();
+    Error::NoSeedAnswers { tried: tried.join("; "), waited_s: begun.elapsed().as_secs() }
 }
 
 /// The refusal for a seed of a release that this one cannot talk to.
@@ -101,7 +105,8 @@ pub(super) fn other_protocol(error: &rpc::Error, ours_is_older: bool) -> Error {
 async fn ask(seed: &HostPort, joiner: &Joiner<'_>, admission: &Admission) -> Asked {
     let call = metadata::admission_call(admission);
     let address = seed.to_string();
-    let answer = rpc::admit(&address, joiner.incarnation, joiner.rpc, call, ANSWER).await;
+    let answer =
+        rpc::admit_with(&address, joiner.incarnation, joiner.rpc, call, ANSWER, joiner.trust).await;
     let (_, payload) = match answer {
         Ok(answer) => answer,
         Err(error @ rpc::Error::NotANode { .. }) => {
@@ -114,7 +119,7 @@ async fn ask(seed: &HostPort, joiner: &Joiner<'_>, admission: &Admission) -> Ask
         Err(error @ rpc::Error::Version { .. }) => {
             return Asked::Never(other_protocol(&error, true));
         }
-        Err(rpc::Error::Refused { reason, .. }) => {
+        Err(rpc::Error::Refused { reason, .. } | rpc::Error::Removed { reason, .. }) => {
             return Asked::Never(Error::NotAdmitted { seed: address, reason });
         }
         Err(error) => return Asked::NotNow(error.to_string()),

@@ -36,6 +36,7 @@ mod rebalance;
 mod reconcile;
 pub(crate) mod recover;
 mod replenish;
+pub(crate) mod secure;
 mod services;
 pub(crate) mod settings;
 #[doc(hidden)]
@@ -98,12 +99,16 @@ pub fn holds_node(data_dir: &std::path::Path) -> Result<bool, Error> {
 /// # Errors
 /// As [`start`] and [`RunningNode::wait`].
 pub fn run(config: NodeConfig) -> Result<(), Error> {
-    run_with(config, |_| {})
+    run_with(config, secure::Options::default(), |_| {})
 }
 
 /// Calls `launched` within the control runtime, before the node waits for its quorum.
-fn run_with(config: NodeConfig, launched: impl FnOnce(&lifecycle::Parts)) -> Result<(), Error> {
-    let Some((node, signals)) = start::start_unless_signalled(config, launched)? else {
+fn run_with(
+    config: NodeConfig,
+    security: secure::Options,
+    launched: impl FnOnce(&lifecycle::Parts),
+) -> Result<(), Error> {
+    let Some((node, signals)) = start::start_unless_signalled(config, security, launched)? else {
         return Ok(());
     };
     // Whoever waits for this line may be gone; the node serves all the same.

@@ -26,13 +26,18 @@ struct Trouble {
     text: String,
     /// What that node said, if it refuses this one rather than being out of reach.
     refused: Option<Gone>,
-    /// Set if a later generation of the cluster responded.
+    /// Set if the cluster removed this node, or a later generation of it responded.
     superseded: Option<Gone>,
 }
 
 impl PoolPeers {
     pub(super) fn new(pool: Pool) -> Self {
         Self { pool, trouble: Default::default() }
+    }
+
+    /// Who is at `address`; authenticated on a secure node.
+    pub(super) async fn identify(&self, address: &str) -> Result<rpc::Identity, rpc::Error> {
+        self.pool.identify(address).await
     }
 
     /// What other nodes said when they refused this one: that it was removed, or that another
@@ -42,7 +47,7 @@ impl PoolPeers {
         trouble.values().find_map(|one| one.refused.clone())
     }
 
-    /// Why this node must stop, if the cluster was recovered without it.
+    /// Why this node must stop, if the cluster removed it or was recovered without it.
     pub(super) fn superseded(&self) -> Option<Gone> {
         let trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
         trouble.values().find_map(|one| one.superseded.clone())
@@ -82,6 +87,8 @@ impl PoolPeers {
                         rpc::Error::OtherCluster { address, theirs, ours } => {
                             discovery::superseded(address, *theirs, *ours)
                         }
+                        // A secure cluster may disconnect this node before it has heard.
+                        rpc::Error::Removed { .. } => refused.clone(),
                         _ => None,
                     };
                     trouble.insert(node, Trouble { text, refused, superseded });

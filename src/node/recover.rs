@@ -14,6 +14,7 @@ use crate::metadata::state::forced::{self, Fate};
 use crate::metadata::state::{Node, Topic};
 use crate::metadata::{self, Admission, Compared, Survivor};
 use crate::rpc::{self, Own, Pool};
+use crate::security::trust::Trust;
 use crate::types::version::{Feature, MetadataVersion};
 use crate::types::{ClusterId, IncarnationId, NodeId, TopicPartition};
 use futures::future::join_all;
@@ -66,6 +67,7 @@ pub(crate) struct Stopped {
     root: PathBuf,
     identity: MetaProperties,
     version: MetadataVersion,
+    trust: Option<Arc<Trust>>,
 }
 
 impl Stopped {
@@ -75,7 +77,9 @@ impl Stopped {
         generation::finish(&*disk, root).map_err(|error| unwritable(root, &error))?;
         match MetaProperties::read_versioned(&disk, root) {
             Ok(Some((identity, version))) => {
-                Ok(Self { disk, root: root.to_owned(), identity, version })
+                let trust = Trust::of_stopped(root, identity.node_id)
+                    .map_err(|error| Refused(error.0, "recover on another survivor".to_owned()))?;
+                Ok(Self { disk, root: root.to_owned(), identity, version, trust })
             }
             Ok(None) => refused(format!("{} holds no node", root.display()), "check --data-dir"),
             Err(error) => refused(error.to_string(), "recover on another survivor"),
@@ -161,7 +165,8 @@ impl Stopped {
     async fn survey(&self, found: &Survivor) -> Result<BTreeMap<NodeId, Compared>, Refused> {
         let MetaProperties { node_id, cluster_id, .. } = self.identity;
         let incarnation = IncarnationId(rng::id_bytes());
-        let pool = Pool::new(Own { cluster_id, node_id, incarnation, rpc: self.address(found) });
+        let own = Own { cluster_id, node_id, incarnation, rpc: self.address(found) };
+        let pool = Pool::with_trust(own, self.trust.clone());
         let is_other = |node: &&Arc<Node>| !node.removed && node.id != node_id;
         let others: Vec<_> = found.state().nodes().filter(is_other).collect();
         let responses =
@@ -181,6 +186,14 @@ impl Stopped {
                 }
                 Err(error @ (rpc::Error::Removed { .. } | rpc::Error::Refused { .. })) => {
                     return refused(error.to_string(), format!("recover on node {}", node.id));
+                }
+                // A node that runs must not be given up for lost because TLS fails.
+                Err(error @ rpc::Error::Unreachable { .. }) if self.trust.is_some() => {
+                    let found = rpc::identify(&node.rpc).await;
+                    if found.is_ok_and(|it| (it.cluster_id, it.node_id) == (cluster_id, node.id)) {
+                        let next = format!("stop node {0}, and add --keep {0}", node.id);
+                        return refused(format!("node {} is running, but {error}", node.id), next);
+                    }
                 }
                 Err(_) => {}
             }
@@ -251,10 +264,12 @@ impl Stopped {
 
     /// The id of the recovered cluster at `seed`.
     pub(crate) async fn find_recovered(&self, seed: &HostPort) -> Result<ClusterId, Refused> {
-        let found = rpc::identify(&seed.to_string()).await.map_err(|error| {
-            let next = "start the recovered node first; --seed takes its rpc address";
-            Refused(error.to_string(), next.to_owned())
-        })?;
+        let found = rpc::identify_with(&seed.to_string(), self.trust.as_deref()).await.map_err(
+            |error| {
+                let next = "start the recovered node first; --seed takes its rpc address";
+                Refused(error.to_string(), next.to_owned())
+            },
+        )?;
         let (ours, theirs) = (self.identity.cluster_id, found.cluster_id);
         if theirs == ours {
             let cause = format!("this node already belongs to the cluster at {seed}");
@@ -281,14 +296,17 @@ impl Stopped {
         let (address, call) = (seed.to_string(), metadata::admission_call(&admission));
         let within = Duration::from_millis(FORCED_CALL_MS_MAX);
         let retry = |cause: String| Refused(cause, "try again once the seed is ready".to_owned());
-        let asked = rpc::admit(&address, IncarnationId(rng::id_bytes()), &rpc, call, within).await;
-        let (_, response) = asked.map_err(|error| retry(error.to_string()))?;
+        let (incarnation, trust) = (IncarnationId(rng::id_bytes()), self.trust.as_deref());
+        let not_kept = "see \"A node that was not kept\" in docs/RECOVERY.md for its records";
+        let response = match rpc::admit_with(&address, incarnation, &rpc, call, within, trust).await
+        {
+            Ok((_, response)) => response,
+            Err(rpc::Error::Removed { reason, .. }) => return refused(reason, not_kept),
+            Err(error) => return Err(retry(error.to_string())),
+        };
         match metadata::admission_answer(&response).map_err(|error| retry(error.to_string()))? {
             Ok(_) => {}
-            Err(refusal) => {
-                let next = "see \"A node that was not kept\" in docs/RECOVERY.md for its records";
-                return refused(refusal.message, next);
-            }
+            Err(refusal) => return refused(refusal.message, not_kept),
         }
         let joining = Joining { directory_id, seeds: vec![seed.clone()] };
         self.switch(cluster_id, self.version, Some(joining), |_| Ok(()))

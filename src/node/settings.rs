@@ -1,7 +1,7 @@
 //! The settings of a node process: loading them, saving them, and reloading them on SIGHUP.
 
 use super::reconcile::Reconciler;
-use super::{DERIVED, Error};
+use super::{DERIVED, Error, secure};
 use crate::config::{
     self, KEPT_SETTINGS_FILE, KnownBrokerKeys, NodeFlags, Resolved, Sources, StartMode,
 };
@@ -84,7 +84,12 @@ fn warn_of_shadowed(mut resolved: Resolved) -> Resolved {
 
 /// Runs a node as [`super::run`] does, and reloads its settings on SIGHUP. With `or_start`, a
 /// directory that holds a node is started whatever `mode` says.
-pub(crate) fn serve(mode: StartMode, flags: NodeFlags, or_start: bool) -> Result<(), Error> {
+pub(crate) fn serve(
+    mode: StartMode,
+    flags: NodeFlags,
+    security: secure::Options,
+    or_start: bool,
+) -> Result<(), Error> {
     let hangups = listen_for_hangups()?;
     let sources = read(&flags);
     let file = sources.file().map(Path::to_owned);
@@ -96,7 +101,7 @@ pub(crate) fn serve(mode: StartMode, flags: NodeFlags, or_start: bool) -> Result
         warn_of_shadowed(with_known_keys(|known| sources.resolve(mode, known)));
     problems.log()?;
     let (data_dir, running) = (config.data_dir.clone(), config.values());
-    super::run_with(config, move |parts| {
+    super::run_with(config, security, move |parts| {
         // A new node has just saved all its settings.
         save(&data_dir, to_save.filter(|_| mode == StartMode::Start));
         let (reconciler, metadata) = (Arc::clone(&parts.reconciler), parts.metadata.clone());

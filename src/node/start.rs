@@ -17,6 +17,7 @@ use super::outage;
 use super::peers::PoolPeers;
 use super::petitions;
 use super::reconcile::{Reconciler, removal};
+use super::secure::{self, Security, Upkeep};
 use super::services::{ControlService, RaftService, ReplicaService};
 use super::{Error, discovery, replenish, version};
 use crate::config::{HostPort, NodeConfig, StartMode};
@@ -46,6 +47,7 @@ use crate::partition::Table;
 use crate::partition::fetcher::{Manager, ManagerOptions};
 use crate::partition::serve::ReplicaServer;
 use crate::rpc::{self, Own, Pool};
+use crate::security::trust::Trust;
 use crate::types::IncarnationId;
 use std::io;
 use std::net::SocketAddr;
@@ -64,7 +66,7 @@ use tokio::sync::watch;
 /// # Errors
 /// Everything that people meet at a start, each with its cause and the next step.
 pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
-    let mut node = launch(config)?;
+    let mut node = launch(config, secure::Options::default())?;
     node.become_ready(std::future::pending())?;
     Ok(node.into_running())
 }
@@ -72,9 +74,10 @@ pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
 /// As [`start`], but SIGTERM or SIGINT stops a node that is not ready yet, which gives `None`.
 pub(super) fn start_unless_signalled(
     config: NodeConfig,
+    security: secure::Options,
     launched: impl FnOnce(&Parts),
 ) -> Result<Option<(RunningNode, Signals)>, Error> {
-    let mut node = launch(config)?;
+    let mut node = launch(config, security)?;
     let mut signals = node.startup.control.block_on(async { Signals::listen() })?;
     node.startup.control.block_on(async { launched(&node.parts) });
     let signalled = async {
@@ -88,9 +91,10 @@ pub(super) fn start_unless_signalled(
 }
 
 /// Starts everything that needs no controller.
-fn launch(config: NodeConfig) -> Result<Launched, Error> {
+fn launch(mut config: NodeConfig, security: secure::Options) -> Result<Launched, Error> {
     let started = Instant::now();
     descriptors::raise_limit();
+    security.prepare(&mut config)?;
     let recorder = Arc::new(Recorder::new(config.broker.has_detailed_metrics()));
     metrics::install(Some(Arc::clone(&recorder)));
     let disk_activity = Arc::new(Activity::observed_by(recorder));
@@ -101,6 +105,7 @@ fn launch(config: NodeConfig) -> Result<Launched, Error> {
         control.block_on(founding::refuse_if_there_is_a_cluster(&config))?;
     }
     let dir = DataDir::take(&config, Arc::clone(&disk))?;
+    let security = Security::plan(security, &mut config, &dir)?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let data = runtime("purlin-data", cores.min(DATA_THREADS_MAX), DATA_BLOCKING_THREADS_MAX)?;
 
@@ -114,6 +119,7 @@ fn launch(config: NodeConfig) -> Result<Launched, Error> {
         advertised_rpc: advertise::advertised_rpc(&config, rpc.address).to_string(),
         addresses: [listeners.address(), rpc.address, admin.address],
         listeners,
+        security,
         config,
         disk,
         disk_activity,
@@ -139,6 +145,8 @@ pub(super) struct Listener {
 struct Startup {
     incarnation: IncarnationId,
     listeners: Listeners,
+    /// `None` on a plaintext node.
+    security: Option<Security>,
     /// What other nodes are told.
     advertised_rpc: String,
     addresses: [SocketAddr; 3],
@@ -210,10 +218,19 @@ impl Startup {
             },
             vitals: OnceLock::new(),
         });
-        let probed = admin::serve(sockets.admin, Arc::clone(&probes), stop_background.clone());
+        let guard = self.security.as_ref().map(Security::admin_guard).transpose()?;
+        let probed =
+            admin::serve(sockets.admin, guard, Arc::clone(&probes), stop_background.clone());
         let mut tasks = vec![self.spawn_control("admin port", probed)];
+        match &self.security {
+            Some(security) => self.control.block_on(security.establish(&self.dir, self.hosts()))?,
+            None => secure::warn_of_open_ports(self.addresses[1], self.addresses[2]),
+        }
         if is_joining {
             self.be_admitted()?;
+        }
+        if let Some(security) = &self.security {
+            security.admitted_as(self.dir.identity().node_id)?;
         }
         self.listeners.load_built_in()?;
         self.listeners.warn(HostPort::parse(&self.advertised_rpc));
@@ -228,6 +245,10 @@ impl Startup {
             &stop_background,
         ));
         let Membership { metadata, broker, pool } = membership;
+        let upkeep = self.trust().map(|trust| Upkeep::new(trust, metadata.clone(), pool.clone()));
+        if let Some(upkeep) = upkeep.clone() {
+            tasks.push(self.spawn_control("certificates", upkeep.run(stop_background.clone())));
+        }
         let (reconciler, notices) = self.reconciler(table, &broker, pool)?;
         // Deferred until the metadata contains this process's registration.
         reconciler.open_all(&metadata.image(), broker.registration.clean_shutdown);
@@ -255,7 +276,18 @@ impl Startup {
             stop_background,
             tasks,
         };
-        Ok(self.serve_clients(parts))
+        Ok(self.serve_clients(parts, upkeep))
+    }
+
+    fn trust(&self) -> Option<Arc<Trust>> {
+        self.security.as_ref().map(Security::trust)
+    }
+
+    /// The hosts that this node is known by.
+    fn hosts(&self) -> Vec<String> {
+        let others =
+            HostPort::parse(&self.advertised_rpc).into_iter().chain([self.config.admin.clone()]);
+        self.listeners.advertised_hosts().into_iter().chain(others.map(|it| it.host)).collect()
     }
 
     fn spawn_control(
@@ -269,10 +301,12 @@ impl Startup {
 
     /// Asks the seeds until the cluster has let this directory in.
     fn be_admitted(&mut self) -> Result<(), Error> {
+        let trust = self.trust();
         let joiner = Joiner {
             incarnation: self.incarnation,
             rpc: &self.advertised_rpc,
             wanted: self.config.node_id,
+            trust: trust.as_deref(),
         };
         self.control.block_on(join::ask_in(&mut self.dir, &joiner))
     }
@@ -281,12 +315,13 @@ impl Startup {
     fn become_member(&self) -> Result<Membership, Error> {
         let identity = self.dir.identity();
         let _inside = self.control.enter();
-        let pool = Pool::new(Own {
+        let own = Own {
             cluster_id: identity.cluster_id,
             node_id: identity.node_id,
             incarnation: self.incarnation,
             rpc: self.advertised_rpc.clone(),
-        });
+        };
+        let pool = Pool::with_trust(own, self.trust());
         let peers = Arc::new(PoolPeers::new(pool.clone()));
         let start_as = if self.dir.is_initialising() {
             StartAs::Founder
@@ -442,10 +477,10 @@ impl Startup {
         }
         // A member waits indefinitely. A first registration that fails suggests a wrong address.
         let is_new = self.dir.is_initialising() || self.dir.joining().is_some();
-        broker
-            .register(is_new.then_some(Duration::from_millis(REGISTRATION_MS_MAX)))
-            .await
-            .map(drop)
+        broker.register(is_new.then_some(Duration::from_millis(REGISTRATION_MS_MAX))).await?;
+        let Some(security) = &self.security else { return Ok(()) };
+        let endpoints = self.listeners.endpoints();
+        security.provide_administrator(metadata, &self.config.broker, &endpoints).await
     }
 
     /// Starts the tasks of a registered broker. The result shows the last reconciled image.
@@ -481,7 +516,7 @@ impl Startup {
     }
 
     /// Starts the client port. It accepts connections once the node is ready or read-only.
-    fn serve_clients(mut self, parts: Parts) -> Launched {
+    fn serve_clients(mut self, parts: Parts, upkeep: Option<Arc<Upkeep>>) -> Launched {
         let listeners = self.listeners.take();
         let node_id = self.dir.identity().node_id;
         let (clients, mut stop_clients) = shutdown::channel();
@@ -505,6 +540,7 @@ impl Startup {
             sockets: Arc::clone(&sockets),
             read_only: Arc::clone(&parts.vitals.outage.read_only),
             reporter: Some(Arc::<Vitals>::clone(&parts.vitals)),
+            trust: upkeep.map(|upkeep| upkeep as _),
         };
         let mut accepts = parts.vitals.outage.accepts_clients.subscribe();
         let serving = {

@@ -3,8 +3,10 @@
 use super::handshake::{
     self, Class, Hello, Identity, NoAnswer, Reason, Refusal, VERSIONS, Welcome,
 };
+use super::tls::{self, Socket};
 use super::{Error, Own};
 use crate::limits::{RPC_CONNECT_MS_MAX, RPC_PROBE_MS};
+use crate::security::trust::Trust;
 use crate::types::{IncarnationId, NodeId};
 use std::io;
 use std::net::SocketAddr;
@@ -63,52 +65,124 @@ pub(super) async fn dial(
     address: &str,
     class: Class,
     hello: &Hello,
-) -> Result<(TcpStream, Welcome), Error> {
-    let until = Instant::now() + Duration::from_millis(RPC_CONNECT_MS_MAX);
-    match timeout_at(until, dial_now(address, class, hello, until)).await {
-        Ok(dialled) => dialled,
-        Err(_) => Err(Error::Unreachable {
-            address: address.to_owned(),
-            reason: format!("no answer within {RPC_CONNECT_MS_MAX} ms"),
-        }),
+    trust: Option<&Trust>,
+) -> Result<(Socket, Welcome), Error> {
+    match greet_in_time(address, class, hello, trust).await? {
+        (socket, Ok(welcome)) => check(address, hello, welcome).map(|welcome| (socket, welcome)),
+        (_, Err(refusal)) => Err(refused(address, hello, refusal)),
     }
 }
 
-async fn dial_now(
+type Greeted = (Socket, Result<Welcome, Refusal>);
+
+/// Why a hello got no answer.
+enum Unanswered {
+    Connect(io::Error),
+    /// The connection ended during the TLS handshake, as that of a plaintext node does.
+    Closed(io::Error),
+    Untrusted(String),
+    Answer(NoAnswer),
+}
+
+async fn greet_in_time(
     address: &str,
     class: Class,
     hello: &Hello,
-    until: Instant,
-) -> Result<(TcpStream, Welcome), Error> {
-    let unreachable = |reason: String| Error::Unreachable { address: address.to_owned(), reason };
-    let mut socket = connect(address, until).await.map_err(|e| unreachable(plain(&e)))?;
-    socket
-        .write_all(&handshake::hello_bytes(class, hello))
-        .await
-        .map_err(|e| unreachable(plain(&e)))?;
-    match handshake::read_answer(&mut socket).await {
-        Ok(Ok(welcome)) => check(address, hello, welcome).map(|welcome| (socket, welcome)),
-        Ok(Err(refusal)) => Err(refused(address, hello, refusal)),
-        Err(NoAnswer::Nothing(error)) => Err(unreachable(format!(
+    trust: Option<&Trust>,
+) -> Result<Greeted, Error> {
+    let until = Instant::now() + Duration::from_millis(RPC_CONNECT_MS_MAX);
+    let reason = match timeout_at(until, greet(address, class, hello, trust, until)).await {
+        Ok(Ok(greeted)) => return Ok(greeted),
+        Err(_) => format!("no answer within {RPC_CONNECT_MS_MAX} ms"),
+        Ok(Err(Unanswered::Connect(error))) => plain(&error),
+        Ok(Err(Unanswered::Untrusted(reason))) => reason,
+        Ok(Err(Unanswered::Closed(error))) => format!(
+            "the TLS handshake was cut off ({}); if that node is not secure yet, start this one \
+             with --allow-plaintext",
+            plain(&error)
+        ),
+        Ok(Err(Unanswered::Answer(NoAnswer::Nothing(error)))) => format!(
             "it closed the connection without an answer ({}); \
              if that goes on, it may not be a node's rpc port",
             plain(&error)
-        ))),
-        Err(NoAnswer::Other(reason)) => {
-            Err(Error::NotANode { address: address.to_owned(), reason })
+        ),
+        Ok(Err(Unanswered::Answer(NoAnswer::Other(reason)))) => {
+            return Err(Error::NotANode { address: address.to_owned(), reason });
         }
-        Err(NoAnswer::TooNew) => Err(Error::ProtocolVersion {
-            address: address.to_owned(),
-            theirs: "newer than this release knows".to_owned(),
-            ours: range(VERSIONS),
-            ours_is_older: true,
-        }),
+        Ok(Err(Unanswered::Answer(NoAnswer::TooNew))) => {
+            return Err(Error::ProtocolVersion {
+                address: address.to_owned(),
+                theirs: "newer than this release knows".to_owned(),
+                ours: range(VERSIONS),
+                ours_is_older: true,
+            });
+        }
+    };
+    Err(Error::Unreachable { address: address.to_owned(), reason })
+}
+
+/// Says hello: over TLS with `trust`, else or as its permitted fallback in plaintext.
+async fn greet(
+    address: &str,
+    class: Class,
+    hello: &Hello,
+    trust: Option<&Trust>,
+    until: Instant,
+) -> Result<Greeted, Unanswered> {
+    let bytes = handshake::hello_bytes(class, hello);
+    if let Some(trust) = trust {
+        let socket = connect(address, until).await.map_err(Unanswered::Connect)?;
+        match greet_over_tls(socket, &bytes, &hello.rpc, trust).await {
+            Err(Unanswered::Closed(_)) if trust.allows_plaintext() => {}
+            outcome => return outcome,
+        }
+    }
+    let mut socket = connect(address, until).await.map_err(Unanswered::Connect)?;
+    socket.write_all(&bytes).await.map_err(Unanswered::Connect)?;
+    let answer = handshake::read_answer(&mut socket).await.map_err(Unanswered::Answer)?;
+    Ok((Box::new(socket), answer))
+}
+
+async fn greet_over_tls(
+    socket: TcpStream,
+    hello: &[u8],
+    own_rpc: &str,
+    trust: &Trust,
+) -> Result<Greeted, Unanswered> {
+    let credentials = trust.credentials();
+    let connecting = tls::connect(socket, credentials.client(tls::peer_protocols(own_rpc)));
+    let mut stream = connecting.await.map_err(|error| {
+        tls::explain(&error).map_or(Unanswered::Closed(error), Unanswered::Untrusted)
+    })?;
+    let peer = tls::peer(&credentials, stream.get_ref().1).map_err(Unanswered::Untrusted)?;
+    // TLS 1.3 rejects a client certificate after the handshake. Only the read tells why.
+    if stream.write_all(hello).await.is_ok() {
+        let _ = stream.flush().await;
+    }
+    let answer = handshake::read_answer(&mut stream).await.map_err(|missing| {
+        let rejection = match &missing {
+            NoAnswer::Nothing(error) => tls::explain(error),
+            _ => None,
+        };
+        rejection.map_or(Unanswered::Answer(missing), Unanswered::Untrusted)
+    })?;
+    let claimed = identity_in(&answer).node_id;
+    if peer.node != Some(claimed) {
+        let reason = format!("it claims to be node {claimed}, but its certificate is for {peer}");
+        return Err(Unanswered::Untrusted(tls::counted("wrong_name", reason)));
+    }
+    Ok((Box::new(stream), answer))
+}
+
+fn identity_in(answer: &Result<Welcome, Refusal>) -> &Identity {
+    match answer {
+        Ok(Welcome { identity, .. }) | Err(Refusal { identity, .. }) => identity,
     }
 }
 
 /// Connects to the first of the name's addresses that answers. Each gets a fair share of the time,
 /// so that one that swallows packets does not hide the next.
-async fn connect(address: &str, until: Instant) -> io::Result<TcpStream> {
+pub(super) async fn connect(address: &str, until: Instant) -> io::Result<TcpStream> {
     let addresses: Vec<SocketAddr> = tokio::net::lookup_host(address).await?.collect();
     let mut failure = io::Error::other("the name has no address");
     for (tried, one) in addresses.iter().enumerate() {
@@ -127,7 +201,7 @@ async fn connect(address: &str, until: Instant) -> io::Result<TcpStream> {
 }
 
 /// An I/O error in words.
-fn plain(error: &io::Error) -> String {
+pub(super) fn plain(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "the port is closed".to_owned(),
         io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
@@ -194,39 +268,52 @@ fn refused(address: &str, hello: &Hello, refusal: Refusal) -> Error {
 /// # Errors
 /// See [`Error`].
 pub async fn identify(address: &str) -> Result<Identity, Error> {
+    identify_with(address, None).await
+}
+
+/// As [`identify`]. With `trust` the answer is authenticated.
+pub(crate) async fn identify_with(address: &str, trust: Option<&Trust>) -> Result<Identity, Error> {
     let hello = hello_of_nobody(IncarnationId::ZERO, "");
-    match dial(address, Class::Probe, &hello).await {
-        Ok((_, welcome)) => Ok(welcome.identity),
+    match greet_in_time(address, Class::Probe, &hello, trust).await {
+        Ok((_, Ok(welcome))) => Ok(check(address, &hello, welcome)?.identity),
+        Ok((_, Err(refusal))) if refusal.requires_tls() => Ok(refusal.identity),
+        Ok((_, Err(refusal))) => Err(refused(address, &hello, refusal)),
         Err(error) => Err(name_the_port(address, error).await),
     }
 }
 
-/// Who is at `address`, within `RPC_PROBE_MS`.
-pub(super) async fn probe(address: &str) -> Alive {
-    let patience = Duration::from_millis(RPC_PROBE_MS);
-    let until = Instant::now() + patience;
-    timeout(patience, probe_now(address, until)).await.unwrap_or(Alive::Unknown)
+/// The node at `address`, if it accepts plaintext. An error if no node listens there.
+pub(super) async fn plaintext_node(address: &str) -> Result<Option<NodeId>, Error> {
+    let hello = hello_of_nobody(IncarnationId::ZERO, "");
+    match dial(address, Class::Probe, &hello, None).await {
+        Ok((_, welcome)) => Ok(Some(welcome.identity.node_id)),
+        Err(error) => match name_the_port(address, error).await {
+            error @ Error::NotANode { .. } => Err(error),
+            _ => Ok(None),
+        },
+    }
 }
 
-async fn probe_now(address: &str, until: Instant) -> Alive {
-    let hello = handshake::hello_bytes(Class::Probe, &hello_of_nobody(IncarnationId::ZERO, ""));
+/// Who is at `address`, within `RPC_PROBE_MS`, or twice that for the round trips of TLS.
+pub(super) async fn probe(address: &str, trust: Option<&Trust>) -> Alive {
+    let patience = Duration::from_millis(RPC_PROBE_MS) * if trust.is_some() { 2 } else { 1 };
+    let until = Instant::now() + patience;
+    timeout(patience, probe_now(address, trust, until)).await.unwrap_or(Alive::Unknown)
+}
+
+async fn probe_now(address: &str, trust: Option<&Trust>, until: Instant) -> Alive {
+    let hello = hello_of_nobody(IncarnationId::ZERO, "");
     // A process that dies resets what waited to be accepted, and only the next attempt is refused.
     for _ in 0..3 {
-        let mut socket = match connect(address, until).await {
-            Ok(socket) => socket,
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                return Alive::Refused;
-            }
-            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => continue,
+        match greet(address, Class::Probe, &hello, trust, until).await {
+            Ok((_, answer)) => return Alive::Answers(identity_in(&answer).clone()),
+            Err(Unanswered::Connect(error)) => match error.kind() {
+                io::ErrorKind::ConnectionRefused => return Alive::Refused,
+                io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => continue,
+                _ => return Alive::Unknown,
+            },
+            Err(Unanswered::Closed(_) | Unanswered::Answer(NoAnswer::Nothing(_))) => {}
             Err(_) => return Alive::Unknown,
-        };
-        if socket.write_all(&hello).await.is_ok() {
-            match handshake::read_answer(&mut socket).await {
-                Ok(Ok(welcome)) => return Alive::Answers(welcome.identity),
-                Ok(Err(refusal)) => return Alive::Answers(refusal.identity),
-                Err(NoAnswer::Nothing(_)) => {}
-                Err(_) => return Alive::Unknown,
-            }
         }
         tokio::time::sleep(patience_between()).await;
     }

@@ -159,6 +159,9 @@ impl Reason {
     }
 }
 
+/// The number of the refusal of plaintext. [`Reason`] is public and exhaustive, so it cannot grow.
+const TLS_REQUIRED: u16 = 9;
+
 /// What the called node says when it refuses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
@@ -182,6 +185,17 @@ impl Refusal {
             text.truncate(end.unwrap_or(0));
         }
         Self { identity, reason: reason.number(), text, versions: VERSIONS }
+    }
+
+    /// The refusal of a plaintext hello on a secure node.
+    pub(super) fn tls_required(identity: Identity) -> Self {
+        let text = "the cluster is secure, and its rpc port requires TLS; give this node a token \
+                    from `purlin node token` with --token, or the cluster secret";
+        Self { identity, reason: TLS_REQUIRED, text: text.to_owned(), versions: VERSIONS }
+    }
+
+    pub(super) fn requires_tls(&self) -> bool {
+        self.reason == TLS_REQUIRED
     }
 
     /// Its reason, if this release knows it.

@@ -6,6 +6,7 @@
 use super::handshake::Class;
 use super::transport::End;
 use crate::limits::RPC_EVENTS_MAX;
+use crate::security::trust::Trust;
 use crate::types::{IncarnationId, NodeId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,6 +30,8 @@ pub struct Disconnected {
 pub(super) struct Live {
     table: Mutex<Table>,
     events: broadcast::Sender<Disconnected>,
+    /// How connections are authenticated, on a secure node.
+    pub(super) trust: Option<Arc<Trust>>,
 }
 
 #[derive(Debug, Default)]
@@ -63,9 +66,9 @@ pub(super) struct Place {
 pub(super) const OURS: &str = "closed by this node";
 
 impl Live {
-    pub(super) fn new() -> Arc<Self> {
+    pub(super) fn new(trust: Option<Arc<Trust>>) -> Arc<Self> {
         let (events, _) = broadcast::channel(RPC_EVENTS_MAX);
-        Arc::new(Self { table: Mutex::default(), events })
+        Arc::new(Self { table: Mutex::default(), events, trust })
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
@@ -105,6 +108,11 @@ impl Live {
     #[cfg(test)]
     pub(super) fn all(&self) -> Vec<(NodeId, IncarnationId)> {
         self.table().nodes.iter().map(|(node, entry)| (*node, entry.incarnation)).collect()
+    }
+
+    /// The nodes with open connections.
+    pub(super) fn nodes(&self) -> Vec<NodeId> {
+        self.table().nodes.keys().copied().collect()
     }
 
     /// Closes all connections of one incarnation of `node`, or of whichever there is.

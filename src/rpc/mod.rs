@@ -9,6 +9,7 @@
 //! Invariants:
 //! - No call is made or answered on a connection whose two sides have not proved to be of one
 //!   cluster, and to be whom the other expects.
+//! - On a secure node the proof is mutual TLS, and a hello must match the caller's certificate.
 //! - A call that failed says whether it was certainly not carried out; a deadline that passed is
 //!   "unknown", never "no".
 //! - Every payload begins with a version byte, so that nodes of different versions understand or
@@ -21,7 +22,11 @@
 mod dial;
 mod envelope;
 mod error;
+mod exchange;
 pub mod frame;
+#[doc(hidden)]
+pub mod fuzzing;
+mod gate;
 mod handlers;
 pub mod handshake;
 mod live;
@@ -32,17 +37,22 @@ mod server;
 mod service;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod transport;
 
+pub(crate) use dial::identify_with;
 pub use dial::{Alive, identify};
 pub use envelope::Payload;
 pub use error::Error;
+pub(crate) use exchange::{enrol, offer};
 pub use handlers::{Caller, ControlHandler, Declined, Handlers, RaftHandler, ReplicaHandler};
 pub use handshake::{Class, Identity};
 pub use live::Disconnected;
 pub use peer::{BulkPeer, ControlPeer, RaftPeer};
+pub(crate) use pool::admit_with;
 pub use pool::{Own, Pool, admit};
 pub use server::Server;
+pub(crate) use tls::FROM_PREFIX;
 
 use crate::limits::{RPC_BULK_FRAME_BYTES_MAX, RPC_FRAME_BYTES_MAX};
 

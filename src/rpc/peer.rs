@@ -7,6 +7,7 @@ use super::service::{
     Answer, Call, ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest,
     ReplicaResponse, Ticket, WireRequest, WireResponse, context_until,
 };
+use super::tls::Socket;
 use super::transport::{End, Transport};
 use super::{Alive, Error, Own, Payload, frame_bytes_max, replica};
 use crate::env::{rng, spawn};
@@ -18,7 +19,6 @@ use crate::types::{IncarnationId, NodeId};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tarpc::client::{Channel, RpcError};
-use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -177,7 +177,8 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
 
     async fn open(&self) -> Dialled<Req, Resp> {
         let hello = hello_of(&self.own, Some(self.node));
-        let (socket, welcome) = dial(&self.address, self.class, &hello).await?;
+        let trust = self.live.trust.as_deref();
+        let (socket, welcome) = dial(&self.address, self.class, &hello, trust).await?;
         let end = End::default();
         let incarnation = welcome.identity.incarnation;
         let place =
@@ -258,7 +259,7 @@ pub(super) async fn claim(
             Ok(place) => return Ok(place),
             Err(rival) => rival,
         };
-        match probe(&rival.rpc).await {
+        match probe(&rival.rpc, live.trust.as_deref()).await {
             Alive::Answers(found)
                 if found.incarnation == rival.incarnation && found.node_id == node =>
             {
@@ -272,7 +273,7 @@ pub(super) async fn claim(
 
 /// Starts the client side of a connection on the current runtime.
 pub(super) fn start<Req: WireRequest, Resp: WireResponse>(
-    socket: TcpStream,
+    socket: Socket,
     class: Class,
     end: End,
     place: Option<Place>,

@@ -10,6 +10,7 @@ use super::service::{
 };
 use super::transport::End;
 use super::{Error, Payload};
+use crate::security::trust::Trust;
 use crate::types::{ClusterId, IncarnationId, NodeId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -90,7 +91,22 @@ impl Pool {
     /// A pool without connections.
     #[must_use]
     pub fn new(own: Own) -> Self {
-        Self { own: Arc::new(own), live: Live::new(), slots: Arc::default() }
+        Self::with_trust(own, None)
+    }
+
+    /// With `trust`, the pool and its [`Server`](super::Server) use mutual TLS.
+    pub(crate) fn with_trust(own: Own, trust: Option<Arc<Trust>>) -> Self {
+        Self { own: Arc::new(own), live: Live::new(trust), slots: Arc::default() }
+    }
+
+    /// Who is at `address`; authenticated on a secure node.
+    pub(crate) async fn identify(&self, address: &str) -> Result<Identity, Error> {
+        dial::identify_with(address, self.live.trust.as_deref()).await
+    }
+
+    /// The nodes with open connections, in either direction.
+    pub(crate) fn connected(&self) -> Vec<NodeId> {
+        self.live.nodes()
     }
 
     /// Who this process is.
@@ -138,7 +154,7 @@ impl Pool {
 
     /// Who is at `address`, within `RPC_PROBE_MS`.
     pub async fn probe(&self, address: &str) -> Alive {
-        dial::probe(address).await
+        dial::probe(address, self.live.trust.as_deref()).await
     }
 
     /// Closes all connections with a node, in both directions. Nobody is told.
@@ -175,10 +191,22 @@ pub async fn admit(
     request: Payload,
     deadline: Duration,
 ) -> Result<(Identity, Payload), Error> {
+    admit_with(seed, incarnation, rpc, request, deadline, None).await
+}
+
+/// As [`admit`], over mutual TLS with `trust`.
+pub(crate) async fn admit_with(
+    seed: &str,
+    incarnation: IncarnationId,
+    rpc: &str,
+    request: Payload,
+    deadline: Duration,
+    trust: Option<&Trust>,
+) -> Result<(Identity, Payload), Error> {
     fits(&request, Class::Control)?;
     let until = Instant::now() + deadline;
     let hello = hello_of_nobody(incarnation, rpc);
-    let (socket, welcome) = match dial(seed, Class::Control, &hello).await {
+    let (socket, welcome) = match dial(seed, Class::Control, &hello, trust).await {
         Ok(dialled) => dialled,
         Err(error) => return Err(name_the_port(seed, error).await),
     };

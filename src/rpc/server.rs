@@ -1,6 +1,7 @@
 //! The listening side.
 
 use super::dial;
+use super::gate::{Gate, Passed};
 use super::handshake::{
     Class, Hello, Reason, Refusal, Stranger, VERSIONS, Welcome, answer_bytes, read_hello,
     write_answer,
@@ -11,6 +12,7 @@ use super::service::{
     Calls, Cluster as _, ClusterRequest, ClusterResponse, Raft as _, RaftRequest, RaftResponse,
     Replica as _, ReplicaRequest, ReplicaResponse,
 };
+use super::tls::{self, Socket};
 use super::transport::{End, Transport};
 use super::{
     Caller, ControlHandler, Handlers, Identity, Pool, RaftHandler, ReplicaHandler, frame_bytes_max,
@@ -18,9 +20,11 @@ use super::{
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::{
-    RPC_CONNECTIONS_MAX, RPC_CONNECTIONS_PER_ADDRESS_MAX, RPC_HANDSHAKE_MS_MAX, RPC_HANDSHAKES_MAX,
-    RPC_HANDSHAKES_PER_ADDRESS_MAX, RPC_STRANGER_WARNING_MS,
+    JOIN_MS_MAX, RPC_CONNECTIONS_MAX, RPC_CONNECTIONS_PER_ADDRESS_MAX, RPC_HANDSHAKE_MS_MAX,
+    RPC_HANDSHAKES_MAX, RPC_HANDSHAKES_PER_ADDRESS_MAX, RPC_STRANGER_WARNING_MS,
 };
+use crate::metrics;
+use crate::security::trust::Subject;
 use futures::StreamExt as _;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -43,6 +47,7 @@ struct Inner<R, C, P> {
     handlers: Handlers<R, C, P>,
     bulk: Option<runtime::Handle>,
     crowd: Mutex<Crowd>,
+    gate: Gate,
 }
 
 /// A number of connections.
@@ -71,7 +76,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
     pub fn new(pool: Pool, handlers: Handlers<R, C, P>) -> Self {
         let identity = Arc::new(pool.identity());
         let crowd = Mutex::default();
-        Self(Arc::new(Inner { pool, identity, handlers, bulk: None, crowd }))
+        Self(Arc::new(Inner { pool, identity, handlers, bulk: None, crowd, gate: Gate::default() }))
     }
 
     /// Serves bulk connections on another runtime than the one that [`Server::serve`] runs on.
@@ -80,7 +85,14 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
         let Inner { pool, identity, handlers, .. } = &*self.0;
         let (pool, identity, handlers) = (pool.clone(), Arc::clone(identity), handlers.clone());
         let crowd = Mutex::new(Crowd { share: self.0.crowd().share, ..Crowd::default() });
-        Self(Arc::new(Inner { pool, identity, handlers, bulk: Some(runtime), crowd }))
+        Self(Arc::new(Inner {
+            pool,
+            identity,
+            handlers,
+            bulk: Some(runtime),
+            crowd,
+            gate: Gate::default(),
+        }))
     }
 
     /// Accepts at most this many connections, and half as many that have not identified themselves.
@@ -239,7 +251,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
     /// Shakes hands, and serves whoever passes.
     async fn greet(
         self: Arc<Self>,
-        mut socket: TcpStream,
+        socket: TcpStream,
         from: SocketAddr,
         mut seat: Seat<R, C, P>,
         mut shutdown: Shutdown,
@@ -249,12 +261,23 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         }
         let patience = Duration::from_millis(RPC_HANDSHAKE_MS_MAX);
         let end = End::default();
-        let shaking = timeout(patience, self.shake(&mut socket, from, &end));
+        let shaking = timeout(patience, async {
+            let passed: Option<Passed> = match &self.pool.live.trust {
+                Some(trust) => {
+                    let members = &*self.handlers.control;
+                    self.gate.pass(socket, from, trust, &self.identity, members).await?
+                }
+                None => Some((Box::new(socket), None)),
+            };
+            let Some((mut socket, peer)) = passed else { return Ok(None) };
+            let shaken = self.shake(&mut socket, from, peer.as_ref(), &end).await?;
+            Ok::<_, String>(shaken.map(|shaken| (socket, shaken)))
+        });
         let shaken = tokio::select! {
             () = shutdown.wait() => return,
             shaken = shaking => shaken,
         };
-        let (class, caller, place) = match shaken {
+        let (mut socket, (class, caller, place)) = match shaken {
             Ok(Ok(Some(shaken))) => shaken,
             Ok(Ok(None)) => return,
             Ok(Err(reason)) => return self.warn(from, &reason),
@@ -269,8 +292,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         };
         let _inside = runtime.enter();
         // Registered anew, or this runtime would have to wake that one for each frame.
-        match socket.into_std().and_then(TcpStream::from_std) {
-            Ok(socket) => {
+        match socket.move_here() {
+            Ok(()) => {
                 let connection = self.serve(socket, class, caller, place, end, seat, shutdown);
                 spawn::spawn("rpc bulk connection", connection);
             }
@@ -281,8 +304,9 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
     /// The handshake. `Ok(None)` when the answer was all that the caller wanted.
     async fn shake(
         &self,
-        socket: &mut TcpStream,
+        socket: &mut Socket,
         from: SocketAddr,
+        peer: Option<&Subject>,
         end: &End,
     ) -> Result<Option<(Class, Caller, Option<Place>)>, String> {
         let (class, hello) = match read_hello(socket).await {
@@ -300,7 +324,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
                 return Err(stranger.to_string());
             }
         };
-        let admitted = match self.look_at(class, &hello) {
+        let admitted = match self.look_at(class, &hello, peer) {
             Ok(version) => self.enter(class, &hello, end).await.map(|place| (version, place)),
             Err(refusal) => Err(refusal),
         };
@@ -329,8 +353,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         Refusal::new((*self.identity).clone(), reason, text)
     }
 
-    /// Who may come in, as far as the hello tells. Gives the version to speak.
-    fn look_at(&self, class: Class, hello: &Hello) -> Result<u16, Refusal> {
+    /// Who may come in, as far as the hello and the certificate tell. Gives the version to speak.
+    fn look_at(&self, class: Class, hello: &Hello, peer: Option<&Subject>) -> Result<u16, Refusal> {
         let own = self.pool.own();
         let version = hello.versions.1.min(VERSIONS.1);
         if version < hello.versions.0.max(VERSIONS.0) {
@@ -345,6 +369,12 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
             let text = format!("this is node {}, not {wanted}", own.node_id);
             return Err(self.refusal(Reason::OtherNode, text));
         }
+        if let (Some(node), Some(peer)) = (hello.node_id, peer)
+            && peer.node != Some(node)
+        {
+            let text = format!("the certificate is for {peer}, not for node {node}");
+            return Err(self.refusal(Reason::NotAdmitted, tls::counted("wrong_name", text)));
+        }
         let member = hello.cluster_id.is_some() && hello.node_id.is_some();
         if !member && !matches!(class, Class::Control | Class::Probe) {
             let text = "only members of the cluster may do that";
@@ -353,13 +383,18 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         if class == Class::Probe {
             return Ok(version);
         }
-        match hello.node_id {
+        match hello.node_id.or(peer.and_then(|peer| peer.node)) {
             Some(node) if node == own.node_id && hello.incarnation != own.incarnation => {
                 let text = format!("this process is node {node} itself");
                 Err(self.refusal(Reason::Duplicate, text))
             }
             Some(node) => match self.handlers.control.refuses(node) {
-                Some(text) => Err(self.refusal(Reason::Removed, text)),
+                Some(text) => {
+                    if peer.is_some() {
+                        metrics::authentication_failed("node_certificate", "removed");
+                    }
+                    Err(self.refusal(Reason::Removed, text))
+                }
                 None => Ok(version),
             },
             None => Ok(version),
@@ -383,7 +418,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
     #[expect(clippy::too_many_arguments, reason = "all that a connection consists of")]
     async fn serve(
         self: Arc<Self>,
-        socket: TcpStream,
+        socket: Socket,
         class: Class,
         caller: Caller,
         place: Option<Place>,
@@ -393,6 +428,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
     ) {
         let Handlers { raft, control, replica } = self.handlers.clone();
         let own = Arc::clone(&self.identity);
+        // Nothing else would close it when its certificate is no longer trusted.
+        let is_temporary = caller.node.is_none() && self.pool.live.trust.is_some();
         let serving = async {
             match class {
                 Class::Raft => {
@@ -413,6 +450,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         tokio::select! {
             () = shutdown.wait() => end.set(OURS.to_owned()),
             () = end.wait() => {}
+            () = tokio::time::sleep(Duration::from_millis(JOIN_MS_MAX)), if is_temporary => {}
             () = serving => {}
         }
         tracing::debug!(?class, reason = end.reason(), "a connection of a node ended");

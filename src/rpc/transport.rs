@@ -118,6 +118,11 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
             self.spoke = true;
             self.stuck = 0;
         }
+        // TLS holds back records that the socket did not take.
+        let outcome = match outcome {
+            Poll::Ready(Ok(())) => Pin::new(&mut self.io).poll_flush(cx),
+            other => other,
+        };
         match outcome {
             Poll::Pending => Poll::Pending,
             Poll::Ready(Ok(())) => Poll::Ready(()),
@@ -187,6 +192,8 @@ fn describe(error: &io::Error) -> String {
         io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
             "the connection was reset".to_owned()
         }
+        // Nodes close without TLS's close_notify: frames have lengths, so truncation shows.
+        io::ErrorKind::UnexpectedEof => "the other side closed the connection".to_owned(),
         _ => error.to_string(),
     }
 }

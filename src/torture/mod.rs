@@ -144,6 +144,8 @@ pub(crate) struct Extras {
     pub(crate) binary: Option<PathBuf>,
     /// How clients connect to a standing cluster.
     pub(crate) security: crate::client::Security,
+    /// Whether the run's own cluster is secure.
+    pub(crate) is_secure: bool,
 }
 
 /// Settings of the nodes of a run: members of groups that fall silent are missed, and logs compacted, within
@@ -183,13 +185,14 @@ pub(crate) async fn run_with(
 ) -> Result<Verdict, Error> {
     check_room(&options.folder)?;
     let recorder = Arc::new(Recorder::new());
-    let mut site = None;
+    let (mut site, mut security) = (None, extras.security.clone());
     let bootstrap = match &options.target {
         Target::Own(own) => {
             make_room(options)?;
             tell(&format!("starting {} nodes", own.nodes));
             let started = Site::start(site_plan(options, extras, own)?).await?;
             let addresses = started.addresses();
+            security = started.prepare_clients().map_err(SiteError::from)?;
             site = Some(started);
             addresses.iter().filter_map(|address| Address::parse(address).ok()).collect()
         }
@@ -208,14 +211,8 @@ pub(crate) async fn run_with(
             Target::Standing(_) => None,
         },
     };
-    let world = World::prepare(
-        bootstrap,
-        extras.security.clone(),
-        load,
-        options.seed,
-        Arc::clone(&recorder),
-    )
-    .await?;
+    let world =
+        World::prepare(bootstrap, security, load, options.seed, Arc::clone(&recorder)).await?;
     let is_standing = site.is_none();
     if is_standing {
         tell(&format!("topics and groups of this run are called {}-…", world.name()));
@@ -323,6 +320,7 @@ fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan
         nodes: own.nodes,
         settings: settings.flat_map(|one| ["--set".to_owned(), one]).collect(),
         variables: mutant.collect(),
+        secrets: extras.is_secure.then(site::Secrets::generate),
         is_apart: own.is_apart,
         // Inside of namespaces only: elsewhere a mount would outlive a run that is killed.
         has_disks: own.is_apart

@@ -13,7 +13,9 @@
 
 use crate::env::rng;
 use crate::env::spawn;
+use crate::rpc::FROM_PREFIX;
 use crate::rpc::handshake::{hello_bytes, read_hello};
+use crate::security::tls::is_tls;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -233,6 +235,10 @@ impl Relay {
         caller.set_nodelay(true)?;
         let (from, first) = match self.port {
             Port::Kafka => (CLIENTS, Vec::new()),
+            Port::Rpc if speaks_tls(&caller).await? => {
+                let (rpc, first) = read_client_hello(&mut caller).await?;
+                (self.caller(&rpc), first)
+            }
             Port::Rpc => {
                 let (class, hello) = read_hello(&mut caller).await.map_err(io::Error::other)?;
                 (self.caller(&hello.rpc), hello_bytes(class, &hello))
@@ -256,6 +262,29 @@ impl Relay {
         let prefix = format!("127.78.{}.", self.block);
         let number = rpc.strip_prefix(&prefix).and_then(|rest| rest.split(':').next());
         number.and_then(|number| number.parse().ok()).unwrap_or(CLIENTS)
+    }
+}
+
+async fn speaks_tls(caller: &TcpStream) -> io::Result<bool> {
+    let mut first = [0];
+    Ok(caller.peek(&mut first).await? > 0 && is_tls(first[0]))
+}
+
+/// The rpc address that a caller names in its TLS ClientHello, and the bytes that were read.
+async fn read_client_hello(caller: &mut TcpStream) -> io::Result<(String, Vec<u8>)> {
+    let (mut acceptor, mut bytes) = (rustls::server::Acceptor::default(), Vec::new());
+    let mut buffer = [0; 1024];
+    loop {
+        let count = caller.read(&mut buffer).await?;
+        if acceptor.read_tls(&mut &buffer[..count])? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        bytes.extend_from_slice(&buffer[..count]);
+        if let Some(accepted) = acceptor.accept().map_err(|(error, _)| io::Error::other(error))? {
+            let mut protocols = accepted.client_hello().alpn().into_iter().flatten();
+            let rpc = protocols.find_map(|protocol| protocol.strip_prefix(FROM_PREFIX.as_bytes()));
+            return Ok((String::from_utf8_lossy(rpc.unwrap_or_default()).into_owned(), bytes));
+        }
     }
 }
 

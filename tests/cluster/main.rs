@@ -18,6 +18,7 @@ mod quorum_faults;
 mod read_only;
 mod rebalance;
 mod recovery;
+mod secure;
 #[path = "../common/seed.rs"]
 mod seed;
 mod smoke;

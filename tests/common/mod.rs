@@ -261,6 +261,13 @@ impl Node {
         self.child = child;
     }
 
+    /// As [`Self::restart`], with more arguments for this start. They may change its listeners.
+    pub fn restart_with(&mut self, arguments: &[&str]) {
+        let how = [&["start"], arguments].concat();
+        (self.child, self.ready) =
+            launch(&self.binary, &how, &self.place, &self.ports, &self.extra, &self.log);
+    }
+
     /// Resident memory now, in bytes.
     pub fn rss_bytes(&self) -> u64 {
         rss_bytes(self.pid())

@@ -219,6 +219,16 @@ fn hellos_between_nodes() {
 }
 
 #[test]
+fn tokens_proofs_and_certificates() {
+    use purlin::rpc::fuzzing::{trust, trust_samples};
+    let samples = trust_samples();
+    run(trust, 5_000, |random| {
+        let damage = random.bytes(6);
+        harness::mutate(&samples[random.below(samples.len())], &damage).to_vec()
+    });
+}
+
+#[test]
 fn replica_payloads() {
     run(harness::rpc_payload, 40_000, |random| {
         let mut data = random.bytes(300);

@@ -4,6 +4,8 @@ mod drain;
 mod list;
 mod recover;
 mod remove;
+mod secure;
+mod trust;
 
 pub(super) use drain::name_some;
 pub(super) use list::{NodeRow, rows as node_rows};
@@ -21,7 +23,12 @@ pub(super) enum NodeCommand {
     /// Make this machine another node of a cluster, and serve
     Join(JoinFlags),
     /// Serve with the node that a directory holds
-    Start(NodeFlags),
+    Start(StartFlags),
+    /// Print an expiring token that lets nodes join a secure cluster
+    Token(trust::TokenArgs),
+    /// Show and rotate the built-in CA of a secure cluster
+    #[command(subcommand)]
+    Ca(trust::CaCommand),
     /// Show the nodes of a cluster
     List(list::ListArgs),
     /// Move leadership away from a node, and keep it away
@@ -40,6 +47,24 @@ pub(super) struct NewNode {
     /// Start the node that the directory holds, if it holds one: for containers and units
     #[arg(long)]
     or_start: bool,
+    #[command(flatten)]
+    secure: secure::SecureFlags,
+}
+
+/// Flags of `node start`.
+#[derive(Debug, clap::Args)]
+pub(super) struct StartFlags {
+    #[command(flatten)]
+    node: NodeFlags,
+    /// Other nodes, by their rpc addresses: to find members at new addresses, and to get the CA
+    /// with a token [env: PURLIN_SEED]
+    #[arg(long, value_name = "RPC_ADDR,…")]
+    seed: Vec<String>,
+    #[command(flatten)]
+    secure: secure::SecureFlags,
+    /// Create the CA and the user `admin`: for the first node of a running cluster that is secured
+    #[arg(long)]
+    create_ca: bool,
 }
 
 /// Flags of `node init`.
@@ -75,7 +100,12 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
     match command {
         NodeCommand::Init(InitFlags { seed, new }) => serve_new(StartMode::Init, seed, new),
         NodeCommand::Join(JoinFlags { seed, new }) => serve_new(StartMode::Join, seed, new),
-        NodeCommand::Start(flags) => Ok(settings::serve(StartMode::Start, flags, false)?),
+        NodeCommand::Start(StartFlags { node, seed, secure, create_ca }) => {
+            let security = secure.options(create_ca)?;
+            Ok(settings::serve(StartMode::Start, with_seeds(node, &seed), security, false)?)
+        }
+        NodeCommand::Token(args) => block_on(trust::token(args)),
+        NodeCommand::Ca(command) => block_on(trust::ca(command)),
         NodeCommand::List(args) => block_on(list::run(args)),
         NodeCommand::Drain(args) => block_on(drain::run(args)),
         NodeCommand::Remove(args) => block_on(remove::run(args)),
@@ -84,6 +114,10 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
 }
 
 fn serve_new(mode: StartMode, seeds: Vec<String>, new: NewNode) -> Result<(), Failure> {
-    let seed = (!seeds.is_empty()).then(|| seeds.join(","));
-    Ok(settings::serve(mode, NodeFlags { seed, ..new.node }, new.or_start)?)
+    let security = new.secure.options(false)?;
+    Ok(settings::serve(mode, with_seeds(new.node, &seeds), security, new.or_start)?)
+}
+
+fn with_seeds(flags: NodeFlags, seeds: &[String]) -> NodeFlags {
+    NodeFlags { seed: (!seeds.is_empty()).then(|| seeds.join(",")), ..flags }
 }

@@ -30,6 +30,9 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
+    if let Some(response) = crate::kafka::trust::handle(broker, call, &request).await {
+        return response;
+    }
     let mut named = BTreeSet::new();
     if let Some(twice) = request.feature_updates.iter().find(|row| !named.insert(&*row.feature)) {
         let message = format!("feature '{}' is named more than once", &*twice.feature);

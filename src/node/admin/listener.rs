@@ -1,9 +1,12 @@
 //! Bounds the admin port's connections. A new one replaces the oldest, so idle connections can
 //! neither exhaust the descriptors nor lock probes out.
 
+use super::Guard;
 use crate::env::descriptors::Shares;
 use crate::env::spawn;
-use axum::serve::Listener;
+use crate::security::tls::Stream;
+use axum::extract::connect_info::Connected;
+use axum::serve::{IncomingStream, Listener};
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
@@ -16,12 +19,23 @@ const BUFFER_BYTES: usize = 16 * 1024;
 /// Relays each socket through a task, because axum cannot close a connection from outside.
 pub(super) struct Bounded {
     listener: TcpListener,
+    guard: Option<Guard>,
     relays: VecDeque<JoinHandle<Option<()>>>,
 }
 
 impl Bounded {
-    pub(super) fn new(listener: TcpListener) -> Self {
-        Self { listener, relays: VecDeque::new() }
+    pub(super) fn new(listener: TcpListener, guard: Option<Guard>) -> Self {
+        Self { listener, guard, relays: VecDeque::new() }
+    }
+}
+
+/// The client's address.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Peer(pub(super) SocketAddr);
+
+impl Connected<IncomingStream<'_, Bounded>> for Peer {
+    fn connect_info(stream: IncomingStream<'_, Bounded>) -> Self {
+        Self(*stream.remote_addr())
     }
 }
 
@@ -30,7 +44,7 @@ impl Listener for Bounded {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (DuplexStream, SocketAddr) {
-        let (mut socket, peer) = Listener::accept(&mut self.listener).await;
+        let (socket, peer) = Listener::accept(&mut self.listener).await;
         self.relays.retain(|relay| !relay.is_finished());
         if self.relays.len() >= Shares::current().admin
             && let Some(oldest) = self.relays.pop_front()
@@ -40,10 +54,17 @@ impl Listener for Bounded {
             let _ = oldest.await;
         }
         let (served, mut relayed) = duplex(BUFFER_BYTES);
+        let guard = self.guard.clone();
         self.relays.push_back(spawn::spawn("admin connection", async move {
             // A failure concerns this client alone.
             let _ = socket.set_nodelay(true);
-            let _ = copy_bidirectional(&mut socket, &mut relayed).await;
+            let stream = match guard {
+                Some(guard) => guard.pass(socket).await,
+                None => Some(Stream::Plain(socket)),
+            };
+            if let Some(mut stream) = stream {
+                let _ = copy_bidirectional(&mut stream, &mut relayed).await;
+            }
         }));
         (served, peer)
     }

@@ -5,19 +5,20 @@ use crate::env::rng::Seeded;
 use crate::limits::RPC_HANDSHAKES_PER_ADDRESS_MAX;
 use crate::rpc::frame::{Frame, FrameReader, Kind};
 use crate::rpc::handshake::Class;
+use crate::rpc::tls::Socket;
 use crate::rpc::{dial, frame_bytes_max, handshake};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 
 const CLASSES: [Class; 3] = [Class::Raft, Class::Control, Class::Bulk];
 
-async fn let_in(server: &TestNode, class: Class) -> TcpStream {
+async fn let_in(server: &TestNode, class: Class) -> Socket {
     let hello = dial::hello_of(&own(1, 9, 9, "127.0.0.1:1"), None);
-    dial::dial(&server.address, class, &hello).await.expect("let in").0
+    dial::dial(&server.address, class, &hello, None).await.expect("let in").0
 }
 
 /// Everything that the server still says, until it closes.
-async fn closes(mut socket: TcpStream) -> Vec<u8> {
+async fn closes(mut socket: impl AsyncRead + Unpin) -> Vec<u8> {
     let mut rest = Vec::new();
     let mut some = [0; 4096];
     loop {
@@ -69,7 +70,7 @@ async fn broken_frames_end_their_connection_alone() {
     assert_eq!(spawn::panics_caught(), before);
 }
 
-async fn response(socket: &mut TcpStream, class: Class) -> Frame {
+async fn response(socket: &mut Socket, class: Class) -> Frame {
     let mut reader = FrameReader::new(frame_bytes_max(class));
     loop {
         match reader.next_frame().expect("a frame") {

@@ -270,7 +270,7 @@ async fn a_silent_peer_is_given_up_on_both_sides_and_a_quiet_one_is_not() {
     quiet.append_entries(Payload::encode(&1u64), LONG).await.expect("answered");
     let hello = crate::rpc::dial::hello_of(&own(1, 3, 3, "127.0.0.1:1"), None);
     let (mut silent, _) =
-        crate::rpc::dial::dial(&server.address, Class::Bulk, &hello).await.expect("let in");
+        crate::rpc::dial::dial(&server.address, Class::Bulk, &hello, None).await.expect("let in");
     let mut news_of_server = server.pool.disconnections();
     let gone = news_of_server.recv().await.expect("told");
     assert_eq!((gone.node, gone.class), (NodeId(3), Class::Bulk));

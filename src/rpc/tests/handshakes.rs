@@ -88,7 +88,8 @@ async fn outsiders_may_ask_who_is_there_and_for_admission_but_not_for_records_or
     }
     assert_eq!(identify(&server.address).await.expect("answers"), server.pool.identity());
     // On a control connection, too, only admission is answered.
-    let (socket, _) = dial::dial(&server.address, Class::Control, &nobody).await.expect("let in");
+    let (socket, _) =
+        dial::dial(&server.address, Class::Control, &nobody, None).await.expect("let in");
     let channel = crate::rpc::peer::start(socket, Class::Control, Default::default(), None);
     let request = Payload::encode(&1u64);
     let answer = crate::rpc::peer::call_over(

@@ -1,7 +1,58 @@
-//! The built-in CA, join tokens and node identities.
+//! Trust between nodes: the built-in CA, node certificates, join tokens and the pre-shared secret.
+//!
+//! Every member holds the CA's key and issues its own certificate, so renewal needs neither a
+//! quorum nor another node. A node's private key never leaves its machine. The CA's key travels only
+//! over TLS: to a peer that proved a token or the secret, and to members at their registered addresses.
 
-use super::tls::Secret;
+pub(crate) mod control;
+mod credentials;
+pub(crate) mod join;
+mod keyring;
+mod state;
+pub(crate) mod store;
+mod subject;
+#[cfg(test)]
+mod tests;
+mod token;
+
+pub(crate) use credentials::{Credentials, JOIN_PROTOCOL, KEYRING_PROTOCOL, PEER_PROTOCOL};
+pub(crate) use credentials::{joining_config, placeholder};
+pub(crate) use keyring::{Keyring, Revision, Stage};
+pub(crate) use state::{Issuance, Source, Trust};
+pub(crate) use store::PeerFiles;
+pub(crate) use subject::Subject;
+pub(crate) use token::Token;
+
+use super::tls::{self, Secret};
+use crate::env::clock::{Clock as _, SystemClock};
+use aws_lc_rs::{digest, hmac};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use std::net::SocketAddr;
+use zeroize::Zeroizing;
+
+/// The cause and the next step. Never contains a secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Error(pub(crate) String);
+
+impl From<tls::Error> for Error {
+    fn from(error: tls::Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl From<rcgen::Error> for Error {
+    fn from(error: rcgen::Error) -> Self {
+        Self(format!("cannot issue a certificate: {error}"))
+    }
+}
+
+impl From<rustls::Error> for Error {
+    fn from(error: rustls::Error) -> Self {
+        Self(format!("cannot set up TLS: {error}"))
+    }
+}
 
 /// Who sent a request to the admin port. An extension of every request except probes.
 #[derive(Debug, Clone)]
@@ -16,4 +67,47 @@ pub(crate) struct AdminCaller {
 pub(crate) struct AdminLogin {
     pub(crate) user: String,
     pub(crate) password: Secret,
+}
+
+impl AdminLogin {
+    /// Reads the value of an `Authorization` header (RFC 7617).
+    pub(crate) fn parse(value: &[u8]) -> Option<Self> {
+        let (scheme, encoded) = std::str::from_utf8(value).ok()?.trim().split_once(' ')?;
+        scheme.eq_ignore_ascii_case("basic").then_some(())?;
+        let decoded = Zeroizing::new(STANDARD.decode(encoded.trim()).ok()?);
+        let (user, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
+        Some(Self { user: user.to_owned(), password: Secret::new(password) })
+    }
+}
+
+/// Seconds since 1970.
+pub(crate) fn now_s() -> i64 {
+    SystemClock.now().0.div_euclid(1000)
+}
+
+/// A point in time as RFC 3339.
+pub(crate) fn time_text(unix_s: i64) -> String {
+    jiff::Timestamp::from_second(unix_s).map_or_else(|_| unix_s.to_string(), |it| it.to_string())
+}
+
+/// Bytes from the system's secure generator.
+pub(crate) fn random<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    aws_lc_rs::rand::fill(&mut bytes).expect("invariant: the system has a random generator");
+    bytes
+}
+
+/// HMAC-SHA-256 over the parts. Each is prefixed with its length, so boundaries are unambiguous.
+pub(crate) fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
+    let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
+    for part in parts {
+        context.update(&(part.len() as u64).to_be_bytes());
+        context.update(part);
+    }
+    context.sign().as_ref().try_into().expect("invariant: SHA-256 has 32 bytes")
+}
+
+fn sha256(bytes: &[u8]) -> [u8; 32] {
+    let digest = digest::digest(&digest::SHA256, bytes);
+    digest.as_ref().try_into().expect("invariant: SHA-256 has 32 bytes")
 }

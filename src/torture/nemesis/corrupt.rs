@@ -16,7 +16,7 @@ const FILES: u64 = 3;
 const BLOCK_BYTES: u64 = 4096;
 
 /// A node that loses its identity or settings needs an operator, so these stay intact.
-const SPARED: [&str; 3] = ["lock", "meta.properties", "node.toml"];
+const SPARED: [&str; 4] = ["lock", "meta.properties", "node.toml", "trust/ca.json"];
 
 #[derive(Debug, Clone, Copy)]
 enum Damage {

@@ -455,6 +455,7 @@ impl Nemesis {
     async fn operate_into(&self, words: &[&str], stdout: Stdio) -> Result<bool, Error> {
         let mut command = Command::new(self.site.binary());
         command.args(words).args(["-b", &self.site.addresses().join(",")]);
+        command.envs(self.site.command_config().map(|path| ("PURLIN_COMMAND_CONFIG", path)));
         command.stdin(Stdio::null()).stdout(stdout).stderr(Stdio::null());
         let mut running = Running(command.spawn()?);
         let begun = Instant::now();

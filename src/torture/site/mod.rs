@@ -9,9 +9,11 @@
 
 mod links;
 mod process;
+mod secure;
 
 pub(super) use links::Links;
 pub(super) use process::{Node, State};
+pub(super) use secure::Secrets;
 
 use super::disk::{Cut, FileSystem, PowerDisk};
 use super::network::{self, Network};
@@ -52,6 +54,8 @@ pub(super) struct Plan {
     pub(super) settings: Vec<String>,
     /// Variables of every node.
     pub(super) variables: Vec<(String, String)>,
+    /// Set for a secure cluster.
+    pub(super) secrets: Option<Secrets>,
     /// Whether the nodes have namespaces. Only inside of `network::enter`.
     pub(super) is_apart: bool,
     /// Whether each node's disk forgets what was not synced when its power is cut.
@@ -100,6 +104,7 @@ impl Site {
         };
         let mut variables = self.clock_variables(number)?;
         variables.extend(self.plan.variables.iter().cloned());
+        variables.extend(self.plan.secrets.iter().flat_map(Secrets::variables));
         let node = Node::new(number, &self.plan, data, &self.links);
         let mut node = node.with(&self.plan.settings, &variables);
         node.launch(&how)?;
@@ -306,6 +311,10 @@ impl Drop for Site {
 pub(super) fn clear(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
+        if secure::FILES.iter().any(|name| entry.file_name() == *name) {
+            fs::remove_file(entry.path())?;
+            continue;
+        }
         match (kind_of(&entry.file_name().to_string_lossy()), entry.file_type()?.is_dir()) {
             (Some("" | "-mount" | "-copy"), true) => fs::remove_dir_all(entry.path())?,
             (Some(".clock" | ".out" | ".log"), false) => fs::remove_file(entry.path())?,

@@ -1,0 +1,175 @@
+//! The security flags of `node init`, `node join` and `node start`.
+
+use crate::cli::failure::Failure;
+use crate::limits::trust::{CA_LIFETIME_S, CERTIFICATE_LIFETIME_S_MIN};
+use crate::node::secure::Options;
+use crate::security::tls::Secret;
+use crate::security::trust::join::ClusterSecret;
+use crate::security::trust::{PeerFiles, Token};
+use rustls::pki_types::ServerName;
+use std::convert::Infallible;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+
+/// A flag overrides its variables. An empty variable counts as unset, as templates leave them.
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Security")]
+pub(super) struct SecureFlags {
+    /// TLS on all ports with a built-in CA, a SCRAM user `admin`, and deny by default; the
+    /// directory stays secure [env: PURLIN_SECURE]
+    #[arg(long)]
+    secure: bool,
+    /// Join token from `purlin node token` [env: PURLIN_TOKEN]
+    #[arg(long, value_parser = hidden, conflicts_with = "token_file")]
+    token: Option<Secret>,
+    /// File with the join token [env: PURLIN_TOKEN_FILE]
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// File with a secret that every node is given, in place of tokens
+    /// [env: PURLIN_CLUSTER_SECRET_FILE, or the secret in PURLIN_CLUSTER_SECRET]
+    #[arg(long, value_name = "FILE")]
+    cluster_secret_file: Option<PathBuf>,
+    /// File with the first password of `admin` [default: a random one]
+    /// [env: PURLIN_ADMIN_PASSWORD_FILE, or the password in PURLIN_ADMIN_PASSWORD]
+    #[arg(long, value_name = "FILE")]
+    admin_password_file: Option<PathBuf>,
+    /// More host names or addresses for the built-in certificate, such as a load balancer's
+    /// [env: PURLIN_CERT_NAMES]
+    #[arg(long, value_name = "NAME,…")]
+    cert_name: Vec<String>,
+    /// Lifetime of the built-in certificate [default: 90d] [env: PURLIN_CERT_LIFETIME]
+    #[arg(long, value_name = "DURATION")]
+    cert_lifetime: Option<String>,
+    /// This node's PEM certificate chain, in place of the built-in CA [env: PURLIN_PEER_CERT]
+    #[arg(long, value_name = "FILE")]
+    peer_cert: Option<PathBuf>,
+    /// Its PEM key [default: in the same file] [env: PURLIN_PEER_KEY]
+    #[arg(long, value_name = "FILE")]
+    peer_key: Option<PathBuf>,
+    /// PEM certificates of the CAs that issue node certificates [env: PURLIN_PEER_CA]
+    #[arg(long, value_name = "FILE")]
+    peer_ca: Option<PathBuf>,
+    /// Keep serving plaintext nodes and anonymous clients, while securing a running cluster
+    /// [env: PURLIN_ALLOW_PLAINTEXT]
+    #[arg(long)]
+    allow_plaintext: bool,
+}
+
+fn hidden(text: &str) -> Result<Secret, Infallible> {
+    Ok(Secret::new(text))
+}
+
+fn usage(source: &str, problem: impl std::fmt::Display) -> Failure {
+    Failure::Usage(format!("{source}: {problem}"))
+}
+
+fn variable(name: &str) -> Result<Option<String>, Failure> {
+    let value = std::env::var_os(name).filter(|value| !value.is_empty());
+    value.map(|value| value.into_string().map_err(|_| usage(name, "it is not UTF-8"))).transpose()
+}
+
+fn switch(flag: bool, name: &str) -> Result<bool, Failure> {
+    match variable(name)?.map(|value| value.trim().to_ascii_lowercase()).as_deref() {
+        Some("true" | "1" | "yes" | "on") => Ok(true),
+        None | Some("false" | "0" | "no" | "off") => Ok(flag),
+        Some(_) => Err(usage(name, "write true or false")),
+    }
+}
+
+/// Absolute, because it is stored for later starts.
+fn path(flag: Option<PathBuf>, name: &str) -> Result<Option<PathBuf>, Failure> {
+    let given = flag.or(variable(name)?.map(PathBuf::from));
+    Ok(given.map(std::path::absolute).transpose()?)
+}
+
+/// From the flag's file, or else from the variable `NAME_FILE` or `NAME`.
+fn secret(flag: Option<PathBuf>, name: &str) -> Result<Option<Secret>, Failure> {
+    let file_name = format!("{name}_FILE");
+    let direct = variable(name)?.filter(|_| flag.is_none()).map(Secret::new);
+    match (path(flag, &file_name)?, direct) {
+        (Some(_), Some(_)) => Err(usage(name, format!("{file_name} is set too; keep one"))),
+        (Some(path), None) => {
+            Secret::read(&path).map(Some).map_err(|e| Failure::Usage(e.to_string()))
+        }
+        (None, direct) => Ok(direct),
+    }
+}
+
+/// Reads a duration such as `90d`, as seconds.
+pub(super) fn seconds(text: &str, allowed: RangeInclusive<i64>) -> Result<i64, String> {
+    let span_ms = crate::cli::text::span_ms(text.trim())
+        .ok_or("write a number and a unit, such as 30s, 15m, 24h or 7d")?;
+    let (min, max_days) = (allowed.start(), allowed.end() / 86_400);
+    let outside = || format!("it must be from {min}s to {max_days}d");
+    Some(span_ms / 1000).filter(|span_s| allowed.contains(span_s)).ok_or_else(outside)
+}
+
+/// It has to survive a line of `admin.properties`, which has no escapes.
+fn checked_password(password: Secret) -> Result<Secret, Failure> {
+    let text = password.expose();
+    if text.is_empty()
+        || text != text.trim()
+        || text.contains(char::is_control)
+        || text.contains("${")
+    {
+        let problem = "it must be one non-empty line, without surrounding spaces or `${`";
+        return Err(usage("the admin password", problem));
+    }
+    Ok(password)
+}
+
+fn names(flags: Vec<String>) -> Result<Vec<String>, Failure> {
+    let lists =
+        if flags.is_empty() { Vec::from_iter(variable("PURLIN_CERT_NAMES")?) } else { flags };
+    let names = lists.iter().flat_map(|list| list.split(',')).map(str::trim);
+    let check = |name: &str| match ServerName::try_from(name.strip_prefix("*.").unwrap_or(name)) {
+        Ok(_) => Ok(name.to_owned()),
+        Err(_) => Err(usage("--cert-name", format!("'{name}' is not a host name or IP address"))),
+    };
+    names.filter(|name| !name.is_empty()).map(check).collect()
+}
+
+impl SecureFlags {
+    /// Reads the variables and the secrets' files.
+    pub(super) fn options(self, creates_ca: bool) -> Result<Options, Failure> {
+        let token = match self.token {
+            Some(token) => Some(token),
+            None => secret(self.token_file, "PURLIN_TOKEN")?,
+        };
+        let token = token.map(|token| Token::parse(token.expose())).transpose();
+        let cluster_secret = secret(self.cluster_secret_file, "PURLIN_CLUSTER_SECRET")?;
+        let cluster_secret = cluster_secret.map(|it| ClusterSecret::new(it.expose())).transpose();
+        let password = secret(self.admin_password_file, "PURLIN_ADMIN_PASSWORD")?;
+        let lifetime = self.cert_lifetime.or(variable("PURLIN_CERT_LIFETIME")?);
+        let lifetime_s =
+            lifetime.map(|it| seconds(&it, CERTIFICATE_LIFETIME_S_MIN..=CA_LIFETIME_S));
+        let files = match (
+            path(self.peer_cert, "PURLIN_PEER_CERT")?,
+            path(self.peer_key, "PURLIN_PEER_KEY")?,
+            path(self.peer_ca, "PURLIN_PEER_CA")?,
+        ) {
+            (None, None, None) => None,
+            (Some(certificate), key, Some(ca)) => {
+                Some(PeerFiles { key: key.unwrap_or_else(|| certificate.clone()), certificate, ca })
+            }
+            _ => return Err(Failure::Usage("--peer-cert and --peer-ca go together".to_owned())),
+        };
+        let options = Options {
+            is_secure: switch(self.secure, "PURLIN_SECURE")?,
+            token: token.map_err(|error| Failure::Usage(error.0))?,
+            secret: cluster_secret.map_err(|error| Failure::Usage(error.0))?,
+            admin_password: password.map(checked_password).transpose()?,
+            names: names(self.cert_name)?,
+            lifetime_s: lifetime_s.transpose().map_err(|why| usage("--cert-lifetime", why))?,
+            files,
+            allows_plaintext: switch(self.allow_plaintext, "PURLIN_ALLOW_PLAINTEXT")?,
+            creates_ca,
+        };
+        let is_built_in = creates_ca || options.token.is_some() || options.secret.is_some();
+        if is_built_in && options.files.is_some() {
+            let problem = "tokens, a cluster secret and --create-ca are for the built-in CA only";
+            return Err(usage("--peer-cert", problem));
+        }
+        Ok(options)
+    }
+}

@@ -1,0 +1,109 @@
+//! `purlin node token` and `purlin node ca`.
+
+use crate::cli::connect::Connect;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Format, Output, printable, table};
+use crate::cli::progress::note;
+use crate::client::Admin;
+use crate::limits::trust::{TOKEN_LIFETIME_S, TOKEN_LIFETIME_S_MAX};
+use crate::security::trust::Stage;
+use crate::security::trust::control::{Authorities, Request, Response};
+use std::io::IsTerminal as _;
+
+/// Flags of `node token`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct TokenArgs {
+    /// How long nodes can join with it, such as 15m or 7d; at most 30d [default: 24h]
+    #[arg(long, value_name = "DURATION", value_parser = token_lifetime)]
+    ttl: Option<i64>,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+fn token_lifetime(text: &str) -> Result<i64, String> {
+    super::secure::seconds(text, 1..=TOKEN_LIFETIME_S_MAX)
+}
+
+/// Commands about the built-in CA.
+#[derive(Debug, clap::Subcommand)]
+pub(in crate::cli) enum CaCommand {
+    /// Show the trusted CAs, and how far a rotation has come
+    Show {
+        /// Print their certificates, for a client's ssl.ca.location
+        #[arg(long, conflicts_with = "format")]
+        pem: bool,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// Add a new CA beside the current one, and revoke all join tokens
+    Rotate {
+        /// Switch to the new CA and distrust the old one; clients must have the new one first
+        #[arg(long)]
+        finish: bool,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: Output,
+    },
+}
+
+async fn ask(connect: &Connect, what: &str, request: Request) -> Result<Option<Response>, Failure> {
+    Ok(Admin::new(connect.cluster().await?).trust(what, request).await?)
+}
+
+fn unsupported() -> Failure {
+    Failure::new("this broker has no built-in CA", "check --bootstrap, or upgrade the cluster")
+}
+
+pub(super) async fn token(args: TokenArgs) -> Result<(), Failure> {
+    let request = Request::Token { lifetime_s: args.ttl.unwrap_or(TOKEN_LIFETIME_S) };
+    let Some(Response::Token(issued)) = ask(&args.connect, "creating a token", request).await?
+    else {
+        return Err(unsupported());
+    };
+    args.output.one(&issued, |issued| Ok(format!("{}\n", issued.token)))?;
+    if args.output.format == Format::Table && std::io::stdout().is_terminal() {
+        note(&printable(&format!(
+            "valid until {}: purlin node join --seed {} --token TOKEN --data-dir DIR",
+            issued.expires, issued.seed
+        )));
+    }
+    Ok(())
+}
+
+pub(super) async fn ca(command: CaCommand) -> Result<(), Failure> {
+    let (what, request, only_pem, connect, output) = match command {
+        CaCommand::Show { pem, connect, output } => {
+            ("describing the CA", Request::Describe, pem, connect, output)
+        }
+        CaCommand::Rotate { finish, connect, output } => {
+            let request = if finish { Request::FinishRotation } else { Request::BeginRotation };
+            ("rotating the CA", request, false, connect, output)
+        }
+    };
+    let Some(Response::Authorities(found)) = ask(&connect, what, request).await? else {
+        return Err(unsupported());
+    };
+    output.one(&found, |found| if only_pem { Ok(found.pem.clone()) } else { describe(found) })
+}
+
+fn describe(found: &Authorities) -> Result<String, Failure> {
+    let mut text = table(&["sha256", "expires", "signs"], &found.authorities)?;
+    for node in &found.waiting_for {
+        text += &format!("waiting for {node}\n");
+    }
+    text += match found.stage {
+        Stage::Stable => "",
+        Stage::Announced => {
+            "\nA rotation is in progress. Give every client both CAs, and then finish it:\n  \
+             purlin node ca show --pem > ca.pem\n  \
+             purlin node ca rotate --finish\n"
+        }
+        Stage::Switched => "\nThe old CA is still trusted; run: purlin node ca rotate --finish\n",
+    };
+    Ok(text)
+}

@@ -1,0 +1,24 @@
+//! Join tokens and the built-in CA.
+
+use super::{Admin, check};
+use crate::client::Error;
+use crate::protocol::messages::update_features::UpdateFeaturesRequest;
+use crate::security::trust::control::{CONTROL_TAG, Request, Response};
+
+impl Admin {
+    /// Any broker responds. `None` if it is Kafka, or an older release.
+    pub(crate) async fn trust(
+        &self,
+        what: &str,
+        asked: Request,
+    ) -> Result<Option<Response>, Error> {
+        let mut request = UpdateFeaturesRequest { validate_only: true, ..Default::default() };
+        let json = serde_json::to_vec(&asked).expect("invariant: plain data encodes");
+        request.unknown_tagged_fields.push(CONTROL_TAG, json.into());
+        let response = self.cluster.any_connection().await?.call(&request).await?;
+        check(what.to_owned(), response.error_code, response.error_message.as_deref())?;
+        let fields = response.unknown_tagged_fields.as_slice();
+        let json = fields.iter().find(|(tag, _)| *tag == CONTROL_TAG);
+        Ok(json.and_then(|(_, json)| serde_json::from_slice(json).ok()))
+    }
+}

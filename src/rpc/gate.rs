@@ -1,0 +1,89 @@
+//! What a secure node requires of a connection before it reads the hello.
+
+use super::handshake::{Identity, Refusal, read_hello, write_answer};
+use super::tls::{self, Socket};
+use super::{ControlHandler, exchange};
+use crate::limits::trust::HANDSHAKES_PER_ADDRESS_PER_S_MAX;
+use crate::security::login::Throttle;
+use crate::security::tls::is_tls;
+use crate::security::trust::{JOIN_PROTOCOL, KEYRING_PROTOCOL, Subject, Trust};
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+
+/// A connection that may say hello, with the identity in its certificate if it uses TLS.
+pub(super) type Passed = (Socket, Option<Subject>);
+
+/// Limits the rates of handshakes and of failed joins.
+#[derive(Default)]
+pub(super) struct Gate {
+    /// The start of the current second, and the handshakes begun in it.
+    handshakes: Mutex<Option<(Instant, BTreeMap<IpAddr, u32>)>>,
+    joins: Throttle,
+}
+
+impl std::fmt::Debug for Gate {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Gate")
+    }
+}
+
+impl Gate {
+    fn may_shake_hands(&self, address: IpAddr) -> bool {
+        let mut window = self.handshakes.lock().unwrap_or_else(PoisonError::into_inner);
+        window.take_if(|(since, _)| since.elapsed() >= Duration::from_secs(1));
+        let (_, counts) = window.get_or_insert_with(|| (Instant::now(), BTreeMap::new()));
+        let count = counts.entry(address).or_default();
+        *count += 1;
+        *count <= HANDSHAKES_PER_ADDRESS_PER_S_MAX
+    }
+
+    /// `Ok(None)` if the connection is over: it was closed unused, or carried one exchange.
+    pub(super) async fn pass(
+        &self,
+        mut socket: TcpStream,
+        from: SocketAddr,
+        trust: &Arc<Trust>,
+        own: &Identity,
+        members: &impl ControlHandler,
+    ) -> Result<Option<Passed>, String> {
+        let mut first = [0];
+        if !matches!(socket.peek(&mut first).await, Ok(1..)) {
+            return Ok(None);
+        }
+        if !is_tls(first[0]) {
+            if trust.allows_plaintext() {
+                return Ok(Some((Box::new(socket), None)));
+            }
+            let reason = tls::counted("plaintext", "it sent plaintext, but this port requires TLS");
+            if read_hello(&mut socket).await.is_ok() {
+                let _ = write_answer(&mut socket, &Err(Refusal::tls_required(own.clone()))).await;
+            }
+            return Err(reason);
+        }
+        if !self.may_shake_hands(from.ip().to_canonical()) {
+            return Err(tls::counted("throttled", "too many TLS handshakes from this address"));
+        }
+        let broken = |error: io::Error| tls::explain(&error).unwrap_or_else(|| error.to_string());
+        let credentials = trust.credentials();
+        let stream = tls::accept(socket, &credentials).await.map_err(broken)?;
+        let session = stream.get_ref().1;
+        if session.alpn_protocol() == Some(JOIN_PROTOCOL) {
+            exchange::serve_join(stream, from, trust, &self.joins).await.map_err(broken)?;
+            return Ok(None);
+        }
+        let peer = tls::peer(&credentials, session)?;
+        if session.alpn_protocol() != Some(KEYRING_PROTOCOL) {
+            return Ok(Some((Box::new(stream), Some(peer))));
+        }
+        if peer.node.is_none_or(|node| members.refuses(node).is_some()) {
+            return Err(format!("{peer} offers a CA, but is not a member"));
+        }
+        exchange::serve_offer(stream, Arc::clone(trust)).await.map_err(broken)?;
+        Ok(None)
+    }
+}

@@ -1,0 +1,199 @@
+//! The TLS configurations of the rpc port: TLS 1.3, no resumption, and ALPN to choose a purpose.
+
+use super::{Error, Subject, sha256};
+use crate::security::tls;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::TLS13;
+use rustls::{
+    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore,
+    ServerConfig, SignatureScheme,
+};
+use std::sync::Arc;
+
+/// Calls between nodes.
+pub(crate) const PEER_PROTOCOL: &[u8] = b"purlin/1";
+/// A node without a certificate asks for the CAs.
+pub(crate) const JOIN_PROTOCOL: &[u8] = b"purlin-join/1";
+/// A member sends newer CAs to another.
+pub(crate) const KEYRING_PROTOCOL: &[u8] = b"purlin-keyring/1";
+
+/// A node's certificate and the CAs that it trusts, at one moment.
+#[derive(Debug)]
+pub(crate) struct Credentials {
+    pub(crate) subject: Subject,
+    pub(crate) key: Arc<CertifiedKey>,
+    /// The trusted CAs, as PEM.
+    pub(crate) authorities: String,
+    pub(crate) server: Arc<ServerConfig>,
+    /// Needs no client certificate. Only with the built-in CA.
+    pub(crate) join_server: Option<Arc<ServerConfig>>,
+    client: ClientConfig,
+    verifier: Arc<dyn ClientCertVerifier>,
+}
+
+impl Credentials {
+    pub(super) fn new(
+        key: Arc<CertifiedKey>,
+        join_key: Option<Arc<CertifiedKey>>,
+        authorities: String,
+        source: &str,
+    ) -> Result<Self, Error> {
+        let subject = Subject::of(key.end_entity_cert()?)?;
+        let roots = Arc::new(tls::roots(authorities.as_bytes(), source)?);
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), tls::provider());
+        let verifier = verifier.build().map_err(|error| Error(format!("{source}: {error}")))?;
+        let server = server(&key, verifier.clone(), &[PEER_PROTOCOL, KEYRING_PROTOCOL])?;
+        let open =
+            |key| self::server(&key, WebPkiClientVerifier::no_client_auth(), &[JOIN_PROTOCOL]);
+        let join_server = join_key.map(open).transpose()?;
+        let mut client = client(Anchor::Roots(roots))?
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key.clone())));
+        client.resumption = Resumption::disabled();
+        Ok(Self { subject, key, authorities, server, join_server, client, verifier })
+    }
+
+    /// A client configuration that offers these ALPN protocols.
+    pub(crate) fn client(&self, protocols: Vec<Vec<u8>>) -> Arc<ClientConfig> {
+        let mut config = self.client.clone();
+        config.alpn_protocols = protocols;
+        Arc::new(config)
+    }
+
+    /// Whether a peer with the same CAs would accept this node's certificate now.
+    pub(super) fn verify_own(&self) -> Result<(), rustls::Error> {
+        let (own, chain) =
+            self.key.cert.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
+        self.verifier.verify_client_cert(own, chain, UnixTime::now()).map(drop)
+    }
+
+    /// The identity of a peer whose chain the handshake verified.
+    pub(crate) fn peer(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<Subject, Error> {
+        let certificate = chain.and_then(<[_]>::first);
+        let peer = Subject::of(certificate.ok_or(rustls::Error::NoCertificatesPresented)?)?;
+        if peer.cluster != self.subject.cluster {
+            return Err(Error(format!(
+                "the certificate is of cluster {}, not of {}",
+                peer.cluster, self.subject.cluster
+            )));
+        }
+        Ok(peer)
+    }
+
+    pub(crate) fn expires_at_s(&self) -> i64 {
+        self.key.cert.first().and_then(tls::not_after).unwrap_or_default()
+    }
+
+    /// When the last of the trusted CAs expires.
+    pub(crate) fn ca_expires_at_s(&self) -> i64 {
+        let all = tls::certificates(self.authorities.as_bytes(), "the CA").unwrap_or_default();
+        all.iter().filter_map(tls::not_after).max().unwrap_or_default()
+    }
+}
+
+/// The client configuration of a node that has no certificate yet. Without a `pin` any server is
+/// accepted, and must then prove the pre-shared secret.
+pub(crate) fn joining_config(pin: Option<[u8; 32]>) -> Result<Arc<ClientConfig>, Error> {
+    let mut config = client(pin.map_or(Anchor::Any, Anchor::Pinned))?.with_no_client_auth();
+    config.alpn_protocols = vec![JOIN_PROTOCOL.to_vec()];
+    Ok(Arc::new(config))
+}
+
+/// A self-signed certificate, so that probes are answered before the node has its own.
+pub(crate) fn placeholder() -> Result<Arc<CertifiedKey>, Error> {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+    let (chain, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+    Ok(tls::key_pair(chain.as_bytes(), key.as_bytes(), "the temporary certificate")?)
+}
+
+fn server(
+    key: &Arc<CertifiedKey>,
+    verifier: Arc<dyn ClientCertVerifier>,
+    protocols: &[&[u8]],
+) -> Result<Arc<ServerConfig>, Error> {
+    let mut config = ServerConfig::builder_with_provider(tls::provider())
+        .with_protocol_versions(&[&TLS13])?
+        .with_client_cert_verifier(verifier)
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(key.clone())));
+    config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+    config.send_tls13_tickets = 0;
+    Ok(Arc::new(config))
+}
+
+fn client(
+    anchor: Anchor,
+) -> Result<ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>, Error> {
+    let provider = tls::provider();
+    let verifier = NodeVerifier { anchor, algorithms: provider.signature_verification_algorithms };
+    Ok(ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier)))
+}
+
+#[derive(Debug)]
+enum Anchor {
+    Roots(Arc<RootCertStore>),
+    /// The CA with this fingerprint, which the server sends in its chain.
+    Pinned([u8; 32]),
+    Any,
+}
+
+/// Verifies a chain, but no host name: a node is known by its [`Subject`], at any address.
+#[derive(Debug)]
+struct NodeVerifier {
+    anchor: Anchor,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for NodeVerifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let mut pinned = RootCertStore::empty();
+        let roots = match &self.anchor {
+            Anchor::Any => return Ok(ServerCertVerified::assertion()),
+            Anchor::Roots(roots) => &**roots,
+            Anchor::Pinned(pin) => {
+                let found = chain.iter().find(|candidate| sha256(candidate) == *pin);
+                pinned.add(found.ok_or(CertificateError::UnknownIssuer)?.clone())?;
+                &pinned
+            }
+        };
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        verify_server_cert_signed_by_trust_anchor(&parsed, roots, chain, now, self.algorithms.all)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,155 @@
+//! How a new node and a member prove to each other that they know a token or the pre-shared secret.
+//!
+//! Neither sends it. Each sends an HMAC of a value exported from the TLS session (RFC 5705), which
+//! is useless on any other connection. The new node goes first, so a stranger learns nothing.
+
+use super::token::Claim;
+use super::{Error, Keyring, Token, mac, time_text};
+use crate::limits::trust::{CLUSTER_SECRET_CHARS_MIN, CLUSTER_SECRET_ITERATIONS};
+use aws_lc_rs::{constant_time, pbkdf2};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::num::NonZeroU32;
+use zeroize::Zeroizing;
+
+/// The label of the exported value.
+pub(crate) const BINDING_LABEL: &[u8] = b"EXPORTER-purlin-join";
+
+const JOINER: &[u8] = b"joiner";
+const MEMBER: &[u8] = b"member";
+
+/// A secret that the operator gives to every node.
+#[derive(Clone)]
+pub(crate) struct ClusterSecret(Zeroizing<[u8; 32]>);
+
+impl ClusterSecret {
+    pub(crate) fn new(text: &str) -> Result<Self, Error> {
+        let text = text.trim_start_matches('\u{feff}').trim();
+        if text.chars().count() < CLUSTER_SECRET_CHARS_MIN {
+            return Err(Error(format!(
+                "the cluster secret has fewer than {CLUSTER_SECRET_CHARS_MIN} characters; make one \
+                 with `openssl rand -base64 24`"
+            )));
+        }
+        let iterations = const { NonZeroU32::new(CLUSTER_SECRET_ITERATIONS).expect("not zero") };
+        let (mut key, salt) = (Zeroizing::new([0; 32]), b"purlin cluster secret");
+        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, iterations, salt, text.as_bytes(), &mut *key);
+        Ok(Self(key))
+    }
+}
+
+impl fmt::Debug for ClusterSecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("(hidden)")
+    }
+}
+
+/// What lets a node join.
+#[derive(Debug, Clone)]
+pub(crate) enum Pass {
+    Token(Token),
+    Secret(ClusterSecret),
+}
+
+/// The new node's message.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Request {
+    /// `None` for the pre-shared secret.
+    pub(crate) claim: Option<Claim>,
+    proof: [u8; 32],
+}
+
+/// The member's message, if it accepts.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Grant {
+    keyring: Vec<u8>,
+    proof: [u8; 32],
+}
+
+/// Why a member does not accept.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Denial {
+    /// The metric's label.
+    pub(crate) reason: &'static str,
+    pub(crate) message: String,
+}
+
+fn is_equal(one: &[u8], other: &[u8]) -> bool {
+    constant_time::verify_slices_are_equal(one, other).is_ok()
+}
+
+impl Pass {
+    fn key(&self) -> &[u8] {
+        match self {
+            Self::Token(token) => &*token.secret,
+            Self::Secret(secret) => &*secret.0,
+        }
+    }
+
+    /// The fingerprint of the CA that the member's certificate must come from.
+    pub(crate) fn pin(&self) -> Option<[u8; 32]> {
+        match self {
+            Self::Token(token) => Some(token.pin),
+            Self::Secret(_) => None,
+        }
+    }
+
+    pub(crate) fn request(&self, binding: &[u8]) -> Request {
+        let claim = match self {
+            Self::Token(token) => Some(token.claim),
+            Self::Secret(_) => None,
+        };
+        Request { claim, proof: mac(self.key(), &[JOINER, binding]) }
+    }
+
+    /// Checks the member's proof, and returns the cluster's CAs.
+    pub(crate) fn accept(&self, binding: &[u8], grant: Grant) -> Result<Keyring, Error> {
+        let keyring = Zeroizing::new(grant.keyring);
+        if !is_equal(&grant.proof, &mac(self.key(), &[MEMBER, binding, &keyring])) {
+            return Err(Error("it does not know the token or secret; check --seed".to_owned()));
+        }
+        Keyring::parse(&keyring).map_err(|error| Error(format!("its CA is unusable: {error}")))
+    }
+}
+
+impl Request {
+    /// The metric's label.
+    pub(crate) fn mechanism(&self) -> &'static str {
+        if self.claim.is_some() { "token" } else { "cluster_secret" }
+    }
+
+    /// The member's decision.
+    pub(crate) fn decide(
+        &self,
+        binding: &[u8],
+        keyring: &Keyring,
+        secret: Option<&ClusterSecret>,
+        now_s: i64,
+    ) -> Result<Grant, Denial> {
+        let deny = |reason, message: &str| Err(Denial { reason, message: message.to_owned() });
+        let (key, if_wrong) = match (&self.claim, secret) {
+            (Some(claim), _) => (
+                claim.secret(keyring),
+                "the token was not issued by this cluster; get one with `purlin node token`",
+            ),
+            (None, Some(secret)) => {
+                (secret.0.clone(), "the cluster secret is wrong; give every node the same one")
+            }
+            (None, None) => {
+                let text = "that node was started without a cluster secret; restart it with the \
+                            secret, or join with a token from `purlin node token`";
+                return deny("not_configured", text);
+            }
+        };
+        if !is_equal(&self.proof, &mac(&*key, &[JOINER, binding])) {
+            return deny("bad_credentials", if_wrong);
+        }
+        if let Some(claim) = self.claim.filter(|claim| claim.expires_at_s <= now_s) {
+            let at = time_text(claim.expires_at_s);
+            let text = format!("the token expired at {at}; get a new one with `purlin node token`");
+            return deny("expired", &text);
+        }
+        let keyring = keyring.to_bytes().to_vec();
+        Ok(Grant { proof: mac(&*key, &[MEMBER, binding, &keyring]), keyring })
+    }
+}

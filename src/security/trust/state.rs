@@ -1,0 +1,282 @@
+//! A node's current certificate and CAs, and their renewal.
+
+use super::join::ClusterSecret;
+use super::store::{self, CA_FILE, NODE_FILE, PRIVATE, PUBLIC};
+use super::{Credentials, Error, Keyring, PeerFiles, Revision, Subject, now_s, sha256, time_text};
+use crate::limits::trust::{BACKDATE_S, CERTIFICATE_LIFETIME_S};
+use crate::security::tls;
+use crate::types::NodeId;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use zeroize::Zeroizing;
+
+/// Where a node's certificate comes from.
+#[derive(Debug, Clone)]
+pub(crate) enum Source {
+    BuiltIn(Arc<Keyring>),
+    Files(PeerFiles),
+}
+
+/// What the built-in CA puts into this node's certificates.
+#[derive(Debug, Clone)]
+pub(crate) struct Issuance {
+    /// DNS names and IP addresses.
+    pub(crate) names: Vec<String>,
+    pub(crate) lifetime_s: i64,
+}
+
+impl Default for Issuance {
+    fn default() -> Self {
+        Self { names: Vec::new(), lifetime_s: CERTIFICATE_LIFETIME_S }
+    }
+}
+
+/// What a node proves itself with, and whom it trusts.
+pub(crate) struct Trust {
+    dir: PathBuf,
+    issuance: Issuance,
+    secret: Option<ClusterSecret>,
+    allows_plaintext: bool,
+    /// Held only to copy or replace the pointer, so that handshakes never wait for a disk.
+    current: Mutex<Arc<Current>>,
+    /// Orders changes. Holds what was last written to `DIR/tls`.
+    writer: Mutex<Option<Arc<Current>>>,
+}
+
+struct Current {
+    source: Source,
+    credentials: Arc<Credentials>,
+    made_at_s: i64,
+    /// The built-in chain and key.
+    pem: Option<Zeroizing<String>>,
+    /// Of the operator's files.
+    digest: [u8; 32],
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl PeerFiles {
+    fn read(&self) -> Result<([Zeroizing<Vec<u8>>; 3], [u8; 32]), Error> {
+        let read = tls::read_file;
+        let contents = [read(&self.certificate)?, read(&self.key)?, read(&self.ca)?];
+        let digest = sha256(&contents.each_ref().map(|bytes| sha256(bytes)).concat());
+        Ok((contents, digest))
+    }
+
+    fn load(&self) -> Result<(Credentials, [u8; 32]), Error> {
+        let ([chain, key, ca], digest) = self.read()?;
+        let [name, ca_name] = [&self.certificate, &self.ca].map(|path| path.display().to_string());
+        let pair = tls::key_pair(&chain, &key, &name)?;
+        // Only certificates: this text is published, and the file may also hold a key.
+        let authorities = tls::certificates(&ca, &ca_name)?.iter().map(|der| pem(der)).collect();
+        let credentials = Credentials::new(pair, None, authorities, &ca_name)
+            .map_err(|error| Error(format!("{name}: {error}")))?;
+        let expiry_s = credentials.expires_at_s();
+        match credentials.verify_own() {
+            Ok(()) if credentials.subject.node.is_some() => Ok((credentials, digest)),
+            Ok(()) => Err(Error(format!("{name} names no node id"))),
+            Err(_) if expiry_s < now_s() => {
+                Err(Error(format!("{name} expired at {}; renew it", time_text(expiry_s))))
+            }
+            Err(error) => Err(Error(format!(
+                "other nodes would reject {name} ({error}); it must be issued by a CA in \
+                 {ca_name}, for both serverAuth and clientAuth"
+            ))),
+        }
+    }
+
+    /// Checks the files, and returns the node that they are for.
+    pub(crate) fn node(&self) -> Result<Option<NodeId>, Error> {
+        Ok(self.load()?.0.subject.node)
+    }
+}
+
+fn pem(der: &[u8]) -> String {
+    use base64::Engine as _;
+    let line = |bytes| base64::engine::general_purpose::STANDARD.encode(bytes) + "\n";
+    let lines: String = der.chunks(48).map(line).collect();
+    format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
+}
+
+impl Current {
+    fn new(
+        source: Source,
+        node: Option<NodeId>,
+        issuance: &Issuance,
+        now_s: i64,
+    ) -> Result<Self, Error> {
+        let (credentials, pem, digest) = match &source {
+            Source::BuiltIn(keyring) => {
+                let subject = Subject { cluster: keyring.cluster().to_owned(), node };
+                let Issuance { names, lifetime_s } = issuance;
+                let own = keyring.signer().issue(&subject, names, now_s, *lifetime_s)?;
+                let join = keyring.newest().issue(&subject, &[], now_s, *lifetime_s)?;
+                let [key, join_key] = [&own, &join].map(|issued| {
+                    tls::key_pair(issued.chain.as_bytes(), issued.key.as_bytes(), "the certificate")
+                });
+                let credentials =
+                    Credentials::new(key?, Some(join_key?), keyring.certificates(), "the CA")?;
+                (credentials, Some((own.chain + &own.key).into()), [0; 32])
+            }
+            Source::Files(files) => {
+                let (credentials, digest) = files.load()?;
+                if let Some(node) = node.filter(|node| Some(*node) != credentials.subject.node) {
+                    let (path, subject) = (files.certificate.display(), &credentials.subject);
+                    return Err(Error(format!("{path} is for {subject}, but this is node {node}")));
+                }
+                (credentials, None, digest)
+            }
+        };
+        Ok(Self { source, credentials: Arc::new(credentials), made_at_s: now_s, pem, digest })
+    }
+
+    fn is_stale(&self, issuance: &Issuance, now_s: i64) -> Result<bool, Error> {
+        match &self.source {
+            // A clock that was set back may be before the certificate's start.
+            Source::BuiltIn(_) => {
+                let fresh = -BACKDATE_S / 2..issuance.lifetime_s * 2 / 3;
+                Ok(!fresh.contains(&(now_s - self.made_at_s)))
+            }
+            Source::Files(files) => Ok(files.read()?.1 != self.digest),
+        }
+    }
+}
+
+impl Trust {
+    /// Issues or loads the certificate. Writes nothing.
+    pub(crate) fn new(
+        dir: &Path,
+        source: Source,
+        node: Option<NodeId>,
+        issuance: Issuance,
+    ) -> Result<Self, Error> {
+        let current = Current::new(source, node, &issuance, now_s())?;
+        Ok(Self {
+            dir: dir.to_owned(),
+            issuance,
+            secret: None,
+            allows_plaintext: false,
+            current: Mutex::new(Arc::new(current)),
+            writer: Mutex::default(),
+        })
+    }
+
+    /// The trust of the stopped node in `dir`, if it is secure.
+    pub(crate) fn of_stopped(dir: &Path, node: NodeId) -> Result<Option<Arc<Self>>, Error> {
+        let open = |source| Self::new(dir, source, Some(node), Issuance::default()).map(Arc::new);
+        store::load(dir)?.map(open).transpose()
+    }
+
+    /// Also admits nodes that prove this secret.
+    pub(crate) fn with_secret(self, secret: Option<ClusterSecret>) -> Self {
+        Self { secret, ..self }
+    }
+
+    /// Also talks to nodes without TLS, while a cluster migrates.
+    pub(crate) fn with_plaintext(self, allows_plaintext: bool) -> Self {
+        Self { allows_plaintext, ..self }
+    }
+
+    pub(crate) fn secret(&self) -> Option<&ClusterSecret> {
+        self.secret.as_ref()
+    }
+
+    pub(crate) fn allows_plaintext(&self) -> bool {
+        self.allows_plaintext
+    }
+
+    fn current(&self) -> Arc<Current> {
+        Arc::clone(&lock(&self.current))
+    }
+
+    pub(crate) fn credentials(&self) -> Arc<Credentials> {
+        Arc::clone(&self.current().credentials)
+    }
+
+    /// `None` with the operator's files.
+    pub(crate) fn keyring(&self) -> Option<Arc<Keyring>> {
+        match &self.current().source {
+            Source::BuiltIn(keyring) => Some(Arc::clone(keyring)),
+            Source::Files(_) => None,
+        }
+    }
+
+    /// Takes the certificate of the node id that the cluster assigned. Blocks on the disk.
+    pub(crate) fn admitted_as(&self, node: NodeId) -> Result<(), Error> {
+        let _writer = lock(&self.writer);
+        let current = self.current();
+        if current.credentials.subject.node != Some(node) {
+            let next = Current::new(current.source.clone(), Some(node), &self.issuance, now_s())?;
+            *lock(&self.current) = Arc::new(next);
+        }
+        Ok(())
+    }
+
+    /// Renews a built-in certificate that is due, or reloads changed files, and updates `DIR/tls`.
+    /// After an error the last valid certificate stays in use. Blocks on the disk.
+    pub(crate) fn refresh(&self, now_s: i64) -> Result<(), Error> {
+        let mut written = lock(&self.writer);
+        let current = self.current();
+        if current.is_stale(&self.issuance, now_s)? {
+            let node = current.credentials.subject.node;
+            let next = Current::new(current.source.clone(), node, &self.issuance, now_s)?;
+            let expires = time_text(next.credentials.expires_at_s());
+            tracing::info!(expires, "node certificate renewed");
+            *lock(&self.current) = Arc::new(next);
+        }
+        self.publish(&mut written)
+    }
+
+    /// Stores and uses `keyring` if it is newer, and returns the revision in use. Blocks on the disk.
+    pub(crate) fn adopt(&self, keyring: Keyring) -> Result<Revision, Error> {
+        let mut written = lock(&self.writer);
+        let Some(own) = self.keyring().filter(|own| own.cluster() == keyring.cluster()) else {
+            return Err(Error("this node does not use that cluster's built-in CA".to_owned()));
+        };
+        let (revision, stage) = (keyring.revision(), keyring.stage());
+        if revision > own.revision() {
+            let (source, node) = (Source::BuiltIn(keyring.into()), self.credentials().subject.node);
+            let next = Current::new(source, node, &self.issuance, now_s())?;
+            store::save(&self.dir, &next.source)?;
+            *lock(&self.current) = Arc::new(next);
+            tracing::info!(?stage, "CA rotation advanced");
+        }
+        self.publish(&mut written)?;
+        Ok(revision.max(own.revision()))
+    }
+
+    /// Deletes the keys from the disk, as the last act of a removed node.
+    pub(crate) fn erase(&self) -> Result<(), Error> {
+        let _writer = lock(&self.writer);
+        store::erase(&self.dir)
+    }
+
+    /// Whether `DIR/tls` has a certificate, possibly of an earlier start.
+    pub(crate) fn has_published(&self) -> bool {
+        self.dir.join(CA_FILE).exists()
+            && (self.keyring().is_none() || self.dir.join(NODE_FILE).exists())
+    }
+
+    fn publish(&self, written: &mut Option<Arc<Current>>) -> Result<(), Error> {
+        let current = self.current();
+        if written.as_ref().is_some_and(|written| Arc::ptr_eq(written, &current)) {
+            return Ok(());
+        }
+        let authorities = current.credentials.authorities.as_bytes();
+        store::replace(&self.dir.join(CA_FILE), authorities, PUBLIC)?;
+        if let Some(pem) = &current.pem {
+            store::replace(&self.dir.join(NODE_FILE), pem.as_bytes(), PRIVATE)?;
+        }
+        *written = Some(current);
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Trust {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Trust").field("subject", &self.credentials().subject).finish()
+    }
+}

@@ -1,0 +1,125 @@
+//! A secure node's files.
+//!
+//! ```text
+//! DIR/trust/             its existence makes the node secure
+//! DIR/trust/ca.json      the built-in CAs with their keys
+//! DIR/trust/files.json   or the paths of the operator's PEM files
+//! DIR/trust/removed      or the mark of a removed node, which has deleted its keys
+//! DIR/tls/ca.pem         the trusted CAs, for clients
+//! DIR/tls/node.pem       the built-in certificate and its key, for the Kafka listeners
+//! ```
+
+use super::{Error, Keyring, Source};
+use crate::security::tls;
+use serde::{Deserialize, Serialize};
+use std::fs;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+const TRUST: &str = "trust";
+const KEYRING: &str = "trust/ca.json";
+const FILES: &str = "trust/files.json";
+const REMOVED: &str = "trust/removed";
+pub(crate) const CA_FILE: &str = "tls/ca.pem";
+pub(super) const NODE_FILE: &str = "tls/node.pem";
+
+pub(crate) const PRIVATE: u32 = 0o600;
+pub(super) const PUBLIC: u32 = 0o644;
+
+/// The operator's certificate chain, key and CAs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PeerFiles {
+    pub(crate) certificate: PathBuf,
+    pub(crate) key: PathBuf,
+    pub(crate) ca: PathBuf,
+}
+
+/// Whether the node in `dir` is secure. In doubt it is.
+pub(crate) fn is_secure(dir: &Path) -> bool {
+    dir.join(TRUST).try_exists().unwrap_or(true)
+}
+
+/// Where the certificates of the node in `dir` come from, if that is stored.
+pub(crate) fn load(dir: &Path) -> Result<Option<Source>, Error> {
+    let (keyring, files) = (dir.join(KEYRING), dir.join(FILES));
+    if keyring.exists() {
+        let parsed = Keyring::parse(&tls::read_file(&keyring)?).map_err(|error| {
+            Error(format!(
+                "{} cannot be used: {error}; start with --seed and a token to get it again",
+                keyring.display()
+            ))
+        })?;
+        return Ok(Some(Source::BuiltIn(parsed.into())));
+    }
+    if !files.exists() {
+        return Ok(None);
+    }
+    let parsed = serde_json::from_slice(&tls::read_file(&files)?).map_err(|error| {
+        Error(format!(
+            "{} cannot be used: {error}; delete it, and start with --peer-cert, --peer-key and \
+             --peer-ca",
+            files.display()
+        ))
+    })?;
+    Ok(Some(Source::Files(parsed)))
+}
+
+/// Stores the source durably, in place of any other.
+pub(crate) fn save(dir: &Path, source: &Source) -> Result<(), Error> {
+    match source {
+        Source::BuiltIn(keyring) => replace(&dir.join(KEYRING), &keyring.to_bytes(), PRIVATE),
+        Source::Files(files) => {
+            let text = serde_json::to_vec_pretty(files)
+                .map_err(|_| Error("the paths of the PEM files must be UTF-8".to_owned()))?;
+            replace(&dir.join(FILES), &text, PRIVATE)?;
+            // `load` prefers a keyring.
+            remove(&dir.join(KEYRING))
+        }
+    }
+}
+
+/// Deletes the keys of a node that was removed from its cluster.
+pub(super) fn erase(dir: &Path) -> Result<(), Error> {
+    replace(&dir.join(REMOVED), b"", PUBLIC)?;
+    remove(&dir.join(KEYRING)).and(remove(&dir.join(NODE_FILE)))
+}
+
+/// Whether the node in `dir` has deleted its keys.
+pub(crate) fn is_erased(dir: &Path) -> bool {
+    dir.join(REMOVED).exists()
+}
+
+fn remove(path: &Path) -> Result<(), Error> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(Error(format!("cannot remove {}: {error}", path.display())))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Replaces a file atomically and durably, unless it has this content already.
+pub(crate) fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Error> {
+    if tls::read_file(path).is_ok_and(|old| *old == bytes) {
+        return Ok(());
+    }
+    let write = || -> io::Result<()> {
+        let path = std::path::absolute(path)?;
+        let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+        if !parent.exists() {
+            fs::create_dir_all(parent)?;
+            fs::File::open(parent.parent().unwrap_or(parent))?.sync_all()?;
+        }
+        let temporary = path.with_extension("tmp");
+        // A leftover would keep its mode.
+        let _ = fs::remove_file(&temporary);
+        let mut file =
+            fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        fs::rename(&temporary, &path)?;
+        fs::File::open(parent)?.sync_all()
+    };
+    write().map_err(|error| Error(format!("cannot write {}: {error}", path.display())))
+}

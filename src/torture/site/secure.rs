@@ -1,0 +1,63 @@
+//! A secure cluster under test: its nodes share a secret, and clients log in as `admin`.
+
+use super::Site;
+use crate::client::Security;
+use crate::security::tls::Secret;
+use crate::security::trust::{random, store};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use std::io;
+use std::path::PathBuf;
+
+const CA: &str = "ca.pem";
+const COMMAND_CONFIG: &str = "admin.properties";
+
+/// The clients' files. They are outside the nodes' disks, which fail.
+pub(super) const FILES: [&str; 2] = [CA, COMMAND_CONFIG];
+
+/// The secrets of one run.
+#[derive(Debug, Clone)]
+pub(in crate::torture) struct Secrets {
+    cluster: Secret,
+    password: Secret,
+}
+
+impl Secrets {
+    pub(in crate::torture) fn generate() -> Self {
+        let generate = || Secret::new(URL_SAFE_NO_PAD.encode(random::<24>()));
+        Self { cluster: generate(), password: generate() }
+    }
+
+    /// Variables of every node.
+    pub(super) fn variables(&self) -> [(String, String); 2] {
+        [("PURLIN_CLUSTER_SECRET", &self.cluster), ("PURLIN_ADMIN_PASSWORD", &self.password)]
+            .map(|(name, secret)| (name.to_owned(), secret.expose().to_owned()))
+    }
+}
+
+impl Site {
+    /// Writes the clients' files, and returns their settings. Call it before the first fault.
+    pub(in crate::torture) fn prepare_clients(&self) -> io::Result<Security> {
+        let (Some(secrets), Some(first)) = (&self.plan.secrets, self.nodes.first()) else {
+            return Ok(Security::default());
+        };
+        let ca = std::path::absolute(self.plan.folder.join(CA))?;
+        std::fs::write(&ca, std::fs::read(first.data.join(store::CA_FILE))?)?;
+        let settings = [
+            ("security.protocol", "SASL_SSL"),
+            ("ssl.ca.location", &ca.to_string_lossy()),
+            ("sasl.mechanism", "SCRAM-SHA-256"),
+            ("sasl.username", "admin"),
+            ("sasl.password", secrets.password.expose()),
+        ];
+        let text = settings.map(|(key, value)| format!("{key}={value}\n")).concat();
+        store::replace(&self.plan.folder.join(COMMAND_CONFIG), text.as_bytes(), store::PRIVATE)
+            .map_err(io::Error::other)?;
+        Security::from_properties(settings).map_err(io::Error::other)
+    }
+
+    /// The file that commands need for a secure cluster.
+    pub(in crate::torture) fn command_config(&self) -> Option<PathBuf> {
+        self.plan.secrets.as_ref().map(|_| self.plan.folder.join(COMMAND_CONFIG))
+    }
+}

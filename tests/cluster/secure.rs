@@ -1,0 +1,415 @@
+//! Secure clusters: `--secure`, tokens, the pre-shared secret, renewal, rotation and migration.
+
+use crate::common::commands::{finish, purlin_at, well_text};
+use crate::common::ports::Ports;
+use crate::common::shell::{Guard, Output};
+use crate::common::{Node, Place, binary, purlin, scratch};
+use base64::Engine as _;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use serde_json::Value;
+use std::io::{Read as _, Seek as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+const LIMIT: Duration = Duration::from_secs(90);
+
+fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !holds() {
+        assert!(begun.elapsed() < LIMIT, "never: {what}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+fn start(dir: &Path, how: &[&str]) -> Node {
+    Node::start_at(Place::loopback(dir), how, Vec::new())
+}
+
+/// `purlin node HOW…`, which is expected to end.
+fn attempt(dir: &Path, how: &[&str]) -> Output {
+    let any = ["--kafka", "127.0.0.1:0", "--rpc", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
+    finish(purlin().arg("node").args(how).arg("--data-dir").arg(dir).args(any))
+}
+
+#[track_caller]
+fn assert_fails(output: &Output, code: i32, expected: &str) {
+    assert!(output.code == code && output.all().contains(expected), "{}", output.all());
+}
+
+/// Runs commands with a client configuration.
+struct Client(PathBuf);
+
+impl Client {
+    fn admin_of(node: &Node) -> Self {
+        Self(node.data().join("admin.properties"))
+    }
+
+    fn command(&self, words: &str) -> Command {
+        let mut command = purlin();
+        command.args(words.split(' ')).arg("--command-config").arg(&self.0).stdin(Stdio::null());
+        command.args(["--connect-timeout", "30"]);
+        command
+    }
+
+    fn run(&self, words: &str) -> String {
+        well_text(&mut self.command(words))
+    }
+
+    fn json(&self, words: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("{words} -o json"))).unwrap()
+    }
+
+    fn produce(&self, topic: &str, lines: &str) {
+        let mut input = tempfile::tempfile().unwrap();
+        input.write_all(lines.as_bytes()).unwrap();
+        input.rewind().unwrap();
+        well_text(self.command(&format!("produce {topic} -q")).stdin(input));
+    }
+
+    fn consume(&self, topic: &str) -> String {
+        self.run(&format!("consume {topic} --from-beginning --exit-at-end"))
+    }
+
+    fn password(&self) -> String {
+        let file = std::fs::read_to_string(&self.0).unwrap();
+        file.lines().find_map(|line| line.strip_prefix("sasl.password=")).unwrap().to_owned()
+    }
+}
+
+/// Waits until three nodes vote, and every replica is in sync.
+fn wait_healthy(mut health: Command) {
+    until("a healthy cluster", || {
+        let report: Value = serde_json::from_slice(&finish(&mut health).stdout).unwrap_or_default();
+        report["healthy"] == true && report["quorum"]["may_fail"] == 1
+    });
+}
+
+const HEALTH: &str = "cluster health -o json";
+
+/// `GET path` on the admin port, verified against the node's CA.
+fn https(node: &Node, path: &str, login: Option<(&str, &str)>) -> (u16, String) {
+    let mut roots = rustls::RootCertStore::empty();
+    let certificates = CertificateDer::pem_file_iter(node.data().join("tls/ca.pem")).unwrap();
+    roots.add_parsable_certificates(certificates.map(Result::unwrap));
+    let config =
+        rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let session = rustls::ClientConnection::new(Arc::new(config), "127.0.0.1".try_into().unwrap());
+    let socket = std::net::TcpStream::connect(&node.ready().admin).unwrap();
+    socket.set_read_timeout(Some(LIMIT)).unwrap();
+    let mut stream = rustls::StreamOwned::new(session.unwrap(), socket);
+    let header = login.map_or(String::new(), |(user, password)| {
+        let encoded =
+            base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}"));
+        format!("authorization: Basic {encoded}\r\n")
+    });
+    write!(stream, "GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{header}\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    (response[9..12].parse().unwrap(), response)
+}
+
+/// The value of the first sample that has all these words.
+fn metric(node: &Node, password: &str, words: &[&str]) -> f64 {
+    let (status, page) = https(node, "/metrics", Some(("admin", password)));
+    assert_eq!(status, 200, "{page}");
+    let mut samples = page.lines().filter(|line| !line.starts_with('#'));
+    let sample = samples.find(|line| words.iter().all(|word| line.contains(word)));
+    sample.map_or(0.0, |line| line.rsplit(' ').next().unwrap().parse().unwrap())
+}
+
+#[test]
+fn three_commands_make_a_cluster_that_refuses_strangers_and_outlives_its_first_node() {
+    let dirs = scratch("secure-");
+    let dir = |name: &str| dirs.path().join(name);
+    let mut first = start(&dir("1"), &["init", "--secure"]);
+    let (admin, seed) = (Client::admin_of(&first), first.ready().rpc.clone());
+    assert_eq!(admin.0.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    let short = admin.run("node token --ttl 1s");
+    let token = admin.run("node token");
+    let token = token.trim();
+    let mut second = start(&dir("2"), &["join", "--seed", &seed, "--token", token]);
+    std::fs::write(dir("token"), format!("{token}\r\n")).unwrap();
+    let mut third =
+        start(&dir("3"), &["join", "--seed", &seed, "--token-file", text(&dir("token"))]);
+    admin.run("topic create t -p 1 -r 3");
+    admin.produce("t", "one\n");
+
+    let join =
+        |more: &[&str]| attempt(&dir("stranger"), &[&["join", "--seed", &seed], more].concat());
+    assert_fails(&join(&[]), 2, "requires TLS");
+    assert_fails(&join(&["--token", &token[..60]]), 2, "checksum");
+    std::thread::sleep(Duration::from_secs(1));
+    assert_fails(&join(&["--token", short.trim()]), 2, "the token expired");
+    assert_fails(&attempt(&dir("rival"), &["init", "--secure", "--seed", &seed]), 2, "already");
+    assert_ne!(finish(&mut purlin_at(first.bootstrap(), &["topic", "list"])).code, 0);
+
+    let password = admin.password();
+    assert_eq!(https(&first, "/readyz", None).0, 200);
+    assert_eq!(https(&first, "/metrics", None).0, 401);
+    assert_eq!(https(&first, "/metrics", Some(("admin", "wrong"))).0, 401);
+    assert_eq!(first.admin_get("/metrics"), (400, "this port requires TLS; use https://\n".into()));
+    for labels in [
+        ["\"token\"", "\"expired\""],
+        ["\"basic\"", "\"bad_credentials\""],
+        ["\"rpc\"", "\"plaintext\""],
+        ["\"admin\"", "\"plaintext\""],
+    ] {
+        assert!(metric(&first, &password, &labels) >= 1.0, "{labels:?}");
+    }
+
+    // A user without ACLs gets neither a token nor metrics, and nothing once deleted.
+    std::fs::write(dir("password"), "guest-password\n").unwrap();
+    admin.run(&format!("user create guest --password-file {}", text(&dir("password"))));
+    let guest = Some(("guest", "guest-password"));
+    until("the new user", || https(&first, "/metrics", guest).0 == 403);
+    let as_guest = "node token -X sasl.username=guest -X sasl.password=guest-password";
+    assert_fails(&finish(&mut admin.command(as_guest)), 1, "AUTHORIZATION_FAILED");
+    admin.run("user delete guest");
+    until("the deletion", || https(&first, "/metrics", guest).0 == 401);
+
+    // Without its first node, the cluster still issues tokens and admits nodes.
+    wait_healthy(admin.command(HEALTH));
+    for secret in [&password, token] {
+        assert!(!first.log().contains(secret) && !second.log().contains(secret));
+    }
+    first.kill_nine();
+    let at_second = format!("-b {}", second.bootstrap());
+    let token = admin.run(&format!("node token {at_second}"));
+    let seed = second.ready().rpc.clone();
+    let mut fourth = start(&dir("4"), &["join", "--seed", &seed, "--token", token.trim()]);
+
+    // A bare start stays secure, also at new addresses.
+    let mut first = start(&dir("1"), &["start"]);
+    assert_eq!(https(&first, "/metrics", None).0, 401);
+    admin.produce("t", "two\n");
+
+    admin.run("node remove 4");
+    until("the removed node ends", || !fourth.runs());
+    let is_erased = dir("4/trust/removed").exists();
+    assert_eq!(dir("4/trust/ca.json").exists(), !is_erased);
+    assert_fails(&attempt(&dir("4"), &["start"]), 2, "removed");
+
+    // One survivor serves reads, and is recovered.
+    wait_healthy(admin.command(HEALTH));
+    second.kill_nine();
+    third.kill_nine();
+    let read = "consume t --from-beginning --exit-at-end";
+    until("reads without a quorum", || finish(&mut admin.command(read)).text() == "one\ntwo\n");
+    first.kill_nine();
+    well_text(purlin().args(["node", "recover", "--yes", "--data-dir"]).arg(dir("1")));
+    let recovered = start(&dir("1"), &["start"]);
+    assert_eq!(admin.consume("t"), "one\ntwo\n");
+    assert_fails(&attempt(&dir("2"), &["start", "--seed", &recovered.ready().rpc]), 2, "recovered");
+}
+
+#[test]
+fn a_pre_shared_secret_forms_a_cluster_that_renews_certificates_and_rotates_its_ca() {
+    let dirs = scratch("secret-");
+    let dir = |name: &str| dirs.path().join(name);
+    let password = "chosen before=hand #1";
+    let start_with = |name: &str, ports, how: &[&str]| {
+        let variables = [
+            "PURLIN_CLUSTER_SECRET=a secret for all nodes",
+            &format!("PURLIN_ADMIN_PASSWORD={password}"),
+            "PURLIN_CERT_LIFETIME=20s",
+        ];
+        let within = ["env"].into_iter().chain(variables).map(str::to_owned).collect();
+        let place = Place { within, ..Place::loopback(&dir(name)) };
+        Node::start_on(&binary(), ports, place, how, Vec::new())
+    };
+    let ports = [(); 3].map(|()| Ports::reserve());
+    let [_, seed, _] = &ports[0].addresses("127.0.0.1");
+    let [one, two, three] = ports;
+    let [mut third, second, first] = std::thread::scope(|scope| {
+        let starting = [("3", three, "join"), ("2", two, "join"), ("1", one, "init")].map(
+            |(name, ports, how)| {
+                let start_with = &start_with;
+                scope.spawn(move || start_with(name, ports, &[how, "--or-start", "--seed", seed]))
+            },
+        );
+        starting.map(|thread| thread.join().unwrap())
+    });
+    let admin = Client::admin_of(&second);
+    assert_eq!(admin.password(), password);
+    let expiry = |node| metric(node, password, &["certificate_expiry", "\"node\""]);
+    admin.run("topic create t -p 1 -r 3");
+    admin.produce("t", "one\n");
+
+    std::fs::write(dir("wrong"), "another secret altogether").unwrap();
+    let join =
+        |more: &[&str]| attempt(&dir("stranger"), &[&["join", "--seed", seed], more].concat());
+    assert_fails(&join(&["--cluster-secret-file", text(&dir("wrong"))]), 2, "secret is wrong");
+    assert_eq!(metric(&first, password, &["\"cluster_secret\"", "\"bad_credentials\""]), 1.0);
+
+    // A rotation revokes tokens, and waits for a node that is down.
+    let (token, old_ca) = (admin.run("node token"), admin.run("node ca show --pem"));
+    wait_healthy(admin.command(HEALTH));
+    third.kill_nine();
+    let begun = admin.json("node ca rotate");
+    assert_eq!(
+        (&begun["stage"], &begun["authorities"][0]["signs"]),
+        (&"announced".into(), &true.into())
+    );
+    assert_fails(&join(&["--token", token.trim()]), 2, "older than a CA rotation");
+    assert!(metric(&first, password, &["\"rpc\"", "\"unknown_ca\""]) >= 1.0);
+    let lagging = format!("node {}", third.ready().node);
+    assert_fails(&finish(&mut admin.command("node ca rotate --finish")), 1, &lagging);
+    third.restart();
+    let finished = admin.json("node ca rotate --finish");
+    assert_eq!(finished["authorities"].as_array().unwrap().len(), 1);
+    assert_eq!(finished["authorities"][0]["sha256"], begun["authorities"][1]["sha256"]);
+    for node in [&first, &second, &third] {
+        let ca = || std::fs::read_to_string(node.data().join("tls/ca.pem")).unwrap();
+        until("the old CA is gone", || ca() == finished["pem"] && !ca().contains(&old_ca));
+    }
+
+    let rotated_expiry = expiry(&first);
+    until("a renewal", || {
+        first.log().contains("certificate renewed") && expiry(&first) > rotated_expiry
+    });
+    wait_healthy(admin.command(HEALTH));
+    admin.produce("t", "two\n");
+    assert_eq!(admin.consume("t"), "one\ntwo\n");
+}
+
+#[test]
+fn the_operators_certificates_replace_the_built_in_ca() {
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
+    let dirs = scratch("own-ca-");
+    let dir = |name: &str| dirs.path().join(name);
+    let mut parameters = CertificateParams::default();
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    parameters.distinguished_name.push(rcgen::DnType::CommonName, "test CA");
+    let ca = CertifiedIssuer::self_signed(parameters, KeyPair::generate().unwrap()).unwrap();
+    let ca_file = dir("ca.pem");
+    std::fs::write(&ca_file, ca.pem()).unwrap();
+    let issue = |name: &str, uri: &str, year| {
+        let mut parameters = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        parameters.subject_alt_names.push(SanType::URI(uri.try_into().unwrap()));
+        parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
+        let key = KeyPair::generate().unwrap();
+        let pem = parameters.signed_by(&key, &ca).unwrap().pem() + &key.serialize_pem();
+        std::fs::write(dir("draft"), pem).unwrap();
+        std::fs::rename(dir("draft"), dir(name)).unwrap();
+        dir(name)
+    };
+    let peer_ca = text(&ca_file);
+    for (uri, year, expected) in [
+        ("purlin://prod/node/5", 2020, "expired at 2020"),
+        ("spiffe://x", 2100, "does not name a node"),
+    ] {
+        let bad = issue("bad.pem", uri, year);
+        let how = ["init", "--peer-ca", peer_ca, "--peer-cert", text(&bad)];
+        assert_fails(&attempt(&dir("5"), &how), 2, expected);
+    }
+    let [five, seven] =
+        [5, 7].map(|id| issue(&format!("{id}.pem"), &format!("purlin://prod/node/{id}"), 2100));
+    let first = start(&dir("5"), &["init", "--peer-ca", peer_ca, "--peer-cert", text(&five)]);
+    let seed = &first.ready().rpc;
+    let how = ["join", "--seed", seed, "--peer-ca", peer_ca, "--peer-cert", text(&seven)];
+    let mut second = start(&dir("7"), &how);
+    assert_eq!((&*first.ready().node, &*second.ready().node), ("5", "7"));
+    second.kill_nine();
+    second.restart();
+    let admin = Client::admin_of(&first);
+    admin.run("topic create t -p 1 -r 2");
+    admin.produce("t", "one\n");
+    assert_fails(&finish(&mut admin.command("node token")), 1, "--peer-cert");
+
+    issue("5.pem", "purlin://prod/node/5", 2200);
+    let expiry = || metric(&first, &admin.password(), &["certificate_expiry", "\"node\""]);
+    until("the new file is loaded", || expiry() == 7_258_118_400.0);
+}
+
+/// One `purlin produce` that sends numbered lines for as long as `work` takes. Returns them.
+fn under_load(mut produce: Command, prefix: &str, work: impl FnOnce()) -> Vec<String> {
+    struct Stop<'a>(&'a AtomicBool);
+    impl Drop for Stop<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    let mut producer = Guard(produce.stdin(Stdio::piped()).spawn().unwrap());
+    let (mut input, is_done) = (producer.0.stdin.take().unwrap(), &AtomicBool::new(false));
+    let sent = std::thread::scope(|scope| {
+        let feeding = scope.spawn(move || {
+            let lines = (0..).map(|number| format!("{prefix}-{number}"));
+            let lines = lines.take_while(|_| !is_done.load(Ordering::Relaxed)).inspect(|line| {
+                writeln!(input, "{line}").unwrap();
+                std::thread::sleep(Duration::from_millis(10));
+            });
+            lines.collect()
+        });
+        let stop = Stop(is_done);
+        work();
+        drop(stop);
+        feeding.join().unwrap()
+    });
+    assert!(producer.0.wait().unwrap().success(), "a record was not acknowledged");
+    sent
+}
+
+#[test]
+fn two_rolling_restarts_secure_a_plaintext_cluster_under_load() {
+    let dirs = scratch("migration-");
+    let dir = |index: usize| dirs.path().join(index.to_string());
+    let first = start(&dir(0), &["init"]);
+    let seed = first.ready().rpc.clone();
+    let mut nodes = vec![first];
+    nodes.extend((1..3).map(|index| start(&dir(index), &["join", "--seed", &seed])));
+    let open: Vec<String> = nodes.iter().map(|node| node.bootstrap().to_owned()).collect();
+    let spare = Ports::reserve();
+    let secured = spare.addresses("127.0.0.1");
+    let anonymous = |words: &str| purlin_at(&open.join(","), &words.split(' ').collect::<Vec<_>>());
+    let admin = Client(dir(0).join("admin.properties"));
+    well_text(&mut anonymous("topic create t -p 1 -r 3"));
+    wait_healthy(anonymous(HEALTH));
+    assert_fails(&finish(&mut anonymous("node token")), 1, "not secure");
+    let restart = |node: &mut Node, flags: &[&str]| {
+        assert!(node.terminate().success());
+        node.restart_with(flags);
+    };
+
+    // First round: certificates, and a second listener.
+    let mut sent = under_load(anonymous("produce t -q"), "open", || {
+        let mut token = String::new();
+        for (index, node) in nodes.iter_mut().enumerate() {
+            let both =
+                format!("listeners=PLAINTEXT://{},SASL_SSL://{}", open[index], secured[index]);
+            let credential: &[&str] = if index == 0 {
+                &["--create-ca"]
+            } else {
+                &["--seed", &seed, "--token", token.trim()]
+            };
+            restart(
+                node,
+                &[&["--secure", "--allow-plaintext", "--set", &both], credential].concat(),
+            );
+            wait_healthy(anonymous(HEALTH));
+            token = admin.run("node token");
+        }
+    });
+    assert_fails(&finish(&mut anonymous("node token")), 1, "needs a login");
+    assert_eq!(nodes[0].admin_get("/metrics").0, 200);
+
+    // Second round: clients have moved, and plaintext goes.
+    sent.extend(under_load(admin.command("produce t -q"), "secure", || {
+        for (node, address) in nodes.iter_mut().zip(&secured) {
+            restart(node, &["--set", &format!("listeners=SASL_SSL://{address}")]);
+            wait_healthy(admin.command(HEALTH));
+        }
+    }));
+    assert!(admin.consume("t").lines().eq(&sent), "records were lost, repeated or reordered");
+    assert_ne!(finish(&mut anonymous("topic list")).code, 0);
+    assert_eq!(https(&nodes[2], "/metrics", None).0, 401);
+    assert_fails(&attempt(&dir(3), &["join", "--seed", &seed]), 2, "requires TLS");
+}
