@@ -5,6 +5,8 @@ mod backup;
 mod cli;
 #[path = "../common/mod.rs"]
 mod common;
+#[path = "../connect/main.rs"]
+mod connect;
 mod examples;
 #[path = "../upgrade/fixture.rs"]
 mod fixture;

@@ -148,7 +148,8 @@ fn write_properties(path: &Path, port: u16, controller: u16, data: &Path) {
     std::fs::write(path, text).expect("the properties can be written");
 }
 
-fn apache_kafka() -> Broker {
+/// Starts Apache Kafka, with one node.
+pub fn apache_kafka() -> Broker {
     let jars = tools::kafka_jars().unwrap_or_else(|error| panic!("{error}"));
     let folder = scratch("apache-kafka-");
     let properties = folder.path().join("server.properties");

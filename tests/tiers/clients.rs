@@ -7,6 +7,8 @@ mod common;
 mod compaction;
 #[path = "../conformance/main.rs"]
 mod conformance;
+#[path = "../connect/kafka.rs"]
+mod connect;
 mod external_tools;
 #[path = "../cluster/failover.rs"]
 mod failover;

@@ -1,0 +1,43 @@
+//! `purlin connect` from outside. The scenarios of one test share a node, and run side by side.
+
+mod commands;
+mod exactly_once;
+mod examples;
+mod files;
+mod harness;
+mod pipeline_file;
+mod records;
+mod topics;
+
+use crate::common::Node;
+use harness::{Site, scenarios};
+
+fn node() -> Node {
+    Node::init(&["--set", "group.consumer.heartbeat.interval.ms=500"])
+}
+
+#[test]
+fn every_line_arrives_once_and_in_order_through_rotation_and_20_kills() {
+    let mut node = node();
+    let site = Site::new(node.bootstrap());
+    exactly_once::file_to_topic_to_jq_to_file(&site, 20, || {
+        node.kill_nine();
+        node.restart();
+    });
+}
+
+#[test]
+fn files_are_followed() {
+    scenarios(node().bootstrap(), files::SCENARIOS);
+}
+
+#[test]
+fn records_are_transformed_or_rejected() {
+    scenarios(node().bootstrap(), records::SCENARIOS);
+}
+
+#[test]
+fn topics_are_read_and_pipelines_are_managed() {
+    let all = [topics::SCENARIOS, commands::SCENARIOS, examples::SCENARIOS].concat();
+    scenarios(node().bootstrap(), &all);
+}
