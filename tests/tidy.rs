@@ -113,7 +113,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("connect", &["types", "limits", "env", "protocol", "metrics", "security", "config", "client"]),
-    ("backup", &["types", "limits", "env", "protocol", "client"]),
+    ("backup", &["types", "limits", "env", "protocol", "security", "client"]),
     ("bench", &["types", "limits", "env", "protocol", "plot", "client"]),
     // rpc: its relays read who calls.
     (

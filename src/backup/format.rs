@@ -3,6 +3,7 @@
 //! Readers ignore unknown fields. Content that a restore must not skip is named in `requires`.
 
 use super::Error;
+use super::access::{self, Access};
 use crate::limits::backup::OFFSET_MAX;
 use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicName};
 use serde::de::DeserializeOwned;
@@ -43,11 +44,13 @@ pub(super) struct Snapshot {
     pub(super) full: bool,
     /// No transaction committed while the end offsets were read.
     pub(super) atomic: bool,
-    /// Extensions that a reader must know. This release knows none.
+    /// Extensions that a reader must know.
     pub(super) requires: Vec<String>,
     pub(super) configs: Vec<ResourceConfigs>,
     pub(super) topics: Vec<Topic>,
     pub(super) groups: Vec<Group>,
+    #[serde(default, skip_serializing_if = "Access::is_empty")]
+    pub(super) access: Access,
 }
 
 /// A kind of resource with configs.
@@ -137,6 +140,9 @@ pub(crate) struct Summary {
     pub(crate) topics: usize,
     pub(crate) partitions: usize,
     pub(crate) groups: usize,
+    pub(crate) users: usize,
+    pub(crate) acls: usize,
+    pub(crate) quotas: usize,
     pub(crate) records: u64,
     pub(crate) bytes: u64,
 }
@@ -177,6 +183,9 @@ impl Snapshot {
             topics: self.topics.len(),
             partitions: self.partitions().count(),
             groups: self.groups.len(),
+            users: self.access.user_count(),
+            acls: self.access.acls.len(),
+            quotas: self.access.quota_count(),
             records: chunks().map(|chunk| chunk.records).fold(0, u64::saturating_add),
             bytes: chunks().map(|chunk| chunk.bytes).fold(0, u64::saturating_add),
         }
@@ -200,6 +209,7 @@ impl Snapshot {
 
     /// Checks what a checksum cannot: that the writer made sense.
     pub(super) fn check(&self, path: &Path) -> Result<(), Error> {
+        self.access.parse().map_err(|cause| Error::corrupt(path, cause))?;
         let mut names = BTreeSet::new();
         for topic in &self.topics {
             let is_valid = TopicName::new(&topic.name).is_ok()
@@ -265,7 +275,8 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], path: &Path) -> Result<T
         return Err(Error::corrupt(path, "the checksum does not match"));
     }
     let invalid = |error: serde_json::Error| Error::corrupt(path, error.to_string());
-    let Extensions { requires } = serde_json::from_slice(body).map_err(invalid)?;
+    let Extensions { mut requires } = serde_json::from_slice(body).map_err(invalid)?;
+    requires.retain(|name| name != access::EXTENSION);
     if !requires.is_empty() {
         return Err(too_new(format!("it holds {requires:?}, which this release cannot restore")));
     }

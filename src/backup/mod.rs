@@ -8,6 +8,7 @@
 //! - A restore changes nothing before it has verified the whole snapshot and checked the target.
 //! - Memory holds the manifest and a bounded number of requests, never a whole chunk.
 
+mod access;
 mod chunk;
 mod configs;
 mod copy;

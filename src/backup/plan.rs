@@ -45,6 +45,7 @@ pub(super) struct Plan<'a> {
     pub(super) target_cluster: String,
     pub(super) brokers: i16,
     pub(super) configs: Vec<Change>,
+    pub(super) access: super::access::Additions<'a>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -81,7 +82,8 @@ impl<'a> Job<'a> {
         let mut warnings = Vec::new();
         let configs = self.config_changes(&mut warnings).await?;
         session.alter(&configs, true).await?;
-        Ok(Plan { survey, target_cluster: target.id, brokers, configs, warnings })
+        let access = session.plan_access(&self.snapshot.access, &mut warnings).await?;
+        Ok(Plan { survey, target_cluster: target.id, brokers, configs, access, warnings })
     }
 
     /// Sorts the snapshot's topics, and refuses those that this restore did not create.

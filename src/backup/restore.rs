@@ -28,6 +28,8 @@ pub(crate) struct RestoreOptions {
     pub(crate) replication_factor: Option<i16>,
     /// Set on every topic, over the saved configs.
     pub(crate) topic_configs: Vec<(String, String)>,
+    /// Leave out users, ACLs and quotas.
+    pub(crate) without_access: bool,
     /// Check the backup and the target, and change nothing.
     pub(crate) dry_run: bool,
 }
@@ -52,7 +54,10 @@ pub(crate) async fn restore(
     store: &Store,
     options: &RestoreOptions,
 ) -> Result<RestoreReport, Error> {
-    let snapshot = store.select(options.snapshot)?;
+    let mut snapshot = store.select(options.snapshot)?;
+    if options.without_access {
+        snapshot.access = Default::default();
+    }
     let marker = format!("{}:{}", snapshot.number, snapshot.id);
     let job = Job { session, snapshot: &snapshot, options, marker };
     // Verifying may take hours: report a conflict before, and look again after.
@@ -104,6 +109,7 @@ impl<'a> Job<'a> {
 
     async fn run(&self, store: &Store, plan: &Plan<'a>) -> Result<Vec<Loaded>, Error> {
         let session = self.session;
+        session.restore_rights(&plan.access).await?;
         session.alter(&plan.configs, false).await?;
         let loading = self.create_topics(plan).await?;
         let topics: Vec<&Topic> = loading.iter().map(|(topic, _)| *topic).collect();
@@ -121,6 +127,7 @@ impl<'a> Job<'a> {
         .await?;
 
         self.commit_groups(&topics).await?;
+        session.restore_quotas(&plan.access).await?;
         session.meter.begin("opening the topics", 0);
         let releases: Vec<_> = topics.iter().map(|topic| self.release(topic)).collect();
         session.alter(&releases, false).await?;

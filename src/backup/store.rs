@@ -9,6 +9,7 @@ use crate::env::disk::{Disk, OpenMode, RealDisk};
 use crate::env::lock::{self, FileLock, LockOutcome};
 use crate::limits::backup::MANIFEST_BYTES_MAX;
 use crate::types::TopicId;
+use rustix::fs::{Mode, OFlags};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::HashSet;
@@ -97,6 +98,18 @@ impl Store {
         let mut bytes = vec![0; length as usize];
         let count = file.read_at(&mut bytes, 0).map_err(Error::io(path))?;
         format::decode(&bytes[..count], path)
+    }
+
+    /// A snapshot with password hashes is readable by its owner only.
+    fn write_snapshot(&self, path: &Path, snapshot: &Snapshot) -> Result<(), Error> {
+        if !snapshot.access.credentials.is_empty() {
+            let temporary = self.root.join(TEMPORARY);
+            self.remove(&temporary)?;
+            let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+            let created = rustix::fs::open(&temporary, flags, Mode::RUSR | Mode::WUSR);
+            created.map_err(io::Error::from).map_err(Error::io(&temporary))?;
+        }
+        self.write(path, snapshot)
     }
 
     fn write(&self, path: &Path, manifest: &impl Serialize) -> Result<(), Error> {
@@ -193,7 +206,7 @@ impl Store {
     }
 
     pub(super) fn checkpoint(&self, snapshot: &Snapshot) -> Result<(), Error> {
-        self.write(&self.root.join(PENDING), snapshot)
+        self.write_snapshot(&self.root.join(PENDING), snapshot)
     }
 
     /// Durably creates the directories that the snapshot's files go to.
@@ -216,7 +229,7 @@ impl Store {
     ) -> Result<(), Error> {
         let path = self.snapshot_path(snapshot.number);
         snapshot.check(&path)?;
-        self.write(&path, snapshot)?;
+        self.write_snapshot(&path, snapshot)?;
         index.snapshots.push(IndexEntry { number: snapshot.number, id: snapshot.id.clone() });
         let excess = keep.map_or(0, |keep| index.snapshots.len().saturating_sub(keep));
         index.snapshots.drain(..excess);

@@ -4,7 +4,7 @@ use super::copy::{Copier, diverged};
 use super::format::{Index, Partition, Snapshot, Summary};
 use super::session::concurrently;
 use super::transactions::warn_unless_atomic;
-use super::{Error, Meter, Session, Store, cut};
+use super::{Error, Meter, Session, Store, access, cut};
 use crate::env::rng;
 use crate::limits::backup::CHECKPOINT_MS;
 use crate::types::TopicId;
@@ -20,6 +20,8 @@ pub(crate) struct BackupOptions {
     pub(crate) full: bool,
     /// Snapshots to keep, including the new one. `None` keeps all.
     pub(crate) keep: Option<usize>,
+    /// Leave out users, ACLs and quotas.
+    pub(crate) without_access: bool,
 }
 
 /// A finished backup.
@@ -80,6 +82,15 @@ pub(crate) async fn backup(
         full: options.full || base.as_ref().is_none_or(|base| resumed && base.full),
         ..cut::cut(session).await?
     };
+    if !options.without_access {
+        plan.access = session.read_access().await?;
+        plan.requires.extend((!plan.access.is_empty()).then(|| access::EXTENSION.to_owned()));
+    }
+    if session.is_restricted().await {
+        let warning = "ACLs limit this principal; the snapshot holds only what it may describe";
+        meter.warn(warning.to_owned());
+        plan.atomic = false;
+    }
     if let Some(base) = base {
         inherit(&mut plan, base, store, meter);
     }

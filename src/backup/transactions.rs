@@ -39,8 +39,8 @@ type Statuses = BTreeMap<String, Status>;
 pub(super) fn warn_unless_atomic(snapshot: &Snapshot, meter: &Meter<'_>) {
     if !snapshot.atomic {
         meter.warn(format!(
-            "transactions were active while snapshot {} was taken; it may hold a commit in only \
-             some of a transaction's partitions",
+            "transactions were active or hidden by ACLs while snapshot {} was taken; it may hold \
+             a commit in only some of a transaction's partitions",
             snapshot.number
         ));
     }

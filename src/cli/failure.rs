@@ -174,6 +174,12 @@ fn next_step_for(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::MessageTooLarge => "purlin topic alter TOPIC --config max.message.bytes=BYTES",
         ErrorCode::RecordListTooLarge => "purlin topic alter TOPIC --config segment.bytes=BYTES",
         ErrorCode::SaslAuthenticationFailed => "check the sasl.* settings of --command-config",
+        ErrorCode::TopicAuthorizationFailed
+        | ErrorCode::GroupAuthorizationFailed
+        | ErrorCode::ClusterAuthorizationFailed
+        | ErrorCode::TransactionalIdAuthorizationFailed => {
+            "purlin acl check, as an administrator; the nodes' audit log names the missing right"
+        }
         ErrorCode::GroupIdNotFound => "purlin group list",
         ErrorCode::NonEmptyGroup | ErrorCode::GroupMaxSizeReached => {
             "purlin group describe GROUP --members, to see who is in it"

@@ -9,6 +9,7 @@
 //!
 //! Must never: decide anything that another command, test or client would have to repeat.
 
+mod acl;
 mod bench;
 mod cluster;
 mod command_config;
@@ -32,6 +33,7 @@ mod partition;
 mod pipeline;
 mod produce;
 mod progress;
+mod quota;
 mod selection;
 mod sending;
 mod template;
@@ -39,6 +41,7 @@ mod text;
 mod topic;
 mod torture;
 mod txn;
+mod user;
 
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;
@@ -93,6 +96,15 @@ enum Command {
     /// Run pipelines between topics, files and PostgreSQL
     #[command(subcommand)]
     Connect(pipeline::PipelineCommand),
+    /// Create, list and delete users, and set their passwords
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Grant, revoke, list and check access rights
+    #[command(subcommand)]
+    Acl(acl::AclCommand),
+    /// Set, list and remove quotas
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
     /// Look into the files of a data directory
     #[command(subcommand)]
     Log(log::LogCommand),
@@ -138,6 +150,9 @@ pub fn run() -> ExitCode {
         Command::Group(command) => group::run(command),
         Command::Txn(command) => txn::run(command),
         Command::Connect(command) => pipeline::run(command),
+        Command::User(command) => user::run(command),
+        Command::Acl(command) => acl::run(command),
+        Command::Quota(command) => quota::run(command),
         Command::Log(command) => log::run(command),
         Command::Cluster(command) => cluster::run(command),
         Command::Bench(args) => bench::run(&args),

@@ -1,5 +1,6 @@
 //! Administration: topics, partitions, settings, groups, transactions, the cluster.
 
+mod access;
 mod groups;
 pub(crate) mod health;
 mod partitions;
@@ -8,6 +9,7 @@ mod reports;
 mod transactions;
 mod trust;
 
+pub(crate) use access::QuotaChange;
 pub use groups::{GroupInfo, GroupListing, GroupMember, TopicPartition};
 pub use replicas::{Move, Moving, PartitionState, QuorumInfo, QuorumMember, ReplicaUsage};
 pub use transactions::{OpenTransaction, TransactionFilter, TransactionInfo, TransactionListing};

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::fetch_watch::{Due, Watch};
 use crate::env::rng;
 use crate::limits;
+use crate::security::access::Principal;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 /// The id that means "no session".
@@ -73,6 +74,8 @@ pub(super) struct Seen {
 /// The session part of a fetch request.
 #[derive(Debug)]
 pub(super) struct SessionRequest {
+    /// Only the principal that opened a session can continue or close it.
+    pub(super) principal: Principal,
     /// Session id, 0 for none.
     pub(super) session_id: i32,
     /// Session epoch.
@@ -122,10 +125,10 @@ impl Plan {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 enum PlanKind {
     Sessionless,
-    Full { uses_topic_ids: bool },
+    Full { principal: Principal, uses_topic_ids: bool },
     Incremental { id: i32, epoch: i32 },
 }
 
@@ -157,6 +160,7 @@ struct Inner {
 
 #[derive(Debug)]
 struct Session {
+    principal: Principal,
     uses_topic_ids: bool,
     /// The epoch that the next request must have.
     epoch: i32,
@@ -257,13 +261,17 @@ impl SessionCache {
     pub(super) fn begin(&self, request: SessionRequest) -> Result<Plan, SessionError> {
         let mut inner = self.lock();
         if matches!(request.session_epoch, INITIAL_EPOCH | FINAL_EPOCH) {
-            if request.session_id != NO_SESSION {
+            let held = inner.sessions.get(&request.session_id);
+            if held.is_some_and(|held| held.principal == request.principal) {
                 inner.remove(request.session_id);
             }
             let kind = if request.session_epoch == FINAL_EPOCH {
                 PlanKind::Sessionless
             } else {
-                PlanKind::Full { uses_topic_ids: request.uses_topic_ids }
+                PlanKind::Full {
+                    principal: request.principal,
+                    uses_topic_ids: request.uses_topic_ids,
+                }
             };
             return Ok(Plan::whole(request.wanted, kind));
         }
@@ -287,7 +295,7 @@ impl SessionCache {
             PlanKind::Sessionless => {
                 Answered { session_id: NO_SESSION, error: None, partitions: answers }
             }
-            PlanKind::Full { uses_topic_ids } => {
+            PlanKind::Full { principal, uses_topic_ids } => {
                 let wanted: HashMap<PartitionKey, Wanted> = plan.wanted.into_iter().collect();
                 let mut partitions = Ordered::default();
                 for (key, answer) in &answers {
@@ -300,7 +308,7 @@ impl SessionCache {
                     cached.note(&seen(answer));
                     partitions.push(key.clone(), cached);
                 }
-                let session_id = self.create(uses_topic_ids, partitions, plan.watch);
+                let session_id = self.create(principal, uses_topic_ids, partitions, plan.watch);
                 Answered { session_id, error: None, partitions: answers }
             }
             PlanKind::Incremental { id, epoch } => {
@@ -325,7 +333,13 @@ impl SessionCache {
         }
     }
 
-    fn create(&self, uses_topic_ids: bool, partitions: Ordered, watch: Arc<Watch>) -> i32 {
+    fn create(
+        &self,
+        principal: Principal,
+        uses_topic_ids: bool,
+        partitions: Ordered,
+        watch: Arc<Watch>,
+    ) -> i32 {
         let mut inner = self.lock();
         let now = Instant::now();
         while inner.sessions.len() >= self.sessions_max
@@ -343,8 +357,15 @@ impl SessionCache {
         };
         inner.partitions += partitions.len();
         let epoch = next_epoch(INITIAL_EPOCH);
-        let session =
-            Session { uses_topic_ids, epoch, created: now, last_used: now, partitions, watch };
+        let session = Session {
+            principal,
+            uses_topic_ids,
+            epoch,
+            created: now,
+            last_used: now,
+            partitions,
+            watch,
+        };
         inner.sessions.insert(id, session);
         id
     }
@@ -367,7 +388,8 @@ impl Inner {
         partitions_max: usize,
     ) -> Result<Plan, SessionError> {
         let id = request.session_id;
-        let session = self.sessions.get_mut(&id).ok_or(SessionError::NotFound)?;
+        let session = self.sessions.get_mut(&id).filter(|held| held.principal == request.principal);
+        let session = session.ok_or(SessionError::NotFound)?;
         if session.epoch != request.session_epoch {
             return Err(SessionError::Epoch);
         }

@@ -27,6 +27,7 @@ fn seen(high_watermark: i64) -> Seen {
 
 fn request(id: i32, epoch: i32, partitions: &[(PartitionKey, Wanted)]) -> SessionRequest {
     SessionRequest {
+        principal: Principal::anonymous(),
         session_id: id,
         session_epoch: epoch,
         uses_topic_ids: false,

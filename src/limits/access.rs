@@ -14,6 +14,8 @@ pub(crate) const QUOTAS_MAX: usize = 100_000;
 pub(crate) const CHANGES_PER_REQUEST_MAX: usize = 10_000;
 /// Kafka's range of SCRAM iteration counts. The lowest is the default.
 pub(crate) const SCRAM_ITERATIONS: RangeInclusive<u32> = 4096..=16_384;
+/// Bytes of a password that `purlin user` sets.
+pub(crate) const PASSWORD_BYTES_MAX: usize = 1024;
 /// Bytes of a SCRAM salt.
 pub(crate) const SALT_BYTES_MAX: usize = 256;
 

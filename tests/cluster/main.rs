@@ -1,5 +1,6 @@
 //! Tests of the real binary that need neither root nor third-party software.
 
+mod access;
 mod backup;
 #[path = "../cli/main.rs"]
 mod cli;

@@ -25,6 +25,10 @@ use purlin::protocol::messages::{
     metadata, offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce,
     sync_group, txn_offset_commit, write_txn_markers,
 };
+use purlin::protocol::messages::{
+    alter_client_quotas, alter_user_scram_credentials, create_acls, delete_acls, describe_acls,
+    describe_client_quotas, describe_user_scram_credentials,
+};
 use purlin::protocol::records::{
     BatchError, BatchHeader, BatchIter, Compression, ControlRecord, Record, codec, decode_records,
     scan_records,
@@ -68,6 +72,13 @@ fn visit<V: Visitor>(key: ApiKey, visitor: V) -> Option<V::Output> {
             list_transactions::ListTransactionsRequest,
             txn_offset_commit::TxnOffsetCommitRequest,
             write_txn_markers::WriteTxnMarkersRequest,
+            alter_client_quotas::AlterClientQuotasRequest,
+            alter_user_scram_credentials::AlterUserScramCredentialsRequest,
+            create_acls::CreateAclsRequest,
+            delete_acls::DeleteAclsRequest,
+            describe_acls::DescribeAclsRequest,
+            describe_client_quotas::DescribeClientQuotasRequest,
+            describe_user_scram_credentials::DescribeUserScramCredentialsRequest,
             alter_configs::AlterConfigsRequest,
             api_versions::ApiVersionsRequest,
             consumer_group_describe::ConsumerGroupDescribeRequest,

@@ -48,6 +48,12 @@ impl TestNode {
         self.restart_around(|| ());
     }
 
+    /// As [`Self::restart`], with other settings.
+    pub(crate) fn restart_with(&mut self, settings: &[(&str, &str)]) {
+        self.node.take().expect("running").stop().expect("a clean stop");
+        self.node = Some(start(StartMode::Start, self.directory.path(), settings));
+    }
+
     /// As [`Self::restart`], for a node that cannot stop cleanly because a log failed.
     pub(crate) fn restart_after_failure(&mut self) {
         let _ = self.node.take().expect("running").stop();

@@ -4,6 +4,7 @@
 //! Tests named `trap_<section>_<area>_<slug>` each stand for one of the compatibility traps that
 //! other brokers fell into (docs/COMPATIBILITY.md lists the deliberate differences).
 
+mod access;
 mod cluster;
 mod compat;
 mod fetch_backlog;

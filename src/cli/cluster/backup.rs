@@ -47,6 +47,9 @@ pub(super) struct TransferArgs {
     /// Seconds to retry a failing request, for example during a failover
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     retry_timeout: u32,
+    /// Leave out users, ACLs and quotas
+    #[arg(long)]
+    pub(super) without_access: bool,
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,
 }
@@ -106,13 +109,16 @@ fn progress_text(Progress { phase, done, total, bytes }: Progress, elapsed: Dura
 
 /// `2 topics, 6 partitions, 1 group, 900 records, 1.2 MB`.
 pub(super) fn contents(summary: &Summary) -> String {
+    let access = [(summary.users, "user"), (summary.acls, "ACL"), (summary.quotas, "quota")];
+    let access = access.into_iter().filter(|(count, _)| *count > 0);
     format!(
-        "{}, {}, {}, {}, {}",
+        "{}, {}, {}, {}, {}{}",
         counted(summary.topics, "topic"),
         counted(summary.partitions, "partition"),
         counted(summary.groups, "group"),
         counted(summary.records as usize, "record"),
-        bytes_for_people(summary.bytes)
+        bytes_for_people(summary.bytes),
+        access.map(|(count, noun)| format!(", {}", counted(count, noun))).collect::<String>()
     )
 }
 
@@ -125,7 +131,11 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), Failure> {
         };
         return with_progress(output, work, Verified::as_text).await;
     }
-    let options = BackupOptions { full: args.full, keep: args.keep.map(|keep| keep as usize) };
+    let options = BackupOptions {
+        full: args.full,
+        keep: args.keep.map(|keep| keep as usize),
+        without_access: args.transfer.without_access,
+    };
     let work = async |meter: &Meter<'_>| {
         let session = args.transfer.session(meter).await?;
         Ok(backup::backup(&session, &Store::for_writing(&args.dir)?, &options).await?)

@@ -39,7 +39,13 @@ fn topic_config(text: &str) -> Result<(String, String), String> {
 
 pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
     let RestoreArgs { dir, snapshot, replication_factor, configs, dry_run, transfer } = args;
-    let options = RestoreOptions { snapshot, replication_factor, topic_configs: configs, dry_run };
+    let options = RestoreOptions {
+        snapshot,
+        replication_factor,
+        topic_configs: configs,
+        without_access: transfer.without_access,
+        dry_run,
+    };
     let store = Store::for_reading(&dir)?;
     let work = async |meter: &Meter<'_>| {
         Ok(backup::restore(&transfer.session(meter).await?, &store, &options).await?)

@@ -7,7 +7,7 @@ use crate::protocol::ApiKey;
 use crate::protocol::messages::create_acls::{
     AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
 };
-use crate::security::access::{Acl, Change, Operation, PatternType, Permission, ResourceType};
+use crate::security::access::{Acl, Change};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -35,14 +35,8 @@ pub(in crate::kafka) async fn handle(
 }
 
 fn read(wire: &AclCreation) -> Result<Acl, String> {
-    let acl = Acl {
-        resource_type: ResourceType::from_wire(wire.resource_type)?,
-        pattern_type: PatternType::from_wire(wire.resource_pattern_type)?,
-        name: wire.resource_name.to_string(),
-        principal: wire.principal.to_string(),
-        host: wire.host.to_string(),
-        operation: Operation::from_wire(wire.operation)?,
-        permission: Permission::from_wire(wire.permission_type)?,
-    };
+    let pattern = (wire.resource_type, wire.resource_pattern_type, &*wire.resource_name);
+    let entry = (&*wire.principal, &*wire.host, wire.operation, wire.permission_type);
+    let acl = Acl::from_wire(pattern, entry)?;
     acl.check().map(|()| acl)
 }

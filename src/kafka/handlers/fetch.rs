@@ -51,7 +51,7 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: FetchRequest,
 ) -> Outcome {
-    let session = session_request(call.version, &request);
+    let session = session_request(call, &request);
     let begun = broker.sessions.begin(session);
     Metrics::set(&broker.context.metrics.fetch_sessions, broker.sessions.len() as u64);
     let mut plan = match begun {
@@ -128,8 +128,8 @@ impl Row {
     }
 }
 
-fn session_request(version: i16, request: &FetchRequest) -> SessionRequest {
-    let uses_topic_ids = version >= TOPIC_IDS_SINCE;
+fn session_request(call: &Call, request: &FetchRequest) -> SessionRequest {
+    let uses_topic_ids = call.version >= TOPIC_IDS_SINCE;
     let topic_ref = |name: &Str, id| {
         if uses_topic_ids { TopicRef::Id(id) } else { TopicRef::Name(Arc::from(name.as_str())) }
     };
@@ -154,6 +154,7 @@ fn session_request(version: i16, request: &FetchRequest) -> SessionRequest {
         forgotten.extend(topic.partitions.iter().map(|index| (topic_ref.clone(), *index)));
     }
     SessionRequest {
+        principal: call.session.principal.clone(),
         session_id: request.session_id,
         session_epoch: request.session_epoch,
         uses_topic_ids,

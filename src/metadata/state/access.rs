@@ -56,3 +56,69 @@ pub(super) fn load(state: &mut State, stored_key: &[u8], value: &[u8]) -> Result
     Arc::make_mut(&mut state.access).apply(item);
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Delta, forced, record};
+    use super::*;
+    use crate::security::access::{Acl, Entity, Quota, QuotaKind, ScramCredential, ScramMechanism};
+    use crate::types::NodeId;
+    use std::collections::BTreeMap;
+
+    fn records(state: &State) -> BTreeMap<Vec<u8>, Vec<u8>> {
+        let mut all = BTreeMap::new();
+        record::visit(state, |key, value| assert!(all.insert(key, value).is_none()));
+        all
+    }
+
+    fn items(value: u8) -> Vec<Change> {
+        let acl = Acl::from_wire((2, 4, "t"), ("User:a", "*", 3, 3)).expect("valid");
+        let [salt, stored_key, server_key] = [1, 2, value].map(|byte| vec![byte]);
+        let credential = ScramCredential { salt, stored_key, server_key, iterations: 200 };
+        let entity = Entity::from_parts([("user", Some("a")), ("client-id", None)]).expect("valid");
+        let (kind, mechanism) = (QuotaKind::Fetch, ScramMechanism::Sha512);
+        vec![
+            Change::AddAcl(acl),
+            Change::SetCredential { user: "a".to_owned(), mechanism, credential },
+            Change::SetQuota(Quota { entity, kind, rate: kind.rate(value.into()).expect("valid") }),
+        ]
+    }
+
+    #[test]
+    fn the_stored_format_is_stable() {
+        let expected: [&[u8]; 3] = [
+            b"\x02\x00\x00\x01\x01t\x06User:a\x01*\x01\x01",
+            b"\x02\x02\x01a\x01\x01\x01\x01\x02\x01\x02\xc8",
+            b"\x02\x04\x01\x01\x01a\x01\x00\x00\x01\xfd\0\0\0\0\0\0\0\x40",
+        ];
+        for (item, bytes) in items(2).iter().zip(expected) {
+            assert_eq!(codec::encode(VERSION, item), bytes, "{item}");
+        }
+    }
+
+    #[test]
+    fn snapshots_the_store_the_digest_and_forced_recovery_keep_every_item() {
+        let mut state = State::default();
+        for changes in [items(3), items(4), items(4).iter().map(Change::removal).collect()] {
+            let before = state.clone();
+            apply(&mut state, changes);
+            assert_ne!(record::digest(&before), record::digest(&state));
+
+            let mut stored = records(&before);
+            for change in record::changes(&before, &state, &Delta::default()) {
+                assert_eq!(stored.remove(&change.key), change.before);
+                stored.extend(change.after.map(|value| (change.key, value)));
+            }
+            assert_eq!(stored, records(&state));
+
+            let mut loader = record::Loader::default();
+            stored.iter().try_for_each(|(key, value)| loader.add(key, value)).expect("records");
+            assert_eq!(loader.finish().expect("a state"), state);
+            assert_eq!(
+                forced::recover(&state, NodeId(1), &[NodeId(1)].into()).access,
+                state.access
+            );
+        }
+        assert_eq!(state, State::default());
+    }
+}

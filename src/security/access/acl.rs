@@ -2,7 +2,7 @@
 //!
 //! The order of variants and fields is the stored format. Discriminants are Kafka's wire numbers.
 
-use super::{Principal, check_name};
+use super::check_name;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -144,17 +144,20 @@ pub(crate) struct Acl {
 }
 
 impl Acl {
-    /// Allows an operation from every host.
-    pub(crate) fn allow(principal: &Principal, operation: Operation, on: Resource<'_>) -> Self {
-        Self {
-            resource_type: on.kind,
-            pattern_type: PatternType::Literal,
-            name: on.name.to_owned(),
-            principal: principal.to_string(),
-            host: WILDCARD.to_owned(),
-            operation,
-            permission: Permission::Allow,
-        }
+    /// Reads resource type, pattern type and name, and principal, host, operation and permission.
+    pub(crate) fn from_wire(
+        (resource_type, pattern_type, name): (i8, i8, &str),
+        (principal, host, operation, permission): (&str, &str, i8, i8),
+    ) -> Result<Self, String> {
+        Ok(Self {
+            resource_type: ResourceType::from_wire(resource_type)?,
+            pattern_type: PatternType::from_wire(pattern_type)?,
+            name: name.to_owned(),
+            principal: principal.to_owned(),
+            host: host.to_owned(),
+            operation: Operation::from_wire(operation)?,
+            permission: Permission::from_wire(permission)?,
+        })
     }
 
     /// Rejects an ACL that could never match, since a Deny would then be silently ineffective.

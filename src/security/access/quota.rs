@@ -142,8 +142,8 @@ pub(crate) struct Entity {
 
 impl Entity {
     /// Reads entity types and names as the quota APIs carry them.
-    pub(crate) fn from_parts<'a>(
-        parts: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+    pub(crate) fn from_parts<'k, 'n>(
+        parts: impl IntoIterator<Item = (&'k str, Option<&'n str>)>,
     ) -> Result<Self, String> {
         let mut names = BTreeMap::new();
         for (key, name) in parts {

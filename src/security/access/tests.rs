@@ -1,1 +1,225 @@
 //! Decisions, the index, quota precedence and metering.
+
+use super::Operation::{All, AlterConfigs, Describe, DescribeConfigs, Read, Write};
+use super::Permission::{Allow, Deny};
+use super::*;
+use crate::limits::access::METERS_MAX;
+use proptest::prelude::*;
+use std::time::{Duration, Instant};
+
+/// An ACL on topics. A name that ends in `+` is a prefix.
+fn acl(permission: Permission, user: &str, operation: Operation, name: &str) -> Acl {
+    let prefix = name.strip_suffix('+');
+    Acl {
+        resource_type: ResourceType::Topic,
+        pattern_type: if prefix.is_some() { PatternType::Prefixed } else { PatternType::Literal },
+        name: prefix.unwrap_or(name).to_owned(),
+        principal: format!("User:{user}"),
+        host: WILDCARD.to_owned(),
+        operation,
+        permission,
+    }
+}
+
+fn rules(acls: impl IntoIterator<Item = Acl>) -> Rules {
+    let mut rules = Rules::default();
+    acls.into_iter().for_each(|acl| rules.apply(Change::AddAcl(acl)));
+    rules
+}
+
+fn policy(allows_without_acls: &'static str) -> Policy {
+    Policy::from_settings(|name| match name {
+        "authorizer.class.name" => Some("standard"),
+        "super.users" => Some("User:root; User:CN=a,O=b"),
+        _ => Some(allows_without_acls),
+    })
+}
+
+fn session(user: &str, address: &str) -> Session {
+    let address = address.parse().expect("an address");
+    Session { principal: Principal::user(user), address, listener: "TEST".into() }
+}
+
+fn allows(rules: &Rules, user: &str, operation: Operation, topic: &str) -> bool {
+    policy("false").allows(rules, &session(user, "10.0.0.1"), operation, Resource::topic(topic))
+}
+
+#[test]
+fn a_super_user_beats_a_deny_and_a_deny_beats_an_allow() {
+    let rules = rules([acl(Allow, "a", All, "logs"), acl(Deny, "*", Write, "lo+")]);
+    assert!(allows(&rules, "a", Read, "logs"));
+    assert!(!allows(&rules, "a", Write, "logs"));
+    assert!(allows(&rules, "root", Write, "logs") && allows(&rules, "CN=a,O=b", Write, "logs"));
+    assert!(!allows(&rules, "b", Read, "logs") && !allows(&rules, "a", Read, "logs2"));
+}
+
+#[test]
+fn an_allow_implies_describe_and_a_deny_does_not() {
+    let rules = rules([
+        acl(Allow, "a", Read, "*"),
+        acl(Deny, "a", Write, "*"),
+        acl(Allow, "b", AlterConfigs, "*"),
+    ]);
+    assert!(allows(&rules, "a", Describe, "t") && !allows(&rules, "a", DescribeConfigs, "t"));
+    assert!(allows(&rules, "b", DescribeConfigs, "t") && !allows(&rules, "b", Describe, "t"));
+}
+
+#[test]
+fn everyone_is_allowed_only_where_nobody_has_an_acl() {
+    let rules = rules([acl(Allow, "a", Read, "private-+")]);
+    let allows =
+        |topic| policy("true").allows(&rules, &session("b", "::1"), Write, Resource::topic(topic));
+    assert!(allows("public") && !allows("private-1"));
+}
+
+#[test]
+fn hosts_are_addresses_or_ranges() {
+    let cases = [
+        ("10.1.0.0/16", "10.1.2.3", true),
+        ("10.1.0.0/16", "::ffff:10.1.2.3", true),
+        ("10.1.0.0/16", "10.2.0.1", false),
+        ("0:0:0:0:0:0:0:1", "::1", true),
+        ("fd00::/8", "fe80::1", false),
+    ];
+    for (host, address, expected) in cases {
+        let rules = rules([Acl { host: host.to_owned(), ..acl(Allow, "a", Read, "t") }]);
+        let allowed =
+            policy("false").allows(&rules, &session("a", address), Read, Resource::topic("t"));
+        assert_eq!(allowed, expected, "{host} and {address}");
+    }
+    for host in ["example.com", "10.0.0.0/33", ""] {
+        assert!(Acl { host: host.to_owned(), ..acl(Deny, "a", Read, "t") }.check().is_err());
+    }
+}
+
+#[test]
+fn write_on_some_topic_needs_an_allow_that_no_deny_covers() {
+    let any = |acls: &[Acl]| {
+        let (rules, session) = (rules(acls.to_vec()), session("a", "::1"));
+        policy("false").allows_any(&rules, &session, Write, ResourceType::Topic)
+    };
+    assert!(!any(&[]) && !any(&[acl(Allow, "a", Read, "*"), acl(Allow, "b", Write, "*")]));
+    assert!(any(&[acl(Allow, "a", Write, "ab+"), acl(Deny, "a", Write, "ab")]));
+    assert!(!any(&[acl(Allow, "a", Write, "ab+"), acl(Deny, "a", Write, "a+")]));
+    assert!(!any(&[acl(Allow, "a", Write, "t"), acl(Deny, "*", All, "*")]));
+}
+
+fn any_acl() -> impl Strategy<Value = Acl> {
+    let operation = prop::sample::select(vec![All, Read, Write, Describe]);
+    (any::<bool>(), "[ab*]", operation, r"\*|[aäö]{1,4}\+?").prop_map(|(allows, user, op, name)| {
+        acl(if allows { Allow } else { Deny }, &user, op, &name)
+    })
+}
+
+proptest! {
+    #![proptest_config(crate::seed::proptest(256))]
+
+    #[test]
+    fn the_index_decides_as_a_scan_does(
+        added in prop::collection::vec(any_acl(), 0..30),
+        removed in 0..10_usize,
+        topic in "[aäö]{0,5}",
+    ) {
+        let (removed, rest) = added.split_at(removed.min(added.len()));
+        let mut indexed = rules(added.clone());
+        removed.iter().for_each(|acl| indexed.apply(Change::RemoveAcl(acl.clone())));
+        let kept: Vec<Acl> = rest.iter().filter(|acl| !removed.contains(acl)).cloned().collect();
+        prop_assert_eq!(&indexed, &rules(kept.iter().rev().cloned()));
+        prop_assert!(indexed.acls().iter().is_sorted());
+        for operation in [Read, Describe] {
+            let has = |permission| kept.iter().any(|acl| {
+                acl.permission == permission
+                    && acl.principal != "User:b"
+                    && acl.selects(&topic)
+                    && acl.covers(operation)
+            });
+            prop_assert_eq!(allows(&indexed, "a", operation, &topic), has(Allow) && !has(Deny));
+        }
+    }
+
+    #[test]
+    fn a_diff_turns_one_state_into_the_other(
+        before in prop::collection::vec(any_acl(), 0..20),
+        after in prop::collection::vec(any_acl(), 0..20),
+    ) {
+        let (before, after) = (rules(before), rules(after));
+        let mut patched = before.clone();
+        before.diff(&after, |old, new| {
+            old.iter().map(Change::removal).chain(new).for_each(|change| patched.apply(change));
+        });
+        prop_assert_eq!(patched, after);
+    }
+}
+
+fn set_quota(rules: &mut Rules, parts: &[(&str, Option<&str>)], rate: f64) {
+    let (entity, kind) = (Entity::from_parts(parts.to_vec()).expect("valid"), QuotaKind::Produce);
+    rules.apply(Change::SetQuota(Quota { entity, kind, rate: kind.rate(rate).expect("valid") }));
+}
+
+#[test]
+fn the_most_specific_quota_applies() {
+    let (user, any_user) = (("user", Some("u")), ("user", None));
+    let (client, any_client) = (("client-id", Some("c")), ("client-id", None));
+    let rising: [&[_]; 8] = [
+        &[any_client],
+        &[client],
+        &[any_user],
+        &[any_user, any_client],
+        &[any_user, client],
+        &[user],
+        &[user, any_client],
+        &[user, client],
+    ];
+    let mut rules = Rules::default();
+    for (rate, parts) in (1..).map(f64::from).zip(rising) {
+        set_quota(&mut rules, parts, rate);
+        let limit = rules.client_limit(QuotaKind::Produce, "u", "c").expect("a quota");
+        assert_eq!(limit.rate, rate, "{parts:?}");
+        assert_eq!(limit.owner.parts().count(), parts.len());
+    }
+    assert_eq!(rules.client_limit(QuotaKind::Fetch, "u", "c"), None);
+}
+
+/// A default user quota of 1,000 bytes per second.
+fn limit(user: &str, client_id: &str) -> Limit {
+    let mut rules = Rules::default();
+    set_quota(&mut rules, &[("user", None)], 1000.0);
+    rules.client_limit(QuotaKind::Produce, user, client_id).expect("a quota")
+}
+
+#[test]
+fn a_client_that_waits_out_its_delays_gets_its_rate() {
+    let (meters, start) = (Meters::default(), Instant::now());
+    let mut now = start;
+    for client in 0..200 {
+        now += meters.charge(&limit("u", &client.to_string()), 500.0, now);
+    }
+    assert_eq!((now - start).as_secs_f64().round(), 99.0, "100 s less the burst");
+    assert_eq!(meters.charge(&limit("other", "0"), 1000.0, now), Duration::ZERO);
+}
+
+#[test]
+fn owners_beyond_the_bound_share_a_budget() {
+    let (meters, now, first) = (Meters::default(), Instant::now(), limit("u", "c"));
+    let of = |user: usize| {
+        let user = Some(EntityName::Named(user.to_string().into()));
+        Limit { owner: Entity { user, ..Entity::default() }, ..first.clone() }
+    };
+    assert!((0..=METERS_MAX).all(|user| meters.charge(&of(user), 1000.0, now).is_zero()));
+    assert_eq!(meters.charge(&first, 1000.0, now), Duration::from_secs(1));
+    assert!(meters.charge(&first, 1000.0, now + Duration::from_secs(5)).is_zero());
+}
+
+#[test]
+fn a_credential_matches_rfc_7677() {
+    use base64::Engine as _;
+    let base64 = base64::engine::general_purpose::STANDARD;
+    let (mechanism, salt) = (ScramMechanism::Sha256, base64.decode("W22ZaJ0SNY7soEsUEjb6gQ=="));
+    let salt = salt.expect("base64");
+    let salted = mechanism.salted_password(b"pencil", &salt, 4096);
+    let stored = ScramCredential::from_salted_password(mechanism, &salted, salt, 4096);
+    assert_eq!(base64.encode(&stored.stored_key), "WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY=");
+    assert_eq!(base64.encode(&stored.server_key), "wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU=");
+    assert_eq!(ScramCredential::import(mechanism, 4096, &stored.export()).as_ref(), Some(&stored));
+    assert_eq!(format!("{stored:?}"), "ScramCredential { iterations: 4096, .. }");
+}

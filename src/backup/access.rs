@@ -1,0 +1,249 @@
+//! Saving and restoring users, ACLs and quotas.
+//!
+//! A restore only adds. It keeps the target's own users and quotas, so that it never changes the
+//! password that it is logged in with.
+
+use super::plan::listed;
+use super::{Error, Session};
+use crate::client;
+use crate::client::admin::QuotaChange;
+use crate::env::rng;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::describe_transactions::DescribeTransactionsRequest;
+use crate::security::access::{
+    Acl, AclFilter, Entity, QuotaKind, ScramCredential, ScramMechanism, check_user_name,
+};
+use crate::types::TopicId;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// The entry in a manifest's `requires`.
+pub(super) const EXTENSION: &str = "access";
+
+/// The users, ACLs and quotas of a snapshot.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Access {
+    pub(super) credentials: Vec<Credential>,
+    pub(super) acls: Vec<Acl>,
+    pub(super) quotas: Vec<Quotas>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Credential {
+    user: String,
+    mechanism: String,
+    iterations: u32,
+    /// Stored key, server key and salt, in base64.
+    keys: String,
+}
+
+impl fmt::Debug for Credential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credential").field("user", &self.user).finish_non_exhaustive()
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Quotas {
+    /// Names by entity type; null is the default entity.
+    entity: BTreeMap<String, Option<String>>,
+    values: BTreeMap<String, f64>,
+}
+
+/// What a restore adds to its target.
+#[derive(Debug, Default)]
+pub(super) struct Additions<'a> {
+    credentials: Vec<(&'a str, ScramMechanism, ScramCredential)>,
+    acls: &'a [Acl],
+    quotas: Vec<QuotaChange>,
+}
+
+impl Access {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn user_count(&self) -> usize {
+        self.credentials.iter().map(|it| &it.user).collect::<BTreeSet<_>>().len()
+    }
+
+    pub(super) fn quota_count(&self) -> usize {
+        self.quotas.iter().map(|quotas| quotas.values.len()).sum()
+    }
+
+    /// Validates everything, as a broker would.
+    pub(super) fn parse(&self) -> Result<Additions<'_>, String> {
+        self.acls.iter().try_for_each(Acl::check)?;
+        Ok(Additions {
+            credentials: self
+                .credentials
+                .iter()
+                .map(Credential::parse)
+                .collect::<Result<_, _>>()?,
+            acls: &self.acls,
+            quotas: self.quotas.iter().map(Quotas::parse).collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+impl Credential {
+    fn parse(&self) -> Result<(&str, ScramMechanism, ScramCredential), String> {
+        check_user_name(&self.user)?;
+        let invalid = || format!("the credential of user {:?} is invalid", self.user);
+        let mechanism = ScramMechanism::from_name(&self.mechanism).ok_or_else(invalid)?;
+        let keys = BASE64.decode(&self.keys).map_err(|_| invalid())?;
+        let stored =
+            ScramCredential::import(mechanism, self.iterations, &keys).ok_or_else(invalid)?;
+        stored.check(mechanism)?;
+        Ok((&self.user, mechanism, stored))
+    }
+}
+
+impl Quotas {
+    fn parse(&self) -> Result<QuotaChange, String> {
+        let entity =
+            Entity::from_parts(self.entity.iter().map(|(k, name)| (&**k, name.as_deref())))?;
+        let values = self.values.iter().map(|(key, value)| {
+            let kind = QuotaKind::from_key(key)?;
+            entity.check(kind)?;
+            Ok((kind, Some(kind.rate(*value)?.get())))
+        });
+        let values = values.collect::<Result<_, String>>()?;
+        Ok((entity, values))
+    }
+}
+
+/// A cluster without an authoriser, or of an older release, has nothing to list.
+fn or_empty<T>(listed: Result<Vec<T>, client::Error>) -> Result<Vec<T>, client::Error> {
+    match listed {
+        Err(error) if is_missing(&error) => Ok(Vec::new()),
+        listed => listed,
+    }
+}
+
+fn is_missing(error: &client::Error) -> bool {
+    matches!(error, client::Error::Unsupported { .. })
+        || error.code() == Some(ErrorCode::SecurityDisabled)
+}
+
+fn explain(error: client::Error) -> Error {
+    let next = match error.code() {
+        Some(ErrorCode::ClusterAuthorizationFailed) => {
+            "a principal with Alter, DescribeConfigs and AlterConfigs on the cluster, or --without-access"
+        }
+        _ if is_missing(&error) => "a cluster with an authorizer, or --without-access",
+        _ => return error.into(),
+    };
+    Error::refused(error.to_string(), next)
+}
+
+impl Session<'_> {
+    pub(super) async fn read_access(&self) -> Result<Access, Error> {
+        let read = async || {
+            let users = or_empty(self.admin.export_users().await)?;
+            let acls = or_empty(self.admin.acls(&AclFilter::default()).await)?;
+            Ok((users, acls, or_empty(self.admin.quotas().await)?))
+        };
+        let (users, acls, quotas) = self.retrying(Some(&[]), read).await.map_err(explain)?;
+        if users.iter().any(|user| user.stored.is_none()) {
+            self.meter
+                .warn("this cluster does not export passwords; users were not saved".to_owned());
+        }
+        let credentials = users.into_iter().filter_map(|it| {
+            let (mechanism, keys) =
+                (it.mechanism.name().to_owned(), BASE64.encode(it.stored?.export()));
+            Some(Credential { user: it.user, mechanism, iterations: it.iterations, keys })
+        });
+        let quotas = quotas.chunk_by(|a, b| a.entity == b.entity).filter_map(|own| {
+            let parts = own.first()?.entity.parts();
+            Some(Quotas {
+                entity: parts
+                    .map(|(key, name)| (key.to_owned(), name.map(str::to_owned)))
+                    .collect(),
+                values: own.iter().map(|it| (it.kind.key().to_owned(), it.rate.get())).collect(),
+            })
+        });
+        Ok(Access { credentials: credentials.collect(), acls, quotas: quotas.collect() })
+    }
+
+    /// Listings silently omit what a principal may not describe. An unused name tells whether it may
+    /// describe every topic and transactional id; if not, the snapshot cannot be called atomic.
+    pub(super) async fn is_restricted(&self) -> bool {
+        let name = format!("purlin-backup-{}", TopicId(rng::id_bytes()));
+        let transactional_ids = vec![name.as_str().into()];
+        let request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };
+        let states = self.cluster.ask_any(&request).await.map(|it| it.transaction_states);
+        let topic = self.admin.describe_configs(&client::admin::Resource::Topic(name), false).await;
+        let mut codes = states.iter().flatten().map(|state| state.error_code);
+        codes.any(|code| code == ErrorCode::TransactionalIdAuthorizationFailed)
+            || topic.is_err_and(|error| error.code() == Some(ErrorCode::TopicAuthorizationFailed))
+    }
+
+    /// Checks that the target can take `saved`, and leaves out what it has already.
+    pub(super) async fn plan_access<'a>(
+        &self,
+        saved: &'a Access,
+        warnings: &mut Vec<String>,
+    ) -> Result<Additions<'a>, Error> {
+        let mut additions = saved.parse().map_err(Error::Interrupted)?;
+        if saved.is_empty() {
+            return Ok(additions);
+        }
+        let read = async || {
+            if !saved.acls.is_empty() {
+                self.admin.acls(&AclFilter::default()).await?;
+            }
+            Ok((self.admin.export_users().await?, self.admin.quotas().await?))
+        };
+        let (users, quotas) = self.retrying(Some(&[]), read).await.map_err(explain)?;
+
+        let stored: BTreeMap<_, _> =
+            users.iter().map(|it| ((&*it.user, it.mechanism), it.stored.as_ref())).collect();
+        // An interrupted run may have stored only some of a user's mechanisms.
+        let saved: BTreeMap<_, _> =
+            additions.credentials.iter().map(|(user, by, it)| ((*user, *by), Some(it))).collect();
+        let differing = stored.iter().filter(|(key, own)| saved.get(*key) != Some(*own));
+        let differing: BTreeSet<&str> = differing.map(|((user, _), _)| *user).collect();
+        let users = saved.keys().map(|(user, _)| *user);
+        let kept: BTreeSet<&str> = users.filter(|user| differing.contains(user)).collect();
+        additions.credentials.retain(|(user, ..)| !kept.contains(user));
+        if !kept.is_empty() {
+            let names: Vec<&str> = kept.into_iter().collect();
+            warnings.push(format!("users keep the target's password: {}", listed(&names)));
+        }
+
+        let rates: BTreeMap<_, _> =
+            quotas.iter().map(|it| ((&it.entity, it.kind), it.rate)).collect();
+        let mut kept = 0;
+        for (entity, values) in &mut additions.quotas {
+            values.retain(|(kind, saved)| {
+                let own = rates.get(&(&*entity, *kind));
+                kept += usize::from(own.is_some_and(|own| Some(own.get()) != *saved));
+                own.is_none()
+            });
+        }
+        additions.quotas.retain(|(_, values)| !values.is_empty());
+        if kept > 0 {
+            warnings.push(format!("quotas that keep the target's value: {kept}"));
+        }
+        Ok(additions)
+    }
+
+    /// Runs before any record is loaded, so that no topic is readable without its ACLs.
+    pub(super) async fn restore_rights(&self, additions: &Additions<'_>) -> Result<(), Error> {
+        let add = async || {
+            self.admin.import_users(&additions.credentials).await?;
+            self.admin.create_acls(additions.acls).await
+        };
+        self.retrying(Some(&[]), add).await.map_err(explain)
+    }
+
+    /// Runs after the records are loaded, so that the quotas do not throttle the restore.
+    pub(super) async fn restore_quotas(&self, additions: &Additions<'_>) -> Result<(), Error> {
+        let add = async || self.admin.alter_quotas(&additions.quotas).await;
+        self.retrying(Some(&[]), add).await.map_err(explain)
+    }
+}

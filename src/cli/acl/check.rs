@@ -1,0 +1,132 @@
+//! `purlin acl check`: runs the nodes' decision code on the cluster's ACLs and settings.
+
+use super::Row;
+use super::flags::{OperationFlags, ResourceFlags, principal};
+use crate::cli::connect::Connect;
+use crate::cli::failure::{Failure, warn};
+use crate::cli::output::Output;
+use crate::client::{Admin, admin};
+use crate::security::access::{
+    AclFilter, Acls, Decision, Operation, Policy, Principal, Resource, ResourceType, Session,
+    WILDCARD,
+};
+use serde::Serialize;
+use std::net::{IpAddr, Ipv4Addr};
+
+/// Flags of `acl check`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    purlin acl check --user alice --operation write --topic orders\n  \
+    purlin acl check --user bob --consumer --topic logs --group bob --host 10.0.0.7")]
+pub(in crate::cli) struct CheckArgs {
+    /// The user who sends the request
+    #[arg(short = 'u', long, value_name = "NAME", value_parser = principal)]
+    user: Principal,
+    #[command(flatten)]
+    resources: ResourceFlags,
+    #[command(flatten)]
+    operations: OperationFlags,
+    /// The client's address [default: one that no ACL names]
+    #[arg(long, value_name = "ADDRESS")]
+    host: Option<IpAddr>,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Serialize)]
+struct Verdict<'a> {
+    allowed: bool,
+    operation: &'static str,
+    resource_type: &'static str,
+    name: &'a str,
+    reason: String,
+    acl: Option<Row<'a>>,
+}
+
+pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
+    let mut questions = Vec::new();
+    for (kind, name) in args.resources.all() {
+        let operations = args.operations.on(kind, false).map_err(Failure::Usage)?;
+        questions.extend(operations.into_iter().map(|it| (it, Resource { kind, name })));
+    }
+    if questions.is_empty() || questions.iter().any(|(it, _)| *it == Operation::All) {
+        let usage =
+            "name a --topic, --group, --transactional-id or --cluster, and specific operations";
+        return Err(Failure::Usage(usage.to_owned()));
+    }
+    let admin = Admin::new(args.connect.cluster().await?);
+    let policy = policy(&admin).await?;
+    let mut acls = Acls::default();
+    if policy.is_enabled() {
+        admin.acls(&AclFilter::default()).await?.iter().for_each(|acl| acls.insert(acl));
+    }
+    let mut own = acls.iter().filter(|it| [args.user.as_str(), "User:*"].contains(&&*it.principal));
+    if args.host.is_none() && own.any(|acl| acl.host != WILDCARD) {
+        warn("some of this user's ACLs depend on the client's address; add --host");
+    }
+    let address = args.host.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+    let session = Session { principal: args.user.clone(), address, listener: "".into() };
+    let verdicts = questions.into_iter().map(|(operation, resource)| {
+        let decision = decide(&policy, &acls, &session, operation, resource);
+        Verdict {
+            allowed: decision.is_allowed(),
+            operation: operation.name(),
+            resource_type: resource.kind.name(),
+            name: resource.name,
+            reason: decision.reason(),
+            acl: if let Decision::Acl(acl) = decision { Some(acl.into()) } else { None },
+        }
+    });
+    let verdicts: Vec<Verdict<'_>> = verdicts.collect();
+    args.output.rows(&["allowed", "operation", "resource_type", "name", "reason"], &verdicts)?;
+    match verdicts.iter().find(|verdict| !verdict.allowed) {
+        None => Ok(()),
+        Some(denied) => Err(Failure::new(
+            format!(
+                "{} is denied {} on {} '{}'",
+                args.user, denied.operation, denied.resource_type, denied.name
+            ),
+            if denied.acl.is_some() { "purlin acl remove --deny" } else { "purlin acl add" },
+        )),
+    }
+}
+
+/// Create or Delete on the cluster covers every topic.
+fn decide<'a>(
+    policy: &Policy,
+    acls: &'a Acls,
+    session: &Session,
+    operation: Operation,
+    resource: Resource<'_>,
+) -> Decision<'a> {
+    let on_cluster = policy.decide(acls, session, operation, Resource::CLUSTER);
+    let is_covered = resource.kind == ResourceType::Topic
+        && matches!(operation, Operation::Create | Operation::Delete)
+        && on_cluster.is_allowed();
+    if is_covered { on_cluster } else { policy.decide(acls, session, operation, resource) }
+}
+
+/// The controller's settings. Each node decides by its own, so a difference is reported.
+async fn policy(admin: &Admin) -> Result<Policy, Failure> {
+    let cluster = admin.describe_cluster().await?;
+    let of = async |node| {
+        let configs = admin.describe_configs(&admin::Resource::Broker(Some(node)), false).await?;
+        Ok::<_, Failure>(Policy::from_settings(|name| {
+            configs.iter().find(|entry| entry.name == name)?.value.as_deref()
+        }))
+    };
+    let nodes = || cluster.brokers.iter().filter(|it| !it.fenced).map(|it| it.id);
+    let no_node = || Failure::new("the cluster lists no node", "purlin cluster health");
+    let controller = cluster.controller.or(nodes().next()).ok_or_else(no_node)?;
+    let policy = of(controller).await?;
+    for node in nodes().filter(|node| *node != controller) {
+        if of(node).await.is_ok_and(|other| other != policy) {
+            warn(&format!(
+                "node {node} has other authorizer settings than node {controller}, whose are used here"
+            ));
+        }
+    }
+    Ok(policy)
+}

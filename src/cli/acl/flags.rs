@@ -1,0 +1,232 @@
+//! The flags that describe ACLs, and their expansion into ACLs or filters.
+
+use crate::security::access::{
+    Acl, AclFilter, CLUSTER_NAME, NameMatch, Operation, PatternType, Permission, Principal,
+    ResourceType, WILDCARD,
+};
+use crate::types::TopicName;
+
+/// The resources of a command.
+#[derive(Debug, clap::Args)]
+pub(super) struct ResourceFlags {
+    /// A topic, or '*' for all; may be repeated
+    #[arg(short = 't', long, value_name = "NAME", value_parser = topic)]
+    topic: Vec<String>,
+    /// A consumer group, or '*' for all; may be repeated
+    #[arg(short = 'g', long, value_name = "NAME")]
+    group: Vec<String>,
+    /// A transactional id, or '*' for all; may be repeated
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
+    /// The cluster
+    #[arg(long)]
+    cluster: bool,
+}
+
+/// The operations of a command.
+#[derive(Debug, clap::Args)]
+pub(super) struct OperationFlags {
+    /// Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs, ClusterAction,
+    /// IdempotentWrite or All
+    #[arg(long, value_name = "OPERATION,…", value_delimiter = ',')]
+    operation: Vec<Operation>,
+    /// Write, Describe and Create on the topics; Write and Describe on the transactional ids
+    #[arg(long, requires = "topic")]
+    producer: bool,
+    /// Read and Describe on the topics; Read on the groups
+    #[arg(long, requires_all = ["topic", "group"])]
+    consumer: bool,
+}
+
+/// Flags that describe ACLs.
+#[derive(Debug, clap::Args)]
+pub(super) struct AclFlags {
+    /// A user, or '*' for everyone; may be repeated
+    #[arg(short = 'u', long, value_name = "NAME", value_parser = principal)]
+    user: Vec<Principal>,
+    #[command(flatten)]
+    resources: ResourceFlags,
+    /// The names are prefixes
+    #[arg(long)]
+    prefix: bool,
+    #[command(flatten)]
+    operations: OperationFlags,
+    /// Deny instead of allow; a Deny always wins
+    #[arg(long)]
+    deny: bool,
+    /// A client address or CIDR range; may be repeated [default: every host]
+    #[arg(long, value_name = "ADDRESS")]
+    host: Vec<String>,
+}
+
+/// Accepts `alice` and `User:alice`.
+pub(super) fn principal(text: &str) -> Result<Principal, String> {
+    match text.strip_prefix("User:").unwrap_or(text) {
+        "" => Err("the name must not be empty".to_owned()),
+        name => Ok(Principal::user(name)),
+    }
+}
+
+fn topic(text: &str) -> Result<String, String> {
+    if text != WILDCARD && text.contains(WILDCARD) {
+        return Err("* stands alone, for all topics; for a prefix, use --prefix".to_owned());
+    }
+    // Dots alone are a valid prefix.
+    if text != WILDCARD && !matches!(text, "." | "..") {
+        TopicName::new(text).map_err(|error| error.to_string())?;
+    }
+    Ok(text.to_owned())
+}
+
+/// The values of a repeated flag, or one `None` if it is absent.
+fn or_any<T: Clone>(values: &[T]) -> Vec<Option<T>> {
+    if values.is_empty() { vec![None] } else { values.iter().cloned().map(Some).collect() }
+}
+
+impl ResourceFlags {
+    pub(super) fn all(&self) -> Vec<(ResourceType, &str)> {
+        let named = [
+            (ResourceType::Topic, &self.topic),
+            (ResourceType::Group, &self.group),
+            (ResourceType::TransactionalId, &self.transactional_id),
+        ];
+        let named =
+            named.into_iter().flat_map(|(kind, all)| all.iter().map(move |it| (kind, &**it)));
+        named.chain(self.cluster.then_some((ResourceType::Cluster, CLUSTER_NAME))).collect()
+    }
+}
+
+impl OperationFlags {
+    fn is_empty(&self) -> bool {
+        self.operation.is_empty() && !self.producer && !self.consumer
+    }
+
+    /// The operations for one type of resource. A producer needs Create only for new topics.
+    pub(super) fn on(&self, kind: ResourceType, creates: bool) -> Result<Vec<Operation>, String> {
+        use Operation::{Create, Describe, Read, Write};
+        let mut all = self.operation.clone();
+        if self.producer && matches!(kind, ResourceType::Topic | ResourceType::TransactionalId) {
+            all.extend([Write, Describe]);
+            all.extend((creates && kind == ResourceType::Topic).then_some(Create));
+        }
+        match kind {
+            ResourceType::Topic if self.consumer => all.extend([Read, Describe]),
+            ResourceType::Group if self.consumer => all.push(Read),
+            _ => {}
+        }
+        all.sort();
+        all.dedup();
+        if all.is_empty() {
+            return Err(format!("no operation is given for the {kind}; add --operation"));
+        }
+        Ok(all)
+    }
+}
+
+impl AclFlags {
+    fn pattern_type(&self, kind: ResourceType) -> PatternType {
+        let is_prefix = self.prefix && kind != ResourceType::Cluster;
+        if is_prefix { PatternType::Prefixed } else { PatternType::Literal }
+    }
+
+    fn permission(&self) -> Permission {
+        if self.deny { Permission::Deny } else { Permission::Allow }
+    }
+
+    /// Every combination of the flags.
+    pub(super) fn to_add(&self) -> Result<Vec<Acl>, String> {
+        if self.user.is_empty() || self.resources.all().is_empty() || self.operations.is_empty() {
+            return Err("an ACL needs --user; --topic, --group, --transactional-id or --cluster; \
+                        and --operation, --producer or --consumer"
+                .to_owned());
+        }
+        let acl = |filter: AclFilter| {
+            let resource_type = filter.resource_type?;
+            Some(Acl {
+                resource_type,
+                pattern_type: self.pattern_type(resource_type),
+                name: filter.name?,
+                principal: filter.principal?,
+                host: filter.host.unwrap_or_else(|| WILDCARD.to_owned()),
+                operation: filter.operation?,
+                permission: self.permission(),
+            })
+        };
+        let mut acls: Vec<Acl> = self.to_list()?.into_iter().filter_map(acl).collect();
+        acls.sort();
+        acls.dedup();
+        acls.iter().try_for_each(|acl| acl.check().and_then(|()| check_effect(acl)))?;
+        Ok(acls)
+    }
+
+    /// Names match exactly. A Deny is removed only with `--deny`, because that grants access.
+    pub(super) fn to_remove(&self) -> Result<Vec<AclFilter>, String> {
+        if self.user.is_empty() && self.resources.all().is_empty() {
+            return Err("name a --user or a resource; this would remove every ACL".to_owned());
+        }
+        let mut filters = self.to_list()?;
+        for filter in &mut filters {
+            filter.permission = Some(self.permission());
+            if let Some(kind) = filter.resource_type {
+                filter.name_match = NameMatch::Exact(self.pattern_type(kind));
+            }
+        }
+        Ok(filters)
+    }
+
+    /// Every combination of the flags, where an absent one matches anything.
+    pub(super) fn to_list(&self) -> Result<Vec<AclFilter>, String> {
+        let mut filters = Vec::new();
+        for resource in or_any(&self.resources.all()) {
+            let operations = match resource {
+                Some((kind, _)) if !self.operations.is_empty() => self.operations.on(kind, true)?,
+                _ => self.operations.operation.clone(),
+            };
+            let base = AclFilter {
+                resource_type: resource.map(|(kind, _)| kind),
+                name: resource.map(|(_, name)| name.to_owned()),
+                name_match: match self.prefix {
+                    true => NameMatch::Exact(PatternType::Prefixed),
+                    false => NameMatch::Selecting,
+                },
+                permission: self.deny.then_some(Permission::Deny),
+                ..AclFilter::default()
+            };
+            for user in or_any(&self.user) {
+                for host in or_any(&self.host) {
+                    filters.extend(or_any(&operations).into_iter().map(|operation| AclFilter {
+                        principal: user.as_ref().map(Principal::to_string),
+                        host: host.clone(),
+                        operation,
+                        ..base.clone()
+                    }));
+                }
+            }
+        }
+        Ok(filters)
+    }
+}
+
+/// Rejects an ACL that Kafka's API would accept, but that decides no request.
+fn check_effect(acl: &Acl) -> Result<(), String> {
+    use Operation as O;
+    if acl.pattern_type == PatternType::Prefixed && acl.name.ends_with(WILDCARD) {
+        return Err("a prefix needs no *; for all names, use '*' without --prefix".to_owned());
+    }
+    let used: &[Operation] = match acl.resource_type {
+        ResourceType::Topic => &[O::Read, O::Write, O::Create, O::Delete, O::Alter],
+        ResourceType::Group => &[O::Read, O::Delete],
+        ResourceType::Cluster => {
+            &[O::Create, O::Delete, O::Alter, O::ClusterAction, O::IdempotentWrite]
+        }
+        _ => &[O::Write],
+    };
+    let has_configs = acl.resource_type != ResourceType::TransactionalId;
+    let is_used = used.contains(&acl.operation)
+        || matches!(acl.operation, O::All | O::Describe)
+        || (has_configs && matches!(acl.operation, O::DescribeConfigs | O::AlterConfigs));
+    match is_used {
+        true => Ok(()),
+        false => Err(format!("no request needs {} on a {}", acl.operation, acl.resource_type)),
+    }
+}

@@ -1,0 +1,142 @@
+//! `purlin acl …`.
+
+mod check;
+mod flags;
+
+use super::confirm::Confirm;
+use super::connect::{Connect, block_on};
+use super::failure::Failure;
+use super::output::Output;
+use super::text::counted;
+use crate::client::Admin;
+use crate::security::access::{Acl, AclFilter};
+use flags::AclFlags;
+use serde::Serialize;
+
+const LOOK: &str = "purlin acl list";
+
+/// Commands about ACLs.
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum AclCommand {
+    /// Allow or deny operations on topics, groups, transactional ids or the cluster
+    Add(AddArgs),
+    /// Remove the ACLs that match all given flags
+    Remove(RemoveArgs),
+    /// List ACLs; a resource also shows the prefixes and wildcards that cover it
+    List(AddArgs),
+    /// Say whether a request would be allowed, and why; exit 1 if it is denied
+    Check(check::CheckArgs),
+}
+
+/// Flags of `acl add` and `acl list`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    purlin acl add --user alice --producer --topic orders\n  \
+    purlin acl add --user bob --consumer --topic logs- --group bob- --prefix\n  \
+    purlin acl add --user '*' --deny --operation all --topic '*' --host 10.9.0.0/16\n  \
+    purlin acl list --topic orders")]
+pub(super) struct AddArgs {
+    #[command(flatten)]
+    acls: AclFlags,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Flags of `acl remove`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    purlin acl remove --user alice --producer --topic orders\n  \
+    purlin acl remove --user bob")]
+pub(super) struct RemoveArgs {
+    #[command(flatten)]
+    acls: AclFlags,
+    /// List the ACLs, and remove nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+pub(super) fn run(command: AclCommand) -> Result<(), Failure> {
+    match command {
+        AclCommand::Add(args) => block_on(add(args)),
+        AclCommand::Remove(args) => block_on(remove(args)),
+        AclCommand::List(args) => block_on(list(args)),
+        AclCommand::Check(args) => block_on(check::run(args)),
+    }
+}
+
+#[derive(Serialize)]
+struct Row<'a> {
+    permission: &'static str,
+    principal: &'a str,
+    operation: &'static str,
+    resource_type: &'static str,
+    pattern_type: &'static str,
+    name: &'a str,
+    host: &'a str,
+}
+
+impl<'a> From<&'a Acl> for Row<'a> {
+    fn from(acl: &'a Acl) -> Self {
+        Self {
+            permission: acl.permission.name(),
+            principal: &acl.principal,
+            operation: acl.operation.name(),
+            resource_type: acl.resource_type.name(),
+            pattern_type: acl.pattern_type.name(),
+            name: &acl.name,
+            host: &acl.host,
+        }
+    }
+}
+
+fn print(output: &Output, verb: Option<&str>, acls: &[Acl]) -> Result<(), Failure> {
+    if let Some(verb) = verb {
+        output.step(&format!("{verb} {}:", counted(acls.len(), "ACL")));
+    }
+    let columns =
+        ["permission", "principal", "operation", "resource_type", "pattern_type", "name", "host"];
+    output.rows(&columns, &acls.iter().map(Row::from).collect::<Vec<_>>())
+}
+
+async fn matching(admin: &Admin, filters: &[AclFilter]) -> Result<Vec<Acl>, Failure> {
+    let mut acls = admin.acls(&AclFilter::default()).await?;
+    acls.retain(|acl| filters.iter().any(|filter| filter.matches(acl)));
+    Ok(acls)
+}
+
+async fn add(args: AddArgs) -> Result<(), Failure> {
+    let acls = args.acls.to_add().map_err(Failure::Usage)?;
+    let admin = Admin::new(args.connect.cluster().await?);
+    admin.create_acls(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
+    print(&args.output, Some("added"), &acls)
+}
+
+async fn remove(args: RemoveArgs) -> Result<(), Failure> {
+    let filters = args.acls.to_remove().map_err(Failure::Usage)?;
+    let admin = Admin::new(args.connect.cluster().await?);
+    let acls = matching(&admin, &filters).await?;
+    if acls.is_empty() {
+        let next = format!("{LOOK}; a prefix needs --prefix, and a Deny needs --deny");
+        return Err(Failure::new("no ACL matches", next));
+    }
+    if args.dry_run {
+        return print(&args.output, Some("would remove"), &acls);
+    }
+    args.confirm.ask(&format!("Remove {}?", counted(acls.len(), "ACL")))?;
+    admin.delete_acls(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
+    print(&args.output, Some("removed"), &acls)
+}
+
+async fn list(args: AddArgs) -> Result<(), Failure> {
+    let filters = args.acls.to_list().map_err(Failure::Usage)?;
+    let admin = Admin::new(args.connect.cluster().await?);
+    print(&args.output, None, &matching(&admin, &filters).await?)
+}

@@ -1,0 +1,204 @@
+//! `purlin quota …`.
+
+use super::connect::{Connect, block_on};
+use super::failure::Failure;
+use super::output::Output;
+use super::user::user_name;
+use crate::client::Admin;
+use crate::security::access::{Entity, EntityType, Quota, QuotaKind, Rate};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+const LOOK: &str = "purlin quota list";
+
+/// Commands about quotas.
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum QuotaCommand {
+    /// Set quotas of a user, a client id, both, or an address
+    Set(SetArgs),
+    /// Remove quotas
+    Remove(RemoveArgs),
+    /// List quotas
+    List(ListArgs),
+}
+
+/// The holder of a quota.
+#[derive(Debug, clap::Args)]
+struct EntityFlags {
+    /// This user
+    #[arg(short = 'u', long, value_name = "NAME", value_parser = user_name)]
+    user: Option<String>,
+    /// Each user without a quota of its own
+    #[arg(long, conflicts_with = "user")]
+    default_user: bool,
+    /// Clients with this client.id
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    /// Each client id without a quota of its own
+    #[arg(long, conflicts_with = "client_id")]
+    default_client_id: bool,
+    /// Connections from this address
+    #[arg(long, value_name = "ADDRESS")]
+    ip: Option<String>,
+    /// Each address without a quota of its own
+    #[arg(long, conflicts_with = "ip")]
+    default_ip: bool,
+}
+
+/// Flags of `quota set`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Quotas apply on each node:\n  \
+    producer_byte_rate, consumer_byte_rate  bytes per second; K, M and G are powers of 1000\n  \
+    request_percentage                      time in request handlers; 100 is one thread\n  \
+    controller_mutation_rate                partitions created or deleted per second\n  \
+    connection_creation_rate                new connections per second, for --ip\n\n\
+    Examples:\n  \
+    purlin quota set --user alice producer_byte_rate=10M consumer_byte_rate=20M\n  \
+    purlin quota set --default-ip connection_creation_rate=50")]
+pub(super) struct SetArgs {
+    /// The quotas
+    #[arg(value_name = "KEY=VALUE", required = true, value_parser = assignment)]
+    quotas: Vec<(QuotaKind, Rate)>,
+    #[command(flatten)]
+    entity: EntityFlags,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Flags of `quota remove`.
+#[derive(Debug, clap::Args)]
+pub(super) struct RemoveArgs {
+    /// The quotas [default: all of the entity]
+    #[arg(value_name = "KEY", value_parser = key)]
+    keys: Vec<QuotaKind>,
+    #[command(flatten)]
+    entity: EntityFlags,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Flags of `quota list`.
+#[derive(Debug, clap::Args)]
+pub(super) struct ListArgs {
+    #[command(flatten)]
+    entity: EntityFlags,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+fn key(text: &str) -> Result<QuotaKind, String> {
+    QuotaKind::from_key(&text.replace(['-', '.'], "_"))
+}
+
+fn assignment(text: &str) -> Result<(QuotaKind, Rate), String> {
+    let (name, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    let kind = key(name)?;
+    let digits = value.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let is_bytes = matches!(kind, QuotaKind::Produce | QuotaKind::Fetch);
+    let unit = match value[digits.len()..].to_ascii_uppercase().as_str() {
+        "" => Some(1.0),
+        _ if !is_bytes => None,
+        "K" | "KB" => Some(1e3),
+        "M" | "MB" => Some(1e6),
+        "G" | "GB" => Some(1e9),
+        "KIB" => Some(1024.0),
+        "MIB" => Some(1024.0 * 1024.0),
+        "GIB" => Some(1024.0 * 1024.0 * 1024.0),
+        _ => None,
+    };
+    let expected = if is_bytes { "bytes per second, such as 500K or 10MiB" } else { "a number" };
+    let number = digits.parse::<f64>().ok().zip(unit).map(|(number, unit)| number * unit);
+    let number = number.ok_or_else(|| format!("expected {expected}"))?;
+    Ok((kind, kind.rate(if is_bytes { number.round() } else { number })?))
+}
+
+impl EntityFlags {
+    fn parts(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
+        let flags = [
+            (&self.user, self.default_user),
+            (&self.client_id, self.default_client_id),
+            (&self.ip, self.default_ip),
+        ];
+        let given = EntityType::ALL.into_iter().zip(flags);
+        let given = given.filter(|(_, (name, is_default))| name.is_some() || *is_default);
+        given.map(|(kind, (name, _))| (kind.key(), name.as_deref()))
+    }
+
+    fn entity(&self) -> Result<Entity, Failure> {
+        Entity::from_parts(self.parts())
+            .map_err(|why| Failure::Usage(format!("{why}; see --user, --client-id and --ip")))
+    }
+}
+
+#[derive(Serialize)]
+struct Row<'a> {
+    /// A null name is the default entity.
+    entity: BTreeMap<&'static str, Option<&'a str>>,
+    applies_to: String,
+    quota: &'static str,
+    value: serde_json::Value,
+}
+
+fn print(output: &Output, heading: Option<&str>, quotas: &[Quota]) -> Result<(), Failure> {
+    let rows = quotas.iter().map(|quota| {
+        let value = quota.rate.get();
+        let is_whole = value.fract() == 0.0 && value < 1e15;
+        Row {
+            entity: quota.entity.parts().collect(),
+            applies_to: quota.entity.to_string(),
+            quota: quota.kind.key(),
+            value: if is_whole { (value as u64).into() } else { value.into() },
+        }
+    });
+    heading.into_iter().for_each(|heading| output.step(heading));
+    output.rows(&["applies_to", "quota", "value"], &rows.collect::<Vec<_>>())
+}
+
+pub(super) fn run(command: QuotaCommand) -> Result<(), Failure> {
+    match command {
+        QuotaCommand::Set(args) => block_on(set(args)),
+        QuotaCommand::Remove(args) => block_on(remove(args)),
+        QuotaCommand::List(args) => block_on(list(args)),
+    }
+}
+
+async fn set(args: SetArgs) -> Result<(), Failure> {
+    let entity = args.entity.entity()?;
+    args.quotas.iter().try_for_each(|(kind, _)| entity.check(*kind)).map_err(Failure::Usage)?;
+    let values = args.quotas.iter().map(|(kind, rate)| (*kind, Some(rate.get()))).collect();
+    let admin = Admin::new(args.connect.cluster().await?);
+    let altered = admin.alter_quotas(&[(entity.clone(), values)]).await;
+    altered.map_err(|error| Failure::of_change(error, LOOK))?;
+    let quota = |&(kind, rate)| Quota { entity: entity.clone(), kind, rate };
+    print(&args.output, Some("set:"), &args.quotas.iter().map(quota).collect::<Vec<_>>())
+}
+
+async fn remove(args: RemoveArgs) -> Result<(), Failure> {
+    let entity = args.entity.entity()?;
+    let admin = Admin::new(args.connect.cluster().await?);
+    let mut quotas = admin.quotas().await?;
+    quotas
+        .retain(|it| it.entity == entity && (args.keys.is_empty() || args.keys.contains(&it.kind)));
+    if quotas.is_empty() {
+        return Err(Failure::new(format!("there is no such quota for {entity}"), LOOK));
+    }
+    let values = quotas.iter().map(|quota| (quota.kind, None)).collect();
+    admin.alter_quotas(&[(entity, values)]).await.map_err(|it| Failure::of_change(it, LOOK))?;
+    print(&args.output, Some("removed:"), &quotas)
+}
+
+async fn list(args: ListArgs) -> Result<(), Failure> {
+    let wanted = args.entity.parts().next().map(|_| args.entity.entity()).transpose()?;
+    let mut quotas = Admin::new(args.connect.cluster().await?).quotas().await?;
+    quotas.retain(|quota| {
+        let mut parts = wanted.iter().flat_map(Entity::parts);
+        parts.all(|part| quota.entity.parts().any(|own| own == part))
+    });
+    print(&args.output, None, &quotas)
+}

@@ -1,0 +1,195 @@
+//! `purlin user …`.
+
+use super::connect::{Connect, block_on};
+use super::failure::{Failure, nearest, warn};
+use super::output::{Output, printable};
+use crate::client::Admin;
+use crate::limits::access::{PASSWORD_BYTES_MAX, SCRAM_ITERATIONS};
+use crate::security::access::{
+    AclFilter, Principal, ScramCredential, ScramMechanism, check_user_name,
+};
+use crate::security::tls::Secret;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::Serialize;
+use serde_json::json;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use zeroize::Zeroizing;
+
+const LOOK: &str = "purlin user list";
+
+/// Commands about SCRAM users.
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum UserCommand {
+    /// Create a user, and print its password unless one is given
+    Create(PasswordArgs),
+    /// Replace a user's password; open connections stay logged in
+    SetPassword(PasswordArgs),
+    /// List users and their mechanisms
+    List(ListArgs),
+    /// Delete a user
+    Delete(DeleteArgs),
+}
+
+/// Flags of `user create` and `user set-password`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    purlin user create alice\n  \
+    purlin user set-password alice --password-file - < secret.txt")]
+pub(super) struct PasswordArgs {
+    /// The user's name; ACLs call it User:NAME
+    #[arg(value_parser = user_name)]
+    name: String,
+    /// Read the password from this file, or from stdin with - [default: generate one]
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// PBKDF2 iterations, from 4096 to 16384
+    #[arg(long, value_name = "N", default_value_t = *SCRAM_ITERATIONS.start(), value_parser = iterations)]
+    iterations: u32,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Flags of `user list`.
+#[derive(Debug, clap::Args)]
+pub(super) struct ListArgs {
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Flags of `user delete`.
+#[derive(Debug, clap::Args)]
+pub(super) struct DeleteArgs {
+    /// The user's name
+    #[arg(value_parser = user_name)]
+    name: String,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Parses a user's name, and catches a principal in its place.
+pub(super) fn user_name(text: &str) -> Result<String, String> {
+    if let Some(name) = text.strip_prefix("User:") {
+        return Err(format!("give the name without User:, as in {name:?}"));
+    }
+    check_user_name(text).map(|()| text.to_owned())
+}
+
+fn iterations(text: &str) -> Result<u32, String> {
+    let (min, max) = SCRAM_ITERATIONS.into_inner();
+    let count = text.parse().ok().filter(|count| SCRAM_ITERATIONS.contains(count));
+    count.ok_or_else(|| format!("expected a number from {min} to {max}"))
+}
+
+pub(super) fn run(command: UserCommand) -> Result<(), Failure> {
+    match command {
+        UserCommand::Create(args) => block_on(set_password(args, true)),
+        UserCommand::SetPassword(args) => block_on(set_password(args, false)),
+        UserCommand::List(args) => block_on(list(args)),
+        UserCommand::Delete(args) => block_on(delete(args)),
+    }
+}
+
+/// One line of text; a single line ending is not part of the password.
+fn read_password(path: &Path) -> Result<Secret, Failure> {
+    let invalid = |why: &dyn std::fmt::Display| {
+        Failure::Usage(format!("--password-file {}: {why}", path.display()))
+    };
+    let source: Box<dyn io::Read> = match path.to_str() {
+        Some("-") => Box::new(io::stdin()),
+        _ => Box::new(std::fs::File::open(path).map_err(|error| invalid(&error))?),
+    };
+    let mut text = Zeroizing::new(String::new());
+    let mut source = source.take(PASSWORD_BYTES_MAX as u64 + 3);
+    source.read_to_string(&mut text).map_err(|error| invalid(&error))?;
+    let line = text.strip_suffix("\r\n").or(text.strip_suffix('\n')).unwrap_or(&text);
+    if line.is_empty() || line.len() > PASSWORD_BYTES_MAX || line.contains(char::is_control) {
+        return Err(invalid(&format!("expected one line of 1 to {PASSWORD_BYTES_MAX} bytes")));
+    }
+    Ok(Secret::new(line))
+}
+
+/// The user's mechanisms, and the names of all users.
+async fn look_up(admin: &Admin, name: &str) -> Result<(Vec<ScramMechanism>, Vec<String>), Failure> {
+    let all = admin.users().await?;
+    let mechanisms = all.iter().filter(|it| it.user == name).map(|it| it.mechanism).collect();
+    Ok((mechanisms, all.into_iter().map(|it| it.user).collect()))
+}
+
+fn unknown(name: &str, known: &[String]) -> Failure {
+    let near = nearest(name, known.iter().map(String::as_str));
+    let hint = near.map(|near| format!("; did you mean '{near}'?")).unwrap_or_default();
+    Failure::new(format!("user '{name}' does not exist{hint}"), LOOK)
+}
+
+async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> {
+    let name = args.name.as_str();
+    let password = match &args.password_file {
+        Some(path) => read_password(path)?,
+        None => Secret::new(URL_SAFE_NO_PAD.encode(ScramCredential::random_salt())),
+    };
+    let admin = Admin::new(args.connect.cluster().await?);
+    let (existing, known) = look_up(&admin, name).await?;
+    if creates && !existing.is_empty() {
+        let next = "purlin user set-password, to replace its password";
+        return Err(Failure::new(format!("user '{name}' already exists"), next));
+    }
+    if !creates && existing.is_empty() {
+        return Err(unknown(name, &known));
+    }
+    let set = admin.set_password(name, password.expose(), args.iterations).await;
+    set.map_err(|error| Failure::of_change(error, LOOK))?;
+    let generated = args.password_file.is_none().then(|| password.expose());
+    args.output.one(&json!({ "user": name, "password": generated }), |_| {
+        let verb = if creates { "created user" } else { "set the password of user" };
+        let password = generated.map(|text| format!("password: {text}\n")).unwrap_or_default();
+        Ok(format!("{verb} {}\n{password}", printable(name)))
+    })
+}
+
+#[derive(Serialize)]
+struct Row<'a> {
+    user: &'a str,
+    mechanisms: Vec<&'static str>,
+    iterations: Vec<u32>,
+}
+
+async fn list(args: ListArgs) -> Result<(), Failure> {
+    let all = Admin::new(args.connect.cluster().await?).users().await?;
+    let rows = all.chunk_by(|a, b| a.user == b.user).filter_map(|own| {
+        Some(Row {
+            user: &own.first()?.user,
+            mechanisms: own.iter().map(|it| it.mechanism.name()).collect(),
+            iterations: own.iter().map(|it| it.iterations).collect(),
+        })
+    });
+    args.output.rows(&["user", "mechanisms", "iterations"], &rows.collect::<Vec<_>>())
+}
+
+async fn delete(args: DeleteArgs) -> Result<(), Failure> {
+    let name = args.name.as_str();
+    let admin = Admin::new(args.connect.cluster().await?);
+    let (mechanisms, known) = look_up(&admin, name).await?;
+    if mechanisms.is_empty() {
+        return Err(unknown(name, &known));
+    }
+    let filter =
+        AclFilter { principal: Some(Principal::user(name).to_string()), ..Default::default() };
+    // A cluster without an authoriser lists none.
+    let acls = admin.acls(&filter).await.map_or(0, |acls| acls.len());
+    admin.delete_user(name, &mechanisms).await.map_err(|error| Failure::of_change(error, LOOK))?;
+    if acls > 0 {
+        warn(
+            "the user's ACLs remain, and its open connections keep those rights; \
+             purlin acl remove --user NAME revokes them",
+        );
+    }
+    args.output.done(&json!({ "user": name, "acls_left": acls }), &format!("deleted user {name}"))
+}

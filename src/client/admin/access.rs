@@ -1,0 +1,306 @@
+//! ACLs, users and quotas. Listings also go to the controller, which has the latest changes.
+
+use super::{Admin, check, left_out, moved};
+use crate::client::Error;
+use crate::limits::access::CHANGES_PER_REQUEST_MAX;
+use crate::protocol::messages::alter_client_quotas::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, EntityData, EntryData, OpData,
+};
+use crate::protocol::messages::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ScramCredentialDeletion,
+    ScramCredentialUpsertion,
+};
+use crate::protocol::messages::create_acls::{AclCreation, CreateAclsRequest, CreateAclsResponse};
+use crate::protocol::messages::delete_acls::{
+    DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse,
+};
+use crate::protocol::messages::describe_acls::DescribeAclsRequest;
+use crate::protocol::messages::describe_client_quotas::DescribeClientQuotasRequest;
+use crate::protocol::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
+use crate::protocol::{ErrorCode, Str};
+use crate::security::access::{
+    Acl, AclFilter, CREDENTIAL_TAG, Entity, NameMatch, Quota, QuotaKind, ScramCredential,
+    ScramMechanism,
+};
+use bytes::Bytes;
+
+/// Items per request: few enough for one quick Raft entry.
+const BATCH: usize = CHANGES_PER_REQUEST_MAX / 5;
+
+/// One mechanism of one user.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct UserCredential {
+    pub(crate) user: String,
+    pub(crate) mechanism: ScramMechanism,
+    pub(crate) iterations: u32,
+    /// Only from [`Admin::export_users`], and not from Kafka.
+    pub(crate) stored: Option<ScramCredential>,
+}
+
+/// Quotas to set for one entity, or to remove where the value is `None`.
+pub(crate) type QuotaChange = (Entity, Vec<(QuotaKind, Option<f64>)>);
+
+fn unreadable(what: &str) -> impl Fn(String) -> Error {
+    move |why| Error::refused(what, ErrorCode::UnknownServerError, Some(&why))
+}
+
+/// Fails unless there is a row for each of `count` items.
+fn check_len(what: &str, rows: usize, count: usize) -> Result<(), Error> {
+    if rows == count { Ok(()) } else { Err(left_out(what.to_owned())) }
+}
+
+fn wire_filter(filter: &AclFilter) -> DeleteAclsFilter {
+    const ANY: i8 = 1;
+    const MATCH: i8 = 2;
+    DeleteAclsFilter {
+        resource_type_filter: filter.resource_type.map_or(ANY, |it| it as i8),
+        resource_name_filter: filter.name.as_ref().map(Str::from),
+        pattern_type_filter: match filter.name_match {
+            NameMatch::Any => ANY,
+            NameMatch::Selecting => MATCH,
+            NameMatch::Exact(kind) => kind as i8,
+        },
+        principal_filter: filter.principal.as_ref().map(Str::from),
+        host_filter: filter.host.as_ref().map(Str::from),
+        operation: filter.operation.map_or(ANY, |it| it as i8),
+        permission_type: filter.permission.map_or(ANY, |it| it as i8),
+        ..Default::default()
+    }
+}
+
+impl Admin {
+    /// The ACLs that match, sorted.
+    pub(crate) async fn acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, Error> {
+        const WHAT: &str = "listing ACLs";
+        let filter = wire_filter(filter);
+        let request = DescribeAclsRequest {
+            resource_type_filter: filter.resource_type_filter,
+            resource_name_filter: filter.resource_name_filter,
+            pattern_type_filter: filter.pattern_type_filter,
+            principal_filter: filter.principal_filter,
+            host_filter: filter.host_filter,
+            operation: filter.operation,
+            permission_type: filter.permission_type,
+            ..Default::default()
+        };
+        let response = self.to_controller(&request, |_| false).await?;
+        check(WHAT.to_owned(), response.error_code, response.error_message.as_deref())?;
+        let mut acls = Vec::new();
+        for resource in &response.resources {
+            let pattern = (resource.resource_type, resource.pattern_type, &*resource.resource_name);
+            for row in &resource.acls {
+                let entry = (&*row.principal, &*row.host, row.operation, row.permission_type);
+                acls.push(Acl::from_wire(pattern, entry).map_err(unreadable(WHAT))?);
+            }
+        }
+        acls.sort();
+        Ok(acls)
+    }
+
+    pub(crate) async fn create_acls(&self, acls: &[Acl]) -> Result<(), Error> {
+        let creation = |acl: &Acl| AclCreation {
+            resource_type: acl.resource_type as i8,
+            resource_name: Str::from(&acl.name),
+            resource_pattern_type: acl.pattern_type as i8,
+            principal: Str::from(&acl.principal),
+            host: Str::from(&acl.host),
+            operation: acl.operation as i8,
+            permission_type: acl.permission as i8,
+            ..Default::default()
+        };
+        for acls in acls.chunks(BATCH) {
+            let creations = acls.iter().map(creation).collect();
+            let request = CreateAclsRequest { creations, ..Default::default() };
+            let retry =
+                |it: &CreateAclsResponse| it.results.iter().any(|row| moved(row.error_code));
+            let rows = self.to_controller(&request, retry).await?.results;
+            check_len("adding ACLs", rows.len(), acls.len())?;
+            for (acl, row) in acls.iter().zip(rows) {
+                check(format!("adding {acl}"), row.error_code, row.error_message.as_deref())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes exactly these ACLs. One that does not exist is no error.
+    pub(crate) async fn delete_acls(&self, acls: &[Acl]) -> Result<(), Error> {
+        for acls in acls.chunks(BATCH) {
+            let filters = acls.iter().map(|acl| wire_filter(&acl.clone().into())).collect();
+            let request = DeleteAclsRequest { filters, ..Default::default() };
+            let retry =
+                |it: &DeleteAclsResponse| it.filter_results.iter().any(|row| moved(row.error_code));
+            let rows = self.to_controller(&request, retry).await?.filter_results;
+            check_len("removing ACLs", rows.len(), acls.len())?;
+            for (acl, row) in acls.iter().zip(rows) {
+                let what = || format!("removing {acl}");
+                check(what(), row.error_code, row.error_message.as_deref())?;
+                for row in row.matching_acls {
+                    check(what(), row.error_code, row.error_message.as_deref())?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Every user's mechanisms, sorted.
+    pub(crate) async fn users(&self) -> Result<Vec<UserCredential>, Error> {
+        self.describe_users(&DescribeUserScramCredentialsRequest::default()).await
+    }
+
+    /// As [`Self::users`], with the stored credentials.
+    pub(crate) async fn export_users(&self) -> Result<Vec<UserCredential>, Error> {
+        let mut request = DescribeUserScramCredentialsRequest::default();
+        request.unknown_tagged_fields.push(CREDENTIAL_TAG, Bytes::new());
+        self.describe_users(&request).await
+    }
+
+    async fn describe_users(
+        &self,
+        request: &DescribeUserScramCredentialsRequest,
+    ) -> Result<Vec<UserCredential>, Error> {
+        let response = self.to_controller(request, |_| false).await?;
+        check("listing users".to_owned(), response.error_code, response.error_message.as_deref())?;
+        let mut all = Vec::new();
+        for row in &response.results {
+            check(format!("user '{}'", row.user), row.error_code, row.error_message.as_deref())?;
+            all.extend(row.credential_infos.iter().filter_map(|info| {
+                let mechanism = ScramMechanism::from_wire(info.mechanism)?;
+                let iterations = info.iterations.unsigned_abs();
+                let mut fields = info.unknown_tagged_fields.as_slice().iter();
+                let exported = fields.find(|(tag, _)| *tag == CREDENTIAL_TAG);
+                let stored = exported
+                    .and_then(|(_, bytes)| ScramCredential::import(mechanism, iterations, bytes));
+                Some(UserCredential { user: row.user.to_string(), mechanism, iterations, stored })
+            }));
+        }
+        all.sort_by(|a, b| (&a.user, a.mechanism).cmp(&(&b.user, b.mechanism)));
+        Ok(all)
+    }
+
+    /// Sets the password for every mechanism, so that no earlier one keeps working.
+    pub(crate) async fn set_password(
+        &self,
+        user: &str,
+        password: &str,
+        iterations: u32,
+    ) -> Result<(), Error> {
+        let upsertions = ScramMechanism::ALL.iter().map(|mechanism| {
+            let salt = ScramCredential::random_salt();
+            let salted = mechanism.salted_password(password.as_bytes(), &salt, iterations);
+            ScramCredentialUpsertion {
+                name: user.into(),
+                mechanism: *mechanism as i8,
+                iterations: iterations.cast_signed(),
+                salt: salt.into(),
+                salted_password: Bytes::from_owner(salted),
+                ..Default::default()
+            }
+        });
+        self.alter_users(upsertions.collect(), Vec::new()).await
+    }
+
+    /// Stores credentials from [`Self::export_users`].
+    pub(crate) async fn import_users(
+        &self,
+        credentials: &[(&str, ScramMechanism, ScramCredential)],
+    ) -> Result<(), Error> {
+        let upsertion = |(user, mechanism, stored): &(&str, ScramMechanism, ScramCredential)| {
+            let mut item = ScramCredentialUpsertion {
+                name: (*user).into(),
+                mechanism: *mechanism as i8,
+                iterations: stored.iterations.cast_signed(),
+                ..Default::default()
+            };
+            item.unknown_tagged_fields.push(CREDENTIAL_TAG, stored.export().into());
+            item
+        };
+        for credentials in credentials.chunks(BATCH) {
+            self.alter_users(credentials.iter().map(upsertion).collect(), Vec::new()).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn delete_user(
+        &self,
+        user: &str,
+        mechanisms: &[ScramMechanism],
+    ) -> Result<(), Error> {
+        let deletions = mechanisms.iter().map(|mechanism| ScramCredentialDeletion {
+            name: user.into(),
+            mechanism: *mechanism as i8,
+            ..Default::default()
+        });
+        self.alter_users(Vec::new(), deletions.collect()).await
+    }
+
+    async fn alter_users(
+        &self,
+        upsertions: Vec<ScramCredentialUpsertion>,
+        deletions: Vec<ScramCredentialDeletion>,
+    ) -> Result<(), Error> {
+        let request =
+            AlterUserScramCredentialsRequest { deletions, upsertions, ..Default::default() };
+        let retry = |response: &AlterUserScramCredentialsResponse| {
+            response.results.iter().any(|row| moved(row.error_code))
+        };
+        let rows = self.to_controller(&request, retry).await?.results;
+        if rows.is_empty() {
+            return Err(left_out("changing users".to_owned()));
+        }
+        rows.iter().try_for_each(|row| {
+            check(format!("user '{}'", row.user), row.error_code, row.error_message.as_deref())
+        })
+    }
+
+    /// Every quota, sorted by entity.
+    pub(crate) async fn quotas(&self) -> Result<Vec<Quota>, Error> {
+        const WHAT: &str = "listing quotas";
+        let response =
+            self.to_controller(&DescribeClientQuotasRequest::default(), |_| false).await?;
+        check(WHAT.to_owned(), response.error_code, response.error_message.as_deref())?;
+        let mut quotas = Vec::new();
+        for entry in response.entries.iter().flatten() {
+            let parts = entry.entity.iter().map(|it| (&*it.entity_type, it.entity_name.as_deref()));
+            let entity = Entity::from_parts(parts).map_err(unreadable(WHAT))?;
+            for value in &entry.values {
+                let kind = QuotaKind::from_key(&value.key).map_err(unreadable(WHAT))?;
+                let rate = kind.rate(value.value).map_err(unreadable(WHAT))?;
+                quotas.push(Quota { entity: entity.clone(), kind, rate });
+            }
+        }
+        quotas.sort_by(|a, b| (&a.entity, a.kind).cmp(&(&b.entity, b.kind)));
+        Ok(quotas)
+    }
+
+    /// Each entity may appear once.
+    pub(crate) async fn alter_quotas(&self, changes: &[QuotaChange]) -> Result<(), Error> {
+        let part = |(kind, name): (&str, Option<&str>)| EntityData {
+            entity_type: kind.into(),
+            entity_name: name.map(Str::from),
+            ..Default::default()
+        };
+        let op = |(kind, value): &(QuotaKind, Option<f64>)| OpData {
+            key: Str::from_static(kind.key()),
+            value: value.unwrap_or_default(),
+            remove: value.is_none(),
+            ..Default::default()
+        };
+        for changes in changes.chunks(BATCH) {
+            let entries = changes.iter().map(|(entity, values)| EntryData {
+                entity: entity.parts().map(part).collect(),
+                ops: values.iter().map(op).collect(),
+                ..Default::default()
+            });
+            let request =
+                AlterClientQuotasRequest { entries: entries.collect(), ..Default::default() };
+            let retry =
+                |it: &AlterClientQuotasResponse| it.entries.iter().any(|row| moved(row.error_code));
+            let rows = self.to_controller(&request, retry).await?.entries;
+            check_len("changing quotas", rows.len(), changes.len())?;
+            for row in rows {
+                check("changing quotas".to_owned(), row.error_code, row.error_message.as_deref())?;
+            }
+        }
+        Ok(())
+    }
+}
