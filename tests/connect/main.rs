@@ -7,6 +7,7 @@ mod files;
 mod harness;
 mod pipeline_file;
 mod records;
+mod secure;
 mod topics;
 
 use crate::common::Node;
