@@ -2,6 +2,7 @@
 
 mod drain;
 mod list;
+mod or_init;
 mod recover;
 mod remove;
 mod secure;
@@ -85,6 +86,10 @@ pub(super) struct JoinFlags {
     /// find members at new addresses [env: PURLIN_SEED]
     #[arg(long, value_name = "RPC_ADDR,…")]
     seed: Vec<String>,
+    /// Create the cluster instead, if --advertise-rpc is the first seed and no other seed is in a
+    /// cluster: for nodes that share one command line
+    #[arg(long, requires_all = ["advertise_rpc", "seed"])]
+    or_init: bool,
     #[command(flatten)]
     new: NewNode,
 }
@@ -99,7 +104,8 @@ impl NodeCommand {
 pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
     match command {
         NodeCommand::Init(InitFlags { seed, new }) => serve_new(StartMode::Init, seed, new),
-        NodeCommand::Join(JoinFlags { seed, new }) => serve_new(StartMode::Join, seed, new),
+        NodeCommand::Join(JoinFlags { seed, new, or_init: true }) => or_init::serve(&seed, &new),
+        NodeCommand::Join(JoinFlags { seed, new, .. }) => serve_new(StartMode::Join, seed, new),
         NodeCommand::Start(StartFlags { node, seed, secure, create_ca }) => {
             let security = secure.options(create_ca)?;
             Ok(settings::serve(StartMode::Start, with_seeds(node, &seed), security, false)?)

@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 /// A flag overrides its variables. An empty variable counts as unset, as templates leave them.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Security")]
 pub(super) struct SecureFlags {
     /// TLS on all ports with a built-in CA, a SCRAM user `admin`, and deny by default; the
