@@ -121,7 +121,7 @@ impl Parser<'_> {
         if self.eat("b\"") || self.eat("\"") {
             return Tree::Text(self.quoted());
         }
-        let word = self.take_while(|c| c.is_alphanumeric() || matches!(c, '_' | '-'));
+        let word = self.take_while(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | '.'));
         if self.eat(" { ") {
             return self.structure();
         }
@@ -185,6 +185,9 @@ impl Parser<'_> {
 fn atom(word: &str) -> Tree {
     if let Ok(number) = word.parse() {
         return Tree::Number(number);
+    }
+    if word.parse::<f64>().is_ok() {
+        return Tree::Text(word.to_owned());
     }
     let digits: String = word.chars().filter(|c| *c != '-').collect();
     if digits.len() == 32 && word.len() == 36 {
