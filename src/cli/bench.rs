@@ -127,7 +127,7 @@ impl BenchArgs {
         if self.pid.iter().collect::<BTreeSet<_>>().len() < self.pid.len() {
             return Err(Failure::Usage("--pid: a process is named twice".to_owned()));
         }
-        let words: Vec<String> = std::env::args().skip(1).collect();
+        let words: Vec<String> = super::command_config::arguments().skip(1).collect();
         Ok(Options {
             topic: self.topic.clone(),
             partitions: self.partitions,

@@ -46,6 +46,9 @@ impl CommandConfig {
         if let Some(path) = &self.command_config {
             entries = read_client_file(path)
                 .map_err(|why| Failure::Usage(format!("cannot use {}: {why}", path.display())))?;
+            if entries.is_empty() {
+                warn(&format!("{} contains no settings", path.display()));
+            }
         }
         let in_file = entries.len();
         for pair in &self.client_setting {
@@ -68,6 +71,25 @@ impl CommandConfig {
             entries.into_iter().partition(|(key, _)| Security::is_key(key));
         Ok(ClientSettings { security: Security::from_properties(security)?, others })
     }
+}
+
+/// This process's arguments for a report, without the secrets of `-X`.
+pub(super) fn arguments() -> impl Iterator<Item = String> {
+    const SECRETS: [&str; 6] =
+        [".password", ".secret", ".token", ".key", ".key.pem", ".jaas.config"];
+    std::env::args().map(|word| {
+        let pair = word.strip_prefix("-X=").or(word.strip_prefix("-X")).unwrap_or(&word);
+        match pair.split_once('=') {
+            Some((key, value))
+                if Security::is_key(key.trim())
+                    && SECRETS.iter().any(|end| key.trim().ends_with(end))
+                    && !["${env:", "${file:"].iter().any(|start| value.starts_with(start)) =>
+            {
+                format!("{}(hidden)", &word[..word.len() - value.len()])
+            }
+            _ => word,
+        }
+    })
 }
 
 fn is_used(key: &str) -> bool {

@@ -251,7 +251,8 @@ fn code_of(verdict: &Verdict) -> u8 {
 fn again(seed: u64) -> String {
     // What `sudo` leaves in the environment.
     let sudo = std::env::var_os("SUDO_COMMAND").map(|_| "sudo".to_owned());
-    let mut words: Vec<String> = sudo.into_iter().chain(std::env::args()).collect();
+    let mut words: Vec<String> =
+        sudo.into_iter().chain(super::command_config::arguments()).collect();
     // The results that one wants to repeat must not make room for those of the repetition.
     if let Some(place) = words.iter().position(|word| word == "--dir") {
         words.drain(place..words.len().min(place + 2));

@@ -206,6 +206,13 @@ impl NodeConfig {
                 self.broker.set(LISTENERS, &render(&bound));
             }
             Some((_, address)) => {
+                // A saved `advertise` names the port of the listener that was first back then.
+                if let Some(advertise) = &mut self.advertise
+                    && rank("advertise") == Some(0)
+                    && self.kafka.port != address.port
+                {
+                    advertise.port = 0;
+                }
                 self.kafka = bind_address(address);
                 derived.push(("kafka", LISTENERS));
             }
