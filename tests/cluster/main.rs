@@ -15,6 +15,8 @@ mod forced_recovery;
 mod harness;
 mod health;
 mod lifecycle;
+#[path = "listeners/main.rs"]
+mod listeners;
 mod nodes;
 mod operations;
 mod quorum_faults;

@@ -12,6 +12,7 @@ pub mod history;
 pub mod link;
 pub mod load;
 pub mod network;
+pub mod pki;
 pub mod ports;
 pub mod shell;
 pub mod survivor;

@@ -15,6 +15,7 @@ mod dump;
 pub mod java;
 mod read_only;
 mod round;
+mod secure;
 mod tools;
 
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -80,6 +81,12 @@ fn the_command_line_tools_of_apache_kafka_work() {
 fn the_command_line_tools_of_apache_kafka_work_on_a_cluster() {
     let _shared = beside_others();
     cluster_tools::on_a_cluster();
+}
+
+#[test]
+fn every_client_logs_in_to_a_secure_cluster() {
+    let _alone = alone();
+    secure::every_client_logs_in();
 }
 
 #[test]

@@ -156,6 +156,45 @@ fn records_of_groups() {
     });
 }
 
+/// One of `samples`, with a few bytes changed, inserted or removed.
+fn mutated(random: &mut Random, samples: &[&[u8]]) -> Vec<u8> {
+    let mut data = samples[random.below(samples.len())].to_vec();
+    for byte in random.bytes(3) {
+        let (at, nearby) = (random.below(data.len()), data[random.below(data.len())]);
+        match random.below(3) {
+            0 => data[at] = byte,
+            1 => data.insert(at, nearby),
+            _ => drop(data.remove(at)),
+        }
+    }
+    data
+}
+
+#[test]
+fn sasl_messages() {
+    let samples: [&[u8]; 5] = [
+        b"n,a=a=2Cb,n=a=2Cb,r=nonce,x=y\xffc=bixhPWE9MkNiLA==,r=\0,p=AAAA",
+        b"user\0user\0password",
+        b"n,,\x01auth=Bearer eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJhIn0.AAAA\x01k=v\x01\x01\xff\x01",
+        b"r=nn,s=AAAA,i=1\xffv=AAAA",
+        br#"{"keys":[{"kty":"RSA","kid":"a","use":"sig","n":"AQAB","e":"AQAB"}]}"#,
+    ];
+    run(harness::sasl, 4_000, |random| mutated(random, &samples));
+}
+
+#[test]
+fn security_settings() {
+    let samples: [&[u8]; 5] = [
+        b"RULE:^CN=(.*?),O=a\\/b$/$1\\//L,DEFAULT\nCN=x,O=a/b",
+        br#"a.Module required username="a\"b" password='c' scope=d;"#,
+        b"listeners=A://:1,SASL_SSL://[::1]:2\nadvertised.listeners=A://h:1\n\
+          listener.security.protocol.map=A:SSL\nlistener.name.a.ssl.client.auth=required",
+        b"ssl.keystore.location=a\\\n b\\u00e4",
+        include_bytes!("../cluster/listeners/version1.pem"),
+    ];
+    run(harness::security_settings, 4_000, |random| mutated(random, &samples));
+}
+
 #[test]
 fn records_of_transactions() {
     // A valid record with one partition and a tagged field, then up to three changed bytes.

@@ -14,6 +14,7 @@ use purlin::coordinator::group::{
 };
 use purlin::coordinator::txn::record::Record as TxnRecord;
 use purlin::limits::{RPC_BULK_FRAME_BYTES_MAX, RPC_FRAME_BYTES_AHEAD_MAX};
+pub use purlin::node::fuzz::{sasl, security_settings};
 use purlin::protocol::header::decode_request;
 use purlin::protocol::messages::{
     add_offsets_to_txn, add_partitions_to_txn, all_served, alter_configs, api_versions,
@@ -23,7 +24,7 @@ use purlin::protocol::messages::{
     describe_transactions, end_txn, fetch, find_coordinator, heartbeat, incremental_alter_configs,
     init_producer_id, join_group, leave_group, list_groups, list_offsets, list_transactions,
     metadata, offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce,
-    sync_group, txn_offset_commit, write_txn_markers,
+    sasl_authenticate, sasl_handshake, sync_group, txn_offset_commit, write_txn_markers,
 };
 use purlin::protocol::messages::{
     alter_client_quotas, alter_user_scram_credentials, create_acls, delete_acls, describe_acls,
@@ -109,6 +110,8 @@ fn visit<V: Visitor>(key: ApiKey, visitor: V) -> Option<V::Output> {
             offset_fetch::OffsetFetchRequest,
             offset_for_leader_epoch::OffsetForLeaderEpochRequest,
             produce::ProduceRequest,
+            sasl_authenticate::SaslAuthenticateRequest,
+            sasl_handshake::SaslHandshakeRequest,
             sync_group::SyncGroupRequest,
         ]
     )
