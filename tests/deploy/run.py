@@ -5,64 +5,23 @@ compose service (and 0.0.0.0 in it) becomes a loopback address of its own, and t
 temporary one. Every process is stopped by its id.
 """
 
+import contextlib
 import json
 import os
-import pathlib
+import re
+import select
 import shlex
 import shutil
-import signal
+import socket
+import socketserver
 import subprocess
-import sys
-import tempfile
-import time
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
+from common import DEPLOY, PURLIN, READY_SECONDS, Node, purlin, scratch, until_healthy
 from ruamel.yaml import YAML
 
-PURLIN = sys.argv[1]
-DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
-READY_SECONDS = 60
-STOP_SECONDS = 60
-
-
-class Node:
-    """A node process, started with words of a deployment file."""
-
-    def __init__(self, name, words, log, environment=None):
-        self.name = name
-        self.log = open(log, "ab")
-        self.process = subprocess.Popen(
-            [PURLIN, *words], stdout=subprocess.PIPE, stderr=self.log, text=True,
-            env={**os.environ, **(environment or {})},
-        )
-        line = self.process.stdout.readline()
-        if not line.startswith("ready "):
-            self.process.wait(READY_SECONDS)
-            sys.exit(f"{name} said {line!r} and not that it is ready:\n{pathlib.Path(log).read_text()}")
-        print(f"{name}: {line.strip()}")
-
-    def stop(self):
-        self.process.send_signal(signal.SIGTERM)
-        status = self.process.wait(STOP_SECONDS)
-        if status != 0:
-            sys.exit(f"{self.name} ended with {status} after SIGTERM")
-
-
-def purlin(*words, given=None, fails=False):
-    done = subprocess.run([PURLIN, *words], input=given, capture_output=True, text=True, timeout=120)
-    if done.returncode != 0 and not fails:
-        sys.exit(f"purlin {shlex.join(words)} ended with {done.returncode}:\n{done.stdout}{done.stderr}")
-    return done.stdout
-
-
-def until_healthy(bootstrap):
-    deadline = time.monotonic() + 60
-    while time.monotonic() < deadline:
-        done = subprocess.run([PURLIN, "cluster", "health", "-b", bootstrap], capture_output=True, text=True)
-        if done.returncode == 0:
-            return done.stdout
-        time.sleep(0.2)
-    sys.exit(f"the cluster did not become healthy:\n{done.stdout}{done.stderr}")
+HOST = "127.0.9.10"
 
 
 def dockerfile(work):
@@ -82,20 +41,32 @@ def dockerfile(work):
         node.stop()
 
 
-def compose(work):
-    """The three services, a record through them, a rolling restart, and a full stop and start."""
+def compose(work, secure=False):
+    """The three services, records from a container and from the host, a rolling restart, and a full stop and start."""
     services = YAML(typ="safe").load(DEPLOY / "compose.yaml")["services"]
+    overrides = YAML(typ="safe").load(DEPLOY / "compose.secure.yaml")["services"]
     address = {name: f"127.0.9.{place}" for place, name in enumerate(services, start=11)}
+    login = ["--command-config", f"{work}/node2/admin.properties"] if secure else []
+
+    def published(name, port):
+        """Where the host reaches a container's port. HOST stands for the host's 127.0.0.1."""
+        (found,) = [entry.split(":")[1] for entry in services[name]["ports"] if entry.endswith(f":{port}")]
+        return f"{HOST}:{found}"
 
     def words(name):
         command = services[name]["command"].replace("/var/lib/purlin", f"{work}/{name}")
-        command = command.replace("0.0.0.0", address[name])
+        command = command.replace("0.0.0.0", address[name]).replace("127.0.0.1", HOST)
         for other, its in address.items():
             command = command.replace(f"{other}:", f"{its}:")
         return shlex.split(command)
 
+    def environment(name):
+        given = (services[name]["environment"] | (overrides[name]["environment"] if secure else {})).items()
+        return {key: re.sub(r"\$\{(\w+).*\}", r"the value of \1", value).replace("/var/lib/purlin", f"{work}/{name}")
+                for key, value in given}
+
     def start(name):
-        return Node(name, words(name), work / f"{name}.log")
+        return Node(name, words(name), work / f"{name}.log", environment(name))
 
     def up() -> dict[str, Node]:
         """Starts the services together, as `compose up` does without health conditions."""
@@ -106,29 +77,63 @@ def compose(work):
         assert "service_healthy" not in str(service.get("depends_on")), f"{name} would block a full restart"
     nodes = up()
     bootstrap = ",".join(f"{its}:9092" for its in address.values())
-    print(until_healthy(bootstrap).strip())
-    purlin("topic", "create", "orders", "-p", "12", "-r", "3", "-b", f"{address['node2']}:9092")
-    purlin("produce", "orders", "-b", f"{address['node1']}:9092", given="one\ntwo\nthree\n")
+    print(until_healthy(bootstrap, *login).strip())
+    purlin("topic", "create", "orders", "-p", "12", "-r", "3", "-b", f"{address['node2']}:9092", *login)
+    purlin("produce", "orders", "-b", f"{address['node1']}:9092", *login, given="one\ntwo\n")
+    with contextlib.ExitStack() as relays:
+        for name in services:
+            relays.enter_context(relay(published(name, 9094), f"{address[name]}:9094"))
+        from_host = ["-b", published("node1", 9094), *login]
+        purlin("produce", "orders", *from_host, given="three\n")
+        told = {row["address"] for row in json.loads(purlin("node", "list", "-o", "json", *from_host))}
+        assert told == {published(name, 9094) for name in services}, told
+    told = {row["address"] for row in json.loads(purlin("node", "list", "-o", "json", "-b", bootstrap, *login))}
+    assert told == set(bootstrap.split(",")), told
     # Every container is restarted, one after the other, as an upgrade does it.
     for name in services:
         nodes[name].stop()
         nodes[name] = start(name)
-        until_healthy(bootstrap)
+        until_healthy(bootstrap, *login)
     for node in nodes.values():
         node.stop()
     nodes = up()
-    until_healthy(bootstrap)
-    read = purlin("consume", "orders", "--from-beginning", "--exit-at-end", "-b", f"{address['node3']}:9092")
+    until_healthy(bootstrap, *login)
+    read = purlin("consume", "orders", "--from-beginning", "--exit-at-end", "-b", f"{address['node3']}:9092", *login)
     assert sorted(read.split()) == ["one", "three", "two"], read
-    print("compose: three nodes, restarted one by one and all together, hold what was written before")
+    print(f"compose, {secure=}: records from a container and from the host survive a rolling and a full restart")
     # The first node loses its volume: it founds no second cluster beside the others.
     nodes.pop("node1").stop()
     shutil.rmtree(work / "node1")
-    done = subprocess.run([PURLIN, *words("node1")], capture_output=True, text=True, timeout=READY_SECONDS)
+    done = subprocess.run([PURLIN, *words("node1")], capture_output=True, text=True, timeout=READY_SECONDS,
+                          env={**os.environ, **environment("node1")})
     assert done.returncode == 2 and "purlin node join --seed" in done.stderr, done
     print("compose: a first node without its volume is told to join")
     for node in nodes.values():
         node.stop()
+
+
+@contextlib.contextmanager
+def relay(outside, inside):
+    """Forwards a published port, as Docker does."""
+
+    def split(address):
+        host, port = address.split(":")
+        return host, int(port)
+
+    class Forward(socketserver.BaseRequestHandler):
+        def handle(self):
+            with contextlib.suppress(OSError), socket.create_connection(split(inside)) as inner:
+                other = {self.request: inner, inner: self.request}
+                while data := (source := select.select(list(other), [], [])[0][0]).recv(65536):
+                    other[source].sendall(data)
+
+    class Server(socketserver.ThreadingTCPServer):
+        allow_reuse_address = daemon_threads = True
+
+    with Server(split(outside), Forward) as server:
+        threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
+        yield
+        server.shutdown()
 
 
 def unit(work):
@@ -144,6 +149,8 @@ def unit(work):
         Node(f"unit, {round}", [*shlex.split(command), "--admin", "127.0.9.21:9644"], work / "unit.log", dict(shipped)).stop()
 
 
-with tempfile.TemporaryDirectory() as directory:
+with scratch() as directory:
     for part in (dockerfile, unit, compose):
-        part(pathlib.Path(directory))
+        part(directory)
+with scratch() as directory:
+    compose(directory, secure=True)

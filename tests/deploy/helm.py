@@ -1,0 +1,245 @@
+"""Lints the Helm chart, and runs its rendered pods as local processes.
+
+Commands, variables, volumes and probes come from `helm template`. Only places are changed: a pod's DNS name (and
+0.0.0.0 in it) becomes a loopback address of its own, a mount path a temporary directory, and the Kubernetes API a
+local mock that serves node labels.
+"""
+
+import atexit
+import base64
+import http.server
+import json
+import os
+import re
+import shutil
+import ssl
+import subprocess
+import threading
+
+from common import DEPLOY, PURLIN, STOP_SECONDS, eventually, get, purlin, scratch, until_healthy
+from ruamel.yaml import YAML
+
+CHART = DEPLOY / "helm/purlin"
+TOKEN = "service-account-token"
+ZONE = "topology.kubernetes.io/zone"
+#: The kubelet does not verify the certificates of probes.
+UNVERIFIED = ssl._create_unverified_context()
+
+
+def helm(*words, values):
+    return subprocess.run(["helm", *words, CHART, "--values", "-"], input=json.dumps(values), capture_output=True, text=True)
+
+
+def render(values):
+    """The manifests, by kind and name."""
+    for done in (helm("lint", "--strict", values=values), helm("template", "purlin", values=values)):
+        assert done.returncode == 0, done.stdout + done.stderr
+    return {(one["kind"], one["metadata"]["name"]): one for one in YAML(typ="safe").load_all(done.stdout) if one}
+
+
+def address(ordinal):
+    return f"127.0.9.{30 + int(ordinal)}"
+
+
+def zone(ordinal):
+    return "abc"[int(ordinal) % 3]
+
+
+class Api(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        node = re.fullmatch(r"/api/v1/nodes/worker-(\d+)", self.path)
+        self.send_response(200 if node and self.headers["Authorization"] == f"Bearer {TOKEN}" else 403)
+        labels = {"kubernetes.io/os": "linux", ZONE: zone(node[1])}
+        body = json.dumps({"metadata": {"labels": labels, "managedFields": [{f"f:{ZONE}": {}}]}}, indent=2).encode()
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_):
+        pass
+
+
+def start_api(work):
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=api", "-addext",
+                    "subjectAltName=IP:127.0.0.1", "-keyout", work / "api.key", "-out", work / "api.crt"], check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(work / "api.crt", work / "api.key")
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Api)
+    server.socket = context.wrap_socket(server.socket, server_side=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return f"127.0.0.1:{server.server_port}"
+
+
+class Pod:
+    """Does what the kubelet would for one pod of the StatefulSet."""
+
+    def __init__(self, release, ordinal):
+        self.release, self.ordinal = release, ordinal
+        self.name, self.root = f"purlin-{ordinal}", release.work / f"purlin-{ordinal}"
+        spec = release.stateful_set["spec"]["template"]["spec"]
+        (self.root / "data/lost+found").mkdir(parents=True, exist_ok=True)
+        for volume in spec["volumes"]:
+            shutil.rmtree(self.root / volume["name"], ignore_errors=True)
+            (self.root / volume["name"]).mkdir()
+            for name, content in release.files(volume).items():
+                (self.root / volume["name"] / name).write_bytes(content)
+        for container in spec.get("initContainers", []):
+            assert self.run(container).wait(STOP_SECONDS) == 0, f"the init container of {self.name} failed"
+        (self.container,) = spec["containers"]
+        self.process = self.run(self.container)
+
+    def localize(self, container, text):
+        mounts = {mount["mountPath"]: str(self.root / mount["name"]) for mount in container["volumeMounts"]}
+        text = re.sub("|".join(sorted(mounts, key=len, reverse=True)), lambda path: mounts[path[0]], text)
+        text = text.replace("$(POD_NAME)", self.name).replace("0.0.0.0", address(self.ordinal))
+        text = text.replace("kubernetes.default.svc/", f"{self.release.api}/")
+        text = re.sub(r"purlin-(\d+)\.(purlin-nodes\.default\.svc\.cluster\.local|example\.test)", lambda pod: address(pod[1]), text)
+        assert not re.search(r"\.svc[\w.]*[:/]", text), f"this would leave the machine: {text}"
+        return text
+
+    def environment(self, container):
+        fields = {"metadata.name": self.name, "spec.nodeName": f"worker-{self.ordinal}", f"metadata.labels['{ZONE}']": zone(self.ordinal)}
+        given = {one["name"]: one.get("value") or fields[one["valueFrom"]["fieldRef"]["fieldPath"]] for one in container["env"]}
+        return {"PATH": os.environ["PATH"], **{name: self.localize(container, value) for name, value in given.items()}}
+
+    def run(self, container):
+        words = [self.localize(container, word) for word in container.get("command", []) + container.get("args", [])]
+        with open(self.release.work / f"{self.name}.log", "ab") as log:
+            process = subprocess.Popen(words if "command" in container else [PURLIN, *words],
+                                       env=self.environment(container), stdout=subprocess.DEVNULL, stderr=log)
+        atexit.register(process.kill)
+        return process
+
+    def passes(self, probe):
+        assert self.process.poll() is None, f"{self.name} ended with {self.process.returncode}"
+        request = self.container[probe]["httpGet"]
+        (port,) = [one["containerPort"] for one in self.container["ports"] if one["name"] == request["port"]]
+        return get(f"{address(self.ordinal)}:{port}", request["path"], UNVERIFIED if request["scheme"] == "HTTPS" else None)[0] == 200
+
+    def wait_for(self, *probes):
+        for probe in probes:
+            eventually(f"{probe} of {self.name}", lambda: self.passes(probe))
+
+
+class Release:
+    def __init__(self, work, values):
+        self.work, self.api, self.pods, self.secrets = work, start_api(work), {}, {}
+        self.upgrade(values)
+
+    def upgrade(self, values):
+        self.manifests = render(values)
+        self.stateful_set = self.manifests["StatefulSet", "purlin"]
+        # `helm upgrade` keeps the Secret through `lookup`, which `helm template` cannot run.
+        self.secrets = {name: one["data"] for (kind, name), one in self.manifests.items() if kind == "Secret"} | self.secrets
+
+    def files(self, volume):
+        if "configMap" in volume:
+            return {name: text.encode() for name, text in self.manifests["ConfigMap", volume["configMap"]["name"]]["data"].items()}
+        if "secret" in volume:
+            return {name: base64.b64decode(data) for name, data in self.secrets[volume["secret"]["secretName"]].items()}
+        return {"token": TOKEN.encode(), "ca.crt": (self.work / "api.crt").read_bytes()} if "projected" in volume else {}
+
+    def start(self):
+        """Starts the missing pods together, pod 0 last, and waits until the cluster is healthy."""
+        assert self.stateful_set["spec"]["podManagementPolicy"] == "Parallel"
+        for ordinal in reversed(range(self.stateful_set["spec"]["replicas"])):
+            self.pods[ordinal] = self.pods.get(ordinal) or Pod(self, ordinal)
+        for pod in self.pods.values():
+            pod.wait_for("startupProbe", "livenessProbe", "readinessProbe")
+
+    def stop(self, *ordinals):
+        pods = [self.pods.pop(ordinal) for ordinal in ordinals or list(self.pods)]
+        for pod in pods:
+            pod.process.terminate()
+        assert [pod.process.wait(STOP_SECONDS) for pod in pods] == [0] * len(pods)
+
+    def login(self):
+        """The flags that stand for `kubectl exec` in the last pod."""
+        pod = self.pods[max(self.pods)]
+        config = pod.environment(pod.container).get("PURLIN_COMMAND_CONFIG")
+        return [f"{address(pod.ordinal)}:9092", *(["--command-config", config] if config else [])]
+
+    def purlin(self, line, given=None):
+        return purlin(*line.split(), "-b", *self.login(), given=given)
+
+    def json(self, line):
+        return json.loads(self.purlin(f"{line} -o json"))
+
+
+def manifests():
+    found = render({"external": {"enabled": True, "domain": "example.test"}, "security": {"existingSecret": "mine"},
+                    "podMonitor": {"enabled": True, "secret": "scrape"}})
+    labels = found["StatefulSet", "purlin"]["spec"]["template"]["metadata"]["labels"]
+    budget, headless = found["PodDisruptionBudget", "purlin"]["spec"], found["Service", "purlin-nodes"]["spec"]
+    assert budget == {"maxUnavailable": 1, "selector": {"matchLabels": labels}}, budget
+    assert headless["publishNotReadyAddresses"] and headless["selector"] == labels, headless
+    assert ("Service", "purlin-2-external") in found and ("Secret", "purlin") not in found
+    for values, cause in [({"replica": 5}, "replica"), ({"external": {"enabled": True}}, "external.domain")]:
+        done = helm("template", "purlin", values=values)
+        assert done.returncode != 0 and cause in done.stderr, done.stderr
+    print("helm: lint passes, and wrong values are rejected by name")
+
+
+def lifecycle(work):
+    """The default values, which turn security on."""
+    values = {"config": {"log.retention.ms": 604800001}}
+    release = Release(work, values)
+    release.start()
+    until_healthy(*release.login())
+    cluster = release.json("cluster describe")["cluster"]
+    assert sorted(row["rack"] for row in release.json("node list")) == ["a", "b", "c"]
+    assert release.json("cluster config get log.retention.ms")[0]["value"] == "604800001"
+    release.purlin("topic create orders -p 6 -r 3")
+    release.purlin("produce orders", given="one\ntwo\n")
+    tls = ssl.create_default_context(cafile=work / "purlin-0/data/data/tls/ca.pem")
+    password = base64.b64decode(release.secrets["purlin"]["admin-password"])
+    basic = {"Authorization": "Basic " + base64.b64encode(b"admin:" + password).decode()}
+    assert [get(f"{address(1)}:9644", "/metrics", tls, headers)[0] for headers in ({}, basic)] == [401, 200]
+    print("helm: first start, with TLS, a login and zones as racks")
+
+    release.stop()
+    values = {"bootstrap": False, "external": {"enabled": True, "domain": "example.test"}}
+    release.upgrade(values)
+    alone = release.pods[0] = Pod(release, 0)
+    alone.wait_for("startupProbe", "livenessProbe")
+    assert not alone.passes("readinessProbe")
+    release.start()
+    until_healthy(*release.login())
+    assert release.json("cluster config get log.retention.ms")[0]["source"] == "default"
+    outside = json.loads(purlin("node", "list", "-o", "json", "-b", f"{address(0)}:9094", *release.login()[1:]))
+    assert {row["address"] for row in outside} == {f"{address(ordinal)}:9094" for ordinal in range(3)}, outside
+    print("helm: full restart; a removed setting is gone, and the external listener works")
+
+    template = release.stateful_set["spec"]["template"]
+    release.upgrade({**values, "replicas": 4})
+    assert release.stateful_set["spec"]["template"] == template, "scaling would restart every pod"
+    release.start()
+    eventually("replicas on the new pod", lambda: [row for row in release.json("node list") if row["node"] == 4 and row["replicas"]])
+    until_healthy(*release.login())
+    print("helm: scale-up; the new pod received replicas")
+
+    release.stop(0)
+    shutil.rmtree(work / "purlin-0")
+    release.upgrade({**values, "replicas": 4, "bootstrap": True})
+    release.start()
+    release.purlin("node remove 1")
+    until_healthy(*release.login())
+    described = release.json("cluster describe")
+    assert (described["cluster"], [row["node"] for row in described["brokers"]]) == (cluster, [2, 3, 4, 5]), described
+    assert sorted(release.purlin("consume orders --from-beginning --exit-at-end").split()) == ["one", "two"]
+    print("helm: pod 0 lost its volume and joined as a new node; no record was lost")
+    release.stop()
+
+
+def single(work):
+    release = Release(work, {"replicas": 1, "security": {"enabled": False}, "rack": {"source": "podLabel"}})
+    release.start()
+    assert [row["rack"] for row in release.json("node list")] == ["a"]
+    release.stop()
+    print("helm: one pod without security, with its rack from a pod label")
+
+
+manifests()
+for scenario in (single, lifecycle):
+    with scratch() as directory:
+        scenario(directory)
