@@ -1,4 +1,4 @@
-//! The admin port: `/livez`, `/readyz`, `/healthz`, `/metrics`.
+//! The admin port: `/livez`, `/readyz`, `/healthz`, `/metrics`, and the console.
 
 mod auth;
 mod guard;
@@ -123,7 +123,8 @@ pub(super) async fn serve(
 ) {
     let needs_login = guard.as_ref().is_some_and(|guard| !guard.allows_plaintext);
     let logins = auth::Logins::new(Arc::clone(&probes), needs_login);
-    let routes = routes(probes, logins).into_make_service_with_connect_info::<listener::Peer>();
+    let routes =
+        routes(probes, logins, &shutdown).into_make_service_with_connect_info::<listener::Peer>();
     let stop = async move { shutdown.wait().await };
     let listener = listener::Bounded::new(listener, guard);
     if let Err(error) = axum::serve(listener, routes).with_graceful_shutdown(stop).await {
@@ -131,11 +132,13 @@ pub(super) async fn serve(
     }
 }
 
-fn routes(probes: Arc<Probes>, logins: Arc<auth::Logins>) -> Router {
+fn routes(probes: Arc<Probes>, logins: Arc<auth::Logins>, shutdown: &Shutdown) -> Router {
     // Orchestrators call these without a login.
     let open = Router::new().route("/livez", get(live)).route("/readyz", get(ready));
-    let protected =
-        Router::new().route("/healthz", get(assess)).route("/metrics", get(show_metrics));
+    let protected = Router::new()
+        .route("/healthz", get(assess))
+        .route("/metrics", get(show_metrics))
+        .merge(super::console::start(&probes, shutdown).with_state(()));
     let protected =
         protected.layer(axum::middleware::from_fn_with_state(logins, auth::authenticate));
     open.merge(protected).with_state(probes)

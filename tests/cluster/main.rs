@@ -8,6 +8,7 @@ mod cli;
 mod common;
 #[path = "../connect/main.rs"]
 mod connect;
+mod console;
 mod examples;
 #[path = "../upgrade/fixture.rs"]
 mod fixture;

@@ -41,7 +41,7 @@ export class Cluster {
   }
 
   #spawn(words, stdio) {
-    const env = { ...process.env, ...(words[0] !== 'node' && { PURLIN_BOOTSTRAP: this.bootstrap }) }
+    const env = { ...process.env, TMPDIR: this.folder, ...(!['node', 'dev'].includes(words[0]) && { PURLIN_BOOTSTRAP: this.bootstrap }) }
     const child = spawn(this.binary, words, { stdio, env, cwd: this.folder })
     this.#children.add(child)
     child.stdin?.on('error', () => {})
@@ -65,6 +65,18 @@ export class Cluster {
       if ('ready' in fields) return (this.nodes[id - 1] = { ...fields, child })
     }
     throw new Error(`node ${id} did not start:\n${log}`)
+  }
+
+  /** Starts `purlin dev` instead, and returns the console's address as printed. */
+  async startDev() {
+    const child = this.#spawn(['dev', '-n', '1'], ['ignore', 'pipe', 'inherit'])
+    for await (const line of createInterface(child.stdout)) {
+      if (!line.startsWith('console: ')) continue
+      const url = new URL(line.slice('console: '.length))
+      this.nodes.push({ admin: url.host, child })
+      return url.href
+    }
+    throw new Error('purlin dev printed no console address')
   }
 
   async kill(id) {

@@ -74,6 +74,12 @@ async function step(title, work) {
   console.log(`ok ${title} (${((Date.now() - began) / 1000).toFixed(1)} s)`)
 }
 
+async function replaceCluster() {
+  await page.goto('about:blank')
+  cluster.stop()
+  cluster = new Cluster(binary)
+}
+
 async function everyPage() {
   await step('nodes, quorum and replica map', async () => {
     await open('nodes')
@@ -282,10 +288,19 @@ async function everyPage() {
     await page.locator('main[data-state=ready]').waitFor()
   })
 
+  await step('an empty cluster, at the address that purlin dev prints', async () => {
+    await replaceCluster()
+    await page.goto(await cluster.startDev())
+    await shows('.verdict h2', 'Healthy')
+    for (const [path, text] of [['topics', 'No topics'], ['groups', 'No consumer groups'], ['transactions', 'No transactions'], ['connectors', 'No pipelines']]) {
+      await open(path)
+      await shows('.empty', text)
+      await look(`empty-${path}`)
+    }
+  })
+
   await step('a login with few rights', async () => {
-    await page.goto('about:blank')
-    cluster.stop()
-    cluster = new Cluster(binary)
+    await replaceCluster()
     const { admin } = await cluster.startNode(1, ['--secure'])
     const asAdmin = (line, input) => cluster.run([...line.split(' '), '--command-config', 'node-1/admin.properties'], input)
     await asAdmin('topic create allowed secret')
@@ -309,7 +324,9 @@ async function everyPage() {
 async function largeCluster() {
   await step('10,000 partitions', async () => {
     const small = Array.from({ length: 60 }, (_, index) => `small-${String(index).padStart(3, '0')}`)
-    await cluster.run(['topic', 'create', 'wide', '-p', '4000', '-r', '1'])
+    // In steps, so that no request outlasts its timeout on a busy machine.
+    await cluster.run(['topic', 'create', 'wide', '-p', '500', '-r', '1'])
+    for (let count = 1000; count <= 4000; count += 500) await cluster.run(['topic', 'alter', 'wide', '--partitions', String(count)])
     await cluster.run(['topic', 'create', ...small, '-p', '100', '-r', '1'])
     await cluster.produce('wide', [{ value: 'in the last partition' }], '-p', '3999')
     for (const [path, selector, text] of [

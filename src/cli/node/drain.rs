@@ -1,5 +1,6 @@
 //! `purlin node drain`.
 
+use super::name_some;
 use crate::cli::connect::Connect;
 use crate::cli::failure::Failure;
 use crate::cli::layout::LOOK_EVERY;
@@ -16,9 +17,6 @@ use std::time::{Duration, Instant};
 
 /// How long leaderships may take to move.
 const MOVE_MAX: Duration = Duration::from_secs(30);
-
-/// Partitions that an error names.
-const NAMED_MAX: usize = 5;
 
 /// Flags of `node drain`.
 #[derive(Debug, clap::Args)]
@@ -122,12 +120,4 @@ fn led(topics: &Snapshot, node: NodeId) -> (usize, Vec<String>) {
         }
     }
     (movable, names)
-}
-
-/// The first few names.
-pub(in crate::cli) fn name_some(names: &[String]) -> String {
-    let shown: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
-    let more = names.len().saturating_sub(NAMED_MAX);
-    let rest = if more > 0 { format!(" and {more} more") } else { String::new() };
-    format!("{}{rest}", shown.join(", "))
 }

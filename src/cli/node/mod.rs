@@ -8,7 +8,7 @@ mod remove;
 mod secure;
 mod trust;
 
-pub(super) use drain::name_some;
+pub(super) use crate::client::admin::health::name_some;
 pub(super) use list::{NodeRow, rows as node_rows};
 
 use super::connect::block_on;

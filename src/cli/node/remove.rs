@@ -107,7 +107,7 @@ async fn plan(
             refusals.into_iter().map(|refusal| refusal.message).collect();
         reasons.dedup();
         Failure::new(
-            format!("node {node} cannot be removed: {} ({so_far})", drain::name_some(&reasons)),
+            format!("node {node} cannot be removed: {} ({so_far})", super::name_some(&reasons)),
             "purlin cluster health",
         )
     })
