@@ -26,6 +26,8 @@ mod many_topics;
 mod pause;
 #[path = "../pipes.rs"]
 mod pipes;
+#[path = "../postgres/main.rs"]
+mod postgres;
 #[path = "../common/seed.rs"]
 mod seed;
 #[path = "../conformance/transactions/main.rs"]

@@ -1,0 +1,167 @@
+//! The sink with plain rows, bad rows and several instances.
+
+use super::assert_mentions;
+use super::pipeline::{Pipeline, Topic};
+use super::server::Postgres;
+use crate::common::broker::Broker;
+use crate::common::commands::well;
+
+#[test]
+fn plain_rows_are_upserted_and_tombstones_delete() {
+    let (broker, server) = (Broker::start(), Postgres::start());
+    server.sql(
+        "copy",
+        "CREATE TABLE items (
+            id serial PRIMARY KEY, name text NOT NULL UNIQUE, price numeric DEFAULT 1, doc jsonb, tags text[])",
+    );
+    let topic = Topic::create(broker.bootstrap(), "t", &["-p", "1"]);
+    let sink = Pipeline::sink(broker.bootstrap(), &["t"], &server.url("copy"), "table = 'items'");
+    let rows = || server.sql("copy", "TABLE items ORDER BY id");
+    topic.produce(&[
+        r#"{"id": 10, "name": "a", "price": 12345678901234567890.10, "doc": {"n": [1]}, "tags": ["x y"]}"#,
+        "{\"id\": 11}\t{\"name\": \"b\", \"doc\": \"text\"}",
+        "12\t{\"name\": \"c\"}",
+        r#"{"id": 11, "price": null}"#,
+        r#"{"name": "drawn"}"#,
+    ]);
+    sink.catch_up();
+    assert_eq!(
+        rows(),
+        "1|drawn|1||\n10|a|12345678901234567890.10|{\"n\": [1]}|{\"x y\"}\n11|b||\"text\"|\n12|c|1||"
+    );
+
+    // The names are unique after each record, but only in this order.
+    topic.produce(&[
+        r#"{"id": 10, "name": "spare"}"#,
+        r#"{"id": 11, "name": "a"}"#,
+        r#"{"id": 10, "name": "b", "price": 2, "doc": null, "tags": null}"#,
+        "{\"id\": 1}\t",
+        "12\t",
+        "12\t{\"name\": \"new\", \"price\": 3}",
+    ]);
+    sink.catch_up();
+    assert_eq!(rows(), "10|b|2||\n11|a||\"text\"|\n12|new|3||");
+
+    // A running sink notices a new column.
+    let mut running = sink.start();
+    topic.produce(&["10\t", "11\t"]);
+    running.wait_until("the deletes", || rows() == "12|new|3||");
+    server.sql("copy", "ALTER TABLE items ADD stock int");
+    topic.produce(&[r#"{"id": 12, "stock": 7}"#]);
+    running.wait_until("the new column", || rows() == "12|new|3|||7");
+    running.terminate();
+}
+
+#[test]
+fn a_bad_row_stops_the_pipeline_or_becomes_a_dead_letter() {
+    let (broker, server) = (Broker::start(), Postgres::start());
+    server.sql(
+        "copy",
+        "CREATE TABLE items (id int PRIMARY KEY, code varchar(3), stock int CHECK (stock >= 0));
+         CREATE TABLE other (id int PRIMARY KEY); CREATE TABLE private (id int PRIMARY KEY)",
+    );
+    let topic = Topic::create(broker.bootstrap(), "items", &["-p", "1"]);
+    let letters = Topic::create(broker.bootstrap(), "letters", &["-p", "1"]);
+    let bad = [
+        r#"{"id": 100, "stock": -1}"#,
+        r#"{"id": 101, "code": "too long"}"#,
+        r#"{"id": "102); DROP TABLE items; --"}"#,
+        r#"{"id": 103, "code\") VALUES (1); --": 1}"#,
+        r#"{"id": 104, "code": "\u0000"}"#,
+        r#"{"id": 105, "stock": 1.5}"#,
+        r#"{"code": "key"}"#,
+        r#"{"op": "c", "source": {"table": "private"}, "after": {"id": 106}}"#,
+        "[107]",
+        "not JSON",
+    ];
+    let good: Vec<String> = (1..=bad.len()).map(|id| format!(r#"{{"id": {id}}}"#)).collect();
+    let mixed = good.iter().zip(bad).flat_map(|(good, bad)| [good.as_str(), bad]);
+    topic.produce(&mixed.collect::<Vec<_>>());
+    let sink = |more: &str| {
+        let settings = format!("tables = ['items', 'other']\n{more}");
+        Pipeline::sink(broker.bootstrap(), &["items"], &server.url("copy"), &settings)
+    };
+    let ids = || server.sql("copy", "SELECT array_agg(id ORDER BY id) FROM items; TABLE private");
+
+    let failure = sink("").failure("run");
+    assert_mentions(&failure, "items-0 at offset 1");
+    assert_mentions(&failure, "items_stock_check");
+    assert_eq!(ids(), "{1}");
+
+    sink("[dead_letter]\ntopic = 'letters'").catch_up();
+    assert_eq!(ids(), "{1,2,3,4,5,6,7,8,9,10}");
+    let (text, mut expected) = (letters.text(r"%s\n"), bad.to_vec());
+    let mut found: Vec<&str> = text.lines().collect();
+    found.sort_unstable();
+    expected.sort_unstable();
+    assert_eq!(found, expected);
+}
+
+#[test]
+fn a_lost_privilege_is_not_the_records_fault() {
+    let (broker, server) = (Broker::start(), Postgres::start());
+    server.sql(
+        "copy",
+        "CREATE TABLE items (id int PRIMARY KEY); CREATE ROLE writer LOGIN;
+         REVOKE CREATE ON SCHEMA public FROM PUBLIC",
+    );
+    let topic = Topic::create(broker.bootstrap(), "t", &["-p", "1"]);
+    let letters = Topic::create(broker.bootstrap(), "letters", &["-p", "1"]);
+    let url = format!("postgres://writer@{}/copy", server.address());
+    let settings = "table = 'items'\n[dead_letter]\ntopic = 'letters'";
+    let sink = Pipeline::sink(broker.bootstrap(), &["t"], &url, settings);
+    assert_mentions(&sink.failure("check"), "GRANT SELECT, INSERT, UPDATE, DELETE");
+    server.sql("copy", "GRANT ALL ON items TO writer");
+    assert_mentions(&sink.failure("check"), "cannot create table purlin_offsets");
+    server.sql("copy", "GRANT CREATE ON SCHEMA public TO writer");
+    well(&mut sink.command("check"));
+
+    let mut running = sink.start();
+    topic.produce(&[r#"{"id": 1}"#]);
+    running.wait_until("the first row", || server.sql("copy", "TABLE items") == "1");
+    server.sql("copy", "REVOKE INSERT ON items FROM writer");
+    topic.produce(&[r#"{"id": 2}"#]);
+    assert_eq!(running.exit_code(), Some(1));
+    assert_mentions(&running.log(), "permission denied");
+    assert_eq!(letters.count(), 0);
+}
+
+#[test]
+fn inserts_happen_once_through_kills_and_moved_offsets() {
+    let (broker, mut server) = (Broker::start(), Postgres::start());
+    server.sql("copy", "CREATE TABLE log (n int)");
+    let topic = Topic::create(broker.bootstrap(), "t", &["-p", "4"]);
+    let settings = "table = 'log'\nmode = 'insert'";
+    let sink = Pipeline::sink(broker.bootstrap(), &["t"], &server.url("copy"), settings);
+    let start = |name| sink.start_with(&["--instance", name]);
+    let produce = |round: usize| {
+        let line = |n| format!("{n}\t{{\"n\": {n}}}");
+        let lines: Vec<String> = (round * 1_000..(round + 1) * 1_000).map(line).collect();
+        topic.produce(&lines.iter().map(String::as_str).collect::<Vec<_>>());
+    };
+    let counts = "SELECT count(*), count(DISTINCT n) FROM log";
+    let (mut first, second) = (start("first"), start("second"));
+    for round in 0..4 {
+        produce(round);
+        let is_started = format!("SELECT count(*) > {} FROM log", round * 1_000);
+        first.wait_until("rows arrive", || server.sql("copy", &is_started) == "t");
+        if round == 1 {
+            server.kill_nine();
+            server.restart();
+        } else {
+            drop(first);
+            first = start("first");
+        }
+    }
+    first.wait_until("all rows", || server.sql("copy", counts) == "4000|4000");
+    second.terminate();
+
+    // As after a restore, or a former owner's commit: the stored offsets decide.
+    server.sql("copy", "BEGIN; TRUNCATE log; UPDATE purlin_offsets SET next_offset = 0; COMMIT");
+    produce(4);
+    first.wait_until("all rows again", || server.sql("copy", counts) == "5000|5000");
+    first.terminate();
+
+    well(&mut sink.command("delete"));
+    assert_eq!(server.sql("copy", &format!("{counts}; TABLE purlin_offsets")), "5000|5000");
+}
