@@ -160,10 +160,11 @@ impl BrokerConfig {
         self.number("purlin.scrub.bytes.per.second", 16 * 1024 * 1024)
     }
 
-    /// `purlin.page.cache.bytes`: what of the log files is left in the system's page cache.
+    /// `purlin.page.cache.bytes`: what of the log files is left in the system's page cache;
+    /// `u64::MAX` if the system decides.
     #[must_use]
     pub fn page_cache_bytes(&self) -> u64 {
-        self.number("purlin.page.cache.bytes", limits::PAGE_WINDOW_BYTES)
+        self.number("purlin.page.cache.bytes", u64::MAX)
     }
 
     /// `purlin.metadata.voters`: how many nodes vote in the metadata group, once there are so many.

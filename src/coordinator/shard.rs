@@ -185,7 +185,7 @@ impl<M: Machine> Shard<M> {
 
     /// A panic under the lock may leave half a step behind: the shard is over, and loaded again.
     fn lock(&self) -> MutexGuard<'_, State<M>> {
-        match self.state.lock() {
+        match spawn::lock_in_place(&self.state) {
             Ok(state) => state,
             Err(poisoned) => {
                 self.state.clear_poison();

@@ -3,15 +3,21 @@
 //! Invariant: a panic in one connection or one partition ends that task alone. The count of
 //! caught panics is a metric, and anything above zero is a bug.
 
+use crate::limits::wal::LOCK_SPINS_MAX;
+use std::cell::Cell;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{LockResult, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use futures::FutureExt as _;
 use tokio::task::JoinHandle;
 
 static PANICS: AtomicU64 = AtomicU64::new(0);
+
+thread_local! {
+    static CAN_HAND_OVER: Cell<bool> = const { Cell::new(false) };
+}
 
 /// How many panics have been caught since the process started.
 #[must_use]
@@ -64,6 +70,47 @@ pub async fn blocking<T: Send + 'static>(
         }
     };
     tokio::task::spawn_blocking(caught).await.ok().flatten()
+}
+
+/// Lets [`in_place`] hand over the calling thread's tasks. For the threads of a multi-threaded runtime.
+pub(crate) fn allow_handover() {
+    CAN_HAND_OVER.set(true);
+}
+
+/// Runs `work`, which may wait for a disk, on this thread. An async worker first hands its other tasks
+/// to another thread. That costs a wake-up, but nested calls are free.
+pub(crate) fn in_place<T>(work: impl FnOnce() -> T) -> T {
+    if !CAN_HAND_OVER.get() {
+        return work();
+    }
+    let (mut work, mut output) = (Some(work), None);
+    // Not generic, so that the runtime's part is compiled once.
+    let run: &mut dyn FnMut() = &mut || output = work.take().map(|work| work());
+    tokio::task::block_in_place(run);
+    output.expect("invariant: the work has run")
+}
+
+/// Polls `future` [`in_place`], so that many steps that wait for a disk share one handover.
+pub(crate) async fn polled_in_place<T>(future: impl Future<Output = T>) -> T {
+    let mut future = std::pin::pin!(future);
+    std::future::poll_fn(|context| in_place(|| future.as_mut().poll(context))).await
+}
+
+/// Locks a mutex unless its holder keeps it for more than a few microseconds.
+pub(crate) fn lock_briefly<T>(mutex: &Mutex<T>) -> Option<LockResult<MutexGuard<'_, T>>> {
+    (0..LOCK_SPINS_MAX).find_map(|_| match mutex.try_lock() {
+        Ok(guard) => Some(Ok(guard)),
+        Err(TryLockError::Poisoned(poisoned)) => Some(Err(poisoned)),
+        Err(TryLockError::WouldBlock) => {
+            std::hint::spin_loop();
+            None
+        }
+    })
+}
+
+/// Locks a mutex whose holder may be waiting for a disk, without stalling other tasks.
+pub(crate) fn lock_in_place<T>(mutex: &Mutex<T>) -> LockResult<MutexGuard<'_, T>> {
+    lock_briefly(mutex).unwrap_or_else(|| in_place(|| mutex.lock()))
 }
 
 /// Does `work` for every item, on up to `threads_max` threads of its own, and returns when all are
@@ -134,6 +181,34 @@ mod tests {
         });
         assert_eq!(sum.load(Ordering::Relaxed), 5050 - 50);
         assert!(panics_caught() > before);
+    }
+
+    #[test]
+    fn the_only_worker_runs_other_tasks_while_one_waits_in_place_or_for_its_lock() {
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        let runtime = builder.worker_threads(1).on_thread_start(allow_handover).build().unwrap();
+        let _inside = runtime.enter();
+        let mutex = std::sync::Arc::new(Mutex::new(()));
+        let (entered, has_entered) = std::sync::mpsc::sync_channel(2);
+        let (release, released) = std::sync::mpsc::sync_channel(1);
+        let (held, is_inside) = (mutex.clone(), entered.clone());
+        let writer = spawn(
+            "test",
+            polled_in_place(async move {
+                let _guard = lock_in_place(&held);
+                is_inside.send(()).unwrap();
+                released.recv_timeout(std::time::Duration::from_secs(60))
+            }),
+        );
+        has_entered.recv().unwrap();
+        let reader = spawn("test", async move {
+            entered.send(()).unwrap();
+            lock_in_place(&mutex).is_ok()
+        });
+        has_entered.recv().unwrap();
+        spawn("test", async move { release.send(()) });
+        assert_eq!(runtime.block_on(writer).unwrap(), Some(Ok(())));
+        assert_eq!(runtime.block_on(reader).unwrap(), Some(true));
     }
 
     #[tokio::test]

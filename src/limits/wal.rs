@@ -1,1 +1,52 @@
-//! Limits of the write-ahead log.
+//! Limits of the write-ahead log and of recovery checkpoints.
+
+/// A larger flush of one log syncs its segment instead. Writing this much twice costs about as much
+/// as a sync.
+pub(crate) const WAL_ENTRY_BYTES_MAX: u64 = 128 * 1024;
+
+/// Size from which a write-ahead log file takes no more entries.
+pub(crate) const WAL_FILE_BYTES: u64 = 32 * 1024 * 1024;
+
+/// Files of one write-ahead log. With [`WAL_FILE_BYTES`], this bounds the replay at startup.
+pub(crate) const WAL_FILES_MAX: usize = 16;
+
+/// Full files that start a background sync of the segments. So does one, if a single segment has a
+/// file's worth of unsynced bytes: a longer sync could count as a hung disk.
+pub(crate) const WAL_RECLAIM_FILES: usize = 4;
+
+/// Writes are padded to this. A partial write of an uncached page would first have to read it.
+pub(crate) const WAL_BLOCK_BYTES: u64 = 4096;
+
+/// Zeros that are written ahead of a growing file, so that most syncs leave its length unchanged.
+pub(crate) const WAL_PREALLOCATED_BYTES_MAX: u64 = 1024 * 1024;
+
+/// Bytes that are gathered for one write call.
+pub(crate) const WAL_BUFFER_BYTES: usize = 1024 * 1024;
+
+/// How far replay searches for the next entry after the last intact one.
+pub(crate) const WAL_RESYNC_BYTES_MAX: u64 = 512 * 1024;
+
+/// The write-ahead log grows only while the usable disk space is this many times its size.
+pub(crate) const WAL_FREE_SPACE_FACTOR: u64 = 4;
+
+/// Background syncs that follow each other within this time use several threads, which is faster but
+/// delays other writes.
+pub(crate) const WAL_BUSY_INTERVAL_MS: u64 = 5_000;
+
+/// Threads that replay the write-ahead log at startup, or sync segments under heavy load.
+pub(crate) const WAL_THREADS: usize = 16;
+
+/// Bytes appended to a segment before its recovery checkpoint is written again.
+pub(crate) const RESUME_INTERVAL_BYTES: u64 = 256 * 1024;
+
+/// The scrub leaves a segment in the page cache for this long after a write or read.
+pub(crate) const SCRUB_KEEPS_CACHE_MS: i64 = 3_600_000;
+
+/// A larger batch is validated before its partition is locked, as is any compressed one.
+pub(crate) const LOCKED_VALIDATION_BYTES_MAX: usize = 16 * 1024;
+
+/// Attempts at a contended lock before an async worker hands its tasks to another thread.
+pub(crate) const LOCK_SPINS_MAX: usize = 200;
+
+const _: () = assert!(WAL_RECLAIM_FILES < WAL_FILES_MAX);
+const _: () = assert!(2 * WAL_ENTRY_BYTES_MAX < WAL_RESYNC_BYTES_MAX);

@@ -10,7 +10,7 @@ use super::files::FileKind;
 use super::page_window::{Access, whole_steps};
 use super::producers;
 use super::segment::Segment;
-use super::validate::{self, Checked};
+use super::validate::{self, Checked, Incoming};
 use super::{records, txn_index};
 use crate::limits;
 use crate::protocol::records::{BatchHeader, BatchIter, ControlRecord, TimestampKind};
@@ -52,6 +52,16 @@ impl Log {
         epoch: LeaderEpoch,
         origin: Origin,
     ) -> Result<Appended, AppendError> {
+        self.append_incoming(batch.into(), epoch, origin)
+    }
+
+    /// As [`Self::append_as_leader`], for a batch that may be validated already.
+    pub(crate) fn append_incoming(
+        &mut self,
+        incoming: Incoming,
+        epoch: LeaderEpoch,
+        origin: Origin,
+    ) -> Result<Appended, AppendError> {
         self.check_open()?;
         assert!(
             self.epochs.latest().is_none_or(|latest| latest <= epoch),
@@ -59,8 +69,9 @@ impl Log {
             self.epochs.latest()
         );
         let now = self.clock.now();
+        let Incoming { batch, checked } = incoming;
         let Checked { mut header, max_timestamp } =
-            validate::check(&batch, &self.config, origin, now)?;
+            checked.unwrap_or_else(|| validate::check(&batch, &self.config, origin, now))?;
         let mut marker = self.marker_of(&header, &batch)?;
         if let Some(seen) = self.producers.check(&header, marker.map(|found| found.0), origin)?
             && !Mutant::DuplicateAppended.is_active()
@@ -278,7 +289,10 @@ impl Log {
                 rolled => rolled.map_err(|error| self.refused("rolling a segment", error))?,
             }
         }
-        let written = self.active().write(bytes);
+        let wants_room = self.wal().is_none();
+        let written = self.active().write(bytes, wants_room);
+        // A power loss must not bring back what a failed write left.
+        self.must_sync_segment |= written.is_err();
         written.map_err(|error| self.refused("appending", error))?;
         self.unflushed_bytes += bytes.len() as u64;
         let interval = u64::from(self.config.index_interval_bytes);

@@ -220,6 +220,12 @@ pub fn read_topic_id(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<TopicId>
     }
 }
 
+/// Whether `found` is a corrupt copy of `expected`. Ids are random, so two topics share this many
+/// bytes with negligible probability.
+pub(crate) fn resembles(found: TopicId, expected: TopicId) -> bool {
+    found.0.iter().zip(expected.0).filter(|(a, b)| **a == *b).count() >= 12
+}
+
 /// Writes a partition directory's `partition.metadata`, durably.
 pub(super) fn write_topic_id(disk: &dyn Disk, dir: &Path, id: TopicId) -> Result<(), Error> {
     let path = dir.join(PARTITION_METADATA);

@@ -28,7 +28,24 @@ impl<E: Entry> Column<E> {
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        (self.written + self.waiting.len() as u64) * E::SIZE as u64
+        self.count() * E::SIZE as u64
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.written + self.waiting.len() as u64
+    }
+
+    /// The last of the file's first `count` entries. Trouble means "none".
+    pub(super) fn last_of(&self, files: &SegmentFiles, count: u64) -> Option<E> {
+        let (position, mut bytes) = (count.checked_sub(1)? * E::SIZE as u64, vec![0; E::SIZE]);
+        let read = files.index(self.kind).and_then(|file| file.read_at(&mut bytes, position));
+        (read.ok()? == E::SIZE).then(|| E::decode(&bytes, files.base))
+    }
+
+    /// Keeps the file's first `count` entries, and goes on after them.
+    pub(super) fn keep(&mut self, files: &SegmentFiles, count: u64) -> io::Result<()> {
+        files.index_for_writing(self.kind)?.set_len(count * E::SIZE as u64)?;
+        self.load(files)
     }
 
     /// Takes up where an earlier process left: counts what is in the file.

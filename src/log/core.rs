@@ -11,6 +11,7 @@ use super::producers::Producers;
 use super::segment::Segment;
 use super::shared::Shared;
 use super::tail::Tail;
+use super::wal::Member;
 use super::walk::{End, Extent, Item, Walker};
 use crate::env::clock::Clock;
 use crate::env::disk::{Disk, DiskFile};
@@ -115,12 +116,21 @@ pub struct Log {
     pub(super) compacted: Offset,
     /// Old segments that compaction has replaced, while their files may still be there.
     pub(super) replaced: Option<Replaced>,
+    /// `None` without a write-ahead log.
+    pub(super) member: Option<Arc<Member>>,
+    /// Whether the active segment has unsynced changes that are no appends.
+    pub(super) must_sync_segment: bool,
+    /// Segment and position of the newest recovery checkpoint.
+    pub(super) resumable: Option<(Offset, u64)>,
 }
 
 impl Drop for Log {
     /// Reads that were planned and not executed must not open what may soon lie under these names.
     fn drop(&mut self) {
         self.moves.fetch_add(1, Ordering::AcqRel);
+        if let Some(member) = &self.member {
+            member.leave();
+        }
     }
 }
 

@@ -22,6 +22,8 @@ pub(super) const FILE: &str = "durable-offsets";
 /// Divides a sector, so that an entry is never torn.
 const ENTRY_BYTES: usize = 64;
 const CHECKED_BYTES: usize = ENTRY_BYTES - 4;
+/// Copying this much costs less than another system call.
+const RUN_GAP_BYTES: usize = 4096;
 
 pub(super) type Key = (TopicId, PartitionIndex);
 
@@ -83,7 +85,17 @@ struct Table {
     /// Each entry with its slot in the file.
     entries: BTreeMap<Key, (usize, Durable)>,
     free_slots: Vec<usize>,
+    /// The file's bytes, so that one write can cover several entries.
+    image: Vec<u8>,
     is_dirty: bool,
+}
+
+impl Table {
+    fn set_image(&mut self, slot: usize, bytes: &[u8; ENTRY_BYTES]) {
+        let end = (slot + 1) * ENTRY_BYTES;
+        self.image.resize(self.image.len().max(end), 0);
+        self.image[end - ENTRY_BYTES..end].copy_from_slice(bytes);
+    }
 }
 
 impl DurableOffsets {
@@ -101,6 +113,7 @@ impl DurableOffsets {
                     None => table.free_slots.push(slot),
                 }
             }
+            table.image = bytes;
             table.is_loaded = true;
         }
         Ok(table)
@@ -116,7 +129,7 @@ impl DurableOffsets {
     }
 
     /// Replaces an entry by the result of `change`. Returns whether that changed it.
-    fn update(
+    pub(super) fn update(
         &self,
         key: Key,
         change: impl FnOnce(Option<Durable>) -> Option<Durable>,
@@ -132,6 +145,7 @@ impl DurableOffsets {
         let file = self.file(&mut table).map_err(self.io())?;
         file.write_all_at(&bytes, (slot * ENTRY_BYTES) as u64).map_err(self.io())?;
         table.is_dirty = true;
+        table.set_image(slot, &bytes);
         if let Some(entry) = new {
             if table.entries.insert(key, (slot, entry)).is_none() {
                 table.free_slots.pop();
@@ -141,6 +155,27 @@ impl DurableOffsets {
             table.free_slots.push(slot);
         }
         Ok(true)
+    }
+
+    /// Applies the updates of logs that have an entry, with one write for each run of nearby slots.
+    fn update_all(&self, updates: &[DurableUpdate]) -> Result<(), Error> {
+        let mut table = self.table()?;
+        let file = self.file(&mut table).map_err(self.io())?;
+        let mut slots = Vec::with_capacity(updates.len());
+        for update in updates {
+            let Some((slot, entry)) = table.entries.get_mut(&update.key) else { continue };
+            *entry = update.apply(Some(*entry)).unwrap_or(*entry);
+            let (slot, bytes) = (*slot, encode(update.key, entry));
+            table.set_image(slot, &bytes);
+            slots.push(slot * ENTRY_BYTES);
+        }
+        table.is_dirty = true;
+        slots.sort_unstable();
+        for run in slots.chunk_by(|one, next| next - one <= RUN_GAP_BYTES) {
+            let bytes = &table.image[run[0]..run[run.len() - 1] + ENTRY_BYTES];
+            file.write_all_at(bytes, run[0] as u64).map_err(self.io())?;
+        }
+        Ok(())
     }
 
     fn file(&self, table: &mut Table) -> io::Result<Arc<dyn DiskFile>> {
@@ -188,17 +223,31 @@ pub(crate) struct DurableUpdate {
 impl DurableUpdate {
     /// Writes the entry, unless the log was truncated or flushed further in the meantime.
     pub(crate) fn write(self) {
-        let written = self.shared.durable.update(self.key, |old| match old {
+        log_failure(self.shared.durable.update(self.key, |old| self.apply(old)).map(drop));
+    }
+
+    /// As [`Self::write`], for logs of one data directory.
+    pub(super) fn write_all(updates: &[Self]) {
+        if let Some(first) = updates.first() {
+            log_failure(first.shared.durable.update_all(updates));
+        }
+    }
+
+    fn apply(&self, old: Option<Durable>) -> Option<Durable> {
+        match old {
             _ if self.moves.load(Ordering::Acquire) != self.moves_before => old,
             Some(newer) if newer.flushed > self.entry.flushed => old,
             Some(Durable { start, first_base, .. }) => {
                 Some(Durable { start, first_base, ..self.entry })
             }
             None => Some(self.entry),
-        });
-        if let Err(error) = written {
-            tracing::debug!(%error, "the flushed offset was not recorded");
         }
+    }
+}
+
+fn log_failure(written: Result<(), Error>) {
+    if let Err(error) = written {
+        tracing::debug!(%error, "the flushed offset was not recorded");
     }
 }
 

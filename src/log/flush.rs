@@ -2,26 +2,26 @@
 //!
 //! [`super::Log::start_flush`] collects, under the log's lock, what has to be synced;
 //! [`FlushJob::run`] syncs without the lock; [`super::Log::finish_flush`] moves the flushed
-//! offset. [`Flusher`] does that for many logs on a few threads.
+//! offset. [`Flusher`] does that for many logs on a few threads. A small flush writes an entry to
+//! the node's write-ahead log instead of syncing the segment.
 //!
 //! Invariants:
 //! - The flushed offset moves only after a sync that began after the bytes were written.
 //! - One flush per log at a time.
 //! - A failed sync fails its log for good; with `sync_file_system`, every log that it was for.
 
+pub use super::flusher::{FlushTarget, Flusher};
+
 use super::core::Log;
+use super::durable::DurableUpdate;
 use super::error::{Error, is_descriptor_shortage};
-use super::sync_costs::SyncCosts;
+use super::wal::{Entry, Member};
 use crate::env::disk::{Disk, DiskFile};
-use crate::env::spawn;
 use crate::types::Offset;
 use crate::types::mutant::Mutant;
-use std::collections::{HashMap, VecDeque};
-use std::fmt;
 use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 /// What has to be synced; made under the log's lock, run without it, given back to the log.
 #[derive(Debug)]
@@ -33,6 +33,12 @@ pub struct FlushJob {
     sync_dir: bool,
     upto: Offset,
     bytes: u64,
+    /// `None` unless the log may use the write-ahead log.
+    pub(super) member: Option<Arc<Member>>,
+    /// For a small flush. Syncing the segment is then only the fallback.
+    pub(super) entry: Option<Entry>,
+    /// To be written along with those of other entries, once they are durable.
+    pub(super) durable: Option<DurableUpdate>,
 }
 
 impl FlushJob {
@@ -42,13 +48,19 @@ impl FlushJob {
         self.upto
     }
 
-    /// Syncs every file, and the directory if names changed.
+    /// Writes the entry of a small flush, or syncs every file, and the directory if names changed.
     ///
     /// # Errors
     /// Those of the disk. Do not run the job again: give the error to the log.
     pub fn run(&self) -> io::Result<()> {
-        for file in &self.files {
-            file.sync_data()?;
+        if let Some(entry) = &self.entry
+            && entry.member.wal().is_some_and(|wal| wal.append(&[entry]))
+        {
+            return Ok(());
+        }
+        match &self.member {
+            Some(member) => member.sync_with(&self.files)?,
+            None => self.files.iter().try_for_each(|file| file.sync_data())?,
         }
         if self.sync_dir {
             self.disk.sync_dir(&self.dir)?;
@@ -61,9 +73,36 @@ impl Log {
     /// Collects what has to be synced so that all that was appended so far is durable. `None`
     /// when nothing has to, while another flush of this log is under way, or when the log failed.
     pub fn start_flush(&mut self) -> Option<FlushJob> {
-        if self.failure.is_some() || self.flush_limit.is_some() || !self.needs_flush() {
+        if !self.can_flush() || !self.needs_flush() {
             return None;
         }
+        self.start_small_flush().or_else(|| self.start_sync())
+    }
+
+    /// As [`Self::start_flush`], if the write-ahead log can take the flush. Never waits for the disk.
+    pub(crate) fn start_small_flush(&mut self) -> Option<FlushJob> {
+        let entry = self.can_flush().then(|| self.wal_entry())??;
+        self.active().dirty = false;
+        let job = self.job(Vec::new());
+        Some(FlushJob { entry: Some(entry), durable: self.durable_update(true), ..job })
+    }
+
+    /// Whether [`Self::start_flush`] has nothing to sync and no failure to report.
+    pub(crate) fn is_flushed(&self) -> bool {
+        !self.needs_flush() && self.failure.is_none() && !self.has_failed_in_background()
+    }
+
+    fn can_flush(&mut self) -> bool {
+        if self.has_failed_in_background() {
+            let why = self.member.as_ref().and_then(|member| member.failure());
+            self.fail(&format!("a sync failed: {}", why.unwrap_or_default()));
+        }
+        self.failure.is_none() && self.flush_limit.is_none()
+    }
+
+    /// Starts a flush that syncs the segments.
+    fn start_sync(&mut self) -> Option<FlushJob> {
+        self.must_sync_segment = false;
         let mut files = std::mem::take(&mut self.unsynced_files);
         let last = self.segments.len().saturating_sub(1);
         let mut unopened = None;
@@ -84,15 +123,22 @@ impl Log {
             self.fail(&format!("opening a segment to sync it: {error}"));
             return None;
         }
+        Some(self.job(files))
+    }
+
+    fn job(&mut self, files: Vec<Arc<dyn DiskFile>>) -> FlushJob {
         self.flush_limit = Some(self.end);
-        Some(FlushJob {
+        FlushJob {
             disk: Arc::clone(&self.disk),
             dir: self.dir.clone(),
             files,
             sync_dir: std::mem::take(&mut self.names_changed),
             upto: self.end,
             bytes: std::mem::take(&mut self.unflushed_bytes),
-        })
+            member: self.wal().and(self.member.clone()),
+            entry: None,
+            durable: None,
+        }
     }
 
     fn needs_flush(&self) -> bool {
@@ -125,265 +171,17 @@ impl Log {
         Ok(self.flushed)
     }
 
-    /// Makes everything durable here and now.
+    /// Makes everything durable in the log's own files, here and now.
     pub(super) fn flush_now(&mut self) -> Result<(), Error> {
         self.check_failure()?;
-        if let Some(job) = self.start_flush() {
+        let is_logged = self.member.as_ref().is_some_and(|one| one.unsynced_from().is_some());
+        if self.can_flush()
+            && (is_logged || self.needs_flush())
+            && let Some(job) = self.start_sync()
+        {
             let result = job.run();
             self.finish_flush(job, result)?;
         }
         self.check_failure()
-    }
-}
-
-/// A log that can be flushed, with its lock inside.
-pub trait FlushTarget: Send + Sync {
-    /// Takes the lock; [`super::Log::start_flush`].
-    fn start_flush(&self) -> Option<FlushJob>;
-    /// Takes the lock; [`super::Log::finish_flush`], and wakes who waits.
-    fn finish_flush(&self, job: FlushJob, result: io::Result<()>);
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Phase {
-    Queued,
-    Running,
-    /// Asked for again while running.
-    RunningAgain,
-}
-
-#[derive(Default)]
-struct Queue {
-    /// Each target once, whatever its phase; bounded by the number of logs.
-    phases: HashMap<usize, Phase>,
-    /// Each with the time at which it was queued.
-    waiting: VecDeque<(Instant, Arc<dyn FlushTarget>)>,
-    stopped: bool,
-    costs: SyncCosts,
-    /// Whether a thread is in `sync_file_system`; one is enough.
-    syncing_all: bool,
-    /// Whether `sync_file_system` is of no use: not honoured here, or it failed once. The system
-    /// tells such an error once, to whoever asks first, whatever file it was about: a second call
-    /// proves nothing. Files are then synced each by itself, which tells the error of each.
-    each_only: bool,
-}
-
-struct Work {
-    started: Instant,
-    threads: usize,
-    disk: Arc<dyn Disk>,
-    data_dir: PathBuf,
-    queue: Mutex<Queue>,
-    more: Condvar,
-}
-
-/// Stops the threads when the last handle goes.
-struct Handle(Arc<Work>);
-
-impl Drop for Handle {
-    fn drop(&mut self) {
-        self.0.queue().stopped = true;
-        self.0.more.notify_all();
-    }
-}
-
-/// The node's flusher threads. They end, after what was asked for is done, when the last handle is
-/// dropped.
-#[derive(Clone)]
-pub struct Flusher(Arc<Handle>);
-
-impl fmt::Debug for Flusher {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Flusher({} waiting)", self.0.0.queue().waiting.len())
-    }
-}
-
-/// Which target it is, as long as it lives; it lives while it is in the queue.
-fn identity(target: &Arc<dyn FlushTarget>) -> usize {
-    Arc::as_ptr(target).cast::<()>() as usize
-}
-
-impl Flusher {
-    /// Starts the threads. With none, nothing is flushed until [`Self::flush_waiting`] is called:
-    /// a simulation or a test then decides when a flush happens.
-    ///
-    /// # Errors
-    /// When the system refuses a thread.
-    pub fn start(disk: Arc<dyn Disk>, data_dir: &Path, threads: usize) -> io::Result<Self> {
-        let data_dir = data_dir.to_owned();
-        disk.watch_file_system(&data_dir)?;
-        let work = Arc::new(Work::new(disk, data_dir, threads));
-        let flusher = Self(Arc::new(Handle(Arc::clone(&work))));
-        for _ in 0..threads {
-            let work = Arc::clone(&work);
-            spawn::thread("flusher", move || work.serve())?;
-        }
-        Ok(flusher)
-    }
-
-    /// A flusher without threads: nothing is flushed until [`Self::flush_waiting`] is called. For
-    /// simulations and tests, which decide when a flush happens.
-    #[must_use]
-    pub fn manual(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
-        Self(Arc::new(Handle(Arc::new(Work::new(disk, data_dir.to_owned(), 1)))))
-    }
-
-    /// How many logs wait to be flushed.
-    #[must_use]
-    pub fn waiting_count(&self) -> usize {
-        self.0.0.queue().waiting.len()
-    }
-
-    /// How long the oldest request has waited for a thread.
-    pub(crate) fn longest_wait(&self) -> std::time::Duration {
-        self.0.0.queue().waiting.front().map(|(since, _)| since.elapsed()).unwrap_or_default()
-    }
-
-    /// Asks for a flush of all that `target` has appended so far. Asking again before it has
-    /// begun costs nothing.
-    pub fn request(&self, target: Arc<dyn FlushTarget>) {
-        let work = &self.0.0;
-        let mut queue = work.queue();
-        let phase = queue.phases.get(&identity(&target)).copied();
-        match phase {
-            Some(Phase::Queued | Phase::RunningAgain) => {}
-            Some(Phase::Running) => {
-                queue.phases.insert(identity(&target), Phase::RunningAgain);
-            }
-            None => {
-                queue.phases.insert(identity(&target), Phase::Queued);
-                queue.waiting.push_back((Instant::now(), target));
-                drop(queue);
-                work.more.notify_one();
-            }
-        }
-    }
-}
-
-impl Flusher {
-    /// Flushes, on the calling thread, everything that was asked for by now.
-    pub fn flush_waiting(&self) {
-        let work = &self.0.0;
-        let asked = work.queue().waiting.len();
-        for _ in 0..asked {
-            // Another thread may have taken the rest.
-            if work.queue().waiting.is_empty() {
-                return;
-            }
-            work.serve_once();
-        }
-    }
-}
-
-impl Work {
-    fn new(disk: Arc<dyn Disk>, data_dir: PathBuf, threads: usize) -> Self {
-        let (queue, more) = (Mutex::default(), Condvar::new());
-        Self { started: Instant::now(), threads, disk, data_dir, queue, more }
-    }
-
-    fn now_ms(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
-    }
-
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        // Targets run without this lock, so a panic never leaves it half done.
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn serve(&self) {
-        while self.serve_once() {}
-    }
-
-    /// Takes and flushes the next targets; false when the flusher was stopped.
-    fn serve_once(&self) -> bool {
-        let Some((targets, all)) = self.take() else { return false };
-        let flushed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            if all {
-                self.flush_together(&targets);
-            } else {
-                self.flush_each(&targets);
-            }
-        }));
-        if let Err(panic) = flushed {
-            spawn::count_panic("flusher", panic.as_ref());
-        }
-        self.put_back(targets, all);
-        true
-    }
-
-    /// The next targets, and whether one sync of the file system is to serve them all.
-    fn take(&self) -> Option<(Vec<Arc<dyn FlushTarget>>, bool)> {
-        let mut queue = self.queue();
-        loop {
-            if !queue.waiting.is_empty() {
-                break;
-            }
-            if queue.stopped {
-                return None;
-            }
-            queue = self.more.wait(queue).unwrap_or_else(PoisonError::into_inner);
-        }
-        let together = !queue.syncing_all && !queue.each_only;
-        let waiting = queue.waiting.len();
-        let all = together && queue.costs.prefers_all(waiting, self.threads, self.now_ms());
-        let count = if all { queue.waiting.len() } else { 1 };
-        let targets: Vec<_> = queue.waiting.drain(..count).map(|(_, target)| target).collect();
-        for target in &targets {
-            queue.phases.insert(identity(target), Phase::Running);
-        }
-        queue.syncing_all |= all;
-        Some((targets, all))
-    }
-
-    fn put_back(&self, targets: Vec<Arc<dyn FlushTarget>>, all: bool) {
-        let mut queue = self.queue();
-        if all {
-            queue.syncing_all = false;
-        }
-        for target in targets {
-            let id = identity(&target);
-            if queue.phases.remove(&id) == Some(Phase::RunningAgain) {
-                queue.phases.insert(id, Phase::Queued);
-                queue.waiting.push_back((Instant::now(), target));
-                self.more.notify_one();
-            }
-        }
-    }
-
-    fn flush_together(&self, targets: &[Arc<dyn FlushTarget>]) {
-        let mut jobs = Vec::with_capacity(targets.len());
-        for target in targets {
-            if let Some(job) = target.start_flush() {
-                jobs.push((target, job));
-            }
-        }
-        let began = Instant::now();
-        let synced = self.disk.sync_file_system(&self.data_dir);
-        {
-            let mut queue = self.queue();
-            match synced {
-                Ok(true) => queue.costs.synced_all(began.elapsed(), self.now_ms()),
-                Ok(false) | Err(_) => queue.each_only = true,
-            }
-        }
-        for (target, job) in jobs {
-            let result = match &synced {
-                Ok(true) => Ok(()),
-                Ok(false) => job.run(),
-                Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
-            };
-            target.finish_flush(job, result);
-        }
-    }
-
-    fn flush_each(&self, targets: &[Arc<dyn FlushTarget>]) {
-        for target in targets {
-            if let Some(job) = target.start_flush() {
-                let began = Instant::now();
-                let result = job.run();
-                self.queue().costs.synced_each(began.elapsed());
-                target.finish_flush(job, result);
-            }
-        }
     }
 }

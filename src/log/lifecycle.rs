@@ -4,29 +4,37 @@ use super::core::Log;
 use super::epochs;
 use super::error::Error;
 use super::files;
+use super::resume;
 use crate::env::disk::Disk;
 use crate::types::Offset;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Leader epochs on their way to the disk: made under the log's lock, run without it, given back.
+/// Leader epochs and a recovery checkpoint on their way to the disk: made under the log's lock, run without it, given back.
 #[derive(Debug)]
 #[must_use = "a log whose checkpoint job is lost never writes its epochs again"]
 pub struct CheckpointJob {
     disk: Arc<dyn Disk>,
-    path: PathBuf,
-    text: String,
-    version: u64,
+    dir: PathBuf,
+    /// The text of the epochs' file, and their version.
+    epochs: Option<(String, u64)>,
+    resume: Option<Vec<u8>>,
 }
 
 impl CheckpointJob {
-    /// Replaces the file, durably.
+    /// Writes the files; that of the epochs durably.
     ///
     /// # Errors
     /// Those of the disk. Give them to the log.
     pub fn run(&self) -> io::Result<()> {
-        files::replace_small(&*self.disk, &self.path, self.text.as_bytes())
+        if let Some(bytes) = &self.resume
+            && let Err(error) = resume::write(&*self.disk, &self.dir, bytes)
+        {
+            tracing::debug!(%error, dir = %self.dir.display(), "no recovery checkpoint was written");
+        }
+        let Some((text, _)) = &self.epochs else { return Ok(()) };
+        files::replace_small(&*self.disk, &self.dir.join(epochs::FILE), text.as_bytes())
     }
 }
 
@@ -36,12 +44,14 @@ impl Log {
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         let unsaved = self.epochs.unsaved_from();
-        unsaved.map_or(self.flushed, |from| from.max(self.start).min(self.flushed))
+        let unsynced = self.member.as_ref().and_then(|member| member.unsynced_from());
+        let points = unsaved.map(|from| from.max(self.start)).into_iter().chain(unsynced);
+        points.fold(self.flushed, Offset::min)
     }
 
     /// Writes what would otherwise wait for the next roll: index entries that were held back.
-    /// Repairs indexes that reads found damaged. What is left is the file of the leader epochs, if
-    /// it is old and nobody is writing it.
+    /// Repairs indexes that reads found damaged. What is left is the file of the leader epochs and
+    /// the recovery checkpoint, if they are old and nobody is writing them.
     ///
     /// # Errors
     /// Those of the disk.
@@ -50,14 +60,14 @@ impl Log {
         self.active().write_waiting();
         self.settle_damage()?;
         self.repair_indexes()?;
-        let job = (self.epochs.dirty && !self.writing_epochs).then(|| CheckpointJob {
-            disk: Arc::clone(&self.disk),
-            path: self.dir.join(epochs::FILE),
-            text: self.epochs.encode(),
-            version: self.epochs.version(),
-        });
-        self.writing_epochs |= job.is_some();
-        Ok(job)
+        if self.writing_epochs {
+            return Ok(None);
+        }
+        let epochs = self.epochs.dirty.then(|| (self.epochs.encode(), self.epochs.version()));
+        let resume = self.next_resume();
+        self.writing_epochs = epochs.is_some() || resume.is_some();
+        let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
+        Ok(self.writing_epochs.then_some(CheckpointJob { disk, dir, epochs, resume }))
     }
 
     /// Takes note of a checkpoint that ended. The recovery point may have moved.
@@ -70,9 +80,11 @@ impl Log {
         result: io::Result<()>,
     ) -> Result<(), Error> {
         self.writing_epochs = false;
-        result.map_err(Error::io(&job.path))?;
-        self.epochs_crc = crc32c::crc32c(job.text.as_bytes());
-        self.epochs.saved(job.version);
+        result.map_err(Error::io(&job.dir.join(epochs::FILE)))?;
+        if let Some((text, version)) = &job.epochs {
+            self.epochs_crc = crc32c::crc32c(text.as_bytes());
+            self.epochs.saved(*version);
+        }
         Ok(())
     }
 

@@ -4,7 +4,8 @@
 //! slow: [`ReadPlan::execute`] and [`FlushJob::run`].
 //!
 //! Invariants:
-//! - What `flushed_offset` covers survives a power cut: bytes, file names, epochs.
+//! - What `flushed_offset` covers survives a power cut: bytes, file names, epochs. Bytes from the
+//!   recovery point on may be durable only in the node's write-ahead log.
 //! - Segment files hold whole record batches as they were sent, until compaction packs them anew.
 //!   Stamped are base offset, leader epoch, the largest timestamp if the header had another than
 //!   the records, and, where the topic asks for it, the append time.
@@ -30,8 +31,10 @@ mod epochs;
 mod error;
 mod files;
 pub mod flush;
+mod flusher;
 mod index;
 mod lifecycle;
+mod logged;
 mod lookup;
 mod offline;
 mod open;
@@ -47,6 +50,7 @@ mod recover_epochs;
 mod removed;
 mod repair;
 mod restore;
+mod resume;
 mod retain;
 mod room;
 mod scan;
@@ -61,6 +65,7 @@ mod tail;
 mod truncate;
 mod txn_index;
 mod validate;
+mod wal;
 mod walk;
 
 pub use self::core::{Log, OpenHints, RecoveryReport, Removed};
@@ -82,6 +87,8 @@ pub(crate) use repair::RepairJob;
 pub(crate) use restore::RestoredBatches;
 pub use shared::{Integrity, Shared, SharedBounds};
 pub use survey::Redundancy;
+pub(crate) use validate::Incoming;
+pub(crate) use wal::{DIR as WAL_DIR, WalBounds, WalStats};
 
 #[cfg(test)]
 mod tests;

@@ -4,19 +4,21 @@ use super::checkpoint::{self, CLEAN_SHUTDOWN, HIGH_WATERMARK, RECOVERY_POINT};
 use super::config::LogConfig;
 use super::core::{Log, OpenHints};
 use super::damage::{Damage, DamageKind, Ledger};
-use super::durable::key_of;
+use super::durable::{Durable, key_of};
 use super::error::Error;
 use super::files::{FileKind, path_of};
 use super::open::Listing;
 use super::shared::Shared;
 use super::survey::{Action, Evidence, Redundancy, Survey};
+use super::wal::{self, Contents, Overlay, WalBounds};
 use super::walk::Extent;
 use crate::env::clock::Clock;
-use crate::env::disk::{Disk, OpenMode};
+use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::types::{LeaderEpoch, Offset, TopicPartition};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The state of a log directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,6 +40,9 @@ pub(crate) struct OfflineLogs {
     partitions: Vec<TopicPartition>,
     flushed: BTreeMap<TopicPartition, Offset>,
     clean_shutdown: bool,
+    data_dir: PathBuf,
+    /// Emptied by the replay that precedes the first repair.
+    wal: Mutex<Contents>,
 }
 
 impl OfflineLogs {
@@ -52,6 +57,8 @@ impl OfflineLogs {
         }
         Ok(Self {
             shared: Shared::new(Arc::clone(&disk), data_dir),
+            wal: Mutex::new(Contents::read(&*disk, &data_dir.join(wal::DIR))?),
+            data_dir: data_dir.to_owned(),
             partitions: dirs.filter_map(|entry| TopicPartition::parse(&entry.name)).collect(),
             clean_shutdown: entries.iter().any(|entry| entry.name == CLEAN_SHUTDOWN),
             disk,
@@ -77,14 +84,37 @@ impl OfflineLogs {
         (dir, hints)
     }
 
-    /// Reads every batch of a log. Changes no file.
+    /// Reads every batch of a log, as it will be after replay. Changes no file.
     pub(crate) fn inspect(&self, name: &TopicPartition) -> Result<Inspection, Error> {
         let (dir, hints) = self.locate(name);
-        inspect(&*self.disk, &self.shared, &dir, &hints)
+        let mut durable = self.shared.durable.get(key_of(hints.topic_id, &dir))?;
+        let overlay = match self.wal().streams.get(&name.to_string()) {
+            Some(stream) => wal::overlaid(&self.disk, &dir, stream, &mut durable)?,
+            None => None,
+        };
+        inspect(&*self.disk, &dir, &hints, durable, overlay.as_ref())
+    }
+
+    fn wal(&self) -> MutexGuard<'_, Contents> {
+        self.wal.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The corrupt byte ranges of the write-ahead log, each with its file.
+    pub(crate) fn wal_corruptions(&self) -> Vec<(PathBuf, Range<u64>)> {
+        self.wal().corruptions.iter().map(|one| (one.path.clone(), one.bytes.clone())).collect()
+    }
+
+    /// Replays the write-ahead log and empties it, as a start does.
+    pub(crate) fn replay_wal(&self, clock: Arc<dyn Clock>) -> Result<(), Error> {
+        let (env, dirs) = ((Arc::clone(&self.disk), clock), (&*self.data_dir, &*self.dir));
+        Arc::clone(&self.shared).with_wal(env, dirs, WalBounds::NODE).clear_wal()?;
+        *self.wal() = Contents::default();
+        Ok(())
     }
 
     /// Gives up the damaged ranges of a log.
     pub(crate) fn repair(&self, name: &TopicPartition, clock: Arc<dyn Clock>) -> Result<(), Error> {
+        self.replay_wal(Arc::clone(&clock))?;
         let (dir, hints) = self.locate(name);
         // As in the inspection, gaps are allowed.
         let config = LogConfig { compact: true, ..LogConfig::default() };
@@ -98,11 +128,11 @@ impl OfflineLogs {
 /// Reads every batch of the log in `dir`, as its only replica would. Changes no file.
 fn inspect(
     disk: &dyn Disk,
-    shared: &Shared,
     dir: &Path,
     hints: &OpenHints,
+    durable: Option<Durable>,
+    overlay: Option<&Overlay>,
 ) -> Result<Inspection, Error> {
-    let durable = shared.durable.get(key_of(hints.topic_id, dir))?;
     // The topic's settings are not known here, so gaps are allowed.
     let evidence = Evidence::new(hints, durable, Redundancy::Sole, true);
     let listing = Listing::read(disk, dir)?;
@@ -114,11 +144,14 @@ fn inspect(
         if !survey.covers(base) {
             let path = path_of(dir, base, FileKind::Log);
             let end = evidence.end(listing.bases.get(place + 1).copied());
-            disk.open(&path, OpenMode::Read)
-                .and_then(|file| {
-                    survey.read(&*file, Extent { base, size: file.len()?, end }, |_| {})
-                })
-                .map_err(Error::io(&path))?;
+            let mut read = |file: &dyn DiskFile| {
+                survey.read(file, Extent { base, size: file.len()?, end }, None, |_| {})
+            };
+            match overlay.filter(|overlay| overlay.path == path) {
+                Some(overlay) => read(overlay),
+                None => disk.open(&path, OpenMode::Read).and_then(|file| read(&*file)),
+            }
+            .map_err(Error::io(&path))?;
         }
     }
     let intact_bytes = survey.intact_bytes;

@@ -17,6 +17,7 @@ use super::segment::Segment;
 use super::shared::Shared;
 use super::survey::{Evidence, Redundancy};
 use super::tail::Tail;
+use super::wal::Member;
 use super::walk::Hole;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
@@ -106,12 +107,18 @@ impl Log {
         redundancy: Redundancy,
     ) -> Result<(Self, RecoveryReport), Error> {
         let parent = dir.parent().unwrap_or(Path::new("."));
+        let shared = hints.shared.clone().unwrap_or_else(|| Shared::new(Arc::clone(&disk), parent));
+        let key = key_of(hints.topic_id, dir);
+        let name = dir.file_name().unwrap_or_default().to_string_lossy();
+        let mut member = None;
+        if let (Some(wal), Some((topic_id, _))) = (shared.wal.get(), key) {
+            wal.prepare_open(&name)?;
+            member = Some(Member::new(wal, &name, topic_id));
+        }
         let is_new = !disk.exists(dir).map_err(Error::io(dir))?;
         if is_new {
             disk.create_dir_all(dir).map_err(Error::io(dir))?;
         }
-        let shared = hints.shared.clone().unwrap_or_else(|| Shared::new(Arc::clone(&disk), parent));
-        let key = key_of(hints.topic_id, dir);
         let durable = shared.durable.get(key)?;
         let evidence = Evidence::new(&hints, durable, redundancy, config.compact);
         let damage = Ledger::read(&*disk, dir)?;
@@ -144,6 +151,9 @@ impl Log {
             replayed_from: Offset(i64::MAX),
             compacted: Offset::ZERO,
             replaced: None,
+            member,
+            must_sync_segment: false,
+            resumable: None,
         };
         let mut report = RecoveryReport::default();
         let unwritten_id = log.check_identity(&hints)?;

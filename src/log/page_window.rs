@@ -1,5 +1,7 @@
 //! What recent batches take of the system's page cache.
 //!
+//! The window is off unless `purlin.page.cache.bytes` is set.
+//!
 //! Left alone, the system keeps every page of a log until memory is full. A new page then costs more than
 //! writing it does: in a virtual machine, the host has to find it first. So only what was written or read last
 //! stays. What it pushes out is given back, and the next batches get the same memory again.
@@ -117,6 +119,10 @@ impl<F: Clone> PageWindow<F> {
     pub(super) fn new(bytes_max: u64) -> Self {
         let state = State { recent: VecDeque::new(), passed_bytes: 0 };
         Self { state: Mutex::new(state), bytes_max }
+    }
+
+    pub(super) fn is_enabled(&self) -> bool {
+        self.bytes_max < u64::MAX
     }
 
     /// Takes note of a piece. Gives those whose pages nobody is likely to want now.

@@ -9,7 +9,7 @@ use super::core::Log;
 use super::error::Error;
 use super::files::copy_range;
 use super::segment_files::SegmentFiles;
-use crate::env::disk::{Disk, OpenMode};
+use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::limits::storage::{QUARANTINE_BYTES_MAX, QUARANTINE_FILES_MAX};
 use crate::types::{Offset, TimestampMs};
 use std::io;
@@ -81,6 +81,23 @@ pub struct Quarantined {
 
 /// Bytes of a segment file.
 pub(super) type Piece<'a> = (&'a SegmentFiles, Range<u64>);
+
+/// A file to copy from.
+pub(super) trait Source {
+    fn open(&self) -> io::Result<Arc<dyn DiskFile>>;
+}
+
+impl Source for SegmentFiles {
+    fn open(&self) -> io::Result<Arc<dyn DiskFile>> {
+        self.log()
+    }
+}
+
+impl Source for Arc<dyn DiskFile> {
+    fn open(&self) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::clone(self))
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct Quarantine {
@@ -161,12 +178,29 @@ impl Quarantine {
         Quarantined { log: log.to_owned(), from, upto, time, reason, bytes: 0, path }
     }
 
+    /// Copies bytes here, durably. A full disk does not stop the caller.
+    pub(super) fn keep(
+        &self,
+        log: &str,
+        offsets: Range<Offset>,
+        (now, reason): (TimestampMs, Reason),
+        pieces: &[(&impl Source, Range<u64>)],
+    ) -> Result<(), Error> {
+        match self.add(log, &offsets, (now, reason), pieces) {
+            Err(error) if is_full(&error) => {
+                tracing::error!(%log, ?offsets, ?reason, "the disk is full; nothing was quarantined");
+                Ok(())
+            }
+            result => result.map_err(Error::io(&self.dir)),
+        }
+    }
+
     fn add(
         &self,
         log: &str,
         offsets: &Range<Offset>,
         (now, reason): (TimestampMs, Reason),
-        pieces: &[Piece<'_>],
+        pieces: &[(&impl Source, Range<u64>)],
     ) -> io::Result<()> {
         let mut is_listed = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         let mut files = self.known(&mut is_listed)?;
@@ -218,16 +252,21 @@ impl Quarantine {
         Ok((files.len() < QUARANTINE_FILES_MAX).then_some(self.bytes_max.saturating_sub(used)))
     }
 
-    fn write(&self, entry: &Quarantined, pieces: &[Piece<'_>], bytes_max: u64) -> io::Result<u64> {
+    fn write(
+        &self,
+        entry: &Quarantined,
+        pieces: &[(&impl Source, Range<u64>)],
+        bytes_max: u64,
+    ) -> io::Result<u64> {
         let dir = self.dir.join(&entry.log);
         self.disk.create_dir_all(&dir)?;
         // The quarantine must not be what fills the disk.
         let bytes_max = bytes_max.min(self.disk.space(&self.data_dir)?.available_bytes / 2);
         let file = self.disk.open(&entry.path, OpenMode::CreateOrTruncate)?;
         let mut size = 0;
-        for (segment, bytes) in pieces {
+        for (source, bytes) in pieces {
             let bytes = bytes.start..bytes.end.min(bytes.start + (bytes_max - size));
-            size += copy_range(&*segment.log()?, bytes, &*file, size)?;
+            size += copy_range(&*source.open()?, bytes, &*file, size)?;
         }
         file.sync_data()?;
         for dir in [&dir, &self.dir, &self.data_dir] {
@@ -246,14 +285,7 @@ impl Log {
         pieces: &[Piece<'_>],
     ) -> Result<(), Error> {
         let log = self.dir.file_name().unwrap_or_default().to_string_lossy();
-        let quarantine = &self.shared.quarantine;
-        match quarantine.add(&log, &offsets, (self.clock.now(), reason), pieces) {
-            Err(error) if is_full(&error) => {
-                tracing::error!(%log, ?offsets, ?reason, "the disk is full; nothing was quarantined");
-                Ok(())
-            }
-            result => result.map_err(Error::io(&quarantine.dir)),
-        }
+        self.shared.quarantine.keep(&log, offsets, (self.clock.now(), reason), pieces)
     }
 
     /// The log's bytes from a position of the segment at `place` on.

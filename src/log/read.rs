@@ -112,6 +112,11 @@ impl Log {
         (self.segment_at(from)..self.segments.len()).filter(has_offsets).take(2).map(view).collect()
     }
 
+    /// Whether [`Self::aborted_transactions`] may have to read a file.
+    pub(crate) fn has_txn_index_from(&self, from: Offset) -> bool {
+        self.segments.range(self.segment_at(from)..).any(|segment| segment.has_txn_index)
+    }
+
     /// The aborted transactions that overlap `from` (inclusive) to `upto` (exclusive), by first
     /// offset.
     ///

@@ -6,8 +6,9 @@ use super::core::Log;
 use super::error::Error;
 use super::files::{self, FileKind, parse_name, path_of};
 use super::producers::{self, Producers};
+use super::resume::Resume;
 use super::segment::Segment;
-use super::walk::Item;
+use super::walk::{End, Item, Walker};
 use super::{records, txn_index};
 use crate::limits;
 use crate::protocol::records::BatchHeader;
@@ -40,6 +41,24 @@ impl Log {
         self.remove_snapshots(|offset| offset > from)?;
         self.replay(Some(place))?;
         self.record_txn_checksums(from);
+        Ok(())
+    }
+
+    /// As [`Self::rebuild_producers_and_aborted`], from a checkpoint in the segment at `place`.
+    pub(super) fn resume_producers_and_aborted(
+        &mut self,
+        place: usize,
+        resume: Resume,
+    ) -> Result<(), Error> {
+        let (base, now) = (self.segments[place].base(), self.clock.now());
+        self.remove_snapshots(|offset| offset > base)?;
+        self.producers = resume.producers;
+        self.replayed_from = self.replayed_from.min(resume.cursor.1);
+        self.replay_from(place, resume.cursor, Some(resume.aborted), now)?;
+        for later in place + 1..self.segments.len() {
+            self.replay_segment(later, base, true, now)?;
+        }
+        self.record_txn_checksums(base);
         Ok(())
     }
 
@@ -85,13 +104,29 @@ impl Log {
         let Some(segment) = self.segments.get(place) else {
             return Ok(());
         };
-        let start = if from <= segment.base() { Some(0) } else { position(segment, from)? };
-        let Some(start) = start else {
-            return Ok(());
+        let cursor = if from <= segment.base() {
+            Some((0, segment.base()))
+        } else {
+            let found = segment.locate(from)?;
+            found
+                .map(|(at, header)| (at, if at == 0 { segment.base() } else { header.base_offset }))
         };
+        cursor.map_or(Ok(()), |cursor| self.replay_from(place, cursor, index.then(Vec::new), now))
+    }
+
+    /// Replays a segment from a position and its offset on. With `earlier`, the aborted transactions
+    /// before that, it also writes the transaction index.
+    fn replay_from(
+        &mut self,
+        place: usize,
+        cursor: (u64, Offset),
+        earlier: Option<Vec<AbortedTransaction>>,
+        now: TimestampMs,
+    ) -> Result<(), Error> {
+        let segment = &self.segments[place];
         let file = segment.files.log().map_err(segment.io())?;
-        let mut walker = segment.walk(&*file, start)?;
-        let mut found: Vec<AbortedTransaction> = Vec::new();
+        let mut walker = Walker::resume(&*file, segment.extent(End::UNKNOWN), cursor);
+        let (index, mut found) = (earlier.is_some(), earlier.unwrap_or_default());
         while let Some(item) = walker.step().map_err(segment.io())? {
             let (position, header) = match item {
                 Item::Batch { position, header } => (position, header),

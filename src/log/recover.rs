@@ -2,7 +2,8 @@
 //!
 //! No batch is touched before all of them have been read. A loss is recorded, and its bytes are
 //! quarantined, before anything is removed. Indexes, epochs, producers and aborted transactions are
-//! rebuilt from the intact batches. After a clean stop only the end of the log is read.
+//! rebuilt from the intact batches. After a clean stop only the end of the log is read, and after a
+//! crash only what follows the recovery checkpoint.
 
 use super::append::is_full;
 use super::core::{Log, OpenHints, RecoveryReport};
@@ -13,6 +14,7 @@ use super::files::{FileKind, copy_range};
 use super::page_window::{Access, whole_steps};
 use super::quarantine::Reason;
 use super::recover_epochs::EpochReader;
+use super::resume::Resume;
 use super::retain::remove_segment;
 use super::room::is_room;
 use super::segment::{Indexed, Segment};
@@ -49,9 +51,13 @@ impl Log {
                 tracing::warn!(%error, "the end of a segment cannot be read");
             }
         }
-        let verified_upto = self.load_epochs(base, durable, report)?;
+        let may_resume = hints.flushed_checkpoint.is_some() && damaged_txn_index.is_none();
+        let resume = if may_resume { self.read_resume(first, durable)? } else { None };
+        let from = resume.as_ref().map_or(base, |resume| resume.cursor.1);
+        let verified_upto = self.load_epochs(from, durable, report)?;
         let mut epochs = EpochReader::new(self.epochs.clone(), verified_upto, durable);
-        let (survey, leftovers) = self.survey(first, evidence, &mut epochs, report)?;
+        let (survey, leftovers) =
+            self.survey(first, resume.as_ref(), evidence, &mut epochs, report)?;
         let plan = survey.decide(evidence);
         self.end = plan.end;
         self.epochs = epochs.finish(plan.end);
@@ -76,7 +82,10 @@ impl Log {
             let emptied = txn_index::replace(&segment.files, &[]).map_err(Error::io(&path))?;
             self.unsynced_files.push(emptied);
         }
-        self.rebuild_producers_and_aborted(base, first)
+        match resume {
+            Some(resume) => self.resume_producers_and_aborted(first, resume),
+            None => self.rebuild_producers_and_aborted(base, first),
+        }
     }
 
     /// The log end offset, if the end of the last segment is as a clean stop leaves it.
@@ -100,6 +109,7 @@ impl Log {
     fn survey(
         &mut self,
         first: usize,
+        resume: Option<&Resume>,
         evidence: &Evidence,
         epochs: &mut EpochReader,
         report: &mut RecoveryReport,
@@ -124,10 +134,16 @@ impl Log {
                     segment.files.passed(read, Access::Read, &self.readers);
                 }
             };
-            survey.read(&*file, segment.extent(end), observe).map_err(segment.io())?;
+            let resume = resume.filter(|_| place == first);
+            let cursor = resume.map(|resume| resume.cursor);
+            survey.read(&*file, segment.extent(end), cursor, observe).map_err(segment.io())?;
             segment.dirty = true;
             report.rebuilt_files += 2;
-            if let Err(error) = segment.replace_indexes(indexed) {
+            let rebuilt = match resume {
+                Some(resume) => segment.extend_indexes(resume, indexed),
+                None => segment.replace_indexes(indexed),
+            };
+            if let Err(error) = rebuilt {
                 segment.files.distrust(&error.to_string());
             }
         }

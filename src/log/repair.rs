@@ -237,7 +237,7 @@ impl Log {
         if !appended.is_empty() {
             job.copy_tail(appended).map_err(Error::io(&job.path))?;
         }
-        self.moves.fetch_add(1, Ordering::AcqRel);
+        self.begin_move()?;
         let path = job.source.path(FileKind::Log);
         self.disk.rename(&job.path, &path).map_err(Error::io(&path))?;
         let (disk, shared) = (Arc::clone(&self.disk), Arc::clone(&self.shared));

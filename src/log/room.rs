@@ -31,12 +31,15 @@ pub(super) fn blocks_ahead(size: u64) -> u64 {
 }
 
 impl Segment {
-    /// Writes bytes behind the last batch, which [`Self::note`] then has to be told of.
-    pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+    /// Writes bytes behind the last batch, which [`Self::note`] then has to be told of. Room
+    /// is of no use where a write-ahead log takes the small syncs.
+    pub(super) fn write(&mut self, bytes: &[u8], wants_room: bool) -> io::Result<()> {
         let file = self.files.log_for_writing()?;
         self.set_blocks_aside(&*file, bytes.len() as u64);
         let written = file.write_all_at(bytes, self.size);
-        let Err(error) = written.and_then(|()| self.make_room(&*file, bytes.len() as u64)) else {
+        let Err(error) =
+            written.and_then(|()| self.make_room(&*file, bytes.len() as u64, wants_room))
+        else {
             return Ok(());
         };
         // What was written in part must not stay in the way of the next append.
@@ -60,7 +63,12 @@ impl Segment {
     }
 
     /// Writes zeros behind bytes that have just been written, if they have made the file longer.
-    fn make_room(&mut self, file: &dyn DiskFile, written_bytes: u64) -> io::Result<()> {
+    fn make_room(
+        &mut self,
+        file: &dyn DiskFile,
+        written_bytes: u64,
+        is_wanted: bool,
+    ) -> io::Result<()> {
         let end = self.size + written_bytes;
         if end <= self.length {
             return Ok(());
@@ -68,7 +76,7 @@ impl Segment {
         self.length = end;
         let room = end.min(SEGMENT_ROOM_BYTES_MAX);
         // Where others wait for the next sync already, it serves many, and its price matters less.
-        let is_worth_it = !self.dirty && room >= APPENDS_MIN * written_bytes;
+        let is_worth_it = is_wanted && !self.dirty && room >= APPENDS_MIN * written_bytes;
         if !is_worth_it || !self.files.can_spare(room) {
             return Ok(());
         }

@@ -23,6 +23,8 @@ pub(crate) struct ScrubJob {
     extent: Extent,
     moves_before: u64,
     reported: Option<Offset>,
+    /// Whether to drop the pages that were read.
+    evicts: bool,
     holes: Vec<Hole>,
     file: FileState,
 }
@@ -65,8 +67,8 @@ impl ScrubJob {
             }
             let (position, _) = walker.cursor();
             if position - paced >= SCAN_BUFFER_BYTES as u64 || position == self.extent.size {
-                if self.next().is_some() {
-                    // The next pass should test the device, and readers need the cache.
+                if self.evicts {
+                    // The next pass should test the device, and readers need the cache for others.
                     self.files.release_pages(paced..position);
                 }
                 if !pace(position - std::mem::replace(&mut paced, position)) {
@@ -87,6 +89,8 @@ impl Log {
             extent: self.extent(place),
             moves_before: self.moves.load(Ordering::Acquire),
             reported: self.damage.reported.filter(|from| self.segment_at(*from) == place),
+            evicts: place + 1 < self.segments.len()
+                && self.segments[place].files.is_cold(self.clock.now()),
             holes: Vec::new(),
             file: FileState::Present,
         }
@@ -163,7 +167,7 @@ impl Log {
         self.save_damage()?;
         let (mut place, mut bytes) = (self.segment_at(base), hole.bytes.clone());
         self.quarantine(from..upto, reason, &[(&self.segments[place].files, bytes.clone())])?;
-        self.moves.fetch_add(1, Ordering::AcqRel);
+        self.begin_move()?;
         if bytes.is_empty() && from > base {
             // Whole segments may be missing, whose batches would not fit into this one.
             self.settle_replaced()?;

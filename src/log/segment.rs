@@ -5,6 +5,7 @@ use super::compact::Finished;
 use super::error::Error;
 use super::files::FileKind;
 use super::index::{PositionEntry, TimeEntry};
+use super::resume::Resume;
 use super::room::blocks_ahead;
 use super::scan::{Scanner, Step};
 use super::segment_files::SegmentFiles;
@@ -36,6 +37,8 @@ pub(super) struct Segment {
     first_timestamp: OnceLock<TimestampMs>,
     /// Largest timestamp, and the last offset of its batch.
     max: OnceLock<TimeEntry>,
+    /// From a recovery checkpoint: a position with its offset, and the maximum before it.
+    resumed_max: Option<((u64, Offset), TimeEntry)>,
     pub(super) positions: Column<PositionEntry>,
     pub(super) times: Column<TimeEntry>,
     bytes_since_entry: u64,
@@ -95,6 +98,7 @@ impl Segment {
             created,
             first_timestamp: OnceLock::new(),
             max: OnceLock::new(),
+            resumed_max: None,
             positions: Column::new(FileKind::Index),
             times: Column::new(FileKind::TimeIndex),
             bytes_since_entry: 0,
@@ -257,6 +261,23 @@ impl Segment {
         Ok(())
     }
 
+    /// As [`Self::replace_indexes`], for the batches after a recovery checkpoint.
+    pub(super) fn extend_indexes(&mut self, resume: &Resume, mut found: Indexed) -> io::Result<()> {
+        self.resumed_max = Some((resume.cursor, resume.max));
+        self.positions.keep(&self.files, resume.index_entries[0])?;
+        self.times.keep(&self.files, resume.index_entries[1])?;
+        found.add_time();
+        for entry in found.positions {
+            self.positions.append(&self.files, entry);
+        }
+        // The largest timestamp so far may be from before the checkpoint.
+        self.note_time(resume.max);
+        found.times.into_iter().for_each(|entry| self.note_time(entry));
+        self.bytes_since_entry = found.since_entry;
+        self.write_waiting();
+        Ok(())
+    }
+
     /// Builds the indexes anew from the intact batches.
     pub(super) fn rebuild_indexes(&mut self, interval: u64) -> Result<(), Error> {
         let file = self.files.log().map_err(self.io())?;
@@ -345,6 +366,13 @@ impl Segment {
         }
         let file = self.files.log().map_err(self.io())?;
         let mut walker = self.walk(&*file, start)?;
+        // Where timestamps do not grow, the time index ends long before the segment.
+        if let Some((cursor, resumed)) = self.resumed_max
+            && start < cursor.0
+            && cursor.1 <= upto
+        {
+            (walker, max) = (Walker::resume(&*file, self.extent(End::UNKNOWN), cursor), resumed);
+        }
         while let Some((_, header)) = walker.next_batch().map_err(self.io())? {
             if header.last_offset() >= upto {
                 break;
@@ -384,6 +412,7 @@ impl Segment {
         file.sync_data().map_err(self.io())?;
         self.size = position;
         self.length = position;
+        self.resumed_max.take_if(|(cursor, _)| position < cursor.0);
         self.dirty = false;
         let files = Arc::clone(&self.files);
         let positions = self.positions.truncate(&files, |entry| entry.offset < end);

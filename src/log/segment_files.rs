@@ -4,11 +4,12 @@ use super::files::{FileKind, path_of};
 use super::page_window::{Access, Readers, Span};
 use super::shared::Shared;
 use crate::env::disk::{Disk, DiskFile, OpenMode};
-use crate::types::Offset;
+use crate::limits::wal::SCRUB_KEEPS_CACHE_MS;
+use crate::types::{Offset, TimestampMs};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The pages that Linux handles as one are this large at most, on the machines that we know.
@@ -31,6 +32,9 @@ pub(super) struct SegmentFiles {
     pub(super) is_leaving: AtomicBool,
     /// Whether an index entry was found that does not fit the log.
     pub(super) suspect: AtomicBool,
+    /// Whether it was written or read since [`Self::is_cold`] last looked, and when that last saw so.
+    was_used: AtomicBool,
+    used_ms: AtomicI64,
 }
 
 impl Drop for SegmentFiles {
@@ -56,6 +60,8 @@ impl SegmentFiles {
             is_removed: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
             suspect: AtomicBool::new(false),
+            was_used: AtomicBool::new(false),
+            used_ms: AtomicI64::new(i64::MIN),
         }
     }
 
@@ -63,7 +69,7 @@ impl SegmentFiles {
         path_of(&self.dir, self.base, kind)
     }
 
-    fn pinned(&self) -> Option<Arc<dyn DiskFile>> {
+    pub(super) fn pinned(&self) -> Option<Arc<dyn DiskFile>> {
         // No code that can panic runs under this lock.
         self.pinned.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -81,7 +87,8 @@ impl SegmentFiles {
     /// Takes note of bytes of the log file that were just written or read, and lets the system have
     /// pages that nobody is likely to want any more.
     pub(super) fn passed(self: &Arc<Self>, bytes: Range<u64>, access: Access, by: &Arc<Readers>) {
-        if bytes.is_empty() {
+        self.was_used.store(true, Ordering::Relaxed);
+        if bytes.is_empty() || !self.shared.pages.is_enabled() {
             return;
         }
         let piece = Span { file: Arc::downgrade(self), base: self.base, bytes };
@@ -90,6 +97,15 @@ impl SegmentFiles {
                 file.release_pages(bytes);
             }
         }
+    }
+
+    /// Whether readers are unlikely to miss its pages.
+    pub(super) fn is_cold(&self, now: TimestampMs) -> bool {
+        if self.was_used.swap(false, Ordering::Relaxed) {
+            self.used_ms.store(now.0, Ordering::Relaxed);
+        }
+        self.shared.pages.is_enabled()
+            || now.0.saturating_sub(self.used_ms.load(Ordering::Relaxed)) > SCRUB_KEEPS_CACHE_MS
     }
 
     /// Lets the system drop bytes of the log file from its cache.

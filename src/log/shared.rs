@@ -9,7 +9,9 @@ use super::removed::RemovedFiles;
 use super::segment_files::SegmentFiles;
 use super::space::Space;
 use super::tail::TailBudget;
+use super::wal::{Wal, WalBounds, WalStats};
 use crate::env::buffers::Buffers;
+use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::limits;
 use crate::types::version::{Feature, VersionGate};
@@ -27,6 +29,7 @@ pub struct SharedBounds {
     /// Bytes of recent batches kept in memory.
     pub tail_bytes_max: usize,
     /// Bytes of the last accesses to log files that are left in the system's page cache.
+    /// `u64::MAX` leaves that to the system.
     pub page_window_bytes: u64,
     /// Room on the disk that produces leave alone.
     pub reserve_bytes: u64,
@@ -37,7 +40,7 @@ impl Default for SharedBounds {
         Self {
             open_files_max: limits::OPEN_SEGMENT_FILES_MAX,
             tail_bytes_max: limits::TAIL_CACHE_BYTES_MAX,
-            page_window_bytes: limits::PAGE_WINDOW_BYTES,
+            page_window_bytes: u64::MAX,
             reserve_bytes: limits::DISK_RESERVE_BYTES,
         }
     }
@@ -82,6 +85,7 @@ pub struct Shared {
     pub(super) durable: DurableOffsets,
     pub(super) quarantine: Quarantine,
     pub(super) counts: Counts,
+    pub(super) wal: OnceLock<Arc<Wal>>,
     gate: OnceLock<VersionGate>,
     segments: AtomicU64,
     flushed_bytes: AtomicU64,
@@ -104,6 +108,7 @@ impl Shared {
             durable: DurableOffsets::new(Arc::clone(&disk), data_dir),
             quarantine: Quarantine::new(Arc::clone(&disk), data_dir),
             counts: Counts::default(),
+            wal: OnceLock::new(),
             gate: OnceLock::new(),
             space: Space::new(disk, data_dir, bounds.reserve_bytes),
             removed: RemovedFiles::new(),
@@ -125,6 +130,35 @@ impl Shared {
     pub fn gated(self: Arc<Self>, gate: VersionGate) -> Arc<Self> {
         self.gate.get_or_init(|| gate);
         self
+    }
+
+    /// Adds the write-ahead log of `data_dir` for the logs in `logs_dir`, and replays it. A log
+    /// whose entries cannot be replayed does not open until they are.
+    pub(crate) fn with_wal(
+        self: Arc<Self>,
+        env: (Arc<dyn Disk>, Arc<dyn Clock>),
+        (data_dir, logs_dir): (&Path, &Path),
+        bounds: WalBounds,
+    ) -> Arc<Self> {
+        self.wal.get_or_init(|| Wal::new(&self, env, (data_dir, logs_dir), bounds));
+        // The error is logged, and every checkpoint tries again.
+        let _ = self.clear_wal();
+        self
+    }
+
+    /// Syncs the segments of all entries in the write-ahead log, and releases the entries.
+    pub(crate) fn checkpoint_wal(&self) -> Result<(), Error> {
+        self.wal.get().map_or(Ok(()), |wal| wal.checkpoint())
+    }
+
+    /// As [`Self::checkpoint_wal`], and removes the files.
+    pub(crate) fn clear_wal(&self) -> Result<(), Error> {
+        self.wal.get().map_or(Ok(()), |wal| wal.clear())
+    }
+
+    /// Never waits for the disk.
+    pub(crate) fn wal_stats(&self) -> WalStats {
+        self.wal.get().map(|wal| wal.stats()).unwrap_or_default()
     }
 
     pub(crate) fn supports(&self, feature: Feature) -> bool {

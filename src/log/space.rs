@@ -84,6 +84,12 @@ impl Space {
         ))
     }
 
+    /// The free bytes beyond the reserve; none if the disk does not say.
+    pub(super) fn usable_now(&self) -> u64 {
+        let space = self.disk.space(&self.dir);
+        space.map_or(0, |space| space.available_bytes.saturating_sub(self.reserve_bytes))
+    }
+
     /// Takes bytes of what may be appended before the disk is asked again, if there are as many.
     pub(super) fn can_spare(&self, bytes: u64) -> bool {
         let want = i64::try_from(bytes).unwrap_or(i64::MAX);

@@ -119,15 +119,17 @@ impl Survey {
         base < self.intact_end
     }
 
-    /// Reads the next segment, and shows each item to `observe`.
+    /// Reads the next segment, from its start or from `cursor`, and shows each item to `observe`.
     pub(super) fn read(
         &mut self,
         file: &dyn DiskFile,
         extent: Extent,
+        cursor: Option<(u64, Offset)>,
         mut observe: impl FnMut(&Item),
     ) -> io::Result<()> {
         self.last_base = extent.base;
-        let mut walker = Walker::new(file, extent);
+        self.intact_end = cursor.map_or(self.intact_end, |cursor| cursor.1);
+        let mut walker = Walker::resume(file, extent, cursor.unwrap_or((0, extent.base)));
         while let Some(item) = walker.step()? {
             observe(&item);
             match item {

@@ -15,7 +15,6 @@ use crate::types::Offset;
 use crate::types::mutant::Mutant;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 impl Log {
     /// Cuts the log so that it ends at `offset`, or at the start of the batch that `offset` lies
@@ -36,7 +35,7 @@ impl Log {
             self.epochs.truncate_from_end(offset);
             return Ok(());
         }
-        self.moves.fetch_add(1, Ordering::AcqRel);
+        self.begin_move()?;
         self.settle_replaced()?;
         self.epochs.truncate_from_end(offset);
         let cut = self.cut_from(offset);
@@ -113,7 +112,7 @@ impl Log {
     /// Those of the disk, which fail the log.
     pub fn reset_to(&mut self, offset: Offset) -> Result<(), Error> {
         self.check_failure()?;
-        self.moves.fetch_add(1, Ordering::AcqRel);
+        self.begin_move()?;
         self.settle_replaced()?;
         let reset = self.drop_all(offset).and_then(|()| self.settle_damage());
         self.or_fail(reset)?;

@@ -102,7 +102,11 @@ pub(super) fn replace(
 /// The checksum of a segment's entries; `None` when they are unreadable.
 fn checksum(segment: &Segment) -> Option<u32> {
     let entries = if segment.has_txn_index { read(&segment.files).ok()?? } else { Vec::new() };
-    Some(entries.iter().fold(0, |crc, entry| crc32c::crc32c_append(crc, &encode(entry))))
+    Some(checksum_of(&entries))
+}
+
+pub(super) fn checksum_of(entries: &[AbortedTransaction]) -> u32 {
+    entries.iter().fold(0, |crc, entry| crc32c::crc32c_append(crc, &encode(entry)))
 }
 
 impl Log {

@@ -3,8 +3,11 @@
 use super::config::{LogConfig, Origin};
 use super::error::{AppendError, RecordError};
 use crate::limits;
-use crate::protocol::records::{BatchError, BatchHeader, RecordMeta, TimestampKind, scan_records};
+use crate::protocol::records::{
+    BatchError, BatchHeader, Compression, RecordMeta, TimestampKind, scan_records,
+};
 use crate::types::{Offset, TimestampMs};
+use bytes::Bytes;
 
 /// What the checks learned about a batch.
 #[derive(Debug, Clone)]
@@ -12,6 +15,38 @@ pub(super) struct Checked {
     pub(super) header: BatchHeader,
     /// The largest timestamp of its records, whatever the header says.
     pub(super) max_timestamp: TimestampMs,
+}
+
+/// A batch on its way to a leader's log.
+#[derive(Debug)]
+pub(crate) struct Incoming {
+    pub(crate) batch: Bytes,
+    pub(super) checked: Option<Result<Checked, AppendError>>,
+}
+
+impl From<Bytes> for Incoming {
+    fn from(batch: Bytes) -> Self {
+        Self { batch, checked: None }
+    }
+}
+
+impl Incoming {
+    /// Whether validation takes long enough to be done without the log's lock.
+    pub(crate) fn is_expensive(batch: &[u8]) -> bool {
+        batch.len() > limits::wal::LOCKED_VALIDATION_BYTES_MAX
+            || BatchHeader::parse(batch)
+                .is_ok_and(|header| header.compression() != Ok(Compression::None))
+    }
+
+    /// Validates a batch, which may decompress it. The append reports the result.
+    pub(crate) fn checked(
+        batch: Bytes,
+        config: &LogConfig,
+        origin: Origin,
+        now: TimestampMs,
+    ) -> Self {
+        Self { checked: Some(check(&batch, config, origin, now)), batch }
+    }
 }
 
 pub(super) fn invalid(message: impl Into<String>) -> AppendError {

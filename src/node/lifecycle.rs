@@ -287,6 +287,9 @@ fn close_logs(reconciler: &Reconciler) -> Vec<String> {
         }
     });
     let (found, mut trouble) = closed.into_inner().unwrap_or_else(PoisonError::into_inner);
+    if let Err(error) = reconciler.shared.clear_wal() {
+        trouble.push(error.to_string());
+    }
     if let Err(error) = reconciler.save_checkpoints(&found) {
         trouble.push(error.to_string());
     }

@@ -139,15 +139,11 @@ pub(super) async fn checkpoint(
         }
         let reconciler = Arc::clone(&reconciler);
         spawn::blocking("checkpoint", move || {
-            for partition in reconciler.table.all() {
-                // Topics with write.caching flush through this alone.
-                if is_due {
-                    partition.request_flush();
-                }
-                // The offsets are taken for all together, below.
-                partition.advance_recovery_point();
+            // Topics with write.caching flush through this alone.
+            if is_due {
+                reconciler.table.all().iter().for_each(|partition| partition.request_flush());
             }
-            reconciler.write_checkpoints();
+            reconciler.checkpoint();
         })
         .await;
     }

@@ -7,6 +7,7 @@ use crate::env::disk_watch::SyncObserver;
 use crate::env::{spawn, usage};
 use crate::kafka;
 use crate::limits::metrics::SERIES_MAX;
+use crate::log::WalStats;
 use crate::metadata::state::Partition;
 use crate::metrics::{self, Page, Recorder};
 use crate::types::NodeId;
@@ -92,6 +93,10 @@ fn storage(out: &mut Page, vitals: &Vitals) {
         out.gauge("purlin_disk_size_bytes", "Size of the data disk.", space.total_bytes);
         out.gauge("purlin_disk_free_bytes", "Free space of the data disk.", space.available_bytes);
     }
+    let WalStats { bytes, rejections } = vitals.reconciler.shared.wal_stats();
+    out.gauge("purlin_wal_bytes", "Size of the write-ahead log's files.", bytes);
+    let help = "Writes that the write-ahead log could not take, because it was full or failed.";
+    out.counter("purlin_wal_rejections", help, rejections);
 }
 
 fn health(out: &mut Page, findings: &[Finding]) {

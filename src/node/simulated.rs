@@ -8,7 +8,7 @@ use crate::config::BrokerConfig;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::log::flush::Flusher;
-use crate::log::{self, Shared, checkpoint};
+use crate::log::{self, Shared, WalBounds, checkpoint};
 use crate::metadata::state::State;
 use crate::metadata::state::recovery::LogReports;
 use crate::metadata::{Command, Delta, Image, Response};
@@ -66,7 +66,11 @@ impl Host {
                 node,
                 incarnation,
                 logs_dir: dir.to_owned(),
-                shared: Shared::new(Arc::clone(&disk), dir).gated(gate),
+                shared: Shared::new(Arc::clone(&disk), dir).gated(gate).with_wal(
+                    (Arc::clone(&disk), Arc::clone(&clock)),
+                    (dir, dir),
+                    WalBounds::SIMULATED,
+                ),
                 removal: removal(Arc::clone(&disk)),
                 disk,
                 clock,
@@ -149,8 +153,7 @@ impl Host {
 
     /// Writes the checkpoint files.
     pub fn checkpoint(&self) {
-        self.reconciler.table.all().iter().for_each(|one| one.advance_recovery_point());
-        self.reconciler.write_checkpoints();
+        self.reconciler.checkpoint();
     }
 
     /// Closes the logs, and marks the stop as clean if all of them closed.
@@ -164,6 +167,7 @@ impl Host {
                 partition.close().map_err(|error| log::Error::Failed(error.to_string()))?;
             found.extend(closed.map(|closed| (partition.topic_partition().clone(), closed)));
         }
+        self.reconciler.shared.clear_wal()?;
         self.reconciler.save_checkpoints(&found)?;
         if self.unopened_count() > 0 {
             return Ok(());

@@ -36,7 +36,7 @@ use crate::limits::{
     FLUSH_THREADS, REGISTRATION_MS_MAX,
 };
 use crate::log::flush::Flusher;
-use crate::log::{Shared, SharedBounds, checkpoint};
+use crate::log::{Shared, SharedBounds, WalBounds, checkpoint};
 use crate::metadata::state::configs::{StaticConfigs, VERSION};
 use crate::metadata::state::{RegisterBroker, features};
 use crate::metadata::{
@@ -185,7 +185,10 @@ struct Membership {
 fn runtime(name: &str, threads: usize, blocking_threads: usize) -> Result<Runtime, Error> {
     let recorder = metrics::current();
     Builder::new_multi_thread()
-        .on_thread_start(move || metrics::install(recorder.clone()))
+        .on_thread_start(move || {
+            metrics::install(recorder.clone());
+            spawn::allow_handover();
+        })
         .thread_name(name)
         .worker_threads(threads)
         .max_blocking_threads(blocking_threads)
@@ -395,7 +398,12 @@ impl Startup {
             node,
             incarnation: self.incarnation,
             shared: Shared::with_bounds(Arc::clone(&self.disk), self.dir.root(), bounds)
-                .gated(self.dir.version_gate()),
+                .gated(self.dir.version_gate())
+                .with_wal(
+                    (Arc::clone(&self.disk), Arc::clone(&self.clock)),
+                    (self.dir.root(), &self.dir.logs_dir()),
+                    WalBounds::NODE,
+                ),
             logs_dir: self.dir.logs_dir(),
             disk: Arc::clone(&self.disk),
             clock: Arc::clone(&self.clock),

@@ -2,7 +2,8 @@
 
 use super::waiters::WaiterKey;
 use super::{Aftermath, Error, Inner, Partition};
-use crate::log::{self, AppendError, Origin};
+use crate::env::spawn;
+use crate::log::{self, AppendError, Incoming, Origin};
 use crate::protocol::records::BatchHeader;
 use crate::replica::Input;
 use crate::types::mutant::Mutant;
@@ -67,12 +68,26 @@ impl Partition {
     /// # Errors
     /// As [`Self::append`].
     pub fn append_from(&self, batch: Bytes, acks: Acks, origin: Origin) -> Result<Appended, Error> {
-        let (result, aftermath) = {
-            let mut inner = self.lock();
-            inner.append(batch, acks, origin)
-        };
-        self.finish(aftermath);
-        result
+        self.append_with(batch, origin, |inner, batch| Ok(inner.append(batch, acks, origin)))
+    }
+
+    /// Calls `append` under the lock, off the async workers. An expensive validation comes first.
+    pub(super) fn append_with(
+        &self,
+        batch: Bytes,
+        origin: Origin,
+        append: impl FnOnce(&mut Inner, Incoming) -> Result<(Result<Appended, Error>, Aftermath), Error>,
+    ) -> Result<Appended, Error> {
+        spawn::in_place(|| {
+            let config = || Some(self.lock().led_log(LeaderEpoch::NONE).ok()?.config().clone());
+            let batch = match Incoming::is_expensive(&batch).then(config).flatten() {
+                Some(config) => Incoming::checked(batch, &config, origin, self.clock.now()),
+                None => batch.into(),
+            };
+            let (result, aftermath) = append(&mut self.lock(), batch)?;
+            self.finish(aftermath);
+            result
+        })
     }
 
     /// Waits until the high watermark passed the append, that is, until it is on the disks of all
@@ -134,14 +149,14 @@ impl Drop for Registration<'_> {
 impl Inner {
     pub(super) fn append(
         &mut self,
-        batch: Bytes,
+        batch: Incoming,
         acks: Acks,
         origin: Origin,
     ) -> (Result<Appended, Error>, Aftermath) {
         if let Err(error) = self.check_leader(LeaderEpoch::NONE) {
             return (Err(error), Aftermath::default());
         }
-        let header = BatchHeader::parse(&batch).ok();
+        let header = BatchHeader::parse(&batch.batch).ok();
         let Some(header) = header.filter(|h| origin == Origin::Client && h.has_producer()) else {
             return self.append_in_order(batch, acks, origin);
         };
@@ -156,7 +171,7 @@ impl Inner {
 
     fn append_in_order(
         &mut self,
-        batch: Bytes,
+        batch: Incoming,
         acks: Acks,
         origin: Origin,
     ) -> (Result<Appended, Error>, Aftermath) {
@@ -171,7 +186,7 @@ impl Inner {
         if log.first_epoch_after(leader_epoch).is_some() {
             return (Err(Error::NotLeader), Aftermath::default());
         }
-        match log.append_as_leader(batch, leader_epoch, origin) {
+        match log.append_incoming(batch, leader_epoch, origin) {
             Ok(done) => {
                 let end = log.log_end_offset();
                 let aftermath = if done.duplicate {

@@ -40,12 +40,9 @@ impl Partition {
         batch: Bytes,
         epoch: LeaderEpoch,
     ) -> Result<Appended, Error> {
-        let (result, aftermath) = {
-            let mut inner = self.lock();
+        self.append_with(batch, Origin::Coordinator, |inner, batch| {
             inner.check_leader(epoch)?;
-            inner.append(batch, Acks::All, Origin::Coordinator)
-        };
-        self.finish(aftermath);
-        result
+            Ok(inner.append(batch, Acks::All, Origin::Coordinator))
+        })
     }
 }

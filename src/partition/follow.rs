@@ -1,6 +1,7 @@
 //! The follower's side of replication: what the leader's answers do to the local log.
 
 use super::{Aftermath, Inner, Order, Partition};
+use crate::env::spawn;
 use crate::log::{self, AppendError, Appended, Log, Origin, Reason};
 use crate::protocol::records::BatchIter;
 use crate::replica::{Answer, Input, LogView};
@@ -135,15 +136,20 @@ impl Partition {
         asked: Offset,
         answer: LeaderAnswer,
     ) -> Result<Took, FollowError> {
-        let (result, aftermath) = {
-            let mut inner = self.lock();
-            let before = inner.replica.log().start;
+        let mut inner = self.lock();
+        let before = inner.replica.log().start;
+        let only_watermark = matches!(
+            &answer,
+            LeaderAnswer::Records { log_start, records, .. } if records.is_empty() && *log_start <= before
+        );
+        let take = move || {
             let (result, aftermath) = inner.take_answer(leader_epoch, asked, answer);
             let start_moved = inner.replica.log().start != before;
-            (result.map(|took| (took, start_moved)), aftermath)
+            drop(inner);
+            self.finish(aftermath);
+            result.map(|took| (took, start_moved))
         };
-        self.finish(aftermath);
-        let (took, start_moved) = result?;
+        let (took, start_moved) = if only_watermark { take() } else { spawn::in_place(take) }?;
         if start_moved {
             self.notices.log_start_moved(&self.name);
         }

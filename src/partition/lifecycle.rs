@@ -206,10 +206,14 @@ impl Partition {
         self.retry_flush();
     }
 
-    /// Repeats a flush that found no file descriptor.
+    /// Repeats a flush that found no file descriptor, and has one report a failed background sync.
     pub(crate) fn retry_flush(&self) {
-        let is_postponed = std::mem::take(&mut self.lock().is_flush_postponed);
-        if is_postponed {
+        let is_due = {
+            let mut inner = self.lock();
+            std::mem::take(&mut inner.is_flush_postponed)
+                || inner.log.as_ref().is_some_and(Log::has_failed_in_background)
+        };
+        if is_due {
             self.request_flush();
         }
     }
@@ -296,6 +300,11 @@ impl Partition {
         if let Err(error) = done {
             tracing::warn!(partition = %self.name, %error, "checkpoint not written; recovery takes longer");
         }
+        self.record_recovery_point();
+    }
+
+    /// Writes the recovery point to `durable-offsets`.
+    pub(crate) fn record_recovery_point(&self) {
         let update = self.lock().log.as_ref().and_then(|log| log.durable_update(false));
         if let Some(update) = update {
             update.write();

@@ -51,6 +51,7 @@ pub(crate) use transactions::{Marker, TxnGuard};
 pub use waiters::WatchGuard;
 
 use crate::env::clock::Clock;
+use crate::env::spawn;
 use crate::log::Log;
 use crate::log::flush::{FlushTarget, Flusher};
 use crate::log::{ActiveProducer, FlushJob};
@@ -60,6 +61,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::task::Poll;
 use waiters::{Outcome, Sessions, Waiters, Watchers};
 
 /// What a partition has to say to the node that it lives on. Called without the partition's lock;
@@ -252,9 +254,9 @@ impl Partition {
         Some(WatchGuard::new(self.myself.clone(), id))
     }
 
-    /// The lock. After a panic under it the state may be half changed, so the replica is stopped.
+    /// The lock. Its holder may be waiting for the disk. After a panic under it the state may be half changed, so the replica is stopped.
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        match self.inner.lock() {
+        match spawn::lock_in_place(&self.inner) {
             Ok(inner) => inner,
             Err(poisoned) => {
                 self.inner.clear_poison();
@@ -434,6 +436,21 @@ impl FlushTarget for Partition {
         };
         self.finish(aftermath);
         None
+    }
+
+    fn start_small_flush(&self) -> Poll<Option<FlushJob>> {
+        let Some(Ok(mut inner)) = spawn::lock_briefly(&self.inner) else { return Poll::Pending };
+        let is_ending = inner.ending;
+        match inner.log.as_mut().filter(|log| !is_ending && !log.is_flushed()) {
+            Some(log) => {
+                log.start_small_flush().map_or(Poll::Pending, |job| Poll::Ready(Some(job)))
+            }
+            None => Poll::Ready(None),
+        }
+    }
+
+    fn is_busy(&self) -> bool {
+        spawn::lock_briefly(&self.inner).is_none()
     }
 
     fn finish_flush(&self, job: FlushJob, result: io::Result<()>) {

@@ -267,8 +267,9 @@ impl Inner {
         let aborted = match request.isolation {
             Isolation::ReadUncommitted => None,
             Isolation::ReadCommitted if records.is_empty() => Some(Vec::new()),
+            Isolation::ReadCommitted if !log.has_txn_index_from(request.offset) => Some(Vec::new()),
             Isolation::ReadCommitted => Some(
-                log.aborted_transactions(request.offset, upto)?
+                spawn::in_place(|| log.aborted_transactions(request.offset, upto))?
                     .into_iter()
                     .map(|aborted| (aborted.producer_id, aborted.first_offset))
                     .collect(),

@@ -1,6 +1,7 @@
 //! The leader's side of a restore: batches keep their offsets, and replicate like any others.
 
 use super::{Aftermath, Appended, Error, Inner, Partition};
+use crate::env::spawn;
 use crate::log::{AppendError, RestoredBatches};
 use crate::replica::Input;
 use crate::types::{LeaderEpoch, Offset};
@@ -11,11 +12,13 @@ impl Partition {
     /// # Errors
     /// As [`Self::append`], except that a full disk may leave some of the batches appended.
     pub(crate) fn restore(&self, batches: &[u8]) -> Result<Appended, Error> {
-        let batches = RestoredBatches::check(batches)?;
-        let mut aftermath = Aftermath::default();
-        let result = self.lock().restore(batches, &mut aftermath);
-        self.finish(aftermath);
-        result
+        spawn::in_place(|| {
+            let batches = RestoredBatches::check(batches)?;
+            let mut aftermath = Aftermath::default();
+            let result = self.lock().restore(batches, &mut aftermath);
+            self.finish(aftermath);
+            result
+        })
     }
 }
 

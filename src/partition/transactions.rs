@@ -3,7 +3,7 @@
 //! A leader asks the coordinator about a batch without holding the lock. A [`TxnGuard`] taken before
 //! that, and checked with the append, detects a marker that landed in between.
 
-use super::{Acks, Aftermath, Appended, Error, Inner, Partition};
+use super::{Acks, Appended, Error, Inner, Partition};
 use crate::log::Origin;
 use crate::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
@@ -89,7 +89,7 @@ impl Partition {
         acks: Acks,
         guard: &TxnGuard,
     ) -> Result<Appended, Error> {
-        self.append_with(|inner| {
+        self.append_with(batch, Origin::Client, |inner, batch| {
             inner.check_guard(guard)?;
             Ok(inner.append(batch, acks, Origin::Client))
         })
@@ -102,7 +102,7 @@ impl Partition {
         epoch: LeaderEpoch,
     ) -> Result<Appended, Error> {
         let batch = marker.to_batch(self.clock.now());
-        self.append_with(|inner| {
+        self.append_with(batch, Origin::Coordinator, |inner, batch| {
             let log = inner.led_log(epoch)?;
             if marker.bumps_epoch {
                 log.check_bumped(marker.producer_id, marker.producer_epoch)?;
@@ -114,15 +114,6 @@ impl Partition {
             }
             Ok((result, aftermath))
         })
-    }
-
-    fn append_with(
-        &self,
-        append: impl FnOnce(&mut Inner) -> Result<(Result<Appended, Error>, Aftermath), Error>,
-    ) -> Result<Appended, Error> {
-        let (result, aftermath) = append(&mut self.lock())?;
-        self.finish(aftermath);
-        result
     }
 
     /// The producer and first offset of each transaction that has been open for longer than

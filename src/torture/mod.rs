@@ -148,12 +148,13 @@ pub(crate) struct Extras {
     pub(crate) is_secure: bool,
 }
 
-/// Settings of the nodes of a run: members of groups that fall silent are missed, and logs compacted, within
-/// a run and not after it.
-const IMPATIENT: [&str; 3] = [
+/// Settings of the nodes of a run: members of groups that fall silent are missed, logs compacted and the
+/// write-ahead log reused within a run, and not after it.
+const IMPATIENT: [&str; 4] = [
     "group.consumer.session.timeout.ms=6000",
     "group.consumer.heartbeat.interval.ms=1000",
     "log.cleaner.backoff.ms=500",
+    "log.flush.offset.checkpoint.interval.ms=1500",
 ];
 
 /// Where the library that sets clocks lies, if it is installed (Debian's `libfaketime`).

@@ -30,3 +30,4 @@ mod seed;
 mod smoke;
 mod storage_faults;
 mod transactions;
+mod wal;

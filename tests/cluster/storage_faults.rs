@@ -74,6 +74,8 @@ fn a_single_replica_keeps_intact_batches_and_is_repaired_offline() {
     produce(&cluster, 0..6);
     let (dir, segment) = (cluster.node(1).data().to_owned(), segment(&mut cluster, 1));
     cluster.node(1).kill_nine();
+    // As after a checkpoint. Replay would restore the batches.
+    fs::remove_dir_all(dir.join("wal")).unwrap();
     zero_batch(&segment, 2);
     zero_batch(&segment, 5);
     cluster.restart(1);

@@ -20,9 +20,10 @@ fn scenario_33_a_leader_whose_disk_fails_hands_over() {
     run.load.wait_for_more(1000, PATIENCE);
     let view = bench.cluster.view().expect("answers");
     let victim = view.values().find_map(|partition| partition.leader).expect("a leader");
-    let path_part = format!("logs/{TOPIC}-");
-    let fault = Fault { on: On::Sync, path_part, skip: 0, times: u64::MAX, errno: 5 };
-    bench.disk_of(victim).inject(fault);
+    for path_part in [format!("logs/{TOPIC}-"), ".wal".to_owned()] {
+        let fault = Fault { on: On::Sync, path_part, skip: 0, times: u64::MAX, errno: 5 };
+        bench.disk_of(victim).inject(fault);
+    }
     let from_us = run.start.us();
     let took = bench.cluster.wait_until("others lead", PATIENCE, |view| {
         view.values().all(|one| one.leader.is_some_and(|leader| leader != victim))

@@ -10,3 +10,4 @@ mod faults;
 mod rounds;
 mod sick_disk;
 mod slow_quorum;
+mod wal;

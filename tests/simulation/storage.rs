@@ -67,6 +67,8 @@ impl Damage {
             "log-start-offset-checkpoint",
             "replica-checkpoint",
             "durable-offsets",
+            ".wal",
+            "recovery-checkpoint",
         ];
         let others = [FirstSegment, MiddleSegment, LastSegment, PartitionDirectory, Everything];
         let mut all = Vec::new();

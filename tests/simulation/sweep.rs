@@ -61,3 +61,12 @@ fn trusting_a_restarted_isr_member_is_detected() {
 fn trusting_unchecked_files_is_detected() {
     detects(Planted::CheckpointsTrusted, Target::Files("partition.metadata"), Harm::ZeroedBlock);
 }
+
+#[test]
+fn bugs_of_the_write_ahead_log_are_detected() {
+    for bug in [Planted::WalNotSynced, Planted::WalReleasedEarly] {
+        let failure = |seed| wrong(seed, Mode::PowerLoss, &BTreeSet::new()).0;
+        let seed = (0..400).find(|seed| bug.with(|| failure(*seed)).is_some());
+        assert_eq!(failure(seed.unwrap_or_else(|| panic!("{bug:?} survives"))), None);
+    }
+}

@@ -123,6 +123,9 @@ fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
         status.show("checking the metadata log");
         rows.push(check_metadata(&disk, &args.data_dir, apply));
     }
+    if !args.metadata {
+        rows.extend(check_wal(&logs, apply));
+    }
     let names = if args.partition.is_empty() && !args.metadata {
         logs.partitions()
     } else {
@@ -174,6 +177,24 @@ fn check_metadata(disk: &Arc<dyn Disk>, dir: &Path, apply: bool) -> Row {
         }
         Err(error) => row(Status::Failed, error),
     }
+}
+
+/// A row for each corrupt range. The partitions' rows show whether records are affected.
+fn check_wal(logs: &OfflineLogs, apply: bool) -> Vec<Row> {
+    let found = logs.wal_corruptions();
+    if apply
+        && !found.is_empty()
+        && let Err(error) = logs.replay_wal(Arc::new(SystemClock))
+    {
+        return vec![Row::new(&"wal", Status::Failed, error.to_string())];
+    }
+    let status = if apply { Status::Repaired } else { Status::Corrupt };
+    let rows = found.into_iter().map(|(path, bytes)| {
+        let detail = format!("bytes {} to {} of {}", bytes.start, bytes.end, path.display());
+        let repair = "quarantine the bytes and replay the intact entries";
+        Row { repair: Some(repair.to_owned()), ..Row::new(&"wal", status, detail) }
+    });
+    rows.collect()
 }
 
 fn check_partition(

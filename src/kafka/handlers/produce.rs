@@ -15,6 +15,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::{common, recompress, restore};
+use crate::env::spawn;
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::{self, ProduceFailure};
@@ -82,9 +83,12 @@ pub(in crate::kafka) async fn handle(
     // It would keep the frame shared, and every batch would be copied.
     drop(request.transactional_id);
     let mut topics = Vec::with_capacity(request.topic_data.len());
-    for topic in request.topic_data {
-        topics.push(append_topic(broker, call, &image, topic, accepted, &verified).await);
-    }
+    spawn::polled_in_place(async {
+        for topic in request.topic_data {
+            topics.push(append_topic(broker, call, &image, topic, accepted, &verified).await);
+        }
+    })
+    .await;
 
     if acks == Some(Acks::None) {
         // Nobody reads an answer. A closed connection is the only way to tell of an error.

@@ -69,7 +69,7 @@ impl Log {
             return Err(Error::Moved);
         }
         // Reads under way would find other bytes than they planned for.
-        let moves = self.moves.fetch_add(1, Ordering::AcqRel) + 1;
+        let moves = self.begin_move()?;
         let base = finished.base;
         let rename = |kind| {
             let path = path_of(&self.dir, base, kind);

@@ -11,7 +11,7 @@ mod text;
 
 use super::error::Error;
 use super::files::{FileKind, parse_name};
-use super::{checkpoint, epochs};
+use super::{checkpoint, epochs, wal};
 use crate::env::disk::{Disk, OpenMode};
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use bytes::Bytes;
@@ -37,7 +37,8 @@ pub enum Kind {
     LeaderEpochs,
     /// One of the files of offsets by partition.
     Offsets,
-    /// `partition.metadata`, `meta.properties` and the like: names and values.
+    /// `partition.metadata`, `meta.properties` and the like: names and values. Also the entries of
+    /// a write-ahead log file, by position.
     Properties,
 }
 
@@ -217,6 +218,7 @@ pub fn kind_of(name: &str) -> Option<Kind> {
     }
     match name {
         epochs::FILE => Some(Kind::LeaderEpochs),
+        name if wal::is_file(name) => Some(Kind::Properties),
         // Kafka has one more of them, for its cleaner.
         name if name.ends_with("-offset-checkpoint") => Some(Kind::Offsets),
         checkpoint::META_PROPERTIES
@@ -248,6 +250,9 @@ pub fn dump(disk: &dyn Disk, path: &Path, deep: bool) -> Result<(Kind, Entries),
         Kind::ProducerSnapshot => Box::new(fixed::producers(&*file, &path)?.into_iter().map(Ok)),
         Kind::LeaderEpochs => Box::new(text::epochs(&*file, &path)?.into_iter().map(Ok)),
         Kind::Offsets => Box::new(text::offsets(&*file, &path)?.into_iter().map(Ok)),
+        Kind::Properties if wal::is_file(&name) => {
+            Box::new(wal::describe(&file, &path).map_err(Error::io(&path))?.into_iter().map(Ok))
+        }
         Kind::Properties => Box::new(text::properties(&*file, &path)?.into_iter().map(Ok)),
     };
     Ok((kind, entries))

@@ -9,8 +9,10 @@
 
 mod fencing;
 mod snapshot;
+mod stored;
 
 pub(super) use snapshot::{decode, encode};
+pub(super) use stored::Stored;
 
 use super::config::{ActiveProducer, Origin};
 use super::error::AppendError;

@@ -26,7 +26,7 @@ fn compacted_room() -> Room {
 }
 
 /// A batch of records, each a key with a value or without one.
-fn keyed(records: &[(&str, Option<&str>)]) -> BatchBuilder {
+pub(super) fn keyed(records: &[(&str, Option<&str>)]) -> BatchBuilder {
     let mut batch = BatchBuilder::new(Compression::None);
     for (time, (key, value)) in (NOW..).zip(records) {
         batch.append(TimestampMs(time), Some(key.as_bytes()), value.map(str::as_bytes), &[]);
@@ -48,7 +48,7 @@ fn try_round(log: Log) -> (Log, Result<Option<Compacted>, Error>) {
     (held.0.into_inner(), done)
 }
 
-fn round(mut log: Log) -> Log {
+pub(super) fn round(mut log: Log) -> Log {
     seal(&mut log);
     let (log, done) = try_round(log);
     done.expect("compacts").expect("there was something to do");
@@ -56,7 +56,7 @@ fn round(mut log: Log) -> Log {
 }
 
 /// Offset, key and value of every record.
-fn contents(log: &Log) -> Vec<(i64, String, Option<String>)> {
+pub(super) fn contents(log: &Log) -> Vec<(i64, String, Option<String>)> {
     let mut found = Vec::new();
     let mut at = log.log_start_offset();
     while at < log.log_end_offset() {

@@ -20,6 +20,7 @@ mod files;
 mod flushing;
 mod lookups;
 mod salvage;
+mod wal;
 
 const NOW: i64 = 1_700_000_000_000;
 const ALL: Offset = Offset(i64::MAX);

@@ -3,7 +3,7 @@
 use super::super::admin::Vitals;
 use super::finding;
 use crate::limits::health::FINDING_ITEMS_MAX;
-use crate::log::{DamageKind, Reason};
+use crate::log::{DamageKind, Reason, WAL_DIR};
 use crate::metadata::Image;
 use crate::types::health::Impact::{self, Degraded, Impaired, Notice};
 use crate::types::health::{BELOW_MIN_ISR, Finding, OFFLINE, UNDER_REPLICATED};
@@ -44,6 +44,7 @@ fn storage(vitals: &Vitals) -> Vec<Finding> {
         let files = quarantined.iter().filter(|file| file.reason == reason);
         files.map(|file| range(&file.log, file.from, file.upto)).collect()
     };
+    let in_wal = quarantined.iter().filter(|file| file.log == WAL_DIR);
     let repair = "if no replica has a good copy, stop the node and run `purlin log repair`";
     let clear = "to acknowledge this, move the files out of the node's quarantine directory";
     let all = [
@@ -63,6 +64,13 @@ fn storage(vitals: &Vitals) -> Vec<Finding> {
             "truncated committed records",
             with(Reason::Committed),
             clear,
+        ),
+        listing(
+            "wal_corrupt",
+            Notice,
+            "corrupt ranges in the write-ahead log",
+            in_wal.map(|file| file.path.display().to_string()).collect(),
+            &format!("check the disk; {clear}"),
         ),
     ];
     all.into_iter().flatten().collect()

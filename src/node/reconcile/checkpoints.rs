@@ -52,6 +52,17 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
+    /// Moves the recovery points to the flushed offsets, and writes them.
+    pub(in crate::node) fn checkpoint(&self) {
+        let partitions = self.table.all();
+        // First, so that the sync covers what the recovery checkpoints describe.
+        partitions.iter().for_each(|partition| partition.advance_recovery_point());
+        // It logs its error, and holds back the recovery points of the logs that it concerns.
+        let _ = self.shared.checkpoint_wal();
+        partitions.iter().for_each(|partition| partition.record_recovery_point());
+        self.write_checkpoints();
+    }
+
     /// Replaces the checkpoint files by what is true now. When that fails, they stay as they are.
     pub(in crate::node) fn write_checkpoints(&self) {
         let _alone = self.checkpoints.writing.lock().unwrap_or_else(PoisonError::into_inner);

@@ -4,7 +4,7 @@ use super::super::data_dir::rename_aside;
 use super::{Fetchers, Reconciler};
 use crate::env::chores::Chores;
 use crate::env::disk::Disk;
-use crate::log::checkpoint::{self, PARTITION_METADATA};
+use crate::log::checkpoint::{self, PARTITION_METADATA, resembles};
 use crate::log::{self, remove_dir};
 use crate::metadata::Image;
 use crate::metadata::state::{LeaderRecoveryState, Topic};
@@ -30,12 +30,6 @@ fn remove(disk: &dyn Disk, dir: &Path) {
     if let Err(error) = remove_dir(disk, dir) {
         tracing::error!(%error, dir = %dir.display(), "cannot be removed; the next start tries again");
     }
-}
-
-/// Whether `found` is a corrupt copy of `expected`. Ids are random, so two topics share this many
-/// bytes with negligible probability.
-fn resembles(found: TopicId, expected: TopicId) -> bool {
-    found.0.iter().zip(expected.0).filter(|(a, b)| **a == *b).count() >= 12
 }
 
 /// What becomes of the directory of a replica that the metadata no longer puts on this node.

@@ -76,7 +76,7 @@ struct WorkerState {
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // After a panic inside a fetcher its session may be half told: the leader refuses what does
     // not fit, and the session begins anew.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    spawn::lock_in_place(mutex).unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Manager {
@@ -281,6 +281,10 @@ impl Worker {
         let now_ms = self.clock.monotonic_ms();
         let mut state = lock(&self.state);
         match done {
+            // One handover for the appends to all partitions.
+            Done::Fetch(id, Ok(response)) if !response.records.is_empty() => {
+                spawn::in_place(|| state.core.on_response(now_ms, id, response));
+            }
             Done::Fetch(id, Ok(response)) => state.core.on_response(now_ms, id, response),
             Done::Fetch(id, Err(error)) => {
                 tracing::debug!(leader = %self.leader, %error, "a fetch was not answered");

@@ -316,8 +316,9 @@ impl Nemesis {
                 let (on, skip, times, errno) = (On::Sync, 0, u64::MAX, IO_ERROR);
                 for number in nodes {
                     if let Some(disk) = self.site.disk(*number) {
-                        let path_part = "logs/torture-".to_owned();
-                        disk.inject(DiskFault { on, path_part, skip, times, errno });
+                        for path_part in ["logs/torture-", ".wal"].map(str::to_owned) {
+                            disk.inject(DiskFault { on, path_part, skip, times, errno });
+                        }
                     }
                 }
             }

@@ -67,6 +67,18 @@ planted! {
     AbortedOffsetsApplied,
     /// A leader appends transactional batches without asking the coordinator.
     VerificationSkipped,
+    /// Entries of the write-ahead log are acknowledged without a sync.
+    WalNotSynced,
+    /// The write-ahead log is reused before the segments are synced.
+    WalReleasedEarly,
+    /// The write-ahead log is removed after a replay, before the segments are synced.
+    WalReplayNotSynced,
+    /// Truncation and compaction leave a log's entries in the write-ahead log.
+    WalOutlivesTruncation,
+    /// A deleted replica's entries are replayed into the next one of its name.
+    WalOutlivesDeletion,
+    /// Recovery skips the records before a checkpoint that was ahead of the last sync.
+    UnsyncedCheckpointTrusted,
 }
 
 impl Planted {

@@ -1,0 +1,69 @@
+//! Producers in a recovery checkpoint. Unlike Kafka's snapshot, this keeps all that a replay yields.
+
+use super::{Producer, Producers, Seen};
+use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use serde::{Deserialize, Serialize};
+
+/// Part of a file format: the order of the fields is fixed.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::log) struct Stored {
+    producers: Vec<Row>,
+    /// Marker and first offset of the transactions whose marker may not be committed.
+    ended: Vec<(Offset, Offset)>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Row {
+    id: ProducerId,
+    epoch: ProducerEpoch,
+    coordinator_epoch: i32,
+    timestamp: TimestampMs,
+    transaction_start: Option<Offset>,
+    aborted_upto: Offset,
+    /// First and last sequence, first and last offset, and timestamp.
+    batches: Vec<(Sequence, Sequence, Offset, Offset, TimestampMs)>,
+}
+
+impl Producers {
+    pub(in crate::log) fn to_stored(&self) -> Stored {
+        let batch = |seen: &Seen| {
+            let Seen { first_sequence, last_sequence, first_offset, last_offset, timestamp } =
+                *seen;
+            (first_sequence, last_sequence, first_offset, last_offset, timestamp)
+        };
+        let rows = self.iter().map(|(id, producer)| Row {
+            id,
+            epoch: producer.epoch,
+            coordinator_epoch: producer.coordinator_epoch,
+            timestamp: producer.timestamp,
+            transaction_start: producer.transaction_start,
+            aborted_upto: producer.aborted_upto,
+            batches: producer.batches.iter().map(batch).collect(),
+        });
+        Stored { producers: rows.collect(), ended: self.ended.clone().into_iter().collect() }
+    }
+
+    pub(in crate::log) fn from_stored(stored: Stored, now: TimestampMs) -> Self {
+        let mut all = Self { ended: stored.ended.into_iter().collect(), ..Self::default() };
+        let batch = |(first_sequence, last_sequence, first_offset, last_offset, timestamp)| Seen {
+            first_sequence,
+            last_sequence,
+            first_offset,
+            last_offset,
+            timestamp,
+        };
+        for row in stored.producers {
+            all.open.extend(row.transaction_start.map(|first| (first, row.id)));
+            let producer = Producer {
+                coordinator_epoch: row.coordinator_epoch,
+                timestamp: row.timestamp,
+                transaction_start: row.transaction_start,
+                aborted_upto: row.aborted_upto,
+                batches: row.batches.into_iter().map(batch).collect(),
+                ..Producer::new(row.epoch, now)
+            };
+            all.by_id.insert(row.id, producer);
+        }
+        all
+    }
+}

@@ -1,0 +1,165 @@
+//! `recovery-checkpoint`: what recovery would learn from a segment's batches up to an offset, so
+//! that it can begin there instead of at the segment's start.
+//!
+//! The file is a hint, overwritten in place and never synced. It counts only if its offset is known
+//! to be durable, and the batch before it, the indexes and the aborted transactions still match.
+
+use super::config::AbortedTransaction;
+use super::core::Log;
+use super::damage::Ledger;
+use super::durable::Durable;
+use super::error::Error;
+use super::files;
+use super::index::TimeEntry;
+use super::producers::{Producers, Stored};
+use super::scan::{Scanner, Step};
+use super::segment::Segment;
+use super::txn_index;
+use crate::env::disk::{Disk, OpenMode};
+use crate::limits::SMALL_FILE_BYTES_MAX;
+use crate::types::mutant::Planted;
+use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use bincode::Options;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::path::Path;
+
+const FILE: &str = "recovery-checkpoint";
+const VERSION: u8 = 1;
+
+/// The file's content, after its length and checksum.
+#[derive(Debug, Serialize, Deserialize)]
+struct Content {
+    version: u8,
+    segment: Offset,
+    /// Where the next batch begins.
+    position: u64,
+    offset: Offset,
+    /// Position, checksum and leader epoch of the batch before it.
+    last_batch: (u64, u32, LeaderEpoch),
+    /// The largest timestamp so far, and the last offset of its batch.
+    max: (TimestampMs, Offset),
+    /// Of the offset and the time index: the number of entries, and the offset of the last.
+    indexes: [(u64, Option<Offset>); 2],
+    aborted_crc: u32,
+    producers: Stored,
+}
+
+/// A verified checkpoint.
+#[derive(Debug)]
+pub(super) struct Resume {
+    /// Position and offset of the first batch to read.
+    pub(super) cursor: (u64, Offset),
+    pub(super) max: TimeEntry,
+    pub(super) index_entries: [u64; 2],
+    pub(super) aborted: Vec<AbortedTransaction>,
+    pub(super) producers: Producers,
+}
+
+fn codec() -> impl Options {
+    bincode::DefaultOptions::new().with_fixint_encoding().with_limit(SMALL_FILE_BYTES_MAX - 8)
+}
+
+fn encode(content: &Content) -> Option<Vec<u8>> {
+    let body = codec().serialize(content).ok()?;
+    let head = [u32::try_from(body.len()).ok()?, crc32c::crc32c(&body)].map(u32::to_le_bytes);
+    Some([head.as_flattened(), &body].concat())
+}
+
+fn decode(bytes: &[u8]) -> Option<Content> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    let (crc, rest) = rest.split_first_chunk()?;
+    let body = rest.get(..u32::from_le_bytes(*length) as usize)?;
+    let is_intact = crc32c::crc32c(body) == u32::from_le_bytes(*crc);
+    (is_intact && body.first() == Some(&VERSION)).then(|| codec().deserialize(body).ok())?
+}
+
+pub(super) fn write(disk: &dyn Disk, dir: &Path, bytes: &[u8]) -> io::Result<()> {
+    disk.open(&dir.join(FILE), OpenMode::CreateOrWrite)?.write_all_at(bytes, 0)
+}
+
+/// The aborted transactions of a segment that end before `upto`, and their checksum.
+fn aborted_before(segment: &Segment, upto: Offset) -> Option<(Vec<AbortedTransaction>, u32)> {
+    let mut entries =
+        if segment.has_txn_index { txn_index::read(&segment.files).ok()?? } else { Vec::new() };
+    entries.retain(|entry| entry.last_offset < upto);
+    let crc = txn_index::checksum_of(&entries);
+    Some((entries, crc))
+}
+
+impl Log {
+    /// The file's next content, if enough was appended. The indexes must be written.
+    pub(super) fn next_resume(&mut self) -> Option<Vec<u8>> {
+        let interval = self.wal()?.bounds.resume_interval_bytes;
+        let active = self.segments.back()?;
+        let known = self.resumable.filter(|(base, _)| *base == active.base());
+        let is_due = active.size >= known.map_or(0, |(_, position)| position) + interval;
+        if !is_due || self.damage != Ledger::default() || self.producers.is_undecided() {
+            return None;
+        }
+        let (at, last) = active.locate(self.end.plus(-1)).ok()??;
+        let max = active.max().ok()?;
+        let content = Content {
+            version: VERSION,
+            segment: active.base(),
+            position: active.size,
+            offset: self.end,
+            last_batch: (at, last.crc, last.leader_epoch),
+            max: (max.timestamp, max.offset),
+            indexes: [
+                (active.positions.count(), active.positions.last().map(|entry| entry.offset)),
+                (active.times.count(), active.times.last().map(|entry| entry.offset)),
+            ],
+            aborted_crc: aborted_before(active, self.end)?.1,
+            producers: self.producers.to_stored(),
+        };
+        self.resumable = Some((content.segment, content.position));
+        encode(&content)
+    }
+
+    /// The checkpoint in the segment at `place`, if it can be trusted.
+    pub(super) fn read_resume(
+        &self,
+        place: usize,
+        durable: Option<Durable>,
+    ) -> Result<Option<Resume>, Error> {
+        let Some(durable) = durable.filter(|_| self.damage == Ledger::default()) else {
+            return Ok(None);
+        };
+        let bytes = files::read_small(&*self.disk, &self.dir.join(FILE));
+        let bytes = match bytes {
+            Err(Error::Malformed { .. }) => None,
+            other => other?,
+        };
+        let segment = &self.segments[place];
+        let Some(content) = bytes.and_then(|bytes| decode(&bytes)).filter(|content| {
+            content.segment == segment.base()
+                && content.position <= segment.size
+                && (content.offset <= durable.recovery_point
+                    || Planted::UnsyncedCheckpointTrusted.is_active())
+        }) else {
+            return Ok(None);
+        };
+        let Content { position, offset, last_batch: (at, crc, epoch), indexes, .. } = content;
+        let file = segment.files.log().map_err(segment.io())?;
+        let last = Scanner::new(&*file, at, position).step().map_err(segment.io())?;
+        let Step::Batch { header } = last else { return Ok(None) };
+        let [(positions, last_position), (times, last_time)] = indexes;
+        let files = &segment.files;
+        let matches = (header.crc, header.leader_epoch, header.next_offset())
+            == (crc, epoch, offset)
+            && at + header.total_bytes() as u64 == position
+            && segment.positions.last_of(files, positions).map(|entry| entry.offset)
+                == last_position
+            && segment.times.last_of(files, times).map(|entry| entry.offset) == last_time;
+        let aborted = aborted_before(segment, offset);
+        let aborted = aborted.filter(|(_, crc)| matches && *crc == content.aborted_crc);
+        Ok(aborted.map(|(aborted, _)| Resume {
+            cursor: (position, offset),
+            max: TimeEntry { timestamp: content.max.0, offset: content.max.1 },
+            index_entries: [positions, times],
+            aborted,
+            producers: Producers::from_stored(content.producers, self.clock.now()),
+        }))
+    }
+}

@@ -1,0 +1,165 @@
+//! One open log's part in the write-ahead log: which of its bytes are durable only there.
+
+use super::entry::{Entry, Place};
+use super::{Wal, lock};
+use crate::env::disk::DiskFile;
+use crate::log::error::Error;
+use crate::types::mutant::{Mutant, Planted};
+use crate::types::{Offset, TopicId};
+use bytes::Bytes;
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+
+/// Shared by a log, its flush jobs and the background sync, which never takes the log's lock.
+#[derive(Debug)]
+pub(in crate::log) struct Member {
+    wal: Weak<Wal>,
+    /// The log's directory.
+    pub(super) name: String,
+    pub(super) topic_id: TopicId,
+    /// Held during a sync. Linux reports a write error to only one of two concurrent syncs.
+    syncs: Mutex<()>,
+    failure: OnceLock<(io::ErrorKind, String)>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// `None` once the log is gone.
+    generation: Option<u64>,
+    /// Whether an entry was made since the last cancellation.
+    has_entries: bool,
+    unsynced: Option<Unsynced>,
+}
+
+/// Records whose segment is not synced. A roll syncs it, so there is at most one.
+#[derive(Debug, Clone)]
+struct Unsynced {
+    file: Arc<dyn DiskFile>,
+    generation: u64,
+    from: Offset,
+    upto: Offset,
+    /// Their positions in the segment.
+    bytes: Range<u64>,
+}
+
+impl Member {
+    pub(in crate::log) fn new(wal: &Arc<Wal>, name: &str, topic_id: TopicId) -> Arc<Self> {
+        let generation = Some(wal.new_generation());
+        Arc::new(Self {
+            wal: Arc::downgrade(wal),
+            name: name.to_owned(),
+            topic_id,
+            syncs: Mutex::default(),
+            failure: OnceLock::new(),
+            state: Mutex::new(State { generation, has_entries: false, unsynced: None }),
+        })
+    }
+
+    pub(in crate::log) fn wal(&self) -> Option<Arc<Wal>> {
+        self.wal.upgrade()
+    }
+
+    pub(in crate::log) fn is_of(&self, wal: &Arc<Wal>) -> bool {
+        std::ptr::eq(self.wal.as_ptr(), Arc::as_ptr(wal))
+    }
+
+    /// Why a sync of the log's files failed. That is final.
+    pub(in crate::log) fn failure(&self) -> Option<&str> {
+        self.failure.get().map(|(_, why)| why.as_str())
+    }
+
+    /// The first offset that is not durable in a segment, although it may count as flushed.
+    pub(in crate::log) fn unsynced_from(&self) -> Option<Offset> {
+        lock(&self.state).unsynced.as_ref().map(|unsynced| unsynced.from)
+    }
+
+    /// Makes an entry of `batches`, which were written to `file` at `place`.
+    pub(in crate::log) fn entry(
+        self: &Arc<Self>,
+        file: Arc<dyn DiskFile>,
+        place: Place,
+        batches: Vec<Bytes>,
+    ) -> Option<Entry> {
+        let mut state = lock(&self.state);
+        let generation = state.generation?;
+        let earlier = state.unsynced.as_ref().map(|unsynced| (unsynced.from, unsynced.bytes.start));
+        let (from, start) = earlier.unwrap_or((place.from, place.position));
+        let end = place.position + batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
+        state.unsynced =
+            Some(Unsynced { file, generation, from, upto: place.upto, bytes: start..end });
+        state.has_entries = true;
+        Some(Entry {
+            member: Arc::clone(self),
+            generation,
+            place,
+            batches,
+            unsynced_bytes: end.saturating_sub(start),
+        })
+    }
+
+    /// The generation whose entries may still be written.
+    pub(super) fn generation(&self) -> Option<u64> {
+        lock(&self.state).generation
+    }
+
+    /// The log is gone. Its entries stay, and its segment is still synced in the background.
+    pub(in crate::log) fn leave(&self) {
+        lock(&self.state).generation = None;
+    }
+
+    /// Syncs the segment and cancels the entries, including that of a flush in flight.
+    pub(in crate::log) fn withdraw(&self) -> Result<(), Error> {
+        let Some(wal) = self.wal().filter(|_| lock(&self.state).has_entries) else { return Ok(()) };
+        self.sync_segment().map_err(Error::io(&wal.logs_dir.join(&self.name)))?;
+        if !Planted::WalOutlivesTruncation.is_active() {
+            lock(&self.state).generation = Some(wal.new_generation());
+            wal.cancel(&self.name)?;
+        }
+        lock(&self.state).has_entries = false;
+        Ok(())
+    }
+
+    pub(super) fn sync_segment(&self) -> io::Result<()> {
+        self.sync_with(&[])
+    }
+
+    /// Syncs `files` of the log, and the segment that has entries.
+    pub(in crate::log) fn sync_with(&self, files: &[Arc<dyn DiskFile>]) -> io::Result<()> {
+        let _alone = lock(&self.syncs);
+        let unsynced = lock(&self.state).unsynced.clone();
+        let segment = unsynced.as_ref().map(|unsynced| &unsynced.file);
+        let segment = segment.filter(|one| !files.iter().any(|file| Arc::ptr_eq(file, one)));
+        self.check()?;
+        let result = segment.into_iter().chain(files).try_for_each(|file| file.sync_data());
+        self.note_sync(unsynced, result)
+    }
+
+    /// Fails if records are durable only in the write-ahead log, and no sync can change that.
+    fn check(&self) -> io::Result<()> {
+        match self.failure.get() {
+            Some((kind, why)) if self.unsynced_from().is_some() => {
+                Err(io::Error::new(*kind, why.clone()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn note_sync(&self, synced: Option<Unsynced>, result: io::Result<()>) -> io::Result<()> {
+        if let Err(error) = result {
+            if !Mutant::SyncErrorIgnored.is_active() {
+                self.failure.get_or_init(|| (error.kind(), error.to_string()));
+            }
+            return Err(error);
+        }
+        let mut state = lock(&self.state);
+        if let (Some(synced), Some(now)) = (synced, &mut state.unsynced)
+            && synced.generation == now.generation
+        {
+            (now.from, now.bytes.start) = (synced.upto, synced.bytes.end);
+            state.unsynced.take_if(|now| now.from >= now.upto);
+        }
+        Ok(())
+    }
+}

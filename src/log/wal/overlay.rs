@@ -1,0 +1,78 @@
+//! A segment as it will be after replay, for tools that must not change a file.
+
+use super::scan::{Stored, Stream};
+use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::log::durable::Durable;
+use crate::log::error::Error;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// A read-only segment file with entries laid over it.
+#[derive(Debug)]
+pub(in crate::log) struct Overlay {
+    pub(in crate::log) path: PathBuf,
+    segment: Arc<dyn DiskFile>,
+    /// In the order of their positions.
+    entries: Vec<Stored>,
+}
+
+/// The segment of the log in `dir` that replay would change. Updates `durable` as replay would.
+pub(in crate::log) fn overlaid(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    stream: &Stream,
+    durable: &mut Option<Durable>,
+) -> Result<Option<Overlay>, Error> {
+    let Some(plan) = stream.plan(disk, dir)? else { return Ok(None) };
+    *durable = durable.map(|old| plan.raise(old));
+    let segment = disk.open(&plan.segment, OpenMode::Read).map_err(Error::io(&plan.segment))?;
+    let intact = plan.accepted.iter().filter(|entry| entry.first_batch.is_some());
+    Ok(Some(Overlay { entries: intact.cloned().collect(), path: plan.segment, segment }))
+}
+
+fn end_of(entry: &Stored) -> u64 {
+    entry.place.position + (entry.bytes.end - entry.bytes.start)
+}
+
+fn read_only() -> io::Result<()> {
+    Err(io::ErrorKind::ReadOnlyFilesystem.into())
+}
+
+impl DiskFile for Overlay {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let end = self.len()?.clamp(position, position + buffer.len() as u64);
+        let buffer = &mut buffer[..(end - position) as usize];
+        let stored = self.segment.read_at(buffer, position)?;
+        buffer[stored..].fill(0);
+        let first = self.entries.partition_point(|entry| end_of(entry) <= position);
+        for entry in self.entries[first..].iter().take_while(|entry| entry.place.position < end) {
+            let (from, upto) = (entry.place.position.max(position), end_of(entry).min(end));
+            if from < upto {
+                let part = &mut buffer[(from - position) as usize..(upto - position) as usize];
+                entry.file.read_at(part, entry.bytes.start + (from - entry.place.position))?;
+            }
+        }
+        Ok(buffer.len())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.segment.len()?.max(self.entries.last().map_or(0, end_of)))
+    }
+
+    fn has_name(&self) -> io::Result<bool> {
+        self.segment.has_name()
+    }
+
+    fn write_all_at(&self, _: &[u8], _: u64) -> io::Result<()> {
+        read_only()
+    }
+
+    fn set_len(&self, _: u64) -> io::Result<()> {
+        read_only()
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        read_only()
+    }
+}

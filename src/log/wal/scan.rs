@@ -1,0 +1,225 @@
+//! Reads the files of a write-ahead log, and tells a torn last write from corruption. Changes nothing.
+
+use super::entry::{FileId, HEADER_BYTES_MAX, Header, Place};
+use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::limits::SCAN_BUFFER_BYTES;
+use crate::limits::wal::{WAL_ENTRY_BYTES_MAX, WAL_RESYNC_BYTES_MAX};
+use crate::log::dump;
+use crate::log::error::Error;
+use crate::log::scan::Scanner;
+use crate::protocol::records::BatchHeader;
+use crate::types::{LeaderEpoch, TopicId, TopicPartition};
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// An entry in a file.
+#[derive(Debug, Clone)]
+pub(super) struct Stored {
+    pub(super) file: Arc<dyn DiskFile>,
+    /// Where its batches are in that file.
+    pub(super) bytes: Range<u64>,
+    pub(super) place: Place,
+    /// The checksum and leader epoch of its first batch; `None` if its batches are corrupt.
+    pub(super) first_batch: Option<(u32, LeaderEpoch)>,
+}
+
+/// The entries of one log that replay considers: those of its newest generation and segment.
+#[derive(Debug, Clone)]
+pub(in crate::log) struct Stream {
+    pub(super) generation: u64,
+    pub(super) topic_id: TopicId,
+    pub(super) entries: Vec<Stored>,
+}
+
+/// Bytes that were durable, and are no intact entries.
+#[derive(Debug, Clone)]
+pub(in crate::log) struct Corruption {
+    pub(in crate::log) path: PathBuf,
+    pub(in crate::log) bytes: Range<u64>,
+    pub(super) file: Arc<dyn DiskFile>,
+}
+
+/// What a write-ahead log holds.
+#[derive(Debug, Default)]
+pub(in crate::log) struct Contents {
+    /// Each with its length, oldest first.
+    pub(super) files: Vec<(FileId, u64)>,
+    /// By the name of the log's directory.
+    pub(in crate::log) streams: BTreeMap<String, Stream>,
+    pub(in crate::log) corruptions: Vec<Corruption>,
+}
+
+/// An entry whose header is intact.
+struct Found {
+    number: u32,
+    bytes: Range<u64>,
+    name: String,
+    generation: u64,
+    topic_id: TopicId,
+    stored: Stored,
+    is_intact: bool,
+}
+
+impl Contents {
+    /// Reads all files in `dir`, which may be missing.
+    pub(in crate::log) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
+        let mut contents = Self::default();
+        if !disk.exists(dir).map_err(Error::io(dir))? {
+            return Ok(contents);
+        }
+        for entry in disk.list(dir).map_err(Error::io(dir))? {
+            let Some(id) = FileId::parse(&entry.name).filter(|_| !entry.is_dir) else { continue };
+            let path = dir.join(&entry.name);
+            let file = disk.open(&path, OpenMode::Read);
+            file.and_then(|file| contents.read_file(id, &path, &file)).map_err(Error::io(&path))?;
+        }
+        Ok(contents)
+    }
+
+    fn read_file(&mut self, id: FileId, path: &Path, file: &Arc<dyn DiskFile>) -> io::Result<()> {
+        let length = file.len()?;
+        self.files.push((id, length));
+        let (found, synced) = entries(file, length, id.salt)?;
+        for bytes in corrupt_ranges(&found, synced, length) {
+            let (path, file) = (path.to_owned(), Arc::clone(file));
+            self.corruptions.push(Corruption { path, bytes, file });
+        }
+        for entry in found {
+            let was_durable = entry.number < synced;
+            self.add(entry, was_durable);
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, entry: Found, was_durable: bool) {
+        let Found { name, generation, topic_id, stored, is_intact, .. } = entry;
+        let empty = Stream { generation, topic_id, entries: Vec::new() };
+        let stream = self.streams.entry(name).or_insert(empty);
+        if generation < stream.generation {
+            return;
+        }
+        // A segment is synced before the next one gets an entry.
+        let is_same = |last: &Stored| last.place.segment == stored.place.segment;
+        if generation > stream.generation || !stream.entries.last().is_none_or(is_same) {
+            stream.entries.clear();
+        }
+        (stream.generation, stream.topic_id) = (generation, topic_id);
+        // A corrupt entry still proves that its records were flushed.
+        if !stored.bytes.is_empty() && (is_intact || was_durable) {
+            stream.entries.push(stored);
+        }
+    }
+}
+
+/// Whether this is the name of a write-ahead log file.
+pub(in crate::log) fn is_file(name: &str) -> bool {
+    FileId::parse(name).is_some()
+}
+
+/// A file's entries by position, and then its corrupt ranges.
+pub(in crate::log) fn describe(
+    file: &Arc<dyn DiskFile>,
+    path: &Path,
+) -> io::Result<Vec<dump::Entry>> {
+    let id = path.file_name().and_then(|name| FileId::parse(name.to_str()?));
+    let id = id.ok_or(io::ErrorKind::InvalidFilename)?;
+    let length = file.len()?;
+    let (found, synced) = entries(file, length, id.salt)?;
+    let row = |entry: &Found| {
+        let Found { name, generation, topic_id, stored, .. } = entry;
+        let Place { from, upto, segment, position, epoch } = stored.place;
+        let content = match stored.bytes.end - stored.bytes.start {
+            0 => "cancels earlier generations".to_owned(),
+            bytes => format!(
+                "topic {topic_id}, leader epoch {epoch}, offsets {from}..{upto}, {bytes} bytes at \
+                 position {position} of segment {segment}"
+            ),
+        };
+        let state = if entry.is_intact { "" } else { " (torn or corrupt)" };
+        let value = format!("{name}, generation {generation}: {content}{state}");
+        dump::Entry::Property { key: entry.bytes.start.to_string(), value }
+    };
+    let problems = corrupt_ranges(&found, synced, length).into_iter().map(|bytes| {
+        let problem = format!("{} bytes of entries are corrupt", bytes.end - bytes.start);
+        dump::Entry::Problem { position: bytes.start, problem }
+    });
+    Ok(found.iter().map(row).chain(problems).collect())
+}
+
+/// The bytes in place of entries that are not intact, although `synced` says that they were durable.
+fn corrupt_ranges(found: &[Found], synced: u32, length: u64) -> Vec<Range<u64>> {
+    let mut ranges = Vec::new();
+    // Where the last intact entry ends, and the number of the next.
+    let (mut end, mut next) = (0, 0);
+    for entry in found.iter().filter(|entry| entry.is_intact) {
+        if next < entry.number.min(synced) {
+            ranges.push(end..entry.bytes.start);
+        }
+        (end, next) = (entry.bytes.end, entry.number.saturating_add(1));
+    }
+    ranges
+        .extend(found.last().filter(|_| next < synced).map(|last| end..last.bytes.end.min(length)));
+    ranges
+}
+
+/// The entries with an intact header, and how many of the file's entries are known to have been durable.
+fn entries(file: &Arc<dyn DiskFile>, length: u64, salt: u64) -> io::Result<(Vec<Found>, u32)> {
+    let mut source = Scanner::new(&**file, 0, length);
+    let (mut found, mut synced) = (Vec::new(), 0);
+    let (mut at, mut last_end) = (0, 0);
+    while let Some(start) =
+        find(&mut source, at..length.min(last_end + WAL_RESYNC_BYTES_MAX), salt)?
+    {
+        at = start + 1;
+        let head = source.bytes(start, HEADER_BYTES_MAX)?;
+        let Some(header) = Header::decode(salt, head).filter(is_plausible) else { continue };
+        let Header { number, crc, generation, topic_id, place, .. } = header;
+        let (name, from) = (header.name.to_owned(), start + header.bytes() as u64);
+        let bytes = from..from + u64::from(header.length);
+        synced = synced.max(header.synced);
+        let count = header.length as usize;
+        let batches = source.bytes(from, count)?;
+        let is_intact = batches.len() == count && crc32c::crc32c(batches) == crc;
+        let first = BatchHeader::parse(batches).ok().filter(|_| is_intact);
+        let first_batch = first.map(|first| (first.crc, first.leader_epoch));
+        (at, last_end) = (bytes.end, bytes.end);
+        let stored = Stored { file: Arc::clone(file), bytes, place, first_batch };
+        found.push(Found {
+            number,
+            bytes: start..at,
+            name,
+            generation,
+            topic_id,
+            stored,
+            is_intact,
+        });
+    }
+    Ok((found, synced))
+}
+
+/// Whether the writer could have made this header. Its name and position decide what replay writes to.
+fn is_plausible(header: &Header<'_>) -> bool {
+    u64::from(header.length) <= WAL_ENTRY_BYTES_MAX
+        && header.generation < u64::MAX / 2
+        && header.place.position <= u64::from(u32::MAX)
+        && TopicPartition::parse(header.name).is_some()
+}
+
+/// The first position in `range` at which the salt begins.
+fn find(source: &mut Scanner<'_>, mut range: Range<u64>, salt: u64) -> io::Result<Option<u64>> {
+    let salt = salt.to_le_bytes();
+    while !range.is_empty() {
+        let window = source.bytes(range.start, SCAN_BUFFER_BYTES / 64)?;
+        if window.len() < salt.len() {
+            break;
+        }
+        if let Some(index) = window.windows(salt.len()).position(|bytes| bytes == salt) {
+            return Ok(Some(range.start + index as u64));
+        }
+        range.start += (window.len() + 1 - salt.len()) as u64;
+    }
+    Ok(None)
+}
