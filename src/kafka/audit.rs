@@ -64,8 +64,9 @@ impl Drop for Entry<'_> {
                 if self.subjects.len() == 1 { names } else { format!("some items: {names}") }
             }
         };
+        let client_id = self.call.client_id.as_deref();
         for subject in &self.subjects {
-            audit::attempted(&self.call.session, self.api.name(), subject, &outcome);
+            audit::attempted(&self.call.session, client_id, self.api.name(), subject, &outcome);
         }
     }
 }

@@ -87,6 +87,10 @@ fn one_node_counts_and_logs_what_clients_do() {
     let rebalanced = logged(node, &json!({ "message": "group rebalanced", "group": group }));
     assert_eq!(rebalanced["level"], "INFO");
     logged(node, &json!({ "group": group, "client_id": "purlin-cli", "peer": "127.0.0.1" }));
+    logged(
+        node,
+        &json!({ "subject": "topic t", "client_id": "purlin-cli", "address": "127.0.0.1" }),
+    );
     logged(node, &json!({ "message": "topic created", "topic": "t", "partitions": 1 }));
     logged(node, &json!({ "message": "config changed", "key": "retention.ms", "to": "86400000" }));
     for (name, value) in [

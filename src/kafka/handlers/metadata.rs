@@ -19,7 +19,7 @@ use crate::protocol::messages::metadata::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::security::access::{Operation, Resource};
+use crate::security::access::{Operation, Resource, Session, audit};
 use crate::types::{NodeId, PartitionIndex, TopicId, TopicName};
 
 /// First version in which an empty list means "no topics" rather than "all".
@@ -285,8 +285,9 @@ impl AutoCreations {
             return;
         }
         let ends = Ends { broker: Arc::clone(broker), names: fresh };
+        let (session, client_id) = (Arc::clone(&call.session), call.client_id.clone());
         spawn::spawn("topic creation", async move {
-            create(&ends.broker, &ends.names).await;
+            create(&ends.broker, &ends.names, &session, client_id.as_deref()).await;
         });
     }
 
@@ -310,7 +311,7 @@ impl Drop for Ends {
     }
 }
 
-async fn create(broker: &Broker, names: &[TopicName]) {
+async fn create(broker: &Broker, names: &[TopicName], session: &Session, client_id: Option<&str>) {
     let context = &broker.context;
     let topics = names.iter().map(|name| NewTopic {
         name: name.as_str().to_owned(),
@@ -332,7 +333,10 @@ async fn create(broker: &Broker, names: &[TopicName]) {
         Ok(Response::CreateTopics(results)) => {
             for result in results {
                 match result.outcome {
-                    Ok(_) => tracing::info!(topic = result.name, "topic created on first use"),
+                    Ok(_) => {
+                        let subject = format!("topic {}, created on first use", result.name);
+                        audit::attempted(session, client_id, "Metadata", &subject, "ok");
+                    }
                     Err(refusal) => {
                         tracing::warn!(topic = result.name, %refusal, "topic not created on first use");
                     }

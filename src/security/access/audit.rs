@@ -87,15 +87,22 @@ pub(super) fn denied(
 
 /// An administrative change that succeeded.
 pub(crate) fn changed(session: &Session, request: &str, subject: impl Display) {
-    attempted(session, request, &subject.to_string(), "ok");
+    attempted(session, None, request, &subject.to_string(), "ok");
 }
 
 /// An administrative change that was authorised, with its outcome.
-pub(crate) fn attempted(session: &Session, request: &str, subject: &str, outcome: &str) {
+pub(crate) fn attempted(
+    session: &Session,
+    client_id: Option<&str>,
+    request: &str,
+    subject: &str,
+    outcome: &str,
+) {
     tracing::info!(
         target: TARGET,
         principal = excerpt(session.principal.as_str()),
         address = %session.address,
+        client_id = client_id.map(excerpt),
         listener = &*session.listener,
         request,
         subject = excerpt(subject),
