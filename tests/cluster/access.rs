@@ -82,6 +82,9 @@ fn commands_manage_users_acls_and_quotas_and_are_audited() {
     assert_eq!(column(&quotas, "value"), [1_500_000]);
     assert_eq!(quotas[0]["entity"], json!({ "user": "alice", "client-id": null }));
 
+    exits(&node, 0, "acl add -u alice --operation all --cluster");
+    assert!(exits(&node, 1, "cluster health").contains("CLUSTER_AUTHORIZATION_FAILED"));
+
     let log = eventually("the audit log", || {
         Some(node.log()).filter(|it| it.contains("remove request_"))
     });

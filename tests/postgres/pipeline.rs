@@ -17,7 +17,8 @@ pub(super) struct Pipeline {
 
 impl Pipeline {
     pub(super) fn new(bootstrap: &str, text: &str) -> Self {
-        let pipeline = Self { folder: Rc::new(scratch("pipeline-")), bootstrap: bootstrap.to_owned() };
+        let pipeline =
+            Self { folder: Rc::new(scratch("pipeline-")), bootstrap: bootstrap.to_owned() };
         pipeline.write_file("pipeline.toml", text);
         pipeline
     }

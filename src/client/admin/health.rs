@@ -4,10 +4,10 @@
 use super::{Admin, ClusterInfo, QuorumInfo};
 use crate::client::Error;
 use crate::client::cluster::{PartitionInfo, Snapshot};
-use crate::protocol::Str;
 use crate::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
+use crate::protocol::{ErrorCode, Str};
 use crate::types::NodeId;
 use crate::types::health::{CLUSTER_WIDE, Finding, Impact, Report};
 use serde::Serialize;
@@ -129,7 +129,16 @@ pub(crate) struct Facts {
 impl Admin {
     /// Asks every node, and assesses the cluster.
     pub(crate) async fn health(&self) -> Result<Health, Error> {
-        Ok(judge(&self.health_facts().await?))
+        let facts = self.health_facts().await?;
+        // A principal without Describe on the cluster gets neither, which is no outage.
+        if facts.quorum.is_none()
+            && facts.reports.is_empty()
+            && let Ok(Err(error)) = tokio::time::timeout(ANSWER_MAX, self.describe_quorum()).await
+            && error.code() == Some(ErrorCode::ClusterAuthorizationFailed)
+        {
+            return Err(error);
+        }
+        Ok(judge(&facts))
     }
 
     pub(crate) async fn health_facts(&self) -> Result<Facts, Error> {
