@@ -342,7 +342,7 @@ async fn measure(
     let interrupted = stop.has_begun();
     let caught_up = has_backlog.then(|| readers.have_caught_up(&meter, before));
     let end_ns = meter.now_ns();
-    tell("waiting for what is under way");
+    tell("waiting for requests in flight");
     let members = readers.count();
     let totals = patiently(writers.stop(), "records to be acknowledged or given up", tell).await;
     let finishing = readers.finish(before + totals.acknowledged);
@@ -473,7 +473,7 @@ fn report(options: &Options, meter: &Meter, ends: &Ends) -> Report {
 fn doubts(options: &Options, ends: &Ends, seconds: f64) -> Vec<String> {
     let Ends { first, last, .. } = ends;
     if seconds < JUDGED_S_MIN {
-        return vec![format!("too short to judge: it was over after {seconds:.2} s")];
+        return vec![format!("too short to be reliable: it ended after {seconds:.2} s")];
     }
     let mut doubts = Vec::new();
     let share =
@@ -527,9 +527,9 @@ fn pictures(moments: &[Moment], warm_up: usize, value_bytes: u64) -> [(&'static 
         |value: &dyn Fn(&Moment) -> Option<f64>| moments.iter().map(value).collect::<Values>();
     let latency = |of: &dyn Fn(&Moment) -> Option<Latency>| {
         [
-            ("half", values(&|moment| Some(of(moment)?.p50_ms))),
-            ("99 %", values(&|moment| Some(of(moment)?.p99_ms))),
-            ("worst", values(&|moment| Some(of(moment)?.worst_ms))),
+            ("p50", values(&|moment| Some(of(moment)?.p50_ms))),
+            ("p99", values(&|moment| Some(of(moment)?.p99_ms))),
+            ("max", values(&|moment| Some(of(moment)?.worst_ms))),
         ]
     };
     let flows = [

@@ -150,7 +150,7 @@ impl Outcome {
         };
         let latency = |latency: &Latency| {
             format!(
-                "{:.2} ms half, {:.2} ms 99 %, {:.2} ms 99.9 %, {:.2} ms worst",
+                "p50 {:.2} ms, p99 {:.2} ms, p99.9 {:.2} ms, max {:.2} ms",
                 latency.p50_ms, latency.p99_ms, latency.p999_ms, latency.worst_ms
             )
         };

@@ -76,10 +76,10 @@ pub(super) struct BenchArgs {
     /// What a broker keeps in its own memory stays there, so take a backlog of some GB
     #[arg(long, value_name = "DIR")]
     cold: Vec<PathBuf>,
-    /// Who must have a record: 0 nobody, 1 the leader, all every in-sync replica
+    /// Acknowledgement to wait for: 0 none, 1 the leader's, all every in-sync replica's
     #[arg(short = 'a', long, value_enum, default_value_t = AcksName::All, value_name = "WHO")]
     acks: AcksName,
-    /// How batches are packed
+    /// Compression codec
     #[arg(short = 'z', long, value_enum, default_value_t = Codec::None, value_name = "CODEC")]
     compression: Codec,
     /// Milliseconds that a batch waits to be filled
@@ -88,7 +88,7 @@ pub(super) struct BenchArgs {
     /// Bytes of a full batch
     #[arg(long, value_name = "BYTES", default_value_t = 64 * 1024)]
     batch_bytes: usize,
-    /// Seconds until a record without an acknowledgement is given up, and a reader without an answer
+    /// Timeout in seconds for unacknowledged records and for consumers' requests
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     timeout: u64,
     /// Processes of brokers on this machine, to see what they take
@@ -110,7 +110,9 @@ impl BenchArgs {
     fn options(&self) -> Result<Options, Failure> {
         let acks = Acks::from(self.acks);
         if self.backlog > 0 && self.groups == 0 {
-            return Err(Failure::Usage("--backlog: with --groups 0 nobody reads it".to_owned()));
+            return Err(Failure::Usage(
+                "--backlog: with --groups 0 no consumer reads it".to_owned(),
+            ));
         }
         for folder in &self.cold {
             if self.backlog == 0 {

@@ -19,7 +19,7 @@ pub(super) struct Connect {
         value_name = "HOST:PORT,…"
     )]
     bootstrap: Option<String>,
-    /// Seconds to look for a broker that answers
+    /// Seconds to wait for a broker to respond
     #[arg(long, value_name = "SECONDS", default_value_t = 3.0)]
     connect_timeout: f64,
     #[command(flatten)]

@@ -129,8 +129,7 @@ fn next_step(error: &Error) -> Option<String> {
         Error::Unreachable { attempts, .. } => {
             let foreign = attempts.iter().any(|one| one.cause.contains("not a Kafka broker"));
             if foreign {
-                "check the port: another program answers there; brokers listen on 9092 unless told \
-                 otherwise, and --bootstrap (or PURLIN_BOOTSTRAP) names another address"
+                "check the port: another program listens there; brokers listen on 9092 by default, and --bootstrap (or PURLIN_BOOTSTRAP) names another address"
             } else {
                 "purlin node init --data-dir ./data, if no node runs yet; \
                  or name its address with --bootstrap HOST:PORT (or PURLIN_BOOTSTRAP)"

@@ -23,7 +23,7 @@ pub(super) enum LogCommand {
     Dump(DumpArgs),
     /// Check every batch of a stopped node's partition and metadata logs
     Verify(check::VerifyArgs),
-    /// Give up damaged ranges that no peer can supply; a dry run without --apply
+    /// Discard corrupt ranges that no peer can supply; a dry run without --apply
     Repair(check::RepairArgs),
 }
 
@@ -32,7 +32,7 @@ pub(super) enum LogCommand {
 pub(super) struct DumpArgs {
     /// Files of a data directory: .log, .index, .timeindex, .txnindex, .snapshot,
     /// leader-epoch-checkpoint, the offset checkpoints, partition.metadata, meta.properties;
-    /// vote, marks and snapshots of the metadata group
+    /// vote, marks and snapshots of the metadata quorum
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Show the records of each batch too

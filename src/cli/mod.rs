@@ -58,7 +58,7 @@ use std::process::ExitCode;
                   Add a node:     purlin node join --seed HOST:9192 --data-dir ./data\n\
                   Make a topic:   purlin topic create logs\n\
                   Write and read: purlin produce logs < app.log; purlin consume logs --from-beginning\n\n\
-                  Exit codes: 0 done, 1 failed, 2 used wrongly. PURLIN_LOG=debug shows more."
+                  Exit codes: 0 done, 1 failed, 2 misuse. PURLIN_LOG=debug shows more."
 )]
 struct Purlin {
     #[command(subcommand)]
@@ -105,15 +105,15 @@ enum Command {
     /// Set, list and remove quotas
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
-    /// Look into the files of a data directory
+    /// Inspect, verify and repair the files of a data directory
     #[command(subcommand)]
     Log(log::LogCommand),
     /// Describe the cluster and its health
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Measure how fast a cluster is, and what it takes for it
+    /// Measure a cluster's throughput, latency and CPU use
     Bench(Box<bench::BenchArgs>),
-    /// Break a cluster in every way, and see whether it keeps its promises
+    /// Inject faults into a cluster, and check its history for anomalies
     Torture(Box<torture::TortureArgs>),
     /// Print a completion script for a shell
     Completion(completion::CompletionArgs),

@@ -42,7 +42,7 @@ const EARLY: &str = "ending early; interrupt again to end at once";
 
 /// What a second interrupt costs.
 const UNJUDGED: &str =
-    "interrupted before anything was judged; what nodes stored is left with the results";
+    "interrupted before the history was checked; what nodes stored is left with the results";
 
 /// Between two looks whether the run is over.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -79,7 +79,7 @@ fn workload_names() -> PossibleValuesParser {
     sudo purlin torture --workload txn --nodes 3 --time 300\n  \
     purlin torture --cluster broker1:9092 --time 60\n  \
     purlin torture check torture-7/history.jsonl\n\n\
-    Exit codes: 0 nothing wrong was found, 1 something was, 2 used wrongly, 3 it could not tell."
+    Exit codes: 0 nothing wrong was found, 1 something was, 2 misuse, 3 it could not tell."
 )]
 pub(super) struct TortureArgs {
     #[command(subcommand)]
@@ -149,7 +149,7 @@ pub(super) struct TortureArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum TortureCommand {
-    /// Judge a saved history again
+    /// Check a saved history again
     Check {
         /// The history, as JSON lines
         #[arg(value_name = "HISTORY")]

@@ -493,7 +493,7 @@ fn check(what: String, code: ErrorCode, message: Option<&str>) -> Result<(), Err
 }
 
 fn left_out(what: String) -> Error {
-    let message = Some("the broker's answer left it out");
+    let message = Some("the broker's response omits it");
     Error::refused(what, ErrorCode::UnknownServerError, message)
 }
 

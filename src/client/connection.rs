@@ -425,7 +425,7 @@ impl<R: Request> Pending<R> {
             Ok(Err(_)) => Err(self.connection.disconnected()),
             Err(_) => {
                 let what = self.api.name();
-                self.connection.close(&format!("no answer to {what} in time"));
+                self.connection.close(&format!("{what} timed out"));
                 Err(Error::Timeout {
                     address: self.connection.address().clone(),
                     what,
@@ -607,7 +607,7 @@ fn hand_over(shared: &Shared, frame: Bytes) -> Result<(), String> {
             let _ = waiting.answer.send(frame);
             Ok(())
         }
-        _ => Err(format!("an answer with correlation id {correlation_id} that nobody asked for")),
+        _ => Err(format!("a response with unexpected correlation id {correlation_id}")),
     }
 }
 

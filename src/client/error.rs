@@ -26,7 +26,7 @@ pub enum Error {
         cause: String,
     },
     /// The broker took longer than it was given; the outcome is unknown.
-    #[error("{address} did not answer {what} within {waited_ms} ms")]
+    #[error("{address} did not respond to {what} within {waited_ms} ms")]
     Timeout {
         /// The broker.
         address: Address,

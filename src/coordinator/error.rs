@@ -14,7 +14,7 @@ pub enum Error {
     InvalidGroup,
     /// Nobody can say or store anything now: try again later.
     #[error(
-        "the coordinator cannot store anything: too few in-sync replicas, or no answer in time"
+        "the coordinator cannot store anything: too few in-sync replicas, or the write timed out"
     )]
     Unavailable,
 }

@@ -154,7 +154,7 @@ pub(super) async fn run(
         // The writer only ends first when the socket failed.
         result = &mut writer => match result {
             Ok(()) => "closed".to_owned(),
-            Err(error) => format!("answers could not be written: {error}"),
+            Err(error) => format!("responses could not be written: {error}"),
         },
         why = reader => {
             // The reader dropped its end of the queue: what is owed is still written.

@@ -77,7 +77,7 @@ async fn allocate(context: &Context) -> Result<Range<i64>, ErrorCode> {
             tracing::warn!(%refusal, "no producer ids were handed out");
             Err(ErrorCode::CoordinatorLoadInProgress)
         }
-        Ok(other) => unreachable!("AllocateProducerIds was answered with {other:?}"),
+        Ok(other) => unreachable!("AllocateProducerIds returned an unexpected result: {other:?}"),
         Err(error) => {
             tracing::warn!(%error, code = %errors::metadata_code(&error), "no producer ids");
             // The code that producers wait on: others end an idempotent producer.

@@ -296,7 +296,7 @@ impl Log {
 
     /// Marks the log as failed for good.
     pub(super) fn fail(&mut self, why: &str) {
-        tracing::error!(dir = %self.dir.display(), why, "the log takes no more writes");
+        tracing::error!(dir = %self.dir.display(), why, "the log accepts no more writes");
         self.failure.get_or_insert_with(|| why.to_owned());
     }
 

@@ -26,7 +26,7 @@ pub enum Error {
     CalledOff,
     /// Stored bytes are not what was written. They must not be served: repair from another
     /// replica, or give the partition up.
-    #[error("stored batch at offset {offset} in {path} is damaged: {what}")]
+    #[error("stored batch at offset {offset} in {path} is corrupt: {what}")]
     Corrupt {
         /// The first offset that cannot be read.
         offset: Offset,
@@ -44,7 +44,7 @@ pub enum Error {
         source: io::Error,
     },
     /// A write or sync failed before, and the log takes nothing any more.
-    #[error("the log failed and takes no more writes: {0}")]
+    #[error("the log failed and accepts no more writes: {0}")]
     Failed(String),
     /// A file of text or fixed layout does not have that layout.
     #[error("{path} is malformed: {what}")]
@@ -164,6 +164,6 @@ pub enum AppendError {
     #[error("the disk is full: {0}")]
     DiskFull(String),
     /// A write or sync failed, now or before, and the log takes nothing any more.
-    #[error("the log failed and takes no more writes: {0}")]
+    #[error("the log failed and accepts no more writes: {0}")]
     Failed(String),
 }

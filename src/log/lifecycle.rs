@@ -117,7 +117,7 @@ impl Log {
         self.check_failure()?;
         if self.is_flushing() {
             // Its sync may be told an error that another one of the same file is not told again.
-            let why = "a flush or a checkpoint of it is still under way";
+            let why = "a flush or a checkpoint of it is still in progress";
             return Err(Error::Failed(why.to_owned()));
         }
         self.settle_replaced()?;

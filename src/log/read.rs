@@ -134,7 +134,7 @@ impl Log {
                 continue;
             }
             let entries = txn_index::read(&segment.files).map_err(segment.io())?;
-            let damaged = "the transaction index is damaged".to_owned();
+            let damaged = "the transaction index is corrupt".to_owned();
             let entries = entries.ok_or_else(|| segment.corrupt(segment.base(), damaged))?;
             let overlaps = |entry: &&AbortedTransaction| {
                 entry.last_offset >= from && entry.first_offset < upto
@@ -324,7 +324,7 @@ impl ReadPlan {
                 self.epoch_of(&header).filter(|epoch| *epoch != header.leader_epoch)
             {
                 let (path, offset, found) = (path(), header.base_offset, header.leader_epoch);
-                tracing::warn!(path = %path.display(), %offset, %epoch, %found, "a damaged epoch is put right");
+                tracing::warn!(path = %path.display(), %offset, %epoch, %found, "repaired a corrupt leader epoch");
                 BatchHeader::stamp(rest, offset, epoch);
             }
             taken += header.total_bytes();

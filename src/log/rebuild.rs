@@ -79,7 +79,7 @@ impl Log {
                 from = offset;
                 break;
             }
-            tracing::warn!(path = %path.display(), "a damaged producer snapshot is left out");
+            tracing::warn!(path = %path.display(), "ignoring a corrupt producer snapshot");
             self.disk.remove_file(&path).map_err(Error::io(&path))?;
             self.names_changed = true;
         }

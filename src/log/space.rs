@@ -59,7 +59,7 @@ impl Space {
             Ok(space) => space,
             Err(error) => {
                 // The append will meet the trouble itself, if it is real.
-                tracing::warn!(%error, dir = %self.dir.display(), "the room left is unknown");
+                tracing::warn!(%error, dir = %self.dir.display(), "the free space is unknown");
                 return Ok(());
             }
         };

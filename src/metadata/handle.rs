@@ -418,5 +418,5 @@ impl Handle {
 }
 
 fn out_of_kind(answer: &ControlAnswer) -> Error {
-    Error::Unknown(format!("the controller answered another question: {answer:?}"))
+    Error::Unknown(format!("unexpected response from the controller: {answer:?}"))
 }

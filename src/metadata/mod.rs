@@ -56,7 +56,7 @@ pub enum Error {
         here => format!("node {here}"),
     }, match .controller {
         Some(node) => format!("; node {node} is"),
-        None => "; nobody is known to be".to_owned(),
+        None => "; no controller is known".to_owned(),
     })]
     NotController {
         /// Who was asked; [`NodeId::NONE`] if it did not say.
@@ -76,18 +76,18 @@ pub enum Error {
         bytes_max: usize,
     },
     /// No answer in time. The command may still be applied later.
-    #[error("no answer from the metadata group in {0} ms; the change may still happen")]
+    #[error("no response from the metadata quorum in {0} ms; the change may still happen")]
     Timeout(u64),
     /// The controller was asked and did not answer. The command may have been applied, or may be
     /// later.
-    #[error("the controller did not answer, the change may have happened: {0}")]
+    #[error("the controller did not respond, the change may have happened: {0}")]
     Unknown(String),
     /// This node's part of the group has been shut down.
-    #[error("the metadata group has been shut down")]
+    #[error("the metadata quorum has been shut down")]
     Stopped,
     /// This node's part of the group can't go on; the node must be restarted, after the cause is
     /// removed.
-    #[error("the metadata group failed: {0}")]
+    #[error("the metadata quorum failed: {0}")]
     Failed(String),
 }
 

@@ -68,7 +68,7 @@ pub(super) async fn check(advertised: HostPort) {
     {
         Ok(Ok(_)) => return,
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("no answer within {ADVERTISED_CHECK_MS_MAX} ms"),
+        Err(_) => format!("no response within {ADVERTISED_CHECK_MS_MAX} ms"),
     };
     tracing::warn!(
         "clients are told to connect to {advertised}, which cannot be reached from here ({reason}); \

@@ -190,7 +190,7 @@ impl Broker {
             }
             if told.elapsed() > Duration::from_secs(5) {
                 told = Instant::now();
-                tracing::info!(last, tried = self.peers.tried(), "waiting for the metadata group");
+                tracing::info!(last, tried = self.peers.tried(), "waiting for the metadata quorum");
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -262,8 +262,8 @@ impl Broker {
                         },
                     }
                 }
-                Ok(Err(error)) => tracing::debug!(%error, "a heartbeat was not answered"),
-                Err(_) => tracing::debug!("a heartbeat was not answered in time"),
+                Ok(Err(error)) => tracing::debug!(%error, "a heartbeat failed"),
+                Err(_) => tracing::debug!("a heartbeat timed out"),
             }
             tokio::select! {
                 () = shutdown.wait() => return,

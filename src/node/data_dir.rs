@@ -384,7 +384,7 @@ fn read_joining(disk: &Arc<dyn Disk>, root: &Path) -> Result<Option<Joining>, Er
     let joining = String::from_utf8(bytes).ok().and_then(|text| Joining::parse(&text));
     joining.map(Some).ok_or_else(|| Error::BadIdentity {
         path,
-        reason: "it does not say which directory joins; remove the directory and join anew"
+        reason: "it does not say which directory joins; remove the directory and join again"
             .to_owned(),
     })
 }

@@ -64,7 +64,7 @@ pub enum Error {
         wanted: String,
     },
     /// `meta.properties` cannot be understood.
-    #[error("{} is damaged: {reason}; restore it from a backup of this node", .path.display())]
+    #[error("{} is corrupt: {reason}; restore it from a backup of this node", .path.display())]
     BadIdentity {
         /// The file.
         path: PathBuf,
@@ -131,8 +131,8 @@ pub enum Error {
     Config(#[from] config::Error),
     /// Nobody among the seeds let the node in.
     #[error(
-        "no node let this one in within {waited_s} s ({tried}); seeds are the rpc addresses of \
-         running nodes, port 9192 unless told otherwise: the `ready` line of each names it"
+        "no node admitted this one within {waited_s} s ({tried}); seeds are the rpc addresses of \
+         running nodes, port 9192 by default: the `ready` line of each names it"
     )]
     NoSeedAnswers {
         /// Each seed with what came of it.
@@ -176,7 +176,7 @@ pub enum Error {
     /// The directory belongs to another cluster than its seeds.
     #[error(
         "{} has begun to join cluster {ours}, but the seed {seed} belongs to cluster {theirs}; \
-         name a seed of the first, or begin anew with an empty --data-dir", .dir.display()
+         name a seed of the first, or start over with an empty --data-dir", .dir.display()
     )]
     OtherClusterSeed {
         /// The directory.
@@ -190,7 +190,7 @@ pub enum Error {
     },
     /// No controller was found.
     #[error(
-        "no controller answered for {waited_s} s: {tried}; a majority of the voting nodes must run: \
+        "no controller responded for {waited_s} s: {tried}; a majority of the voting nodes must run: \
          start them, and check that their rpc addresses can be reached from here"
     )]
     NoController {
@@ -209,7 +209,7 @@ pub enum Error {
     #[error("the metadata of this node does not start: {0}")]
     Metadata(String),
     /// A file of the node cannot be read.
-    #[error("the data directory is damaged: {0}")]
+    #[error("the data directory is corrupt: {0}")]
     Damaged(String),
     /// The machine refuses a thread, a runtime or a signal handler.
     #[error("the system refuses {what}: {error}")]

@@ -41,7 +41,7 @@ async fn look(seed: &HostPort, config: &NodeConfig) -> Result<(), Error> {
             Ok(())
         }
         Err(_) => {
-            tracing::info!(%seed, "no cluster was found there: no answer in time");
+            tracing::info!(%seed, "no cluster was found there: timed out");
             Ok(())
         }
     }

@@ -291,7 +291,7 @@ fn metadata(out: &mut Page, vitals: &Vitals) {
     let status = vitals.metadata.status();
     out.flag(
         "purlin_metadata_is_controller",
-        "Whether this node leads the metadata group.",
+        "Whether this node leads the metadata quorum.",
         status.controller == Some(status.node_id),
     );
     out.flag(
@@ -299,8 +299,12 @@ fn metadata(out: &mut Page, vitals: &Vitals) {
         "Whether a controller responds.",
         !vitals.is_without_quorum(),
     );
-    out.gauge("purlin_metadata_term", "Term of the metadata group.", status.term);
-    out.gauge("purlin_metadata_voters", "Voting nodes of the metadata group.", status.voters.len());
+    out.gauge("purlin_metadata_term", "Term of the metadata quorum.", status.term);
+    out.gauge(
+        "purlin_metadata_voters",
+        "Voting nodes of the metadata quorum.",
+        status.voters.len(),
+    );
     if let Some(index) = status.last_applied_index {
         out.gauge("purlin_metadata_applied_index", "Last metadata entry applied here.", index);
     }

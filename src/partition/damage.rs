@@ -111,7 +111,7 @@ impl Partition {
         let aftermath = {
             let mut inner = self.lock();
             if !inner.log.as_ref().is_some_and(|log| log.knows_damage_at(*offset)) {
-                tracing::error!(partition = %self.name, %error, "damaged bytes are not served");
+                tracing::error!(partition = %self.name, %error, "corrupt records are not served");
             }
             inner.damaged_at(&self.name, *offset)
         };
@@ -124,7 +124,7 @@ impl Inner {
     fn damaged_at(&mut self, name: &TopicPartition, offset: Offset) -> Aftermath {
         let Some(log) = self.log.as_mut() else { return Aftermath::default() };
         if let Err(error) = log.mark_damaged(offset) {
-            tracing::error!(partition = %name, %error, "the damage is not remembered");
+            tracing::error!(partition = %name, %error, "the corruption could not be recorded");
         }
         self.damage_changed()
     }
@@ -159,7 +159,7 @@ impl Inner {
             return Aftermath::default();
         }
         self.has_yielded = true;
-        self.fail(&format!("damaged at {damaged_at}; another replica takes over"))
+        self.fail(&format!("corrupt at {damaged_at}; another replica takes over"))
     }
 
     /// A replica that leads although its tail is missing was the best there was: it continues after
@@ -206,7 +206,7 @@ impl Inner {
             return Aftermath::default();
         }
         let dir = log.dir().display();
-        tracing::warn!(%dir, %from, %end, "cutting damaged records, to copy them from the leader");
+        tracing::warn!(%dir, %from, %end, "truncating corrupt records, to fetch them from the leader");
         match log.quarantine_from(from, Reason::Corrupt).and_then(|()| log.truncate_to(from)) {
             Ok(()) => {
                 let view = view_of(log);

@@ -78,7 +78,7 @@ error_codes! {
     OffsetOutOfRange = 1, "OFFSET_OUT_OF_RANGE", false,
         "the offset lies outside the partition's log";
     CorruptMessage = 2, "CORRUPT_MESSAGE", true,
-        "the record batch is damaged, or does not match its checksum";
+        "the record batch is corrupt, or does not match its checksum";
     UnknownTopicOrPartition = 3, "UNKNOWN_TOPIC_OR_PARTITION", true,
         "no such topic or partition is known here";
     InvalidFetchSize = 4, "INVALID_FETCH_SIZE", false,
@@ -100,7 +100,7 @@ error_codes! {
     OffsetMetadataTooLarge = 12, "OFFSET_METADATA_TOO_LARGE", false,
         "the metadata of the committed offset is too large";
     NetworkException = 13, "NETWORK_EXCEPTION", true,
-        "the connection ended before the answer";
+        "the connection closed before the response";
     CoordinatorLoadInProgress = 14, "COORDINATOR_LOAD_IN_PROGRESS", true,
         "the coordinator is still loading its state";
     CoordinatorNotAvailable = 15, "COORDINATOR_NOT_AVAILABLE", true,
@@ -176,7 +176,7 @@ error_codes! {
     InvalidTransactionTimeout = 50, "INVALID_TRANSACTION_TIMEOUT", false,
         "the transaction timeout is longer than the broker allows";
     ConcurrentTransactions = 51, "CONCURRENT_TRANSACTIONS", true,
-        "another operation on the transaction is under way";
+        "another operation on the transaction is in progress";
     TransactionCoordinatorFenced = 52, "TRANSACTION_COORDINATOR_FENCED", false,
         "another transaction coordinator has taken over";
     TransactionalIdAuthorizationFailed = 53, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", false,
@@ -228,11 +228,11 @@ error_codes! {
     UnsupportedCompressionType = 76, "UNSUPPORTED_COMPRESSION_TYPE", false,
         "the compression is not supported in this version";
     StaleBrokerEpoch = 77, "STALE_BROKER_EPOCH", false,
-        "the broker has registered anew since";
+        "the broker has registered again since";
     OffsetNotAvailable = 78, "OFFSET_NOT_AVAILABLE", true,
         "the new leader does not know its high watermark yet";
     MemberIdRequired = 79, "MEMBER_ID_REQUIRED", false,
-        "the member needs an id first; it is in the answer";
+        "the member needs an id first; it is in the response";
     PreferredLeaderNotAvailable = 80, "PREFERRED_LEADER_NOT_AVAILABLE", true,
         "the preferred leader is not available";
     GroupMaxSizeReached = 81, "GROUP_MAX_SIZE_REACHED", false,
@@ -244,7 +244,7 @@ error_codes! {
     ElectionNotNeeded = 84, "ELECTION_NOT_NEEDED", true,
         "the partition needs no election";
     NoReassignmentInProgress = 85, "NO_REASSIGNMENT_IN_PROGRESS", false,
-        "no reassignment is under way";
+        "no reassignment is in progress";
     GroupSubscribedToTopic = 86, "GROUP_SUBSCRIBED_TO_TOPIC", false,
         "the group is subscribed to the topic";
     InvalidRecord = 87, "INVALID_RECORD", false,

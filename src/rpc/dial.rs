@@ -93,7 +93,7 @@ async fn greet_in_time(
     let until = Instant::now() + Duration::from_millis(RPC_CONNECT_MS_MAX);
     let reason = match timeout_at(until, greet(address, class, hello, trust, until)).await {
         Ok(Ok(greeted)) => return Ok(greeted),
-        Err(_) => format!("no answer within {RPC_CONNECT_MS_MAX} ms"),
+        Err(_) => format!("no response within {RPC_CONNECT_MS_MAX} ms"),
         Ok(Err(Unanswered::Connect(error))) => plain(&error),
         Ok(Err(Unanswered::Untrusted(reason))) => reason,
         Ok(Err(Unanswered::Closed(error))) => format!(
@@ -102,7 +102,7 @@ async fn greet_in_time(
             plain(&error)
         ),
         Ok(Err(Unanswered::Answer(NoAnswer::Nothing(error)))) => format!(
-            "it closed the connection without an answer ({}); \
+            "it closed the connection without a response ({}); \
              if that goes on, it may not be a node's rpc port",
             plain(&error)
         ),
@@ -333,7 +333,7 @@ pub(super) async fn name_the_port(address: &str, error: Error) -> Error {
     if silent && timeout(patience, speaks_kafka(address)).await.unwrap_or(false) {
         return Error::NotANode {
             address: address.to_owned(),
-            reason: "a Kafka client port answers there".to_owned(),
+            reason: "a Kafka client port listens there".to_owned(),
         };
     }
     error

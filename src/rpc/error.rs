@@ -7,7 +7,7 @@ use crate::types::{ClusterId, NodeId};
 pub enum Error {
     /// Nobody answers at the address, or the call could not be handed over in time. Nothing was
     /// sent: try again later.
-    #[error("no node answers at {address}: {reason}")]
+    #[error("no node responds at {address}: {reason}")]
     Unreachable {
         /// What was tried.
         address: String,
@@ -26,7 +26,7 @@ pub enum Error {
     },
     /// Another node than expected answers at the address. Nothing was sent: wait for metadata that
     /// knows the right address.
-    #[error("node {found} answers at {address}, where node {wanted} was expected")]
+    #[error("node {found} responds at {address}, where node {wanted} was expected")]
     OtherNode {
         /// What was tried.
         address: String,
@@ -91,7 +91,7 @@ pub enum Error {
     },
     /// The call was sent, or may have been, and no answer came: whether it was carried out is not
     /// known.
-    #[error("no answer from the node at {address}: {reason}")]
+    #[error("no response from the node at {address}: {reason}")]
     Unknown {
         /// Who was called.
         address: String,
@@ -155,7 +155,7 @@ impl Error {
                 "give a node's rpc address (port 9192 by default), which `purlin node list` shows"
             }
             Self::TooLarge { .. } => "split the request",
-            Self::Declined { .. } => "mend what the reason names, and try again",
+            Self::Declined { .. } => "fix the cause, and try again",
             Self::Unknown { .. } => "look whether it took effect before you try again",
             Self::Malformed(_) => "see that both nodes run releases that are meant for each other",
         }

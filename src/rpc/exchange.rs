@@ -77,7 +77,7 @@ pub(crate) async fn enrol(seed: &str, pass: &Pass) -> Result<Keyring, Error> {
             Err(error) => return Err(diagnose(seed, &error).await),
         };
         if stream.get_ref().1.alpn_protocol() != Some(JOIN_PROTOCOL) {
-            let reason = "another TLS server answers there, such as a Kafka listener".to_owned();
+            let reason = "another TLS server listens there, such as a Kafka listener".to_owned();
             return Err(Error::NotANode { address: address(), reason });
         }
         let binding = binding(stream.get_ref().1).map_err(broken)?;
@@ -90,7 +90,7 @@ pub(crate) async fn enrol(seed: &str, pass: &Pass) -> Result<Keyring, Error> {
             JoinResponse::Throttled => Err(unreachable("too many joins from here have failed")),
         }
     };
-    timeout_at(until, exchange).await.unwrap_or_else(|_| Err(unreachable("no answer in time")))
+    timeout_at(until, exchange).await.unwrap_or_else(|_| Err(unreachable("timed out")))
 }
 
 /// Why the handshake of a join failed.
@@ -176,7 +176,7 @@ pub(crate) async fn offer(
         send(&mut stream, &*keyring.to_bytes()).await.map_err(broken)?;
         receive(&mut stream, KEYRING_BYTES_MAX).await.map_err(broken)?
     };
-    timeout_at(until, exchange).await.unwrap_or_else(|_| Err("no answer in time".to_owned()))
+    timeout_at(until, exchange).await.unwrap_or_else(|_| Err("timed out".to_owned()))
 }
 
 /// Takes the keyring of a member. The response never carries a key.

@@ -309,7 +309,7 @@ pub enum NoAnswer {
     #[error("{0}")]
     Other(String),
     /// A node answers, but in a layout that this release does not know.
-    #[error("it answers in a layout that this release does not know")]
+    #[error("it responds in a format that this release does not know")]
     TooNew,
 }
 
@@ -341,17 +341,17 @@ pub async fn read_answer<Io: AsyncRead + Unpin>(
     }
     let [_, _, _, _, layout, outcome, l0, l1] = preamble;
     if have < PREAMBLE_BYTES {
-        return Err(NoAnswer::Other("its answer ends too early".to_owned()));
+        return Err(NoAnswer::Other("its response ends too early".to_owned()));
     }
     if layout != LAYOUT || outcome > 1 {
         return Err(NoAnswer::TooNew);
     }
-    let broken = |error: io::Error| NoAnswer::Other(format!("its answer is cut off: {error}"));
+    let broken = |error: io::Error| NoAnswer::Other(format!("its response is truncated: {error}"));
     let head = read_head(io, u16::from_be_bytes([l0, l1])).await.map_err(broken)?;
     let payload = Payload::from_parts(head, Vec::new());
     let malformed = |error: Error| match error {
         Error::Version { .. } => NoAnswer::TooNew,
-        error => NoAnswer::Other(format!("its answer makes no sense: {error}")),
+        error => NoAnswer::Other(format!("its response is malformed: {error}")),
     };
     Ok(match outcome {
         0 => Ok(payload.decode().map_err(malformed)?),
@@ -368,11 +368,11 @@ fn who_calls_with(bytes: [u8; PREAMBLE_BYTES]) -> &'static str {
         | [b'P', b'U', b'T', b' ', ..]
         | [b'P', b'O', b'S', b'T', ..]
         | [b'O', b'P', b'T', b'I', ..] => {
-            "it speaks HTTP; the admin port (9644 by default) answers that"
+            "it speaks HTTP; the admin port (9644 by default) serves that"
         }
         // A request's length, an API key and a version, all of them small.
         [0, _, _, _, 0, key, 0, version] if key < 100 && version < 30 => {
-            "it is a Kafka client; the kafka port (9092 by default) answers those"
+            "it is a Kafka client; the kafka port (9092 by default) serves those"
         }
         _ => "it does not speak the protocol of nodes",
     }
@@ -381,12 +381,12 @@ fn who_calls_with(bytes: [u8; PREAMBLE_BYTES]) -> &'static str {
 /// Guesses what answers where a node's rpc port should be.
 fn who_answers_with(bytes: &[u8]) -> String {
     if bytes.starts_with(b"HTTP") {
-        "an HTTP server answers there".to_owned()
+        "an HTTP server listens there".to_owned()
     } else if matches!(bytes, [0x15 | 0x16, 0x03, ..]) {
-        "a TLS server answers there".to_owned()
+        "a TLS server listens there".to_owned()
     } else if bytes.starts_with(b"SSH-") {
-        "an SSH server answers there".to_owned()
+        "an SSH server listens there".to_owned()
     } else {
-        format!("something else answers there, beginning with \"{}\"", bytes.escape_ascii())
+        format!("something else listens there, beginning with \"{}\"", bytes.escape_ascii())
     }
 }

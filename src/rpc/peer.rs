@@ -263,7 +263,7 @@ pub(super) async fn claim(
             Alive::Answers(found)
                 if found.incarnation == rival.incarnation && found.node_id == node =>
             {
-                return Err(format!("another process with that id answers at {}", rival.rpc));
+                return Err(format!("another process with that id responds at {}", rival.rpc));
             }
             _ => live.evict(node, Some(rival.incarnation)),
         }
@@ -334,7 +334,7 @@ pub(super) async fn call_over<Req: WireRequest, Resp: WireResponse>(
             Some(Err(declined)) => {
                 Err(Error::Declined { address: address.to_owned(), reason: declined.0 })
             }
-            None => Err(lost(&ticket, "it answered another call")),
+            None => Err(lost(&ticket, "it sent an unexpected response")),
         },
         Ok(Err(RpcError::Server(error))) => {
             Err(Error::Declined { address: address.to_owned(), reason: error.detail })

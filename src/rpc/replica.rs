@@ -199,7 +199,7 @@ pub enum ReplicaError {
     #[error("the partition's replicas changed: name it again")]
     NameAgain,
     /// The leader has its hands full, or is starting or stopping: ask again later.
-    #[error("the leader cannot answer now")]
+    #[error("the leader is busy")]
     Busy,
 }
 

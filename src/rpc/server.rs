@@ -205,10 +205,10 @@ impl<R, C, P> Inner<R, C, P> {
         if crowd.warned.is_none_or(|warned| warned.elapsed() >= quiet) {
             crowd.warned = Some(Instant::now());
             drop(crowd);
-            tracing::warn!(%from, reason, "a connection to the rpc port was turned away");
+            tracing::warn!(%from, reason, "a connection to the rpc port was rejected");
         } else {
             drop(crowd);
-            tracing::debug!(%from, reason, "a connection to the rpc port was turned away");
+            tracing::debug!(%from, reason, "a connection to the rpc port was rejected");
         }
     }
 }
@@ -281,7 +281,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
             Ok(Ok(Some(shaken))) => shaken,
             Ok(Ok(None)) => return,
             Ok(Err(reason)) => return self.warn(from, &reason),
-            Err(_) => return tracing::debug!(%from, "a connection did not say who it is"),
+            Err(_) => return tracing::debug!(%from, "a connection timed out in the handshake"),
         };
         seat.named();
         if let Some(node) = caller.node {

@@ -218,7 +218,7 @@ impl<R: WireResponse> Incoming for Response<R> {
                 let detail = String::from_utf8_lossy(&frame.head).into_owned();
                 Err(tarpc::ServerError::new(std::io::ErrorKind::Other, detail))
             }
-            _ => return Err(FrameError::Malformed("only answers go this way")),
+            _ => return Err(FrameError::Malformed("only responses go this way")),
         };
         Ok(Self { request_id: frame.id, message })
     }

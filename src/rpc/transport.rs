@@ -262,8 +262,8 @@ where
         if length > this.length_max {
             // Requests are measured before they get here. An answer of this size is a mistake of
             // a handler; the caller must not wait for it, nor take the call for not done.
-            tracing::error!(length, this.length_max, "an answer is larger than a frame may be");
-            this.end.set(format!("an answer of {length} bytes is larger than a frame may be"));
+            tracing::error!(length, this.length_max, "a response exceeds the frame limit");
+            this.end.set(format!("a response of {length} bytes exceeds the frame limit"));
             return Ok(());
         }
         this.writer.push(frame);

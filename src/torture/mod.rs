@@ -368,7 +368,7 @@ async fn drive(
         let wanted = options.time.as_secs();
         let left = until.saturating_duration_since(Instant::now()).as_secs();
         let what = format!(
-            "ended after {} of {wanted} s, as no machine could judge much more: run it more often",
+            "ended after {} of {wanted} s, as a longer history is too large to check: run it more often",
             wanted - left
         );
         tell(&what);
@@ -383,7 +383,7 @@ async fn drive(
     } else {
         let seconds = options.bounds.recovery_ms_max / 1000;
         tell(&format!(
-            "mend what you broke: every partition has to take writes within {seconds} s"
+            "heal your faults now: every partition must accept writes within {seconds} s"
         ));
         world.recorder.fault(check::ALL, "the end", false);
     }

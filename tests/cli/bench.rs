@@ -102,7 +102,7 @@ fn a_backlog_is_written_first_and_read_to_its_end() {
     let page = std::fs::read_to_string(scratch.path().join("report.html")).expect("a page");
     assert!(page.contains("backlog      read in "), "{page}");
     let is_short = outcome["seconds"].as_f64() < Some(1.0);
-    assert_eq!(text.contains("too short to judge"), is_short, "{text}");
+    assert_eq!(text.contains("too short to be reliable"), is_short, "{text}");
 
     // What a topic held before is not read.
     well_text(&mut purlin(&broker, &["topic", "create", "old", "-p", "2"]));
@@ -144,7 +144,7 @@ fn wrong_uses_are_refused() {
         (&["--pid", "1,1"], 2, "named twice"),
         (&["--backlog", "1000", "--cold", empty], 2, "it is empty"),
         (&["nowhere"], 1, "does not exist"),
-        (&["--backlog", "1000", "--groups", "0"], 2, "nobody reads it"),
+        (&["--backlog", "1000", "--groups", "0"], 2, "no consumer reads it"),
         (&["--backlog", "4000000", "--size", "2000000"], 1, "MESSAGE_TOO_LARGE"),
         (&["--size", "2000000", "--time", "5"], 1, "MESSAGE_TOO_LARGE"),
     ] {

@@ -94,7 +94,7 @@ fn three_nodes_become_a_cluster_that_says_what_a_kill_costs() {
         let moved = failed.contains("acks=all: 12 of 12") && failed.contains("node 3 is down");
         (moved && failed.contains("12 of 12 partitions are under-replicated")).then_some(failed)
     });
-    for part in ["degraded", "reads: 12 of 12", "0 more may fail"] {
+    for part in ["degraded", "reads: 12 of 12", "survives 0 more failures"] {
         assert!(text.contains(part), "{part} in {text}");
     }
     cluster.restart(3);

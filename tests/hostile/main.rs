@@ -241,7 +241,7 @@ fn a_wrong_checksum_is_refused_and_nothing_is_stored() {
         }
     }
     let (code, _) = wire::produce(scene.address(), "honest", 0, &good[..good.len() - 3]);
-    assert!(code != 0, "a batch that is cut short is stored");
+    assert!(code != 0, "a batch that is truncated is stored");
     scene.check("batches with wrong checksums");
     scene.close();
 }

@@ -21,7 +21,7 @@ use serde::Serialize;
 pub(super) enum ClusterCommand {
     /// Show the cluster's id, controller, nodes and how much it holds
     Describe(ClusterArgs),
-    /// Say whether all is well; if not, what is degraded and what still works; then exit code 1
+    /// Check the cluster's health; exits with 1 and lists what is degraded if it is not healthy
     Health(health::HealthArgs),
     /// Show and change broker settings while the cluster runs
     #[command(subcommand)]

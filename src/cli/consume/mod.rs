@@ -114,7 +114,7 @@ enum CommitWhen {
     Auto,
     /// At the end if all went well, and when partitions go to other members
     End,
-    /// Not at all: the next to read begins at the same place
+    /// Never commit: the next consumer starts at the same offsets
     Never,
 }
 
@@ -152,7 +152,7 @@ impl ConsumeArgs {
             None => Ok(StartAt::Latest),
             Some(text) => match start_at(text, SystemClock.now()).map_err(bad)? {
                 StartAt::Offset(_) if self.group.is_some() => Err(bad(format!(
-                    "a group begins where it has come to; purlin group seek GROUP --to {text} moves it"
+                    "a group resumes at its committed offsets; purlin group seek GROUP --to {text} moves it"
                 ))),
                 start => Ok(start),
             },

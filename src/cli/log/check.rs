@@ -35,7 +35,7 @@ pub(in crate::cli) struct VerifyArgs {
 pub(in crate::cli) struct RepairArgs {
     #[command(flatten)]
     logs: VerifyArgs,
-    /// Make the changes, giving up the damaged records for good
+    /// Make the changes, discarding the corrupt records permanently
     #[arg(long)]
     apply: bool,
     /// Only show what would change (the default)
@@ -92,7 +92,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     }
     let dir = args.data_dir.display();
     let next = format!("{PREFER_PEERS}; otherwise run `purlin log repair --data-dir {dir}`");
-    Err(Failure::new("damage was found", next))
+    Err(Failure::new("corruption was found", next))
 }
 
 pub(super) fn repair(args: &RepairArgs) -> Result<(), Failure> {

@@ -115,7 +115,7 @@ fn describe(plan: &Plan) -> Result<String, Failure> {
     text += "\nkept:  partitions with a surviving in-sync replica\n\
              stale: only a lagging or corrupt replica survives, so records may be lost\n\
              lost:  no replica survives, so the partition starts again empty\n\
-             All topics and configs remain. Group offsets share the fate of __consumer_offsets.\n\
+             All topics and configs remain. Group offsets are kept as far as __consumer_offsets is.\n\
              Anything written or changed after this node last heard from the majority may be lost.\n";
     if !plan.corrupt.is_empty() {
         let names = plan.corrupt.join(", ");

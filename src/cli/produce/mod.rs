@@ -69,10 +69,10 @@ pub(super) struct ProduceArgs {
     /// How keys find their partition: as Java's client does, or as librdkafka does
     #[arg(long, value_enum, default_value_t = PartitionerName::Murmur2, value_name = "HOW")]
     partitioner: PartitionerName,
-    /// How batches are packed
+    /// Compression codec
     #[arg(short = 'z', long, value_enum, default_value_t = Codec::None, value_name = "CODEC")]
     compression: Codec,
-    /// Who must have a record: 0 nobody, 1 the leader, all every in-sync replica
+    /// Acknowledgement to wait for: 0 none, 1 the leader's, all every in-sync replica's
     #[arg(short = 'a', long, value_enum, default_value_t = AcksName::All, value_name = "WHO")]
     acks: AcksName,
     /// Store each record once, whatever is retried [default: true with --acks all]

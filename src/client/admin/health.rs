@@ -329,17 +329,17 @@ fn no_controller(health: &Health) -> Option<String> {
     }
     let cause = match &health.quorum {
         None => {
-            "nobody answers for the metadata group, most likely because a majority of its voters \
+            "the metadata quorum does not respond, most likely because a majority of its voters \
                  is missing"
                 .to_owned()
         }
         Some(quorum) if quorum.alive.len() < quorum.majority => format!(
-            "{} of {} voters of the metadata group answer, {} have to",
+            "{} of {} metadata voters respond; a quorum needs {}",
             quorum.alive.len(),
             quorum.voters.len(),
             quorum.majority
         ),
-        Some(_) => "the metadata group is without a leader".to_owned(),
+        Some(_) => "the metadata quorum has no leader".to_owned(),
     };
     Some(format!(
         "no controller: {cause}; nothing can be created, changed or elected until there is one"
@@ -358,14 +358,14 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<Reason> {
         match (broker.fenced, health.unreachable.contains(&id.0)) {
             (true, true) => add(
                 Cause::NodeDown(id),
-                format!("node {id} is down: fenced, and no answer at {address}"),
+                format!("node {id} is down: fenced, and no response at {address}"),
             ),
             (true, false) => add(
                 Cause::NodeFenced(id),
                 format!("node {id} is fenced: it misses heartbeats or lags in metadata"),
             ),
             (false, true) => {
-                add(Cause::NodeUnreachable(id), format!("node {id} does not answer at {address}"));
+                add(Cause::NodeUnreachable(id), format!("node {id} does not respond at {address}"));
             }
             (false, false) => {}
         }
@@ -396,7 +396,7 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<Reason> {
     count(
         Cause::LeaderUnreachable,
         &health.leader_unreachable,
-        "have a leader that does not answer (neither read nor written)",
+        "have a leader that does not respond (no reads or writes)",
     );
     count(
         Cause::ReadOnly,
@@ -425,7 +425,7 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<Reason> {
         && quorum.alive.len() >= quorum.majority
     {
         let text = format!(
-            "{} of {} voters of the metadata group answer: {} more may fail",
+            "{} of {} metadata voters respond; the quorum survives {} more failures",
             quorum.alive.len(),
             quorum.voters.len(),
             quorum.may_fail
@@ -469,9 +469,9 @@ fn works(health: &Health) -> Vec<String> {
     if metadata_works(health) {
         let may_fail = health.quorum.as_ref().map_or(0, |quorum| quorum.may_fail);
         let bears = match may_fail {
-            0 => "no voter more may fail".to_owned(),
-            1 => "1 voter more may fail".to_owned(),
-            n => format!("{n} voters more may fail"),
+            0 => "one more voter failure loses the quorum".to_owned(),
+            1 => "the quorum survives 1 voter failure".to_owned(),
+            n => format!("the quorum survives {n} voter failures"),
         };
         works.push(format!("metadata changes and failover ({bears})"));
     }

@@ -119,7 +119,7 @@ impl Admin {
             ..DescribeQuorumRequest::default()
         };
         let answer = self.cluster.ask_any(&request).await?;
-        let what = || "the metadata group".to_owned();
+        let what = || "the metadata quorum".to_owned();
         check(what(), answer.error_code, answer.error_message.as_deref())?;
         let found = answer.topics.first().and_then(|topic| topic.partitions.first());
         let Some(found) = found else { return Err(left_out(what())) };
@@ -261,7 +261,7 @@ impl Admin {
             ..ListPartitionReassignmentsRequest::default()
         };
         let answer = self.cluster.ask_any(&request).await?;
-        let what = "the moves under way".to_owned();
+        let what = "the reassignments in progress".to_owned();
         check(what, answer.error_code, answer.error_message.as_deref())?;
         let mut found = BTreeMap::new();
         for topic in &answer.topics {

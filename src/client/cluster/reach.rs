@@ -109,7 +109,7 @@ impl Cluster {
             biased;
             answer = answer => answer,
             () = gone => {
-                Err(connection.give_up("it stands still, and the cluster goes on without it"))
+                Err(connection.give_up("it is unresponsive, and the cluster has replaced it"))
             }
         }
     }
@@ -125,7 +125,7 @@ impl Cluster {
         topics.dedup();
         self.avoid(address);
         if let Err(error) = self.refresh(Some(&topics)).await {
-            tracing::debug!("nobody says whether {address} is gone: {error}");
+            tracing::debug!("cannot find out whether {address} is down: {error}");
             return false;
         }
         let state = self.lock();
@@ -204,7 +204,7 @@ fn is_refusal(error: &Error) -> bool {
 fn note(attempts: &mut Vec<Attempt>, address: Address, error: &Error) {
     let cause = match error {
         Error::Disconnected { cause, .. } => cause.clone(),
-        Error::Timeout { waited_ms, .. } => format!("no answer within {waited_ms} ms"),
+        Error::Timeout { waited_ms, .. } => format!("no response within {waited_ms} ms"),
         Error::Protocol { cause, .. } => format!("not a Kafka broker ({cause})"),
         other => other.to_string(),
     };

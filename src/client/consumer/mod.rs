@@ -452,7 +452,7 @@ impl Consumer {
             };
             if position.topic_id.is_some_and(|id| id != info.id) {
                 // Its group will take the partition away; or this metadata is old.
-                position.trouble(&"the topic was created anew", self.options.patience_ms)?;
+                position.trouble(&"the topic was recreated", self.options.patience_ms)?;
                 self.refresh_wanted = true;
                 continue;
             }

@@ -398,7 +398,7 @@ impl GroupConsumer {
             }
         };
         if tokio::time::timeout_at(deadline, leaving).await.is_err() {
-            tracing::warn!("the coordinator of group '{}' was not told", self.options.group);
+            tracing::warn!("the coordinator of group '{}' was not notified", self.options.group);
         }
         committed
     }

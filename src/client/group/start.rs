@@ -77,7 +77,7 @@ pub(super) async fn find(
         let Some(reset) = manner.reset else {
             let (group, topic) = (&coordinator.group, &place.topic);
             return Err(Error::Settings(format!(
-                "group '{group}' has committed no offset of topic '{topic}', and no place to begin is set"
+                "group '{group}' has committed no offset of topic '{topic}', and no reset policy is set"
             )));
         };
         let reset = reset_of(&place, reset, &manner.extent);

@@ -79,7 +79,7 @@ impl Sender {
             .flat_map(|topic| &topic.partition_responses)
             .find(|partition| partition.index.0 == sent.partition);
         let Some(answer) = answer else {
-            return Verdict::Again("the broker's answer left the partition out".to_owned());
+            return Verdict::Again("the broker's response omits the partition".to_owned());
         };
         let verdict = judge(sent, answer);
         let moved = matches!(

@@ -112,7 +112,7 @@ async fn silence_and_wrong_answers_end_in_an_error_with_the_address() {
     let patient = ClusterOptions { reach_timeout_ms: 2_000, ..impatient(&wrong) };
     let patient = ClusterOptions { connect_timeout_ms: 2_000, ..patient };
     let error = Cluster::connect(patient).await.expect_err("answers nobody asked for");
-    assert!(error.to_string().contains("nobody asked for"), "{error}");
+    assert!(error.to_string().contains("unexpected correlation id"), "{error}");
 }
 
 #[tokio::test]

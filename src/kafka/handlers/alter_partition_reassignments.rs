@@ -43,7 +43,7 @@ pub(in crate::kafka) async fn handle(
                 ..Default::default()
             }
         }
-        Ok(other) => unreachable!("AlterReassignments was answered with {other:?}"),
+        Ok(other) => unreachable!("AlterReassignments returned an unexpected result: {other:?}"),
         Err(error) => failed(&error),
     };
     AlterPartitionReassignmentsResponse { allow_replication_factor_change, ..response }

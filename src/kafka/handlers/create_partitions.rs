@@ -104,7 +104,7 @@ async fn create(
                 }
             })
             .collect(),
-        Ok(other) => unreachable!("CreatePartitions was answered with {other:?}"),
+        Ok(other) => unreachable!("CreatePartitions returned an unexpected result: {other:?}"),
         Err(error) => {
             let (code, message) = (errors::metadata_code(&error), error.to_string());
             names.iter().map(|name| row(name, code, Some(&message))).collect()

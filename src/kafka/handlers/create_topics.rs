@@ -131,7 +131,7 @@ async fn create(
                 };
             results.into_iter().map(row).collect()
         }
-        Ok(other) => unreachable!("CreateTopics was answered with {other:?}"),
+        Ok(other) => unreachable!("CreateTopics returned an unexpected result: {other:?}"),
         Err(error) => {
             let (code, message) = (errors::metadata_code(&error), error.to_string());
             names.iter().map(|name| failed(name, code, &message)).collect()

@@ -128,7 +128,7 @@ async fn delete(broker: &Broker, selectors: Vec<TopicSelector>) -> Vec<Deletable
     let command = Command::DeleteTopics(DeleteTopics { topics: selectors.clone() });
     match broker.context.metadata.propose(command).await {
         Ok(Response::DeleteTopics(results)) => results.into_iter().map(row).collect(),
-        Ok(other) => unreachable!("DeleteTopics was answered with {other:?}"),
+        Ok(other) => unreachable!("DeleteTopics returned an unexpected result: {other:?}"),
         Err(error) => {
             let (code, message) = (errors::metadata_code(&error), error.to_string());
             let row = |selector| {

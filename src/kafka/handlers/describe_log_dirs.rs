@@ -46,7 +46,7 @@ pub(in crate::kafka) async fn handle(
             result.usable_bytes = i64::try_from(space.available_bytes).unwrap_or(i64::MAX);
         }
         Err(error) => {
-            tracing::warn!(%error, "the room left in the data directory is not known");
+            tracing::warn!(%error, "the free space in the data directory is unknown");
             result.error_code = ErrorCode::KafkaStorageError;
         }
     }

@@ -38,7 +38,7 @@ pub(in crate::kafka) async fn handle(
     let command = Command::ElectLeaders(ElectLeaders { kind, partitions });
     match broker.context.metadata.propose(command).await {
         Ok(Response::ElectLeaders(results)) => respond(results.into_iter().map(row)),
-        Ok(other) => unreachable!("ElectLeaders was answered with {other:?}"),
+        Ok(other) => unreachable!("ElectLeaders returned an unexpected result: {other:?}"),
         Err(error) => failed(asked, errors::metadata_code(&error), &error.to_string()),
     }
 }

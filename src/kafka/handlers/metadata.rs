@@ -343,7 +343,7 @@ async fn create(broker: &Broker, names: &[TopicName], session: &Session, client_
                 }
             }
         }
-        Ok(other) => tracing::error!(?other, "CreateTopics was answered with something else"),
+        Ok(other) => tracing::error!(?other, "CreateTopics returned an unexpected result"),
         Err(error) => tracing::warn!(%error, "topics not created on first use"),
     }
 }

@@ -211,7 +211,7 @@ async fn propose(
         Ok(Response::AlterConfigs(results)) => {
             results.into_iter().map(|result| result.map_err(Refused::from)).collect()
         }
-        Ok(other) => unreachable!("AlterConfigs was answered with {other:?}"),
+        Ok(other) => unreachable!("AlterConfigs returned an unexpected result: {other:?}"),
         Err(error) => vec![Err(error.into()); count],
     }
 }

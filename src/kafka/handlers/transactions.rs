@@ -36,7 +36,7 @@ pub(super) async fn operate(
     }
     match response {
         Response::Done(producer) => Ok(producer),
-        other => unreachable!("{operation:?} was answered with {other:?}"),
+        other => unreachable!("{operation:?} returned an unexpected result: {other:?}"),
     }
 }
 

@@ -20,7 +20,7 @@ pub(in crate::kafka) async fn handle(
         Ok(Response::UnregisterBroker(Err(refusal))) => {
             (errors::refusal_code(refusal.kind), Some(refusal.message))
         }
-        Ok(other) => unreachable!("UnregisterBroker was answered with {other:?}"),
+        Ok(other) => unreachable!("UnregisterBroker returned an unexpected result: {other:?}"),
         Err(error) => (errors::metadata_code(&error), Some(error.to_string())),
     };
     UnregisterBrokerResponse {

@@ -104,7 +104,7 @@ async fn propose(broker: &Broker, request: &UpdateFeaturesRequest) -> Outcome {
         Ok(Response::UpdateFeatures(results)) => results.into_iter().try_for_each(|result| {
             result.map_err(|refusal| (errors::refusal_code(refusal.kind), refusal.message))
         }),
-        Ok(other) => unreachable!("UpdateFeatures was answered with {other:?}"),
+        Ok(other) => unreachable!("UpdateFeatures returned an unexpected result: {other:?}"),
         Err(error) => Err((errors::metadata_code(&error), error.to_string())),
     }
 }

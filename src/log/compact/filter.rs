@@ -166,7 +166,7 @@ impl Filter {
                     // It was taken like this, so it is not ours to throw away.
                     tracing::warn!(
                         offset = %header.base_offset, %error,
-                        "records that cannot be unpacked are left as they are by compaction"
+                        "records that cannot be decompressed are left as they are by compaction"
                     );
                     return keep(header);
                 }

@@ -42,7 +42,8 @@ impl<E: Copy, D: FnMut(&[u8], Option<E>) -> (E, Entry, Option<&'static str>)> Ro
             self.ended = true;
             let length = self.file.len().map_err(Error::io(&self.path))?;
             let left = length.saturating_sub(self.position);
-            let what = format!("the last {left} bytes begin with an entry of zeros: unused room");
+            let what =
+                format!("the last {left} bytes begin with an entry of zeros: preallocated space");
             return Ok(Some(problem(self.position, what)));
         }
         let (entry, shown, complaint) = (self.decode)(bytes, self.before);

@@ -165,7 +165,7 @@ pub(super) async fn keep(proposer: &Proposer, target: usize) {
 }
 
 async fn carry_out(proposer: &Proposer, change: Change) {
-    tracing::info!(?change, "changing the members of the metadata group");
+    tracing::info!(?change, "changing the members of the metadata quorum");
     let (members, retain) = match change.clone() {
         Change::Add(id, peer) => (ChangeMembers::AddNodes(BTreeMap::from([(id, peer)])), true),
         // The handshake of every connection proves that it is this node that is reached there.

@@ -49,7 +49,7 @@ pub fn admission_answer(answer: &Payload) -> Result<Result<Admitted, Refusal>, E
     match wire::unpack(answer) {
         Ok(ControlAnswer::Admitted(outcome)) => Ok(outcome),
         Ok(ControlAnswer::Failed(failure)) => Err(failure.into_error(NodeId::NONE)),
-        Ok(other) => Err(Error::Unknown(format!("an answer to another question: {other:?}"))),
+        Ok(other) => Err(Error::Unknown(format!("an unexpected response: {other:?}"))),
         Err(error) => Err(Error::Unknown(error.to_string())),
     }
 }

@@ -32,7 +32,7 @@ pub(super) enum FileError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The content is not what was written.
-    #[error("damaged: {0}")]
+    #[error("corrupt: {0}")]
     Damaged(String),
     /// The content is whole, in a version that this program does not know.
     #[error("{0}")]

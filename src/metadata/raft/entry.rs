@@ -47,7 +47,7 @@ pub(super) fn decode_all(batches: &Bytes) -> Result<Vec<Entry>, String> {
     while !rest.is_empty() {
         let header = BatchHeader::parse(&rest).map_err(|error| error.to_string())?;
         if header.total_bytes() > rest.len() {
-            return Err(format!("the batch at offset {} is cut short", header.base_offset));
+            return Err(format!("the batch at offset {} is truncated", header.base_offset));
         }
         let batch = rest.split_to(header.total_bytes());
         entries.push(decode_one(&header, &batch)?);

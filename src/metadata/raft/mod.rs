@@ -128,7 +128,7 @@ impl Error {
     fn file(name: &str, error: FileError) -> Self {
         match error {
             FileError::Io(source) => Self::Io { path: name.into(), source },
-            FileError::Damaged(what) => Self::Damaged(format!("the {name} is damaged: {what}")),
+            FileError::Damaged(what) => Self::Damaged(format!("the {name} is corrupt: {what}")),
             FileError::Version(what) => Self::Version(format!("the {name}: {what}")),
         }
     }

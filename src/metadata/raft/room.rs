@@ -79,7 +79,7 @@ impl Room {
                 Err(error) if is_full(&error) => error,
                 result => {
                     if waiting.is_some() && result.is_ok() {
-                        tracing::info!(what, "there is room again: the metadata goes on");
+                        tracing::info!(what, "disk space recovered; accepting metadata writes");
                     }
                     return result;
                 }

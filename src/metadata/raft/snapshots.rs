@@ -67,7 +67,7 @@ impl Snapshots {
                     return Err(io::Error::other(format!("{}: {what}", entry.name)));
                 }
                 Err(FileError::Damaged(what)) => {
-                    tracing::error!(file = entry.name, what, "a metadata snapshot is damaged");
+                    tracing::error!(file = entry.name, what, "a metadata snapshot is corrupt");
                     let damaged = format!("{}.damaged", entry.name);
                     this.disk.rename(&this.dir.join(&entry.name), &this.dir.join(damaged))?;
                     this.disk.sync_dir(&this.dir)?;
@@ -177,10 +177,10 @@ pub(super) fn read_at(
         None => return Err(damaged("it is empty")),
     }
     let length = bytes.get(1..5).and_then(|field| field.try_into().ok());
-    let length = u32::from_le_bytes(length.ok_or_else(|| damaged("it is cut short"))?);
+    let length = u32::from_le_bytes(length.ok_or_else(|| damaged("it is truncated"))?);
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     if bytes.len() - 5 < length {
-        return Err(damaged("it is cut short"));
+        return Err(damaged("it is truncated"));
     }
     let payload = bytes.split_off(5 + length);
     Ok(Some((codec::decode(VERSION, &bytes[5..])?, payload)))
@@ -217,7 +217,7 @@ pub(super) fn encode(cluster_id: ClusterId, state: &State) -> Vec<u8> {
 
 /// The state in a payload.
 pub(super) fn decode(cluster_id: ClusterId, bytes: &[u8]) -> Result<State, String> {
-    let cut = || "it is cut short".to_owned();
+    let cut = || "it is truncated".to_owned();
     let (body, crc) = bytes.split_last_chunk::<4>().ok_or_else(cut)?;
     if crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
         return Err("its checksum is wrong".to_owned());

@@ -309,7 +309,7 @@ pub(super) fn open(dir: &Path, owner: Owner) -> Result<Option<OpenStore>, Owner>
             return Ok(None);
         }
         Err(error) => {
-            tracing::warn!(%error, "the metadata state store can't be used; making it anew");
+            tracing::warn!(%error, "the metadata state store is unusable; recreating it");
         }
     }
     let removed = RealDisk.remove_dir_all(dir).map_err(StoreError::from);
@@ -407,7 +407,7 @@ fn run(mut store: Store, dir: &Path, reset: Option<Applied>, mut jobs: mpsc::Rec
     // sled's own threads and its lock on the directory go with the last handle.
     let _ = catch_unwind(AssertUnwindSafe(move || drop(store)));
     if let Err(error) = result {
-        tracing::error!(dir = %dir.display(), %error, "the metadata state store failed; it is made anew at the next start");
+        tracing::error!(dir = %dir.display(), %error, "the metadata state store failed; it is recreated at the next start");
         if let Err(error) = RealDisk.remove_dir_all(dir) {
             tracing::warn!(dir = %dir.display(), %error, "its directory could not be removed");
         }

@@ -64,7 +64,7 @@ fn check_epochs(partition: &Partition, asker: NodeId, change: &IsrChange) -> Res
                 change.leader_epoch,
                 match partition.leader {
                     Some(leader) => format!("node {leader} leads"),
-                    None => "nobody leads".to_owned(),
+                    None => "the partition has no leader".to_owned(),
                 },
                 partition.leader_epoch
             ),

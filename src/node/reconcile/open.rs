@@ -287,7 +287,7 @@ impl<F: Fetchers> Reconciler<F> {
         if report.lost_flushed || report.damaged_from.is_some() {
             tracing::error!(
                 partition = %name, ?report,
-                "records that were durable before are damaged or gone: check the disk"
+                "records that were durable before are corrupt or missing: check the disk"
             );
             // A recovery election is told of corrupt ranges separately: peers can repair them.
             if report.lost_flushed || !image.state().holds_recovery_elections() {

@@ -307,7 +307,7 @@ impl Core {
                 }
             }
             Err(error) => {
-                tracing::warn!(leader = %self.options.leader, %error, "an answer makes no sense");
+                tracing::warn!(leader = %self.options.leader, %error, "malformed fetch response");
                 self.begin_anew();
                 self.rest(now_ms);
             }
@@ -533,7 +533,7 @@ impl Core {
             Err(FollowError::DiskFull(reason)) => {
                 tracing::warn!(
                     partition = %slot.partition.topic_partition(), reason,
-                    "not replicated until there is room on the disk"
+                    "not replicated until the disk has free space"
                 );
                 slot.backlog.interrupt();
                 self.let_rest(key, now_ms + REPLICA_DISK_FULL_RETRY_MS);

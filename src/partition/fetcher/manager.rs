@@ -287,12 +287,12 @@ impl Worker {
             }
             Done::Fetch(id, Ok(response)) => state.core.on_response(now_ms, id, response),
             Done::Fetch(id, Err(error)) => {
-                tracing::debug!(leader = %self.leader, %error, "a fetch was not answered");
+                tracing::debug!(leader = %self.leader, %error, "a replica fetch failed");
                 state.core.on_failure(now_ms, id);
             }
             Done::Report(report, Ok(response)) => state.core.on_report(&report, Some(&response)),
             Done::Report(report, Err(error)) => {
-                tracing::debug!(leader = %self.leader, %error, "a report was not answered");
+                tracing::debug!(leader = %self.leader, %error, "a flush report failed");
                 state.core.on_report(&report, None);
             }
         }

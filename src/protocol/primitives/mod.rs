@@ -32,7 +32,7 @@ pub enum DecodeError {
         left: usize,
     },
     /// The values would take far more memory than the frame.
-    #[error("frame of {0} bytes unpacks to too much memory")]
+    #[error("frame of {0} bytes decodes to too much memory")]
     Memory(usize),
     /// More tagged fields in one structure than [`crate::limits::TAGGED_FIELDS_MAX`].
     #[error("{0} tagged fields in one structure")]

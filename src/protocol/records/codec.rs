@@ -20,7 +20,7 @@ const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 /// refused before memory is taken for it.
 const SNAPPY_RATIO_MAX: usize = 22;
 
-const DAMAGED: BatchError = BatchError::Malformed("compressed records do not unpack");
+const DAMAGED: BatchError = BatchError::Malformed("compressed records cannot be decompressed");
 
 /// Unpacks all of `packed` at once.
 ///
@@ -100,7 +100,7 @@ enum Codec<'a> {
 
 /// What [`Unpacker`] puts into an [`io::Error`] at its limit.
 #[derive(Debug, thiserror::Error)]
-#[error("unpacked records are larger than the limit")]
+#[error("decompressed records are larger than the limit")]
 struct OverLimit;
 
 /// The error of a batch for an error of an [`Unpacker`].

@@ -24,7 +24,7 @@ use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Tim
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// Fewer bytes than the header or its length field asks for.
-    #[error("record batch is cut short: {have} bytes of {need}")]
+    #[error("record batch is truncated: {have} bytes of {need}")]
     Truncated {
         /// Bytes that the batch needs.
         need: usize,
@@ -52,7 +52,7 @@ pub enum BatchError {
     #[error("record batch is malformed: {0}")]
     Malformed(&'static str),
     /// The records would unpack to more than the limit.
-    #[error("record batch unpacks to more than {0} bytes")]
+    #[error("record batch decompresses to more than {0} bytes")]
     TooLarge(usize),
 }
 

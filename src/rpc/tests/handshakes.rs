@@ -163,7 +163,7 @@ async fn a_kafka_port_as_seed_is_called_one() {
     let request = Payload::encode(&"n3".to_owned());
     let joined = admit(&address, IncarnationId([3; 16]), "127.0.0.1:1", request, LONG).await;
     let error = joined.expect_err("no node there");
-    let reason = "a Kafka client port answers there".to_owned();
+    let reason = "a Kafka client port listens there".to_owned();
     assert_eq!(error, Error::NotANode { address, reason });
     assert!(error.next_step().contains("9192"), "{}", error.next_step());
 }

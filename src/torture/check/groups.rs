@@ -229,8 +229,7 @@ fn check_start(
     if let Some(((offset, value), since)) = passed.next() {
         verdict.found(Anomaly::PollSkip, &[*since, op.index], || {
             format!(
-                "a member of group {} that got key {key} began at {from}, and nobody had committed more \
-                 than {most}: value {value} at offset {offset} was passed over",
+                "a member of group {} that got key {key} began at {from}, and no member had committed more than {most}: value {value} at offset {offset} was passed over",
                 own.group
             )
         });

@@ -11,7 +11,7 @@ pub(super) fn check(records: &Records, was_all_read: bool, verdict: &mut Verdict
     for ((key, value), reader) in &records.readers {
         if !records.sent.contains_key(&(*key, *value)) {
             verdict.found(Anomaly::PhantomRead, &[*reader], || {
-                format!("value {value} of key {key} was read, which nobody had sent")
+                format!("value {value} of key {key} was read, but never sent")
             });
         }
     }
@@ -41,7 +41,7 @@ pub(super) fn check(records: &Records, was_all_read: bool, verdict: &mut Verdict
                 } else if was_all_read {
                     verdict.found(Anomaly::Unseen, &[sent.ended], || {
                         format!(
-                            "{torn}value {value} of key {key} was acknowledged{at}, and nobody read it"
+                            "{torn}value {value} of key {key} was acknowledged{at}, but never read"
                         )
                     });
                 }

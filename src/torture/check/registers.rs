@@ -165,7 +165,7 @@ fn check_registers(ops: &[Op], verdict: &mut Verdict) {
                 if let Some(value) = value {
                     let write = writes.get(value).filter(|write| write.begun < op.index);
                     let (why, entries) = match write {
-                        None => ("which nobody had written", vec![op.index]),
+                        None => ("which was never written", vec![op.index]),
                         Some(write) if write.outcome == Kind::Fail => {
                             ("though writing that had failed", vec![write.ended, op.index])
                         }

@@ -579,7 +579,7 @@ impl Nemesis {
     /// Mends everything: the network, the disks, clocks, processes.
     pub(super) async fn mend(&mut self) -> Result<(), Error> {
         self.lift_all().await?;
-        self.recorder.fault(ALL, "everything is mended", false);
+        self.recorder.fault(ALL, "all faults are healed", false);
         Ok(())
     }
 
@@ -607,7 +607,8 @@ impl Nemesis {
         self.site.all_ready().await?;
         self.undo_drains().await?;
         if !self.in_sync().await {
-            let what = format!("replicas are not in sync {SYNC_MAX:?} after everything was mended");
+            let what =
+                format!("replicas are not in sync {SYNC_MAX:?} after all faults were healed");
             self.recorder.fault(UNSYNCED, what, true);
         }
         Ok(())

@@ -15,7 +15,7 @@ use std::fmt::Write as _;
 pub fn summary(verdict: &Verdict) -> String {
     let totals = verdict.totals;
     let mut text = format!(
-        "{} operations, {} faults\n{} records acknowledged, {} failed, {} of unknown fate; {} read\n",
+        "{} operations, {} faults\n{} records acknowledged, {} failed, {} indeterminate; {} read\n",
         totals.ops, totals.faults, totals.acknowledged, totals.failed, totals.unknown, totals.read
     );
     // Writing to a string cannot fail.
@@ -50,7 +50,7 @@ pub fn summary(verdict: &Verdict) -> String {
         let _ = writeln!(text, "not checked, for lack of what would show it: {}", names.join(", "));
     }
     for doubt in &verdict.doubts {
-        let _ = writeln!(text, "\ncould not tell: {doubt}");
+        let _ = writeln!(text, "\ninconclusive: {doubt}");
     }
     let _ = match verdict.faults() {
         0 if verdict.doubts.is_empty() => writeln!(text, "nothing wrong was found"),

@@ -15,7 +15,7 @@ pub(in crate::torture) fn page(ops: &[Op], verdict: &Verdict, about: &[String]) 
     let series = Series::of(ops, STEP_NS);
     let word = match (verdict.is_good(), verdict.doubts.is_empty()) {
         (true, true) => "nothing wrong was found",
-        (true, false) => "it could not be told",
+        (true, false) => "inconclusive",
         (false, _) => "something is wrong",
     };
     let mut body = format!(
@@ -30,7 +30,7 @@ pub(in crate::torture) fn page(ops: &[Op], verdict: &Verdict, about: &[String]) 
         let took = |moment: &Moment| Some(moment.percentile_us(percent)? as f64 / 1e3);
         series.moments.iter().map(took).collect::<Values>()
     };
-    let took = [("half", took(50)), ("99 %", took(99)), ("worst", took(100))];
+    let took = [("p50", took(50)), ("p99", took(99)), ("max", took(100))];
     let (end_s, bands) = (series.end_ns as f64 / 1e9, bands(&series));
     body.push_str("<h2>Records acknowledged, per second</h2>\n");
     body.push_str(&plot::curves(end_s, &bands, &[("", rate)]));

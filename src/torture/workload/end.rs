@@ -142,7 +142,7 @@ async fn read_some(
     seen: &mut BTreeMap<Key, Vec<(i64, u64)>>,
 ) -> Result<bool, Error> {
     loop {
-        let stalled = || Error::Settings("reading everything back stands still".to_owned());
+        let stalled = || Error::Settings("reading everything back has stalled".to_owned());
         match timeout(STALL_MAX, consumer.next()).await.map_err(|_| stalled())?? {
             Some(batch) => take(world, batch, seen)?,
             None => return Ok(false),
@@ -178,7 +178,7 @@ async fn read_compacted(world: &World, process: Process) -> Result<(), Error> {
         (0..i32::try_from(world.load.partitions).unwrap_or_default()).collect();
     let mut consumer = to_the_end(world, &[(world.compact_topic(), partitions)]).await?;
     let mut last: BTreeMap<u64, u64> = BTreeMap::new();
-    let stalled = || Error::Settings("reading the compacted topic stands still".to_owned());
+    let stalled = || Error::Settings("reading the compacted topic has stalled".to_owned());
     while let Some(batch) = timeout(STALL_MAX, consumer.next()).await.map_err(|_| stalled())?? {
         for record in batch {
             let record = record?;

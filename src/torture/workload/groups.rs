@@ -196,7 +196,7 @@ impl Member {
         let error = match result {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some(error.to_string()),
-            Err(_) => Some("no answer in time".to_owned()),
+            Err(_) => Some("timed out".to_owned()),
         };
         if error.is_none() {
             self.committed = offsets;

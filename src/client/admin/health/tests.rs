@@ -79,7 +79,11 @@ fn as_text(health: &Health) -> String {
 fn health_says_what_is_degraded_and_what_still_works() {
     let health = judge(&facts(&[], &[1, 2, 3], 2));
     assert!(health.healthy, "{}", as_text(&health));
-    assert!(as_text(&health).contains("1 voter more may fail"), "{}", as_text(&health));
+    assert!(
+        as_text(&health).contains("the quorum survives 1 voter failure"),
+        "{}",
+        as_text(&health)
+    );
 
     let health = judge(&facts(&[2], &[1, 3], 2));
     assert_eq!(health.status, "degraded");
@@ -89,7 +93,7 @@ fn health_says_what_is_degraded_and_what_still_works() {
         "h:9002",
         "1 of 1 partitions are under-replicated: orders-0",
         "writes with acks=all: 1 of 1",
-        "0 more may fail",
+        "survives 0 more failures",
     ] {
         assert!(text.contains(part), "{part} in {text}");
     }
@@ -135,7 +139,7 @@ fn a_lost_majority_leaves_only_what_living_leaders_can_do_alone() {
     for part in [
         "no controller: nobody answers",
         "orders-0",
-        "leader that does not answer",
+        "leader that does not respond",
         "reads: 0 of 1",
         "acks=all: 0 of 1",
     ] {
@@ -160,6 +164,6 @@ fn voters_that_do_not_answer_do_not_count() {
     let mut facts = facts(&[], &[1, 2, 3], 2);
     facts.unreachable = BTreeSet::from([NodeId(2), NodeId(3)]);
     let text = as_text(&judge(&facts));
-    assert!(text.contains("1 of 3 voters of the metadata group answer, 2 have to"), "{text}");
+    assert!(text.contains("1 of 3 metadata voters respond; a quorum needs 2"), "{text}");
     assert!(!text.contains("metadata changes"), "{text}");
 }

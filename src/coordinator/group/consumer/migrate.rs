@@ -55,7 +55,7 @@ impl Groups {
                 );
             }
             let Some(found) = migrants_of(group, step.topics) else {
-                return refuse("the group's members say what this broker does not understand");
+                return refuse("the group's members sent metadata that this broker cannot decode");
             };
             let bytes: usize = found.iter().map(|migrant| wish_bytes(&migrant.wish)).sum();
             if found.len() >= self.config.consumer_members_max()

@@ -339,7 +339,7 @@ async fn a_damaged_vote_stops_the_node() {
     drop(store);
     disk.flip_bit(Path::new("/data/metadata/vote"), 22, 0);
     let error = open_store(&disk).err().expect("refused").to_string();
-    assert!(error.contains("vote is damaged"), "{error}");
+    assert!(error.contains("vote is corrupt"), "{error}");
 }
 
 #[tokio::test]

@@ -310,7 +310,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "false",
         Valid::OneOf(&["false"]),
         &[],
-        "Remote storage is not offered: only 'false' is taken.",
+        "Remote storage is not supported: only 'false' is accepted.",
     ),
     define(
         "retention.bytes",
@@ -375,7 +375,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "false",
         Valid::Any,
         &[same("unclean.leader.election.enable")],
-        "Whether a replica that lacks committed records may lead when nobody else is left. Loses \
+        "Whether a replica that lacks committed records may lead when no other replica is available. Loses \
          data.",
     ),
     define(
@@ -384,8 +384,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "false",
         Valid::Any,
         &[same("write.caching")],
-        "Whether acks=all is answered from the page cache, before the disk has it: faster, and a \
-         power cut on all replicas at once loses acknowledged records.",
+        "Whether acks=all is acknowledged from the page cache, before fsync. This is faster, but a power loss on all replicas at once loses acknowledged records.",
     ),
 ];
 

@@ -129,7 +129,7 @@ impl Reader {
         match self {
             Self::Native(consumer) => {
                 let cluster = world.cluster("torture-queue").await;
-                let cluster = cluster.map_err(|_| "no broker answers".to_owned())?;
+                let cluster = cluster.map_err(|_| "no broker responds".to_owned())?;
                 let mut new = Consumer::new(cluster, consumer_options());
                 let mut trouble = None;
                 for key in keys {
