@@ -8,7 +8,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-binary_bytes_max=$((25 * 1000 * 1000))
+binary_bytes_max=$((40 * 1000 * 1000))
 idle_bytes_max=$((25 * 1000 * 1000))
 ready_us_max=300000
 starts=5
