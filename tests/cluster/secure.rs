@@ -212,7 +212,7 @@ fn three_commands_make_a_cluster_that_refuses_strangers_and_outlives_its_first_n
 }
 
 #[test]
-fn a_pre_shared_secret_forms_a_cluster_that_renews_certificates_and_rotates_its_ca() {
+fn a_pre_shared_secret_forms_a_cluster_that_rotates_its_ca() {
     let dirs = scratch("secret-");
     let dir = |name: &str| dirs.path().join(name);
     let password = "chosen before=hand #1";
@@ -220,7 +220,6 @@ fn a_pre_shared_secret_forms_a_cluster_that_renews_certificates_and_rotates_its_
         let variables = [
             "PURLIN_CLUSTER_SECRET=a secret for all nodes",
             &format!("PURLIN_ADMIN_PASSWORD={password}"),
-            "PURLIN_CERT_LIFETIME=20s",
         ];
         let within = ["env"].into_iter().chain(variables).map(str::to_owned).collect();
         let place = Place { within, ..Place::loopback(&dir(name)) };
@@ -240,7 +239,6 @@ fn a_pre_shared_secret_forms_a_cluster_that_renews_certificates_and_rotates_its_
     });
     let admin = Client::admin_of(&second);
     assert_eq!(admin.password(), password);
-    let expiry = |node| metric(node, password, &["certificate_expiry", "\"node\""]);
     admin.run("topic create t -p 1 -r 3");
     admin.produce("t", "one\n");
 
@@ -272,13 +270,23 @@ fn a_pre_shared_secret_forms_a_cluster_that_renews_certificates_and_rotates_its_
         until("the old CA is gone", || ca() == finished["pem"] && !ca().contains(&old_ca));
     }
 
-    let rotated_expiry = expiry(&first);
-    until("a renewal", || {
-        first.log().contains("certificate renewed") && expiry(&first) > rotated_expiry
-    });
     wait_healthy(admin.command(HEALTH));
     admin.produce("t", "two\n");
     assert_eq!(admin.consume("t"), "one\ntwo\n");
+}
+
+#[test]
+fn every_port_outlives_the_first_certificate_without_a_restart() {
+    let dirs = scratch("renewal-");
+    let first = start(&dirs.path().join("1"), &["init", "--secure", "--cert-lifetime", "12s"]);
+    std::thread::sleep(Duration::from_secs(13));
+    let (admin, mut token) = (Client::admin_of(&first), String::new());
+    until("a login", || {
+        token = finish(&mut admin.command("node token")).text();
+        !token.is_empty()
+    });
+    assert_eq!(https(&first, "/livez", None).0, 200);
+    start(&dirs.path().join("2"), &["join", "--seed", &first.ready().rpc, "--token", &token]);
 }
 
 #[test]

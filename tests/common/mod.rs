@@ -319,12 +319,15 @@ fn launch(
     log: &Arc<Mutex<Vec<String>>>,
 ) -> (Child, Ready) {
     let [kafka, rpc, admin] = ports.addresses(&place.ip);
+    // `--kafka` would move the first of them.
+    let has_listeners = how.iter().any(|word| word.starts_with("listeners="));
     let mut child = command_of(binary, &place.within)
         .arg("node")
         .args(how)
         .arg("--data-dir")
         .arg(&place.data)
-        .args(["--kafka", &kafka, "--rpc", &rpc, "--admin", &admin])
+        .args(["--rpc", &rpc, "--admin", &admin])
+        .args(["--kafka", &kafka].iter().filter(|_| !has_listeners))
         .args(extra)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
