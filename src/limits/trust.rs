@@ -53,6 +53,12 @@ pub(crate) const WARNING_INTERVAL_MS: u64 = 600_000;
 /// How long a TLS handshake on the admin port may take.
 pub(crate) const ADMIN_HANDSHAKE_MS_MAX: u64 = 5_000;
 
+/// Bytes that a secure admin port reads from a connection between two responses.
+pub(crate) const ADMIN_REQUEST_BYTES_MAX: usize = 32 * 1024;
+
+/// How long such a connection may last without a response: idle, or with an incomplete request.
+pub(crate) const ADMIN_SILENCE_MS_MAX: u64 = 30_000;
+
 /// Bytes of an `Authorization` header.
 pub(crate) const ADMIN_AUTHORIZATION_BYTES_MAX: usize = 8 * 1024;
 
@@ -69,4 +75,6 @@ pub(crate) const ADMIN_LOGIN_CACHE_MS: u64 = 60_000;
 pub(crate) const ADMIN_LOGINS_CACHED_MAX: usize = 256;
 
 const _: () = assert!(CERTIFICATE_LIFETIME_S < CA_WARNING_S);
+const _: () =
+    assert!(super::console::REQUEST_MS_MAX + ADMIN_LOGIN_WAIT_MS_MAX < ADMIN_SILENCE_MS_MAX);
 const _: () = assert!(KEYRING_BYTES_MAX <= u16::MAX as usize);

@@ -95,7 +95,7 @@ fn wait_healthy(mut health: Command) {
 
 const HEALTH: &str = "cluster health -o json";
 
-/// `GET path` on the admin port, verified against the node's CA.
+/// `GET path` on the admin port, verified against the node's CA. The status is 0 without a response.
 fn https(node: &Node, path: &str, login: Option<(&str, &str)>) -> (u16, String) {
     let mut roots = rustls::RootCertStore::empty();
     let certificates = CertificateDer::pem_file_iter(node.data().join("tls/ca.pem")).unwrap();
@@ -111,10 +111,14 @@ fn https(node: &Node, path: &str, login: Option<(&str, &str)>) -> (u16, String) 
             base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}"));
         format!("authorization: Basic {encoded}\r\n")
     });
-    write!(stream, "GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{header}\r\n").unwrap();
     let mut response = String::new();
-    stream.read_to_string(&mut response).unwrap();
-    (response[9..12].parse().unwrap(), response)
+    let outcome =
+        write!(stream, "GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{header}\r\n")
+            .and_then(|()| stream.read_to_string(&mut response));
+    match response.get(9..12) {
+        Some(status) => (status.parse().unwrap(), response),
+        None => (0, format!("{outcome:?}")),
+    }
 }
 
 /// The value of the first sample that has all these words.
@@ -156,6 +160,7 @@ fn three_commands_make_a_cluster_that_refuses_strangers_and_outlives_its_first_n
     assert_eq!(https(&first, "/readyz", None).0, 200);
     assert_eq!(https(&first, "/metrics", None).0, 401);
     assert_eq!(https(&first, "/metrics", Some(("admin", "wrong"))).0, 401);
+    assert_eq!(https(&first, "/livez", Some(("large", &"x".repeat(60_000)))).0, 0);
     assert_eq!(first.admin_get("/metrics"), (400, "this port requires TLS; use https://\n".into()));
     for labels in [
         ["\"token\"", "\"expired\""],

@@ -1,15 +1,16 @@
 //! TLS on the admin port of a secure node.
 
-use crate::limits::trust::ADMIN_HANDSHAKE_MS_MAX;
+use crate::limits::trust::{ADMIN_HANDSHAKE_MS_MAX, ADMIN_REQUEST_BYTES_MAX, ADMIN_SILENCE_MS_MAX};
 use crate::metrics;
 use crate::security::tls::{self, Stream};
 use crate::security::trust::{self, Trust};
 use rustls::ServerConfig;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -51,9 +52,38 @@ impl Guard {
         Ok(Self { config: Arc::new(config), allows_plaintext })
     }
 
-    /// The stream to serve, if the client passes in time.
-    pub(super) async fn pass(self, socket: TcpStream) -> Option<Stream> {
-        timeout(Duration::from_millis(ADMIN_HANDSHAKE_MS_MAX), self.shake(socket)).await.ok()?
+    /// Carries a client's bytes to the HTTP server and back. That server limits neither the time
+    /// nor, tightly, the size of a request, so both are bounded here, from one response to the next.
+    pub(super) async fn relay(self, socket: TcpStream, mut server: DuplexStream) -> io::Result<()> {
+        let shaking = timeout(Duration::from_millis(ADMIN_HANDSHAKE_MS_MAX), self.shake(socket));
+        let Some(mut client) = shaking.await? else { return Ok(()) };
+        let (mut request, mut response) = (vec![0; 4096], vec![0; 16 * 1024]);
+        loop {
+            let responding = async {
+                let mut allowance = ADMIN_REQUEST_BYTES_MAX;
+                let count = loop {
+                    tokio::select! {
+                        count = server.read(&mut response) => break count?,
+                        count = client.read(&mut request) => {
+                            let count = count?;
+                            if count == 0 || count > allowance {
+                                break 0;
+                            }
+                            allowance -= count;
+                            server.write_all(&request[..count]).await?;
+                        }
+                    }
+                };
+                match count {
+                    0 => client.shutdown().await?,
+                    _ => client.write_all(&response[..count]).await?,
+                }
+                client.flush().await.map(|()| count)
+            };
+            if timeout(Duration::from_millis(ADMIN_SILENCE_MS_MAX), responding).await?? == 0 {
+                return Ok(());
+            }
+        }
     }
 
     async fn shake(self, mut socket: TcpStream) -> Option<Stream> {

@@ -4,7 +4,6 @@
 use super::Guard;
 use crate::env::descriptors::Shares;
 use crate::env::spawn;
-use crate::security::tls::Stream;
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
 use std::collections::VecDeque;
@@ -44,7 +43,7 @@ impl Listener for Bounded {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (DuplexStream, SocketAddr) {
-        let (socket, peer) = Listener::accept(&mut self.listener).await;
+        let (mut socket, peer) = Listener::accept(&mut self.listener).await;
         self.relays.retain(|relay| !relay.is_finished());
         if self.relays.len() >= Shares::current().admin
             && let Some(oldest) = self.relays.pop_front()
@@ -58,13 +57,10 @@ impl Listener for Bounded {
         self.relays.push_back(spawn::spawn("admin connection", async move {
             // A failure concerns this client alone.
             let _ = socket.set_nodelay(true);
-            let stream = match guard {
-                Some(guard) => guard.pass(socket).await,
-                None => Some(Stream::Plain(socket)),
+            let _ = match guard {
+                Some(guard) => guard.relay(socket, relayed).await,
+                None => copy_bidirectional(&mut socket, &mut relayed).await.map(drop),
             };
-            if let Some(mut stream) = stream {
-                let _ = copy_bidirectional(&mut stream, &mut relayed).await;
-            }
         }));
         (served, peer)
     }
