@@ -97,11 +97,15 @@ const HEALTH: &str = "cluster health -o json";
 
 /// `GET path` on the admin port, verified against the node's CA. The status is 0 without a response.
 fn https(node: &Node, path: &str, login: Option<(&str, &str)>) -> (u16, String) {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut roots = rustls::RootCertStore::empty();
     let certificates = CertificateDer::pem_file_iter(node.data().join("tls/ca.pem")).unwrap();
     roots.add_parsable_certificates(certificates.map(Result::unwrap));
-    let config =
-        rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let config = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     let session = rustls::ClientConnection::new(Arc::new(config), "127.0.0.1".try_into().unwrap());
     let socket = std::net::TcpStream::connect(&node.ready().admin).unwrap();
     socket.set_read_timeout(Some(LIMIT)).unwrap();

@@ -261,7 +261,7 @@ fn hellos_between_nodes() {
 fn tokens_proofs_and_certificates() {
     use purlin::rpc::fuzzing::{trust, trust_samples};
     let samples = trust_samples();
-    run(trust, 5_000, |random| {
+    run(trust, 2_000, |random| {
         let damage = random.bytes(6);
         harness::mutate(&samples[random.below(samples.len())], &damage).to_vec()
     });

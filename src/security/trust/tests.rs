@@ -1,3 +1,5 @@
+//! Tokens, proofs, rotation and renewal, without a network.
+
 use super::join::{ClusterSecret, Pass};
 use super::*;
 use crate::limits::trust::{BACKDATE_S, CERTIFICATE_LIFETIME_S};
