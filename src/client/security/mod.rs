@@ -8,7 +8,7 @@ use super::Error;
 use crate::security::login::{
     ClientCredentials, Credentials, Location, Mechanism, Protocol, TokenSource,
 };
-use crate::security::tls::{self, Identity, Secret};
+use crate::security::tls::{self, Secret};
 use rustls::ClientConfig;
 use settings::Settings;
 use std::fmt;
@@ -173,7 +173,7 @@ fn tls_config(settings: &Settings) -> Result<Arc<ClientConfig>, String> {
     let identity = match (pem(settings, "certificate")?, pem(settings, "key")?) {
         (Some((chain, source)), key) => {
             let key = key.as_ref().map_or(&chain, |(key, _)| key);
-            Some(Identity::new(tls::key_pair(&chain, key, &source).map_err(text)?))
+            Some(tls::key_pair(&chain, key, &source).map_err(text)?)
         }
         (None, Some(_)) => return Err("a private key needs ssl.certificate.location".to_owned()),
         (None, None) => None,

@@ -1,13 +1,14 @@
 //! The server side of TLS, from files that may change while the node runs.
 
 use super::pem::{self, Error};
-use super::{Identity, provider};
+use super::provider;
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::metrics;
 use aws_lc_rs::digest;
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::sign::SingleCertAndKey;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use zeroize::Zeroizing;
@@ -165,7 +166,7 @@ impl ServerFiles {
             .with_safe_default_protocol_versions()
             .map_err(|error| Error::new(&source, error))?
             .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Identity::new(pair));
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
         config.ignore_client_order = true;
         // A resumed session would skip the check of the client's certificate.
         config.session_storage = Arc::new(NoServerSessionStorage {});

@@ -1,9 +1,10 @@
 //! The client side of TLS.
 
-use super::{Error, Identity, provider};
+use super::{Error, provider};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
 };
@@ -12,7 +13,7 @@ use std::sync::Arc;
 /// A configuration that trusts `roots`, and presents `identity` if the server asks for one.
 pub(crate) fn client_config(
     roots: RootCertStore,
-    identity: Option<Arc<Identity>>,
+    identity: Option<Arc<CertifiedKey>>,
     checks_name: bool,
 ) -> Result<Arc<ClientConfig>, Error> {
     let strict = WebPkiServerVerifier::builder_with_provider(roots.into(), provider())
@@ -27,7 +28,9 @@ pub(crate) fn client_config(
         builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyName(strict)))
     };
     Ok(Arc::new(match identity {
-        Some(identity) => builder.with_client_cert_resolver(identity),
+        Some(identity) => {
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
+        }
         None => builder.with_no_client_auth(),
     }))
 }

@@ -3,7 +3,6 @@
 mod acceptor;
 mod connector;
 mod failure;
-mod identity;
 mod pem;
 mod secret;
 mod socket;
@@ -13,7 +12,6 @@ mod subject;
 pub(crate) use acceptor::{Acceptor, ClientAuth, ServerFiles};
 pub(crate) use connector::client_config;
 pub(crate) use failure::Failure;
-pub(crate) use identity::Identity;
 pub(crate) use pem::{Error, certificates, key_pair, not_after, read_file, roots, system_roots};
 pub(crate) use secret::Secret;
 pub(crate) use stream::{ReadHalf, Stream, WriteHalf, is_tls};

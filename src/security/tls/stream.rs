@@ -96,33 +96,12 @@ impl Stream {
         Ok(Self::Tls(Box::new(session.into())))
     }
 
-    pub(crate) fn tcp(&self) -> &TcpStream {
-        match self {
-            Self::Plain(tcp) => tcp,
-            Self::Tls(session) => (*session.get_ref().0.write).as_ref(),
-        }
-    }
-
     /// The peer's verified chain, leaf first; empty if it sent none.
     pub(crate) fn peer_certificates(&self) -> &[CertificateDer<'static>] {
         match self {
             Self::Plain(_) => &[],
             Self::Tls(session) => session.get_ref().1.peer_certificates().unwrap_or_default(),
         }
-    }
-
-    /// A key that only the two ends of this TLS session know (RFC 5705).
-    pub(crate) fn export_key(&self, label: &[u8]) -> Option<[u8; 32]> {
-        let Self::Tls(session) = self else { return None };
-        match &**session {
-            TlsStream::Client(side) => {
-                side.get_ref().1.export_keying_material([0; 32], label, None)
-            }
-            TlsStream::Server(side) => {
-                side.get_ref().1.export_keying_material([0; 32], label, None)
-            }
-        }
-        .ok()
     }
 
     /// The halves of a plain stream share no lock.
