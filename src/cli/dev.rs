@@ -7,11 +7,15 @@ use crate::env::disk::{Disk as _, RealDisk};
 use crate::env::rng;
 use crate::node::{self, RunningNode};
 use crate::types::DirectoryId;
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The port of the first node's client listener, if it is free; the others follow.
 const FIRST_PORT: u16 = 9092;
+
+const REMOVAL_RETRIES_MAX: usize = 100;
+const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
 
 /// Flags of `dev`.
 #[derive(Debug, clap::Args)]
@@ -30,7 +34,16 @@ struct Throwaway(PathBuf);
 
 impl Drop for Throwaway {
     fn drop(&mut self) {
-        if let Err(error) = RealDisk.remove_dir_all(&self.0) {
+        // Threads of the abandoned nodes may still be writing their last files.
+        let mut removed = RealDisk.remove_dir_all(&self.0);
+        for _ in 0..REMOVAL_RETRIES_MAX {
+            if !matches!(&removed, Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty) {
+                break;
+            }
+            std::thread::sleep(REMOVAL_PAUSE);
+            removed = RealDisk.remove_dir_all(&self.0);
+        }
+        if let Err(error) = removed {
             tracing::warn!(%error, dir = %self.0.display(), "cannot be removed; remove it by hand");
         }
     }

@@ -147,8 +147,8 @@ mod tests {
         request_error(ApiKey::Metadata, ErrorCode::from_i16(0));
         let text = scrape(&ours, |_| true);
         for line in [
-            "purlin_request_duration_seconds_bucket{le=\"0.0025\",api=\"Metadata\"} 0\n",
-            "purlin_request_duration_seconds_bucket{le=\"0.005\",api=\"Metadata\"} 1\n",
+            "purlin_request_duration_seconds_bucket{api=\"Metadata\",le=\"0.0025\"} 0\n",
+            "purlin_request_duration_seconds_bucket{api=\"Metadata\",le=\"0.005\"} 1\n",
             "purlin_request_errors_total{api=\"Metadata\",error=\"UNKNOWN_TOPIC_OR_PARTITION\"} 1\n",
         ] {
             assert!(text.contains(line), "{line} in {text}");
