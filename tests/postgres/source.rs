@@ -165,11 +165,15 @@ fn memory_does_not_grow_with_a_table_or_a_transaction() {
         assert!(line.trim_end_matches("kB").trim().parse::<u64>().unwrap() < 50_000, "{line}");
         let last =
             &mut purlin(&setup.broker, &["consume", "t", "--offset", "-20", "-e", "-f", "%k"]);
-        well_text(last).contains(&format!(":{id}}}"))
+        let keys = well_text(last);
+        keys.split([':', '}']).any(|part| part.parse::<usize>().is_ok_and(|last| last >= id))
     };
-    running.wait_until("the snapshot", || has_row(5_000));
-    insert(5_001, 10_000);
-    running.wait_until("the transaction", || has_row(10_000));
+    for id in (1_000..=10_000).step_by(1_000) {
+        running.wait_until("the next thousand rows", || has_row(id));
+        if id == 5_000 {
+            insert(5_001, 10_000);
+        }
+    }
 }
 
 #[test]

@@ -63,8 +63,7 @@ pub(super) fn table_names(settings: &mut Settings) -> Result<Vec<String>, Error>
         (Some(name), None) => Ok(vec![name]),
         (None, Some(names)) if (1..=limits::TABLES_MAX).contains(&names.len()) => Ok(names),
         (None, Some(_)) => {
-            Err(settings
-                .invalid("tables", &format!("must list 1 to {} tables", limits::TABLES_MAX)))
+            Err(settings.invalid("tables", format!("must list 1 to {} tables", limits::TABLES_MAX)))
         }
         (Some(_), Some(_)) => Err(settings.invalid("tables", "must not be set beside `table`")),
         (None, None) => Err(settings.missing("table", "table = \"public.orders\"")),

@@ -141,14 +141,10 @@ impl Stream {
                 relation_name,
                 replica_identity,
                 columns,
-            } => {
-                if output.position.has_started(relation_id) {
-                    let (name, is_full) =
-                        ((&*namespace, &*relation_name), replica_identity == b'f');
-                    let relation =
-                        Relation::new(output.scope, relation_id, name, is_full, &columns);
-                    self.relations.insert(relation_id, relation.await?);
-                }
+            } if output.position.has_started(relation_id) => {
+                let (name, is_full) = ((&*namespace, &*relation_name), replica_identity == b'f');
+                let relation = Relation::new(output.scope, relation_id, name, is_full, &columns);
+                self.relations.insert(relation_id, relation.await?);
             }
             Message::Insert { relation_id, tuple } => {
                 if let Some(stamp) = self.count(lsn, output)?
@@ -182,7 +178,7 @@ impl Stream {
                     }
                 }
             }
-            // Types and origins. The other messages need options that are off.
+            // Unwanted tables, types and origins. The other messages need options that are off.
             _ => {}
         }
         Ok(())
