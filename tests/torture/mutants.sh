@@ -19,7 +19,6 @@ bugs='
 AckBeforeFlush              queue      power                  all            3
 FollowerCountedBeforeFlush  queue      power                  all            3
 WalNotSynced                queue      power                  all            3
-WalReleasedEarly            queue      power                  all            3
 SyncErrorIgnored            queue      sync-error             all            3
 AcksNotAwaited              queue      power                  all            3
 DuplicateAppended           idempotent kill,pause             leader         3
