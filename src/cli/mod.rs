@@ -68,6 +68,7 @@ struct Purlin {
 }
 
 #[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has one value")]
 enum Command {
     /// Start nodes, list them, drain and remove them
     #[command(subcommand)]

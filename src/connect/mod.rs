@@ -21,7 +21,7 @@ mod store;
 mod topics;
 
 pub(crate) use error::Error;
-pub(crate) use inspect::{Description, Summary, describe, list};
+pub(crate) use inspect::{Description, describe, list};
 pub(crate) use jq::serve_jq;
 pub(crate) use manage::{Deleted, Finding, check, delete};
 pub(crate) use metrics::serve as serve_metrics;

@@ -106,7 +106,7 @@ fn one_node_shows_the_whole_cluster_also_without_its_peers() {
         let timestamp = first_ms + i64::from(n);
         format!(
             "{}\n",
-            json!({ "partition": n * n % 5 % 3 + u32::from(n % 9 == 0), "timestamp": timestamp, "value": n.to_string() })
+            json!({ "partition": n * n % 5 % 3 + u32::from(n.is_multiple_of(9)), "timestamp": timestamp, "value": n.to_string() })
         )
     };
     run(node, "produce mixed -i jsonl", &(0..60).map(record).collect::<String>());

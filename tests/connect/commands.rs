@@ -10,7 +10,7 @@ pub const SCENARIOS: &[Scenario] = &[
 ];
 
 fn a_source_is_shown_and_deleted(site: &Site) {
-    site.from_files("shown", "", "[transform]\njq = 'select(. > 1)'");
+    site.file_pipeline("shown", "", "[transform]\njq = 'select(. > 1)'");
     site.write("logs/app.log", "1\n2\n3\nhalf");
     let mut running = site.spawn("shown.toml --metrics 127.0.0.1:0 --instance one");
     running.wait_for("ready pipeline=shown instance=one metrics=");
@@ -63,7 +63,7 @@ fn a_sink_is_shown_and_deleted(site: &Site) {
 }
 
 fn check_changes_nothing(site: &Site) {
-    site.from_files("checked", "", "[dead_letter]\ntopic = 'checked-bad'");
+    site.file_pipeline("checked", "", "[dead_letter]\ntopic = 'checked-bad'");
     site.write("logs/app.log", "1\n");
     let said = site.output("connect check checked.toml");
     assert!(

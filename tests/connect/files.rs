@@ -17,7 +17,7 @@ pub const SCENARIOS: &[Scenario] = &[
 ];
 
 fn files_are_told_apart(site: &Site) {
-    site.from_files("identity", "", "");
+    site.file_pipeline("identity", "", "");
     // Two files begin alike, and a link gives one of them a second name.
     let banner = format!("{}\n", "#".repeat(2_000));
     site.write("logs/a.log", &banner);
@@ -48,7 +48,7 @@ fn files_are_told_apart(site: &Site) {
 }
 
 fn a_deleted_file_is_read_to_its_end(site: &Site) {
-    site.from_files("deleted", "", "");
+    site.file_pipeline("deleted", "", "");
     let mut old = site.open("logs/app.log");
     old.write_all(b"1\n").unwrap();
     let running = site.start("deleted");
@@ -66,7 +66,7 @@ fn a_deleted_file_is_read_to_its_end(site: &Site) {
 }
 
 fn a_renamed_file_is_followed(site: &Site) {
-    site.from_files("renamed", "", "");
+    site.file_pipeline("renamed", "", "");
     let mut old = site.open("logs/app.log");
     old.write_all(b"1\n").unwrap();
     let running = site.start("renamed");
@@ -124,7 +124,7 @@ fn copytruncate_repeats_nothing(site: &Site) {
 }
 
 fn lines_keep_their_bytes(site: &Site) {
-    site.from_files("bytes", "", "");
+    site.file_pipeline("bytes", "", "");
     let lines: &[u8] = b"crlf\r\n\n\xff\xfe\x00 not text\n";
     site.write("logs/app.log", [lines, b"hal"].concat());
     site.drain("bytes");
@@ -140,13 +140,13 @@ fn lines_keep_their_bytes(site: &Site) {
 fn a_long_line_is_a_bad_record(site: &Site) {
     let (fits, long) = ("f".repeat(300_000), "x".repeat(3_000_000));
     site.write("logs/app.log", format!("1\n{fits}\n{long}"));
-    site.from_files("long", "max_record_bytes = 300_000", "");
+    site.file_pipeline("long", "max_record_bytes = 300_000", "");
     let words = ["logs/app.log at byte 300003", "max_record_bytes (300000)", "[dead_letter]"];
     for _ in 0..2 {
         site.fails("connect run long.toml", 1, &words);
     }
     site.expect("long", format!("1\n{fits}\n"));
-    site.from_files("long", "max_record_bytes = 300_000", "[dead_letter]\ntopic = 'long-bad'");
+    site.file_pipeline("long", "max_record_bytes = 300_000", "[dead_letter]\ntopic = 'long-bad'");
     site.drain("long");
     // The rest of the line is skipped also after a restart.
     site.append("logs/app.log", "xxx\n2\n");
@@ -156,7 +156,7 @@ fn a_long_line_is_a_bad_record(site: &Site) {
 }
 
 fn only_new_rotated_files_are_read(site: &Site) {
-    site.from_files("history", "", "");
+    site.file_pipeline("history", "", "");
     site.write("logs/app.log.1", "before the first run\n");
     site.write("logs/app.log.2.gz", "compressed\n");
     site.write("logs/.hidden.log", "hidden\n");
@@ -170,7 +170,7 @@ fn only_new_rotated_files_are_read(site: &Site) {
 }
 
 fn a_second_source_fences_the_first(site: &Site) {
-    site.from_files("fenced", "", "");
+    site.file_pipeline("fenced", "", "");
     site.write("logs/app.log", "1\n");
     let first = site.start("fenced");
     let second = site.start("fenced");

@@ -77,7 +77,7 @@ impl Site {
     }
 
     /// A pipeline from `logs/*.log` to the topic of its own name.
-    pub fn from_files(&self, name: &str, top: &str, rest: &str) {
+    pub fn file_pipeline(&self, name: &str, top: &str, rest: &str) {
         let source = "[source]\ntype = 'file'\npaths = ['logs/*.log']\nrotate_wait = '1s'";
         self.pipeline(name, &format!("{top}\n{source}\n{}\n{rest}", topic("sink", name)));
     }

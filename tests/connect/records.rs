@@ -52,7 +52,7 @@ fn records_pass_unchanged(site: &Site) {
 fn text_in_and_out(site: &Site) {
     let jq =
         r#"jq = 'capture("(?<level>[A-Z]+) (?<text>.*)") | "\(.text)/\(.level)/\(env.SECRET)"'"#;
-    site.from_files("text", "", &format!("[transform]\ninput = 'text'\noutput = 'text'\n{jq}"));
+    site.file_pipeline("text", "", &format!("[transform]\ninput = 'text'\noutput = 'text'\n{jq}"));
     site.write("logs/app.log", "WARN \"quoted\"\nlower case\n");
     well(site.command("connect run text.toml -e").env("SECRET", "hunter2"));
     site.expect("text", "\"quoted\"/WARN/null\n");
@@ -68,7 +68,7 @@ fn a_runaway_filter_rejects_only_its_record(site: &Site) {
         elif . == "halt" then halt
         elif . == "nan" then nan
         end"#;
-    site.from_files(
+    site.file_pipeline(
         "runaway",
         "",
         &format!("[transform]\njq = '''{jq}'''\n[dead_letter]\ntopic = 'runaway-bad'"),
@@ -107,7 +107,7 @@ fn a_bad_record_stops_every_kind_of_pipeline(site: &Site) {
     let jq = "[transform]\njq = '.[] + 0'\n";
     let from = topic("source", "stop");
     let write_all = |rest: &str| {
-        site.from_files("stop-import", "", rest);
+        site.file_pipeline("stop-import", "", rest);
         site.pipeline("stop-copy", &format!("{from}{}{rest}", topic("sink", "stop-copy")));
         site.pipeline("stop-export", &format!("{from}{}{rest}", file_sink("out")));
     };
@@ -140,7 +140,11 @@ fn what_the_topic_would_reject_is_a_dead_letter(site: &Site) {
         "topic create strict --config cleanup.policy=compact --config max.message.bytes=2000",
     );
     site.output("topic create strict-bad --config max.message.bytes=2000");
-    site.from_files("strict", "", "[transform]\nkey = '.id'\n[dead_letter]\ntopic = 'strict-bad'");
+    site.file_pipeline(
+        "strict",
+        "",
+        "[transform]\nkey = '.id'\n[dead_letter]\ntopic = 'strict-bad'",
+    );
     let large = format!("{{\"id\":2,\"pad\":\"{}\"}}", "x".repeat(5_000));
     site.write("logs/app.log", format!("{{\"id\":1}}\n{{}}\n{large}\n{{\"id\":3}}\n"));
     site.drain("strict");

@@ -33,7 +33,7 @@ fn pipelines_log_in_over_tls_with_the_documented_permissions() {
     site.write("login", login);
     let run = |name: &str| format!("connect run {name}.toml -e --command-config login");
     site.write("logs/app.log", "1\n");
-    site.from_files("safe", "", "");
+    site.file_pipeline("safe", "", "");
     site.pipeline(
         "safe-copy",
         &format!("{}{}", topic("source", "safe"), topic("sink", "safe-copy")),

@@ -58,8 +58,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// The certificate, key and CA files.
+type Contents = [Zeroizing<Vec<u8>>; 3];
+
 impl PeerFiles {
-    fn read(&self) -> Result<([Zeroizing<Vec<u8>>; 3], [u8; 32]), Error> {
+    fn read(&self) -> Result<(Contents, [u8; 32]), Error> {
         let read = tls::read_file;
         let contents = [read(&self.certificate)?, read(&self.key)?, read(&self.ca)?];
         let digest = sha256(&contents.each_ref().map(|bytes| sha256(bytes)).concat());
