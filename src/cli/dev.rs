@@ -1,10 +1,10 @@
 //! `purlin dev`: a cluster on this machine, for as long as the command runs.
 
-use super::failure::Failure;
+use super::failure::{Failure, warn};
 use super::text::counted;
 use crate::config::{NodeFlags, StartMode};
 use crate::env::disk::{Disk as _, RealDisk};
-use crate::env::rng;
+use crate::env::{loggers, rng};
 use crate::node::{self, RunningNode};
 use crate::types::DirectoryId;
 use std::io::{ErrorKind, Write as _};
@@ -44,7 +44,7 @@ impl Drop for Throwaway {
             removed = RealDisk.remove_dir_all(&self.0);
         }
         if let Err(error) = removed {
-            tracing::warn!(%error, dir = %self.0.display(), "cannot be removed; remove it by hand");
+            warn(&format!("cannot remove {}: {error}; remove it by hand", self.0.display()));
         }
     }
 }
@@ -63,6 +63,8 @@ pub(super) fn run(args: &DevArgs) -> Result<(), Failure> {
     let mut signals = first.listen_for_signals()?;
     say(&dir.0, &nodes)?;
     first.wait_for_signal(&mut signals);
+    // The nodes would report their vanishing peers and files as faults.
+    loggers::set(loggers::levels().into_keys().map(|name| (name, Some("OFF"))).collect());
     // What they hold goes with them, so nothing is handed over.
     nodes.into_iter().for_each(RunningNode::abandon);
     Ok(())
