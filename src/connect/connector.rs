@@ -32,6 +32,8 @@ pub(crate) struct Context {
     pub(crate) pipeline: String,
     /// The runner rejects larger records. A source need not hold more of one.
     pub(crate) record_bytes_max: usize,
+    /// Whether the sink's topic is named after each record's table.
+    pub(crate) has_topic_per_table: bool,
     /// Lag and other gauges, for `describe` and the metrics.
     pub(crate) report: Arc<Report>,
 }

@@ -122,6 +122,11 @@ impl Route {
     }
 }
 
+/// What [`TABLE_PLACEHOLDER`] stands for in the topic of `table`.
+pub(super) fn topic_part(table: &str) -> String {
+    table.replace(|character| !is_name_char(character), "_")
+}
+
 /// Checks the name of a pipeline or an instance. The error continues a sentence about the name.
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let is_valid = name.len() <= limits::NAME_CHARS_MAX

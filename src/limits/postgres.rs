@@ -8,6 +8,9 @@ pub(crate) const SERVER_VERSION_MIN: i32 = 140_000;
 /// Tables of one source or sink. The source's position lists them.
 pub(crate) const TABLES_MAX: usize = 1_000;
 
+/// Names of tables, past and present, above which a source forgets those that it no longer captures.
+pub(crate) const KNOWN_TABLES_MAX: usize = 2 * TABLES_MAX;
+
 /// Bytes of an identifier in PostgreSQL.
 pub(crate) const IDENTIFIER_BYTES_MAX: usize = 63;
 
@@ -35,7 +38,7 @@ pub(crate) const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 /// Time between commits of a position that advanced without records.
 pub(crate) const IDLE_COMMIT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Time between measurements of lag and retained WAL.
+/// Time between measurements of lag and retained WAL, and between checks for lost tables.
 pub(crate) const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Time to wait for another session to release the replication slot.

@@ -1,5 +1,6 @@
 //! The PostgreSQL source and sink, with a real server.
 
+mod divergence;
 mod mirror;
 mod pipeline;
 mod relay;

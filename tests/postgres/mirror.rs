@@ -3,7 +3,7 @@
 use super::pipeline::{Pipeline, Topic};
 use super::relay::{Kind, Relay};
 use super::server::Postgres;
-use super::{LIMIT, assert_mentions};
+use super::{LIMIT, assert_mentions, eventually};
 use crate::common::broker::{Broker, apache_kafka};
 use crate::common::cluster::Cluster;
 use crate::common::shell::run_well;
@@ -262,6 +262,8 @@ fn mirror_with_a_truncation(broker: &Broker) {
          INSERT INTO parts SELECT generate_series(1, 100), 2",
     );
     source.catch_up();
+    // Kafka answers a commit before it has written the markers that make the records visible.
+    eventually("the last commit is visible", || topic.count() == 50 + 2_950 + 4 + 100);
     let events = topic.records();
     assert!(events.iter().all(|(_, event)| event["source"]["table"] == "parts"));
     assert_eq!(events.iter().filter(|(_, event)| event["op"] == "t").count(), 4);

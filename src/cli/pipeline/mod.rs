@@ -23,7 +23,7 @@ pub(super) enum PipelineCommand {
     List(ListArgs),
     /// Show a pipeline's instances, positions and last error
     Describe(DescribeArgs),
-    /// Remove a pipeline's stored state; its next run starts from the beginning
+    /// Remove a pipeline's stored state; to start it again from the beginning, give its file
     Delete(DeleteArgs),
     /// Run a jq filter for `connect run`
     #[command(hide = true)]

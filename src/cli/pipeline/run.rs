@@ -97,7 +97,9 @@ pub(super) async fn run(args: RunArgs) -> Result<(), Failure> {
         tell(&ready);
     }
     if result.is_ok() {
-        note(&format!("{name}: {}", progress(&report.status(), started)));
+        // The lag was measured before the last commits.
+        let status = Status { lag: None, ..report.status() };
+        note(&format!("{name}: {}", progress(&status, started)));
     }
     result
 }

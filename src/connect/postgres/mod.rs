@@ -14,6 +14,10 @@ use super::connector::{SinkConnector, SourceConnector};
 use super::error::Error;
 use super::settings::Settings;
 
+/// The header with `schema.table` on the source's records. Tombstones, and the results of a
+/// transform, have no other sign of their table.
+const TABLE_HEADER: &str = "purlin.table";
+
 /// Parses a `[source]` table.
 pub(super) fn source(settings: &mut Settings) -> Result<Box<dyn SourceConnector>, Error> {
     Ok(Box::new(source::Connector::parse(settings)?))

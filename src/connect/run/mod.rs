@@ -16,7 +16,7 @@ pub(super) mod writer;
 use super::connector::Context;
 use super::error::Error;
 use super::jq::Transform;
-use super::pipeline::{Pipeline, Route};
+use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER};
 use super::record::Record;
 use super::report::{Report, State};
 use super::store;
@@ -62,6 +62,10 @@ pub(super) fn context(pipeline: &Pipeline) -> Context {
     let context = Context {
         pipeline: pipeline.name.clone(),
         record_bytes_max: pipeline.record_bytes_max,
+        has_topic_per_table: pipeline
+            .route
+            .topic_sink()
+            .is_some_and(|sink| sink.topic.contains(TABLE_PLACEHOLDER)),
         report: Arc::default(),
     };
     let external_state = match &pipeline.route {

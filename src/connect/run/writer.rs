@@ -7,7 +7,7 @@ use crate::client::{
     TransactionalProducer,
 };
 use crate::connect::error::Error;
-use crate::connect::pipeline::{TABLE_PLACEHOLDER, TopicSink, is_name_char};
+use crate::connect::pipeline::{TABLE_PLACEHOLDER, TopicSink, topic_part};
 use crate::connect::record::{Origin, Record};
 use crate::connect::report::{Counts, shorten};
 use crate::connect::topics::{self, Topic};
@@ -248,8 +248,7 @@ impl<'a> Targets<'a> {
             let cause = format!("more than {} tables; split the pipeline", limits::TOPICS_MAX);
             return Err(Error::Fatal(cause));
         }
-        let legal = table.replace(|character| !is_name_char(character), "_");
-        let name = self.sink.topic.replace(TABLE_PLACEHOLDER, &legal);
+        let name = self.sink.topic.replace(TABLE_PLACEHOLDER, &topic_part(table));
         let topic = topics::open(cluster, &topics::plain(&name, self.sink.partitions)).await?;
         Ok(self.by_table.entry(table.to_owned()).or_insert(topic))
     }

@@ -2,7 +2,8 @@
 //!
 //! Names in a record only select among the configured tables and their columns.
 
-use crate::connect::postgres::catalog::Table;
+use crate::connect::postgres::TABLE_HEADER;
+use crate::connect::postgres::catalog::{Table, list};
 use crate::connect::postgres::values::{self, Documents, Text, UNCHANGED};
 use crate::connect::record::{Origin, Record};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
@@ -78,11 +79,13 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    /// `None` for a deletion that the settings leave out. An error is the record's fault.
+    /// `None` for a deletion that the settings leave out, or a tombstone of another table. An error
+    /// is the record's fault. `sources` has each table's source table, which its first change sets.
     pub(super) fn decode<'a>(
         &self,
         index: usize,
         record: &'a Record,
+        sources: &mut [Option<String>],
     ) -> Result<Option<Change<'a>>, String> {
         let value = record.value.as_deref().map(Object::parse).transpose();
         let value = value.map_err(|error| format!("the value is not a JSON object: {error}"))?;
@@ -105,13 +108,40 @@ impl Decoder {
                     .to_owned());
             }
         }
-        let target = match self.route(record, event.as_ref()) {
+        let name = match &event {
+            Some(event) => Name::in_event(event),
+            // Plain rows that are only added, as to an audit log, may come from any table.
+            None if self.mode == Mode::Insert => None,
+            None => Name::in_header(record),
+        };
+        let target = match self.route(record, name.as_ref(), event.is_some()) {
             Ok(target) => target,
-            // In a topic that several tables share, the delete event before it named the table.
+            // Tombstones bypass filters, so those of other tables are to be expected.
             Err(_) if value.is_none() => return Ok(None),
             Err(cause) => return Err(cause),
         };
         let table = &self.tables[target];
+        match (&name, &sources[target]) {
+            (Some(name), Some(source)) if name.is(source) => {}
+            (Some(_), Some(_)) if value.is_none() => return Ok(None),
+            (Some(name), None) if value.is_none() && name.table != table.name => return Ok(None),
+            (Some(name), Some(source)) => {
+                return Err(format!(
+                    "it is from table {name}, but table {} is a copy of {source} (see \
+                     purlin_sources); add a table for it to `tables`, or filter it out",
+                    table.label()
+                ));
+            }
+            // The name is stored as text.
+            (Some(name), None) if name.to_string().contains('\0') => {
+                return Err("its table's name contains NUL".to_owned());
+            }
+            _ => {}
+        }
+        let has_source_key = event.is_some() || (value.is_none() && name.is_some());
+        if has_source_key && matches!(action, Action::Upsert | Action::Delete) {
+            check_key(table, record.key.as_deref())?;
+        }
         let mut cells = vec![Cell::Absent; table.columns.len()];
         let is_deletion = action == Action::Delete;
         match (&event, &value) {
@@ -136,32 +166,97 @@ impl Decoder {
                 Some(column) => return Err(format!("key column {} has no value", column.name)),
             }
         }
+        if let Some(name) = name.filter(|_| value.is_some()) {
+            sources[target].get_or_insert_with(|| name.to_string());
+        }
         let place = event.and_then(|event| event.place);
         Ok(Some(Change { record: index, table: target, action, cells, place }))
     }
 
-    /// The only table; or the one that the event names; or the one that the topic's name ends with.
-    fn route(&self, record: &Record, event: Option<&Event<'_>>) -> Result<usize, String> {
+    /// Keeps a single table from becoming the copy of another that precedes its namesake in a batch.
+    pub(super) fn prefer_namesake(&self, records: &[Record], sources: &mut [Option<String>]) {
+        if let (Mode::Upsert, [table], [source @ None]) = (self.mode, &self.tables[..], sources) {
+            let rows = records.iter().filter(|record| record.value.is_some());
+            let names = rows.filter_map(Name::in_header).filter(|name| name.table == table.name);
+            let nearest = names.min_by_key(|name| name.schema != table.schema);
+            *source = nearest.map(|name| name.to_string());
+        }
+    }
+
+    /// The only table; or the one that the record names; or, unless it is an event, the one that the
+    /// topic's name ends with.
+    fn route(
+        &self,
+        record: &Record,
+        name: Option<&Name<'_>>,
+        is_event: bool,
+    ) -> Result<usize, String> {
         if self.tables.len() == 1 {
             return Ok(0);
         }
-        let named = event.and_then(|event| {
-            Some((event.source.string("schema").unwrap_or_default(), event.source.string("table")?))
-        });
-        let (schema, name) = match (&named, &record.origin) {
-            (Some((schema, name)), _) => (&**schema, &**name),
-            (None, Origin::Topic { topic, .. }) => {
+        let named = name.map(|name| self.find(&name.schema, &name.table));
+        match (named, &record.origin) {
+            (Some(found), _) if found.is_ok() || is_event => found,
+            (_, Origin::Topic { topic, .. }) => {
                 let mut parts = topic.rsplit('.');
-                let name = parts.next().unwrap_or_default();
-                (parts.next().unwrap_or_default(), name)
+                let table = parts.next().unwrap_or_default();
+                self.find(parts.next().unwrap_or_default(), table)
             }
-            (None, _) => return Err("the record names no table".to_owned()),
-        };
+            _ => Err("the record names no table".to_owned()),
+        }
+    }
+
+    fn find(&self, schema: &str, name: &str) -> Result<usize, String> {
         let mut namesakes = self.tables.iter().enumerate().filter(|(_, table)| table.name == name);
         let exact = namesakes.clone().find(|(_, table)| table.schema == schema);
         let found = exact.or_else(|| namesakes.next().filter(|_| namesakes.next().is_none()));
         found.map(|(index, _)| index).ok_or_else(|| format!("`tables` does not list table {name}"))
     }
+}
+
+/// The source table of a record.
+struct Name<'a> {
+    schema: Cow<'a, str>,
+    table: Cow<'a, str>,
+}
+
+impl<'a> Name<'a> {
+    fn in_event(event: &Event<'a>) -> Option<Self> {
+        let schema = event.source.string("schema").unwrap_or_default();
+        Some(Self { schema, table: event.source.string("table")? })
+    }
+
+    fn in_header(record: &'a Record) -> Option<Self> {
+        let header = record.headers.iter().find(|header| header.key == TABLE_HEADER)?;
+        let (schema, table) = str::from_utf8(header.value.as_deref()?).ok()?.split_once('.')?;
+        Some(Self { schema: schema.into(), table: table.into() })
+    }
+
+    fn is(&self, label: &str) -> bool {
+        let rest = label.strip_prefix(&*self.schema).and_then(|rest| rest.strip_prefix('.'));
+        rest == Some(&*self.table)
+    }
+}
+
+impl fmt::Display for Name<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.schema, self.table)
+    }
+}
+
+/// Fails if a key that names its columns has others than the table's: rows would merge, or linger.
+fn check_key(table: &Table, key: Option<&[u8]>) -> Result<(), String> {
+    let Some(Object(fields)) = key.and_then(|key| Object::parse(key).ok()) else { return Ok(()) };
+    let has = |name: &str| fields.iter().any(|(field, _)| field == name);
+    if fields.len() == table.key.len() && table.key_columns().all(|column| has(&column.name)) {
+        return Ok(());
+    }
+    Err(format!(
+        "the record's key is ({}), but that of table {} is ({}); give both tables the same key",
+        list(fields.iter().map(|(name, _)| name.to_string())),
+        table.label(),
+        list(table.key_columns().map(|column| column.name.clone())),
+    ))
 }
 
 fn fill<'a, 'b>(
@@ -183,7 +278,9 @@ where
         if key_only && !index.is_some_and(|index| table.key.contains(&index)) {
             continue;
         }
-        let index = index.ok_or_else(|| format!("table {} has no column {name}", table.label()))?;
+        let index = index.ok_or_else(|| {
+            format!("table {} has no column {name}; add it with ALTER TABLE", table.label())
+        })?;
         let column = &table.columns[index];
         if !column.is_generated {
             let text = column.format.text(json, documents);

@@ -160,8 +160,11 @@ impl Writer {
         advances: &[Advance],
     ) -> Result<(), WriteError> {
         let (mut changes, mut rejected) = (Vec::with_capacity(records.len()), Vec::new());
+        let stored = self.state.sources(&self.connection, &self.decoder.tables).await?;
+        let mut sources = stored.clone();
+        self.decoder.prefer_namesake(records, &mut sources);
         for (index, record) in records.iter().enumerate() {
-            match self.decoder.decode(index, record) {
+            match self.decoder.decode(index, record, &mut sources) {
                 Ok(change) => changes.extend(change),
                 Err(cause) => rejected.push((index, cause)),
             }
@@ -176,6 +179,11 @@ impl Writer {
         try_join_all(advances.iter().map(|advance| self.state.advance(&self.connection, advance)))
             .await?;
         let tables = &self.decoder.tables;
+        for ((table, stored), source) in tables.iter().zip(&stored).zip(&sources) {
+            if let (None, Some(source)) = (stored, source) {
+                self.state.set_source(&self.connection, table, source).await?;
+            }
+        }
         self.state.drop_obsolete(&self.connection, tables, &mut changes).await.or_cannot(action)?;
         let rejected = self.apply_or_isolate(&changes).await.or_cannot(action)?;
         let end = if rejected.is_empty() { "COMMIT" } else { "ROLLBACK" };

@@ -1,4 +1,4 @@
-//! The sink's own tables: its offsets, and the last truncation of each table.
+//! The sink's own tables: its offsets, and the source and last truncation of each table.
 //!
 //! A truncate event is in every partition of its topic, and partitions are read at different speeds.
 //! The first copy to arrive empties the table, before any later event can have been applied. From
@@ -25,8 +25,8 @@ pub(super) struct State {
 
 /// Whether the tables exist.
 pub(super) async fn exists(client: &Client) -> Result<bool, Error> {
-    let query =
-        "SELECT num_nulls(to_regclass('purlin_offsets'), to_regclass('purlin_truncations'))";
+    let query = "SELECT num_nulls(to_regclass('purlin_offsets'), to_regclass('purlin_sources'), \
+                 to_regclass('purlin_truncations'))";
     let row = client.query_one(query, &[]).await.or_cannot("look up table purlin_offsets")?;
     Ok(row.get::<_, i32>(0) == 0)
 }
@@ -34,7 +34,7 @@ pub(super) async fn exists(client: &Client) -> Result<bool, Error> {
 /// Fails unless the role may use the tables, or create them.
 pub(super) async fn check(client: &Client) -> Result<String, Error> {
     if exists(client).await? {
-        let names = ["purlin_offsets".to_owned(), "purlin_truncations".to_owned()];
+        let names = ["purlin_offsets", "purlin_sources", "purlin_truncations"].map(str::to_owned);
         for table in Table::named(client, &names).await? {
             table.require(client, &["SELECT", "INSERT", "UPDATE"]).await?;
         }
@@ -42,7 +42,8 @@ pub(super) async fn check(client: &Client) -> Result<String, Error> {
     }
     let query = "SELECT has_schema_privilege(current_schema(), 'CREATE') IS TRUE";
     if client.query_one(query, &[]).await.or_cannot("read the role's privileges")?.get(0) {
-        return Ok("tables purlin_offsets and purlin_truncations will be created".to_owned());
+        return Ok("tables purlin_offsets, purlin_sources and purlin_truncations will be created"
+            .to_owned());
     }
     Err(Error::Fatal(
         "cannot create table purlin_offsets; grant the role CREATE on the first schema of its \
@@ -54,7 +55,8 @@ pub(super) async fn check(client: &Client) -> Result<String, Error> {
 /// Removes the pipeline's rows.
 pub(super) async fn delete(client: &Client, pipeline: &str) -> Result<(), Error> {
     const DELETE: &str = "
-        WITH truncations AS (DELETE FROM purlin_truncations WHERE pipeline = $1)
+        WITH truncations AS (DELETE FROM purlin_truncations WHERE pipeline = $1),
+            sources AS (DELETE FROM purlin_sources WHERE pipeline = $1)
         DELETE FROM purlin_offsets WHERE pipeline = $1";
     if exists(client).await? {
         client.execute(DELETE, &[&pipeline]).await.or_cannot("delete the stored offsets")?;
@@ -72,6 +74,8 @@ impl State {
                 pipeline text, topic_id text, partition integer,
                 topic text NOT NULL, next_offset bigint NOT NULL,
                 PRIMARY KEY (pipeline, topic_id, partition));
+            CREATE TABLE IF NOT EXISTS purlin_sources (
+                pipeline text, target text, source text NOT NULL, PRIMARY KEY (pipeline, target));
             CREATE TABLE IF NOT EXISTS purlin_truncations (
                 pipeline text, target text, generation text,
                 commit_lsn pg_lsn NOT NULL, change bigint NOT NULL,
@@ -130,6 +134,41 @@ impl State {
             return Err(Error::Outage(format!(
                 "another instance has moved the stored offset of {topic}-{}",
                 partition.index
+            )));
+        }
+        Ok(())
+    }
+
+    /// For each table, the source table that it is a copy of, if any yet.
+    pub(super) async fn sources(
+        &self,
+        client: &Client,
+        tables: &[Table],
+    ) -> Result<Vec<Option<String>>, Error> {
+        let query = "SELECT target, source FROM purlin_sources WHERE pipeline = $1";
+        let rows = client.query(query, &[&self.pipeline]).await;
+        let rows = rows.or_cannot("read table purlin_sources")?;
+        let mut sources: HashMap<String, String> =
+            rows.iter().map(|row| (row.get(0), row.get(1))).collect();
+        Ok(tables.iter().map(|table| sources.remove(&table.sql())).collect())
+    }
+
+    /// Stores a table's source in the open transaction.
+    pub(super) async fn set_source(
+        &self,
+        client: &Client,
+        table: &Table,
+        source: &str,
+    ) -> Result<(), Error> {
+        const INSERT: &str = "
+            INSERT INTO purlin_sources (pipeline, target, source) VALUES ($1, $2, $3)
+            ON CONFLICT (pipeline, target) DO UPDATE SET source = $3
+            WHERE purlin_sources.source = $3";
+        let changed = client.execute(INSERT, &[&self.pipeline, &table.sql(), &source]).await;
+        if changed.or_cannot("write table purlin_sources")? == 0 {
+            let label = table.label();
+            return Err(Error::Outage(format!(
+                "another instance has given {label} another source"
             )));
         }
         Ok(())

@@ -1,8 +1,10 @@
 //! Change events in Debezium's JSON envelope, without schemas.
 
 use super::position::Sequence;
+use crate::connect::postgres::TABLE_HEADER;
 use crate::connect::postgres::values::{self, Format, UNCHANGED};
 use crate::connect::record::{Origin, Record};
+use crate::protocol::records::Header;
 use bytes::Bytes;
 use pg_walstream::ColumnData;
 use std::io::Write as _;
@@ -19,6 +21,7 @@ pub(super) struct Identity {
 /// The columns of a table's rows, with the JSON that its events share.
 pub(super) struct Layout {
     label: Arc<str>,
+    header: Header,
     /// `"source":{` and its constant fields.
     source: String,
     fields: Vec<Field>,
@@ -51,7 +54,9 @@ impl Layout {
             json(schema),
             json(table),
         );
-        Self { label: format!("{schema}.{table}").into(), source, fields }
+        let label = format!("{schema}.{table}");
+        let header = Header { key: TABLE_HEADER.into(), value: Some(label.clone().into()) };
+        Self { label: label.into(), header, source, fields }
     }
 
     /// The number of columns.
@@ -126,6 +131,7 @@ struct Span {
     key: Range<usize>,
     value: Option<Range<usize>>,
     origin: Origin,
+    header: Header,
     is_truncate: bool,
     is_withdrawn: bool,
 }
@@ -192,6 +198,7 @@ impl Events {
             key: key_start..value_start,
             value: Some(value_start..out.len()),
             origin: Origin::Table { table: layout.label.clone(), lsn: commit.0 },
+            header: layout.header.clone(),
             is_truncate: op == 't',
             is_withdrawn: false,
         });
@@ -200,8 +207,8 @@ impl Events {
     /// Appends a tombstone for the key of the last event.
     pub(super) fn push_tombstone(&mut self) {
         let last = self.spans.last().expect("invariant: a tombstone follows its delete event");
-        let (key, origin) = (last.key.clone(), last.origin.clone());
-        self.spans.push(Span { key, value: None, origin, ..*last });
+        let (key, origin, header) = (last.key.clone(), last.origin.clone(), last.header.clone());
+        self.spans.push(Span { key, value: None, origin, header, ..*last });
     }
 
     /// Leaves these records out of the batch.
@@ -215,6 +222,7 @@ impl Events {
         let record = |span: Span| {
             let value = span.value.map(|value| buffer.slice(value));
             let mut record = Record::new(Some(buffer.slice(span.key)), value, span.origin);
+            record.headers = vec![span.header];
             record.broadcast = span.is_truncate;
             record
         };

@@ -3,7 +3,7 @@
 //! A snapshot is committed batch by batch, in key order. It does not survive a restart, so the source
 //! then takes a newer one, streams the changes to the rows already published up to that snapshot's
 //! LSN, and copies the remaining rows from it. Each row and each change is thus published once.
-//! A table that is added later takes the same path.
+//! A table that is added later takes the same path, and so does one that has to be copied again.
 
 mod events;
 mod position;
@@ -16,16 +16,18 @@ use super::catalog::{self, Table, quote};
 use super::database::{Connection, Database, OrCannot, Task};
 use crate::connect::connector::{Batch, Context, Positions, Reply, Source, SourceConnector};
 use crate::connect::error::Error;
+use crate::connect::pipeline::topic_part;
 use crate::connect::record::Record;
 use crate::connect::settings::Settings;
 use crate::env::clock::{Clock, SystemClock};
 use crate::limits::postgres as limits;
 use events::{Events, Identity};
 use pg_walstream::ColumnData;
-use position::{Lsn, Position};
+use position::{Known, Lsn, Position};
 use replication::Feed;
 use server::{Publication, Slot};
 use snapshot::Snapshot;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use stream::{Scope, Stream};
@@ -75,6 +77,9 @@ impl Connector {
         let tables = Table::named(&connection, &self.tables).await?;
         for table in &tables {
             server::check_table(&connection, table, &tables).await?;
+        }
+        if context.has_topic_per_table {
+            check_topic_names(&tables)?;
         }
         let name = self.publication(context);
         let published = Publication::load(&connection, &name).await?.map(|found| found.tables);
@@ -156,14 +161,35 @@ impl Connector {
         let is_wanted = |oid: u32| tables.iter().any(|table| table.oid == oid);
         position.copied.retain(|oid| is_wanted(*oid));
         position.copying.take_if(|copying| !is_wanted(copying.table));
-        for table in tables.iter().filter(|table| position.has_started(table.oid)) {
-            if !published.iter().flatten().any(|oid| *oid == table.oid) {
+        if position.known.len() > limits::KNOWN_TABLES_MAX {
+            position.known.retain(|label, _| tables.iter().any(|table| table.label() == *label));
+        }
+        let members =
+            Publication::members(&connection, &self.publication(context), &tables).await?;
+        for (table, member) in std::iter::zip(&tables, &members) {
+            let label = table.label();
+            let known = position.known.get(&label).copied();
+            if !position.has_started(table.oid) {
+                if known.is_some() && self.snapshot {
+                    tracing::warn!(table = ?label, "replacing the earlier copy of a table");
+                }
+                continue;
+            }
+            let is_renamed = known.is_none_or(|known| known.table != table.oid);
+            let has_rejoined = !is_renamed && known != Some(*member);
+            if !published.iter().flatten().any(|oid| *oid == table.oid)
+                || (has_rejoined && !self.snapshot)
+            {
                 return Err(Error::Fatal(format!(
-                    "table {} was removed from the publication, so changes may be missing; to \
-                     start again with a new snapshot, run `purlin connect delete` on the pipeline \
-                     file",
-                    table.label()
+                    "table {label} was removed from the publication, so changes may be missing; \
+                     to copy it again, add it back if it is missing there, and run with \
+                     `snapshot = true`"
                 )));
+            }
+            if is_renamed || has_rejoined {
+                let cause = if is_renamed { "was renamed" } else { "had left the publication" };
+                tracing::warn!(table = ?label, "a table {cause}, and starts anew");
+                position.reset(table.oid);
             }
             if let Some(copying) = position.copying(table.oid)
                 && !table.key_columns().map(|column| &column.number).eq(&copying.columns)
@@ -183,6 +209,8 @@ impl Connector {
             settings: self.clone(),
             publication: self.publication(context),
             published,
+            members,
+            verified_at: Instant::now(),
             scope: Scope { connection, identity, tables, tombstones: self.tombstones },
             committed,
             position,
@@ -252,6 +280,9 @@ struct Reader {
     settings: Connector,
     publication: String,
     published: Option<Vec<u32>>,
+    /// One for each table, and when they were last compared with the catalog.
+    members: Vec<Known>,
+    verified_at: Instant,
     scope: Scope,
     committed: watch::Receiver<Positions>,
     position: Position,
@@ -281,6 +312,7 @@ impl Reader {
             }
             self.prepare().await?;
             self.is_prepared = true;
+            self.record_started();
             return Ok(self.batch(Vec::new()));
         }
         loop {
@@ -291,7 +323,11 @@ impl Reader {
                 self.stream = None;
                 snapshot.read(&self.scope.identity, &mut self.position, &mut events).await?;
                 self.snapshot.take_if(|snapshot| snapshot.is_complete());
+                self.record_started();
                 return Ok(self.batch(events.into_records()));
+            }
+            if self.verified_at.elapsed() >= limits::MONITOR_INTERVAL {
+                self.verify_tables().await?;
             }
             if self.stream.is_none() {
                 self.stream = Some(self.start_stream().await?);
@@ -311,6 +347,25 @@ impl Reader {
             if has_caught_up {
                 return Ok(Batch::default());
             }
+        }
+    }
+
+    fn record_started(&mut self) {
+        for (table, member) in std::iter::zip(&self.scope.tables, &self.members) {
+            if self.position.has_started(table.oid) {
+                self.position.known.insert(table.label(), *member);
+            }
+        }
+    }
+
+    /// The stream says nothing when a table is lost. The next attempt copies it again, or stops.
+    async fn verify_tables(&mut self) -> Result<(), Error> {
+        let Scope { connection, tables, .. } = &self.scope;
+        let members = Publication::members(connection, &self.publication, tables).await?;
+        self.verified_at = Instant::now();
+        match std::iter::zip(&members, &self.members).position(|(now, before)| now != before) {
+            Some(place) => Err(table_lost(&tables[place])),
+            None => Ok(()),
         }
     }
 
@@ -335,6 +390,13 @@ impl Reader {
         if self.settings.publication.is_none() && !is_current {
             Publication::set(connection, &self.publication, self.published.is_some(), tables)
                 .await?;
+            let members = Publication::members(connection, &self.publication, tables).await?;
+            for ((table, member), now) in tables.iter().zip(&mut self.members).zip(members) {
+                if now.table != table.oid || (position.has_started(table.oid) && now != *member) {
+                    return Err(table_lost(table));
+                }
+                *member = now;
+            }
         }
         if position.lsn.is_none() {
             let mut slot = Slot::load_idle(connection, &position.slot, true).await?;
@@ -444,6 +506,26 @@ fn random_name() -> String {
 /// The texts of a row at `places`, which are not NULL.
 fn texts(row: &[ColumnData], places: &[usize]) -> Vec<String> {
     places.iter().map(|&place| String::from_utf8_lossy(row[place].as_bytes()).into()).collect()
+}
+
+/// Fails if `{table}` gives two tables the same topic.
+fn check_topic_names(tables: &[Table]) -> Result<(), Error> {
+    let mut labels = HashMap::new();
+    for label in tables.iter().map(Table::label) {
+        let part = topic_part(&label);
+        if let Some(other) = labels.insert(part.clone(), label.clone()) {
+            return Err(Error::Fatal(format!(
+                "tables {other} and {label} would share a topic, as both become {part} in its \
+                 name; capture one of them in another pipeline"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn table_lost(table: &Table) -> Error {
+    let label = table.label();
+    Error::Outage(format!("table {label} was dropped, renamed or removed from the publication"))
 }
 
 fn foreign_slot(name: &str) -> Error {

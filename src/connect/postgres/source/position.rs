@@ -6,7 +6,7 @@
 use crate::connect::connector::{PositionChanges, Positions};
 use crate::connect::error::Error;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 const KEY: &str = "replication";
@@ -53,6 +53,18 @@ pub(super) struct Position {
     /// The table whose snapshot is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) copying: Option<Copying>,
+    /// The tables that the topic has had rows of, by `schema.table`, even if no longer captured.
+    #[serde(default)]
+    pub(super) known: BTreeMap<String, Known>,
+}
+
+/// What a table's name stood for when its rows were published.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Known {
+    /// The table's OID.
+    pub(super) table: u32,
+    /// The OID of its entry in the publication. Leaving and joining again gives a new one.
+    pub(super) membership: u32,
 }
 
 /// A change's place in the stream. Its own LSN would not do: the rows of one `COPY` share theirs.
@@ -78,7 +90,8 @@ pub(super) struct Copying {
 impl Position {
     /// The position before anything is created or read.
     pub(super) fn new(slot: String, generation: String) -> Self {
-        Self { slot, generation, lsn: None, transaction: None, copied: [].into(), copying: None }
+        let (copied, known) = (BTreeSet::new(), BTreeMap::new());
+        Self { slot, generation, lsn: None, transaction: None, copied, copying: None, known }
     }
 
     /// `None` if nothing is stored.
@@ -127,6 +140,12 @@ impl Position {
     /// The progress of this table's snapshot, if it is in progress.
     pub(super) fn copying(&self, table: u32) -> Option<&Copying> {
         self.copying.as_ref().filter(|copying| copying.table == table)
+    }
+
+    /// Makes the table's snapshot start anew.
+    pub(super) fn reset(&mut self, table: u32) {
+        self.copied.remove(&table);
+        self.copying.take_if(|copying| copying.table == table);
     }
 
     /// Whether the topic holds any rows of the table.

@@ -1,6 +1,6 @@
 //! What the source needs on the server: settings, usable tables, a publication and a slot.
 
-use super::position::Lsn;
+use super::position::{Known, Lsn};
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::{Table, list, quote};
 use crate::connect::postgres::database::OrCannot;
@@ -96,6 +96,25 @@ impl Publication {
             ))),
             row => Ok(row.map(|row| Self { tables: row.get(1) })),
         }
+    }
+
+    /// What the name of each table stands for now. An OID is 0 if there is no such object. For a
+    /// table without an entry of its own, the publication's OID stands in.
+    pub(super) async fn members(
+        client: &Client,
+        name: &str,
+        tables: &[Table],
+    ) -> Result<Vec<Known>, Error> {
+        const QUERY: &str = "
+            SELECT coalesce(to_regclass(given.name)::oid, 0::oid), coalesce(r.oid, p.oid, 0::oid)
+            FROM unnest($2::text[]) WITH ORDINALITY AS given (name, place)
+                LEFT JOIN pg_publication p ON p.pubname = $1
+                LEFT JOIN pg_publication_rel r
+                    ON r.prpubid = p.oid AND r.prrelid = to_regclass(given.name)::oid
+            ORDER BY place";
+        let names: Vec<String> = tables.iter().map(Table::sql).collect();
+        let rows = client.query(QUERY, &[&name, &names]).await.or_cannot("read the publication")?;
+        Ok(rows.iter().map(|row| Known { table: row.get(0), membership: row.get(1) }).collect())
     }
 
     /// Fails unless the role may create the publication, and add these tables.

@@ -99,7 +99,13 @@ impl Snapshot {
                 let after = position.copying(table.oid);
                 tracing::info!(table = ?table.label(), resumed = after.is_some(), "copying a table");
                 let scan = Scan::start(&self.connection, identity, table, after).await;
-                idle.insert(scan.or_cannot(&action)?)
+                let scan = idle.insert(scan.or_cannot(&action)?);
+                if after.is_none() && position.known.contains_key(&table.label()) {
+                    // Removes the earlier copy. It sorts after that copy's events, and before ours.
+                    let sequence = Sequence { commit: Lsn(self.stamp.lsn - 1), change: 0 };
+                    events.push(&scan.layout, &Stamp { sequence, ..self.stamp }, Change::Truncate);
+                }
+                scan
             }
         };
         let mut row = Vec::new();

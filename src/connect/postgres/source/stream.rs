@@ -135,15 +135,11 @@ impl Stream {
                 self.transaction = None;
                 output.position.advance(self.clamp(end_lsn));
             }
-            Message::Relation {
-                relation_id,
-                namespace,
-                relation_name,
-                replica_identity,
-                columns,
-            } if output.position.has_started(relation_id) => {
-                let (name, is_full) = ((&*namespace, &*relation_name), replica_identity == b'f');
-                let relation = Relation::new(output.scope, relation_id, name, is_full, &columns);
+            Message::Relation { relation_id, replica_identity, columns, .. }
+                if output.position.has_started(relation_id) =>
+            {
+                let is_full = replica_identity == b'f';
+                let relation = Relation::new(output.scope, relation_id, is_full, &columns);
                 self.relations.insert(relation_id, relation.await?);
             }
             Message::Insert { relation_id, tuple } => {
@@ -213,10 +209,11 @@ impl Relation {
     async fn new(
         scope: &Scope,
         oid: u32,
-        (schema, name): (&str, &str),
         has_full_identity: bool,
         columns: &[ColumnInfo],
     ) -> Result<Self, Error> {
+        // Events keep the name that the rows were copied under, even if the table had another.
+        let Table { schema, name, .. } = scope.table(oid);
         let table = match Table::load(&scope.connection, oid).await? {
             Some(table) => table,
             None => scope.table(oid).clone(),
