@@ -175,7 +175,13 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
 
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let name = args.name.as_str();
-    let admin = Admin::new(args.connect.cluster().await?);
+    let cluster = args.connect.cluster().await?;
+    // This may be the only super user.
+    if cluster.security().properties().any(|setting| setting == ("sasl.username", name)) {
+        let cause = format!("you are logged in as {}", printable(name));
+        return Err(Failure::new(cause, "log in as another administrator to delete this user"));
+    }
+    let admin = Admin::new(cluster);
     let (mechanisms, known) = look_up(&admin, name).await?;
     if mechanisms.is_empty() {
         return Err(unknown(name, &known));

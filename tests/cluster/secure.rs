@@ -285,6 +285,25 @@ fn a_pre_shared_secret_forms_a_cluster_that_rotates_its_ca() {
 }
 
 #[test]
+fn the_administrator_cannot_be_locked_out() {
+    let dirs = scratch("lockout-");
+    let mut node = start(&dirs.path().join("1"), &["init", "--secure"]);
+    let admin = Client::admin_of(&node);
+    assert_fails(&finish(&mut admin.command("user delete admin")), 1, "logged in as admin");
+    admin.run("acl add --user ann --producer --topic orders");
+    admin.run("acl add --user ann --producer --topic orders --prefix");
+    let removed = finish(&mut admin.command("acl remove --user ann --producer --topic orders"));
+    assert!(removed.success && removed.all().contains("another pattern"), "{}", removed.all());
+
+    let lost = admin.password();
+    node.kill_nine();
+    std::fs::remove_file(&admin.0).unwrap();
+    let _process = node.spawn_again(&["--reset-admin"]);
+    until("a login", || admin.0.exists() && finish(&mut admin.command("user list")).success);
+    assert_eq!(https(&node, "/metrics", Some(("admin", &lost))).0, 401);
+}
+
+#[test]
 fn every_port_outlives_the_first_certificate_without_a_restart() {
     let dirs = scratch("renewal-");
     let first = start(&dirs.path().join("1"), &["init", "--secure", "--cert-lifetime", "12s"]);

@@ -5,11 +5,11 @@ mod flags;
 
 use super::confirm::Confirm;
 use super::connect::{Connect, block_on};
-use super::failure::Failure;
+use super::failure::{Failure, warn};
 use super::output::Output;
 use super::text::counted;
 use crate::client::Admin;
-use crate::security::access::{Acl, AclFilter};
+use crate::security::access::{Acl, AclFilter, NameMatch};
 use flags::AclFlags;
 use serde::Serialize;
 
@@ -126,6 +126,15 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     if acls.is_empty() {
         let next = format!("{LOOK}; a prefix needs --prefix, and a Deny needs --deny");
         return Err(Failure::new("no ACL matches", next));
+    }
+    // A forgotten --prefix must not pass for a revocation.
+    let widen =
+        |filter: &AclFilter| AclFilter { name_match: NameMatch::Selecting, ..filter.clone() };
+    let mut others = matching(&admin, &filters.iter().map(widen).collect::<Vec<_>>()).await?;
+    others.retain(|acl| !acls.contains(acl));
+    if !others.is_empty() {
+        let count = counted(others.len(), "ACL");
+        warn(&format!("this keeps {count} that also match by another pattern; {LOOK}"));
     }
     if args.dry_run {
         return print(&args.output, Some("would remove"), &acls);

@@ -66,6 +66,9 @@ pub(super) struct StartFlags {
     /// Create the CA and the user `admin`: for the first node of a running cluster that is secured
     #[arg(long)]
     create_ca: bool,
+    /// Give the user `admin` a new password, creating it if needed, and write admin.properties
+    #[arg(long)]
+    reset_admin: bool,
 }
 
 /// Flags of `node init`.
@@ -106,8 +109,9 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
         NodeCommand::Init(InitFlags { seed, new }) => serve_new(StartMode::Init, seed, new),
         NodeCommand::Join(JoinFlags { seed, new, or_init: true }) => or_init::serve(&seed, &new),
         NodeCommand::Join(JoinFlags { seed, new, .. }) => serve_new(StartMode::Join, seed, new),
-        NodeCommand::Start(StartFlags { node, seed, secure, create_ca }) => {
-            let security = secure.options(create_ca)?;
+        NodeCommand::Start(StartFlags { node, seed, secure, create_ca, reset_admin }) => {
+            let mut security = secure.options(create_ca)?;
+            security.resets_admin = reset_admin;
             Ok(settings::serve(StartMode::Start, with_seeds(node, &seed), security, false)?)
         }
         NodeCommand::Token(args) => block_on(trust::token(args)),

@@ -116,7 +116,8 @@ fn describe(plan: &Plan) -> Result<String, Failure> {
              stale: only a lagging or corrupt replica survives, so records may be lost\n\
              lost:  no replica survives, so the partition starts again empty\n\
              All topics and configs remain. Group offsets are kept as far as __consumer_offsets is.\n\
-             Anything written or changed after this node last heard from the majority may be lost.\n";
+             Anything written or changed after this node last heard from the majority may be lost.\n\
+             That includes revocations: check users and ACLs afterwards.\n";
     if !plan.corrupt.is_empty() {
         let names = plan.corrupt.join(", ");
         text += &format!("Corrupt on this node (see `purlin log verify`): {names}\n");

@@ -164,6 +164,7 @@ impl SecureFlags {
             files,
             allows_plaintext: switch(self.allow_plaintext, "PURLIN_ALLOW_PLAINTEXT")?,
             creates_ca,
+            resets_admin: false,
         };
         let is_built_in = creates_ca || options.token.is_some() || options.secret.is_some();
         if is_built_in && options.files.is_some() {

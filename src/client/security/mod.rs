@@ -97,7 +97,6 @@ impl Security {
     }
 
     /// The settings under librdkafka's keys, secrets included.
-    #[cfg(feature = "librdkafka")]
     pub(crate) fn properties(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.0.settings.iter()
     }

@@ -22,8 +22,8 @@ const FOLLOWS: &str =
     "# The next line follows this node's address. Delete this comment to keep your own.";
 
 impl Security {
-    /// Creates the administrator if this start secures the cluster, and keeps `admin.properties`
-    /// pointing at the node's SASL_SSL listener.
+    /// Creates the administrator if this start secures the cluster or resets it, and keeps
+    /// `admin.properties` pointing at the node's SASL_SSL listener.
     pub(in crate::node) async fn provide_administrator(
         &self,
         metadata: &metadata::Handle,
@@ -40,7 +40,8 @@ impl Security {
         let bootstrap = &HostPort { host: endpoint.host.clone(), port: endpoint.port };
         let image = metadata.image();
         let exists = |mechanism| image.state().access().credential(NAME, mechanism).is_some();
-        if !self.is_founder || ScramMechanism::ALL.into_iter().any(exists) {
+        let is_missing = self.is_founder && !ScramMechanism::ALL.into_iter().any(exists);
+        if !is_missing && !self.options.resets_admin {
             // The file is a convenience here, and a full disk must not stop a node.
             if let Err(error) = self.update_file(settings, bootstrap) {
                 tracing::warn!(%error, "{FILE} is out of date");
@@ -60,7 +61,7 @@ impl Security {
             Error::Metadata(format!("the user {NAME} was not created: {error}; repeat the command"))
         })?;
         tracing::info!(
-            "created the user {NAME}; pass --command-config {} to commands",
+            "set the password of the user {NAME}; pass --command-config {} to commands",
             self.file().display()
         );
         Ok(())

@@ -36,6 +36,7 @@ pub(crate) struct Options {
     pub(crate) files: Option<PeerFiles>,
     pub(crate) allows_plaintext: bool,
     pub(crate) creates_ca: bool,
+    pub(crate) resets_admin: bool,
 }
 
 /// A failure that another start would not change: exit code 2. [`Error`] cannot gain a variant.
@@ -53,7 +54,11 @@ fn bad_files(error: trust::Error) -> Error {
 
 impl Options {
     fn asks_for_security(&self) -> bool {
-        self.is_secure || self.creates_ca || self.files.is_some() || self.pass().is_some()
+        self.is_secure
+            || self.creates_ca
+            || self.resets_admin
+            || self.files.is_some()
+            || self.pass().is_some()
     }
 
     fn pass(&self) -> Option<Pass> {

@@ -137,7 +137,7 @@ fn a_lost_majority_leaves_only_what_living_leaders_can_do_alone() {
     let text = as_text(&health);
     assert_eq!((health.status, health.controller), ("impaired", None));
     for part in [
-        "no controller: nobody answers",
+        "no controller: the metadata quorum does not respond",
         "orders-0",
         "leader that does not respond",
         "reads: 0 of 1",
