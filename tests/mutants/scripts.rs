@@ -1,11 +1,20 @@
-//! Short scripts through the pure cores, for guards behind which a second guard stands: random walks
-//! do not tell one of them from both.
+//! Short scripts for bugs that random runs find only by luck, or not at all because a second guard
+//! stands behind the first.
 
 use super::model::world::{Config, PARTITION, TOPIC, World};
+use purlin::env::clock::ManualClock;
+use purlin::env::disk_memory::MemoryDisk;
+use purlin::log::{Log, LogConfig, OpenHints, Origin};
 use purlin::metadata::state::{AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response};
+use purlin::protocol::records::{BatchBuilder, Compression};
 use purlin::replica::{self, Answer, Effect, Input, LogView, Settings, State, Verdict};
 use purlin::types::invariant::{Check, Invariant, check};
-use purlin::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
+use purlin::types::{
+    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, ProducerEpoch, ProducerId, Sequence,
+    TimestampMs,
+};
+use std::path::Path;
+use std::sync::Arc;
 
 const ME: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
@@ -30,7 +39,31 @@ pub const ALL: &[(&str, Script)] = &[
     ("case 35: a move with one to come", a_move_ends_when_all_have_arrived),
     ("case 35: a move with too few", a_move_leaves_enough_in_sync),
     ("case 10: changes by who does not lead", only_the_leader_changes_the_isr),
+    ("case 37: a retry of a truncated batch", a_truncated_batch_is_no_duplicate),
 ];
+
+fn a_truncated_batch_is_no_duplicate() -> Check {
+    let now = TimestampMs(0);
+    let (disk, clock) = (Arc::new(MemoryDisk::new()), Arc::new(ManualClock::at(now)));
+    let opened =
+        Log::open(disk, Path::new("/d/t-0"), LogConfig::default(), clock, OpenHints::default());
+    let mut log = opened.expect("opens").0;
+    let append = |log: &mut Log, sequence| {
+        let mut batch = BatchBuilder::new(Compression::None);
+        batch.set_producer(ProducerId(7), ProducerEpoch(0), Sequence(sequence));
+        batch.append(now, None, Some(b"value"), &[]);
+        log.append_as_leader(batch.build(), LeaderEpoch(0), Origin::Client).expect("accepted")
+    };
+    append(&mut log, 0);
+    append(&mut log, 1);
+    log.truncate_to(Offset(1)).expect("truncates");
+    let retry = append(&mut log, 1);
+    check(
+        Invariant::IdempotentAppend,
+        !retry.duplicate && log.log_end_offset() == Offset(2),
+        || "the retry of a truncated batch was not stored".to_owned(),
+    )
+}
 
 /// A node's metadata never goes back, but two of its threads may hand them over in another order.
 fn old_leaderships_change_nothing() -> Check {
