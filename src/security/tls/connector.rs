@@ -1,13 +1,9 @@
 //! The client side of TLS.
 
-use super::{Error, provider};
+use super::{Anchor, Error, provider, verifier};
 use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
-};
+use rustls::{ClientConfig, RootCertStore};
 use std::sync::Arc;
 
 /// A configuration that trusts `roots`, and presents `identity` if the server asks for one.
@@ -16,7 +12,8 @@ pub(crate) fn client_config(
     identity: Option<Arc<CertifiedKey>>,
     checks_name: bool,
 ) -> Result<Arc<ClientConfig>, Error> {
-    let strict = WebPkiServerVerifier::builder_with_provider(roots.into(), provider())
+    let roots = Arc::new(roots);
+    let strict = WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), provider())
         .build()
         .map_err(|_| Error::new("TLS", "this system has no trusted CAs; set ssl.ca.location"))?;
     let builder = ClientConfig::builder_with_provider(provider())
@@ -25,7 +22,7 @@ pub(crate) fn client_config(
     let builder = if checks_name {
         builder.with_webpki_verifier(strict)
     } else {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyName(strict)))
+        builder.dangerous().with_custom_certificate_verifier(verifier(Anchor::Roots(roots), false))
     };
     Ok(Arc::new(match identity {
         Some(identity) => {
@@ -33,49 +30,4 @@ pub(crate) fn client_config(
         }
         None => builder.with_no_client_auth(),
     }))
-}
-
-/// Verifies the chain, but not the host name.
-#[derive(Debug)]
-struct AnyName(Arc<WebPkiServerVerifier>);
-
-impl ServerCertVerifier for AnyName {
-    fn verify_server_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        match self.0.verify_server_cert(leaf, intermediates, name, ocsp, now) {
-            // The name is checked last.
-            Err(rustls::Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            other => other,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls12_signature(message, leaf, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls13_signature(message, leaf, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
-    }
 }

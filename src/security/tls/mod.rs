@@ -8,6 +8,7 @@ mod secret;
 mod socket;
 mod stream;
 mod subject;
+mod verifier;
 
 pub(crate) use acceptor::{Acceptor, ClientAuth, ServerFiles};
 pub(crate) use connector::client_config;
@@ -16,6 +17,7 @@ pub(crate) use pem::{Error, certificates, key_pair, not_after, read_file, roots,
 pub(crate) use secret::Secret;
 pub(crate) use stream::{ReadHalf, Stream, WriteHalf, is_tls};
 pub(crate) use subject::{MappingRules, subject};
+pub(crate) use verifier::{Anchor, verifier};
 
 use rustls::CipherSuite;
 use rustls::crypto::CryptoProvider;

@@ -1,19 +1,14 @@
 //! The TLS configurations of the rpc port: TLS 1.3, no resumption, and ALPN to choose a purpose.
 
-use super::{Error, Subject, sha256};
-use crate::security::tls;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use super::{Error, Subject};
+use crate::security::tls::{self, Anchor};
+use rustls::client::Resumption;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
-use rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore,
-    ServerConfig, SignatureScheme,
-};
+use rustls::{ClientConfig, ConfigBuilder, ServerConfig};
 use std::sync::Arc;
 
 /// Calls between nodes.
@@ -128,72 +123,9 @@ fn server(
 fn client(
     anchor: Anchor,
 ) -> Result<ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>, Error> {
-    let provider = tls::provider();
-    let verifier = NodeVerifier { anchor, algorithms: provider.signature_verification_algorithms };
-    Ok(ClientConfig::builder_with_provider(provider)
+    // No host name is checked: a node is known by its `Subject`, at any address.
+    Ok(ClientConfig::builder_with_provider(tls::provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier)))
-}
-
-#[derive(Debug)]
-enum Anchor {
-    Roots(Arc<RootCertStore>),
-    /// The CA with this fingerprint, which the server sends in its chain.
-    Pinned([u8; 32]),
-    Any,
-}
-
-/// Verifies a chain, but no host name: a node is known by its [`Subject`], at any address.
-#[derive(Debug)]
-struct NodeVerifier {
-    anchor: Anchor,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for NodeVerifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let mut pinned = RootCertStore::empty();
-        let roots = match &self.anchor {
-            Anchor::Any => return Ok(ServerCertVerified::assertion()),
-            Anchor::Roots(roots) => &**roots,
-            Anchor::Pinned(pin) => {
-                let found = chain.iter().find(|candidate| sha256(candidate) == *pin);
-                pinned.add(found.ok_or(CertificateError::UnknownIssuer)?.clone())?;
-                &pinned
-            }
-        };
-        let parsed = ParsedCertificate::try_from(certificate)?;
-        verify_server_cert_signed_by_trust_anchor(&parsed, roots, chain, now, self.algorithms.all)?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+        .with_custom_certificate_verifier(tls::verifier(anchor, false)))
 }

@@ -1,0 +1,84 @@
+//! Verifies servers by other rules than the Web PKI's. Handshake signatures are always verified.
+
+use super::provider;
+use aws_lc_rs::digest::{SHA256, digest};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use std::sync::Arc;
+
+/// What a server's certificate must chain to.
+#[derive(Debug)]
+pub(crate) enum Anchor {
+    Roots(Arc<RootCertStore>),
+    /// The CA with this SHA-256 fingerprint, which the server sends in its chain.
+    Pinned([u8; 32]),
+    /// Accepts any certificate, for any name.
+    Any,
+}
+
+pub(crate) fn verifier(anchor: Anchor, checks_name: bool) -> Arc<dyn ServerCertVerifier> {
+    let algorithms = provider().signature_verification_algorithms;
+    Arc::new(Verifier { anchor, checks_name, algorithms })
+}
+
+#[derive(Debug)]
+struct Verifier {
+    anchor: Anchor,
+    checks_name: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let mut pinned = RootCertStore::empty();
+        let roots = match &self.anchor {
+            Anchor::Any => return Ok(ServerCertVerified::assertion()),
+            Anchor::Roots(roots) => &**roots,
+            Anchor::Pinned(pin) => {
+                let found =
+                    chain.iter().find(|candidate| digest(&SHA256, candidate).as_ref() == pin);
+                pinned.add(found.ok_or(CertificateError::UnknownIssuer)?.clone())?;
+                &pinned
+            }
+        };
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        verify_server_cert_signed_by_trust_anchor(&parsed, roots, chain, now, self.algorithms.all)?;
+        if self.checks_name {
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
