@@ -5,13 +5,10 @@ use super::{BrokerConfig, NodeConfig};
 use crate::limits::login::{LOGIN_FAILURE_DELAY_MS_DEFAULT, LOGIN_FRAME_BYTES_MAX_DEFAULT};
 use crate::security::login::{Location, Mechanism, Protocol, TokenSettings};
 use crate::security::tls::{ClientAuth, MappingRules, ServerFiles};
+use crate::security::trust::store::{CA_FILE, NODE_FILE};
 use std::path::PathBuf;
 
 const PREFIX: &str = "listener.name.";
-
-/// A secure node's own chain and key, and its CA, in the data directory.
-const BUILT_IN_CERTIFICATE: &str = "tls/node.pem";
-const BUILT_IN_CA: &str = "tls/ca.pem";
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
@@ -143,12 +140,12 @@ fn tls(config: &NodeConfig, scope: &Scope<'_>, protocol: Protocol) -> Result<Tls
         return Err(scope.invalid("ssl.key.location", "also set ssl.keystore.location"));
     }
     let ca = scope.path("ssl.truststore.location");
-    let ca = ca.or_else(|| is_built_in.then(|| config.data_dir.join(BUILT_IN_CA)));
+    let ca = ca.or_else(|| is_built_in.then(|| config.data_dir.join(CA_FILE)));
     if ca.is_none() && client_auth != ClientAuth::None {
         let reason = "set ssl.truststore.location to the CA of the clients' certificates";
         return Err(scope.invalid(CLIENT_AUTH, reason));
     }
-    let certificate = given.unwrap_or_else(|| config.data_dir.join(BUILT_IN_CERTIFICATE));
+    let certificate = given.unwrap_or_else(|| config.data_dir.join(NODE_FILE));
     let key = key.unwrap_or_else(|| certificate.clone());
     let mapping = MappingRules::parse(scope.get(RULES).unwrap_or_default())
         .map_err(|reason| scope.invalid(RULES, reason))?;

@@ -113,7 +113,7 @@ fn security(
         let specific = format!("listener.name.{}.{key}", endpoint.listener.to_lowercase());
         local.config.get(&specific).or_else(|| local.config.get(key))
     };
-    let built_in_ca = local.data_dir.join("tls/ca.pem");
+    let built_in_ca = local.data_dir.join(crate::security::trust::store::CA_FILE);
     let built_in_ca = built_in_ca.to_string_lossy();
     let mut properties = vec![("security.protocol", protocol(endpoint))];
     if protocol(endpoint).ends_with("SSL") {

@@ -15,13 +15,9 @@ pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
     // The node's own port would not respond before it has joined.
     let others: Vec<String> = seeds().filter(|seed| !is_own(seed)).map(str::to_owned).collect();
     let flags = with_seeds(new.node.clone(), &others);
+    let security = new.secure.clone().options(false)?;
     if seeds().next().is_some_and(is_own) {
-        match settings::serve(
-            StartMode::Init,
-            flags.clone(),
-            new.secure.clone().options(false)?,
-            new.or_start,
-        ) {
+        match settings::serve(StartMode::Init, flags.clone(), security.clone(), new.or_start) {
             // The directory is still untouched.
             Err(Error::ClusterExists { seed, .. }) => {
                 tracing::info!(seed, "a cluster exists already; joining it as a new node");
@@ -29,5 +25,5 @@ pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
             result => return Ok(result?),
         }
     }
-    Ok(settings::serve(StartMode::Join, flags, new.secure.clone().options(false)?, new.or_start)?)
+    Ok(settings::serve(StartMode::Join, flags, security, new.or_start)?)
 }

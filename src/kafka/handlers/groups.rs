@@ -46,8 +46,8 @@ pub(super) async fn ask<T>(
         // The group may have moved on with a coordinator in the majority.
         return Err(ErrorCode::NotCoordinator);
     }
-    let viewer =
-        call.access.viewer().filter(|_| matches!(request, Request::ConsumerGroupHeartbeat(_)));
+    let matches_patterns = matches!(request, Request::ConsumerGroupHeartbeat(_));
+    let viewer = matches_patterns.then(|| call.access.viewer()).flatten();
     let answer = broker.context.coordinators.call_as(group, caller(call), request, viewer).await;
     // A response of another kind cannot be; if it were, the client had better look again.
     let response = answer.map_err(|error| errors::coordinator_code(&error))?;

@@ -140,6 +140,8 @@ impl Rules {
         user: &str,
         client_id: &str,
     ) -> Option<Limit> {
+        // Every produce and fetch asks, and most clusters have no quota of this kind.
+        self.quotas.range((kind, Entity::default())..).next().filter(|((of, _), _)| *of == kind)?;
         let [users, clients] = [user, client_id]
             .map(|name| [Some(EntityName::Named(name.into())), Some(EntityName::Default), None]);
         let mut pairs = users.iter().flat_map(|user| clients.iter().map(move |id| (user, id)));

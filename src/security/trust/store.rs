@@ -22,7 +22,7 @@ const KEYRING: &str = "trust/ca.json";
 const FILES: &str = "trust/files.json";
 const REMOVED: &str = "trust/removed";
 pub(crate) const CA_FILE: &str = "tls/ca.pem";
-pub(super) const NODE_FILE: &str = "tls/node.pem";
+pub(crate) const NODE_FILE: &str = "tls/node.pem";
 
 pub(crate) const PRIVATE: u32 = 0o600;
 pub(super) const PUBLIC: u32 = 0o644;
