@@ -107,9 +107,10 @@ fn read_password(path: &Path) -> Result<Secret, Failure> {
         _ => Box::new(std::fs::File::open(path).map_err(|error| invalid(&error))?),
     };
     let mut text = Zeroizing::new(String::new());
-    let mut source = source.take(PASSWORD_BYTES_MAX as u64 + 3);
+    let mut source = source.take(PASSWORD_BYTES_MAX as u64 + 6);
     source.read_to_string(&mut text).map_err(|error| invalid(&error))?;
-    let line = text.strip_suffix("\r\n").or(text.strip_suffix('\n')).unwrap_or(&text);
+    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
+    let line = text.strip_suffix("\r\n").or(text.strip_suffix('\n')).unwrap_or(text);
     if line.is_empty() || line.len() > PASSWORD_BYTES_MAX || line.contains(char::is_control) {
         return Err(invalid(&format!("expected one line of 1 to {PASSWORD_BYTES_MAX} bytes")));
     }
@@ -198,4 +199,19 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
         );
     }
     args.output.done(&json!({ "user": name, "acls_left": acls }), &format!("deleted user {name}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_file_is_read_as_a_client_reads_it() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        for text in ["secret", "secret\r\n", "\u{feff}secret\n"] {
+            std::fs::write(&file, text).expect("written");
+            assert_eq!(read_password(file.path()).expect("one line").expose(), "secret");
+            assert_eq!(Secret::read(file.path()).expect("one line").expose(), "secret");
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! Translates the keys of Kafka's `server.properties` that Purlin names differently or lacks.
 
 use super::layer::{Layer, Problems, Setting, excerpt, is_known, misspelled, nearest, unknown};
+use super::listener_security::PER_LISTENER;
 use super::listeners::{ADVERTISED, LISTENERS, items};
 
 /// Kafka's keys with ours. Of two keys for the same setting, the first wins.
@@ -84,11 +85,15 @@ fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
             return true;
         }
         // Ignoring `ssl.client.auht` would let anyone in.
-        let is_misspelled = misspelled(key, names()).is_some();
+        let of_listener = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
+        let is_misspelled = misspelled(key, names()).is_some()
+            || of_listener
+                .is_some_and(|(_, plain)| misspelled(plain, PER_LISTENER.into_iter()).is_some());
         if NOT_APPLICABLE.iter().any(|prefix| key.starts_with(prefix)) && !is_misspelled {
             not_applicable.push(excerpt(key));
             file.clone_from(&setting.source_name);
         } else if key.contains("retention")
+            || is_misspelled
             || misspelled(key, names().chain(RENAMED.map(|(kafka, _)| kafka))).is_some()
         {
             let names = names().chain(RENAMED.map(|(kafka, _)| kafka));

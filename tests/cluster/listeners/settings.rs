@@ -36,6 +36,10 @@ fn listener_mistakes_are_explained() {
             "listeners=SSL://:1\nssl.client.auht=required".to_owned(),
             "did you mean 'ssl.client.auth'",
         ),
+        (
+            "listeners=SSL://:1\nlistener.name.ssl.ssl.client.auht=required".to_owned(),
+            "listener.name.ssl.ssl.client.auht",
+        ),
         ("listeners=SASL_PLAINTEXT://:1\nsasl.enabled.mechanisms=PLAIN".to_owned(), "unencrypted"),
         (
             "listeners=SASL_SSL://:1\nsasl.enabled.mechanisms=OAUTHBEARER".to_owned(),
