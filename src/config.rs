@@ -30,7 +30,7 @@ pub use broker::BrokerConfig;
 pub(crate) use client_file::read_client_file;
 pub(crate) use file::decode as decode_text;
 pub(crate) use layer::{Origin, Setting};
-pub(crate) use listener_security::{SaslSettings, split_listener_key};
+pub(crate) use listener_security::{SaslSettings, Scope as ListenerScope, split_listener_key};
 pub(crate) use listeners::ListenerConfig;
 pub use sources::{KnownBrokerKeys, NodeFlags};
 pub(crate) use sources::{OWN_KEYS, Resolved, Sources, derived_from};

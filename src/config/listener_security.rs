@@ -78,12 +78,16 @@ pub(crate) struct SaslSettings {
 }
 
 /// The settings as one listener sees them.
-struct Scope<'a> {
+pub(crate) struct Scope<'a> {
     settings: &'a BrokerConfig,
     name: &'a str,
 }
 
-impl Scope<'_> {
+impl<'a> Scope<'a> {
+    pub(crate) fn new(settings: &'a BrokerConfig, name: &'a str) -> Self {
+        Self { settings, name }
+    }
+
     /// The listener's own key for a setting, if it has one.
     fn own(&self, key: &str) -> Option<&str> {
         self.settings.given().keys().map(String::as_str).find(|full| {
@@ -92,7 +96,7 @@ impl Scope<'_> {
         })
     }
 
-    fn get(&self, key: &str) -> Option<&str> {
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.settings.get(self.own(key).unwrap_or(key)).filter(|value| !value.is_empty())
     }
 
@@ -111,7 +115,7 @@ impl Scope<'_> {
 
 impl ListenerSecurity {
     pub(super) fn of(config: &NodeConfig, name: &str, protocol: Protocol) -> Result<Self, Invalid> {
-        let scope = Scope { settings: &config.broker, name };
+        let scope = Scope::new(&config.broker, name);
         Ok(Self {
             tls: protocol.has_tls().then(|| tls(config, &scope, protocol)).transpose()?,
             sasl: protocol.has_sasl().then(|| sasl(&scope, protocol)).transpose()?,

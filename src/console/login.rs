@@ -3,16 +3,15 @@
 use super::Local;
 use super::error::Error;
 use crate::client::{Address, Cluster, ClusterOptions, Security};
+use crate::config::ListenerScope;
 use crate::limits::console::NODE_WAIT_MS;
 use crate::metadata::Image;
 use crate::metadata::state::Endpoint;
 use crate::security::access::{Operation, Policy, Principal, Resource, ScramMechanism, Session};
+use crate::security::login::Protocol;
 use crate::security::trust::{AdminCaller, AdminLogin};
 use std::net::IpAddr;
 use std::sync::Arc;
-
-/// Kafka's security protocols, by their number.
-const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
 /// The ACLs for one caller, at the address of its browser.
 pub(super) struct Permissions {
@@ -57,25 +56,24 @@ impl Permissions {
     }
 }
 
-fn protocol(endpoint: &Endpoint) -> &'static str {
-    let number = usize::try_from(endpoint.security_protocol).unwrap_or(usize::MAX);
-    PROTOCOLS.get(number).copied().unwrap_or_default()
+fn protocol(endpoint: &Endpoint) -> Option<Protocol> {
+    Protocol::ALL.into_iter().find(|protocol| *protocol as i16 == endpoint.security_protocol)
 }
 
 /// The listener through which the console reaches the cluster. A login goes without SASL only if no
 /// listener has it, as during a migration; [`Permissions`] still apply then.
 pub(super) fn listener(local: &Local, has_login: bool) -> Option<&Endpoint> {
-    let preferred: &[&str] = if has_login {
-        &["SASL_SSL", "SASL_PLAINTEXT", "PLAINTEXT", "SSL"]
+    let preferred: &[Protocol] = if has_login {
+        &[Protocol::SaslSsl, Protocol::SaslPlaintext, Protocol::Plaintext, Protocol::Ssl]
     } else {
-        &["PLAINTEXT", "SSL"]
+        &[Protocol::Plaintext, Protocol::Ssl]
     };
     // A listener for the host of a container advertises loopback, where the other nodes are not.
     let is_loopback = |one: &&Endpoint| {
         one.host == "localhost" || one.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     };
     preferred.iter().find_map(|wanted| {
-        local.endpoints.iter().filter(|one| protocol(one) == *wanted).min_by_key(is_loopback)
+        local.endpoints.iter().filter(|one| protocol(one) == Some(*wanted)).min_by_key(is_loopback)
     })
 }
 
@@ -109,23 +107,21 @@ fn security(
     endpoint: &Endpoint,
     login: Option<&AdminLogin>,
 ) -> Result<Security, Error> {
-    let setting = |key: &str| {
-        let specific = format!("listener.name.{}.{key}", endpoint.listener.to_lowercase());
-        local.config.get(&specific).or_else(|| local.config.get(key))
-    };
+    let scope = ListenerScope::new(&local.config, &endpoint.listener);
+    let protocol = protocol(endpoint).unwrap_or_default();
     let built_in_ca = local.data_dir.join(crate::security::trust::store::CA_FILE);
     let built_in_ca = built_in_ca.to_string_lossy();
-    let mut properties = vec![("security.protocol", protocol(endpoint))];
-    if protocol(endpoint).ends_with("SSL") {
+    let mut properties = vec![("security.protocol", protocol.name())];
+    if protocol.has_tls() {
         // With a certificate of the operator's and no truststore, the system's roots apply.
-        let ca = match setting("ssl.keystore.location") {
-            Some(_) => setting("ssl.truststore.location"),
+        let ca = match scope.get("ssl.keystore.location") {
+            Some(_) => scope.get("ssl.truststore.location"),
             None => Some(&*built_in_ca),
         };
         properties.extend(ca.map(|path| ("ssl.ca.location", path)));
     }
-    if let Some(login) = login.filter(|_| protocol(endpoint).starts_with("SASL")) {
-        let enabled = setting("sasl.enabled.mechanisms").map(str::to_uppercase);
+    if let Some(login) = login.filter(|_| protocol.has_sasl()) {
+        let enabled = scope.get("sasl.enabled.mechanisms").map(str::to_uppercase);
         let is_usable = |mechanism: &ScramMechanism| {
             enabled.as_ref().is_none_or(|enabled| enabled.contains(mechanism.name()))
                 && local.image.state().access().credential(&login.user, *mechanism).is_some()

@@ -256,6 +256,11 @@ impl<'a> Gate<'a> {
             return Reply::Refusal(ErrorCode::IllegalSaslState, rejection.message);
         };
         let Attempt { mechanism, exchange, is_raw } = *attempt;
+        if mechanism != Mechanism::OAuthBearer && self.context.metadata.has_outdated_access() {
+            return Reply::Close(
+                "this node's passwords may be outdated until it reaches the quorum",
+            );
+        }
         let limit = Duration::from_millis(LOGIN_THROTTLE_MS_MAX);
         let Ok(Some(step)) = timeout(limit, self.step(sasl, exchange, message)).await else {
             let why = "too many logins from this address failed, or the node is overloaded";
@@ -292,11 +297,12 @@ impl<'a> Gate<'a> {
     async fn step(&self, sasl: &Sasl, exchange: Exchange, message: &[u8]) -> Option<Step> {
         let (port, peer) = (Arc::clone(self.port), self.peer);
         let image = self.context.metadata.image();
-        let decoy_key = image.cluster_id().0;
+        // Without a key there are no users to hide.
+        let decoy_key = image.state().access().decoy_key().unwrap_or_default();
         let credential =
             |user: &str, scram| image.state().access().credential(user, scram).cloned();
         let is_proof = matches!(exchange, Exchange::Challenged(_));
-        let step = exchange.step(message, credential, &decoy_key);
+        let step = exchange.step(message, credential, &decoy_key.0);
         if let (Step::CheckToken { token, .. }, Some(tokens)) = (&step, &sasl.tokens) {
             tokens.learn_key_of(token).await;
         }

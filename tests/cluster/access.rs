@@ -35,6 +35,8 @@ fn commands_manage_users_acls_and_quotas_and_are_audited() {
     let node = Node::init(&AUTHORIZER);
     let password = json(&node, "user create alice")["password"].as_str().expect("text").to_owned();
     assert!(exits(&node, 1, "user create alice").contains("already exists"));
+    assert!(exits(&node, 2, "user create ANONYMOUS").contains("without a login"));
+    assert!(exits(&node, 2, "user create a\nb").contains("control characters"));
     assert!(exits(&node, 1, "user set-password alicia").contains("did you mean 'alice'"));
     assert!(exits(&node, 2, "user create bob --password-file -").contains("one line"));
     assert_eq!(

@@ -4,17 +4,22 @@ use super::Handle;
 use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use crate::metadata::controller::ControlCall;
 use crate::metadata::{Error, proposer};
-use crate::security::access::Change;
+use crate::security::access::{Change, DecoyKey};
 use crate::types::version::Feature;
 use std::time::Duration;
 
 impl Handle {
     /// Commits validated changes as one entry, and waits until it is applied here. Without changes,
     /// it only brings this node's image up to date.
-    pub(crate) async fn alter_access(&self, changes: Vec<Change>) -> Result<(), Error> {
+    pub(crate) async fn alter_access(&self, mut changes: Vec<Change>) -> Result<(), Error> {
         // An older controller could not decode the call.
-        let version = self.image().state().metadata_version();
+        let image = self.image();
+        let version = image.state().metadata_version();
         version.require(Feature::Security, "this change").map_err(Error::Failed)?;
+        let sets_password = changes.iter().any(|it| matches!(it, Change::SetCredential { .. }));
+        if sets_password && image.state().access().decoy_key().is_none() {
+            changes.push(Change::SetDecoyKey(Some(DecoyKey::generate())));
+        }
         proposer::check_size(&changes)?;
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
         self.commit(ControlCall::AlterAccess(changes), within).await.map(drop)

@@ -61,7 +61,9 @@ pub(super) fn load(state: &mut State, stored_key: &[u8], value: &[u8]) -> Result
 mod tests {
     use super::super::{Delta, forced, record};
     use super::*;
-    use crate::security::access::{Acl, Entity, Quota, QuotaKind, ScramCredential, ScramMechanism};
+    use crate::security::access::{
+        Acl, DecoyKey, Entity, Quota, QuotaKind, ScramCredential, ScramMechanism,
+    };
     use crate::types::NodeId;
     use std::collections::BTreeMap;
 
@@ -81,15 +83,17 @@ mod tests {
             Change::AddAcl(acl),
             Change::SetCredential { user: "a".to_owned(), mechanism, credential },
             Change::SetQuota(Quota { entity, kind, rate: kind.rate(value.into()).expect("valid") }),
+            Change::SetDecoyKey(Some(DecoyKey([value; 32]))),
         ]
     }
 
     #[test]
     fn the_stored_format_is_stable() {
-        let expected: [&[u8]; 3] = [
+        let expected: [&[u8]; 4] = [
             b"\x02\x00\x00\x01\x01t\x06User:a\x01*\x01\x01",
             b"\x02\x02\x01a\x01\x01\x01\x01\x02\x01\x02\xc8",
             b"\x02\x04\x01\x01\x01a\x01\x00\x00\x01\xfd\0\0\0\0\0\0\0\x40",
+            &[&b"\x02\x06\x01"[..], &[2; 32]].concat(),
         ];
         for (item, bytes) in items(2).iter().zip(expected) {
             assert_eq!(codec::encode(VERSION, item), bytes, "{item}");

@@ -24,7 +24,9 @@ pub(crate) use meters::Meters;
 pub(crate) use policy::{AUTHORIZERS, Decision, Policy};
 pub(crate) use quota::{Entity, EntityName, EntityType, Limit, Quota, QuotaKind, Rate};
 pub(crate) use rules::{Change, Rules};
-pub(crate) use scram::{CREDENTIAL_TAG, ScramCredential, ScramMechanism, check_user_name};
+pub(crate) use scram::{
+    CREDENTIAL_TAG, DecoyKey, ScramCredential, ScramMechanism, check_user_name,
+};
 pub(crate) use session::{Principal, Session};
 
 use crate::limits::access::NAME_BYTES_MAX;

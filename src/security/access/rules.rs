@@ -1,7 +1,8 @@
 //! The replicated security state: ACLs, users and quotas.
 
 use super::{
-    Acl, Acls, Entity, EntityName, Limit, Quota, QuotaKind, Rate, ScramCredential, ScramMechanism,
+    Acl, Acls, DecoyKey, Entity, EntityName, Limit, Quota, QuotaKind, Rate, ScramCredential,
+    ScramMechanism,
 };
 use rpds::RedBlackTreeMapSync as Map;
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,7 @@ pub(crate) enum Change {
     RemoveCredential { user: String, mechanism: ScramMechanism },
     SetQuota(Quota),
     RemoveQuota { entity: Entity, kind: QuotaKind },
+    SetDecoyKey(Option<DecoyKey>),
 }
 
 impl Change {
@@ -30,6 +32,7 @@ impl Change {
                 Self::RemoveCredential { user, mechanism }
             }
             Self::SetQuota(Quota { entity, kind, .. }) => Self::RemoveQuota { entity, kind },
+            Self::SetDecoyKey(_) => Self::SetDecoyKey(None),
             removal => removal,
         }
     }
@@ -51,6 +54,7 @@ impl fmt::Display for Change {
                 write!(f, "set {}={} for {entity}", kind.key(), rate.get())
             }
             Self::RemoveQuota { entity, kind } => write!(f, "remove {} of {entity}", kind.key()),
+            Self::SetDecoyKey(_) => write!(f, "set the decoy key"),
         }
     }
 }
@@ -61,6 +65,7 @@ pub(crate) struct Rules {
     acls: Acls,
     credentials: Map<(String, ScramMechanism), ScramCredential>,
     quotas: Map<(QuotaKind, Entity), Rate>,
+    decoy_key: Option<DecoyKey>,
 }
 
 impl Rules {
@@ -80,6 +85,7 @@ impl Rules {
             Change::RemoveQuota { entity, kind } => {
                 self.quotas.remove_mut(&(kind, entity));
             }
+            Change::SetDecoyKey(key) => self.decoy_key = key,
         }
     }
 
@@ -96,6 +102,10 @@ impl Rules {
         diff(self.quotas.iter(), after.quotas.iter(), &mut each, |(kind, entity), rate| {
             Change::SetQuota(Quota { entity: entity.clone(), kind: *kind, rate: *rate })
         });
+        if self.decoy_key != after.decoy_key {
+            let set = |rules: &Self| rules.decoy_key.map(|key| Change::SetDecoyKey(Some(key)));
+            each(set(self), set(after));
+        }
     }
 
     pub(crate) fn acls(&self) -> &Acls {
@@ -115,6 +125,11 @@ impl Rules {
         &self,
     ) -> impl ExactSizeIterator<Item = (&str, ScramMechanism, &ScramCredential)> {
         self.credentials.iter().map(|((user, mechanism), stored)| (&**user, *mechanism, stored))
+    }
+
+    /// Set together with the first password.
+    pub(crate) fn decoy_key(&self) -> Option<DecoyKey> {
+        self.decoy_key
     }
 
     pub(crate) fn has_users(&self) -> bool {

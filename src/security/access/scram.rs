@@ -18,6 +18,12 @@ pub(crate) fn check_user_name(name: &str) -> Result<(), String> {
     if name == super::WILDCARD {
         return Err("the user name * stands for everyone in ACLs; choose another".to_owned());
     }
+    if name == "ANONYMOUS" {
+        return Err("ANONYMOUS stands for clients without a login; choose another name".to_owned());
+    }
+    if name.contains(char::is_control) {
+        return Err("the user name must not contain control characters".to_owned());
+    }
     Ok(())
 }
 
@@ -69,6 +75,25 @@ impl ScramMechanism {
         let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
         pbkdf2::derive(self.algorithms().2, iterations, salt, password, &mut salted);
         salted
+    }
+}
+
+/// The secret from which all nodes derive the salts of unknown users. Whoever knows it can tell
+/// which users exist. It is random: a key derived from a credential would allow offline guessing.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct DecoyKey(pub(crate) [u8; 32]);
+
+impl DecoyKey {
+    pub(crate) fn generate() -> Self {
+        let mut key = Self::default();
+        aws_lc_rs::rand::fill(&mut key.0).expect("invariant: the system provides random bytes");
+        key
+    }
+}
+
+impl fmt::Debug for DecoyKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DecoyKey(..)")
     }
 }
 

@@ -2,14 +2,20 @@
 
 use super::raw::{Raw, scram_proof};
 use super::{PASSWORD, Site, client, describe, fails, succeeds};
+use crate::common::cluster::Cluster;
 use crate::common::commands::{finish, well_text};
 use crate::common::pki::TokenIssuer;
+use crate::common::ports::Ports;
 use crate::common::survivor::eventually;
+use aws_lc_rs::hmac;
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use purlin::client::connection::{Connection, ConnectionOptions};
 use purlin::client::{Address, Security};
 use purlin::protocol::ErrorCode;
 use purlin::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin::protocol::messages::metadata::MetadataRequest;
+use purlin::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
@@ -229,7 +235,15 @@ pub fn nothing_is_served_before_the_login(site: &Site) {
         let challenge = raw.authenticate("n,,n=nobody,r=nonce").auth_bytes;
         String::from_utf8_lossy(&challenge).split_once(",s=").expect("a salt").1.to_owned()
     };
-    assert_eq!(salt(), salt());
+    let before = salt();
+    Raw::connect(site.node.bootstrap()).create_user("aaron", PASSWORD);
+    assert_eq!(salt(), before);
+    // The cluster id is public, so the salt must not follow from it.
+    let cluster = URL_SAFE_NO_PAD.decode(&site.node.ready().cluster).expect("an id");
+    for known in [&cluster[..], &[0; 32]] {
+        let guess = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, known), b"nobody");
+        assert!(!before.starts_with(&STANDARD.encode(&guess.as_ref()[..24])));
+    }
 }
 
 pub fn a_silent_client_is_disconnected(site: &Site) {
@@ -305,4 +319,26 @@ pub fn a_new_signing_key_is_fetched(site: &Site) {
         })
     });
     fails(&with_token(site, &site.issuer.token("orders", 3600)), 1, "not signed by a key");
+}
+
+#[test]
+fn a_node_that_has_not_replayed_a_password_change_checks_no_password() {
+    let mut cluster = Cluster::start(3);
+    cluster.output("user create alice");
+    cluster.output("user delete alice");
+    cluster.fill("t", &[3, 1, 2]);
+    cluster.kill_together(&[1, 2, 3]);
+
+    // Without its state store, the node has both changes only in its Raft log.
+    let (node, ports) = (cluster.node(3), Ports::reserve());
+    let [login, ..] = ports.addresses("127.0.0.1");
+    std::fs::remove_dir_all(node.data().join("metadata/state")).expect("the state store");
+    let listeners = format!("listeners=PLAINTEXT://{},SASL_PLAINTEXT://{login}", node.bootstrap());
+    let _process = node.spawn_again(&["--set", &listeners]);
+    node.wait_for_metric("purlin_read_only", 1);
+    let mut raw = Raw::connect(&login);
+    assert_eq!(raw.handshake("SCRAM-SHA-256", 1).error_code, ErrorCode::None);
+    let auth_bytes = "n,,n=alice,r=nonce".into();
+    let first = SaslAuthenticateRequest { auth_bytes, ..Default::default() };
+    assert!(raw.try_call(&first, 2).is_none(), "the node sent a challenge");
 }
