@@ -20,7 +20,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use std::collections::VecDeque;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
@@ -37,7 +37,8 @@ pub(super) struct Logins {
     is_required: bool,
     throttle: Throttle,
     checks: Arc<Semaphore>,
-    cache_key: [u8; 32],
+    /// Lazy, because seeding the generator slows the start of a node that has no logins.
+    cache_key: LazyLock<[u8; 32]>,
     /// Recent logins, oldest first.
     verified: Mutex<VecDeque<([u8; 32], Instant)>>,
 }
@@ -100,7 +101,7 @@ impl Logins {
             is_required,
             throttle: Throttle::default(),
             checks: Arc::new(Semaphore::new(ADMIN_LOGINS_MAX)),
-            cache_key: random(),
+            cache_key: LazyLock::new(random),
             verified: Mutex::default(),
         })
     }
@@ -164,7 +165,7 @@ impl Logins {
         let stored = ScramMechanism::ALL.map(|mechanism| rules.credential(&login.user, mechanism));
         let mut parts = vec![login.user.as_bytes(), login.password.expose().as_bytes()];
         parts.extend(stored.iter().flatten().map(|credential| &credential.stored_key[..]));
-        let entry = mac(&self.cache_key, &parts);
+        let entry = mac(&*self.cache_key, &parts);
         if self.verified().iter().any(|(known, _)| *known == entry) {
             return Ok(());
         }
