@@ -90,12 +90,6 @@ pub(crate) fn in_place<T>(work: impl FnOnce() -> T) -> T {
     output.expect("invariant: the work has run")
 }
 
-/// Polls `future` [`in_place`], so that many steps that wait for a disk share one handover.
-pub(crate) async fn polled_in_place<T>(future: impl Future<Output = T>) -> T {
-    let mut future = std::pin::pin!(future);
-    std::future::poll_fn(|context| in_place(|| future.as_mut().poll(context))).await
-}
-
 /// Locks a mutex unless its holder keeps it for more than a few microseconds.
 pub(crate) fn lock_briefly<T>(mutex: &Mutex<T>) -> Option<LockResult<MutexGuard<'_, T>>> {
     (0..LOCK_SPINS_MAX).find_map(|_| match mutex.try_lock() {
@@ -192,14 +186,13 @@ mod tests {
         let (entered, has_entered) = std::sync::mpsc::sync_channel(2);
         let (release, released) = std::sync::mpsc::sync_channel(1);
         let (held, is_inside) = (mutex.clone(), entered.clone());
-        let writer = spawn(
-            "test",
-            polled_in_place(async move {
+        let writer = spawn("test", async move {
+            in_place(|| {
                 let _guard = lock_in_place(&held);
                 is_inside.send(()).unwrap();
                 released.recv_timeout(std::time::Duration::from_secs(60))
-            }),
-        );
+            })
+        });
         has_entered.recv().unwrap();
         let reader = spawn("test", async move {
             entered.send(()).unwrap();

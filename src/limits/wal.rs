@@ -4,6 +4,8 @@
 /// as a sync.
 pub(crate) const WAL_ENTRY_BYTES_MAX: u64 = 128 * 1024;
 
+/// A request of at most this size appends to all its partitions before it asks for a flush.
+pub(crate) const FLUSH_BATCH_BYTES_MAX: usize = 512 * 1024;
 /// Size from which a write-ahead log file takes no more entries.
 pub(crate) const WAL_FILE_BYTES: u64 = 32 * 1024 * 1024;
 

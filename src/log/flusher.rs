@@ -6,6 +6,7 @@
 
 use super::durable::DurableUpdate;
 use super::flush::FlushJob;
+use super::flush_batch;
 use super::sync_costs::SyncCosts;
 use crate::env::disk::Disk;
 use crate::env::spawn;
@@ -195,22 +196,35 @@ impl Flusher {
     /// Asks for a flush of all that `target` has appended so far. Asking again before it has
     /// begun costs nothing.
     pub fn request(&self, target: Arc<dyn FlushTarget>) {
-        let work = &self.0.0;
+        if !flush_batch::hold(self, &target) {
+            self.enqueue([&target].into_iter());
+        }
+    }
+
+    pub(super) fn enqueue<'a>(&self, targets: impl Iterator<Item = &'a Target>) {
+        let (work, now) = (&self.0.0, Instant::now());
         let mut queue = work.queue();
-        match queue.phases.get(&identity(&target)) {
-            Some(Phase::Queued | Phase::RunningAgain) => {}
-            Some(Phase::Running) => queue.set(&target, Phase::RunningAgain),
-            None => {
-                // Otherwise a thread is on its way, or will look again when it is done.
-                let wakes = !queue.is_collecting && !queue.can_collect();
-                queue.set(&target, Phase::Queued);
-                queue.requested.push_back((Instant::now(), target));
-                drop(queue);
-                if wakes {
-                    work.more.notify_one();
+        // Otherwise a thread is on its way, or will look again when it is done.
+        let was_idle = !queue.is_collecting && !queue.can_collect();
+        for target in targets {
+            match queue.phases.get(&identity(target)) {
+                Some(Phase::Queued | Phase::RunningAgain) => {}
+                Some(Phase::Running) => queue.set(target, Phase::RunningAgain),
+                None => {
+                    queue.set(target, Phase::Queued);
+                    queue.requested.push_back((now, Arc::clone(target)));
                 }
             }
         }
+        let wakes = was_idle && queue.can_collect();
+        drop(queue);
+        if wakes {
+            work.more.notify_one();
+        }
+    }
+
+    pub(super) fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
     }
 
     /// Flushes, on the calling thread, everything that was asked for by now.

@@ -11,6 +11,8 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+const LINEAR_SEARCH_MAX: usize = 4;
+
 #[derive(Debug)]
 struct Chunk {
     base: Offset,
@@ -42,7 +44,13 @@ impl Tail {
         if chunks.front().is_none_or(|first| first.base > from) {
             return None;
         }
-        let at = chunks.partition_point(|chunk| chunk.last < from);
+        // Most reads want the last few batches, and a binary search would miss the CPU cache each step.
+        let newest =
+            chunks.iter().rev().take(LINEAR_SEARCH_MAX).position(|chunk| chunk.last < from);
+        let at = match newest {
+            Some(after) => chunks.len() - after,
+            None => chunks.partition_point(|chunk| chunk.last < from),
+        };
         let mut taken = Vec::new();
         let mut bytes = 0;
         for chunk in chunks.range(at..) {

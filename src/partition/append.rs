@@ -1,6 +1,6 @@
 //! Writing: append in request order, then wait for the high watermark.
 
-use super::waiters::WaiterKey;
+use super::waiters::{Outcome, WaiterKey};
 use super::{Aftermath, Error, Inner, Partition};
 use crate::env::spawn;
 use crate::log::{self, AppendError, Incoming, Origin};
@@ -9,6 +9,8 @@ use crate::replica::Input;
 use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
+use std::sync::Weak;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// When a produce counts as done.
@@ -98,33 +100,34 @@ impl Partition {
     /// append is over; [`Error::Storage`]; [`Error::NotEnoughReplicasAfterAppend`]. What became of
     /// the write is then unknown.
     pub async fn committed(&self, appended: &Appended, deadline: Instant) -> Result<(), Error> {
+        self.watch_commit(appended).until(deadline).await
+    }
+
+    /// Begins the wait of [`Self::committed`]. Its outcome is kept until it is asked for.
+    pub(crate) fn watch_commit(&self, appended: &Appended) -> CommitWait {
+        CommitWait(self.register(appended))
+    }
+
+    fn register(&self, appended: &Appended) -> Result<Option<Registration>, Error> {
         if Mutant::AcksNotAwaited.is_active() {
-            return Ok(());
+            return Ok(None);
         }
         let needed = appended.last_offset.next();
-        let (key, receiver) = {
-            let mut inner = self.lock();
-            inner.check_leader(LeaderEpoch::NONE)?;
-            if inner.replica.leader_epoch() != appended.leader_epoch {
-                return Err(Error::NotLeader);
-            }
-            if inner.replica.high_watermark() >= needed {
-                return if inner.replica.has_enough_replicas() {
-                    Ok(())
-                } else {
-                    Err(Error::NotEnoughReplicasAfterAppend)
-                };
-            }
-            // "Timed out" is what a client may retry without knowing what happened.
-            inner.waiters.add(needed).ok_or(Error::Timeout)?
-        };
-        let _registration = Registration { partition: self, key };
-        match tokio::time::timeout_at(deadline, receiver).await {
-            Ok(Ok(outcome)) => outcome.into_result(),
-            // The partition was closed or deleted.
-            Ok(Err(_)) => Err(Error::NotLeader),
-            Err(_) => Err(Error::Timeout),
+        let mut inner = self.lock();
+        inner.check_leader(LeaderEpoch::NONE)?;
+        if inner.replica.leader_epoch() != appended.leader_epoch {
+            return Err(Error::NotLeader);
         }
+        if inner.replica.high_watermark() >= needed {
+            return if inner.replica.has_enough_replicas() {
+                Ok(None)
+            } else {
+                Err(Error::NotEnoughReplicasAfterAppend)
+            };
+        }
+        // "Timed out" is what a client may retry without knowing what happened.
+        let (key, outcome) = inner.waiters.add(needed).ok_or(Error::Timeout)?;
+        Ok(Some(Registration { partition: self.myself.clone(), key, outcome }))
     }
 
     /// How many produces wait for the high watermark.
@@ -134,15 +137,34 @@ impl Partition {
     }
 }
 
-/// Forgets the waiter when its future is dropped or times out.
-struct Registration<'a> {
-    partition: &'a Partition,
-    key: WaiterKey,
+/// A wait for the high watermark, or its result if that was known at once.
+pub(crate) struct CommitWait(Result<Option<Registration>, Error>);
+
+impl CommitWait {
+    /// Fails as [`Partition::committed`] does.
+    pub(crate) async fn until(self, deadline: Instant) -> Result<(), Error> {
+        let Some(mut registration) = self.0? else { return Ok(()) };
+        let outcome = tokio::time::timeout_at(deadline, &mut registration.outcome).await;
+        let outcome = outcome.map_err(|_| Error::Timeout)?;
+        // The waiter is gone already.
+        registration.partition = Weak::new();
+        // Without an outcome, the partition was closed or deleted.
+        outcome.map_or(Err(Error::NotLeader), Outcome::into_result)
+    }
 }
 
-impl Drop for Registration<'_> {
+/// Forgets the waiter when its future is dropped or times out.
+struct Registration {
+    partition: Weak<Partition>,
+    key: WaiterKey,
+    outcome: oneshot::Receiver<Outcome>,
+}
+
+impl Drop for Registration {
     fn drop(&mut self) {
-        self.partition.lock().waiters.remove(self.key);
+        if let Some(partition) = self.partition.upgrade() {
+            partition.lock().waiters.remove(self.key);
+        }
     }
 }
 

@@ -6,12 +6,13 @@
 
 mod verify;
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::{common, recompress, restore};
@@ -23,6 +24,7 @@ use crate::kafka::metrics::Metrics;
 use crate::kafka::read_only;
 use crate::kafka::view::{LeaderHint, View};
 use crate::limits;
+use crate::log::batch_flushes;
 use crate::metadata::Image;
 use crate::partition::{Acks, Appended, Partition};
 use crate::protocol::messages::produce::{
@@ -83,12 +85,18 @@ pub(in crate::kafka) async fn handle(
     // It would keep the frame shared, and every batch would be copied.
     drop(request.transactional_id);
     let mut topics = Vec::with_capacity(request.topic_data.len());
-    spawn::polled_in_place(async {
-        for topic in request.topic_data {
-            topics.push(append_topic(broker, call, &image, topic, accepted, &verified).await);
-        }
-    })
-    .await;
+    {
+        let mut appends = pin!(async {
+            for topic in request.topic_data {
+                topics.push(append_topic(broker, call, &image, topic, accepted, &verified).await);
+            }
+        });
+        // One handover and one flush request for all partitions.
+        poll_fn(|context| {
+            spawn::in_place(|| batch_flushes(call.frame_bytes, || appends.as_mut().poll(context)))
+        })
+        .await;
+    }
 
     if acks == Some(Acks::None) {
         // Nobody reads an answer. A closed connection is the only way to tell of an error.
@@ -271,15 +279,19 @@ fn one_batch(records: Option<Bytes>, version: i16) -> Result<Bytes, ProduceFailu
 
 /// Turns every waiting row into a done or a failed one.
 async fn wait_for_commits(topics: &mut [TopicRows], deadline: Instant, version: i16) {
-    let waits = topics.iter_mut().flat_map(|topic| &mut topic.rows).map(|(_, row)| async move {
-        if let Row::Waiting { partition, appended } = row {
-            *row = match partition.committed(appended, deadline).await {
-                Ok(()) => Row::Done(*appended),
-                Err(error) => Row::Failed(errors::produce_failure(&error, version)),
-            };
-        }
+    let rows = topics.iter_mut().flat_map(|topic| &mut topic.rows);
+    let waits = rows.filter_map(|(_, row)| {
+        let Row::Waiting { partition, appended } = row else { return None };
+        let (wait, appended) = (partition.watch_commit(appended), *appended);
+        Some((row, wait, appended))
     });
-    join_all(waits).await;
+    // The last append usually commits last, so waiting for it first takes one wake-up for all.
+    for (row, wait, appended) in waits.collect::<Vec<_>>().into_iter().rev() {
+        *row = match wait.until(deadline).await {
+            Ok(()) => Row::Done(appended),
+            Err(error) => Row::Failed(errors::produce_failure(&error, version)),
+        };
+    }
 }
 
 fn respond(broker: &Broker, call: &Call, image: &Image, topics: Vec<TopicRows>) -> ProduceResponse {

@@ -4,6 +4,7 @@ use super::{Core, Options, Sent, Throttle};
 use crate::env::clock::Clock;
 use crate::env::spawn;
 use crate::limits::REPLICA_CALL_MS_MAX;
+use crate::log::batch_flushes;
 use crate::partition::Partition;
 use crate::replica::FlushReport;
 use crate::rpc::replica::{FetchResponse, RangeRequest, Report, ReportResponse};
@@ -283,7 +284,9 @@ impl Worker {
         match done {
             // One handover for the appends to all partitions.
             Done::Fetch(id, Ok(response)) if !response.records.is_empty() => {
-                spawn::in_place(|| state.core.on_response(now_ms, id, response));
+                let bytes = response.records.iter().map(bytes::Bytes::len).sum();
+                let append = || state.core.on_response(now_ms, id, response);
+                spawn::in_place(|| batch_flushes(bytes, append));
             }
             Done::Fetch(id, Ok(response)) => state.core.on_response(now_ms, id, response),
             Done::Fetch(id, Err(error)) => {
