@@ -101,6 +101,8 @@ pub(super) struct FrameReader<R> {
     buffer: BytesMut,
     /// Size of the first read: requests of one client are much alike.
     ahead: usize,
+    /// Size of the last large frame. One like it gets its memory at once, instead of growing by copies.
+    last_large: usize,
     budgets: FrameBudgets,
     options: FrameOptions,
 }
@@ -108,7 +110,14 @@ pub(super) struct FrameReader<R> {
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// A reader on `socket`.
     pub(super) fn new(socket: R, budgets: FrameBudgets, options: FrameOptions) -> Self {
-        Self { socket, buffer: BytesMut::new(), ahead: FIRST_READ_BYTES, budgets, options }
+        Self {
+            socket,
+            buffer: BytesMut::new(),
+            ahead: FIRST_READ_BYTES,
+            last_large: 0,
+            budgets,
+            options,
+        }
     }
 
     /// The next frame.
@@ -185,7 +194,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             let end = frame.len() + step;
             if end > frame.capacity() {
                 // Capacity that is not written yet takes address space, but no memory.
-                let capacity = (4 * end).max(FRAME_CAPACITY_BYTES_MIN).min(length);
+                let proven = end.max(self.last_large);
+                let capacity = (4 * proven).max(FRAME_CAPACITY_BYTES_MIN).min(length);
                 let received = std::mem::replace(&mut frame, BytesMut::with_capacity(capacity));
                 frame.put(received);
             }
@@ -205,6 +215,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             }
             time_left = deadline.saturating_duration_since(Instant::now());
         }
+        self.last_large = length;
         Ok((frame, lease))
     }
 
