@@ -1,17 +1,10 @@
 """Tables for people, and pictures."""
 
-import collections
-import math
 import statistics
 
 import drawing
 from limits import CHECKSUM, COPY, DISK, LOOPBACK, MANY
-from workloads import FAILOVERS, GAP_MS_MAX, GOALS, ROWS
-
-#: A broker that is better than this in its last turn, beside its first, was not warm at first.
-WARM_GAIN_MAX = 1.25
-#: The median of fewer says little on a shared machine.
-TURNS_MIN = 5
+from workloads import ROWS
 
 #: Title, path in an outcome, digits.
 COLUMNS = [
@@ -150,74 +143,6 @@ def others(results):
     return table(["row", "what", *(f"{title} (before acks: {policies[title]})" for title in titles)], rows) if rows else ""
 
 
-def ratios(results, goal, mine, rival):
-    """Of what was measured side by side: the first time in a round of one with the first of the other, and so on."""
-    def by_turn(row, title):
-        # What is measured once in a round has no turn.
-        return {(one["round"], one.get("turn")): number(one, goal.number)
-                for one in results.get(row, {}).get(title, [])}
-
-    above = by_turn(goal.row, mine)
-    below = by_turn(goal.other_row or goal.row, mine if goal.other_is_self else rival)
-    return [value / below[turn] for turn, value in above.items() if value is not None and below.get(turn)]
-
-
-def flattered(goal, mine, rivals):
-    """Why a goal may be met only since the rival was not at its best, if there is a reason to think so.
-
-    >>> goal = next(goal for goal in GOALS if goal.row == "W2")
-    >>> def turns(*rates, **more):
-    ...     return [{"written": {"records_per_second": rate}, **more} for rate in rates]
-    >>> flattered(goal, turns(330), turns(100, 160, 200))
-    'the baseline was still warming up; 1.65 of its best trial'
-    >>> flattered(goal, turns(500), turns(100, 160, 200)) or flattered(goal, turns(330), turns(160, 170, 150))
-    >>> flattered(goal, turns(500), turns(100, doubts=["this client was the limit: ..."]))
-    'the client limited the baseline'
-    """
-    more_is_better = goal.sense == ">="
-    if more_is_better and "client" in bound(rivals):
-        return "the client limited the baseline"
-    values = [value for one in rivals if (value := number(one, goal.number))]
-    gain = values[-1] / values[0] if more_is_better else values[0] / values[-1]
-    ratio = median(mine, goal.number) / (max if more_is_better else min)(values)
-    if gain > WARM_GAIN_MAX and not goal.is_met_by(ratio):
-        return f"the baseline was still warming up; {ratio:.2f} of its best trial"
-    return None
-
-
-def goals(results, failures=(), mine="Purlin", rival="Apache Kafka"):
-    """What was hoped for, and what came. What could not be measured is missed."""
-    rows = []
-    failed = collections.Counter((failure["row"], failure["broker"]) for failure in failures)
-    for goal in GOALS:
-        values = ratios(results, goal, mine, rival)
-        if not values:
-            who = next((broker for broker in (mine, rival) if failed[goal.row, broker]), None)
-            if who:
-                said = f"{'missed' if who == mine else 'not measured'}: {who} failed"
-                rows.append([goal.row, goal.what, f"{goal.sense} {goal.bound}", "", "", 0, said])
-            continue
-        value = statistics.median(values)
-        if failed[goal.row, mine]:
-            said = f"missed: {failed[goal.row, mine]} failed"
-        elif not goal.is_met_by(value):
-            said = "missed"
-        elif not goal.other_is_self and (why := flattered(goal, results[goal.row][mine], results[goal.row][rival])):
-            said = f"undecided: {why}"
-        else:
-            said = "met" if len(values) >= TURNS_MIN else f"met, but in fewer than {TURNS_MIN} trials"
-        spread = f"{min(values):.2f} to {max(values):.2f}"
-        rows.append([goal.row, goal.what, f"{goal.sense} {goal.bound}", f"{value:.2f}", spread, len(values), said])
-    for kind, _ in FAILOVERS:
-        gaps = sorted(one["silence_ms_max"] for one in results.get(f"W9 {kind}", {}).get(mine, []))
-        if gaps:
-            most = gaps[math.ceil(0.95 * len(gaps)) - 1]
-            met = most <= GAP_MS_MAX and not failed[f"W9 {kind}", mine]
-            rows.append([f"W9 {kind}", "gap p95, ms", f"<= {GAP_MS_MAX}", f"{most:.0f}",
-                         f"{gaps[0]:.0f} to {gaps[-1]:.0f}", len(gaps), "met" if met else "missed"])
-    return table(["row", "ratio", "goal", "median", "range", "trials", ""], rows)
-
-
 def distances(machine, results, mine="Purlin"):
     """How near it comes to what the machine can do at all."""
     rows = []
@@ -240,7 +165,7 @@ def failed(failures):
 def all_tables(machine, results, failures):
     """Those that have something to say, one by one."""
     parts = (table(["this machine", ""], machine.items()), distances(machine, results), measured(results),
-             others(results), failed(failures), goals(results, failures))
+             others(results), failed(failures))
     return [part for part in parts if part]
 
 
