@@ -210,6 +210,12 @@ pub(super) fn nearest<'a>(wrong: &str, known: impl Iterator<Item = &'a str>) -> 
         .map(|(_, name)| name)
 }
 
+/// The end of a message that suggests the [`nearest`] name; empty if none is close.
+pub(super) fn did_you_mean<'a>(wrong: &str, known: impl Iterator<Item = &'a str>) -> String {
+    let near = nearest(wrong, known);
+    near.map(|near| format!("; did you mean '{}'?", printable(near))).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

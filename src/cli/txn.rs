@@ -1,7 +1,7 @@
 //! `purlin txn …`.
 
 use super::connect::{Connect, block_on};
-use super::failure::{Failure, nearest};
+use super::failure::{Failure, did_you_mean};
 use super::output::{Output, printable, table};
 use crate::client::Admin;
 use crate::client::admin::{TransactionFilter, TransactionInfo};
@@ -222,8 +222,7 @@ async fn find(admin: &Admin, id: &str) -> Result<TransactionInfo, Failure> {
         Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
             let all = TransactionFilter::default();
             let known = admin.list_transactions(&all).await.unwrap_or_default();
-            let near = nearest(id, known.iter().map(|one| one.transactional_id.as_str()));
-            let near = near.map(|near| format!("; did you mean '{near}'?")).unwrap_or_default();
+            let near = did_you_mean(id, known.iter().map(|one| one.transactional_id.as_str()));
             let cause = format!("transactional id '{id}' does not exist{near}");
             Err(Failure::new(printable(&cause), "purlin txn list"))
         }

@@ -1,7 +1,7 @@
 //! `purlin user …`.
 
 use super::connect::{Connect, block_on};
-use super::failure::{Failure, nearest, warn};
+use super::failure::{Failure, did_you_mean, warn};
 use super::output::{Output, printable};
 use crate::client::Admin;
 use crate::limits::access::{PASSWORD_BYTES_MAX, SCRAM_ITERATIONS};
@@ -125,8 +125,7 @@ async fn look_up(admin: &Admin, name: &str) -> Result<(Vec<ScramMechanism>, Vec<
 }
 
 fn unknown(name: &str, known: &[String]) -> Failure {
-    let near = nearest(name, known.iter().map(String::as_str));
-    let hint = near.map(|near| format!("; did you mean '{near}'?")).unwrap_or_default();
+    let hint = did_you_mean(name, known.iter().map(String::as_str));
     Failure::new(format!("user '{name}' does not exist{hint}"), LOOK)
 }
 

@@ -13,8 +13,7 @@ pub(super) async fn handle(
     call: &Call,
     request: &UpdateFeaturesRequest,
 ) -> Option<UpdateFeaturesResponse> {
-    let fields = request.unknown_tagged_fields.as_slice();
-    let (_, json) = fields.iter().find(|(tag, _)| *tag == CONTROL_TAG)?;
+    let json = request.unknown_tagged_fields.get(CONTROL_TAG)?;
     let mut response = UpdateFeaturesResponse::default();
     match carry_out(broker, call, json).await {
         Ok(outcome) => {

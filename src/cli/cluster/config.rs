@@ -1,7 +1,7 @@
 //! `purlin cluster config get|set|unset`: broker settings of a running cluster.
 
 use super::ClusterArgs;
-use crate::cli::failure::{Failure, nearest};
+use crate::cli::failure::{Failure, did_you_mean, nearest};
 use crate::client::Admin;
 use crate::client::admin::{ConfigChange, ConfigEntry, Resource};
 use crate::metadata::state::configs::{BROKER_CONFIGS, ConfigKind, Dynamic};
@@ -105,8 +105,7 @@ async fn nodes(admin: &Admin, named: Option<i32>) -> Result<Vec<NodeId>, Failure
 }
 
 fn unknown<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Failure {
-    let near = nearest(key, known).map(|near| format!("; did you mean '{near}'?"));
-    Failure::new(format!("brokers have no setting '{key}'{}", near.unwrap_or_default()), ALL)
+    Failure::new(format!("brokers have no setting '{key}'{}", did_you_mean(key, known)), ALL)
 }
 
 /// One value of a setting, and the nodes that have it.

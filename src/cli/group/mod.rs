@@ -5,7 +5,7 @@ mod partitions;
 mod seek;
 
 use super::connect::{Connect, block_on};
-use super::failure::{Failure, nearest};
+use super::failure::{Failure, did_you_mean};
 use super::output::{Output, printable};
 use super::selection::Selection;
 use crate::client::admin::TopicPartition;
@@ -191,9 +191,8 @@ async fn explained(
     match error.code() {
         Some(ErrorCode::GroupIdNotFound) => {
             let known = admin.list_groups().await.unwrap_or_default();
-            let near = nearest(group, known.iter().map(|one| one.group.as_str()));
-            let near = near.map(|near| format!("; did you mean '{}'?", printable(near)));
-            let (group, near) = (printable(group), near.unwrap_or_default());
+            let near = did_you_mean(group, known.iter().map(|one| one.group.as_str()));
+            let group = printable(group);
             Failure::new(format!("group '{group}' does not exist{near}"), "purlin group list")
         }
         // A commit from outside is answered with the second when there are members.

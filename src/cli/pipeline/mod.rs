@@ -4,7 +4,7 @@ mod run;
 mod show;
 
 use super::connect::{Connect, block_on};
-use super::failure::{Failure, nearest};
+use super::failure::{Failure, did_you_mean};
 use super::output::Output;
 use super::text::counted;
 use crate::client::Cluster;
@@ -156,7 +156,6 @@ fn resolve(argument: &str) -> Result<(String, Option<Pipeline>), Failure> {
 
 async fn unknown(cluster: &Arc<Cluster>, name: &str) -> Failure {
     let known = connect::list(cluster).await.unwrap_or_default();
-    let near = nearest(name, known.iter().map(|pipeline| pipeline.name.as_str()));
-    let hint = near.map(|near| format!("; did you mean '{near}'?")).unwrap_or_default();
+    let hint = did_you_mean(name, known.iter().map(|pipeline| pipeline.name.as_str()));
     Failure::new(format!("pipeline '{name}' has no stored state{hint}"), "purlin connect list")
 }

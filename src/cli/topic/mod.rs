@@ -6,7 +6,7 @@ mod describe;
 
 use super::confirm::Confirm;
 use super::connect::{Connect, block_on};
-use super::failure::{Failure, nearest};
+use super::failure::{Failure, did_you_mean, nearest};
 use super::output::Output;
 use crate::client::admin::{CreatedTopic, NewTopic, Resource};
 use crate::client::cluster::TopicInfo;
@@ -202,8 +202,7 @@ async fn refuse_unknown(admin: &Admin, keys: &[String]) -> Result<(), Failure> {
     let Some(wrong) = keys.iter().find(|key| !known.is_empty() && !known.contains(key)) else {
         return Ok(());
     };
-    let near = nearest(wrong, known.iter().map(String::as_str));
-    let near = near.map(|near| format!("; did you mean '{near}'?")).unwrap_or_default();
+    let near = did_you_mean(wrong, known.iter().map(String::as_str));
     Err(Failure::new(
         format!("topics have no setting '{wrong}'{near}"),
         "purlin topic describe TOPIC --all, which lists every setting",

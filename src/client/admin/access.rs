@@ -166,10 +166,9 @@ impl Admin {
             all.extend(row.credential_infos.iter().filter_map(|info| {
                 let mechanism = ScramMechanism::from_wire(info.mechanism)?;
                 let iterations = info.iterations.unsigned_abs();
-                let mut fields = info.unknown_tagged_fields.as_slice().iter();
-                let exported = fields.find(|(tag, _)| *tag == CREDENTIAL_TAG);
+                let exported = info.unknown_tagged_fields.get(CREDENTIAL_TAG);
                 let stored = exported
-                    .and_then(|(_, bytes)| ScramCredential::import(mechanism, iterations, bytes));
+                    .and_then(|bytes| ScramCredential::import(mechanism, iterations, bytes));
                 Some(UserCredential { user: row.user.to_string(), mechanism, iterations, stored })
             }));
         }

@@ -41,8 +41,7 @@ impl Admin {
             pooled => pooled?,
         };
         let response = connection.call(&request).await?;
-        let fields = response.unknown_tagged_fields.as_slice();
-        let Some((_, json)) = fields.iter().find(|(tag, _)| *tag == REPORT_TAG) else {
+        let Some(json) = response.unknown_tagged_fields.get(REPORT_TAG) else {
             return Ok(None);
         };
         let unreadable = |error: &serde_json::Error| {

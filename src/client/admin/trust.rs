@@ -17,8 +17,7 @@ impl Admin {
         request.unknown_tagged_fields.push(CONTROL_TAG, json.into());
         let response = self.cluster.any_connection().await?.call(&request).await?;
         check(what.to_owned(), response.error_code, response.error_message.as_deref())?;
-        let fields = response.unknown_tagged_fields.as_slice();
-        let json = fields.iter().find(|(tag, _)| *tag == CONTROL_TAG);
-        Ok(json.and_then(|(_, json)| serde_json::from_slice(json).ok()))
+        let json = response.unknown_tagged_fields.get(CONTROL_TAG);
+        Ok(json.and_then(|json| serde_json::from_slice(json).ok()))
     }
 }

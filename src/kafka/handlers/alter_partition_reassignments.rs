@@ -17,9 +17,8 @@ pub(in crate::kafka) async fn handle(
     _: &Call,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
-    let field =
-        |wanted| request.unknown_tagged_fields.as_slice().iter().find(|(tag, _)| *tag == wanted);
-    if let Some((_, json)) = field(REBALANCE_TAG) {
+    let field = |wanted| request.unknown_tagged_fields.get(wanted);
+    if let Some(json) = field(REBALANCE_TAG) {
         return rebalance(broker, json).await;
     }
     let allow_replication_factor_change = request.allow_replication_factor_change;

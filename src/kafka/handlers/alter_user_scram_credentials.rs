@@ -87,9 +87,8 @@ fn removal(rules: &Rules, item: &ScramCredentialDeletion) -> Result<Change, Refu
 fn update(item: &ScramCredentialUpsertion) -> Result<Change, Refused> {
     let mechanism = mechanism(&item.name, item.mechanism)?;
     let iterations = u32::try_from(item.iterations).unwrap_or(0);
-    let mut fields = item.unknown_tagged_fields.as_slice().iter();
-    let credential = match fields.find(|(tag, _)| *tag == CREDENTIAL_TAG) {
-        Some((_, exported)) => ScramCredential::import(mechanism, iterations, exported),
+    let credential = match item.unknown_tagged_fields.get(CREDENTIAL_TAG) {
+        Some(exported) => ScramCredential::import(mechanism, iterations, exported),
         None => (item.salted_password.len() == mechanism.key_bytes()).then(|| {
             let (salted, salt) = (&item.salted_password, item.salt.to_vec());
             ScramCredential::from_salted_password(mechanism, salted, salt, iterations)

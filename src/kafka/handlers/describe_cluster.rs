@@ -45,7 +45,7 @@ pub(in crate::kafka) async fn handle(
         });
         response.brokers = rows.collect();
     }
-    if request.unknown_tagged_fields.as_slice().iter().any(|(tag, _)| *tag == REPORT_TAG)
+    if request.unknown_tagged_fields.get(REPORT_TAG).is_some()
         && let Some(reporter) = broker.hooks.reporter.clone()
         && let Ok(json) = serde_json::to_vec(&reporter.report().await)
     {

@@ -19,8 +19,7 @@ pub(in crate::kafka) async fn handle(
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
     let rules = applied(broker);
-    let mut fields = request.unknown_tagged_fields.as_slice().iter();
-    let exports = fields.any(|(tag, _)| *tag == CREDENTIAL_TAG);
+    let exports = request.unknown_tagged_fields.get(CREDENTIAL_TAG).is_some();
     if exports && rules.has_users() {
         let api = ApiKey::DescribeUserScramCredentials.name();
         audit::changed(&call.session, api, "export stored credentials");

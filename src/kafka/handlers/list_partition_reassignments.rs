@@ -25,8 +25,7 @@ pub(in crate::kafka) async fn handle(
         topics: moving(&image, &request),
         ..Default::default()
     };
-    let fields = request.unknown_tagged_fields.as_slice();
-    if let Some((_, json)) = fields.iter().find(|(tag, _)| *tag == REBALANCE_TAG) {
+    if let Some(json) = request.unknown_tagged_fields.get(REBALANCE_TAG) {
         let reply = match serde_json::from_slice(json) {
             Ok(query) => broker.context.metadata.rebalance_query(query).await,
             Err(_) => Reply::not_understood(),

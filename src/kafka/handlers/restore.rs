@@ -27,8 +27,7 @@ use crate::types::version::Feature;
 use crate::types::{Offset, TopicName, TopicPartition};
 
 fn restore_id(request: &ProduceRequest) -> Option<&[u8]> {
-    let mut fields = request.unknown_tagged_fields.as_slice().iter();
-    fields.find(|(tag, _)| *tag == RESTORE_TAG).map(|(_, id)| &id[..])
+    request.unknown_tagged_fields.get(RESTORE_TAG).map(|id| &id[..])
 }
 
 fn failure(code: ErrorCode, message: String) -> ProduceFailure {

@@ -43,7 +43,7 @@ fn unless<T>(call: &Call, operation: Operation, refusal: impl FnOnce() -> T) -> 
 }
 
 fn has(fields: &TaggedFields, wanted: u32) -> bool {
-    fields.as_slice().iter().any(|(tag, _)| *tag == wanted)
+    fields.get(wanted).is_some()
 }
 
 /// Everyone may list the brokers. The health report names topics, so it needs Describe.

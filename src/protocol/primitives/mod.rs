@@ -83,6 +83,11 @@ impl TaggedFields {
         self.0.as_deref().map_or(&[], Vec::as_slice)
     }
 
+    /// The content of the first field with this tag.
+    pub(crate) fn get(&self, tag: u32) -> Option<&Bytes> {
+        self.as_slice().iter().find(|field| field.0 == tag).map(|(_, content)| content)
+    }
+
     /// Adds a field.
     pub fn push(&mut self, tag: u32, content: Bytes) {
         self.0.get_or_insert_default().push((tag, content));
