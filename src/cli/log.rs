@@ -30,7 +30,7 @@ pub(super) enum LogCommand {
 /// Flags of `log dump`.
 #[derive(Debug, clap::Args)]
 pub(super) struct DumpArgs {
-    /// Files of a data directory: .log, .index, .timeindex, .txnindex, .snapshot,
+    /// Files of a data directory: .log, .index, .timeindex, .txnindex, .snapshot, .wal,
     /// leader-epoch-checkpoint, the offset checkpoints, partition.metadata, meta.properties;
     /// vote, marks and snapshots of the metadata quorum
     #[arg(required = true, value_name = "FILE")]

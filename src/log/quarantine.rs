@@ -188,7 +188,8 @@ impl Quarantine {
     ) -> Result<(), Error> {
         match self.add(log, &offsets, (now, reason), pieces) {
             Err(error) if is_full(&error) => {
-                tracing::error!(%log, ?offsets, ?reason, "the disk is full; nothing was quarantined");
+                let (from, upto) = (offsets.start.0, offsets.end.0);
+                tracing::error!(%log, from, upto, ?reason, "the disk is full; nothing was quarantined");
                 Ok(())
             }
             result => result.map_err(Error::io(&self.dir)),

@@ -181,7 +181,7 @@ impl SegmentFiles {
     pub(super) fn distrust(&self, why: &str) {
         if !self.suspect.swap(true, Ordering::Relaxed) {
             let path = self.path(FileKind::Log);
-            tracing::warn!(path = %path.display(), why, "an index is corrupt; reading without it");
+            tracing::warn!(path = %path.display(), why, "an index is unusable; reading without it");
         }
     }
 

@@ -182,7 +182,8 @@ impl Wal {
             let offsets = first.place.from..last.place.upto;
             tracing::error!(
                 log = name,
-                ?offsets,
+                from = %offsets.start,
+                upto = %offsets.end,
                 "entries of the write-ahead log do not fit their segment; check the disk"
             );
             let pieces: Vec<_> =
