@@ -20,9 +20,12 @@ pub(super) struct Restrictions {
     policy: Arc<Policy>,
     session: Arc<Session>,
     metadata: metadata::Handle,
-    /// The topic that was last found readable, and the ACL revision at the time.
-    readable: Mutex<Option<(u64, TopicName)>>,
+    readable: LastAllowed,
+    writable: LastAllowed,
 }
+
+/// The topic that was last allowed, and the ACL revision at the time.
+type LastAllowed = Mutex<Option<(u64, TopicName)>>;
 
 impl Restrictions {
     /// `None` without an authoriser, and for super users.
@@ -38,6 +41,7 @@ impl Restrictions {
                 session,
                 metadata: metadata.clone(),
                 readable: Mutex::default(),
+                writable: Mutex::default(),
             })
         })
     }
@@ -91,14 +95,28 @@ impl Access {
 
     /// As [`Self::may`] with Read. A fetch asks once per partition, so the last topic is cached.
     pub(super) fn may_read(&self, topic: &TopicName) -> bool {
+        self.may_again(Operation::Read, topic, |this| &this.readable)
+    }
+
+    /// As [`Self::may`] with Write. Every produce request asks, so the last topic is cached.
+    pub(super) fn may_write(&self, topic: &TopicName) -> bool {
+        self.may_again(Operation::Write, topic, |this| &this.writable)
+    }
+
+    fn may_again(
+        &self,
+        operation: Operation,
+        topic: &TopicName,
+        cache: fn(&Restrictions) -> &LastAllowed,
+    ) -> bool {
         self.check(|this, image, _| {
             let revision = image.state().access().acls().revision();
-            let mut readable = this.readable.lock().unwrap_or_else(PoisonError::into_inner);
-            if readable.as_ref().is_some_and(|(at, name)| *at == revision && name == topic) {
+            let mut last = cache(this).lock().unwrap_or_else(PoisonError::into_inner);
+            if last.as_ref().is_some_and(|(at, name)| *at == revision && name == topic) {
                 return true;
             }
-            let is_allowed = self.may(Operation::Read, Resource::topic(topic.as_str()));
-            *readable = is_allowed.then(|| (revision, topic.clone()));
+            let is_allowed = self.may(operation, Resource::topic(topic.as_str()));
+            *last = is_allowed.then(|| (revision, topic.clone()));
             is_allowed
         })
     }

@@ -172,7 +172,7 @@ fn resolve(call: &Call, image: &Image, topic: &TopicProduceData) -> Result<Topic
     } else {
         TopicName::new(&topic.name).map_err(|_| ErrorCode::UnknownTopicOrPartition)?
     };
-    if !call.access.may(Operation::Write, Resource::topic(name.as_str())) {
+    if !call.access.may_write(&name) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
     if common::is_internal(name.as_str()) && !common::may_write_internal(call.client_id.as_ref()) {
