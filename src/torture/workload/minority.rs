@@ -18,7 +18,7 @@ use crate::protocol::records::{BatchIter, decode_records};
 use crate::protocol::{ErrorCode, Str};
 use crate::torture::check::{RESET, STRANDED};
 use crate::torture::history::{Action, Assign, Key, Kind, LogOffset, Op, Process, Step, Value};
-use crate::types::{LeaderEpoch, Offset, PartitionIndex};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -37,6 +37,26 @@ const POLL_MAX: Duration = Duration::from_millis(200);
 /// The last Fetch version that names topics.
 const FETCH_BY_NAME_MAX: i16 = 12;
 
+/// The keys whose partitions keep their minimum ISR without the isolated nodes. With five nodes, the
+/// minority can hold two of three replicas, and no client can then write anywhere.
+pub(in crate::torture) async fn writable_keys(
+    world: &World,
+    is_isolated: impl Fn(NodeId) -> bool,
+) -> Result<Vec<Key>, Error> {
+    let cluster = world.cluster("torture-minority").await?;
+    let mut keys = Vec::new();
+    for (number, topic) in (0..).zip(world.topics()) {
+        let info = cluster.require_topic(&topic).await?;
+        for (index, partition) in (0..).zip(&info.partitions) {
+            let remaining = partition.replicas.iter().filter(|node| !is_isolated(**node));
+            if remaining.count() >= world.min_isr(number) {
+                keys.extend(world.key(&topic, index));
+            }
+        }
+    }
+    Ok(keys)
+}
+
 /// A producer and a consumer that were given the address of one node only.
 pub(in crate::torture) struct Pinned {
     address: Address,
@@ -44,12 +64,14 @@ pub(in crate::torture) struct Pinned {
     sender: Sender,
     consumer: Consumer,
     reader: Process,
+    keys: Vec<Key>,
 }
 
 impl Pinned {
     pub(in crate::torture) async fn connect(
         world: &World,
         address: &Address,
+        keys: &[Key],
     ) -> Result<Self, Error> {
         let cluster = world.connect(vec![address.clone()], "torture-minority").await?;
         let options = ProducerOptions {
@@ -67,18 +89,29 @@ impl Pinned {
         // A separate client, so that the producer's errors do not refresh its metadata.
         let own = world.connect(vec![address.clone()], "torture-minority").await?;
         let mut consumer = Consumer::new(own, options);
-        for topic in world.topics() {
-            consumer.assign(&topic, &[], StartAt::Tail(10)).await?;
+        let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+        for (topic, partition) in keys.iter().map(|key| world.place(*key)) {
+            partitions.entry(topic).or_default().push(partition);
+        }
+        for (topic, partitions) in partitions {
+            consumer.assign(&topic, &partitions, StartAt::Tail(10)).await?;
         }
         let reader = world.new_process();
-        assign(world, reader, world.keys());
-        Ok(Self { address: address.clone(), cluster, sender, consumer, reader })
+        assign(world, reader, keys.to_vec());
+        Ok(Self {
+            address: address.clone(),
+            cluster,
+            sender,
+            consumer,
+            reader,
+            keys: keys.to_vec(),
+        })
     }
 
     /// Writes and reads until it has read a new record of every key, which only the majority has.
     pub(in crate::torture) async fn escape(mut self, world: &World, until: Instant) {
         let first_new: BTreeMap<Key, Value> =
-            world.keys().into_iter().map(|key| (key, world.next_value(key))).collect();
+            self.keys.iter().map(|&key| (key, world.next_value(key))).collect();
         let sender = &self.sender;
         let write = |key: Key| async move {
             let process = world.new_process();
@@ -90,7 +123,7 @@ impl Pinned {
             }
             None
         };
-        let writing = futures::future::join_all(world.keys().into_iter().map(write));
+        let writing = futures::future::join_all(first_new.keys().copied().map(write));
         let reading = async {
             let mut unread: BTreeSet<Key> = first_new.keys().copied().collect();
             while !unread.is_empty() && Instant::now() < until {
@@ -119,9 +152,14 @@ impl Pinned {
 }
 
 /// Starts a client on a node that is already isolated, as an application would: until it works.
-pub(in crate::torture) async fn join_late(world: &World, address: &Address, until: Instant) {
+pub(in crate::torture) async fn join_late(
+    world: &World,
+    address: &Address,
+    keys: &[Key],
+    until: Instant,
+) {
     loop {
-        match Pinned::connect(world, address).await {
+        match Pinned::connect(world, address, keys).await {
             Ok(client) => return client.escape(world, until).await,
             Err(error) if Instant::now() >= until => {
                 let what = format!("no client could start at the isolated node {address}: {error}");

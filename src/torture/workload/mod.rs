@@ -183,11 +183,9 @@ impl World {
 
     async fn make_topics(&self, admin: &Admin) -> Result<(), Error> {
         for number in 0..self.load.topics {
-            // With one in-sync replica enough for writes (Kafka's default) more can go wrong. Nothing that
-            // was acknowledged hangs on the node that fails first, as long as it comes back with its disk.
-            let least = if number % 2 == 0 { "2" } else { "1" };
+            let least = self.min_isr(number).to_string();
             let mut configs = KEEPS_ALL.to_vec();
-            configs.extend(self.can_spare_one().then_some(("min.insync.replicas", least)));
+            configs.extend(self.can_spare_one().then_some(("min.insync.replicas", least.as_str())));
             self.create(admin, self.topic(number), self.load.partitions, &configs).await?;
         }
         if self.load.workloads.contains(&Workload::Compact) {
@@ -226,6 +224,12 @@ impl World {
     /// Whether there are replicas enough to ask for two of them.
     fn can_spare_one(&self) -> bool {
         self.load.replicas.is_some_and(|replicas| replicas >= 3)
+    }
+
+    /// The minimum ISR of a topic. With 1 (Kafka's default) more can go wrong, but nothing that was
+    /// acknowledged depends on the node that fails first, as long as it returns with its disk.
+    fn min_isr(&self, topic: u32) -> usize {
+        if self.can_spare_one() && topic.is_multiple_of(2) { 2 } else { 1 }
     }
 
     async fn create(
