@@ -194,6 +194,19 @@ fn a_revocation_reaches_fetch_sessions_and_waiting_fetches() {
 }
 
 #[test]
+fn a_connection_that_has_written_gains_no_other_right_and_loses_a_revoked_one() {
+    let mut user = User::new();
+    let [topic, other] = ["written", "other"].map(|name| user.admin.create(name, 1, &[]));
+    user.add(ALLOW, &[(WRITE, TOPIC, &topic.name)]);
+    assert_eq!(user.client.produce(&topic, batch(&["a"])).error_code, OK);
+    assert_eq!(row_of(&user.client.call(&fetch_request(&topic, 0), 13)).error_code, DENIED);
+    assert_eq!(user.client.produce(&other, batch(&["b"])).error_code, DENIED);
+    assert_eq!(user.client.produce(&topic, batch(&["c"])).error_code, OK);
+    user.revoke_all();
+    assert_eq!(user.client.produce(&topic, batch(&["d"])).error_code, DENIED);
+}
+
+#[test]
 fn a_regular_expression_follows_the_topics_that_its_member_may_describe() {
     let mut user = User::new();
     let stem = fresh_name("regex");
