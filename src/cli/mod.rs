@@ -136,11 +136,10 @@ pub fn run() -> ExitCode {
         failure.report();
         return ExitCode::from(failure.code());
     }
-    let serves = matches!(&parsed.command, Command::Node(command) if command.serves());
-    if serves || matches!(parsed.command, Command::Dev(_)) {
-        crate::env::memory::reuse_buffers();
-    }
-    logging::start(&parsed.logs, serves);
+    logging::start(
+        &parsed.logs,
+        matches!(&parsed.command, Command::Node(command) if command.serves()),
+    );
     let result = match parsed.command {
         Command::Node(command) => node::run(command),
         Command::Config(command) => config::run(command),

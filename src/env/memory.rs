@@ -16,33 +16,6 @@ pub fn give_back() {
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 pub fn give_back() {}
 
-/// Makes the allocator reuse request buffers. By default it unmaps them and faults new pages in, and
-/// it spreads them over many arenas, because an async worker changes threads at each disk write.
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-#[expect(unsafe_code, reason = "glibc has no other interface for this")]
-pub(crate) fn reuse_buffers() {
-    /// The largest allocation from an arena, and the free memory that each keeps at its end.
-    const ARENA_KEPT_BYTES: i32 = 32 * 1024 * 1024;
-    // The operator's own settings win.
-    if std::env::vars_os().any(|(name, _)| {
-        name == "GLIBC_TUNABLES" || name.as_encoded_bytes().starts_with(b"MALLOC_")
-    }) {
-        return;
-    }
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    for (option, value) in [
-        (libc::M_ARENA_MAX, i32::try_from(cores.max(2)).unwrap_or(i32::MAX)),
-        (libc::M_MMAP_THRESHOLD, ARENA_KEPT_BYTES),
-        (libc::M_TRIM_THRESHOLD, ARENA_KEPT_BYTES),
-    ] {
-        // SAFETY: it takes two integers, and rejects values that it does not support.
-        unsafe { libc::mallopt(option, value) };
-    }
-}
-
-#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-pub(crate) fn reuse_buffers() {}
-
 #[cfg(all(test, target_os = "linux", target_env = "gnu"))]
 mod tests {
     use super::*;

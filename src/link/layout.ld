@@ -10,7 +10,8 @@ SECTIONS
     *(.text.*cli*output*printable* .text.*EscapedFields* .text.*3cli7torture*_names* .text.*7console6routes*)
     *(.text.*8protocol7records* .text.*protocol..records..*)
     /* Identical ones are merged, under the name of any of them. */
-    *(.text.*drop_in_place*closure*closure*)
+    *(.text.*drop_in_place*closure*closure* .text.*drop_in_place*Option*)
+    *aws_lc*(.text.startup* .text.do_library_init .text.*cpuid_setup)
   }
   /* Only with TLS or SASL. */
   .text.security : {
@@ -37,9 +38,10 @@ SECTIONS
     *(.text.*6purlin8protocol* .text.*purlin..protocol..*)
     *(.text.*6purlin11coordinator5group* .text.*6purlin11coordinator3txn* .text.*6purlin3log7compact*)
     *(.text.*6purlin3rpc4peer* .text.*_ZN5tarpc* .text.*$LT$tarpc..*)
-    *(.text.*serde_json..de..* .text.*serde_json..value* .text.*SerializeMap*)
-    *(.text.*OrderWrapper* .text.*TryCollect* .text.*MaybeDone*)
+    *(.text.*serde_json..de..* .text.*SerializeMap*)
+    *(.text.*OrderWrapper* .text.*TryCollect* .text.*MaybeDone*poll*)
     *(.text.*_ZN5hyper* .text.*_ZN4http* .text.*zlib_rs*)
+    *(.text.*btree*bulk_steal_right* .text.*btree*merge_tracking* .text.*btree*do_merge* .text.*FlatMap*advance_by*)
     *zstd_sys*(.text .text.*)
   }
 }
