@@ -4,15 +4,30 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
+	"fmt"
 	"log"
 	"os"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 func main() {
+	// franz-go does not retry every refused connection to a killed broker. The transaction's outcome
+	// is then unknown, and a new session resolves it. An error from a broker stays fatal.
+	for {
+		err := copyRecords()
+		if !errors.Is(err, syscall.ECONNREFUSED) {
+			log.Fatal(err)
+		}
+		log.Print("starting a new session: ", err)
+	}
+}
+
+func copyRecords() error {
 	bootstrap, group, id, input, output := os.Args[1], os.Args[2], os.Args[3], os.Args[4], os.Args[5]
 	session, err := kgo.NewGroupTransactSession(
 		kgo.SeedBrokers(strings.Split(bootstrap, ",")...),
@@ -34,12 +49,13 @@ func main() {
 		kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelWarn, nil)),
 	)
 	if err != nil {
-		log.Fatal(err)
+		return err
 	}
+	defer session.Close()
 	ctx := context.Background()
 	// Aborts a predecessor's transaction, whose pending offsets would block the first poll.
 	if _, _, err := session.Client().ProducerID(ctx); err != nil {
-		log.Fatal("InitProducerId: ", err)
+		return fmt.Errorf("InitProducerId: %w", err)
 	}
 	for transactions := 1; ; {
 		var copies []*kgo.Record
@@ -50,7 +66,7 @@ func main() {
 			continue
 		}
 		if err := session.Begin(); err != nil {
-			log.Fatal("begin: ", err)
+			return fmt.Errorf("begin: %w", err)
 		}
 		err := session.ProduceSync(ctx, copies...).FirstErr()
 		if err != nil {
@@ -58,7 +74,7 @@ func main() {
 		}
 		// After an abort the session rewinds to the committed offsets.
 		if _, err := session.End(ctx, kgo.TransactionEndTry(err == nil && transactions%5 != 0)); err != nil {
-			log.Fatal("end: ", err)
+			return fmt.Errorf("end: %w", err)
 		}
 		transactions++
 	}
