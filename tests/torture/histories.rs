@@ -728,6 +728,20 @@ fn a_torn_transaction_is_named_so() {
 }
 
 #[test]
+fn a_torn_transaction_is_reported_among_many_lost_writes() {
+    let mut text = String::new();
+    for value in 1..=20 {
+        text += &format!("0 invoke txn send 1:{value}\n0 ok txn send 1:{value}@{value}\n");
+    }
+    text += "0 invoke txn send 1:21 2:1\n0 ok txn send 1:21@21 2:1@0\n\
+             0 invoke txn send 2:2\n0 ok txn send 2:2@1\n1 ok poll 1:21@21 2:2@1";
+    let verdict = check(&notation::parse(&text), Bounds::default());
+    assert_eq!(verdict.counts[&Anomaly::LostWrite], 21);
+    let mut findings = verdict.findings.iter();
+    assert!(findings.any(|finding| finding.what.starts_with("torn transaction: value 1 of key 2")));
+}
+
+#[test]
 fn every_anomaly_is_found_and_nothing_else() {
     let mut seen = BTreeSet::new();
     for (anomaly, bad, good) in CASES {

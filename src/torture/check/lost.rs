@@ -15,9 +15,13 @@ pub(super) fn check(records: &Records, was_all_read: bool, verdict: &mut Verdict
             });
         }
     }
-    for ((key, value), sent) in &records.sent {
+    // Only the first few findings are shown, and a torn transaction says the most.
+    let sends = records.sent.iter().map(|(of, sent)| {
+        (of, sent, !records.readers.contains_key(of) && visible.contains(&sent.invoked))
+    });
+    let torn_first = sends.clone().filter(|send| send.2).chain(sends.filter(|send| !send.2));
+    for ((key, value), sent, is_torn) in torn_first {
         let reader = records.readers.get(&(*key, *value));
-        let is_torn = reader.is_none() && visible.contains(&sent.invoked);
         let torn = if is_torn { "torn transaction: " } else { "" };
         match (sent.outcome, reader) {
             (Kind::Fail, Some(reader)) => {
