@@ -9,6 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 /// Nothing was heard yet.
 const NEVER: i64 = -1;
 
+/// How old the controller's confirmation of its leadership may be when it extends a session. A
+/// successor's sessions begin no earlier than that confirmation, so a node's ends this much sooner.
+pub(super) fn confirmation_age_ms_max(session_timeout_ms: u64) -> u64 {
+    session_timeout_ms / 10
+}
+
 /// The last question that the controller answered with "you are not fenced".
 #[derive(Debug)]
 pub(super) struct Contact {
@@ -22,8 +28,9 @@ impl Contact {
     /// Nothing heard, with sessions of so many milliseconds.
     pub(super) fn new(session_timeout_ms: u64) -> Self {
         // The session and as much again: on a busy machine heartbeats are late without harm.
-        let session_ms = i64::try_from(session_timeout_ms).unwrap_or(i64::MAX);
-        let patience_ms = session_ms.saturating_mul(2);
+        let patience_ms = i64::try_from(session_timeout_ms.saturating_mul(2)).unwrap_or(i64::MAX);
+        let session_ms = session_timeout_ms - confirmation_age_ms_max(session_timeout_ms);
+        let session_ms = i64::try_from(session_ms).unwrap_or(i64::MAX);
         Self {
             asked_ms: AtomicI64::new(NEVER),
             ever: AtomicBool::new(false),
@@ -73,8 +80,8 @@ mod tests {
         let contact = Contact::new(1_000);
         assert!(contact.is_lost(0), "nothing was heard yet");
         contact.heard(5_000, false);
-        assert!(!contact.may_be_over(6_000));
-        assert!(contact.may_be_over(6_001));
+        assert!(!contact.may_be_over(5_900));
+        assert!(contact.may_be_over(5_901));
         assert!(!contact.is_lost(7_000));
         assert!(contact.is_lost(7_001));
         contact.heard(6_500, false);

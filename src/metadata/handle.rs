@@ -278,7 +278,7 @@ impl Handle {
                 // A controller that stood still and goes on does not know yet that there is another,
                 // which has fenced it: it must not vouch for itself.
                 if !fenced && asks_itself {
-                    proposer.confirm_leadership(within).await?;
+                    proposer.confirm_leadership(Duration::ZERO, within).await?;
                 }
                 // A demoted node that cannot apply its demotion must not name itself as leader.
                 let stale = matches!(answer, HeartbeatAnswer::Known { may_stop: true, .. })
@@ -318,8 +318,8 @@ impl Handle {
         self.0.contact.was_ever_made()
     }
 
-    /// Whether the controller may have fenced this node already: it has not vouched for it for a whole
-    /// session. Stricter than [`Self::is_isolated`], for answers that must not be out of date.
+    /// Whether the controller may have fenced this node already: it has not vouched for it for nearly
+    /// a session. Stricter than [`Self::is_isolated`], for answers that must not be out of date.
     #[must_use]
     pub fn may_be_fenced(&self) -> bool {
         self.0.contact.may_be_over(self.0.clock.monotonic_ms())

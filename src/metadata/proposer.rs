@@ -17,7 +17,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::Instant;
 
 /// What was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +37,8 @@ pub(super) struct Proposer {
     pub(super) publisher: Arc<Publisher>,
     /// For how long a leader may be without a quorum's answers before it counts as none.
     quorum_ms_max: u64,
+    /// When the last successful confirmation of leadership began.
+    confirmed: Mutex<Option<Instant>>,
     permits: Semaphore,
     stopped: AtomicBool,
 }
@@ -66,7 +69,18 @@ impl Proposer {
     ) -> Self {
         let permits = Semaphore::new(METADATA_PROPOSALS_MAX);
         let stopped = AtomicBool::new(false);
-        Self { cluster_id, node_id, raft, log, publisher, quorum_ms_max, permits, stopped }
+        let confirmed = Mutex::new(None);
+        Self {
+            cluster_id,
+            node_id,
+            raft,
+            log,
+            publisher,
+            quorum_ms_max,
+            confirmed,
+            permits,
+            stopped,
+        }
     }
 
     /// From now on every proposal fails.
@@ -102,17 +116,28 @@ impl Proposer {
         silent_ms.is_none_or(|silent_ms| silent_ms <= self.quorum_ms_max)
     }
 
-    /// Hears from a majority, now, that this node leads the group.
+    /// Hears from a majority that this node led the group at most `age_max` ago. Callers share
+    /// rounds, so their number does not grow with the cluster.
     ///
     /// # Errors
-    /// [`Error::NotController`] when it does not, or when no majority answers in time.
-    pub(super) async fn confirm_leadership(&self, within: Duration) -> Result<(), Error> {
-        match tokio::time::timeout(within, self.raft.get_read_log_id()).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => {
-                Err(Error::NotController { here: self.node_id, controller: None })
+    /// [`Error::NotController`] when it does not lead, or when no majority answers in time.
+    pub(super) async fn confirm_leadership(
+        &self,
+        age_max: Duration,
+        within: Duration,
+    ) -> Result<(), Error> {
+        let asked = Instant::now();
+        let confirm = async {
+            let mut confirmed = self.confirmed.lock().await;
+            if confirmed.is_none_or(|began| asked.saturating_duration_since(began) > age_max) {
+                let began = Instant::now();
+                self.raft.get_read_log_id().await.ok()?;
+                *confirmed = Some(began);
             }
-        }
+            Some(())
+        };
+        let outcome = tokio::time::timeout(within, confirm).await.ok().flatten();
+        outcome.ok_or(Error::NotController { here: self.node_id, controller: None })
     }
 
     /// Where a node is reached, as far as this one knows.

@@ -1,13 +1,16 @@
 //! The answering side of control calls: what only the controller can do, it does; all else is
 //! refused with its name.
 
+use super::super::contact::confirmation_age_ms_max;
 use super::super::peers::Peers;
 use super::super::proposer::Proposer;
 use super::super::raft::Contacts;
 use super::super::state::proposal::Extension;
 use super::super::state::{AdmitNode, Command, ElectionKind, RegisterBroker, Response};
 use super::super::{ControllerOptions, Error};
-use super::messages::{Admission, Admitted, ControlAnswer, ControlCall, Failure};
+use super::messages::{
+    Admission, Admitted, ControlAnswer, ControlCall, Failure, Heartbeat, HeartbeatAnswer,
+};
 use super::quorum;
 use super::rebalancer::Rebalancer;
 use super::recovery::Elector;
@@ -28,6 +31,7 @@ pub(in crate::metadata) struct Service {
     contacts: Arc<Contacts>,
     clock: Arc<dyn Clock>,
     shell: mpsc::Sender<Message>,
+    confirmation_age_max: Duration,
     validator: Validator,
     elector: Arc<Elector>,
     pub(super) rebalancer: Arc<Rebalancer>,
@@ -55,7 +59,18 @@ impl Service {
         };
         spawn::spawn("controller", task.run());
         let validator = Validator::default();
-        Self { proposer, contacts, clock, shell, validator, elector, rebalancer }
+        let confirmation_age_max =
+            Duration::from_millis(confirmation_age_ms_max(options.session_timeout_ms));
+        Self {
+            proposer,
+            contacts,
+            clock,
+            shell,
+            confirmation_age_max,
+            validator,
+            elector,
+            rebalancer,
+        }
     }
 
     /// The connections of a process were closed or reset.
@@ -125,8 +140,7 @@ impl Service {
                 quorum.map(ControlAnswer::Quorum).ok_or_else(|| self.proposer.not_controller())
             }
             ControlCall::Heartbeat(heartbeat) => {
-                let ask = |reply| Message::Heartbeat(heartbeat, reply);
-                Ok(ControlAnswer::Heartbeat(self.ask_shell(ask).await?))
+                self.heartbeat(heartbeat).await.map(ControlAnswer::Heartbeat)
             }
             ControlCall::Register(command) => {
                 self.compare_clocks(&command);
@@ -143,6 +157,23 @@ impl Service {
                 Ok(ControlAnswer::TakenUp)
             }
         }
+    }
+
+    async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<HeartbeatAnswer, Error> {
+        // This node confirms its own heartbeats where it sends them.
+        let is_remote = heartbeat.node_id != self.proposer.node_id;
+        let leaving = heartbeat.wants_shutdown;
+        let answer = self.ask_shell(|reply| Message::Heartbeat(heartbeat, reply)).await?;
+        // An isolated controller does not know that its successor has fenced the nodes on its side.
+        // A node that has handed over its partitions needs no quorum to stop.
+        if let HeartbeatAnswer::Known { fenced: false, may_stop } = answer
+            && is_remote
+            && !(leaving && may_stop)
+        {
+            let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
+            self.proposer.confirm_leadership(self.confirmation_age_max, within).await?;
+        }
+        Ok(answer)
     }
 
     async fn write(&self, entry: Extension) -> Result<ControlAnswer, Error> {

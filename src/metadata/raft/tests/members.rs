@@ -6,6 +6,7 @@ use super::super::super::{Command, Error, Handle, Heartbeat, HeartbeatAnswer};
 use super::mesh::{Group, Node, wait};
 use super::*;
 use crate::env::spawn;
+use crate::metadata::contact::confirmation_age_ms_max;
 use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{BrokerEpoch, IncarnationId};
 use std::collections::BTreeSet;
@@ -367,6 +368,18 @@ async fn a_controller_that_is_cut_off_commits_nothing_and_follows_afterwards() {
     group.stop().await;
 }
 
+fn heartbeat_of(node: &Node) -> Heartbeat {
+    let image = node.handle().image();
+    Heartbeat {
+        node_id: node.id,
+        broker_epoch: image.broker(node.id).expect("registered").epoch,
+        incarnation: node.incarnation(),
+        applied_count: image.applied_count(),
+        ready: true,
+        wants_shutdown: false,
+    }
+}
+
 /// One that stood still is in the same place: others may have fenced it, and it has not heard yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_controller_without_a_majority_does_not_vouch_for_itself() {
@@ -376,15 +389,7 @@ async fn a_controller_without_a_majority_does_not_vouch_for_itself() {
     if !node.handle().image().is_alive(old) {
         register(node).await;
     }
-    let image = node.handle().image();
-    let heartbeat = Heartbeat {
-        node_id: old,
-        broker_epoch: image.broker(old).expect("registered").epoch,
-        incarnation: node.incarnation(),
-        applied_count: image.applied_count(),
-        ready: true,
-        wants_shutdown: false,
-    };
+    let heartbeat = heartbeat_of(node);
     let answer = node.handle().heartbeat(heartbeat.clone()).await;
     assert!(matches!(answer, Ok(HeartbeatAnswer::Known { fenced: false, .. })), "{answer:?}");
     group.mesh.isolate(old, &group.ids(), true);
@@ -393,6 +398,33 @@ async fn a_controller_without_a_majority_does_not_vouch_for_itself() {
     assert!(matches!(answer, Err(Error::NotController { .. })), "{answer:?}");
     group.mesh.isolate(old, &group.ids(), false);
     group.agree().await;
+    group.stop().await;
+}
+
+/// The majority may fence a node one session after it lost the controller, and others lead then.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_controller_without_a_majority_does_not_extend_the_session_of_a_neighbour() {
+    let group = Group::new(5, 3).await;
+    let old = group.controller().await;
+    let neighbour = group.node(old.0).handle().status().learners[0];
+    let node = group.node(neighbour.0);
+    let is_extended = async || {
+        let answer = node.handle().heartbeat(heartbeat_of(node)).await;
+        matches!(answer, Ok(HeartbeatAnswer::Known { fenced: false, .. }))
+    };
+    wait("a session", async || is_extended().await.then_some(())).await;
+    let mut majority = group.ids();
+    majority.retain(|node| ![old, neighbour].contains(node));
+    let cut = |isolated| {
+        group.mesh.isolate(old, &majority, isolated);
+        group.mesh.isolate(neighbour, &majority, isolated);
+    };
+    cut(true);
+    let age_ms = confirmation_age_ms_max(crate::limits::BROKER_SESSION_TIMEOUT_MS);
+    tokio::time::sleep(Duration::from_millis(age_ms + 1)).await;
+    assert!(!is_extended().await);
+    cut(false);
+    wait("a new session", async || is_extended().await.then_some(())).await;
     group.stop().await;
 }
 
