@@ -3,9 +3,8 @@
 use super::{FaultKind, Nemesis, take};
 use crate::client::Address;
 use crate::torture::check::DOUBT;
-use crate::torture::history::Key;
 use crate::torture::site::Error;
-use crate::torture::workload::minority::{ESCAPE_MAX, Pinned, Probe, join_late, writable_keys};
+use crate::torture::workload::minority::{ESCAPE_MAX, Goal, Pinned, Probe, join_late};
 use crate::types::NodeId;
 use futures::future::join_all;
 use std::time::{Duration, Instant};
@@ -18,8 +17,7 @@ const READ_ONLY_AFTER: Duration = Duration::from_secs(6);
 pub(super) struct Isolated {
     pub(super) nodes: Vec<usize>,
     addresses: Vec<Address>,
-    /// What clients must be able to write and read on the majority.
-    keys: Vec<Key>,
+    goal: Goal,
     clients: Vec<Pinned>,
     probes: Vec<Probe>,
 }
@@ -46,13 +44,12 @@ impl Nemesis {
         let isolated = self.site.nodes.iter().filter(|node| nodes.contains(&node.number));
         let addresses: Vec<Address> =
             isolated.filter_map(|node| Address::parse(node.kafka()).ok()).collect();
-        let is_isolated =
-            |id: NodeId| self.site.number_of(id.0).is_some_and(|number| nodes.contains(&number));
-        let keys = writable_keys(&self.world, is_isolated).await;
-        let keys = keys.unwrap_or_else(|_| self.world.keys());
+        let isolated = self.site.nodes.iter().filter(|node| nodes.contains(&node.number));
+        let ids: Vec<NodeId> = isolated.map(|node| NodeId(node.id)).collect();
+        let goal = Goal::new(&self.world, &ids).await;
         let mut clients = Vec::new();
         for address in &addresses {
-            match Pinned::connect(&self.world, address, &keys).await {
+            match Pinned::connect(&self.world, address, &goal).await {
                 Ok(client) => clients.push(client),
                 Err(error) => {
                     let what = format!("no client could start before the isolation: {error}");
@@ -64,7 +61,7 @@ impl Nemesis {
         for node in &nodes {
             majority.iter().try_for_each(|other| self.site.links.cut(*node, *other))?;
         }
-        Ok(Isolated { nodes, addresses, keys, clients, probes })
+        Ok(Isolated { nodes, addresses, goal, clients, probes })
     }
 
     /// The numbers of the nodes that vote; empty if nobody says.
@@ -78,14 +75,14 @@ impl Nemesis {
     /// Holds the isolation until all clients have found the majority, with a restart of one isolated
     /// node in half of the cases. Returns how many fetches the minority served.
     pub(super) async fn watch_minority(&mut self, isolated: Isolated) -> Result<u64, Error> {
-        let Isolated { nodes, addresses, keys, clients, mut probes } = isolated;
+        let Isolated { nodes, addresses, goal, clients, mut probes } = isolated;
         let world = self.world.clone();
         let restarted = nodes.first().copied().filter(|_| self.chance.chance(50));
         let until = Instant::now() + ESCAPE_MAX;
         let late_clients = || {
             let until = Instant::now() + ESCAPE_MAX;
-            let (world, keys) = (&world, &keys);
-            join_all(addresses.iter().map(move |address| join_late(world, address, keys, until)))
+            let (world, goal) = (&world, &goal);
+            join_all(addresses.iter().map(move |address| join_late(world, address, goal, until)))
         };
         let watching = async {
             let early = join_all(clients.into_iter().map(|client| client.escape(&world, until)));

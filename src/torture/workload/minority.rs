@@ -37,18 +37,34 @@ const POLL_MAX: Duration = Duration::from_millis(200);
 /// The last Fetch version that names topics.
 const FETCH_BY_NAME_MAX: i16 = 12;
 
+/// What clients must be able to do on the majority.
+pub(in crate::torture) struct Goal {
+    /// The keys to write and read.
+    keys: Vec<Key>,
+    isolation: Isolation,
+}
+
+impl Goal {
+    pub(in crate::torture) async fn new(world: &World, isolated: &[NodeId]) -> Self {
+        let keys = writable_keys(world, isolated).await.unwrap_or_else(|_| world.keys());
+        // Two isolated nodes take some transaction coordinators below their minimum ISR. Their open
+        // transactions then block committed reads on the majority too.
+        let may_block = isolated.len() > 1 && world.load.has_txn;
+        let isolation =
+            if may_block { Isolation::ReadUncommitted } else { Isolation::ReadCommitted };
+        Self { keys, isolation }
+    }
+}
+
 /// The keys whose partitions keep their minimum ISR without the isolated nodes. With five nodes, the
 /// minority can hold two of three replicas, and no client can then write anywhere.
-pub(in crate::torture) async fn writable_keys(
-    world: &World,
-    is_isolated: impl Fn(NodeId) -> bool,
-) -> Result<Vec<Key>, Error> {
+async fn writable_keys(world: &World, isolated: &[NodeId]) -> Result<Vec<Key>, Error> {
     let cluster = world.cluster("torture-minority").await?;
     let mut keys = Vec::new();
     for (number, topic) in (0..).zip(world.topics()) {
         let info = cluster.require_topic(&topic).await?;
         for (index, partition) in (0..).zip(&info.partitions) {
-            let remaining = partition.replicas.iter().filter(|node| !is_isolated(**node));
+            let remaining = partition.replicas.iter().filter(|node| !isolated.contains(node));
             if remaining.count() >= world.min_isr(number) {
                 keys.extend(world.key(&topic, index));
             }
@@ -63,7 +79,8 @@ pub(in crate::torture) struct Pinned {
     cluster: Arc<Cluster>,
     sender: Sender,
     consumer: Consumer,
-    reader: Process,
+    /// `None` if it reads uncommitted records, which the history must not contain.
+    reader: Option<Process>,
     keys: Vec<Key>,
 }
 
@@ -71,8 +88,9 @@ impl Pinned {
     pub(in crate::torture) async fn connect(
         world: &World,
         address: &Address,
-        keys: &[Key],
+        goal: &Goal,
     ) -> Result<Self, Error> {
+        let Goal { keys, isolation } = goal;
         let cluster = world.connect(vec![address.clone()], "torture-minority").await?;
         let options = ProducerOptions {
             request_timeout_ms: PATIENCE_MS,
@@ -83,6 +101,7 @@ impl Pinned {
         // A reset shows in the history as a reader that goes back.
         let options = ConsumerOptions {
             reset: Some(StartAt::Earliest),
+            isolation: *isolation,
             patience_ms: u64::from(u32::MAX),
             ..consumer_options()
         };
@@ -96,16 +115,11 @@ impl Pinned {
         for (topic, partitions) in partitions {
             consumer.assign(&topic, &partitions, StartAt::Tail(10)).await?;
         }
-        let reader = world.new_process();
-        assign(world, reader, keys.to_vec());
-        Ok(Self {
-            address: address.clone(),
-            cluster,
-            sender,
-            consumer,
-            reader,
-            keys: keys.to_vec(),
-        })
+        let reader = (*isolation == Isolation::ReadCommitted).then(|| world.new_process());
+        if let Some(reader) = reader {
+            assign(world, reader, keys.clone());
+        }
+        Ok(Self { address: address.clone(), cluster, sender, consumer, reader, keys: keys.clone() })
     }
 
     /// Writes and reads until it has read a new record of every key, which only the majority has.
@@ -155,11 +169,11 @@ impl Pinned {
 pub(in crate::torture) async fn join_late(
     world: &World,
     address: &Address,
-    keys: &[Key],
+    goal: &Goal,
     until: Instant,
 ) {
     loop {
-        match Pinned::connect(world, address, keys).await {
+        match Pinned::connect(world, address, goal).await {
             Ok(client) => return client.escape(world, until).await,
             Err(error) if Instant::now() >= until => {
                 let what = format!("no client could start at the isolated node {address}: {error}");
@@ -180,8 +194,10 @@ fn note_poll(world: &World, process: Process, kind: Kind, seen: Seen, error: Opt
     world.recorder.note(process, kind, Action::Steps(vec![Step::Poll(seen)]), error);
 }
 
-async fn poll(world: &World, process: Process, consumer: &mut Consumer) -> Seen {
-    note_poll(world, process, Kind::Invoke, Seen::new(), None);
+async fn poll(world: &World, process: Option<Process>, consumer: &mut Consumer) -> Seen {
+    if let Some(process) = process {
+        note_poll(world, process, Kind::Invoke, Seen::new(), None);
+    }
     let mut seen = Seen::new();
     let error = match timeout(POLL_MAX, consumer.next()).await {
         Ok(Ok(Some(batch))) => take(world, batch, &mut seen).err(),
@@ -189,7 +205,9 @@ async fn poll(world: &World, process: Process, consumer: &mut Consumer) -> Seen 
         Ok(Ok(None)) | Err(_) => None,
     };
     let has_failed = error.is_some();
-    note_poll(world, process, Kind::Ok, seen.clone(), error.map(|error| error.to_string()));
+    if let Some(process) = process {
+        note_poll(world, process, Kind::Ok, seen.clone(), error.map(|error| error.to_string()));
+    }
     if has_failed {
         sleep(REST).await;
     }
