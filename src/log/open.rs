@@ -185,7 +185,13 @@ impl Log {
         report.lost_flushed |=
             log.missing_tail().is_some_and(|tail| tail.kind == DamageKind::Corrupt);
         if report.cut_bytes > 0 || report.removed_segments > 0 || report.damaged_batches > 0 {
-            tracing::warn!(dir = %log.dir.display(), ?report, "recovered a log");
+            tracing::warn!(
+                dir = %log.dir.display(),
+                truncated_bytes = report.cut_bytes,
+                removed_segments = report.removed_segments,
+                corrupt_batches = report.damaged_batches,
+                "recovered a log"
+            );
         }
         Ok((log, report))
     }

@@ -286,7 +286,10 @@ impl<F: Fetchers> Reconciler<F> {
         }
         if report.lost_flushed || report.damaged_from.is_some() {
             tracing::error!(
-                partition = %name, ?report,
+                partition = %name,
+                corrupt_from = report.damaged_from.map(|offset| offset.0),
+                tail_missing = report.lost_flushed,
+                truncated_bytes = report.cut_bytes,
                 "records that were durable before are corrupt or missing: check the disk"
             );
             // A recovery election is told of corrupt ranges separately: peers can repair them.
@@ -294,9 +297,14 @@ impl<F: Fetchers> Reconciler<F> {
                 self.tell_loss(image, topic, name.partition, moment);
             }
         } else if report.cut_bytes > 0 || report.removed_segments > 0 {
-            tracing::warn!(partition = %name, ?report, "recovered after an unclean stop");
+            tracing::warn!(
+                partition = %name,
+                truncated_bytes = report.cut_bytes,
+                removed_segments = report.removed_segments,
+                "recovered after an unclean stop"
+            );
         } else if report.scanned_bytes > 0 {
-            tracing::debug!(partition = %name, ?report, "recovered");
+            tracing::debug!(partition = %name, scanned_bytes = report.scanned_bytes, "recovered");
         }
         Ok(partition)
     }
