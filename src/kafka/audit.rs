@@ -178,13 +178,12 @@ impl Audited for WriteTxnMarkersRequest {
 
 impl Audited for AlterPartitionReassignmentsRequest {
     fn subjects(&self) -> Vec<String> {
-        let fields = self.unknown_tagged_fields.as_slice().iter();
-        let orders = fields.filter(|(tag, _)| *tag == REBALANCE_TAG);
-        let orders = orders.map(|(_, json)| format!("rebalance {}", String::from_utf8_lossy(json)));
+        let order = self.unknown_tagged_fields.get(REBALANCE_TAG);
+        let order = order.map(|json| format!("rebalance {}", String::from_utf8_lossy(json)));
         let topics = self.topics.iter();
         let moves =
             topics.map(|it| format!("topic {}: {} partitions", it.name, it.partitions.len()));
-        list(true, orders.chain(moves))
+        list(true, order.into_iter().chain(moves))
     }
 }
 

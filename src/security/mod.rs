@@ -6,3 +6,10 @@ pub(crate) mod access;
 pub(crate) mod login;
 pub(crate) mod tls;
 pub(crate) mod trust;
+
+/// Bytes from the system's secure generator.
+pub(crate) fn random<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    aws_lc_rs::rand::fill(&mut bytes).expect("invariant: the system has a random generator");
+    bytes
+}

@@ -12,8 +12,9 @@ use crate::security::access::{
     Operation, Principal, Resource, Rules, ScramMechanism, Session, audit,
 };
 use crate::security::login::{Throttle, verify_password};
+use crate::security::random;
 use crate::security::tls::Secret;
-use crate::security::trust::{AdminCaller, AdminLogin, mac, random};
+use crate::security::trust::{AdminCaller, AdminLogin, mac};
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::Next;

@@ -85,9 +85,7 @@ pub(crate) struct DecoyKey(pub(crate) [u8; 32]);
 
 impl DecoyKey {
     pub(crate) fn generate() -> Self {
-        let mut key = Self::default();
-        aws_lc_rs::rand::fill(&mut key.0).expect("invariant: the system provides random bytes");
-        key
+        Self(crate::security::random())
     }
 }
 
@@ -136,9 +134,7 @@ impl ScramCredential {
     }
 
     pub(crate) fn random_salt() -> Vec<u8> {
-        let mut salt = vec![0; SALT_BYTES];
-        aws_lc_rs::rand::fill(&mut salt).expect("invariant: the system provides random bytes");
-        salt
+        crate::security::random::<SALT_BYTES>().to_vec()
     }
 
     /// Checks a credential that a client sent.

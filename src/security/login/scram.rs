@@ -32,9 +32,7 @@ fn xor(left: &[u8], right: &[u8]) -> Zeroizing<Vec<u8>> {
 
 /// A nonce without commas.
 pub(super) fn nonce() -> String {
-    let mut bytes = [0; 24];
-    aws_lc_rs::rand::fill(&mut bytes).expect("invariant: the system provides random bytes");
-    URL_SAFE_NO_PAD.encode(bytes)
+    URL_SAFE_NO_PAD.encode(crate::security::random::<24>())
 }
 
 /// Stands in for an unknown user, who must not be distinguishable from one with another password.

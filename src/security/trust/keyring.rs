@@ -4,8 +4,9 @@
 //! by it. So a rotation advances only once every member has the current stage.
 
 use super::subject::is_cluster_name;
-use super::{Error, Subject, mac, random, sha256};
+use super::{Error, Subject, mac, sha256};
 use crate::limits::trust::{BACKDATE_S, CA_LIFETIME_S};
+use crate::security::random;
 use crate::security::tls;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,

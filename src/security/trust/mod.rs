@@ -90,13 +90,6 @@ pub(crate) fn time_text(unix_s: i64) -> String {
     jiff::Timestamp::from_second(unix_s).map_or_else(|_| unix_s.to_string(), |it| it.to_string())
 }
 
-/// Bytes from the system's secure generator.
-pub(crate) fn random<const N: usize>() -> [u8; N] {
-    let mut bytes = [0; N];
-    aws_lc_rs::rand::fill(&mut bytes).expect("invariant: the system has a random generator");
-    bytes
-}
-
 /// HMAC-SHA-256 over the parts. Each is prefixed with its length, so boundaries are unambiguous.
 pub(crate) fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
     let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));

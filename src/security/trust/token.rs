@@ -9,7 +9,8 @@
 //! 80  CRC-32C of the bytes before
 //! ```
 
-use super::{Error, Keyring, random};
+use super::{Error, Keyring};
+use crate::security::random;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};

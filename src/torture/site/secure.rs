@@ -2,8 +2,9 @@
 
 use super::Site;
 use crate::client::Security;
+use crate::security::random;
 use crate::security::tls::Secret;
-use crate::security::trust::{random, store};
+use crate::security::trust::store;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::io;

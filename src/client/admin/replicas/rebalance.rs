@@ -2,9 +2,9 @@
 
 use super::super::{Admin, check, moved};
 use crate::client::Error;
-use crate::protocol::ErrorCode;
 use crate::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 use crate::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use crate::protocol::{ErrorCode, TaggedFields};
 use crate::types::rebalance::{Order, Preview, Query, REBALANCE_TAG, Reply, Status};
 use bytes::Bytes;
 
@@ -40,7 +40,7 @@ impl Admin {
         request.unknown_tagged_fields.push(REBALANCE_TAG, json(order));
         let response = self.to_controller(&request, |response| moved(response.error_code)).await?;
         check(SUBJECT.to_owned(), response.error_code, response.error_message.as_deref())?;
-        match reply(response.unknown_tagged_fields.as_slice())? {
+        match reply(&response.unknown_tagged_fields)? {
             Reply::Status(status) => Ok(status),
             other => Err(refused(other)),
         }
@@ -55,7 +55,7 @@ impl Admin {
         request.unknown_tagged_fields.push(REBALANCE_TAG, json(query));
         let response = self.to_controller(&request, |response| moved(response.error_code)).await?;
         check(SUBJECT.to_owned(), response.error_code, response.error_message.as_deref())?;
-        reply(response.unknown_tagged_fields.as_slice())
+        reply(&response.unknown_tagged_fields)
     }
 }
 
@@ -63,11 +63,11 @@ fn json(value: &impl serde::Serialize) -> Bytes {
     serde_json::to_vec(value).expect("invariant: plain values serialise").into()
 }
 
-fn reply(fields: &[(u32, Bytes)]) -> Result<Reply, Error> {
+fn reply(fields: &TaggedFields) -> Result<Reply, Error> {
     let unsupported = |message: &str| {
         Error::refused(SUBJECT.to_owned(), ErrorCode::UnsupportedVersion, Some(message))
     };
-    let (_, json) = fields.iter().find(|(tag, _)| *tag == REBALANCE_TAG).ok_or_else(|| {
+    let json = fields.get(REBALANCE_TAG).ok_or_else(|| {
         unsupported(
             "this broker cannot rebalance; upgrade every node, then run `purlin cluster upgrade \
              finalize`",
