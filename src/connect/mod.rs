@@ -10,6 +10,8 @@ mod inspect;
 mod jq;
 mod manage;
 mod metrics;
+#[cfg(test)]
+mod mutations;
 mod pipeline;
 mod postgres;
 mod record;

@@ -224,3 +224,35 @@ fn check_topic(settings: &Settings<'_>, key: &str, topic: &str) -> Result<(), Er
         Err(error) => Err(settings.invalid(key, format!("is not a topic name: {error}"))),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::mutations;
+
+    #[test]
+    fn a_mutated_file_is_valid_or_has_an_error_with_its_name_and_without_its_password() {
+        let samples = [
+            "name = 'a'\ncommit_interval = '2s'\nmax_record_bytes = 100\n[source]\ntype = 'file'\n\
+             paths = ['l/[ab]*.log']\n[sink]\ntype = 'topic'\ntopic = 't'\npartitions = 3\n",
+            "name = 'b'\n[source]\ntype = 'topic'\ntopics = ['t', 'u']\n[sink]\ntype = 'postgres'\n\
+             url = 'postgres://u:hunter2@h:1/d%41?sslmode=disable'\ntable = 'public.\"T\"'\n\
+             [dead_letter]\ntopic = 'bad'\n",
+            "name = 'c'\n[source]\ntype = 'postgres'\nurl = 'postgres://u@h/d'\n\
+             password = 'hunter2'\ntables = ['a', 'b']\n[sink]\ntype = 'topic'\ntopic = 'x.{table}'\n",
+        ];
+        for sample in samples {
+            assert_eq!(Pipeline::parse("p.toml", sample).err(), None);
+        }
+        for data in mutations::of(&samples, 10_000) {
+            let text = String::from_utf8_lossy(&data);
+            if let Err(error) = Pipeline::parse("p.toml", &text) {
+                let error = error.to_string();
+                assert!(
+                    error.starts_with("p.toml") && !error.contains("hunter2"),
+                    "{error}\n{text}"
+                );
+            }
+        }
+    }
+}

@@ -407,3 +407,48 @@ impl<'a> Deserialize<'a> for Object<'a> {
         deserializer.deserialize_map(Fields)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::mutations;
+    use crate::connect::postgres::catalog::Column;
+    use crate::connect::postgres::values::Format;
+    use tokio_postgres::types::Type;
+
+    #[test]
+    fn a_mutated_record_is_rejected_or_gives_a_change_with_its_key() {
+        let column = |name: &str, of: Type, is_array| Column {
+            name: name.to_owned(),
+            format: Format::of(of.oid(), is_array),
+            is_required: true,
+            ..Column::default()
+        };
+        let table = Table {
+            oid: 1,
+            schema: "public".to_owned(),
+            name: "t".to_owned(),
+            is_partitioned: false,
+            columns: vec![column("id", Type::INT4, false), column("b", Type::BYTEA, true)],
+            key: vec![0],
+        };
+        let decoder = Decoder { tables: vec![table], mode: Mode::Upsert, deletes: true };
+        let check = |value: Vec<u8>| {
+            let origin = Origin::Topic { topic: "t".into(), partition: 0, offset: 0 };
+            let record = Record::new(None, Some(value.into()), origin);
+            let change = decoder.decode(0, &record, &mut [None]).ok().flatten()?;
+            let has_key = change.cells[0].text().is_some();
+            assert!(has_key || change.action == Action::Truncate, "{record:?}");
+            Some(change.action)
+        };
+        let samples = [
+            r#"{"id":1,"b":[["AP8="],[null]]}"#,
+            r#"{"op":"u","after":{"id":"\u0031","b":"__debezium_unavailable_value"},"source":
+                {"table":"t","generation":"g","sequence":"[\"1\",\"2\"]","unchanged":["b"]}}"#,
+            r#"{"op":"d","before":{"id":1},"source":{"schema":"public","table":"t"}}"#,
+        ];
+        let actions = samples.map(|sample| check(sample.into()));
+        assert_eq!(actions, [Action::Upsert, Action::Upsert, Action::Delete].map(Some));
+        assert!(mutations::of(&samples, 20_000).filter_map(check).count() > 100);
+    }
+}

@@ -201,3 +201,24 @@ fn unescape(field: &[u8]) -> Vec<u8> {
     }
     text
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::mutations;
+
+    #[test]
+    fn a_mutated_copy_line_has_one_column_for_each_field() {
+        let sample = "1\t\\N\ta\\tb\\\\N\\n\t\n";
+        let mut row = Vec::new();
+        split_line(&sample.into(), &mut row);
+        let texts: Vec<&[u8]> = row.iter().map(ColumnData::as_bytes).collect();
+        assert_eq!(texts, [&b"1"[..], b"", b"a\tb\\N\n", b""]);
+        assert!(row[1].is_null() && !row[3].is_null());
+        for line in mutations::of(&[sample], 5_000) {
+            let fields = line.split(|byte| *byte == b'\t').count();
+            split_line(&line.into(), &mut row);
+            assert_eq!(row.len(), fields);
+        }
+    }
+}
