@@ -33,7 +33,7 @@ GroupAnswersNotAwaited      groups     power                  all            3
 GroupsServedUnread          groups     kill                   leader         3
 HeldPartitionGiven          groups     pause,kill             one            3
 StaleEpochCommits           groups     kill                   one            3
-RestartedIsrTrusted         queue      outage-corrupt         -              3
+RestartedIsrTrusted         queue      outage-rollback        -              3
 BadDiskKeepsLeading         queue      disk-hang              -              3
 AbortMarkedAsCommit         txn        kill                   one            3
 OpenTransactionsStable      txn        kill                   one            3
