@@ -12,7 +12,7 @@
 use super::context::Context;
 use super::dispatch::{Broker, Call};
 use super::view::{NodeAddress, View};
-use crate::limits::read_only::{END_LINGER_MS, REFERRAL_MS, SETTLE_MS_MAX};
+use crate::limits::read_only::{CHECK_MS, END_LINGER_MS, REFERRAL_MS, SETTLE_MS_MAX};
 use crate::metadata::Image;
 use crate::metadata::state::{self, Endpoint};
 use crate::partition::Partition;
@@ -68,6 +68,18 @@ pub(super) async fn settle(broker: &Broker, call: &Call) {
         let settled = is_impending.wait_for(|is_impending| !is_impending);
         let _ = timeout(Duration::from_millis(SETTLE_MS_MAX), settled).await;
     }
+}
+
+/// Holds a request while this node may have been replaced, until its session is extended or lost.
+/// A late heartbeat then costs the client a delay instead of an error.
+pub(super) async fn settle_session(broker: &Broker) {
+    let metadata = &broker.context.metadata;
+    let settled = async {
+        while metadata.may_be_fenced() && !metadata.is_isolated() {
+            tokio::time::sleep(Duration::from_millis(CHECK_MS)).await;
+        }
+    };
+    let _ = timeout(Duration::from_millis(SETTLE_MS_MAX), settled).await;
 }
 
 /// Read-only mode, as one request sees it.

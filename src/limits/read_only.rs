@@ -3,7 +3,7 @@
 /// Milliseconds between two checks for a silent controller.
 pub(crate) const CHECK_MS: u64 = 100;
 
-/// Milliseconds for which a new client's Metadata request waits to learn whether the quorum is lost.
+/// Milliseconds for which a request waits to learn whether the quorum is lost.
 pub(crate) const SETTLE_MS_MAX: u64 = 2_500;
 
 /// Milliseconds between two probes of the other nodes while no controller responds.

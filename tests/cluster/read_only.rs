@@ -168,6 +168,19 @@ fn a_new_client_is_not_sent_to_a_frozen_leader() {
     assert!(consume(node, "t", RECORDS));
 }
 
+/// The majority may have a new leader after one session, and read-only mode starts after two.
+#[test]
+fn a_leader_whose_session_may_have_ended_withholds_its_latest_offset() {
+    let mut cluster = Cluster::start_with(3, &["--set", "broker.session.timeout.ms=2000"]);
+    cluster.fill("t", &[1, 2, 3]);
+    let mut client = cluster.node(1).direct();
+    assert_eq!(list_offset(&mut client, "t", -1), (ErrorCode::None, Offset(3)));
+    cluster.kill_together(&[2, 3]);
+    std::thread::sleep(Duration::from_secs(2));
+    let (code, _) = list_offset(&mut client, "t", -1);
+    assert!(code.is_retriable(), "{code:?}");
+}
+
 #[test]
 fn a_node_that_restarts_alone_serves_reads_and_waits_for_its_quorum() {
     let mut cluster = Cluster::start(3);

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::common;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
-use crate::kafka::read_only::Mode;
+use crate::kafka::read_only::{self, Mode};
 use crate::metadata::Image;
 use crate::partition::{Isolation, ListedOffset, OffsetSpec};
 use crate::protocol::ErrorCode;
@@ -21,6 +21,7 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
+    read_only::settle_session(broker).await;
     let image = broker.context.metadata.image();
     let isolation = Isolation::from_wire(request.isolation_level);
     let mut times_asked: HashMap<(&str, PartitionIndex), usize> = HashMap::new();
@@ -85,7 +86,7 @@ async fn look_up(
             errors::list_offsets_code(&error, version)
         });
     }
-    if broker.context.metadata.is_isolated() {
+    if broker.context.metadata.may_be_fenced() {
         // Another may lead by now, and be ahead: positions must never go back.
         return Err(ErrorCode::NotLeaderOrFollower);
     }
