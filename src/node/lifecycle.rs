@@ -212,7 +212,13 @@ impl RunningNode {
         parts.vitals.enter(Phase::Stopping);
         // Others lead before the clients are sent away, so that they have somewhere to go.
         if can_hand_over {
-            control.block_on(parts.broker.leave());
+            control.block_on(async {
+                tokio::select! {
+                    () = parts.broker.leave() => {}
+                    // As when all nodes stop at once: nobody is left to take over.
+                    () = parts.vitals.quorum_lost() => {}
+                }
+            });
         }
         clients.begin();
         let patience = Duration::from_millis(STOP_MS_MAX);

@@ -52,6 +52,13 @@ impl Vitals {
         self.is_controller_silent() && self.metadata.is_isolated()
     }
 
+    /// Waits until this node is without a quorum.
+    pub(super) async fn quorum_lost(&self) {
+        while !self.is_without_quorum() {
+            sleep(Duration::from_millis(CHECK_MS)).await;
+        }
+    }
+
     pub(super) fn is_read_only(&self) -> bool {
         self.is_without_quorum()
             && self.reconciler.config.reads_without_quorum()

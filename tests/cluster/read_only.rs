@@ -182,6 +182,17 @@ fn a_leader_whose_session_may_have_ended_withholds_its_latest_offset() {
 }
 
 #[test]
+fn a_stopping_node_ends_its_handover_when_the_quorum_is_lost() {
+    let mut cluster = Cluster::start(3);
+    cluster.fill("t", &[1, 2, 3]);
+    cluster.kill_together(&[2, 3]);
+    let node = cluster.node(1);
+    assert!(node.terminate().success());
+    let log = node.log();
+    assert!(log.contains("stopped cleanly") && !log.contains("did not take over"), "{log}");
+}
+
+#[test]
 fn a_node_that_restarts_alone_serves_reads_and_waits_for_its_quorum() {
     let mut cluster = Cluster::start(3);
     cluster.fill("led", &[3, 1]);
