@@ -43,8 +43,7 @@ impl Nemesis {
 
         let isolated = self.site.nodes.iter().filter(|node| nodes.contains(&node.number));
         let addresses: Vec<Address> =
-            isolated.filter_map(|node| Address::parse(node.kafka()).ok()).collect();
-        let isolated = self.site.nodes.iter().filter(|node| nodes.contains(&node.number));
+            isolated.clone().filter_map(|node| Address::parse(node.kafka()).ok()).collect();
         let ids: Vec<NodeId> = isolated.map(|node| NodeId(node.id)).collect();
         let goal = Goal::new(&self.world, &ids).await;
         let mut clients = Vec::new();
