@@ -50,6 +50,10 @@ pub enum Feature {
     Security,
     /// One write-ahead log per node makes small batches durable.
     WriteAheadLog,
+    /// The log start and the compaction horizon are durable and replicated.
+    SharedHistory,
+    /// Replicas compare digests of their contents, and nodes their defaults and clocks.
+    ReplicaAudit,
 }
 
 impl Feature {
@@ -67,6 +71,7 @@ impl Feature {
             Self::Transactions | Self::KafkaConfigs => 5,
             Self::Security => 6,
             Self::WriteAheadLog => 7,
+            Self::SharedHistory | Self::ReplicaAudit => 8,
         })
     }
 }
@@ -75,7 +80,7 @@ impl MetadataVersion {
     /// The first release, which advertises no version.
     pub const INITIAL: Self = Self(1);
     /// The newest version that this binary supports. New clusters start here.
-    pub const LATEST: Self = Self(7);
+    pub const LATEST: Self = Self(8);
 
     /// The KIP-584 feature level.
     #[must_use]

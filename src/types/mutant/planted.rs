@@ -79,6 +79,26 @@ planted! {
     WalOutlivesDeletion,
     /// Recovery skips the records before a checkpoint that was ahead of the last sync.
     UnsyncedCheckpointTrusted,
+    /// Replay overwrites intact batches that differ from a write-ahead log entry's later ones.
+    ReplayOverwritesBatches,
+    /// A log with a damaged, uncommitted tail wins the election after an outage.
+    DamagedTailOutranks,
+    /// A running log reads its transaction index unchecked.
+    TxnIndexTrusted,
+    /// The scrub only logs a read error.
+    ScrubReadErrorIgnored,
+    /// A compacted segment is repaired from a peer that has compacted less.
+    RepairMixesCompaction,
+    /// A replica that missed dropped tombstones or markers keeps its log.
+    HorizonIgnored,
+    /// An election after an outage ignores the log start of the other replicas.
+    LogStartForgotten,
+    /// A node deletes by its own defaults, although another node keeps more.
+    LocalDefaultsDelete,
+    /// A node whose clock is wrong still expires data by time.
+    WrongClockExpires,
+    /// A backup ends at its first cut, although compaction has overtaken it.
+    BackupOvertaken,
 }
 
 impl Planted {
