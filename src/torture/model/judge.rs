@@ -1,0 +1,234 @@
+//! The rules for views of records.
+
+use super::{Anomaly, Entry, Kind, Ledger, Model, Outcome, Reach, Seen, View};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The first violation of each kind.
+type Findings = BTreeMap<Kind, String>;
+
+impl Model {
+    /// Judges `view`, also against the `earlier` views.
+    pub(super) fn judge(&self, view: &View, earlier: &[View]) -> Vec<Anomaly> {
+        let Some(ledger) = self.partitions.get(&view.partition) else { return Vec::new() };
+        let mut findings = Findings::new();
+        let all = (self.wrong_records(ledger, view).into_iter())
+            .chain(self.missing_records(ledger, view))
+            .chain(regressed_start(ledger, view))
+            .chain(self.stale_end(ledger, view))
+            .chain(earlier.iter().find_map(|other| disagreement(view, other)));
+        for (kind, detail) in all {
+            findings.entry(kind).or_insert(detail);
+        }
+        findings.into_iter().map(|(kind, detail)| anomaly(view, kind, detail)).collect()
+    }
+
+    /// Finds transactions that one of the views shows, and that another ends before.
+    pub(super) fn judge_cut(&self, views: &[View]) -> Vec<Anomaly> {
+        let ledgers =
+            || views.iter().filter_map(|view| Some((view, self.partitions.get(&view.partition)?)));
+        let shown: BTreeSet<u64> = ledgers()
+            .flat_map(|(view, ledger)| {
+                let entries = view.records.iter().filter_map(|seen| ledger.writes.get(&seen.id));
+                entries.filter_map(|entry| entry.write.transaction)
+            })
+            .collect();
+        let torn = ledgers().filter_map(|(view, ledger)| {
+            ledger.offsets.range(view.end..).find_map(|(offset, id)| {
+                let transaction = ledger.writes.get(id)?.write.transaction?;
+                shown.contains(&transaction).then(|| {
+                    let detail = format!("it ends before {offset}, of transaction {transaction}");
+                    anomaly(view, Kind::TornTransaction, detail)
+                })
+            })
+        });
+        torn.collect()
+    }
+
+    fn wrong_records(&self, ledger: &Ledger, view: &View) -> Vec<(Kind, String)> {
+        let mut next = view.start;
+        let mut shown = BTreeSet::new();
+        let mut judge = |seen: &Seen| {
+            let ordered = (next..view.end).contains(&seen.offset);
+            next = seen.offset.saturating_add(1);
+            if !ordered {
+                return Some((Kind::Disordered, format!("in {}..{}", view.start, view.end)));
+            }
+            let Some(Entry { write, outcome, offset }) = ledger.writes.get(&seen.id) else {
+                let home = self.homes.get(&seen.id);
+                return Some((Kind::Phantom, format!("was written to {home:?}")));
+            };
+            let repeated = !shown.insert(seen.id);
+            let holder = ledger.offsets.get(&seen.offset).filter(|id| **id != seen.id);
+            if (write.key, write.tombstone) != (seen.key, seen.tombstone) || write.sent > view.ended
+            {
+                Some((Kind::Phantom, format!("was sent as {write:?}")))
+            } else if *outcome == Outcome::Rejected {
+                Some((Kind::RejectedRead, "was rejected".to_owned()))
+            } else if !self.may_be_committed(write.transaction, view.ended) {
+                Some((Kind::AbortedRead, format!("is of transaction {:?}", write.transaction)))
+            } else if let Some(other) = holder {
+                Some((Kind::Diverged, format!("is in the place of write {other}")))
+            } else if ledger.policy.duplicates {
+                None
+            } else if repeated {
+                Some((Kind::Duplicate, "appears twice".to_owned()))
+            } else {
+                let known = offset.filter(|known| *known != seen.offset)?;
+                Some((Kind::Diverged, format!("is also at offset {known}")))
+            }
+        };
+        let findings = view.records.iter().filter_map(|seen| {
+            let (kind, why) = judge(seen)?;
+            Some((kind, format!("write {} at offset {} {why}", seen.id, seen.offset)))
+        });
+        findings.collect()
+    }
+
+    fn missing_records(&self, ledger: &Ledger, view: &View) -> Vec<(Kind, String)> {
+        let present: BTreeSet<i64> = view.records.iter().map(|seen| seen.offset).collect();
+        let latest = latest_by_key(&view.records);
+        let excused = self.compactable(ledger, view);
+        let deletions = ledger.deletions.iter().filter(|(_, sent)| *sent <= view.ended);
+        let deleted = deletions.map(|(offset, _)| *offset).max().unwrap_or(0);
+        let judge = |offset: i64, entry: &Entry| {
+            let write = &entry.write;
+            let age = view.ended.saturating_sub(write.timestamp);
+            let expired = ledger.policy.retention.is_some_and(|retention| age >= retention);
+            if offset < view.start && (offset < deleted || expired) {
+                return None;
+            }
+            let kind = if offset < view.start { Kind::DeletedEarly } else { Kind::Lost };
+            let Some(tombstone_life) = ledger.policy.compaction else { return Some(kind) };
+            let shown = latest.get(&write.key);
+            if shown.is_some_and(|shown| shown.offset > offset) {
+                return None;
+            }
+            // The view has an older value in this record's place, which only a slow reader may.
+            if shown.is_some_and(|shown| !shown.tombstone) {
+                let slow = view.ended.saturating_sub(view.began) >= tombstone_life;
+                let overtaken = excused.get(&write.key).is_some_and(|by| {
+                    by.beyond_end > offset || (slow && by.expired_tombstone >= offset)
+                });
+                let kind = if write.tombstone { Kind::Resurrected } else { kind };
+                return (view.snapshot || !overtaken).then_some(kind);
+            }
+            let removable = excused.get(&write.key).is_some_and(|by| {
+                by.expired_tombstone >= offset || (by.beyond_end > offset && !is_whole(view))
+            });
+            (!removable).then_some(kind)
+        };
+        let missing = ledger.offsets.range(..view.end.max(view.start));
+        let missing = missing.filter(|(offset, _)| !present.contains(offset));
+        let findings = missing.filter_map(|(offset, id)| {
+            let entry = ledger.writes.get(id)?;
+            self.committed_since(entry.write.transaction)?;
+            let kind = judge(*offset, entry)?;
+            let (start, end, key) = (view.start, view.end, entry.write.key);
+            let what = if entry.write.tombstone { "tombstone" } else { "write" };
+            let shown = latest.get(&key).map(|seen| seen.offset);
+            let detail = format!(
+                "{start}..{end} lacks {what} {id} at offset {offset} ({:?}); \
+                 its key {key} is last shown at {shown:?}",
+                entry.outcome
+            );
+            Some((kind, detail))
+        });
+        findings.collect()
+    }
+
+    /// For each key, the writes that could have made compaction remove records from the view.
+    fn compactable(&self, ledger: &Ledger, view: &View) -> BTreeMap<u64, Superseders> {
+        let mut keys = BTreeMap::new();
+        let Some(tombstone_life) = ledger.policy.compaction else { return keys };
+        for Entry { write, outcome, offset } in ledger.writes.values() {
+            let possible = *outcome != Outcome::Rejected && write.sent <= view.ended;
+            if !possible || !self.may_be_committed(write.transaction, view.ended) {
+                continue;
+            }
+            // An unlocated write, or a second copy of one, may be at any offset.
+            let offset = offset.filter(|_| !ledger.policy.duplicates).unwrap_or(i64::MAX);
+            let none = Superseders { beyond_end: -1, expired_tombstone: -1 };
+            let key: &mut Superseders = keys.entry(write.key).or_insert(none);
+            if offset >= view.end {
+                key.beyond_end = key.beyond_end.max(offset);
+            }
+            let expired = view.ended.saturating_sub(write.sent) >= tombstone_life;
+            let in_reach = offset < view.end || offset == i64::MAX || !is_whole(view);
+            if write.tombstone && expired && in_reach {
+                key.expired_tombstone = key.expired_tombstone.max(offset);
+            }
+        }
+        keys
+    }
+
+    fn stale_end(&self, ledger: &Ledger, view: &View) -> Option<(Kind, String)> {
+        let transactional = ledger.writes.values().filter(|entry| {
+            let write = &entry.write;
+            write.transaction.is_some() && write.sent <= view.ended
+        });
+        let open = transactional.filter(|entry| entry.outcome != Outcome::Rejected);
+        let open = open.map(|entry| entry.offset.unwrap_or(view.end)).filter(|at| *at >= view.end);
+        let limit = match view.reach {
+            Reach::Lagging | Reach::Prefix => return None,
+            Reach::Stable => open.min().unwrap_or(i64::MAX),
+            Reach::Final => i64::MAX,
+        };
+        ledger.offsets.range(view.end..limit).find_map(|(offset, id)| {
+            let entry = ledger.writes.get(id)?;
+            let Outcome::Acknowledged(at) = entry.outcome else { return None };
+            let since = self.committed_since(entry.write.transaction)?.max(at);
+            let detail = format!("it ends at {}, before write {id} at offset {offset}", view.end);
+            (since < view.began).then_some((Kind::Stale, detail))
+        })
+    }
+}
+
+/// The highest offsets at which writes of one key may be; -1 for none.
+#[derive(Clone, Copy)]
+struct Superseders {
+    beyond_end: i64,
+    expired_tombstone: i64,
+}
+
+/// Whether the view must hold every key that is live at its end.
+fn is_whole(view: &View) -> bool {
+    view.snapshot && matches!(view.reach, Reach::Stable | Reach::Final)
+}
+
+fn regressed_start(ledger: &Ledger, view: &View) -> Option<(Kind, String)> {
+    let before = ledger.starts.iter().filter(|(_, at)| *at < view.began);
+    let reported = before.map(|(offset, _)| *offset).max()?;
+    let detail = format!("it starts at {}, but a client was told {reported}", view.start);
+    (view.reach != Reach::Lagging && view.start < reported)
+        .then_some((Kind::StartRegressed, detail))
+}
+
+/// Two whole views with the same end have the same live keys, however far each is compacted.
+fn disagreement(view: &View, other: &View) -> Option<(Kind, String)> {
+    let comparable = view.partition == other.partition && view.end == other.end;
+    if !comparable || !is_whole(view) || !is_whole(other) {
+        return None;
+    }
+    let start = view.start.max(other.start);
+    let live = |view: &View| -> BTreeSet<(u64, i64)> {
+        let latest = latest_by_key(&view.records).into_values();
+        let live = latest.filter(|seen| !seen.tombstone && seen.offset >= start);
+        live.map(|seen| (seen.key, seen.offset)).collect()
+    };
+    let (key, offset) = live(view).symmetric_difference(&live(other)).next().copied()?;
+    let observer = &other.observer;
+    let detail = format!("it and {observer} disagree on whether key {key} is live at {offset}");
+    Some((Kind::Diverged, detail))
+}
+
+fn latest_by_key(records: &[Seen]) -> BTreeMap<u64, Seen> {
+    let mut latest = BTreeMap::new();
+    for seen in records {
+        latest.insert(seen.key, *seen);
+    }
+    latest
+}
+
+fn anomaly(view: &View, kind: Kind, detail: String) -> Anomaly {
+    Anomaly { kind, observer: view.observer.clone(), partition: view.partition.clone(), detail }
+}

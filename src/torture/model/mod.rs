@@ -1,0 +1,229 @@
+//! The reference model: what a reader may see, given what clients were told.
+//!
+//! Callers report each request and response, and each [`View`] that a reader, a replica or a
+//! backup had. Every fact carries its time, so facts may be reported in any order, except that a
+//! write or commit precedes its outcome. An indeterminate write or transaction is allowed either
+//! outcome until a view shows it; from then on, every other view must agree.
+//!
+//! The model imports only `std`, so it shares no code with the log. The simulation includes it by
+//! path.
+
+mod facts;
+mod groups;
+mod judge;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use facts::{
+    Anomaly, Commit, Kind, OffsetRead, Outcome, Partition, Policy, Reach, Seen, Time, View, Write,
+};
+use std::collections::BTreeMap;
+
+/// Everything that clients were told, and every view so far.
+#[derive(Debug, Default)]
+pub(crate) struct Model {
+    partitions: BTreeMap<Partition, Ledger>,
+    transactions: BTreeMap<u64, Transaction>,
+    commits: BTreeMap<u64, (Commit, Outcome)>,
+    views: Vec<View>,
+    offset_reads: Vec<OffsetRead>,
+    /// The partition of each write.
+    homes: BTreeMap<u64, Partition>,
+}
+
+/// The facts about one partition.
+#[derive(Debug, Default)]
+struct Ledger {
+    policy: Policy,
+    writes: BTreeMap<u64, Entry>,
+    /// The write at each offset, from an acknowledgement or else from the first view of it.
+    offsets: BTreeMap<i64, u64>,
+    /// DeleteRecords requests: the offset, and when it was sent.
+    deletions: Vec<(i64, Time)>,
+    /// Log start offsets that a client was told, and when.
+    starts: Vec<(i64, Time)>,
+    /// Acknowledgements that contradict an earlier fact.
+    conflicts: Vec<String>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    write: Write,
+    outcome: Outcome,
+    /// From the acknowledgement, or else from the first view that showed it.
+    offset: Option<i64>,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+struct Transaction {
+    commit_sent: Option<Time>,
+    /// When a client first knew of the commit, from the response or from a view.
+    committed: Option<Time>,
+    aborted: bool,
+}
+
+impl Model {
+    /// Declares a partition. An undeclared one keeps every record.
+    pub(crate) fn create(&mut self, partition: &Partition, policy: Policy) {
+        self.ledger(partition).policy = policy;
+    }
+
+    /// A write was sent. It is indeterminate until it is acknowledged or rejected. A retry with
+    /// the same sequence number is the same write.
+    pub(crate) fn sent(&mut self, partition: &Partition, write: Write) {
+        self.homes.insert(write.id, partition.clone());
+        let entry = Entry { write, outcome: Outcome::Unknown, offset: None };
+        self.ledger(partition).writes.entry(write.id).or_insert(entry);
+    }
+
+    /// The write was acknowledged as durable at `offset`.
+    pub(crate) fn acknowledged(&mut self, id: u64, offset: i64, at: Time) {
+        let Some(ledger) = self.home(id) else { return };
+        let Some(entry) = ledger.writes.get_mut(&id) else { return };
+        if let Some(other) = ledger.offsets.insert(offset, id).filter(|other| *other != id) {
+            let conflict = format!("write {id} was acknowledged at offset {offset} of {other}");
+            ledger.conflicts.push(conflict);
+        }
+        if !matches!(entry.outcome, Outcome::Acknowledged(_)) {
+            entry.outcome = Outcome::Acknowledged(at);
+            entry.offset = Some(offset);
+        }
+    }
+
+    /// Every attempt at the write failed with an error that rules out an append.
+    pub(crate) fn rejected(&mut self, id: u64) {
+        if let Some(entry) = self.home(id).and_then(|ledger| ledger.writes.get_mut(&id)) {
+            entry.outcome = Outcome::Rejected;
+        }
+    }
+
+    /// The client asked to commit. Before that, no record of the transaction may be visible.
+    pub(crate) fn commit_sent(&mut self, transaction: u64, at: Time) {
+        earliest(&mut self.transactions.entry(transaction).or_default().commit_sent, at);
+    }
+
+    /// The commit was acknowledged.
+    pub(crate) fn committed(&mut self, transaction: u64, at: Time) {
+        self.commit_sent(transaction, at);
+        earliest(&mut self.transactions.entry(transaction).or_default().committed, at);
+    }
+
+    /// The client was told that the transaction is aborted.
+    pub(crate) fn aborted(&mut self, transaction: u64) {
+        self.transactions.entry(transaction).or_default().aborted = true;
+    }
+
+    /// A client asked to delete the records below `offset`, whatever the response.
+    pub(crate) fn deletion_sent(&mut self, partition: &Partition, offset: i64, at: Time) {
+        self.ledger(partition).deletions.push((offset, at));
+    }
+
+    /// A client was told this log start offset, for example by DeleteRecords or ListOffsets.
+    pub(crate) fn start_reported(&mut self, partition: &Partition, offset: i64, at: Time) {
+        self.ledger(partition).starts.push((offset, at));
+    }
+
+    /// An offset commit was sent. It is indeterminate until [`Model::offset_outcome`].
+    pub(crate) fn offset_sent(&mut self, id: u64, commit: Commit) {
+        self.commits.entry(id).or_insert((commit, Outcome::Unknown));
+    }
+
+    /// The response to an offset commit.
+    pub(crate) fn offset_outcome(&mut self, id: u64, outcome: Outcome) {
+        if let Some((_, known)) = self.commits.get_mut(&id) {
+            *known = outcome;
+        }
+    }
+
+    /// Records a fetch of a group's offset, and judges it by the facts so far.
+    pub(crate) fn observe_offset(&mut self, read: OffsetRead) -> Vec<Anomaly> {
+        let anomalies = self.judge_offset(&read).into_iter().collect();
+        self.offset_reads.push(read);
+        anomalies
+    }
+
+    /// Records a view, and judges it by the facts so far. Every write that was sent before the
+    /// view ended must have been reported; responses may follow.
+    pub(crate) fn observe(&mut self, view: View) -> Vec<Anomaly> {
+        self.learn(&view);
+        let anomalies = self.judge(&view, &self.views);
+        self.views.push(view);
+        anomalies
+    }
+
+    /// Like [`Model::observe`] for the partitions of one backup, which must also hold each
+    /// transaction wholly or not at all.
+    pub(crate) fn observe_cut(&mut self, views: Vec<View>) -> Vec<Anomaly> {
+        let mut anomalies = self.judge_cut(&views);
+        anomalies.extend(views.into_iter().flat_map(|view| self.observe(view)));
+        anomalies
+    }
+
+    /// Judges every view and offset fetch again, by all the facts. A later view can prove an
+    /// earlier one wrong.
+    pub(crate) fn verdict(&self) -> Vec<Anomaly> {
+        let conflicts = self.partitions.iter().flat_map(|(partition, ledger)| {
+            ledger.conflicts.iter().map(|detail| Anomaly {
+                kind: Kind::Diverged,
+                observer: "a producer".to_owned(),
+                partition: partition.clone(),
+                detail: detail.clone(),
+            })
+        });
+        let views = self.views.iter().enumerate();
+        let views = views.flat_map(|(index, view)| self.judge(view, self.views.split_at(index).0));
+        let reads = self.offset_reads.iter().filter_map(|read| self.judge_offset(read));
+        conflicts.chain(views).chain(reads).collect()
+    }
+
+    /// Resolves the indeterminate writes and transactions that the view shows.
+    fn learn(&mut self, view: &View) {
+        let ledger = self.partitions.entry(view.partition.clone()).or_default();
+        for seen in &view.records {
+            let Some(entry) = ledger.writes.get_mut(&seen.id) else { continue };
+            if entry.outcome == Outcome::Rejected {
+                continue;
+            }
+            if let Some(id) = entry.write.transaction {
+                let transaction = self.transactions.entry(id).or_default();
+                if transaction.aborted || transaction.commit_sent.is_none() {
+                    continue;
+                }
+                earliest(&mut transaction.committed, view.ended);
+            }
+            entry.offset.get_or_insert(seen.offset);
+            ledger.offsets.entry(seen.offset).or_insert(seen.id);
+        }
+    }
+
+    fn transaction(&self, id: u64) -> Transaction {
+        self.transactions.get(&id).copied().unwrap_or_default()
+    }
+
+    /// Whether something written in `transaction`, if any, may be visible at `time`.
+    fn may_be_committed(&self, transaction: Option<u64>, time: Time) -> bool {
+        transaction.map(|id| self.transaction(id)).is_none_or(|transaction| {
+            !transaction.aborted && transaction.commit_sent.is_some_and(|sent| sent <= time)
+        })
+    }
+
+    /// Since when something written in `transaction`, if any, is known to be committed.
+    fn committed_since(&self, transaction: Option<u64>) -> Option<Time> {
+        match transaction.map(|id| self.transaction(id)) {
+            None => Some(Time::MIN),
+            Some(transaction) => transaction.committed.filter(|_| !transaction.aborted),
+        }
+    }
+
+    fn ledger(&mut self, partition: &Partition) -> &mut Ledger {
+        self.partitions.entry(partition.clone()).or_default()
+    }
+
+    fn home(&mut self, id: u64) -> Option<&mut Ledger> {
+        self.partitions.get_mut(self.homes.get(&id)?)
+    }
+}
+
+fn earliest(time: &mut Option<Time>, at: Time) {
+    *time = Some(time.map_or(at, |known| known.min(at)));
+}
