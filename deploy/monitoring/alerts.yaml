@@ -13,6 +13,16 @@ groups:
           summary: "{{ $labels.instance }} cannot be scraped"
           runbook: docs/MONITORING.md#purlinnodedown
 
+      # The range also covers nodes that service discovery has dropped.
+      - alert: PurlinClusterDown
+        expr: max by (job) (max_over_time(up{job=~".*purlin.*"}[1d])) unless on (job) up == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node of {{ $labels.job }} can be scraped"
+          runbook: docs/MONITORING.md#purlinclusterdown
+
       - alert: PurlinBrokerMissing
         expr: max by (job) (purlin_brokers - purlin_brokers_alive) > 0
         for: 2m
