@@ -17,6 +17,12 @@ pub trait Clock: Send + Sync + fmt::Debug {
     /// Milliseconds since some moment of this process, never going back, whatever becomes of the
     /// wall clock.
     fn monotonic_ms(&self) -> i64;
+
+    /// Whether [`Self::now`] may decide that data has expired. False while a node's clock disagrees
+    /// with most other nodes, or has not been compared with them yet.
+    fn is_trusted(&self) -> bool {
+        true
+    }
 }
 
 /// When this process first asked.
