@@ -7,6 +7,7 @@ use crate::cli::output::{Output, printable, table};
 use crate::cli::progress::{StatusLine, note};
 use crate::cli::text::{bytes_for_people, counted};
 use crate::env::clock::{Clock as _, SystemClock};
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use serde::Serialize;
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ const DRAW_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct BackupArgs {
     /// The backup directory: new, empty, or holding earlier backups of this cluster
+    #[arg(value_parser = local_directory())]
     dir: PathBuf,
     /// Copy every record again instead of reusing earlier snapshots' files
     #[arg(long)]
@@ -36,6 +38,24 @@ pub(in crate::cli) struct BackupArgs {
     snapshot: Option<u32>,
     #[command(flatten)]
     transfer: TransferArgs,
+}
+
+/// Refuses a URL, which would otherwise become a directory such as `s3:/bucket`.
+pub(super) fn local_directory() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|path| {
+        let text = path.to_string_lossy().into_owned();
+        // `s3:/bucket` is what remains of a URL after a tool has normalised it as a path.
+        let scheme = text.trim_start().split_once(":/").map(|(scheme, _)| scheme);
+        let is_scheme = |scheme: &&str| {
+            scheme.starts_with(|letter: char| letter.is_ascii_alphabetic())
+                && scheme.chars().all(|it| it.is_ascii_alphanumeric() || "+-.:".contains(it))
+        };
+        match scheme.filter(is_scheme) {
+            Some(_) => Err("this is a URL, and a backup is a local directory; mount the store or \
+                            copy the directory, or begin a local path with ./"),
+            None => Ok(path),
+        }
+    })
 }
 
 /// Flags of both `backup` and `restore`.

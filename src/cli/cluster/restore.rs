@@ -1,6 +1,6 @@
 //! `purlin cluster restore`.
 
-use super::backup::{TransferArgs, contents, with_progress};
+use super::backup::{TransferArgs, contents, local_directory, with_progress};
 use crate::backup::{self, Meter, RestoreOptions, Store};
 use crate::cli::failure::Failure;
 use crate::cli::output::printable;
@@ -12,6 +12,7 @@ use std::path::PathBuf;
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct RestoreArgs {
     /// The directory that `purlin cluster backup` wrote
+    #[arg(value_parser = local_directory())]
     dir: PathBuf,
     /// The snapshot to restore [default: the newest]
     #[arg(long, value_name = "N")]
