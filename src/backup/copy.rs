@@ -2,12 +2,16 @@
 
 use super::chunk::{ChunkWriter, record_count};
 use super::format::{Partition, Topic};
-use super::source::{Fetched, Source, Tail};
+use super::gaps::{Gaps, Origin};
+use super::source::{Batches, Fetched, Source, Tail};
+use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session, Store};
 use crate::client;
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::spawn;
+use crate::limits::backup::{BURST_BYTES, CATCH_UP_ROUNDS, COPY_ATTEMPTS, REQUEST_BYTES};
 use crate::protocol::records::{BatchError, BatchHeader, BatchIter};
+use crate::types::mutant::Planted;
 use crate::types::{Offset, TimestampMs};
 use std::ops::Range;
 
@@ -18,6 +22,10 @@ pub(super) struct Copied {
     pub(super) bytes: u64,
     /// The topic was deleted meanwhile.
     pub(super) deleted: bool,
+    /// The partition ends later than the cut.
+    pub(super) extended: bool,
+    /// Transactions may have ended between the cut and that end.
+    pub(super) has_late_markers: bool,
 }
 
 /// The batches of one response that belong in the backup.
@@ -78,13 +86,22 @@ pub(super) struct Copier<'a> {
     store: &'a Store,
     topic: &'a Topic,
     index: i32,
+    source: Source<'a>,
+    /// The end that the snapshot's cut gave it.
+    cut: Offset,
     /// The durable state.
     partition: Partition,
     writer: Option<ChunkWriter>,
     position: Offset,
     tail: Option<Tail>,
-    /// Some chunks are from an earlier run.
-    is_incremental: bool,
+    /// Records in the chunks and the writer.
+    saved_records: u64,
+    gaps: Option<Gaps>,
+    /// The high watermark at the last gap, until the end has been moved beyond it.
+    overtaken_at: Option<Offset>,
+    /// Bytes that were read ahead of the rate limit, while racing with compaction.
+    burst: Option<usize>,
+    copied: Copied,
 }
 
 impl<'a> Copier<'a> {
@@ -93,37 +110,96 @@ impl<'a> Copier<'a> {
         store: &'a Store,
         (topic, index, partition): (&'a Topic, i32, &Partition),
     ) -> Self {
-        let tail = partition.chunks.last().map(|chunk| (chunk.last_epoch, chunk.next));
         Self {
             session,
             store,
             topic,
             index,
+            source: Source::new(session, topic, index),
+            cut: partition.end,
             partition: partition.clone(),
             writer: None,
             position: partition.copied,
-            tail,
-            is_incremental: tail.is_some(),
+            tail: partition.chunks.last().map(|chunk| (chunk.last_epoch, chunk.next)),
+            saved_records: partition.chunks.iter().map(|chunk| chunk.records).sum(),
+            gaps: None,
+            overtaken_at: None,
+            burst: None,
+            copied: Copied::default(),
         }
     }
 
-    /// Copies up to the end that was read at `taken_ms`. `publish` gets each new durable state.
+    /// Copies up to the end that was read at `taken_ms`, and beyond it if compaction requires that.
+    /// `publish` gets each new durable state.
     pub(super) async fn run(
         mut self,
         taken_ms: TimestampMs,
         publish: impl Fn(&Partition) -> Result<(), Error>,
     ) -> Result<Copied, Error> {
-        let mut copied = Copied::default();
-        let mut source = Source::new(self.session, self.topic, self.index);
+        let mut end_ms = taken_ms;
+        for _ in 0..COPY_ATTEMPTS {
+            let horizon = self.catch_up(&mut end_ms, &publish).await?;
+            if self.copied.deleted {
+                return Ok(self.copied);
+            }
+            if self.is_consistent(horizon) || self.is_still_in_source().await? {
+                self.close_chunk().await?;
+                (self.partition.read_ms, self.partition.read_epoch) = (end_ms, None);
+                publish(&self.partition)?;
+                self.session.throttle(self.burst.unwrap_or(0)).await;
+                self.copied.extended = self.partition.end > self.cut;
+                return Ok(self.copied);
+            }
+            self.start_over();
+        }
+        Err(self.outrun("removes tombstones or transaction markers", "raise delete.retention.ms"))
+    }
+
+    /// Copies until the end is no older than the last gap, so that the copy has every record that
+    /// replaced a missing one. Returns the compaction horizon after that gap.
+    async fn catch_up(
+        &mut self,
+        end_ms: &mut TimestampMs,
+        publish: &impl Fn(&Partition) -> Result<(), Error>,
+    ) -> Result<Option<Offset>, Error> {
+        let mut horizon = None;
+        for round in 0..CATCH_UP_ROUNDS {
+            self.copy_to_end(publish).await?;
+            let Some(seen) = self.overtaken_at.take().filter(|_| !self.copied.deleted) else {
+                return Ok(horizon);
+            };
+            let asked_ms = SystemClock.now();
+            let Some(latest) = self.source.latest().await? else {
+                self.copied.deleted = true;
+                return Ok(None);
+            };
+            horizon = latest.horizon;
+            self.partition.end = self.partition.end.max(latest.high_watermark).max(seen);
+            *end_ms = asked_ms;
+            if round > 0 {
+                self.burst.get_or_insert(0);
+            }
+        }
+        Err(self.outrun("removes new records", "raise min.compaction.lag.ms"))
+    }
+
+    async fn copy_to_end(
+        &mut self,
+        publish: &impl Fn(&Partition) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         loop {
             let offset = Some(self.position).filter(|position| *position < self.partition.end);
-            match source.fetch(self.tail, offset).await? {
-                Fetched::Batches(bytes) => {
-                    self.save(&bytes, &mut copied)?;
-                    self.session.throttle(bytes.len()).await;
+            let asked_ms = SystemClock.now();
+            match self.source.fetch(self.tail, offset, self.request_bytes()).await? {
+                Fetched::Batches(batches) => {
+                    self.save(&batches, asked_ms)?;
+                    self.throttle(batches.bytes.len()).await;
                 }
-                Fetched::Unchanged => break,
-                Fetched::Deleted => return Ok(Copied { deleted: true, ..copied }),
+                Fetched::Unchanged => return Ok(()),
+                Fetched::Deleted => {
+                    self.copied.deleted = true;
+                    return Ok(());
+                }
                 Fetched::Diverged => {
                     self.session.meter.warn(diverged(&self.topic.name, self.index));
                     self.restart(self.partition.start);
@@ -138,31 +214,54 @@ impl<'a> Copier<'a> {
             }
             if self.writer.as_ref().is_some_and(ChunkWriter::is_full) {
                 self.close_chunk().await?;
-                publish(&self.partition)?;
+                // A resumed run does not know of the gaps so far.
+                let latest = if self.gaps.is_some() { self.source.latest().await? } else { None };
+                if self.is_consistent(latest.and_then(|latest| latest.horizon)) {
+                    publish(&self.partition)?;
+                }
             }
         }
-        self.close_chunk().await?;
-        self.partition.read_ms = taken_ms;
-        publish(&self.partition)?;
-        Ok(copied)
     }
 
-    fn save(&mut self, bytes: &[u8], copied: &mut Copied) -> Result<(), Error> {
+    fn is_consistent(&self, horizon: Option<Offset>) -> bool {
+        self.gaps.is_none_or(|gaps| gaps.are_harmless(self.topic.delete_retention_ms, horizon))
+    }
+
+    /// Reads the log again up to the last gap. If the same replica still has every saved record, no
+    /// gap held a tombstone or marker of one.
+    async fn is_still_in_source(&mut self) -> Result<bool, Error> {
+        let Some(gaps) = self.gaps.filter(|gaps| gaps.origin == Origin::SameLeader) else {
+            return Ok(false);
+        };
+        self.burst.get_or_insert(0);
+        let (mut position, mut records) = (self.partition.start, 0);
+        while position < gaps.last {
+            let fetched = self.source.fetch(None, Some(position), self.request_bytes()).await?;
+            let Fetched::Batches(batches) = fetched else { return Ok(false) };
+            if Some(batches.epoch) != self.partition.read_epoch {
+                return Ok(false);
+            }
+            let selection = select(&batches.bytes, Offset::ZERO, position..gaps.last);
+            let selection = selection.map_err(|cause| self.corrupt(position, cause))?;
+            records += selection.headers.iter().map(record_count).sum::<u64>();
+            position = selection.next;
+            self.throttle(batches.bytes.len()).await;
+        }
+        Ok(records == gaps.records_before_last)
+    }
+
+    fn save(&mut self, batches: &Batches, asked_ms: TimestampMs) -> Result<(), Error> {
         let saved = self.tail.map_or(Offset::ZERO, |(_, next)| next);
-        let selection = select(bytes, saved, self.position..self.partition.end);
-        let selection = selection.map_err(|cause| client::Error::Corrupt {
-            topic: self.topic.name.clone(),
-            partition: self.index,
-            offset: self.position,
-            cause,
-        })?;
-        let age_ms = SystemClock.now().since(self.partition.read_ms).0;
-        if self.is_incremental && selection.has_gap && age_ms >= self.topic.delete_retention_ms {
-            // The gap may have held a tombstone or an abort marker for records that are saved.
-            self.restart(self.partition.start);
+        let selection = select(&batches.bytes, saved, self.position..self.partition.end);
+        let selection = selection.map_err(|cause| self.corrupt(self.position, cause))?;
+        if self.tail.is_none() {
+            (self.partition.read_ms, self.partition.read_epoch) = (asked_ms, Some(batches.epoch));
+        }
+        if selection.has_gap && !self.note_gap(batches) {
+            self.start_over();
             return Ok(());
         }
-        let batches = &bytes[selection.range];
+        let bytes = &batches.bytes[selection.range];
         if let (Some(first), Some(last)) = (selection.headers.first(), selection.headers.last()) {
             let writer = match self.writer.take() {
                 Some(writer) => writer,
@@ -170,22 +269,86 @@ impl<'a> Copier<'a> {
                     ChunkWriter::create(self.store, self.topic.id, self.index, first.base_offset)?
                 }
             };
-            self.writer.insert(writer).append(&selection.headers, batches)?;
+            self.writer.insert(writer).append(&selection.headers, bytes)?;
             self.tail = Some((last.leader_epoch, last.next_offset()));
         }
-        copied.records += selection.headers.iter().map(record_count).sum::<u64>();
-        copied.bytes += batches.len() as u64;
+        let is_late_marker = |it: &BatchHeader| it.is_control() && it.base_offset >= self.cut;
+        let may_hide_marker = selection.has_gap
+            && selection.next > self.cut
+            && self.session.cluster.topic(TRANSACTIONS_TOPIC).is_some();
+        self.copied.has_late_markers |=
+            may_hide_marker || selection.headers.iter().any(is_late_marker);
+        let records = selection.headers.iter().map(record_count).sum::<u64>();
+        self.saved_records += records;
+        self.copied.records += records;
+        self.copied.bytes += bytes.len() as u64;
         let offsets = selection.next.since(self.position).unsigned_abs();
-        self.session.meter.advance(offsets, batches.len() as u64);
+        self.session.meter.advance(offsets, bytes.len() as u64);
         self.position = selection.next;
         self.partition.end = self.partition.end.max(self.position);
         Ok(())
     }
 
+    /// False if the saved batches are certainly of no use any more.
+    fn note_gap(&mut self, batches: &Batches) -> bool {
+        let gap = Gaps {
+            first: self.position,
+            last: self.position,
+            records_before_last: self.saved_records,
+            age_ms: SystemClock.now().since(self.partition.read_ms).0,
+            origin: match self.partition.read_epoch {
+                None => Origin::EarlierCopy,
+                Some(epoch) if epoch == batches.epoch => Origin::SameLeader,
+                Some(_) => Origin::OtherLeader,
+            },
+        };
+        if !Planted::BackupOvertaken.is_active() {
+            self.overtaken_at = Some(batches.high_watermark);
+            if self.tail.is_some() {
+                self.gaps = Some(self.gaps.map_or(gap, |earlier| earlier.and(gap)));
+            }
+        }
+        gap.origin != Origin::EarlierCopy || gap.are_harmless(self.topic.delete_retention_ms, None)
+    }
+
+    fn request_bytes(&self) -> usize {
+        match self.burst {
+            Some(bytes) if bytes < BURST_BYTES => REQUEST_BYTES,
+            _ => self.session.request_bytes(),
+        }
+    }
+
+    async fn throttle(&mut self, bytes: usize) {
+        match &mut self.burst {
+            Some(ahead) if *ahead < BURST_BYTES => *ahead += bytes,
+            _ => self.session.throttle(bytes).await,
+        }
+    }
+
+    fn corrupt(&self, offset: Offset, cause: BatchError) -> client::Error {
+        let (topic, partition) = (self.topic.name.clone(), self.index);
+        client::Error::Corrupt { topic, partition, offset, cause }
+    }
+
+    fn outrun(&self, how: &str, remedy: &str) -> Error {
+        let (name, index) = (&self.topic.name, self.index);
+        Error::refused(
+            format!("compaction {how} of {name}-{index} faster than the backup reads them"),
+            format!("{remedy} of this topic, or --max-rate; then run this command again"),
+        )
+    }
+
+    /// Copies everything again, because compaction has overtaken the saved batches.
+    fn start_over(&mut self) {
+        self.restart(self.partition.start);
+        self.burst.get_or_insert(0);
+    }
+
     /// Forgets what is saved, and copies from `start`.
     fn restart(&mut self, start: Offset) {
         self.partition = Partition::new(start, self.partition.end.max(start), SystemClock.now());
-        (self.writer, self.tail, self.position, self.is_incremental) = (None, None, start, false);
+        (self.writer, self.tail, self.position) = (None, None, start);
+        (self.saved_records, self.gaps, self.overtaken_at) = (0, None, None);
     }
 
     async fn close_chunk(&mut self) -> Result<(), Error> {

@@ -44,6 +44,9 @@ pub(super) struct Snapshot {
     pub(super) full: bool,
     /// No transaction committed while the end offsets were read.
     pub(super) atomic: bool,
+    /// The run read on where compaction had overtaken it. Release 1691147 did not.
+    #[serde(default)]
+    pub(super) caught_up: bool,
     /// Extensions that a reader must know.
     pub(super) requires: Vec<String>,
     pub(super) configs: Vec<ResourceConfigs>,
@@ -96,6 +99,9 @@ pub(super) struct Partition {
     pub(super) copied: Offset,
     /// Compaction before this time has removed no tombstone or marker that the chunks need.
     pub(super) read_ms: TimestampMs,
+    /// Until the first copy is complete: the epoch of the leader that served its first batch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) read_epoch: Option<LeaderEpoch>,
     pub(super) chunks: Vec<Chunk>,
 }
 
@@ -150,7 +156,7 @@ pub(crate) struct Summary {
 impl Partition {
     /// A partition of which nothing is copied yet.
     pub(super) fn new(start: Offset, end: Offset, now: TimestampMs) -> Self {
-        Self { start, end, copied: start, read_ms: now, chunks: Vec::new() }
+        Self { start, end, copied: start, read_ms: now, read_epoch: None, chunks: Vec::new() }
     }
 
     fn is_consistent(&self) -> bool {

@@ -15,6 +15,7 @@ mod copy;
 mod cut;
 mod error;
 mod format;
+mod gaps;
 mod groups;
 mod load;
 mod meter;

@@ -9,7 +9,7 @@ use super::load::{Loaded, Loader};
 use super::plan::{Job, Plan, listed};
 use super::session::{concurrently, offset_of};
 use super::transactions::warn_unless_atomic;
-use super::verify::{verify_snapshot, warn_of_pending};
+use super::verify::{verify_snapshot, warn_of_pending, warn_unless_caught_up};
 use super::{Error, Session, Store};
 use crate::client;
 use crate::env::clock::{Clock as _, SystemClock};
@@ -105,6 +105,7 @@ impl<'a> Job<'a> {
             ));
         }
         warn_unless_atomic(self.snapshot, meter);
+        warn_unless_caught_up(self.snapshot, meter);
     }
 
     async fn run(&self, store: &Store, plan: &Plan<'a>) -> Result<Vec<Loaded>, Error> {

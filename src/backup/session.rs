@@ -6,7 +6,7 @@ use crate::client::group::coordinator::may_pass;
 use crate::client::{Admin, Cluster, Error};
 use crate::limits::backup::{CONCURRENCY, PARTITIONS_PER_REQUEST, REQUEST_BYTES};
 use crate::protocol::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
 };
 use crate::protocol::{ErrorCode, Request, Str};
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
@@ -20,6 +20,9 @@ use tokio::time::Instant;
 /// How long a broker may wait for replicas before it responds.
 pub(super) const BROKER_TIMEOUT_MS: i32 = 10_000;
 
+/// Asks ListOffsets for the compaction horizon.
+pub(super) const HORIZON_TAG: u32 = 10_002;
+
 /// A bound of a partition's committed records.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Bound {
@@ -29,6 +32,8 @@ pub(super) enum Bound {
 
 /// Offsets by topic name and partition.
 pub(super) type Offsets = BTreeMap<(String, i32), Offset>;
+
+type OffsetRows = BTreeMap<(String, i32), ListOffsetsPartitionResponse>;
 
 /// One command's use of a cluster.
 pub(crate) struct Session<'a> {
@@ -157,6 +162,16 @@ impl<'a> Session<'a> {
         partitions: impl IntoIterator<Item = (&'t str, i32)>,
         bound: Bound,
     ) -> Result<Offsets, Error> {
+        let rows = self.offset_rows(partitions, bound).await?;
+        Ok(rows.into_iter().map(|(place, row)| (place, row.offset)).collect())
+    }
+
+    /// As [`Self::offsets`], with each partition's whole response.
+    pub(super) async fn offset_rows<'t>(
+        &self,
+        partitions: impl IntoIterator<Item = (&'t str, i32)>,
+        bound: Bound,
+    ) -> Result<OffsetRows, Error> {
         let mut by_leader: BTreeMap<NodeId, Vec<(&str, ListOffsetsPartition)>> = BTreeMap::new();
         for (topic, partition) in partitions {
             let (node, current_leader_epoch) = self.leader(topic, partition)?;
@@ -176,26 +191,27 @@ impl<'a> Session<'a> {
         &self,
         node: NodeId,
         rows: &[(&str, ListOffsetsPartition)],
-    ) -> Result<Offsets, Error> {
-        let mut offsets = Offsets::new();
+    ) -> Result<OffsetRows, Error> {
+        let mut offsets = OffsetRows::new();
         for rows in rows.chunks(PARTITIONS_PER_REQUEST) {
             let topics = rows.chunk_by(|a, b| a.0 == b.0).map(|rows| ListOffsetsTopic {
                 name: Str::from(rows[0].0),
                 partitions: rows.iter().map(|(_, row)| row.clone()).collect(),
                 ..Default::default()
             });
-            let request = ListOffsetsRequest {
+            let mut request = ListOffsetsRequest {
                 replica_id: NodeId::NONE,
                 topics: topics.collect(),
                 timeout_ms: BROKER_TIMEOUT_MS,
                 ..Default::default()
             };
+            request.unknown_tagged_fields.push(HORIZON_TAG, bytes::Bytes::new());
             for topic in self.call(node, &request).await?.topics {
-                for row in &topic.partitions {
+                for row in topic.partitions {
                     let partition = row.partition_index.0;
                     let what = || format!("the offsets of {}-{partition}", topic.name);
                     check(row.error_code, None, what)?;
-                    offsets.insert((topic.name.to_string(), partition), row.offset);
+                    offsets.insert((topic.name.to_string(), partition), row);
                 }
             }
         }

@@ -2,7 +2,7 @@
 
 use super::Session;
 use super::format::Topic;
-use super::session::{Bound, check, offset_of, omitted};
+use super::session::{Bound, HORIZON_TAG, check, offset_of, omitted};
 use crate::client::Error;
 use crate::limits::backup::TOPIC_MISSES;
 use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
@@ -16,11 +16,28 @@ use bytes::Bytes;
 /// The leader epoch of the last saved batch, and the offset after it.
 pub(super) type Tail = (LeaderEpoch, Offset);
 
+/// The batches of one response.
+#[derive(Debug)]
+pub(super) struct Batches {
+    /// At least one batch. The last may be cut short.
+    pub(super) bytes: Bytes,
+    /// The epoch of the leader that served them.
+    pub(super) epoch: LeaderEpoch,
+    pub(super) high_watermark: Offset,
+}
+
+/// How far a partition has advanced.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Latest {
+    pub(super) high_watermark: Offset,
+    /// The offset below which tombstones or markers may be gone. Older clusters report none.
+    pub(super) horizon: Option<Offset>,
+}
+
 /// What the leader has at an offset.
 #[derive(Debug)]
 pub(super) enum Fetched {
-    /// At least one batch. The last may be cut short.
-    Batches(Bytes),
+    Batches(Batches),
     /// Nothing was asked for, and the saved batches match the log.
     Unchanged,
     /// The log no longer continues the saved batches: it lost committed records.
@@ -51,9 +68,43 @@ impl<'a> Source<'a> {
         &mut self,
         tail: Option<Tail>,
         offset: Option<Offset>,
+        max_bytes: usize,
     ) -> Result<Fetched, Error> {
         let (session, name) = (self.session, self.topic.name.as_str());
-        session.retrying(Some(&[name]), async || self.try_fetch(tail, offset).await).await
+        let fetch = async || self.try_fetch(tail, offset, max_bytes).await;
+        session.retrying(Some(&[name]), fetch).await
+    }
+
+    /// `None` if the topic was deleted.
+    pub(super) async fn latest(&mut self) -> Result<Option<Latest>, Error> {
+        let (session, name) = (self.session, self.topic.name.as_str());
+        session.retrying(Some(&[name]), async || self.try_latest().await).await
+    }
+
+    async fn try_latest(&mut self) -> Result<Option<Latest>, Error> {
+        let name = self.topic.name.as_str();
+        if self.is_deleted()? {
+            return Ok(None);
+        }
+        let rows = self.session.offset_rows([(name, self.index)], Bound::HighWatermark).await?;
+        let row = rows.into_values().next().ok_or_else(|| omitted(self.what()))?;
+        // ListOffsets names the topic, so the response may be that of a successor.
+        self.session.cluster.refresh(Some(&[name])).await?;
+        let horizon = row.unknown_tagged_fields.get(HORIZON_TAG);
+        let horizon = horizon.and_then(|bytes| bytes.first_chunk::<8>().copied());
+        let horizon = horizon.map(|bytes| Offset(i64::from_be_bytes(bytes)));
+        Ok((!self.is_deleted()?).then_some(Latest { high_watermark: row.offset, horizon }))
+    }
+
+    /// Fails while the topic is missing from too few metadata responses to be sure.
+    fn is_deleted(&mut self) -> Result<bool, Error> {
+        let current = self.session.cluster.topic(&self.topic.name);
+        let exists = current.is_some_and(|current| current.id == self.topic.id);
+        self.misses = if exists { 0 } else { self.misses + 1 };
+        if exists || self.misses >= TOPIC_MISSES {
+            return Ok(!exists);
+        }
+        Err(Error::refused(self.what(), ErrorCode::UnknownTopicId, None))
     }
 
     fn what(&self) -> String {
@@ -64,16 +115,12 @@ impl<'a> Source<'a> {
         &mut self,
         tail: Option<Tail>,
         offset: Option<Offset>,
+        max_bytes: usize,
     ) -> Result<Fetched, Error> {
         let name = self.topic.name.as_str();
-        if self.session.cluster.topic(name).is_none_or(|current| current.id != self.topic.id) {
-            self.misses += 1;
-            if self.misses >= TOPIC_MISSES {
-                return Ok(Fetched::Deleted);
-            }
-            return Err(Error::refused(self.what(), ErrorCode::UnknownTopicId, None));
+        if self.is_deleted()? {
+            return Ok(Fetched::Deleted);
         }
-        self.misses = 0;
         let (node, epoch) = self.session.leader(name, self.index)?;
         if let Some(tail) = tail.filter(|_| self.validated != Some(epoch))
             && !self.continues(node, epoch, tail).await?
@@ -82,7 +129,7 @@ impl<'a> Source<'a> {
         }
         self.validated = Some(epoch);
         match offset {
-            Some(offset) => self.read(node, epoch, offset).await,
+            Some(offset) => self.read(node, epoch, offset, max_bytes).await,
             None => Ok(Fetched::Unchanged),
         }
     }
@@ -116,8 +163,9 @@ impl<'a> Source<'a> {
         node: NodeId,
         epoch: LeaderEpoch,
         offset: Offset,
+        max_bytes: usize,
     ) -> Result<Fetched, Error> {
-        let max_bytes = i32::try_from(self.session.request_bytes()).unwrap_or(i32::MAX);
+        let max_bytes = i32::try_from(max_bytes).unwrap_or(i32::MAX);
         let partition = FetchPartition {
             partition: PartitionIndex(self.index),
             current_leader_epoch: epoch,
@@ -143,9 +191,10 @@ impl<'a> Source<'a> {
         }
         check(row.error_code, None, || self.what())?;
         // A new leader's high watermark may lag for a moment.
+        let high_watermark = row.high_watermark;
         let batches = row.records.filter(|bytes| !bytes.is_empty());
         batches
-            .map(Fetched::Batches)
+            .map(|bytes| Fetched::Batches(Batches { bytes, epoch, high_watermark }))
             .ok_or_else(|| Error::refused(self.what(), ErrorCode::OffsetNotAvailable, None))
     }
 }

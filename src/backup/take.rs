@@ -1,13 +1,13 @@
 //! A backup run: cut a snapshot, reuse what the directory has, copy the rest, commit.
 
-use super::copy::{Copier, diverged};
-use super::format::{Index, Partition, Snapshot, Summary};
+use super::copy::{Copied, Copier, diverged};
+use super::format::{Index, Partition, Snapshot, Summary, Topic};
 use super::session::concurrently;
 use super::transactions::warn_unless_atomic;
 use super::{Error, Meter, Session, Store, access, cut};
 use crate::env::rng;
-use crate::limits::backup::CHECKPOINT_MS;
-use crate::types::TopicId;
+use crate::limits::backup::{CHECKPOINT_MS, PASSES};
+use crate::types::{TimestampMs, TopicId};
 use serde::Serialize;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,31 +71,49 @@ pub(crate) async fn backup(
     let mut index = store.index_for(&cluster)?;
     let interrupted = store.pending(&index).filter(|pending| pending.full || !options.full);
     let resumed = interrupted.is_some();
-    let base = match interrupted {
+    let mut base = match interrupted {
         None if !options.full => newest(store, &index, meter)?,
         base => base,
     };
-    let mut plan = Snapshot {
-        number: index.snapshots.last().map_or(1, |last| last.number.saturating_add(1)),
-        id: TopicId(rng::id_bytes()).to_string(),
-        cluster,
-        full: options.full || base.as_ref().is_none_or(|base| resumed && base.full),
-        ..cut::cut(session).await?
+    let full = options.full || base.as_ref().is_none_or(|base| resumed && base.full);
+    let id = TopicId(rng::id_bytes()).to_string();
+    let is_restricted = session.is_restricted().await;
+    let (mut passes, mut copied_records, mut copied_bytes) = (0, 0, 0);
+    let snapshot = loop {
+        let mut plan = Snapshot {
+            number: index.snapshots.last().map_or(1, |last| last.number.saturating_add(1)),
+            id: id.clone(),
+            cluster: cluster.clone(),
+            full,
+            caught_up: true,
+            ..cut::cut(session).await?
+        };
+        plan.atomic &= !is_restricted;
+        if !options.without_access {
+            plan.access = session.read_access().await?;
+            plan.requires.extend((!plan.access.is_empty()).then(|| access::EXTENSION.to_owned()));
+        }
+        if let Some(base) = base.take() {
+            inherit(&mut plan, base, store, meter);
+        }
+        store.prepare(&plan)?;
+        let (mut snapshot, copied) = copy_all(session, store, &plan).await?;
+        snapshot.atomic &= !copied.has_late_markers;
+        passes += 1;
+        copied_records += copied.records;
+        copied_bytes += copied.bytes;
+        // The first pass may have taken hours. A new cut brings the other partitions, the groups and
+        // recreated topics up to the partitions that read on.
+        let is_uneven = passes == 1 && (copied.extended || copied.deleted);
+        if passes == PASSES || !(is_uneven || snapshot.atomic != plan.atomic) {
+            break snapshot;
+        }
+        base = Some(snapshot);
     };
-    if !options.without_access {
-        plan.access = session.read_access().await?;
-        plan.requires.extend((!plan.access.is_empty()).then(|| access::EXTENSION.to_owned()));
-    }
-    if session.is_restricted().await {
+    if is_restricted {
         let warning = "ACLs limit this principal; the snapshot holds only what it may describe";
         meter.warn(warning.to_owned());
-        plan.atomic = false;
     }
-    if let Some(base) = base {
-        inherit(&mut plan, base, store, meter);
-    }
-    store.prepare(&plan)?;
-    let (snapshot, copied_records, copied_bytes) = copy_all(session, store, &plan).await?;
     store.commit(&mut index, &snapshot, options.keep)?;
     warn_unless_atomic(&snapshot, meter);
     if let Err(error) = store.sweep(&index) {
@@ -117,11 +135,15 @@ fn newest(store: &Store, index: &Index, meter: &Meter<'_>) -> Result<Option<Snap
 /// Takes over the chunks of `base` that are still within their logs. Topics are matched by id, so
 /// a recreated topic starts afresh.
 pub(super) fn inherit(plan: &mut Snapshot, base: Snapshot, store: &Store, meter: &Meter<'_>) {
-    let mut saved: BTreeMap<TopicId, Vec<Partition>> =
-        base.topics.into_iter().map(|topic| (topic.id, topic.partitions)).collect();
+    let mut saved: BTreeMap<TopicId, Topic> =
+        base.topics.into_iter().map(|topic| (topic.id, topic)).collect();
     for topic in &mut plan.topics {
-        let saved = saved.remove(&topic.id).unwrap_or_default();
-        for ((index, partition), mut old) in (0..).zip(&mut topic.partitions).zip(saved) {
+        let Some(saved) = saved.remove(&topic.id) else { continue };
+        // If the retention was raised since, tombstones may have expired by the earlier one.
+        let raised_ms = topic.delete_retention_ms.saturating_sub(saved.delete_retention_ms).max(0);
+        for ((index, partition), mut old) in (0..).zip(&mut topic.partitions).zip(saved.partitions)
+        {
+            old.read_ms = TimestampMs(old.read_ms.0.saturating_sub(raised_ms));
             old.chunks.retain(|chunk| chunk.next > partition.start);
             if old.copied > partition.end {
                 meter.warn(diverged(&topic.name, index));
@@ -137,12 +159,12 @@ pub(super) fn inherit(plan: &mut Snapshot, base: Snapshot, store: &Store, meter:
     }
 }
 
-/// Returns the complete snapshot, and the records and bytes that were copied.
+/// Returns the complete snapshot, and what was copied of all partitions together.
 async fn copy_all(
     session: &Session<'_>,
     store: &Store,
     plan: &Snapshot,
-) -> Result<(Snapshot, u64, u64), Error> {
+) -> Result<(Snapshot, Copied), Error> {
     let missing = plan.partitions().map(|(_, _, it)| it.end.since(it.copied).unsigned_abs());
     session.meter.begin("copying", missing.sum());
     let mut pending = Pending { store, snapshot: plan.clone(), checkpoint_due: Instant::now() };
@@ -173,7 +195,13 @@ async fn copy_all(
     let mut snapshot = pending.snapshot;
     snapshot.topics.retain(|topic| !deleted.contains(&topic.name));
     snapshot.fit_groups();
-    let records = results.iter().map(|(_, copied)| copied.records).sum();
-    let bytes = results.iter().map(|(_, copied)| copied.bytes).sum();
-    Ok((snapshot, records, bytes))
+    let mut all = Copied::default();
+    for (_, copied) in &results {
+        all.records += copied.records;
+        all.bytes += copied.bytes;
+        all.deleted |= copied.deleted;
+        all.extended |= copied.extended;
+        all.has_late_markers |= copied.has_late_markers;
+    }
+    Ok((snapshot, all))
 }

@@ -1,7 +1,8 @@
 //! Checking every byte of a snapshot.
 
 use super::chunk::ChunkReader;
-use super::format::{Snapshot, Summary};
+use super::format::{Partition, Snapshot, Summary, Topic};
+use super::plan::listed;
 use super::{Error, Meter, Store};
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -29,6 +30,28 @@ pub(super) fn verify_snapshot(
     Ok(())
 }
 
+/// Warns of compacted topics that a backup of release 1691147 may have saved incompletely.
+pub(super) fn warn_unless_caught_up(snapshot: &Snapshot, meter: &Meter<'_>) {
+    let is_at_risk = |topic: &&Topic| {
+        let has_gaps = |partition: &Partition| {
+            let records: u64 = partition.chunks.iter().map(|chunk| chunk.records).sum();
+            records < partition.end.since(partition.start).unsigned_abs()
+        };
+        topic.configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+            && topic.partitions.iter().any(has_gaps)
+    };
+    let topics = snapshot.topics.iter().filter(is_at_risk);
+    let names: Vec<&str> = topics.map(|topic| topic.name.as_str()).collect();
+    if !snapshot.caught_up && !names.is_empty() {
+        meter.warn(format!(
+            "snapshot {} is from a release before 0.1.1, and lacks any keys that were updated and \
+             compacted while it was taken: {}",
+            snapshot.number,
+            listed(&names)
+        ));
+    }
+}
+
 /// Warns if a run after the newest snapshot did not finish.
 pub(super) fn warn_of_pending(store: &Store, meter: &Meter<'_>) {
     if let Some(pending) = store.index().ok().and_then(|index| store.pending(&index)) {
@@ -52,6 +75,7 @@ pub(crate) fn verify(
     let check = |number| {
         let snapshot = store.select(Some(number))?;
         verify_snapshot(store, &snapshot, meter, &mut verified)?;
+        warn_unless_caught_up(&snapshot, meter);
         Ok(snapshot.summary())
     };
     numbers.into_iter().map(check).collect()

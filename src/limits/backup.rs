@@ -44,3 +44,15 @@ pub(crate) const COMMIT_WAIT_MS: u64 = 10_000;
 
 /// How often a backup lists the topics while new ones keep appearing.
 pub(crate) const CUT_ATTEMPTS: u32 = 3;
+
+/// How often a backup reads new end offsets for all partitions, when compaction overtakes it.
+pub(crate) const PASSES: u32 = 3;
+
+/// How often one copy of a partition reads on to a newer high watermark.
+pub(crate) const CATCH_UP_ROUNDS: u32 = 20;
+
+/// How often one pass copies a partition whose tombstones or markers expire meanwhile.
+pub(crate) const COPY_ATTEMPTS: u32 = 5;
+
+/// Bytes that a partition may read ahead of the rate limit to outrun compaction.
+pub(crate) const BURST_BYTES: usize = 64 * 1024 * 1024;

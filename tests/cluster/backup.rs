@@ -23,6 +23,7 @@ use purlin::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
 };
 use purlin::protocol::messages::produce::ProduceRequest;
+use purlin::protocol::records::{BatchHeader, BatchIter};
 use purlin::protocol::{ErrorCode, Str};
 use purlin::types::{LeaderEpoch, Offset, PartitionIndex};
 use serde_json::Value;
@@ -638,5 +639,155 @@ fn snapshots_of_running_transactions_are_atomic_across_partitions() {
             assert!(snapshot["warnings"].to_string().contains("transactions were active"));
         }
         admin(&target, async |admin| admin.delete_topic("t").await).expect("deleted");
+    }
+}
+
+/// A node that compacts `t` at once, and keeps its tombstones and markers for `retention_ms`.
+fn compacting(partitions: i32, retention_ms: &str) -> Cluster {
+    let source = Cluster::start_with(1, &["--set", "log.cleaner.backoff.ms=20"]);
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "50"),
+        ("delete.retention.ms", retention_ms),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    source.create_topic("t", partitions, 1, &configs);
+    source
+}
+
+/// The latest committed value of each live key of `t`, by partition.
+fn table(cluster: &Cluster) -> BTreeMap<(i64, String), Value> {
+    let latest = records(cluster, "t").into_iter().map(|((partition, _), record)| {
+        ((partition, record["key"].to_string()), record["value"].clone())
+    });
+    let mut table: BTreeMap<_, _> = latest.collect();
+    table.retain(|_, value| !value.is_null());
+    table
+}
+
+fn assert_same_table(source: &Cluster, target: &Cluster) {
+    let (live, restored) = (table(source), table(target));
+    let missing = live.iter().filter(|(key, value)| restored.get(key) != Some(value)).count();
+    let returned = restored.keys().filter(|key| !live.contains_key(key)).count();
+    assert_eq!((missing, returned), (0, 0), "keys missing and returned, of {}", live.len());
+}
+
+/// Writes to the first partition of `t` until compaction has removed what `is_gone` looks for.
+fn compact_until(source: &Cluster, mut is_gone: impl FnMut() -> bool) {
+    wait_for("compaction", || {
+        produce(source, "t -p 0 -K :", ["filler:value".to_owned()].into_iter());
+        is_gone()
+    });
+}
+
+/// Takes a backup that stands still during `meanwhile`, after it has saved the first batches of
+/// `partitions` partitions.
+fn overtaken_backup(source: &Cluster, dir: &Path, partitions: usize, meanwhile: impl FnOnce()) {
+    let mut backup = transfer(source, "backup --max-rate 60000", dir);
+    backup.envs(std::env::var_os("PURLIN_MUTANT").map(|name| ("PURLIN_MUTANT", name)));
+    let backup = Guard(backup.stdout(Stdio::null()).spawn().expect("the binary runs"));
+    wait_for("chunk files", || chunk_files(dir).len() >= partitions);
+    send_signal(backup.0.id(), rustix::process::Signal::STOP);
+    assert!(!dir.join("snapshots/000001").exists(), "the backup ended too early");
+    meanwhile();
+    send_signal(backup.0.id(), rustix::process::Signal::CONT);
+    assert_succeeds(backup);
+}
+
+#[test]
+fn keys_that_are_updated_and_compacted_during_a_backup_are_restored() {
+    let (source, target, dir) = (compacting(1, "86400000"), Cluster::start(1), scratch("backup-"));
+    produce(&source, "t -K : --batch-bytes 2000", numbered(0..2_000));
+    overtaken_backup(&source, dir.path(), 1, || {
+        produce(&source, "t -K :", (0..2_000).map(|number| format!("key-{number}:new")));
+        compact_until(&source, || records(&source, "t").range(..(0, 2_000)).next().is_none());
+    });
+    report(&source, "backup --verify", dir.path());
+    report(&target, "restore", dir.path());
+    assert_same_table(&source, &target);
+}
+
+#[test]
+fn keys_whose_tombstones_expire_during_a_backup_stay_deleted() {
+    let (source, target, dir) = (compacting(1, "0"), Cluster::start(1), scratch("backup-"));
+    produce(&source, "t -K : --batch-bytes 2000", numbered(0..2_000));
+    overtaken_backup(&source, dir.path(), 1, || {
+        produce(&source, "t -K : -Z", (0..1_500).map(|number| format!("key-{number}:")));
+        compact_until(&source, || records(&source, "t").values().all(|it| it["key"] != "key-0"));
+    });
+    report(&target, "restore", dir.path());
+    assert_same_table(&source, &target);
+}
+
+#[test]
+fn records_deleted_and_topics_recreated_during_a_backup_do_not_return() {
+    let (source, target, dir) = (Cluster::start(1), Cluster::start(1), scratch("backup-"));
+    for topic in ["trimmed", "recreated"] {
+        source.create_topic(topic, 1, 1, &[]);
+        produce(&source, &format!("{topic} -K : --batch-bytes 2000"), numbered(0..2_000));
+    }
+    overtaken_backup(&source, dir.path(), 2, || {
+        delete_records(&source, "trimmed", 0, 1_900);
+        admin(&source, async |admin| admin.delete_topic("recreated").await).expect("deleted");
+        source.create_topic("recreated", 1, 1, &[]);
+        produce(&source, "recreated -K :", numbered(5_000..5_010));
+    });
+    report(&target, "restore", dir.path());
+    assert_same_topics(&source, &target);
+}
+
+#[test]
+fn an_abort_marker_that_expires_between_snapshots_still_hides_its_records() {
+    let (source, target, dir) = (compacting(1, "0"), Cluster::start(1), scratch("backup-"));
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let mut producer = runtime.block_on(transactional(&source.bootstrap(), TransactionVersion::V1));
+    let write = async |producer: &mut TransactionalProducer, key: &'static str| {
+        producer.begin().await.expect("begun");
+        let mut record = ProducerRecord::new("t".into(), "value");
+        record.key = Some(Bytes::from(key));
+        producer.send(record).await.expect("sent").wait().await.expect("stored");
+    };
+    runtime.block_on(write(&mut producer, "aborted"));
+    report(&source, "backup", dir.path());
+    runtime.block_on(async {
+        producer.abort().await.expect("aborted");
+        write(&mut producer, "committed").await;
+        producer.commit().await.expect("committed");
+    });
+    compact_until(&source, || {
+        let probe = scratch("backup-");
+        report(&source, "backup", probe.path());
+        let bytes = std::fs::read(&chunk_files(probe.path())[0]).expect("a chunk");
+        let mut headers = BatchIter::new(&bytes).map(|batch| batch.expect("a batch").1);
+        !headers.any(|batch| {
+            let header = BatchHeader::parse(batch).expect("a header");
+            header.base_offset == Offset(1) && header.record_count > 0
+        })
+    });
+    // The marker expired by the old retention, which the next run no longer sees.
+    let change = [ConfigChange::Set("delete.retention.ms".to_owned(), "86400000".to_owned())];
+    let resource = Resource::Topic("t".to_owned());
+    admin(&source, async |admin| admin.alter_configs(&resource, &change, false).await)
+        .expect("set");
+    report(&source, "backup", dir.path());
+    report(&target, "restore", dir.path());
+    assert_same_table(&source, &target);
+}
+
+#[test]
+fn a_url_never_becomes_a_local_directory() {
+    let dir = scratch("backup-");
+    for verb in ["backup", "backup --verify", "restore"] {
+        for url in ["s3://bucket/prod", "s3:/bucket", "HTTPS://host/a", "file:///backups"] {
+            let mut command = command("127.0.0.1:1", &format!("cluster {verb} {url}"));
+            let output = finish(command.current_dir(dir.path()));
+            assert!(output.code == 2 && output.all().contains("is a URL"), "{}", output.all());
+        }
+    }
+    assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 0);
+    for local in ["./s3://bucket", "prod-12:30/a", "a/b://c"] {
+        let mut command = command("127.0.0.1:1", &format!("cluster backup --verify {local}"));
+        let output = finish(command.current_dir(dir.path()));
+        assert!(output.all().contains("there is no backup"), "{}", output.all());
     }
 }

@@ -1,0 +1,58 @@
+//! What compaction may have taken from a copy while the log was read from its start to its end.
+//!
+//! A gap in the offsets is harmless only if the copy also gets what caused it:
+//! - The newer record of a key may lie beyond the copy's end. The copier therefore reads on to a
+//!   high watermark that is newer than its last gap.
+//! - The gap may have held the tombstone or abort marker of a record that is saved already.
+//!   [`Gaps`] decides whether that can be excluded.
+
+use crate::types::Offset;
+
+/// The gaps that followed saved batches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Gaps {
+    /// Where the first fetch with a gap began.
+    pub(super) first: Offset,
+    /// Where the last one began, and the records that were saved by then.
+    pub(super) last: Offset,
+    pub(super) records_before_last: u64,
+    /// From the partition's `read_ms` to the last gap.
+    pub(super) age_ms: i64,
+    pub(super) origin: Origin,
+}
+
+/// Where the batches before a gap came from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// A complete copy. Every tombstone and marker that it lacks was written after it.
+    EarlierCopy,
+    /// The replica that has the gap. It removes a record before the record's tombstone.
+    SameLeader,
+    /// Another replica, which may have compacted less.
+    OtherLeader,
+}
+
+impl Gaps {
+    /// Adds the gaps of a later fetch.
+    pub(super) fn and(self, later: Self) -> Self {
+        let origin = if self.origin == Origin::OtherLeader { self.origin } else { later.origin };
+        Self { first: self.first, origin, ..later }
+    }
+
+    /// Whether no tombstone or marker of a saved record was in them. `horizon` is the partition's
+    /// compaction horizon after the last gap, if the cluster reports one.
+    pub(super) fn are_harmless(&self, delete_retention_ms: i64, horizon: Option<Offset>) -> bool {
+        let is_above_horizon = horizon.map(|horizon| horizon <= self.first);
+        match self.origin {
+            // The horizon misses removals from before an upgrade, and the age those by a wrong clock.
+            Origin::EarlierCopy => {
+                self.age_ms < delete_retention_ms && is_above_horizon != Some(false)
+            }
+            // The retention counts from the start of a compaction round: half is left for that round.
+            Origin::SameLeader => {
+                self.age_ms < delete_retention_ms / 2 || is_above_horizon == Some(true)
+            }
+            Origin::OtherLeader => is_above_horizon == Some(true),
+        }
+    }
+}
