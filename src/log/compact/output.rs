@@ -49,6 +49,7 @@ pub(in crate::log) struct Finished {
     pub(in crate::log) size: u64,
     pub(in crate::log) indexed: Indexed,
     pub(in crate::log) has_txn_index: bool,
+    pub(in crate::log) txn_crc: u32,
     pub(super) sources: Vec<Source>,
 }
 
@@ -184,7 +185,8 @@ impl<'a> Output<'a> {
         let mark = super::replace::mark_path(&plan.dir, base);
         plan.disk.open(&mark, OpenMode::CreateOrWrite).map_err(Error::io(&mark))?;
         plan.disk.sync_dir(&plan.dir).map_err(Error::io(&plan.dir))?;
-        Ok(Some(Finished { base, size, indexed, has_txn_index: !aborted.is_empty(), sources }))
+        let (has_txn_index, txn_crc) = (!aborted.is_empty(), txn_index::checksum_of(aborted));
+        Ok(Some(Finished { base, size, indexed, has_txn_index, txn_crc, sources }))
     }
 
     fn write_small(&self, kind: FileKind, bytes: &[u8]) -> Result<(), Error> {
