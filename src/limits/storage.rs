@@ -35,3 +35,6 @@ pub(crate) const SCRUB_PAUSE_FACTOR: u32 = 10;
 
 /// What opening a segment counts for against the scrub rate, so that many small logs are paced too.
 pub(crate) const SCRUB_SEGMENT_COST_BYTES: u64 = 64 * 1024;
+
+/// Distinct expiry times of tombstones and markers that a log remembers between compactions.
+pub(crate) const EXPIRY_TIMES_MAX: usize = 256;

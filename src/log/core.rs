@@ -1,6 +1,6 @@
 //! The log itself: its parts, and what can be asked without touching a file.
 
-use super::compact::Replaced;
+use super::compact::{Expiring, Replaced};
 use super::config::{ActiveProducer, LogConfig};
 use super::damage::Ledger;
 use super::durable::Key;
@@ -114,6 +114,10 @@ pub struct Log {
     pub(super) replayed_from: Offset,
     /// Before this offset compaction has dropped what was overtaken.
     pub(super) compacted: Offset,
+    /// What the last round of compaction kept until its delete horizon.
+    pub(super) expiring: Expiring,
+    /// Counts the segments that were replaced by one that lacks an expired tombstone or marker.
+    pub(super) expiries: i64,
     /// Old segments that compaction has replaced, while their files may still be there.
     pub(super) replaced: Option<Replaced>,
     /// `None` without a write-ahead log.

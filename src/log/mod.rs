@@ -33,6 +33,7 @@ mod files;
 pub mod flush;
 mod flush_batch;
 mod flusher;
+mod history;
 mod index;
 mod lifecycle;
 mod logged;

@@ -150,6 +150,8 @@ impl Log {
             epochs_crc: 0,
             replayed_from: Offset(i64::MAX),
             compacted: Offset::ZERO,
+            expiring: Default::default(),
+            expiries: 0,
             replaced: None,
             member,
             must_sync_segment: false,

@@ -85,7 +85,8 @@ impl RepairJob {
                     self.epochs.push((header.leader_epoch, base));
                 }
                 (self.written_upto, self.epoch) = (next, header.leader_epoch);
-                self.has_markers |= header.is_control();
+                // Compaction drops an abort from the index together with its records.
+                self.has_markers |= header.is_control() || header.is_transactional();
             }
             self.wanted.start = next;
         }

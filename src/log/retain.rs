@@ -23,7 +23,7 @@ impl Log {
             return Ok(Vec::new());
         }
         self.set_start(offset)?;
-        let count = self.segments_below_start();
+        let count = self.segments_below(offset);
         self.remove_front(count)
     }
 
@@ -39,26 +39,56 @@ impl Log {
         high_watermark: Offset,
     ) -> Result<Vec<Removed>, Error> {
         self.check_failure()?;
-        self.producers.expire(now, self.config.producer_expiration_ms, high_watermark);
+        let start = self.retention_start(now, high_watermark)?;
+        self.remove_below(start, now, high_watermark)
+    }
+
+    /// As [`Self::apply_retention`], but removes only what lies below the log start.
+    pub(crate) fn remove_deleted(
+        &mut self,
+        now: TimestampMs,
+        high_watermark: Offset,
+    ) -> Result<Vec<Removed>, Error> {
+        self.check_failure()?;
+        self.remove_below(self.start, now, high_watermark)
+    }
+
+    /// The log start that `retention.ms` and `retention.bytes` ask for, at least the present one.
+    pub(crate) fn retention_start(
+        &self,
+        now: TimestampMs,
+        high_watermark: Offset,
+    ) -> Result<Offset, Error> {
+        if !self.config.delete {
+            return Ok(self.start);
+        }
+        let too_old = self.segments_too_old(now, high_watermark)?;
+        let count = too_old.max(self.segments_too_many(high_watermark));
+        Ok(self.segments.get(count).map_or(self.end, Segment::base).max(self.start))
+    }
+
+    fn remove_below(
+        &mut self,
+        start: Offset,
+        now: TimestampMs,
+        high_watermark: Offset,
+    ) -> Result<Vec<Removed>, Error> {
+        if self.clock.is_trusted() {
+            self.producers.expire(now, self.config.producer_expiration_ms, high_watermark);
+        }
         self.repair_indexes()?;
-        let mut count = self.segments_below_start();
-        if self.config.delete {
-            count = count.max(self.segments_too_old(now, high_watermark)?);
-            count = count.max(self.segments_too_many(high_watermark));
-        }
-        if count == 0 {
-            return Ok(Vec::new());
-        }
-        if count == self.segments.len() {
+        if start == self.end && self.active().size > 0 {
             // All of it goes: what is appended next needs a segment.
             let rolled = self.roll(self.end);
             let path = self.dir.clone();
             let rolled = rolled.map_err(Error::io(&path));
             self.or_retry(rolled)?;
         }
-        if let Some(first) = self.segments.get(count) {
-            self.set_start(first.base().max(self.start))?;
+        let count = self.segments_below(start);
+        if count == 0 {
+            return Ok(Vec::new());
         }
+        self.set_start(start)?;
         self.remove_front(count)
     }
 
@@ -72,10 +102,10 @@ impl Log {
         Ok(())
     }
 
-    /// Segments at the front that end at or before the log start; the last is kept.
-    fn segments_below_start(&self) -> usize {
+    /// Segments at the front that end at or before `start`; the last is kept.
+    fn segments_below(&self, start: Offset) -> usize {
         let last = self.segments.len().saturating_sub(1);
-        (0..last).take_while(|place| self.segment_end(*place) <= self.start).count()
+        (0..last).take_while(|place| self.segment_end(*place) <= start).count()
     }
 
     fn may_go(&self, place: usize, high_watermark: Offset) -> bool {
@@ -84,7 +114,7 @@ impl Log {
 
     fn segments_too_old(&self, now: TimestampMs, high_watermark: Offset) -> Result<usize, Error> {
         let mut count = 0;
-        if self.config.retention_ms < 0 {
+        if self.config.retention_ms < 0 || !self.clock.is_trusted() {
             return Ok(count);
         }
         for (place, segment) in self.segments.iter().enumerate() {

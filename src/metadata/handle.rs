@@ -1,6 +1,7 @@
 //! How the rest of the node talks to the metadata group.
 
 mod access;
+mod bounds;
 mod serve;
 mod start;
 

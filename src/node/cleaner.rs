@@ -4,11 +4,12 @@
 //! writes no faster than it may, and rests when nothing is due. All settings are looked up anew for
 //! each turn.
 
+use super::history;
 use super::reconcile::Reconciler;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::{CLEANER_BACKOFF_MS_DEFAULT, COMPACT_KEYS_BYTES_DEFAULT};
-use crate::log::compact::{Compacted, Expiry};
+use crate::log::compact::Compacted;
 use crate::metadata;
 use crate::partition::Partition;
 use crate::types::{PartitionIndex, TopicId};
@@ -67,6 +68,7 @@ pub(super) async fn clean(
             () = shutdown.wait() => return,
             () = tokio::time::sleep(settings.backoff) => {}
         }
+        history::advance_horizons(&reconciler.table, &metadata, &mut shutdown).await;
         let (reconciler, metadata) = (Arc::clone(&reconciler), metadata.clone());
         let stopping = shutdown.clone();
         spawn::blocking("cleaner", move || take_turn(&reconciler, &metadata, &stopping)).await;
@@ -93,7 +95,7 @@ fn take_turn(reconciler: &Reconciler, metadata: &metadata::Handle, stopping: &Sh
             throttle.set(settings.bytes_per_second);
             settings.enabled && throttle.pass(bytes, stopping)
         };
-        let expiry = expiry(&metadata.image(), &partition);
+        let expiry = history::expiry(&metadata.image(), &partition);
         match partition.compact_with(settings.keys_bytes_max, expiry, &mut pace) {
             Ok(Some(done)) => {
                 compacted_any = true;
@@ -117,14 +119,6 @@ fn take_turn(reconciler: &Reconciler, metadata: &metadata::Handle, stopping: &Sh
     if compacted_any {
         // So that the next start goes on from here.
         reconciler.write_checkpoints();
-    }
-}
-
-/// A replica in the ISR has every committed tombstone and marker.
-fn expiry(image: &metadata::Image, partition: &Partition) -> Expiry {
-    match image.partition(partition.topic_partition()) {
-        Some(state) if state.isr.len() == state.replicas.len() => Expiry::Allowed,
-        _ => Expiry::Deferred,
     }
 }
 

@@ -116,7 +116,8 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
     let mut epochs = summary.epochs.clone();
     // No checksum covers a batch's epoch, and none was written in the leaderless one.
     epochs.retain(|(epoch, _)| *epoch < offsets.leader_epoch);
-    let incomplete = lost_tail || epochs.len() < summary.epochs.len();
+    let incomplete =
+        lost_tail || epochs.len() < summary.epochs.len() || partition.lacks_committed();
     Some(LogReport {
         leader_epoch: offsets.leader_epoch,
         start: summary.start,

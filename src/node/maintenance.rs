@@ -1,4 +1,4 @@
-//! What a node does by the clock: retention, checkpoints, ISR upkeep, second attempts, memory that is free.
+//! What a node does by the clock: checkpoints, ISR upkeep, second attempts, memory that is free.
 
 mod integrity;
 
@@ -9,8 +9,8 @@ use crate::env::{memory, spawn, usage};
 use crate::limits;
 use crate::log::Shared;
 use crate::metadata;
+use crate::partition::Notices;
 use crate::partition::fetcher::Manager;
-use crate::partition::{Notices, Table};
 use crate::replica::{FlushReport, IsrProposal};
 use crate::types::{TopicId, TopicPartition};
 use std::sync::{Arc, OnceLock, Weak};
@@ -86,30 +86,6 @@ impl Notices for NodeNotices {
         if let Some(reconciler) = self.reconciler.get().and_then(Weak::upgrade) {
             reconciler.write_checkpoints();
         }
-    }
-}
-
-/// Applies retention now and then, until the shutdown.
-pub(super) async fn retain(table: Arc<Table>, interval: Duration, mut shutdown: Shutdown) {
-    while sleep(interval, &mut shutdown).await {
-        let table = Arc::clone(&table);
-        spawn::blocking("retention", move || {
-            for partition in table.all() {
-                match partition.apply_retention() {
-                    Ok(removed) if removed.is_empty() => {}
-                    Ok(removed) => tracing::info!(
-                        partition = %partition.topic_partition(),
-                        segments = removed.len(),
-                        bytes = removed.iter().map(|segment| segment.bytes).sum::<u64>(),
-                        "retention removed old segments"
-                    ),
-                    Err(error) => {
-                        tracing::error!(partition = %partition.topic_partition(), %error, "retention failed");
-                    }
-                }
-            }
-        })
-        .await;
     }
 }
 
@@ -206,7 +182,7 @@ pub(super) async fn give_memory_back(mut shutdown: Shutdown) {
 }
 
 /// Sleeps; false when the shutdown came first.
-async fn sleep(span: Duration, shutdown: &mut Shutdown) -> bool {
+pub(super) async fn sleep(span: Duration, shutdown: &mut Shutdown) -> bool {
     tokio::select! {
         () = shutdown.wait() => false,
         () = tokio::time::sleep(span) => true,

@@ -23,6 +23,7 @@ mod founding;
 #[doc(hidden)]
 pub mod fuzz;
 mod health;
+mod history;
 mod join;
 mod lag;
 mod lifecycle;

@@ -582,8 +582,9 @@ impl Startup {
     fn maintenance(&self, parts: &Parts) -> [Task; 6] {
         let stop = || parts.stop_background.clone();
         let broker = &parts.reconciler.config;
-        let retain = maintenance::retain(
+        let retain = super::history::run_retention(
             Arc::clone(&parts.reconciler.table),
+            parts.metadata.clone(),
             Duration::from_millis(broker.retention_check_interval_ms()),
             stop(),
         );

@@ -5,13 +5,14 @@ use crate::log::compact::{self, Allowance, CompactTarget, Compacted, Dirtiness, 
 use crate::log::{self, Log};
 use crate::types::Offset;
 
-/// The log of a partition that is neither stopped nor about to end.
-struct Target<'a>(&'a Partition);
+/// The log of a partition that is neither stopped nor about to end, while the expiry stays allowed.
+struct Target<'a>(&'a Partition, Expiry);
 
 impl CompactTarget for Target<'_> {
     fn with_log<T>(&self, step: impl FnOnce(&mut Log) -> T) -> Option<T> {
         let mut inner = self.0.lock();
-        if inner.failure.is_some() || inner.ending {
+        let is_revoked = matches!(self.1, Expiry::Below(limit) if !inner.may_expire_below(limit));
+        if inner.failure.is_some() || inner.ending || is_revoked {
             return None;
         }
         inner.log.as_mut().map(step)
@@ -45,7 +46,8 @@ impl Partition {
                 found.dirty_bytes > 0 && (found.is_overdue || found.ratio() > ratio_min)
             }))
         };
-        let looked: Result<_, log::Error> = Target(self).with_log(look).unwrap_or(Ok(None));
+        let looked: Result<_, log::Error> =
+            Target(self, Expiry::Deferred).with_log(look).unwrap_or(Ok(None));
         looked.map_err(|error| self.compaction_failed(error))
     }
 
@@ -74,7 +76,11 @@ impl Partition {
     ) -> Result<Option<Compacted>, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(None) };
         let allowance = Allowance { stable, keys_bytes_max };
-        match compact::compact_with(&Target(self), &allowance, expiry, pace) {
+        let expiry = match expiry {
+            Expiry::Below(limit) if !self.lock().may_expire_below(limit) => Expiry::Deferred,
+            other => other,
+        };
+        match compact::compact_with(&Target(self, expiry), &allowance, expiry, pace) {
             Ok(done) => Ok(done),
             Err(log::Error::Moved | log::Error::CalledOff) => Ok(None),
             Err(error) => Err(self.compaction_failed(error)),

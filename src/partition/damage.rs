@@ -1,7 +1,7 @@
 //! Damaged bytes: never served, and repaired from another replica.
 //!
 //! Where the metadata version allows it, a replica keeps its role and [`super::repair`] replaces the
-//! damaged range. The rest of this page is the fallback.
+//! damaged range. The rest of this page is the fallback, which also covers compacted ranges.
 //!
 //! A leader that finds some gives up, if another in-sync replica has the records. A follower asks
 //! its leader from the damage on, which makes the leader take it out of ISR and ELR; once it is out,
@@ -132,7 +132,10 @@ impl Inner {
     /// Whether damage is repaired in place, rather than by truncating and fetching again.
     pub(super) fn repairs_ranges(&self) -> bool {
         !self.must_refetch
-            && self.log.as_ref().is_some_and(|log| log.shared().supports(Feature::RangeRepair))
+            && self.log.as_ref().is_some_and(|log| {
+                log.shared().supports(Feature::RangeRepair)
+                    && log.damaged_from().is_none_or(|from| !self.history.would_mix(log, from))
+            })
     }
 
     /// Flushes new placeholders, and begins the fallback where it applies.
@@ -182,7 +185,10 @@ impl Inner {
     pub(super) fn trusted_end(&self, log: &Log, node: NodeId) -> Offset {
         let end = log.log_end_offset();
         let needed = self.replica.settings().min_insync_replicas.min(self.replica_count).max(1);
-        let spared = !self.isr.contains(&node) || self.isr.len() > needed;
+        // If the minimum ISR is all replicas, no wait would ever make one of them dispensable.
+        let is_whole =
+            self.isr.len() == self.replica_count && log.shared().supports(Feature::RangeRepair);
+        let spared = !self.isr.contains(&node) || self.isr.len() > needed || is_whole;
         match log.damaged_from() {
             Some(from) if spared && !self.repairs_ranges() => from.min(end),
             _ => end,

@@ -182,6 +182,13 @@ impl Inner {
             }
         };
         let mut aftermath = self.step(Input::Answered { leader_epoch, asked, answer });
+        if let (Answer::Records { log_start, .. }, Some(log)) = (answer, &self.log)
+            && aftermath.orders.contains(&Order::Append)
+            && self.history.is_overtaken(log, leader_epoch)
+        {
+            aftermath.orders =
+                vec![Order::CopyAfresh { at: log_start.max(log.log_start_offset()) }];
+        }
         let mut result = Ok(Took::Stale);
         for order in std::mem::take(&mut aftermath.orders) {
             let (done, more) = self.obey(order, leader_epoch, &records);
@@ -245,6 +252,7 @@ impl Inner {
             }
             Order::Truncate { to, unclean } => (to, unclean, false),
             Order::Restart { at, unclean } => (at, unclean, true),
+            Order::CopyAfresh { at } => (at, false, true),
         };
         let is_promised = to < self.checkpointed;
         if is_promised && self.cut_ahead.is_none_or(|told| to < told) {
@@ -254,7 +262,15 @@ impl Inner {
             let aftermath = Aftermath { recovery_point_lowered: true, ..Aftermath::default() };
             return (Ok(Took::Cut), aftermath);
         }
-        tell_cut(log, to, unclean);
+        if let Order::CopyAfresh { .. } = order {
+            tracing::warn!(
+                dir = %log.dir().display(), end = %log.log_end_offset(),
+                horizon = %self.history.horizon(),
+                "the log ends below the compaction horizon, and is copied afresh"
+            );
+        } else {
+            tell_cut(log, to, unclean);
+        }
         let saved = at_risk.map_or(Ok(()), |(from, reason)| log.quarantine_from(from, reason));
         let cut =
             saved.and_then(|()| if is_reset { log.reset_to(to) } else { log.truncate_to(to) });
@@ -269,7 +285,12 @@ impl Inner {
     pub(super) fn was_cut(&mut self, view: LogView) -> Aftermath {
         self.cut_ahead = None;
         self.recovered_end = self.recovered_end.min(view.end);
-        self.must_refetch &= self.log.as_ref().and_then(Log::damaged_from).is_some();
+        self.history.was_cut();
+        if let Some(log) = self.log.as_ref().filter(|log| log.damaged_from().is_none())
+            && std::mem::take(&mut self.must_refetch)
+        {
+            log.forget_fresh_copy();
+        }
         let lowered = self.recovery_point() < self.checkpointed;
         let mut aftermath = self.step(Input::Cut(view));
         aftermath.recovery_point_lowered = lowered;

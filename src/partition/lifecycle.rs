@@ -6,10 +6,10 @@ use super::{Aftermath, Error, Inner, Notices, Partition};
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::log::flush::Flusher;
-use crate::log::{Log, LogConfig, OpenHints, RecoveryReport, Redundancy, Removed};
+use crate::log::{self, Log, LogConfig, OpenHints, RecoveryReport, Redundancy, Removed};
 use crate::replica::{self, Input, LogView, Settings};
 use crate::types::{
-    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicId, TopicPartition,
+    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TimestampMs, TopicId, TopicPartition,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -112,12 +112,14 @@ impl Partition {
         };
         let replica =
             replica::State::new(options.node, options.settings, view, options.high_watermark);
+        let must_refetch = log.owes_fresh_copy();
         let inner = Inner {
             log: Some(log),
             replica,
             waiters: Waiters::default(),
             changes: Arc::default(),
             rejected: Default::default(),
+            history: Default::default(),
             failure: None,
             ending: false,
             isr: BTreeSet::new(),
@@ -127,7 +129,7 @@ impl Partition {
             checkpointed: view.flushed,
             cut_ahead: None,
             recovered_end: view.end,
-            must_refetch: false,
+            must_refetch,
             has_yielded: false,
             is_flush_postponed: false,
         };
@@ -157,17 +159,20 @@ impl Partition {
         let aftermath = {
             let mut inner = self.lock();
             let (in_sync, eligible, replica_count) = (isr.clone(), elr.clone(), replicas.len());
+            let leads = leader == node && is_replica;
+            let mut aftermath = Aftermath::default();
             if epoch > inner.replica.leader_epoch() {
                 // Another leader may have what this log has.
                 inner.cut_ahead = None;
+                aftermath = inner.enter_epoch(leads);
             }
-            let mut aftermath = inner.step(if leader == node && is_replica {
+            aftermath.merge(inner.step(if leads {
                 Input::Lead { epoch, partition_epoch, replicas, isr, elr, now_ms }
             } else if leader == NodeId::NONE || !is_replica {
                 Input::Stand { epoch }
             } else {
                 Input::Follow { leader, epoch }
-            });
+            }));
             if inner.replica.leader_epoch() == epoch {
                 (inner.isr, inner.elr) = (in_sync, eligible);
                 inner.replica_count = replica_count;
@@ -238,6 +243,14 @@ impl Partition {
     /// # Errors
     /// [`Error::Storage`] and [`Error::Corrupt`]; the replica is stopped if it could not remove.
     pub fn apply_retention(&self) -> Result<Vec<Removed>, Error> {
+        self.remove_segments(Log::apply_retention)
+    }
+
+    /// Runs `remove` with the time and the high watermark.
+    pub(super) fn remove_segments(
+        &self,
+        remove: fn(&mut Log, TimestampMs, Offset) -> Result<Vec<Removed>, log::Error>,
+    ) -> Result<Vec<Removed>, Error> {
         let now = self.clock.now();
         let (result, aftermath) = {
             let mut inner = self.lock();
@@ -247,7 +260,7 @@ impl Partition {
             let high_watermark = inner.replica.high_watermark();
             let Some(log) = inner.log.as_mut() else { return Ok(Vec::new()) };
             let before = log.log_start_offset();
-            match log.apply_retention(now, high_watermark) {
+            match remove(log, now, high_watermark) {
                 Ok(removed) if log.log_start_offset() == before => {
                     (Ok(removed), Aftermath::default())
                 }

@@ -23,6 +23,7 @@ mod damage;
 mod error;
 pub mod fetcher;
 mod follow;
+mod history;
 mod lifecycle;
 mod offsets;
 mod read;
@@ -113,6 +114,7 @@ struct Inner {
     waiters: Waiters,
     changes: Arc<changes::Changes>,
     rejected: rejected::Rejected,
+    history: history::History,
     /// Why the storage counts as failed.
     failure: Option<String>,
     /// Whether the log is about to be closed or given up: nothing more is taken or flushed.
@@ -173,9 +175,19 @@ impl Aftermath {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Order {
     Append,
-    Truncate { to: Offset, unclean: bool },
-    Restart { at: Offset, unclean: bool },
+    Truncate {
+        to: Offset,
+        unclean: bool,
+    },
+    Restart {
+        at: Offset,
+        unclean: bool,
+    },
     RaiseStart(Offset),
+    /// As `Restart`, because compaction has overtaken the log. It holds nothing to quarantine.
+    CopyAfresh {
+        at: Offset,
+    },
 }
 
 impl Partition {

@@ -4,7 +4,7 @@ use super::{Error, Inner, Isolation, Partition};
 use crate::env::spawn;
 use crate::log::{Log, TimestampedOffset};
 use crate::replica::Input;
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use std::sync::Arc;
 
 /// The offsets of one replica at one moment.
@@ -166,21 +166,20 @@ impl Partition {
         spawn::blocking("delete records", delete).await.unwrap_or(Err(Error::NotLeader))
     }
 
+    /// Checks a deletion as [`Self::delete_records`] does, and returns the log start that it would
+    /// lead to, with the leader epoch.
+    pub(crate) fn deletion(&self, upto: Offset) -> Result<(Offset, LeaderEpoch), Error> {
+        let inner = self.lock();
+        let wanted = inner.deletable_upto(&self.name, upto)?;
+        Ok((wanted.max(inner.replica.log().start), inner.replica.leader_epoch()))
+    }
+
     fn delete_records_now(&self, upto: Offset) -> Result<Offset, Error> {
         let (result, aftermath) = {
             let mut inner = self.lock();
-            inner.check_leader(LeaderEpoch::NONE)?;
-            let high_watermark = inner.replica.high_watermark();
+            let wanted = inner.deletable_upto(&self.name, upto)?;
             let log = inner.log.as_mut().ok_or(Error::NotLeader)?;
-            if !log.config().delete {
-                // Where one record speaks for all before it, cutting the front would take keys away.
-                return Err(Error::NotDeletable(self.name.clone()));
-            }
             let start = log.log_start_offset();
-            let wanted = if upto == Offset::NONE { high_watermark } else { upto };
-            if wanted > high_watermark || wanted < Offset::ZERO {
-                return Err(Error::OffsetOutOfRange { asked: upto, start, end: high_watermark });
-            }
             if wanted <= start {
                 return Ok(start);
             }
@@ -207,6 +206,20 @@ impl Partition {
 }
 
 impl Inner {
+    fn deletable_upto(&self, name: &TopicPartition, upto: Offset) -> Result<Offset, Error> {
+        let log = self.led_log(LeaderEpoch::NONE)?;
+        if !log.config().delete {
+            // Where one record speaks for all before it, cutting the front would take keys away.
+            return Err(Error::NotDeletable(name.clone()));
+        }
+        let (start, high_watermark) = (log.log_start_offset(), self.replica.high_watermark());
+        let wanted = if upto == Offset::NONE { high_watermark } else { upto };
+        if wanted > high_watermark || wanted < Offset::ZERO {
+            return Err(Error::OffsetOutOfRange { asked: upto, start, end: high_watermark });
+        }
+        Ok(wanted)
+    }
+
     fn list_offset(
         &self,
         spec: OffsetSpec,

@@ -78,12 +78,17 @@ impl Partition {
             self.scrub_segment(offset, &mut |_| true)?;
         }
         let (holes, epoch) = {
-            let inner = self.lock();
+            let mut inner = self.lock();
+            if !inner.repairs_ranges() {
+                // The damage may be older than this role, or than the compaction horizon.
+                let aftermath = inner.damage_changed();
+                drop(inner);
+                self.finish(aftermath);
+                return Ok(0);
+            }
             match inner.log.as_ref().zip(inner.agreed_epoch()) {
-                Some((log, epoch)) if inner.repairs_ranges() => {
-                    (log.holes().collect::<Vec<_>>(), epoch)
-                }
-                _ => return Ok(0),
+                Some((log, epoch)) => (log.holes().collect::<Vec<_>>(), epoch),
+                None => return Ok(0),
             }
         };
         let mut repaired = 0;
@@ -162,6 +167,7 @@ impl Partition {
             let (start, end) = (log.log_start_offset(), log.log_end_offset());
             let plan = log.read(request.from, request.upto, REPAIR_READ_BYTES_MAX, true).ok();
             let plan = plan.filter(|_| request.from < request.upto && request.upto <= end);
+            let plan = plan.filter(|_| !inner.history.may_differ_at(request.from));
             let plan = plan.ok_or(ReplicaError::OffsetOutOfRange { start, end })?;
             (plan, inner.replica.leader().is_some(), log.config().compact)
         };

@@ -2,6 +2,7 @@
 
 mod committed;
 mod compacted;
+mod history;
 mod nearby;
 mod rejections;
 mod transactions;
@@ -10,9 +11,10 @@ use super::*;
 use crate::env::clock::ManualClock;
 use crate::env::disk::{Disk as _, OpenMode};
 use crate::env::disk_memory::{MemoryDisk, OpKind};
-use crate::log::{AppendError, LogConfig, OpenHints, Origin};
+use crate::log::{AppendError, LogConfig, OpenHints, Origin, Shared};
 use crate::protocol::records::{BatchBuilder, BatchIter, Compression, ControlKind, ControlRecord};
 use crate::replica::Settings;
+use crate::types::version::{MetadataVersion, VersionGate};
 use crate::types::{
     BrokerEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch, ProducerId,
     Sequence, TimestampMs, TopicName,
@@ -55,10 +57,16 @@ impl Fixture {
 
     /// The partition on a disk that may hold it already, flushed up to the checkpoint.
     fn on(disk: MemoryDisk, flushed_checkpoint: Option<Offset>) -> Self {
+        Self::at(disk, flushed_checkpoint, MetadataVersion::INITIAL)
+    }
+
+    fn at(disk: MemoryDisk, flushed_checkpoint: Option<Offset>, version: MetadataVersion) -> Self {
         let shared: Arc<dyn crate::env::disk::Disk> = Arc::new(disk.clone());
         let flusher = Flusher::start(Arc::clone(&shared), Path::new("/d"), 0).expect("no threads");
         let heard = Arc::new(Heard::default());
         let name = TopicPartition::new(TopicName::new("t").expect("valid"), PartitionIndex(0));
+        let logs =
+            Shared::new(Arc::clone(&shared), Path::new("/d")).gated(VersionGate::new(version));
         let options = OpenOptions {
             name,
             topic_id: TopicId([7; 16]),
@@ -71,6 +79,7 @@ impl Fixture {
                 topic_id: Some(TopicId([7; 16])),
                 flushed_checkpoint,
                 clean_shutdown: flushed_checkpoint.is_some(),
+                shared: Some(logs),
                 ..OpenHints::default()
             },
             high_watermark: Offset::ZERO,

@@ -7,6 +7,7 @@
 //!
 //! Must never: do I/O, read a clock, or import any other module of this crate.
 
+pub(crate) mod bounds;
 mod epochs;
 mod generation;
 pub(crate) mod health;

@@ -15,6 +15,7 @@ mod fixture;
 mod forced_recovery;
 mod harness;
 mod health;
+mod history;
 mod lifecycle;
 #[path = "listeners/main.rs"]
 mod listeners;

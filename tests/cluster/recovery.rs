@@ -55,13 +55,13 @@ fn batches(path: &Path) -> Vec<u8> {
     BatchIter::new(&bytes).map_while(Result::ok).flat_map(|(_, raw)| raw).copied().collect()
 }
 
-fn kill_all(cluster: &mut Cluster) {
+pub fn kill_all(cluster: &mut Cluster) {
     cluster.nodes_mut().iter_mut().for_each(Node::kill_soon);
     cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
 }
 
 /// Stops a node, copies its directory, and lets it catch up again.
-fn back_up(cluster: &mut Cluster, id: i32) -> PathBuf {
+pub fn back_up(cluster: &mut Cluster, id: i32) -> PathBuf {
     let node = cluster.node(id);
     assert!(node.terminate().success());
     let copy = node.data().with_extension("copy");
@@ -73,7 +73,7 @@ fn back_up(cluster: &mut Cluster, id: i32) -> PathBuf {
     copy
 }
 
-fn restore(copy: &Path, to: &Path) {
+pub fn restore(copy: &Path, to: &Path) {
     std::fs::remove_dir_all(to).expect("removed");
     std::fs::rename(copy, to).expect("restored");
 }

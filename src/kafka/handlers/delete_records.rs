@@ -1,22 +1,28 @@
 //! DeleteRecords: moves a partition's log start offset up (KIP-107).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::common;
+use crate::env::spawn;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::kafka::view::View;
+use crate::limits::CONTROL_CALL_MS_MAX;
 use crate::metadata::Image;
+use crate::metadata::state::bounds::{Advance, AdvanceBounds};
+use crate::partition::Partition;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
-    DeleteRecordsResponse, DeleteRecordsTopicResult,
+    DeleteRecordsResponse, DeleteRecordsTopic, DeleteRecordsTopicResult,
 };
-use crate::types::{NodeId, Offset};
+use crate::types::bounds::LogBounds;
+use crate::types::{LeaderEpoch, NodeId, Offset};
 
 /// Answers the request, once the records are gone from every replica that is alive.
 pub(in crate::kafka) async fn handle(
@@ -26,10 +32,18 @@ pub(in crate::kafka) async fn handle(
 ) -> DeleteRecordsResponse {
     let image = broker.context.metadata.image();
     let deadline = common::admin_deadline(request.timeout_ms);
-    let rows = request.topics.iter().map(|topic| {
-        let image = &image;
-        join_all(topic.partitions.iter().map(move |asked| async move {
-            let deleted = delete(broker, call, image, &topic.name, asked, deadline).await;
+    let check = |topic: &DeleteRecordsTopic| -> Vec<_> {
+        topic.partitions.iter().map(|asked| check(broker, &image, &topic.name, asked)).collect()
+    };
+    let checked: Vec<_> = request.topics.iter().map(check).collect();
+    let valid: Vec<_> = checked.iter().flatten().flatten().collect();
+    let decided = decide(broker, &image, &valid, deadline).await;
+    let rows = request.topics.iter().zip(checked).map(|(topic, checked)| {
+        join_all(topic.partitions.iter().zip(checked).map(move |(asked, checked)| async move {
+            let deleted = match checked {
+                Ok(deletion) => delete(broker, call, deletion, decided, deadline).await,
+                Err(code) => Err(code),
+            };
             let (error_code, low_watermark) = match deleted {
                 Ok(low_watermark) => (ErrorCode::None, low_watermark),
                 Err(code) => (code, Offset::NONE),
@@ -50,21 +64,85 @@ pub(in crate::kafka) async fn handle(
     DeleteRecordsResponse { topics: topics.collect(), ..Default::default() }
 }
 
-async fn delete(
+/// A valid deletion that is yet to be decided.
+struct Deletion {
+    partition: Arc<Partition>,
+    upto: Offset,
+    leader_epoch: LeaderEpoch,
+}
+
+impl Deletion {
+    fn bounds(&self, image: &Image) -> Option<LogBounds> {
+        let topic = image.topic_by_id(self.partition.topic_id())?;
+        Some(topic.bounds(self.partition.topic_partition().partition))
+    }
+}
+
+fn check(
     broker: &Broker,
-    call: &Call,
     image: &Image,
     name: &str,
     asked: &DeleteRecordsPartition,
-    deadline: Instant,
-) -> Result<Offset, ErrorCode> {
+) -> Result<Deletion, ErrorCode> {
     if common::is_internal(name) {
         return Err(ErrorCode::InvalidTopicException);
     }
+    let partition = common::hosted_by_name(&broker.context, image, name, asked.partition_index)?;
+    let deletion = partition.deletion(asked.offset);
+    let (upto, leader_epoch) = deletion.map_err(|error| errors::partition_code(&error))?;
+    Ok(Deletion { partition, upto, leader_epoch })
+}
+
+/// Commits the new log starts, so that no later leader serves the records again. Returns whether
+/// the metadata holds them; before it can, a leader with a lease decides alone.
+async fn decide(
+    broker: &Broker,
+    image: &Image,
+    deletions: &[&Deletion],
+    deadline: Instant,
+) -> Result<bool, ErrorCode> {
+    let metadata = &broker.context.metadata;
+    if !image.state().holds_bounds() {
+        return if metadata.may_be_fenced() {
+            Err(ErrorCode::NotLeaderOrFollower)
+        } else {
+            Ok(false)
+        };
+    }
+    let mut advances = Vec::new();
+    for deletion in deletions {
+        if deletion.bounds(image).is_some_and(|bounds| bounds.log_start < deletion.upto) {
+            let Deletion { partition, upto, leader_epoch } = deletion;
+            let index = partition.topic_partition().partition;
+            advances.push(Advance::log_start(partition.topic_id(), index, *leader_epoch, *upto));
+        }
+    }
+    // As in Kafka, a timeout of zero only means not to wait for the followers.
+    let deadline = deadline.max(Instant::now() + Duration::from_millis(CONTROL_CALL_MS_MAX));
+    let committed = metadata.advance_bounds(AdvanceBounds::batches(advances), deadline).await;
+    committed.map(|()| true).map_err(|_| ErrorCode::RequestTimedOut)
+}
+
+async fn delete(
+    broker: &Broker,
+    call: &Call,
+    deletion: Deletion,
+    decided: Result<bool, ErrorCode>,
+    deadline: Instant,
+) -> Result<Offset, ErrorCode> {
     let context = &broker.context;
-    let partition = common::hosted_by_name(context, image, name, asked.partition_index)?;
     let code = |error| errors::partition_code(&error);
-    let wanted = partition.delete_records(asked.offset).await.map_err(code)?;
+    let (partition, wanted) = (&deletion.partition, deletion.upto);
+    if decided? {
+        // The controller skips the decision of a deposed leader.
+        let bounds = deletion.bounds(&context.metadata.image());
+        let bounds = bounds.filter(|bounds| bounds.log_start >= wanted);
+        partition.set_bounds(bounds.ok_or(ErrorCode::NotLeaderOrFollower)?);
+        let partition = Arc::clone(partition);
+        spawn::blocking("delete records", move || partition.adopt_log_start()).await;
+    } else {
+        partition.delete_records(wanted).await.map_err(code)?;
+    }
     let wake = Arc::new(Notify::new());
     let _watch = partition.watch(Arc::clone(&wake));
     loop {

@@ -14,6 +14,7 @@ use crate::protocol::messages::list_offsets::{
     ListOffsetsTopicResponse,
 };
 use crate::types::PartitionIndex;
+use crate::types::bounds::HORIZON_TAG;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -30,6 +31,7 @@ pub(in crate::kafka) async fn handle(
             *times_asked.entry((&topic.name, partition.partition_index)).or_default() += 1;
         }
     }
+    let wants_horizon = request.unknown_tagged_fields.get(HORIZON_TAG).is_some();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -40,12 +42,24 @@ pub(in crate::kafka) async fn handle(
             } else {
                 look_up(broker, call, &image, &topic.name, partition, isolation).await
             };
-            partitions.push(row(partition.partition_index, listed));
+            let mut row = row(partition.partition_index, listed);
+            if wants_horizon && listed.is_ok() && image.state().holds_bounds() {
+                add_horizon(broker, &image, &topic.name, &mut row);
+            }
+            partitions.push(row);
         }
         let name = topic.name.clone();
         topics.push(ListOffsetsTopicResponse { name, partitions, ..Default::default() });
     }
     ListOffsetsResponse { topics, ..Default::default() }
+}
+
+/// For backups, which must know whether compaction has overtaken them.
+fn add_horizon(broker: &Broker, image: &Image, name: &str, row: &mut ListOffsetsPartitionResponse) {
+    let hosted = common::hosted_by_name(&broker.context, image, name, row.partition_index).ok();
+    if let Some(horizon) = hosted.filter(|it| it.is_leader()).and_then(|it| it.horizon()) {
+        row.unknown_tagged_fields.push(HORIZON_TAG, horizon.encode().into());
+    }
 }
 
 fn row(

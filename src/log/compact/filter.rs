@@ -5,6 +5,7 @@
 //! the batches, here and on every replica that copies them.
 
 use super::Expiry;
+use super::expiring::Expiring;
 use super::keys::KeyMap;
 use crate::limits::COMPACT_BATCH_BYTES_MAX;
 use crate::log::config::AbortedTransaction;
@@ -87,6 +88,9 @@ pub(super) struct Filter {
     pub(super) still_aborted: Vec<AbortedTransaction>,
     /// Records that did not stay.
     pub(super) records_removed: u64,
+    /// Whether an expired tombstone or marker was among them.
+    pub(super) has_expired_any: bool,
+    pub(super) expiring: Expiring,
 }
 
 impl Filter {
@@ -115,6 +119,8 @@ impl Filter {
             last_epoch: None,
             still_aborted: Vec::new(),
             records_removed: 0,
+            has_expired_any: false,
+            expiring: Expiring::default(),
         }
     }
 
@@ -138,11 +144,23 @@ impl Filter {
             Fate::Drop if begins_epoch => empty(header, Keeping::Place),
             _ => judged,
         };
-        match judged.fate {
+        let judged = match judged.fate {
             Fate::Change(bytes) if bytes == batch => Judged { fate: Fate::Keep, ..judged },
             Fate::Change(bytes) if !fits(&bytes) => keep(header),
             fate => Judged { fate, ..judged },
+        };
+        let kept = match &judged.fate {
+            Fate::Keep => Some(header.clone()),
+            Fate::Change(bytes) => BatchHeader::parse(bytes).ok(),
+            Fate::Drop => None,
+        };
+        // A batch keeps its delete horizon after its tombstones are gone.
+        if let Some(kept) =
+            kept.filter(|kept| kept.has_delete_horizon() && !self.has_expired(header))
+        {
+            self.expiring.note(kept.base_timestamp, kept.next_offset());
         }
+        judged
     }
 
     fn judge_data(&mut self, header: &BatchHeader, batch: &[u8]) -> Judged {
@@ -201,6 +219,7 @@ impl Filter {
             });
             let is_due = self.has_expired(header);
             if !is_newest || (!record.has_value && is_due) {
+                self.has_expired_any |= is_newest;
                 continue;
             }
             kept_count += 1;
@@ -232,9 +251,12 @@ impl Filter {
     }
 
     fn has_expired(&self, header: &BatchHeader) -> bool {
-        self.expiry == Expiry::Allowed
-            && header.has_delete_horizon()
-            && header.base_timestamp <= self.now
+        let is_allowed = match self.expiry {
+            Expiry::Allowed => true,
+            Expiry::Below(horizon) => header.last_offset() < horizon,
+            Expiry::Deferred => false,
+        };
+        is_allowed && header.has_delete_horizon() && header.base_timestamp <= self.now
     }
 
     /// Packs records with a delete horizon for a base timestamp (KIP-534): until then readers get
@@ -281,8 +303,10 @@ impl Filter {
             Some(ControlKind::Other(_)) | None => keep(header),
             _ if !header.has_delete_horizon() => self.marker_with_horizon(header, batch),
             _ if !self.has_expired(header) => keep(header),
-            _ if remembered => empty(header, Keeping::Producer),
-            _ => dropped(),
+            _ => {
+                self.has_expired_any = true;
+                if remembered { empty(header, Keeping::Producer) } else { dropped() }
+            }
         }
     }
 

@@ -17,6 +17,7 @@
 //!
 //! Must never: hold the lock while it reads or writes records, or decide when to run.
 
+mod expiring;
 mod filter;
 mod keys;
 pub(crate) mod occupied;
@@ -25,6 +26,7 @@ mod plan;
 mod replace;
 mod round;
 
+pub(super) use expiring::Expiring;
 pub(super) use output::Finished;
 pub(super) use replace::Replaced;
 pub use round::compact;
@@ -53,6 +55,8 @@ pub struct Allowance {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Expiry {
     Allowed,
+    /// Only those below the compaction horizon.
+    Below(Offset),
     /// A replica is out of sync. If it missed one, it would keep a deleted or aborted record.
     Deferred,
 }

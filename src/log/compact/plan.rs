@@ -61,6 +61,19 @@ impl Log {
         self.compacted
     }
 
+    /// The offset after the last tombstone or marker that a round would drop, if it were allowed.
+    pub(crate) fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
+        self.expiring
+            .due(now)
+            .filter(|_| self.clock.is_trusted())
+            .map(|upto| upto.min(self.compacted))
+    }
+
+    /// Changes whenever compaction drops an expired tombstone or marker.
+    pub(crate) fn expiries(&self) -> i64 {
+        self.expiries
+    }
+
     /// Takes up what a checkpoint remembers of an earlier run. A hint: an offset that cannot be
     /// right makes the next round begin at the log start.
     pub fn restore_compacted_offset(&mut self, offset: Offset) {
@@ -122,6 +135,10 @@ impl Log {
 
     /// How many segments, from the first on, may be compacted.
     fn compactable(&self, stable: Offset) -> Result<usize, Error> {
+        if !self.clock.is_trusted() {
+            // A slow clock would stamp early delete horizons, and a fast one cut the minimum lag.
+            return Ok(0);
+        }
         let limit = stable.min(self.flushed);
         let lag_ms = self.config.compaction_lag_ms_min;
         let too_young = self.clock.now().0.saturating_sub(lag_ms);

@@ -111,7 +111,8 @@ fn run(
         at += taken;
         if let Some(finished) = finished {
             let base = finished.base;
-            put_in_place(target, plan, finished).inspect_err(|_| discard(plan, base))?;
+            let expires = std::mem::take(&mut filter.has_expired_any);
+            put_in_place(target, plan, finished, expires).inspect_err(|_| discard(plan, base))?;
         }
     }
     done.records_removed = filter.records_removed;
@@ -119,6 +120,7 @@ fn run(
         let is_current = !plan.is_stale();
         if is_current {
             log.compacted = upto;
+            log.expiring = filter.expiring;
         }
         is_current
     });
@@ -249,9 +251,13 @@ fn put_in_place(
     target: &impl CompactTarget,
     plan: &mut Plan,
     finished: Finished,
+    expires: bool,
 ) -> Result<(), Error> {
     let mark = mark_path(&plan.dir, finished.base);
-    let replaced = target.with_log(|log| log.replace_segments(finished, plan.moves_seen));
+    let replaced = target.with_log(|log| {
+        log.expiries += i64::from(expires);
+        log.replace_segments(finished, plan.moves_seen)
+    });
     plan.moves_seen = match replaced.unwrap_or(Err(Error::Moved)) {
         Err(Error::Moved) => {
             // Nothing was done. A mark that stays costs the next start a look, and no more.

@@ -4,6 +4,7 @@
 //! variants and fields is the format (docs/FORMAT.md).
 
 use super::super::Error;
+use super::super::state::bounds::AdvanceBounds;
 use super::super::state::configs::named::NamedUpdate;
 use super::super::state::rebalance::Change;
 use super::super::state::recovery::LogReports;
@@ -123,6 +124,8 @@ pub(crate) enum ControlCall {
     AlterAccess(Vec<crate::security::access::Change>),
     /// Needs `Feature::Security`. Any node responds for its own replicas.
     HighWatermarks(Vec<TopicPartition>),
+    /// Needs `Feature::SharedHistory`. A proposal, with the response of one.
+    AdvanceBounds(AdvanceBounds),
 }
 
 /// The answer to a [`ControlCall`], in kind.

@@ -107,10 +107,15 @@ impl Service {
             ControlCall::SetNamedConfigs(updates) => {
                 self.write(Extension::SetNamedConfigs(updates)).await
             }
-            ControlCall::AlterAccess(_) if !self.proposer.leads() => {
+            ControlCall::AlterAccess(_) | ControlCall::AdvanceBounds(_)
+                if !self.proposer.leads() =>
+            {
                 Err(self.proposer.not_controller())
             }
             ControlCall::AlterAccess(changes) => self.write(Extension::AlterAccess(changes)).await,
+            ControlCall::AdvanceBounds(command) => {
+                self.write(Extension::AdvanceBounds(command)).await
+            }
             ControlCall::Digest if !self.proposer.leads() => Err(self.proposer.not_controller()),
             ControlCall::Digest => {
                 let image = self.proposer.publisher.image();

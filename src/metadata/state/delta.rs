@@ -93,7 +93,10 @@ impl Delta {
                 Some(old) => {
                     let changed: Vec<PartitionIndex> = topic
                         .partitions()
-                        .filter(|(index, partition)| old.partition(*index) != Some(partition))
+                        .filter(|(index, partition)| {
+                            old.partition(*index) != Some(partition)
+                                || old.bounds(*index) != topic.bounds(*index)
+                        })
                         .map(|(index, _)| index)
                         .collect();
                     if !changed.is_empty() {

@@ -12,6 +12,7 @@
 //! command.
 
 mod access;
+pub mod bounds;
 mod brokers;
 pub mod codec;
 mod command;

@@ -9,6 +9,7 @@ use super::configs::named::Named;
 use super::rebalance::{Pins, Rebalancing};
 use super::recovery::RiskyElection;
 use crate::security::access::Rules;
+use crate::types::bounds::LogBounds;
 use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex,
@@ -122,6 +123,8 @@ pub struct Topic {
     /// Only from `Feature::ForcedRecovery` on.
     pub(super) replenish_to: Option<i16>,
     pub(super) pins: Arc<Pins>,
+    /// Only from `Feature::SharedHistory` on.
+    pub(super) bounds: RedBlackTreeMapSync<PartitionIndex, LogBounds>,
 }
 
 impl Topic {

@@ -3,6 +3,7 @@
 //! `Command` is public and exhaustive, so it cannot grow. A `Proposal` encodes it byte for byte as
 //! before, and puts extensions under one variant index that `Command` does not use.
 
+use super::bounds::{self, AdvanceBounds};
 use super::configs::named::{self, NamedUpdate};
 use super::rebalance;
 use super::recovery::{self, ElectRecovered};
@@ -37,6 +38,7 @@ pub(crate) enum Extension {
     AddPartitionsWithPins(WithPins<AddedPartitions>),
     Rebalance(rebalance::Change),
     AlterAccess(Vec<Change>),
+    AdvanceBounds(AdvanceBounds),
 }
 
 impl Proposal {
@@ -53,6 +55,7 @@ impl Proposal {
             | Extension::AddPartitionsWithPins(_)
             | Extension::Rebalance(_) => Feature::Rebalance,
             Extension::AlterAccess(_) => Feature::Security,
+            Extension::AdvanceBounds(_) => Feature::SharedHistory,
         })
     }
 
@@ -77,6 +80,10 @@ impl Proposal {
             Extension::SetConfigs(updates) => super::configs::set(state, &updates, delta),
             Extension::AlterAccess(changes) => super::access::apply(state, changes),
             Extension::SetNamedConfigs(updates) => named::set(state, updates),
+            Extension::AdvanceBounds(command) => {
+                bounds::advance(state, command, delta);
+                Vec::new()
+            }
             Extension::ElectRecovered(command) => {
                 return Response::ElectLeaders(recovery::elect(state, command, delta));
             }

@@ -8,6 +8,7 @@
 //! 'f' name                           level of a feature
 //! 'g' 0 name | 1 name                configs of a group, of a client metrics subscription
 //! 'i'                                next producer id
+//! 'l' topic id 16, partition u32     log start and compaction horizon, unless both are zero
 //! 'm'                                rebalancing, unless it is all defaults
 //! 'n' node id u32                    node: its directory, whether it was removed
 //! 'p' topic id 16, partition u32     partition
@@ -32,6 +33,7 @@ use super::model::{Broker, ConfigMap, Node, Partition, State, Topic};
 use super::rebalance::{Pins, Rebalancing};
 use super::recovery::RiskyElection;
 use super::{access, topics};
+use crate::types::bounds::LogBounds;
 use crate::types::{NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName};
 use rpds::{RedBlackTreeMapSync, VectorSync};
 use serde::{Deserialize, Serialize};
@@ -114,6 +116,10 @@ fn producer_ids_key() -> Vec<u8> {
     b"i".to_vec()
 }
 
+fn bounds_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
+    [&b"l"[..], &topic.0, &index.0.to_be_bytes()].concat()
+}
+
 fn node_key(id: NodeId) -> Vec<u8> {
     [&b"n"[..], &id.0.to_be_bytes()].concat()
 }
@@ -175,6 +181,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
         }
         for (index, election) in &topic.risky_elections {
             each(risky_election_key(topic.id, *index), codec::encode(VERSION, election));
+        }
+        for (index, bounds) in &topic.bounds {
+            each(bounds_key(topic.id, *index), codec::encode(VERSION, bounds));
         }
     }
     access::visit(state, &mut each);
@@ -261,6 +270,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
             push(partition_key(*id, index), of(old), of(new));
             let of = |topic: Option<&Topic>| value(topic?.risky_elections.get(&index));
             push(risky_election_key(*id, index), of(old), of(new));
+            let of = |topic: Option<&Topic>| value(topic?.bounds.get(&index));
+            push(bounds_key(*id, index), of(old), of(new));
         };
         match change {
             TopicChange::Changed(indexes) => {
@@ -305,6 +316,7 @@ pub struct Loader {
     risky_elections: BTreeMap<TopicId, RedBlackTreeMapSync<PartitionIndex, RiskyElection>>,
     replenish_to: BTreeMap<TopicId, i16>,
     pins: BTreeMap<TopicId, Pins>,
+    bounds: BTreeMap<TopicId, RedBlackTreeMapSync<PartitionIndex, LogBounds>>,
 }
 
 impl Loader {
@@ -351,6 +363,11 @@ impl Loader {
                 let next: ProducerId = codec::decode(VERSION, value).map_err(wrong)?;
                 self.state.producer_id_next = next;
             }
+            b'l' => {
+                let (id, index) = place(rest).ok_or_else(unknown)?;
+                let bounds = codec::decode(VERSION, value).map_err(wrong)?;
+                self.bounds.entry(id).or_default().insert_mut(index, bounds);
+            }
             b'm' if rest.is_empty() => {
                 self.state.rebalancing = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);
             }
@@ -368,18 +385,14 @@ impl Loader {
                 self.state.nodes.insert_mut(id, Arc::new(node));
             }
             b'p' => {
-                let (id, index) = rest.split_first_chunk::<16>().ok_or_else(unknown)?;
-                let index = i32::from_be_bytes(index.try_into().map_err(|_| unknown())?);
+                let (id, index) = place(rest).ok_or_else(unknown)?;
                 let partition: Partition = codec::decode(VERSION, value).map_err(wrong)?;
-                let partitions = self.partitions.entry(TopicId(*id)).or_default();
-                partitions.insert(PartitionIndex(index), partition);
+                self.partitions.entry(id).or_default().insert(index, partition);
             }
             b'r' => {
-                let (id, index) = rest.split_first_chunk::<16>().ok_or_else(unknown)?;
-                let index = i32::from_be_bytes(index.try_into().map_err(|_| unknown())?);
+                let (id, index) = place(rest).ok_or_else(unknown)?;
                 let election = codec::decode(VERSION, value).map_err(wrong)?;
-                let elections = self.risky_elections.entry(TopicId(*id)).or_default();
-                elections.insert_mut(PartitionIndex(index), election);
+                self.risky_elections.entry(id).or_default().insert_mut(index, election);
             }
             b's' => {
                 let id = NodeId(i32::from_be_bytes(rest.try_into().map_err(|_| unknown())?));
@@ -423,6 +436,7 @@ impl Loader {
                 risky_elections: self.risky_elections.remove(&id).unwrap_or_default(),
                 replenish_to: self.replenish_to.remove(&id),
                 pins: Arc::new(self.pins.remove(&id).unwrap_or_default()),
+                bounds: self.bounds.remove(&id).unwrap_or_default(),
             };
             if self.state.topic_by_name(topic.name.as_str()).is_some() {
                 return Err(RecordError::Mismatch(format!("topic {} is there twice", topic.name)));
@@ -434,12 +448,18 @@ impl Loader {
             .keys()
             .chain(self.risky_elections.keys())
             .chain(self.pins.keys())
+            .chain(self.bounds.keys())
             .next()
         {
             Some(id) => Err(RecordError::Mismatch(format!("topic {id} has partitions only"))),
             None => Ok(self.state),
         }
     }
+}
+
+fn place(key: &[u8]) -> Option<(TopicId, PartitionIndex)> {
+    let (id, index) = key.split_first_chunk()?;
+    Some((TopicId(*id), PartitionIndex(i32::from_be_bytes(index.try_into().ok()?))))
 }
 
 fn config_resource(key: &[u8]) -> Option<ConfigResource> {

@@ -107,6 +107,7 @@ fn create_one(
         risky_elections: Default::default(),
         replenish_to: None,
         pins: Arc::default(),
+        bounds: Default::default(),
     };
     rebalance::note_first_topic(state);
     insert(state, topic.clone());

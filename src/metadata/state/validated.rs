@@ -153,11 +153,11 @@ pub(super) fn add_topics(
         let partitions = partitions::on_replicas(state, &replicas, 0, None)?;
         let partitions = partitions.into_iter().map(Arc::new).collect();
         let resource = ConfigResource::Topic(name.clone());
-        let (risky_elections, pins, replenish_to) = Default::default();
+        let (risky_elections, pins, replenish_to, bounds) = Default::default();
         rebalance::note_first_topic(state);
         topics::insert(
             state,
-            Topic { name, id, created_at, partitions, risky_elections, replenish_to, pins },
+            Topic { name, id, created_at, partitions, risky_elections, replenish_to, pins, bounds },
         );
         if pinned {
             rebalance::pin_new(state, id, 0);

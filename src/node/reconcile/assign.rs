@@ -85,6 +85,7 @@ impl<F: Fetchers> Reconciler<F> {
         }
         let registration =
             |id: &NodeId| image.broker(*id).filter(|broker| !broker.fenced).map(|b| b.epoch);
+        partition.set_bounds(topic.bounds(index));
         partition.assign(
             self.node,
             Assignment {

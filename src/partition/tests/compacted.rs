@@ -3,7 +3,7 @@
 use super::*;
 use crate::protocol::records::{BatchHeader, pack_records};
 
-fn compacted() -> LogConfig {
+pub(super) fn compacted() -> LogConfig {
     LogConfig {
         segment_bytes: 200,
         compact: true,
@@ -13,7 +13,7 @@ fn compacted() -> LogConfig {
     }
 }
 
-fn keyed(producer: Option<(i64, i32)>, key: &str, value: Option<&str>) -> Bytes {
+pub(super) fn keyed(producer: Option<(i64, i32)>, key: &str, value: Option<&str>) -> Bytes {
     let mut builder = BatchBuilder::new(Compression::None);
     if let Some((id, sequence)) = producer {
         builder.set_producer(ProducerId(id), ProducerEpoch(0), Sequence(sequence));
@@ -23,12 +23,12 @@ fn keyed(producer: Option<(i64, i32)>, key: &str, value: Option<&str>) -> Bytes 
 }
 
 impl Fixture {
-    fn append_and_commit(&self, batch: Bytes) {
+    pub(super) fn append_and_commit(&self, batch: Bytes) {
         self.partition.append(batch, Acks::Leader).expect("appended");
         self.flusher.flush_waiting();
     }
 
-    fn copy(&self, epoch: i32, records: &[Bytes], high_watermark: i64) {
+    pub(super) fn copy(&self, epoch: i32, records: &[Bytes], high_watermark: i64) {
         let position = self.partition.fetch_position().expect("follows");
         let answer = LeaderAnswer::Records {
             high_watermark: Offset(high_watermark),
@@ -93,7 +93,7 @@ fn without_records(base: i64, last: i64, epoch: i32) -> Bytes {
     Bytes::from(pack_records(&header, &[]).expect("small"))
 }
 
-fn stamped(base: i64, epoch: i32) -> Bytes {
+pub(super) fn stamped(base: i64, epoch: i32) -> Bytes {
     let mut batch = keyed(None, "key", Some("value")).to_vec();
     BatchHeader::stamp(&mut batch, Offset(base), LeaderEpoch(epoch));
     Bytes::from(batch)

@@ -1,5 +1,6 @@
 //! Scripts through [`apply`](super::apply), readable from top to bottom.
 
+mod bounds;
 mod brokers;
 mod config_changes;
 mod elections;

@@ -1,0 +1,102 @@
+//! The command that advances log starts and compaction horizons (decision 050). It is stored in the
+//! Raft log, so the order of fields is a format.
+
+use super::delta::Delta;
+use super::model::{State, Topic};
+use crate::limits::recovery::BATCH_PARTITIONS_MAX;
+use crate::types::bounds::LogBounds;
+use crate::types::version::Feature;
+use crate::types::{LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TopicId};
+use serde::{Deserialize, Serialize};
+
+/// The decisions of one leader node. Repeating it changes nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdvanceBounds(Vec<Advance>);
+
+/// A leader's decision about one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Advance {
+    topic_id: TopicId,
+    partition: PartitionIndex,
+    leader_epoch: LeaderEpoch,
+    bound: Bound,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum Bound {
+    LogStart(Offset),
+    /// With the partition state in which every replica had flushed up to it.
+    Horizon(Offset, PartitionEpoch),
+}
+
+impl Advance {
+    pub(crate) fn log_start(
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        leader_epoch: LeaderEpoch,
+        offset: Offset,
+    ) -> Self {
+        Self { topic_id, partition, leader_epoch, bound: Bound::LogStart(offset) }
+    }
+
+    pub(crate) fn horizon(
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        (leader_epoch, partition_epoch): (LeaderEpoch, PartitionEpoch),
+        offset: Offset,
+    ) -> Self {
+        Self { topic_id, partition, leader_epoch, bound: Bound::Horizon(offset, partition_epoch) }
+    }
+}
+
+impl AdvanceBounds {
+    /// Splits decisions into commands that each fit a Raft entry.
+    pub(crate) fn batches(advances: Vec<Advance>) -> Vec<Self> {
+        advances.chunks(BATCH_PARTITIONS_MAX).map(|batch| Self(batch.to_vec())).collect()
+    }
+}
+
+impl Topic {
+    /// Zero until a leader advances them.
+    pub(crate) fn bounds(&self, index: PartitionIndex) -> LogBounds {
+        self.bounds.get(&index).copied().unwrap_or_default()
+    }
+}
+
+impl State {
+    /// Whether log starts and compaction horizons are decided through the metadata.
+    pub(crate) fn holds_bounds(&self) -> bool {
+        self.metadata_version().supports(Feature::SharedHistory)
+    }
+}
+
+/// Applies the command. The decisions of a deposed leader are skipped, and so is a horizon if a
+/// replica has restarted or joined since.
+pub fn advance(state: &mut State, command: AdvanceBounds, delta: &mut Delta) {
+    if state.holds_bounds() {
+        for one in command.0 {
+            advance_one(state, one, delta);
+        }
+    }
+}
+
+fn advance_one(state: &mut State, one: Advance, delta: &mut Delta) -> Option<()> {
+    let topic = state.topic_by_id(one.topic_id)?;
+    let decided = topic.partition(one.partition)?;
+    (decided.leader.is_some() && decided.leader_epoch == one.leader_epoch).then_some(())?;
+    let before = topic.bounds(one.partition);
+    let after = before.merged(match one.bound {
+        Bound::LogStart(log_start) => LogBounds { log_start, ..before },
+        Bound::Horizon(horizon, partition_epoch) => {
+            let is_whole = decided.isr.len() == decided.replicas.len();
+            (is_whole && decided.partition_epoch == partition_epoch).then_some(())?;
+            LogBounds { horizon, ..before }
+        }
+    });
+    if after != before {
+        let name = topic.name.clone();
+        state.topics.get_mut(&name)?.bounds.insert_mut(one.partition, after);
+        delta.change_partitions(one.topic_id, [one.partition]);
+    }
+    Some(())
+}
