@@ -18,9 +18,8 @@ name: purlin
 
 x-node: &node
   image: purlin
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
+  # The image is local, and must not be looked up in a registry.
+  pull_policy: never
   environment:
     PURLIN_LISTENER_SECURITY_PROTOCOL_MAP: INTERNAL:PLAINTEXT,HOST:PLAINTEXT
   restart: unless-stopped
@@ -37,6 +36,10 @@ x-node: &node
 services:
   node1:
     <<: *node
+    # Only this service builds the image: parallel builds of one tag fail.
+    build:
+      context: ..
+      dockerfile: deploy/Dockerfile
     command: >-
       node init --or-start --seed node2:9192,node3:9192 --data-dir /var/lib/purlin
       --rpc 0.0.0.0:9192 --advertise-rpc node1:9192 --admin 0.0.0.0:9644

@@ -75,6 +75,9 @@ def compose(work, secure=False):
 
     for name, service in services.items():
         assert "service_healthy" not in str(service.get("depends_on")), f"{name} would block a full restart"
+        assert service["pull_policy"] == "never", f"{name} would look for the local image in a registry"
+    builders = [name for name, service in services.items() if "build" in service]
+    assert len(builders) == len({service["image"] for service in services.values()}) == 1, f"{builders} build the same tag"
     nodes = up()
     bootstrap = ",".join(f"{its}:9092" for its in address.values())
     print(until_healthy(bootstrap, *login).strip())
