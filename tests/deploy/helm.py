@@ -174,6 +174,15 @@ def manifests():
     assert budget == {"maxUnavailable": 1, "selector": {"matchLabels": labels}}, budget
     assert headless["publishNotReadyAddresses"] and headless["selector"] == labels, headless
     assert ("Service", "purlin-2-external") in found and ("Secret", "purlin") not in found
+    # The API server rejects a traffic policy on a ClusterIP Service.
+    for external, policy in [({}, "Local"), ({"externalTrafficPolicy": None}, "Local"),
+                             ({"externalTrafficPolicy": "Cluster"}, "Cluster"), ({"serviceType": "ClusterIP"}, None)]:
+        found = render({"external": {"enabled": True, "domain": "example.test", **external}})
+        policies = [found["Service", f"purlin-{ordinal}-external"]["spec"].get("externalTrafficPolicy") for ordinal in range(3)]
+        assert policies == [policy] * 3, (external, policies)
+    chart = YAML(typ="safe").load(CHART / "Chart.yaml")
+    version = re.search(r'^version = "(.*)"', (DEPLOY.parent / "Cargo.toml").read_text(), re.MULTILINE)[1]
+    assert chart["version"] == chart["appVersion"] == version, f"the chart is not at version {version}"
     for values, cause in [({"replica": 5}, "replica"), ({"external": {"enabled": True}}, "external.domain")]:
         done = helm("template", "purlin", values=values)
         assert done.returncode != 0 and cause in done.stderr, done.stderr

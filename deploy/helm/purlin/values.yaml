@@ -3,7 +3,7 @@
 # Remove a node with `purlin node remove` before you lower this.
 replicas: 3
 
-# Build it from deploy/Dockerfile, and push it to your registry.
+# Build it with deploy/package or from deploy/Dockerfile, and push it to your registry.
 image:
   repository: purlin
   # Defaults to the chart's appVersion.
@@ -48,6 +48,8 @@ external:
   domain: ""
   port: 9094
   serviceType: LoadBalancer
+  # Local keeps the clients' addresses, for host ACLs, quotas and login throttling. Cluster replaces them with a node's.
+  externalTrafficPolicy: Local
   annotations: {}
 
 storage:

@@ -37,6 +37,10 @@ metadata:
     {{- with $.Values.external.annotations }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
   type: {{ $.Values.external.serviceType }}
+  {{- if ne $.Values.external.serviceType "ClusterIP" }}
+  {{- /* `helm upgrade --reuse-values` does not add the defaults of a newer chart. */}}
+  externalTrafficPolicy: {{ $.Values.external.externalTrafficPolicy | default "Local" }}
+  {{- end }}
   publishNotReadyAddresses: true
   selector: {{- include "purlin.selector" $ | nindent 4 }}
     statefulset.kubernetes.io/pod-name: {{ $name }}-{{ $ordinal }}
