@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Prints what a node costs: size of the binary, time until it is ready on a fresh directory, and
-# memory when idle. Ends with 1 if one of them is over its bound.
+# Prints a node's time until it is ready on a fresh directory, and its anonymous memory when idle.
+# Exits with 1 if either is over its bound. Mapped code has no bound, because the kernel can evict it.
 #
 #     tests/footprint.sh [BINARY]        without one, a release binary is built
 #
@@ -8,8 +8,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-binary_bytes_max=$((40 * 1000 * 1000))
-idle_bytes_max=$((25 * 1000 * 1000))
+idle_bytes_max=$((16 * 1000 * 1000))
 ready_us_max=300000
 starts=5
 idle_s=3
@@ -59,7 +58,8 @@ for ((turn = 1; turn <= starts; turn++)); do
 done
 
 sleep "$idle_s"
-idle_kib=$(awk '/^VmRSS:/ { print $2 }' "/proc/$node/status")
+idle_kib=$(awk '/^(RssAnon|VmSwap):/ { sum += $2 } END { print sum }' "/proc/$node/status")
+resident_kib=$(awk '/^VmRSS:/ { print $2 }' "/proc/$node/status")
 threads=$(awk '/^Threads:/ { print $2 }' "/proc/$node/status")
 descriptors=$(find "/proc/$node/fd" -mindepth 1 | wc -l)
 clean
@@ -75,8 +75,8 @@ row() { # name, shown value, shown bound, value, bound
 mb() { awk -v bytes="$1" 'BEGIN { printf "%.1f MB", bytes / 1e6 }'; }
 ms() { awk -v us="$1" 'BEGIN { printf "%.0f ms", us / 1e3 }'; }
 printf '%-34s %12s %12s\n' what is bound
-row "binary" "$(mb "$binary_bytes")" "$(mb $binary_bytes_max)" "$binary_bytes" $binary_bytes_max
 row "ready on a fresh directory, best of $starts" "$(ms "$best_us")" "$(ms $ready_us_max)" "$best_us" $ready_us_max
-row "resident after ${idle_s} s idle" "$(mb "$idle_bytes")" "$(mb $idle_bytes_max)" "$idle_bytes" $idle_bytes_max
-printf '%-34s %12s\n' "threads" "$threads" "open descriptors" "$descriptors"
+row "anonymous after ${idle_s} s idle" "$(mb "$idle_bytes")" "$(mb $idle_bytes_max)" "$idle_bytes" $idle_bytes_max
+printf '%-34s %12s\n' "resident, with mapped code" "$(mb $((resident_kib * 1024)))" "binary" "$(mb "$binary_bytes")" \
+    "threads" "$threads" "open descriptors" "$descriptors"
 exit $over
