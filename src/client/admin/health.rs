@@ -21,6 +21,8 @@ const TOPIC_RESOURCE: i8 = 2;
 const TOPICS_PER_REQUEST: usize = 500;
 /// How many partitions a reason names.
 const NAMED_MAX: usize = 5;
+/// The replication factor that a warning suggests, given enough nodes.
+const REPLICAS_ADVISED: usize = 3;
 
 /// How long one node, or the controller, may take over its answer.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -57,12 +59,16 @@ pub(crate) struct Health {
     pub(crate) offline: Vec<String>,
     /// Partitions whose leader does not answer here: neither read nor written.
     pub(crate) leader_unreachable: Vec<String>,
+    /// Partitions with one replica, in a cluster of several nodes.
+    pub(crate) single_replica: Vec<String>,
     /// The metadata group; none when nobody answers for it.
     pub(crate) quorum: Option<Quorum>,
     /// What the nodes report about themselves.
     pub(crate) findings: Vec<NodeFinding>,
     /// All that is degraded, in sentences.
     pub(crate) reasons: Vec<Reason>,
+    /// Risks of the cluster as a whole. They do not affect the status.
+    pub(crate) warnings: Vec<Reason>,
     /// All that still works, in sentences.
     pub(crate) works: Vec<String>,
 }
@@ -92,6 +98,7 @@ pub(crate) enum Cause {
     DiskBlocked,
     UnderReplicated,
     VoterMissing,
+    SingleReplica,
 }
 
 /// A finding, and the node that reports it.
@@ -264,9 +271,11 @@ pub(crate) fn judge(facts: &Facts) -> Health {
         read_only: Vec::new(),
         offline: Vec::new(),
         leader_unreachable: Vec::new(),
+        single_replica: Vec::new(),
         quorum,
         findings,
         reasons: Vec::new(),
+        warnings: Vec::new(),
         works: Vec::new(),
     };
     let elects = metadata_works(&health);
@@ -277,6 +286,9 @@ pub(crate) fn judge(facts: &Facts) -> Health {
             health.partitions += 1;
             if one.isr.len() < one.replicas.len() {
                 health.under_replicated.push(name());
+            }
+            if one.replicas.len() == 1 && health.brokers > 1 {
+                health.single_replica.push(name());
             }
             match access(one, minimum, unreachable, &gone, elects) {
                 Access::All if one.isr.iter().any(|id| unwritable.contains(id)) => {
@@ -292,6 +304,7 @@ pub(crate) fn judge(facts: &Facts) -> Health {
         }
     }
     health.reasons = reasons(&health, cluster);
+    health.warnings.extend(single_replicas(&health));
     health.works = works(&health);
     health.healthy = health.reasons.is_empty();
     let impaired = !elects || !lossy.is_empty() || written(&health) < health.partitions;
@@ -380,16 +393,9 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<Reason> {
             );
         }
     }
-    let all = health.partitions;
     let mut count = |cause, names: &[String], what: &str| {
         if !names.is_empty() {
-            // Users' own topics come before the internal ones.
-            let mut names = names.to_vec();
-            names.sort_by_key(|name| name.starts_with('_'));
-            add(
-                cause,
-                format!("{} of {all} partitions {what}: {}", names.len(), name_some(&names)),
-            );
+            add(cause, count_partitions(names, health.partitions, what));
         }
     };
     count(Cause::Offline, &health.offline, "are offline (no leader: neither read nor written)");
@@ -433,6 +439,26 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<Reason> {
         add(Cause::VoterMissing, text);
     }
     reasons
+}
+
+fn single_replicas(health: &Health) -> Option<Reason> {
+    if health.single_replica.is_empty() {
+        return None;
+    }
+    let what = "have a single replica (unavailable while its node is down)";
+    let text = format!(
+        "{}; run `purlin topic alter TOPIC --replication-factor {}`",
+        count_partitions(&health.single_replica, health.partitions, what),
+        health.brokers.min(REPLICAS_ADVISED)
+    );
+    Some(Reason { text, cause: Cause::SingleReplica })
+}
+
+fn count_partitions(names: &[String], all: usize, what: &str) -> String {
+    // Users' own topics come before the internal ones.
+    let mut names = names.to_vec();
+    names.sort_by_key(|name| name.starts_with('_'));
+    format!("{} of {all} partitions {what}: {}", names.len(), name_some(&names))
 }
 
 /// The first few names.

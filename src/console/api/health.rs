@@ -31,8 +31,9 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
 }
 
 fn of_cluster(health: &Health) -> Result<String, Error> {
+    let causes = health.reasons.iter().chain(&health.warnings);
     let mut reasons: Vec<Reason> =
-        health.reasons.iter().map(|reason| explain(&reason.cause, reason.text.clone())).collect();
+        causes.map(|reason| explain(&reason.cause, reason.text.clone())).collect();
     let notices = health.findings.iter().filter(|one| one.finding.impact == Impact::Notice);
     reasons.extend(notices.map(|one| of_finding(one.node, &one.finding)));
     let down = health.fenced.iter().filter(|node| !health.unreachable.contains(node)).count()
@@ -152,6 +153,17 @@ fn explain(cause: &Cause, message: String) -> Reason {
         ),
         Cause::VoterMissing => {
             ("voter_missing", "degraded", "Do not stop another voter until this one is back.", None)
+        }
+        Cause::SingleReplica => {
+            let code = "single_replica".to_owned();
+            return Reason {
+                code,
+                severity: "warning",
+                node: None,
+                message,
+                next: None,
+                command: None,
+            };
         }
     };
     let node = match cause {
