@@ -1,9 +1,12 @@
-# Purlin in a container: one static-enough binary on a base without a shell, run by nobody special.
+# Purlin in a container without a shell, run as a non-root user.
 #
-#   docker build -f deploy/Dockerfile -t purlin .
+#   docker build -f deploy/Dockerfile --build-arg PURLIN_COMMIT=$(git rev-parse --short HEAD) -t purlin .
 #   docker run --rm -p 9092:9092 -v purlin:/var/lib/purlin purlin
 #
 # Without arguments it is a cluster of one. deploy/compose.yaml shows three.
+# deploy/package builds the last stage without Docker: it supplies /out, with a C library, and BASE=scratch.
+
+ARG BASE=gcr.io/distroless/cc-debian12:nonroot
 
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
@@ -12,12 +15,13 @@ COPY src src
 # The manifest names the tests and examples, so they have to be there; they are not built.
 COPY tests tests
 COPY docs/examples docs/examples
+ARG PURLIN_COMMIT
 RUN cargo build --profile dist --locked --bin purlin \
     && mkdir -p /out/data \
-    && cp target/dist/purlin /out/purlin
+    && install -D target/dist/purlin /out/root/usr/bin/purlin
 
-FROM gcr.io/distroless/cc-debian12:nonroot
-COPY --from=build /out/purlin /usr/bin/purlin
+FROM ${BASE}
+COPY --from=build /out/root /
 # A new volume takes the owner of the directory that it is mounted on.
 COPY --from=build --chown=65532:65532 /out/data /var/lib/purlin
 USER 65532:65532
