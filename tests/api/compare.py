@@ -1,10 +1,14 @@
-"""Lists the breaking changes between two rustdoc JSON files: compare.py OLD NEW.
+"""Finds breaking changes of the public Rust API.
 
-Every fact that a caller can rely on in OLD must hold in NEW. Unlike cargo-semver-checks, this
-also compares the types of parameters and fields. Types are compared by name, not by module.
+    compare.py record RUSTDOC_JSON FACTS    saves the facts that a caller can rely on
+    compare.py check RUSTDOC_JSON FACTS     lists the saved facts that no longer hold
+
+`check` exits with 3 if the facts come from another version of rustdoc's format. Unlike
+cargo-semver-checks, it also compares the types of parameters and fields: by name, not by module.
 """
 
 import json
+import lzma
 import sys
 from pathlib import Path
 
@@ -77,19 +81,31 @@ def facts(index, item, parent, name=None):
 
 
 def load(path):
+    """The format's version, and one line for each fact: its subject, a tab, and its value."""
     crate = json.loads(Path(path).read_text())
     found = facts(crate["index"], crate["index"][str(crate["root"])], "")
-    return {(subject, json.dumps(value, sort_keys=True)) for subject, value in found}
+    lines = {f"{subject}\t{json.dumps(value, sort_keys=True, separators=(',', ':'))}" for subject, value in found}
+    return f"rustdoc format {crate['format_version']}", lines
 
 
-def main(old_path, new_path):
-    old, new = load(old_path), load(new_path)
-    subjects = {subject for subject, _ in new}
-    for subject, _ in sorted(old - new):
+def record(json_path, facts_path):
+    version, lines = load(json_path)
+    Path(facts_path).write_bytes(lzma.compress("\n".join([version, *sorted(lines), ""]).encode()))
+
+
+def check(json_path, facts_path):
+    version, new = load(json_path)
+    old_version, *lines = lzma.decompress(Path(facts_path).read_bytes()).decode().splitlines()
+    if old_version != version:
+        print(f"{facts_path} has {old_version}, and this compiler writes {version}")
+        return 3
+    old = set(lines)
+    subjects = {line.split("\t")[0] for line in new}
+    for subject in sorted(line.split("\t")[0] for line in old - new):
         print("changed" if subject in subjects else "removed", subject)
-    print(f"{len(old)} released API facts: {len(old - new)} broken, {len(new - old)} added")
-    return bool(old - new)
+    print(f"{Path(facts_path).name}: {len(old)} API facts, {len(old - new)} broken, {len(new - old)} added")
+    return int(bool(old - new))
 
 
 if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+    sys.exit({"record": record, "check": check}[sys.argv[1]](*sys.argv[2:]))

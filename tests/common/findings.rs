@@ -17,6 +17,23 @@ impl Cluster {
         }
     }
 
+    /// Repeats a command until it prints exactly these lines, in any order. No other line may ever appear.
+    pub fn wait_for_lines(&self, line: &str, expected: impl IntoIterator<Item = String>) {
+        let mut expected = Vec::from_iter(expected);
+        expected.sort();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        loop {
+            let mut lines = Vec::from_iter(self.output(line).lines().map(str::to_owned));
+            lines.sort();
+            if lines == expected {
+                return;
+            }
+            let is_subset = lines.iter().all(|one| expected.binary_search(one).is_ok());
+            assert!(is_subset && Instant::now() < deadline, "`{line}` printed {lines:?}");
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+
     /// Waits until `cluster health` passes.
     pub fn wait_healthy(&self) {
         self.wait_for_output(&["cluster", "health"], "healthy:");

@@ -5,8 +5,9 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 tools=$target/tools
 export PATH=$PATH:/usr/sbin:/sbin
 
-# The release that stored data, rolling upgrades and the Rust API stay compatible with.
-released=4cae6ba
+# The git revisions of the releases that stored data, rolling upgrades and the Rust API stay compatible with.
+# shellcheck disable=SC2034
+releases=(4cae6ba 1691147)
 
 fail() {
     echo "error: $*" >&2
@@ -44,6 +45,23 @@ python_with_venv() {
     python3 -c 'import ensurepip' 2>/dev/null || apt_install python3 python3-venv
 }
 
+# conda_packages PACKAGE=VERSION... sets `prefix` to an environment with these packages from conda-forge.
+conda_packages() {
+    prefix=$tools/${1/=/-}
+    [[ ! -e $prefix/.complete ]] || return 0
+    command -v micromamba >/dev/null || fail "install micromamba, to fetch $*"
+    micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$@"
+    touch "$prefix/.complete"
+}
+
+# conda_tool PROGRAM PACKAGE=VERSION puts a missing program on the PATH.
+conda_tool() {
+    local prefix
+    ! command -v "$1" >/dev/null || return 0
+    conda_packages "$2"
+    PATH=$PATH:$prefix/bin
+}
+
 # cargo_tool NAME VERSION puts a Cargo subcommand on the PATH: prebuilt if micromamba is there, or else compiled.
 cargo_tool() {
     local prefix=$tools/$1-$2
@@ -55,22 +73,21 @@ cargo_tool() {
     PATH=$PATH:$prefix/bin
 }
 
-# Sets `tree` to a copy of the release's source.
+# released_tree RELEASE sets `tree` to a copy of that release's source.
 released_tree() {
-    tree=$target/released-$released
+    tree=$target/released-$1
     mkdir -p "$tree"
-    git archive "$released" | tar -x -C "$tree"
+    git archive "$1" | tar -x -C "$tree"
 }
 
-# Sets PURLIN_TEST_RELEASED to a binary of the release, built from git unless the variable names one.
+# released_binary RELEASE sets `released` to its binary: purlin-RELEASE in the directory PURLIN_TEST_RELEASES,
+# which is built from git if it is missing.
 released_binary() {
-    if [[ -z ${PURLIN_TEST_RELEASED:-} ]]; then
-        released_tree
-        cargo build --locked --manifest-path "$tree/Cargo.toml" --target-dir "$tree/target"
-        PURLIN_TEST_RELEASED=$tree/target/debug/purlin
-    fi
-    PURLIN_TEST_RELEASED=$(realpath -e "$PURLIN_TEST_RELEASED")
-    export PURLIN_TEST_RELEASED
+    released=$(realpath -m "${PURLIN_TEST_RELEASES:-$target/releases}/purlin-$1")
+    [[ ! -x $released ]] || return 0
+    released_tree "$1"
+    cargo build --locked --manifest-path "$tree/Cargo.toml" --target-dir "$tree/target"
+    install -D "$tree/target/debug/purlin" "$released"
 }
 
 # Sets PURLIN_TEST_BINARY to a release build, unless the variable names a binary.

@@ -3,8 +3,8 @@
 use crate::common::cluster::Cluster;
 use crate::common::load::{Plan, Run};
 use crate::common::ports::Ports;
-use crate::common::shell::run_well;
-use crate::common::{Node, Place, binary, scratch};
+use crate::common::shell::{run, run_well};
+use crate::common::{Node, Place, binary, purlin, scratch};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// The ports that the stored metadata names. Another test process may hold them for a while.
-fn ports(node: u16) -> Ports {
-    let (first, started) = (10_900 + 3 * node, Instant::now());
+fn ports(base: u16, node: u16) -> Ports {
+    let (first, started) = (base + 3 * node, Instant::now());
     loop {
         if let Some(ports) = Ports::at(first) {
             return ports;
@@ -25,14 +25,18 @@ fn ports(node: u16) -> Ports {
     }
 }
 
-fn open(release: &str, folder: &Path) -> Cluster {
+fn unpack(release: &str, folder: &Path) {
     let archive = format!("{}/tests/upgrade/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     run_well(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(folder), LIMIT).expect("tar");
+}
+
+fn open(release: &str, base_port: u16, folder: &Path) -> Cluster {
+    unpack(release, folder);
     // All at once: none is ready without a quorum.
     Cluster::of(std::thread::scope(|scope| {
         let starting = [1, 2, 3].map(|node| {
             let (place, ports) =
-                (Place::loopback(&folder.join(format!("node-{node}"))), ports(node));
+                (Place::loopback(&folder.join(format!("node-{node}"))), ports(base_port, node));
             scope.spawn(move || Node::start_on(&binary(), ports, place, &["start"], Vec::new()))
         });
         starting.map(|node| node.join().expect("the node starts")).into()
@@ -50,20 +54,27 @@ fn columns(rows: &Value, names: &[&str]) -> Vec<Vec<Value>> {
     rows.as_array().expect("rows").iter().map(row).collect()
 }
 
-fn assert_whole(cluster: &Cluster, folder: &Path) {
-    let expected =
-        |name: &str| std::fs::read_to_string(folder.join("expected").join(name)).expect(name);
+fn expected(folder: &Path, name: &str) -> String {
+    std::fs::read_to_string(folder.join("expected").join(name)).expect(name)
+}
+
+fn assert_records(cluster: &Cluster, folder: &Path) {
     for (topic, keys) in [("orders", 600), ("stock", 24)] {
         let read = cluster.output(&format!("consume {topic} --from-beginning -e -q -o jsonl"));
-        let written = expected(&format!("{topic}.jsonl"));
+        let written = expected(folder, &format!("{topic}.jsonl"));
         assert_eq!(latest(&read), latest(&written), "{topic}");
         assert!((keys..=written.lines().count()).contains(&read.lines().count()), "{topic}");
     }
+}
+
+fn assert_whole(cluster: &Cluster, folder: &Path) {
+    assert_records(cluster, folder);
     for (noun, names) in [
         ("topic", ["topic", "id", "partitions", "replication_factor"]),
         ("group", ["group", "type", "partitions", "lag"]),
     ] {
-        let written = serde_json::from_str(&expected(&format!("{noun}s.json"))).expect("JSON");
+        let written =
+            serde_json::from_str(&expected(folder, &format!("{noun}s.json"))).expect("JSON");
         assert_eq!(
             columns(&cluster.json(&format!("{noun} list")), &names),
             columns(&written, &names)
@@ -73,10 +84,24 @@ fn assert_whole(cluster: &Cluster, folder: &Path) {
     assert!(described.contains("1234567"), "max.message.bytes is missing:\n{described}");
 }
 
+/// Afterwards reads come from node 3, which stopped uncleanly in the fixture and was behind.
+fn finalise_and_crash(cluster: &mut Cluster) {
+    cluster.output("cluster upgrade finalize");
+    cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
+    cluster.restart_all();
+    cluster.wait_healthy();
+    let status = cluster.json("cluster upgrade status");
+    assert_eq!(status["finalized"], status["latest"]);
+    cluster.output("node drain 1");
+    cluster.output("node drain 2");
+    cluster
+        .wait_until("node 3 leads", LIMIT, |view| view.values().all(|one| one.leader == Some(3)));
+}
+
 #[test]
 fn data_of_4cae6ba_is_whole_before_and_after_finalising() {
     let folder = scratch("fixture-");
-    let mut cluster = open("4cae6ba", folder.path());
+    let mut cluster = open("4cae6ba", 10_900, folder.path());
     cluster.wait_healthy();
     assert_whole(&cluster, folder.path());
     assert_eq!(cluster.json("cluster upgrade status")["finalized"], 1);
@@ -102,17 +127,7 @@ fn data_of_4cae6ba_is_whole_before_and_after_finalising() {
     assert_eq!(latest(&new.output(orders)), latest(&cluster.output(orders)));
     drop(new);
 
-    cluster.output("cluster upgrade finalize");
-    cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
-    cluster.restart_all();
-    cluster.wait_healthy();
-    let status = cluster.json("cluster upgrade status");
-    assert_eq!(status["finalized"], status["latest"]);
-    // Reads now come from node 3, which stopped uncleanly and was behind.
-    cluster.output("node drain 1");
-    cluster.output("node drain 2");
-    cluster
-        .wait_until("node 3 leads", LIMIT, |view| view.values().all(|one| one.leader == Some(3)));
+    finalise_and_crash(&mut cluster);
     assert_whole(&cluster, folder.path());
     assert_eq!(cluster.output("consume orders --group modern -e -q").lines().count(), 100);
 
@@ -121,4 +136,120 @@ fn data_of_4cae6ba_is_whole_before_and_after_finalising() {
     run.load.wait_for_more(100, LIMIT);
     run.finish(false).assert_faultless("writes after the upgrade");
     transact(&cluster, "later").expect("a transaction after finalising");
+}
+
+fn numbered(word: &str, last: u32) -> impl Iterator<Item = String> {
+    (1..=last).map(move |number| format!("{word} {number}"))
+}
+
+/// Checks what the fixture and its backup share: transactions, users, ACLs and quotas.
+fn assert_ledger_and_access(cluster: &Cluster, folder: &Path, committed: u32) {
+    cluster
+        .wait_for_lines("consume ledger --from-beginning -e -q", numbered("committed", committed));
+    for noun in ["user", "acl", "quota"] {
+        let written: Value =
+            serde_json::from_str(&expected(folder, &format!("{noun}s.json"))).expect("JSON");
+        let first = written[0].as_object().expect("a row");
+        let names = Vec::from_iter(first.keys().map(String::as_str));
+        let listed = cluster.json(&format!("{noun} list"));
+        assert_eq!(columns(&listed, &names), columns(&written, &names));
+    }
+}
+
+fn assert_whole_1691147(cluster: &Cluster, folder: &Path) {
+    assert_whole(cluster, folder);
+    let replayed = cluster.output("consume recent --from-beginning -e -q -o jsonl");
+    assert_eq!(latest(&replayed), latest(&expected(folder, "recent.jsonl")));
+    // A new producer aborts the open transaction, unless its time-out has. The last ten records lie behind it.
+    cluster.output("produce ledger --transactional-id open /dev/null");
+    assert_ledger_and_access(cluster, folder, 30);
+    let all = numbered("committed", 30).chain(numbered("aborted", 10)).chain(numbered("open", 10));
+    let uncommitted = "consume ledger --from-beginning -e -q --isolation-level read_uncommitted";
+    cluster.wait_for_lines(uncommitted, all);
+}
+
+/// Runs the fixture's pipelines, which must continue at their stored positions.
+fn assert_pipelines_resume(cluster: &Cluster, folder: &Path) {
+    let run_to_end = |name: &str| {
+        let mut command = purlin();
+        command.current_dir(folder).args(["connect", "run", &format!("{name}.toml")]);
+        command.args(["--instance", "fixture", "--exit-at-end", "-b", &cluster.bootstrap()]);
+        run_well(&mut command, LIMIT).expect(name);
+    };
+    // An unpacked file has a new inode, so a run would rightly read it again.
+    let stored: Value = serde_json::from_str(&expected(folder, "collect.json")).expect("JSON");
+    assert_eq!(cluster.json("connect describe collect")["positions"], stored["positions"]);
+
+    let more = folder.join("more");
+    std::fs::write(&more, "line 51\n").expect("written");
+    cluster.command(&["produce", "lines", &more.to_string_lossy()]).expect("produced");
+    run_to_end("copy");
+    cluster.wait_for_lines("consume copied --from-beginning -e -q", numbered("line", 51));
+    run_to_end("archive");
+    let archived = std::fs::read_to_string(folder.join("archive.log")).expect("the sink's file");
+    assert_eq!(Vec::from_iter(archived.lines()), Vec::from_iter(numbered("line", 51)));
+}
+
+#[test]
+fn data_of_1691147_is_whole_before_and_after_finalising() {
+    let folder = scratch("fixture-");
+    let folder = folder.path();
+    let mut cluster = open("1691147", 10_910, folder);
+    cluster.wait_healthy();
+    assert_eq!(cluster.json("cluster upgrade status")["finalized"], 7);
+    assert_whole_1691147(&cluster, folder);
+    finalise_and_crash(&mut cluster);
+    assert_whole_1691147(&cluster, folder);
+    assert_pipelines_resume(&cluster, folder);
+
+    // This build adds a snapshot to the release's backup, and every snapshot stays intact.
+    let backup = folder.join("backup").display().to_string();
+    cluster.command(&["cluster", "backup", &backup]).expect("an increment");
+    cluster.command(&["cluster", "backup", &backup, "--verify"]).expect("an intact backup");
+    assert_logins(&mut cluster);
+}
+
+#[test]
+fn a_backup_of_1691147_restores_with_its_logins() {
+    let folder = scratch("fixture-");
+    let folder = folder.path();
+    unpack("1691147", folder);
+    let acls = ["--set", "authorizer.class.name=standard", "--set", "super.users=User:ANONYMOUS"];
+    let mut cluster = Cluster::start_with(1, &acls);
+    let backup = folder.join("backup").display().to_string();
+    cluster.command(&["cluster", "restore", &backup]).expect("a restore");
+    assert_records(&cluster, folder);
+    assert_ledger_and_access(&cluster, folder, 20);
+    assert_eq!(cluster.output("consume orders --group modern -e -q").lines().count(), 100);
+    assert_logins(&mut cluster);
+}
+
+/// Restarts the nodes with SASL, and checks the stored passwords and ACLs.
+fn assert_logins(cluster: &mut Cluster) {
+    cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
+    std::thread::scope(|scope| {
+        for node in cluster.nodes_mut() {
+            scope.spawn(move || {
+                node.restart_with(&["--set", "purlin.security.protocol=SASL_PLAINTEXT"])
+            });
+        }
+    });
+    let read = |user: &str, owner: &str| {
+        let mut command = purlin();
+        command.args(["consume", "orders", "--from-beginning", "-e", "-b", &cluster.bootstrap()]);
+        command.args([
+            "-X",
+            "security.protocol=SASL_PLAINTEXT",
+            "-X",
+            "sasl.mechanism=SCRAM-SHA-512",
+        ]);
+        command.args(["-X", &format!("sasl.username={user}")]);
+        command.args(["-X", &format!("sasl.password=password of {owner}")]);
+        run(&mut command, LIMIT).expect("it ends")
+    };
+    let allowed = read("alice", "alice");
+    assert_eq!(allowed.text().lines().count(), 600, "{}", allowed.all());
+    let (denied, refused) = (read("bob", "bob").all(), read("alice", "bob").all());
+    assert!(denied.contains("TOPIC_AUTHORIZATION_FAILED"), "{denied}");
+    assert!(refused.contains("SASL_AUTHENTICATION_FAILED"), "{refused}");
 }

@@ -1,26 +1,29 @@
 #!/usr/bin/env bash
-# Writes tests/upgrade/RELEASE.tar.gz with the released binary: the data directories of three nodes, and
-# under expected/ what that binary read from them. A checked-in fixture is never regenerated; a new
-# release adds its own.
+# Writes tests/upgrade/RELEASE.tar.gz with the newest release's binary: the data directories of three nodes, a backup,
+# pipelines, and under expected/ what that binary read. A checked-in fixture is never regenerated; a new release
+# adds its own, with ports of its own.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common/lib.sh
 packages kcat=kcat
-released_binary
-binary=$PURLIN_TEST_RELEASED archive=$PWD/tests/upgrade/$released.tar.gz
+released_binary "${releases[-1]}"
+binary=$released archive=$PWD/tests/upgrade/${releases[-1]}.tar.gz
 drop_test_variables
 enter_scratch
 
 # The addresses are stored in the metadata; fixture.rs uses the same.
-bootstrap=127.0.0.1:10903
+base=$((10890 + 10 * ${#releases[@]}))
+bootstrap=127.0.0.1:$((base + 3))
 pids=()
 serve() {
-    local port=$((10900 + 3 * $1))
+    local port=$((base + 3 * $1))
     # Nothing may expire, however old the fixture gets.
     start_node "$1" "$binary" node "${@:2}" --data-dir "node-$1" \
         --kafka "127.0.0.1:$port" --rpc "127.0.0.1:$((port + 1))" --admin "127.0.0.1:$((port + 2))" \
         --set log.retention.ms=-1 --set offsets.retention.minutes=2147483647 \
-        --set offsets.topic.num.partitions=3 --set log.cleaner.backoff.ms=200
+        --set offsets.topic.num.partitions=3 --set log.cleaner.backoff.ms=200 \
+        --set transaction.state.log.num.partitions=3 --set log.flush.offset.checkpoint.interval.ms=3600000 \
+        --set authorizer.class.name=standard --set super.users=User:ANONYMOUS --set broker.session.timeout.ms=6000
     pids[$1]=$!
 }
 purlin() { "$binary" "$@" -b "$bootstrap"; }
@@ -28,15 +31,39 @@ orders() { seq "$1" "$2" | sed 's/.*/&,order &/' | purlin produce orders -q -K ,
 three_vote() { (($(purlin node list | grep -c voter) == 3)); }
 is_compacted() { (($(purlin consume stock -e -q | wc -l) < 200)); }
 
+has_record() { purlin consume ledger -e -q --isolation-level read_uncommitted | grep -qx "$1"; }
+
+# begin ID leaves a transaction open in both partitions of the ledger. $! is its producer.
+begin() {
+    mkfifo "$1"
+    # Open for writing too, so that the input never ends.
+    "$binary" produce ledger -q -K , --transactional-id "$1" -b "$bootstrap" <>"$1" &
+    seq 10 | sed "s/.*/&,$1 &/" >"$1"
+    for number in $(seq 10); do eventually has_record "$1 $number"; done
+}
+commit() { seq "$1" "$2" | sed 's/.*/&,committed &/' | purlin produce ledger -q -K , --transactional-id committed; }
+
+# pipeline NAME SOURCE SINK
+pipeline() {
+    printf 'name = "%s"\nsource = { %s }\nsink = { %s }\n' "$@" >"$1.toml"
+    purlin connect run "$1.toml" --instance fixture --exit-at-end
+}
+
 serve 1 init
-serve 2 join --seed 127.0.0.1:10904
-serve 3 join --seed 127.0.0.1:10904
+serve 2 join --seed "127.0.0.1:$((base + 4))"
+serve 3 join --seed "127.0.0.1:$((base + 4))"
 eventually three_vote
 
 purlin topic create orders -p 3 -r 3 -c min.insync.replicas=2
 purlin topic create stock -r 3 -c cleanup.policy=compact -c segment.ms=1000 -c min.cleanable.dirty.ratio=0.01
+purlin topic create ledger -p 2 -r 3
+purlin topic create recent -r 3
+echo 'password of alice' | purlin user create alice --password-file -
+purlin acl add --user alice --consumer --topic orders --group alice
+purlin quota set --user alice producer_byte_rate=10M
 # Enough entries for a metadata snapshot. The commands that follow are replayed from the log.
 for round in $(seq 4100); do purlin topic alter orders -c "max.message.bytes=$((2000000 + round))" >/dev/null; done
+echo 'password of bob' | purlin user create bob --password-file -
 purlin topic create deleted -r 3
 echo gone | purlin produce deleted -q
 purlin topic delete deleted
@@ -55,19 +82,46 @@ eventually is_compacted
 purlin consume orders --group modern -e -q >/dev/null
 kcat -b "$bootstrap" -G classic -X auto.offset.reset=earliest -e -q orders >/dev/null
 
+seq 50 | sed 's/^/line /' >app.log
+pipeline collect 'type = "file", paths = ["app.log"]' 'type = "topic", topic = "lines"'
+pipeline copy 'type = "topic", topic = "lines"' 'type = "topic", topic = "copied"'
+pipeline archive 'type = "topic", topic = "copied"' 'type = "file", path = "archive.log"'
+
+commit 1 10
+begin aborted
+kill -INT $!
+wait $! || true
+commit 11 20
+mkdir expected
+purlin cluster backup backup
+
 # Node 3 stops uncleanly and misses the last records, which neither group has read.
 kill -9 "${pids[3]}"
 wait "${pids[3]}" 2>/dev/null || true
 orders 501 600
-
-mkdir expected
+# The second snapshot is an increment.
+purlin cluster backup backup
+purlin connect describe collect -o json >expected/collect.json
+for noun in user acl; do purlin $noun list -o json >"expected/${noun}s.json"; done
+purlin quota list -o json >expected/quotas.json
 purlin consume orders --from-beginning -e -q -o jsonl >expected/orders.jsonl
 purlin consume stock --from-beginning -e -q -o jsonl >expected/stock.jsonl
 purlin group list -o json >expected/groups.json
 purlin topic list -o json >expected/topics.json
-for node in 2 1; do
-    kill -TERM "${pids[node]}"
-    wait "${pids[node]}"
-done
-tar --create --sort=name --owner=0 --group=0 --numeric-owner expected node-? | gzip -9n >"$archive"
+
+# The last committed records lie behind an open transaction.
+begin open
+kill -9 $!
+commit 21 30
+seq 20 | sed 's/.*/&,recent &/' | purlin produce recent -q -K ,
+purlin consume recent --from-beginning -e -q -o jsonl >expected/recent.jsonl
+purlin txn list | grep '^open .*Ongoing'
+
+# Power loss: segments lose their unsynced records, and only the write-ahead logs have those of `recent`.
+kill -9 "${pids[@]:1:2}"
+wait 2>/dev/null || true
+truncate --size 0 node-[12]/logs/recent-0/*.log
+for node in 1 2; do grep -qr 'recent 20' "node-$node/wal" || fail "node $node has no records in its write-ahead log"; done
+! grep -rl 'PRIVATE KEY' . --devices=skip || fail "the fixture would hold a private key"
+tar --create --sort=name --owner=0 --group=0 --numeric-owner expected node-? backup ./*.toml ./*.log .archive.log.* | gzip -9n >"$archive"
 ls -l "$archive"

@@ -1,15 +1,18 @@
-//! Three nodes under load roll from the last release to this build, back, forward again, and
+//! Three nodes under load roll from a release to this build, back, forward again, and
 //! finalise. Run it with `tests/tier upgrade` after changing a format, a command or an RPC.
 
 use crate::common::cluster::Cluster;
 use crate::common::load::{Plan, Run, id_in};
-use crate::common::{Node, binary, command_of, shell};
+use crate::common::{Node, binary, command_of, scratch, shell};
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(90);
 const TOPIC: &str = "ledger";
+const TRANSACTED: &str = "payments";
+const TRANSACTIONS_VERSION: u64 = 5;
 
 struct Upgrade {
     run: Run,
@@ -18,6 +21,10 @@ struct Upgrade {
     topics: Vec<String>,
     /// The records that a consumer group has read so far.
     consumed: BTreeSet<u64>,
+    /// Whether the metadata version allows transactions.
+    transacts: bool,
+    /// The values that transactions have committed.
+    committed: BTreeSet<String>,
 }
 
 impl Upgrade {
@@ -56,7 +63,25 @@ impl Upgrade {
         }
         self.run.load.wait_for_more(300, LIMIT);
         consume(&self.cluster, &mut self.consumed);
+        if self.transacts {
+            self.transact();
+        }
         self.cluster.assert_alive();
+    }
+
+    /// Commits a transaction, and waits until exactly the committed records are visible.
+    fn transact(&mut self) {
+        let values = (0..9).map(|number| format!("{}.{number}", self.topics.len()));
+        let input: String = values.clone().map(|value| format!("{value},{value}\n")).collect();
+        self.committed.extend(values);
+        let folder = scratch("rolling-");
+        let file = folder.path().join("input");
+        std::fs::write(&file, input).expect("written");
+        let produce = format!("produce {TRANSACTED} -K , --transactional-id payer");
+        let words = Vec::from_iter(produce.split(' ').chain(file.to_str()));
+        self.cluster.command(&words).expect("a transaction commits");
+        let read = format!("consume {TRANSACTED} --from-beginning -e -q");
+        self.cluster.wait_for_lines(&read, self.committed.iter().cloned());
     }
 }
 
@@ -74,14 +99,32 @@ fn nothing_is_lost_forward_back_forward_and_finalised() {
     let cluster = Cluster::start_binary(3, &released);
     cluster.create_topic(TOPIC, 6, 3, &[("min.insync.replicas", "2"), ("segment.ms", "5000")]);
     let run = Run::start(&cluster.clients(), Plan { rate: 300, ..Plan::native(TOPIC, 6) });
-    let mut upgrade = Upgrade { run, cluster, topics: Vec::new(), consumed: BTreeSet::new() };
+    cluster.create_topic(TRANSACTED, 3, 3, &[]);
+    let mut upgrade = Upgrade {
+        run,
+        cluster,
+        topics: Vec::new(),
+        consumed: BTreeSet::new(),
+        transacts: false,
+        committed: BTreeSet::new(),
+    };
     upgrade.exercise();
+    // Release 4cae6ba has no such command, and only version 1.
+    let mut status = command_of(&released, &[]);
+    status.args(["cluster", "upgrade", "status", "-o", "json", "-b", &upgrade.cluster.bootstrap()]);
+    let status = shell::run(&mut status, LIMIT).expect("the release runs");
+    let version = match status.code {
+        2 => Value::from(1),
+        _ => serde_json::from_slice::<Value>(&status.stdout).expect("JSON")["finalized"].clone(),
+    };
+    upgrade.transacts = version.as_u64() >= Some(TRANSACTIONS_VERSION);
 
     upgrade.roll(&binary(), 1);
     upgrade.roll(&released, 2);
     upgrade.roll(&binary(), 3);
-    assert_eq!(upgrade.cluster.json("cluster upgrade status")["finalized"], 1);
+    assert_eq!(upgrade.cluster.json("cluster upgrade status")["finalized"], version);
     upgrade.cluster.output("cluster upgrade finalize");
+    upgrade.transacts = true;
     upgrade.exercise();
 
     upgrade.cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
