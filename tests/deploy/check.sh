@@ -3,10 +3,10 @@
 #
 #   tests/deploy/check.sh [PURLIN [PART...]]
 #
-# PURLIN defaults to target/release/purlin. The parts are containers, helm and monitoring; by default all run.
+# PURLIN defaults to target/release/purlin. The parts are containers, helm, workflow and monitoring; by default all run.
 #
 # Needs python3 with venv and systemd-analyze (Debian: python3-venv, systemd); the linters come from
-# PyPI, at the versions below, into the target directory. Prometheus comes from Debian, and Helm from conda-forge.
+# PyPI, at the versions below, into the target directory. Prometheus comes from Debian, and Helm and actionlint from conda-forge.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common/lib.sh
@@ -39,13 +39,14 @@ check_containers() {
 
 check_helm() {
     packages curl=curl openssl=openssl
-    local prefix=$tools/helm-4.2.0
-    PATH=$PATH:$prefix/bin
-    if ! command -v helm >/dev/null; then
-        command -v micromamba >/dev/null || fail "install helm, or micromamba to fetch it"
-        micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge kubernetes-helm=4.2.0
-    fi
+    conda_tool helm kubernetes-helm=4.2.0
     "$linters/bin/python" tests/deploy/helm.py "$purlin"
+}
+
+check_workflow() {
+    conda_tool actionlint actionlint=1.7.12
+    actionlint .github/workflows/*.yaml
+    echo "workflows: actionlint has no complaint"
 }
 
 check_monitoring() {
@@ -53,11 +54,12 @@ check_monitoring() {
     # Debian 13 split it off.
     packages promtool=promtool
     promtool check rules deploy/monitoring/alerts.yaml
+    promtool test rules tests/deploy/alerts.yaml
     "$linters/bin/python" tests/deploy/monitoring.py "$purlin"
 }
 
 parts=("${@:2}")
-((${#parts[@]})) || parts=(containers helm monitoring)
+((${#parts[@]})) || parts=(containers helm workflow monitoring)
 export PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 for part in "${parts[@]}"; do
     declare -F "check_$part" >/dev/null || usage tests/deploy/check.sh

@@ -1,7 +1,7 @@
 """A real Prometheus scrapes a secure cluster with the files in deploy/monitoring.
 
-Every dashboard query must return data, and alerts must fire for a full disk, a dead node and a lost quorum. Only
-addresses, intervals and the rules' waiting times are changed. The full disk is a tmpfs in a mount namespace, which
+Every dashboard query must return data, and alerts must fire for a full disk, a dead node, a lost quorum and a total
+outage. Only addresses, intervals and the rules' waiting times are changed. The full disk is a tmpfs in a mount namespace, which
 needs root or unprivileged user namespaces.
 """
 
@@ -152,6 +152,9 @@ def main(work):
     eventually("the quorum holds", lambda: ("PurlinQuorumLost", None) not in prometheus.firing())
     nodes[1].process.kill()
     prometheus.expect("PurlinQuorumLost")
+    assert ("PurlinClusterDown", None) not in prometheus.firing()
+    nodes[0].process.kill()
+    prometheus.expect("PurlinClusterDown")
     for process in (prometheus.process, *(node.process for node in nodes)):
         process.kill()
         process.wait()
