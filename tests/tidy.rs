@@ -129,7 +129,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("main", &["cli"]),
     // The build script.
-    ("link", &[]),
+    ("build", &[]),
     (
         "lib",
         &[
@@ -174,7 +174,7 @@ const PURE: &[&str] = &[
 const DOORS: &[(&[&str], &[&str])] = &[
     // The settings file is read before there is a node; the commands read and write users' files; torture
     // writes its results, and damages the files of its own nodes. Connectors and certificates are users' files.
-    (&["std", "fs"], &["env", "config", "cli", "torture", "connect", "security", "link"]),
+    (&["std", "fs"], &["env", "config", "cli", "torture", "connect", "security", "build"]),
     (&["tokio", "fs"], &["env", "config", "cli"]),
     // The interface of a FUSE file system names the type; nobody there asks what time it is.
     (&["std", "time", "SystemTime"], &["env", "torture"]),

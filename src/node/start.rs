@@ -705,7 +705,7 @@ impl Launched {
         tracing::info!(
             node = %identity.node_id, cluster = %identity.cluster_id,
             advertised = startup.listeners.describe()[1], rpc = startup.advertised_rpc,
-            settings = startup.config.broker.summary(),
+            settings = startup.config.broker.summary(), version = crate::types::build::VERSION,
             took_ms = startup.started.elapsed().as_millis(),
             "the node serves"
         );

@@ -8,6 +8,7 @@
 //! Must never: do I/O, read a clock, or import any other module of this crate.
 
 pub(crate) mod bounds;
+pub(crate) mod build;
 mod epochs;
 mod generation;
 pub(crate) mod health;

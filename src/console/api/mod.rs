@@ -82,6 +82,7 @@ fn info(call: &Call<'_>) -> Result<String, Error> {
         "node": call.local.node,
         "cluster": call.local.image.cluster_id().to_string(),
         "version": env!("CARGO_PKG_VERSION"),
+        "commit": crate::types::build::commit(),
         "bootstrap": listener.map(|endpoint| login::address(endpoint).to_string()),
         "user": call.caller.login.as_ref().map(|login| &login.user),
     }))

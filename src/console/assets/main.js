@@ -49,7 +49,7 @@ let opened = new AbortController()
 function showFrame() {
   update(nav, SECTIONS.map(([id, title]) =>
     h('a', { href: `#/${id}`, 'aria-current': id === section && 'page' }, icon(id), h('span', {}, title))))
-  const facts = info && [['Node', String(info.node)], ['Cluster', info.cluster], ['Version', info.version], ['User', info.user]]
+  const facts = info && [['Node', String(info.node)], ['Cluster', info.cluster], ['Version', info.version], ['Commit', info.commit], ['User', info.user]]
   update(about,
     h('div', { class: 'between' },
       health ? h('a', { href: '#/overview' }, status(health.status)) : h('span'),

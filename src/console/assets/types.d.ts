@@ -6,7 +6,7 @@ export type Query = Record<string, string | number | boolean | null | undefined>
 export type Tone = 'good' | 'warn' | 'bad' | 'info' | 'plain'
 
 export interface Paged<T> { total: number; skip: number; limit: number; items: T[] }
-export interface Info { node: number; cluster: string; version: string; bootstrap: Maybe<string>; user: Maybe<string> }
+export interface Info { node: number; cluster: string; version: string; commit: Maybe<string>; bootstrap: Maybe<string>; user: Maybe<string> }
 
 export interface Reason {
   code: string; severity: 'warning' | 'degraded' | 'impaired'; node: Maybe<number>
