@@ -85,6 +85,13 @@ impl Connect {
 
 /// Runs a command's future on this thread, with two more for connections.
 pub(super) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    block_on_boxed(Box::pin(future))
+}
+
+/// Compiled once for each kind of output, and not for each command.
+fn block_on_boxed<T>(
+    future: futures::future::LocalBoxFuture<'_, Result<T, Failure>>,
+) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_name("purlin-cli")

@@ -4,6 +4,7 @@
 //! caught panics is a metric, and anything above zero is a bug.
 
 use crate::limits::wal::LOCK_SPINS_MAX;
+use std::any::Any;
 use std::cell::Cell;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -11,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{LockResult, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
 static PANICS: AtomicU64 = AtomicU64::new(0);
@@ -26,7 +28,7 @@ pub fn panics_caught() -> u64 {
 }
 
 /// Counts a panic that was caught elsewhere, for instance on a flusher thread.
-pub fn count_panic(task: &str, panic: &(dyn std::any::Any + Send)) {
+pub fn count_panic(task: &str, panic: &(dyn Any + Send)) {
     PANICS.fetch_add(1, Ordering::Relaxed);
     let message = panic
         .downcast_ref::<&str>()
@@ -42,6 +44,14 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
+    // Boxed, so that the rest is compiled once for each kind of output, and not for each task.
+    spawn_boxed(task, future.boxed())
+}
+
+fn spawn_boxed<T: Send + 'static>(
+    task: &'static str,
+    future: BoxFuture<'static, T>,
+) -> JoinHandle<Option<T>> {
     let caught = async move {
         match AssertUnwindSafe(future).catch_unwind().await {
             Ok(output) => Some(output),
@@ -51,9 +61,8 @@ where
             }
         }
     };
-    // Boxed, so that the runtime's part is compiled once for each kind of output, and not for each task.
     #[expect(clippy::disallowed_methods, reason = "this is the one place that spawns")]
-    tokio::spawn(caught.boxed())
+    tokio::spawn(caught)
 }
 
 /// Runs `work`, which may wait for a disk, on the runtime's pool for such work, so that it holds
@@ -62,6 +71,17 @@ pub async fn blocking<T: Send + 'static>(
     task: &'static str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
+    let output = blocking_dyn(task, Box::new(move || Box::new(work()))).await?;
+    output.downcast().ok().map(|output| *output)
+}
+
+type Boxed = Box<dyn Any + Send>;
+
+/// Not generic, so that the runtime's part is compiled once.
+async fn blocking_dyn(
+    task: &'static str,
+    work: Box<dyn FnOnce() -> Boxed + Send>,
+) -> Option<Boxed> {
     let caught = move || match std::panic::catch_unwind(AssertUnwindSafe(work)) {
         Ok(output) => Some(output),
         Err(panic) => {

@@ -328,6 +328,9 @@ impl<T: Wire> WireNullable for Vec<T> {
 ///
 /// with versions as a range (`0..`, `3..=7`). A field with a tag travels among the tagged fields
 /// of flexible versions, and only when it differs from its default; tags ascend.
+///
+/// Methods that a node seldom or never calls are `#[inline]`, so that they are compiled only where
+/// they are used.
 macro_rules! schema {
     ($(
         $(#[$meta:meta])*
@@ -360,13 +363,12 @@ macro_rules! schema {
                 use $crate::protocol::schema::{Layout, Wire};
                 let version = layout.version;
                 let mut total = usize::from(layout.flexible);
-                $({
-                    const TAG: Option<u32> = $crate::protocol::schema::tag!($($tag)?);
-                    if TAG.is_none() && ($versions).contains(&version) {
+                $($crate::protocol::schema::by_tag! { [$($tag)?] untagged {
+                    if ($versions).contains(&version) {
                         let nullable = $crate::protocol::schema::holds!(version $(, $nullable)?);
                         total += <$ty as Wire>::bytes_min(Layout { nullable, ..layout });
                     }
-                })*
+                }})*
                 total
             }
 
@@ -377,25 +379,23 @@ macro_rules! schema {
                 use $crate::protocol::schema::{Layout, Wire};
                 let version = layout.version;
                 let mut value = Self::default();
-                $({
-                    const TAG: Option<u32> = $crate::protocol::schema::tag!($($tag)?);
-                    if TAG.is_none() && ($versions).contains(&version) {
+                $($crate::protocol::schema::by_tag! { [$($tag)?] untagged {
+                    if ($versions).contains(&version) {
                         let nullable = $crate::protocol::schema::holds!(version $(, $nullable)?);
                         value.$field = <$ty as Wire>::read(reader, Layout { nullable, ..layout })?;
                     }
-                })*
+                }})*
                 if layout.flexible {
-                    let unknown = reader.tagged_fields(|tag, reader| {
-                        $({
-                            const TAG: Option<u32> = $crate::protocol::schema::tag!($($tag)?);
-                            if TAG == Some(tag) && ($versions).contains(&version) {
+                    let unknown = reader.tagged_fields_dyn(&mut |tag, reader| {
+                        $($crate::protocol::schema::by_tag! { [$($tag)?] tagged {
+                            if tag == $($tag)? && ($versions).contains(&version) {
                                 let nullable =
                                     $crate::protocol::schema::holds!(version $(, $nullable)?);
                                 value.$field =
                                     <$ty as Wire>::read(reader, Layout { nullable, ..layout })?;
                                 return Ok(true);
                             }
-                        })*
+                        }})*
                         Ok(false)
                     })?;
                     value.unknown_tagged_fields = unknown;
@@ -408,46 +408,36 @@ macro_rules! schema {
                 writer: &mut $crate::protocol::primitives::Writer,
                 layout: $crate::protocol::schema::Layout,
             ) {
-                use $crate::protocol::schema::Layout;
+                use $crate::protocol::schema::{Layout, Wire};
                 let version = layout.version;
                 let mut tagged: Vec<(u32, $crate::protocol::primitives::Writer)> = Vec::new();
-                $({
-                    const TAG: Option<u32> = $crate::protocol::schema::tag!($($tag)?);
-                    if ($versions).contains(&version) {
-                        let nullable = $crate::protocol::schema::holds!(version $(, $nullable)?);
-                        let layout = Layout { nullable, ..layout };
-                        match TAG {
-                            None => $crate::protocol::schema::Wire::write(
-                                &self.$field,
-                                writer,
-                                layout,
-                            ),
-                            Some(tag) => {
-                                let default: $ty =
-                                    $crate::protocol::schema::or_absent!($ty $(, $default)?);
-                                if layout.flexible && self.$field != default {
-                                    let mut content =
-                                        $crate::protocol::primitives::Writer::new();
-                                    $crate::protocol::schema::Wire::write(
-                                        &self.$field,
-                                        &mut content,
-                                        layout,
-                                    );
-                                    tagged.push((tag, content));
-                                }
-                            }
+                $(if ($versions).contains(&version) {
+                    let nullable = $crate::protocol::schema::holds!(version $(, $nullable)?);
+                    let layout = Layout { nullable, ..layout };
+                    $crate::protocol::schema::by_tag! { [$($tag)?] untagged {
+                        Wire::write(&self.$field, writer, layout);
+                    }}
+                    $crate::protocol::schema::by_tag! { [$($tag)?] tagged {
+                        let default: $ty =
+                            $crate::protocol::schema::or_absent!($ty $(, $default)?);
+                        if layout.flexible && self.$field != default {
+                            let mut content = $crate::protocol::primitives::Writer::new();
+                            Wire::write(&self.$field, &mut content, layout);
+                            tagged.push(($($tag)?, content));
                         }
-                    }
+                    }}
                 })*
                 if layout.flexible {
                     writer.put_tagged_fields(tagged, &self.unknown_tagged_fields);
                 }
             }
 
+            #[inline]
             fn absent() -> Self {
                 Self::default()
             }
 
+            #[inline]
             fn sample(
                 tape: &mut $crate::protocol::sample::Tape<'_>,
                 layout: $crate::protocol::schema::Layout,
@@ -465,10 +455,12 @@ macro_rules! schema {
         }
 
         impl $crate::protocol::schema::WireNullable for $name {
+            #[inline]
             fn bytes_min_nullable(_: $crate::protocol::schema::Layout) -> usize {
                 1
             }
 
+            #[inline]
             fn read_nullable(
                 reader: &mut $crate::protocol::primitives::Reader,
                 layout: $crate::protocol::schema::Layout,
@@ -481,6 +473,7 @@ macro_rules! schema {
                 }
             }
 
+            #[inline]
             fn write_nullable(
                 value: Option<&Self>,
                 writer: &mut $crate::protocol::primitives::Writer,
@@ -530,6 +523,7 @@ macro_rules! request {
                 $crate::protocol::schema::Wire::write(self, writer, layout);
             }
 
+            #[inline]
             fn sample(tape: &mut $crate::protocol::sample::Tape<'_>, version: i16) -> Self {
                 let flexible = version >= $flexible;
                 let layout =
@@ -550,14 +544,11 @@ macro_rules! or_absent {
     };
 }
 
-/// A field's tag, if it has one.
-macro_rules! tag {
-    () => {
-        None
-    };
-    ($tag:literal) => {
-        Some($tag)
-    };
+/// Keeps the statements only for fields of that kind, so that the others cost no compile time.
+macro_rules! by_tag {
+    ([] untagged { $($body:tt)* }) => { $($body)* };
+    ([$tag:literal] tagged { $($body:tt)* }) => { $($body)* };
+    ([$($tag:literal)?] $kind:ident { $($body:tt)* }) => {};
 }
 
 /// Whether a version lies in a range that may not be given.
@@ -570,4 +561,4 @@ macro_rules! holds {
     };
 }
 
-pub(crate) use {holds, or_absent, request, schema, tag};
+pub(crate) use {by_tag, holds, or_absent, request, schema};

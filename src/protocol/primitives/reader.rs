@@ -183,18 +183,15 @@ impl Reader {
         &mut self,
         mut known: impl FnMut(u32, &mut Self) -> Result<bool, DecodeError>,
     ) -> Result<TaggedFields, DecodeError> {
-        match self.unsigned_varint()? as usize {
-            0 => Ok(TaggedFields::default()),
-            count => self.some_tagged_fields(count, &mut known),
-        }
+        self.tagged_fields_dyn(&mut known)
     }
 
-    /// The rare case, compiled once for all structures.
-    fn some_tagged_fields(
+    /// As [`Self::tagged_fields`], compiled once for all structures.
+    pub(crate) fn tagged_fields_dyn(
         &mut self,
-        count: usize,
         known: &mut dyn FnMut(u32, &mut Self) -> Result<bool, DecodeError>,
     ) -> Result<TaggedFields, DecodeError> {
+        let count = self.unsigned_varint()? as usize;
         let mut unknown = TaggedFields::default();
         if count > limits::TAGGED_FIELDS_MAX {
             return Err(DecodeError::TaggedFields(count));
