@@ -53,6 +53,9 @@ pub(super) fn as_text(health: &Health) -> String {
     for reason in &health.reasons {
         text.push_str(&format!("  {}\n", printable(&reason.text)));
     }
+    for warning in &health.warnings {
+        text.push_str(&format!("  warning: {}\n", printable(&warning.text)));
+    }
     for one in health.findings.iter().filter(|one| one.finding.impact == Impact::Notice) {
         text.push_str(&format!(
             "  warning: node {}: {}\n",
