@@ -220,7 +220,19 @@ mod active {
     }
 
     pub(super) fn get() -> Option<&'static str> {
-        ACTIVE.get().or_else(|| PROCESS.get().copied())
+        ACTIVE.get().or_else(|| PROCESS.get().copied()).or_else(of_unit_tests)
+    }
+
+    /// `PURLIN_TEST_MUTANT` runs the unit tests with a bug, to see which of them fail.
+    #[cfg(test)]
+    fn of_unit_tests() -> Option<&'static str> {
+        static NAME: OnceLock<Option<String>> = OnceLock::new();
+        NAME.get_or_init(|| std::env::var("PURLIN_TEST_MUTANT").ok()).as_deref()
+    }
+
+    #[cfg(not(test))]
+    fn of_unit_tests() -> Option<&'static str> {
+        None
     }
 
     /// Puts back what was before when it is dropped, by a panic too.

@@ -80,6 +80,9 @@ pub fn command_of(binary: &Path, within: &[String]) -> Command {
             command.env_remove(name);
         }
     }
+    if let Some(bug) = std::env::var_os("PURLIN_TEST_MUTANT") {
+        command.env("PURLIN_MUTANT", bug);
+    }
     command
 }
 
