@@ -68,8 +68,8 @@ impl Partition {
     pub(crate) fn adopt_log_start(&self) {
         let (aftermath, has_moved) = {
             let mut inner = self.lock();
-            let (before, leads) = (inner.replica.log().start, inner.replica.leader().is_some());
-            (inner.adopt_log_start(leads), inner.replica.log().start != before)
+            let before = inner.replica.log().start;
+            (inner.adopt_log_start(false), inner.replica.log().start != before)
         };
         self.finish(aftermath);
         if has_moved {
@@ -150,9 +150,10 @@ impl Inner {
         aftermath
     }
 
-    fn adopt_log_start(&mut self, leads: bool) -> Aftermath {
-        // Above its high watermark a follower may hold records that it must first compare.
-        let limit = if leads { Offset(i64::MAX) } else { self.replica.high_watermark() };
+    fn adopt_log_start(&mut self, is_elected: bool) -> Aftermath {
+        // Above its high watermark, a follower or a deposed leader may hold records that were never
+        // committed. A log start above them would acknowledge them.
+        let limit = if is_elected { Offset(i64::MAX) } else { self.replica.high_watermark() };
         let start = self.history.bounds.log_start.min(limit);
         let is_usable = self.failure.is_none() && !self.ending;
         let Some(log) = self.log.as_mut().filter(|log| is_usable && log.log_start_offset() < start)

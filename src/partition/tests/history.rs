@@ -110,6 +110,16 @@ fn a_follower_deletes_only_what_it_knows_to_be_committed() {
 }
 
 #[test]
+fn a_deposed_leader_acknowledges_nothing_by_its_successors_log_start() {
+    let fixture = Fixture::current(MemoryDisk::new());
+    fixture.lead_with_peer(3, &[ME, PEER]);
+    fixture.append_and_commit(keyed(None, "key", Some("never replicated")));
+    fixture.bound(5, 0);
+    fixture.partition.adopt_log_start();
+    assert_eq!(fixture.offsets().high_watermark, Offset::ZERO);
+}
+
+#[test]
 fn a_log_that_ends_below_the_horizon_is_copied_afresh_from_each_leader() {
     let stale = || {
         let fixture = Fixture::current(MemoryDisk::new());
