@@ -61,6 +61,30 @@ impl Partition {
         spawn::blocking("offset without a quorum", look_up).await.unwrap_or(Err(Error::NotLeader))
     }
 
+    /// Looks up a position in this replica's own log, for tools that compare replicas. As in Kafka,
+    /// the latest is the log end offset, which makes no claim that it is committed.
+    pub(crate) async fn list_local_offset(
+        self: &Arc<Self>,
+        spec: OffsetSpec,
+        current_leader_epoch: LeaderEpoch,
+    ) -> Result<ListedOffset, Error> {
+        let partition = Arc::clone(self);
+        let look_up = move || {
+            let inner = partition.lock();
+            let log = inner.copied_log(current_leader_epoch)?;
+            let found = inner.find_offset(log, spec, Isolation::ReadUncommitted)?;
+            Ok(match spec {
+                OffsetSpec::Latest => ListedOffset {
+                    offset: log.log_end_offset(),
+                    leader_epoch: inner.replica.leader_epoch(),
+                    ..found
+                },
+                _ => found,
+            })
+        };
+        spawn::blocking("offset of a replica", look_up).await.unwrap_or(Err(Error::NotLeader))
+    }
+
     /// As [`Self::epoch_end_offset`] in any role; `None` unless a committed record of a later epoch
     /// proves where `epoch` ended.
     pub(crate) fn known_epoch_end(
