@@ -6,11 +6,12 @@ use super::rewrite::Rewriter;
 use super::session::{BROKER_TIMEOUT_MS, check, omitted};
 use super::{Error, Session, Store};
 use crate::client;
-use crate::protocol::Str;
 use crate::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
 use crate::protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use crate::protocol::records::BatchIter;
+use crate::protocol::{ErrorCode, Str};
 use crate::types::restore::RESTORE_TAG;
 use crate::types::{Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
@@ -72,12 +73,26 @@ impl Loader<'_> {
     /// Returns the size of the batches once they are committed.
     async fn send(&self, batches: Vec<u8>) -> Result<u64, client::Error> {
         let bytes = batches.len();
-        if bytes == 0 {
-            return Ok(0);
+        let mut parts = vec![Bytes::from(batches)];
+        while let Some(mut part) = parts.pop().filter(|part| !part.is_empty()) {
+            let Err(error) = self.produce(part.clone()).await else { continue };
+            // The broker bounds the segments that one request creates.
+            let sizes: Vec<usize> =
+                BatchIter::new(&part).flatten().map(|(_, it)| it.len()).collect();
+            if error.code() != Some(ErrorCode::RecordListTooLarge) || sizes.len() < 2 {
+                return Err(error);
+            }
+            let second_half = part.split_off(sizes[..sizes.len() / 2].iter().sum());
+            parts.extend([second_half, part]);
         }
+        self.session.throttle(bytes).await;
+        Ok(bytes as u64)
+    }
+
+    async fn produce(&self, batches: Bytes) -> Result<(), client::Error> {
         let data = PartitionProduceData {
             index: PartitionIndex(self.index),
-            records: Some(Bytes::from(batches)),
+            records: Some(batches),
             ..Default::default()
         };
         let topic = TopicProduceData {
@@ -99,9 +114,7 @@ impl Loader<'_> {
             let row = row.ok_or_else(|| omitted(self.what()))?;
             check(row.error_code, row.error_message.as_deref(), || self.what())
         };
-        self.session.retrying(Some(&[&self.topic.name]), produce).await?;
-        self.session.throttle(bytes).await;
-        Ok(bytes as u64)
+        self.session.retrying(Some(&[&self.topic.name]), produce).await
     }
 
     async fn raise_start(&self, offset: Offset) -> Result<(), client::Error> {

@@ -6,6 +6,9 @@ pub(crate) const CONCURRENCY: usize = 8;
 /// Record bytes in one request or response, unless a single batch is larger.
 pub(crate) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
 
+/// Full segments that one restore request may amount to. A larger one is refused, and sent in parts.
+pub(crate) const SEGMENTS_PER_REQUEST: usize = 16;
+
 /// A chunk file is closed at this size. An interrupted backup loses its open chunks.
 pub(crate) const CHUNK_BYTES: u64 = 64 * 1024 * 1024;
 

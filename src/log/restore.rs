@@ -92,6 +92,13 @@ impl Log {
         let Ok(first) = starts.binary_search_by_key(&self.end, |(base, _)| *base) else {
             return Err(invalid(format!("the log ends at {}, where no batch begins", self.end)));
         };
+        // A batch of 61 bytes can span a whole segment's offsets, and each segment has four files.
+        let (size, bytes_max) = (bytes.len() - starts[first].1, self.config.segment_bytes as usize);
+        let segments =
+            size / bytes_max.max(1) + (end.since(self.end) / i64::from(i32::MAX)) as usize;
+        if segments.min(starts.len() - first) > limits::backup::SEGMENTS_PER_REQUEST {
+            return Err(AppendError::LargerThanSegment { bytes: size, bytes_max });
+        }
         for (base, position) in &starts[first..] {
             BatchHeader::stamp(&mut bytes[*position..], *base, epoch);
         }
