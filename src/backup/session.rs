@@ -9,6 +9,7 @@ use crate::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
 };
 use crate::protocol::{ErrorCode, Request, Str};
+use crate::types::bounds::HORIZON_TAG;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use std::cell::Cell;
@@ -19,9 +20,6 @@ use tokio::time::Instant;
 
 /// How long a broker may wait for replicas before it responds.
 pub(super) const BROKER_TIMEOUT_MS: i32 = 10_000;
-
-/// Asks ListOffsets for the compaction horizon.
-pub(super) const HORIZON_TAG: u32 = 10_002;
 
 /// A bound of a partition's committed records.
 #[derive(Debug, Clone, Copy)]

@@ -2,7 +2,7 @@
 
 use super::Session;
 use super::format::Topic;
-use super::session::{Bound, HORIZON_TAG, check, offset_of, omitted};
+use super::session::{Bound, check, offset_of, omitted};
 use crate::client::Error;
 use crate::limits::backup::TOPIC_MISSES;
 use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
@@ -10,6 +10,7 @@ use crate::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use crate::protocol::{ErrorCode, Str};
+use crate::types::bounds::{HORIZON_TAG, Horizon};
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use bytes::Bytes;
 
@@ -91,8 +92,7 @@ impl<'a> Source<'a> {
         // ListOffsets names the topic, so the response may be that of a successor.
         self.session.cluster.refresh(Some(&[name])).await?;
         let horizon = row.unknown_tagged_fields.get(HORIZON_TAG);
-        let horizon = horizon.and_then(|bytes| bytes.first_chunk::<8>().copied());
-        let horizon = horizon.map(|bytes| Offset(i64::from_be_bytes(bytes)));
+        let horizon = horizon.and_then(|bytes| Horizon::decode(bytes)).map(|it| it.offset);
         Ok((!self.is_deleted()?).then_some(Latest { high_watermark: row.offset, horizon }))
     }
 
