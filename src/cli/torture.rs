@@ -31,8 +31,16 @@ const ALL: &str = "all";
 /// Stands for all composed faults.
 const COMPOSED: &str = "composed";
 
-/// The workload that [`Workload`] has no variant for.
+/// Stands for a part of the composed faults and of [`SWARM_SINGLES`], which the seed picks.
+const SWARM: &str = "swarm";
+
+/// The single faults that leave every node's storage intact, and so mix with composed ones.
+const SWARM_SINGLES: [FaultKind; 5] =
+    [FaultKind::Kill, FaultKind::Stop, FaultKind::Pause, FaultKind::Partition, FaultKind::Power];
+
+/// The workloads that [`Workload`] has no variant for.
 const TXN: &str = "txn";
+const STATE: &str = "state";
 
 /// Stands for no fault.
 const NONE: &str = "none";
@@ -53,9 +61,11 @@ fn fault_names() -> PossibleValuesParser {
     let none = PossibleValue::new(NONE).help("Nothing");
     let kinds = FaultKind::ALL.iter().filter_map(FaultKind::to_possible_value);
     let composed = PossibleValue::new(COMPOSED).help("All of the following that are possible");
+    let swarm = PossibleValue::new(SWARM)
+        .help("About half of the composed faults, crashes and network partitions, by the seed");
     let scenarios = Scenario::value_variants().iter().filter_map(Scenario::to_possible_value);
     PossibleValuesParser::new(
-        [all, none].into_iter().chain(kinds).chain([composed]).chain(scenarios),
+        [all, none].into_iter().chain(kinds).chain([swarm, composed]).chain(scenarios),
     )
 }
 
@@ -63,9 +73,17 @@ fn fault_names() -> PossibleValuesParser {
 fn workload_names() -> PossibleValuesParser {
     let txn = PossibleValue::new(TXN)
         .help("Transactions send, read and commit offsets; producers abort, crash and are fenced");
+    let state = PossibleValue::new(STATE)
+        .help("Compaction, transactions, deletion, moves and backups; every replica is checked");
     PossibleValuesParser::new(
-        Workload::ALL.iter().filter_map(Workload::to_possible_value).chain([txn]),
+        Workload::ALL.iter().filter_map(Workload::to_possible_value).chain([txn, state]),
     )
+}
+
+/// Whether the swarm of this seed has the fault. `kill` is in each, so that none is empty.
+fn is_in_swarm(name: &str, seed: u64) -> bool {
+    let own = u64::from(crc32c::crc32c(name.as_bytes())) << 32;
+    name == FaultKind::Kill.name() || rng::Seeded::new(seed ^ own).chance(50)
 }
 
 /// Flags of `torture`.
@@ -77,6 +95,7 @@ fn workload_names() -> PossibleValuesParser {
     sudo purlin torture --faults power --target all --workload queue --time 300\n  \
     sudo purlin torture --faults composed --nodes 3 --time 300\n  \
     sudo purlin torture --workload txn --nodes 3 --time 300\n  \
+    sudo purlin torture --workload state --faults swarm --nodes 3 --rate 300 --time 300\n  \
     purlin torture --cluster broker1:9092 --time 60\n  \
     purlin torture check torture-7/history.jsonl\n\n\
     Exit codes: 0 nothing wrong was found, 1 something was, 2 misuse, 3 it could not tell."
@@ -98,7 +117,7 @@ pub(super) struct TortureArgs {
     /// Start a secure cluster: TLS on all ports, logins, and the authoriser
     #[arg(long, conflicts_with = "cluster")]
     secure: bool,
-    /// What clients do [default: all of it]
+    /// What clients do [default: all but state]
     #[arg(long, value_name = "WORKLOAD,…", value_delimiter = ',', value_parser = workload_names())]
     workload: Vec<String>,
     /// What goes wrong [default: all]
@@ -116,8 +135,8 @@ pub(super) struct TortureArgs {
     /// Seconds that a fault lasts, about
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     interval: u64,
-    /// Records that `queue` sends each second; `txn` attempts a tenth as many transactions, and
-    /// other workloads have their own pace
+    /// Records that `queue` sends each second; `txn` attempts a tenth as many transactions,
+    /// `state` writes about a quarter as many records, and other workloads have their own pace
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
     rate: u64,
     /// Processes of `queue`, which send and read
@@ -177,14 +196,14 @@ fn judge(path: &Path) -> Result<u8, Failure> {
     let ops = history::parse(BufReader::new(file));
     let ops = ops.map_err(|error| Failure::plain(format!("{shown}: {error}")))?;
     let verdict = check::check(&ops, Bounds::default());
-    tell(report::summary(&verdict).trim_end());
+    tell(format!("{}{}", check::rare_states(&ops), report::summary(&verdict)).trim_end());
     Ok(code_of(&verdict))
 }
 
 /// Runs here, or once more in namespaces of its own.
 fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
-    let faults = args.faults()?;
     let seed = args.seed.unwrap_or_else(|| u64::from(rng::positive_i32().unsigned_abs()));
+    let faults = args.faults(seed)?;
     if args.cluster.is_none() && args.inside.is_none() && !args.unprivileged {
         match network::missing() {
             None => return enter(seed),
@@ -197,9 +216,9 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
         }
     }
     let options = args.options(faults, seed)?;
-    let extras = args.extras(&options.target)?;
+    let extras = args.extras(&options.target, seed)?;
     note(&format!("again: {}", options.again));
-    let verdict = block_on(async {
+    let (verdict, rare_states) = block_on(async {
         let mut interrupts = Interrupts::listen()?;
         let (trigger, stop) = shutdown::channel();
         if args.inside.is_some() {
@@ -224,7 +243,7 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
     })?;
     let results = options.folder.join("report.html");
     tell(&format!(
-        "{}{}results: {}\nagain:   {}",
+        "{rare_states}{}{}results: {}\nagain:   {}",
         report::summary(&verdict),
         args.not_injected(&verdict),
         results.display(),
@@ -331,7 +350,7 @@ fn enter(seed: u64) -> Result<u8, Failure> {
 }
 
 impl TortureArgs {
-    fn faults(&self) -> Result<Vec<FaultKind>, Failure> {
+    fn faults(&self, seed: u64) -> Result<Vec<FaultKind>, Failure> {
         let has = |name: &str| self.faults.iter().any(|wanted| wanted == name);
         if has(NONE) {
             return match self.faults.as_slice() {
@@ -341,7 +360,14 @@ impl TortureArgs {
         }
         let wants_usual = self.faults.is_empty() || has(ALL);
         let all = FaultKind::ALL.iter().copied();
-        Ok(all.filter(|kind| has(kind.name()) || wants_usual && kind.is_usual()).collect())
+        let swarms = |kind: &FaultKind| {
+            has(SWARM) && SWARM_SINGLES.contains(kind) && is_in_swarm(kind.name(), seed)
+        };
+        Ok(all.filter(|it| has(it.name()) || swarms(it) || wants_usual && it.is_usual()).collect())
+    }
+
+    fn has_state(&self) -> bool {
+        self.workload.iter().any(|name| name == STATE)
     }
 
     /// The usual faults that a run did not have, for whatever reason: it says nothing about them.
@@ -350,7 +376,9 @@ impl TortureArgs {
             return String::new();
         }
         let usual = FaultKind::ALL.iter().filter(|kind| kind.is_usual()).map(|kind| kind.name());
-        let names = usual.chain(Scenario::value_variants().iter().map(|scenario| scenario.name()));
+        let scenarios = Scenario::value_variants().iter();
+        let scenarios = scenarios.filter(|scenario| self.has_state() || !scenario.needs_state());
+        let names = usual.chain(scenarios.map(|scenario| scenario.name()));
         let missing: Vec<&str> =
             names.filter(|name| !verdict.injected.contains_key(*name)).collect();
         match missing.as_slice() {
@@ -385,9 +413,14 @@ impl TortureArgs {
         Ok(faults)
     }
 
-    fn extras(&self, target: &Target) -> Result<Extras, Failure> {
+    fn extras(&self, target: &Target, seed: u64) -> Result<Extras, Failure> {
         let has_txn = self.workload.is_empty() || self.workload.iter().any(|name| name == TXN);
+        let has_state = self.has_state();
         let Target::Own(own) = target else {
+            if has_state {
+                let text = "the workload state needs its own nodes; leave --cluster out";
+                return Err(Failure::Usage(text.to_owned()));
+            }
             let security = self.client.load()?.security;
             return Ok(Extras { has_txn, security, ..Extras::default() });
         };
@@ -396,7 +429,14 @@ impl TortureArgs {
         }
         let has = |name: &str| self.faults.iter().any(|wanted| wanted == name);
         let mut scenarios = Scenario::value_variants().to_vec();
-        scenarios.retain(|scenario| has(COMPOSED) || has(scenario.name()));
+        scenarios.retain(|scenario| {
+            let is_drawn = has(COMPOSED) || has(SWARM) && is_in_swarm(scenario.name(), seed);
+            has(scenario.name()) || is_drawn && (has_state || !scenario.needs_state())
+        });
+        let lacks = |scenario: Scenario| {
+            let lacks_state = scenario.needs_state() && !has_state;
+            scenario.lacks(own).or_else(|| lacks_state.then(|| format!("--workload {STATE}")))
+        };
         if !scenarios.is_empty() && !self.target.is_empty() {
             let text = "composed faults choose their own nodes; leave --target out";
             return Err(Failure::Usage(text.to_owned()));
@@ -406,8 +446,9 @@ impl TortureArgs {
                 .map_err(|error| Failure::Usage(format!("--binary {}: {error}", path.display())))
         };
         Ok(Extras {
-            scenarios: self.possible(scenarios, Scenario::name, |scenario| scenario.lacks(own))?,
+            scenarios: self.possible(scenarios, Scenario::name, lacks)?,
             has_txn,
+            has_state,
             binary: self.binary.as_ref().map(resolve).transpose()?,
             is_secure: self.secure,
             ..Extras::default()

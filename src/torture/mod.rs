@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`history`] | what was done and seen: the form, JSON lines, EDN |
 //! | [`check`] | what is wrong with a history |
+//! | `model` | what a reader may see, given what clients were told |
 //! | `workload` | what clients do |
 //! | `nemesis` | what goes wrong, and its mending |
 //! | `site` | the processes; [`network`] or `relay` between them, [`disk`] below them |
@@ -21,6 +22,8 @@
 pub mod check;
 pub mod disk;
 pub mod history;
+#[allow(dead_code, reason = "the simulation uses the rest")]
+mod model;
 mod nemesis;
 pub mod network;
 mod relay;
@@ -37,6 +40,7 @@ pub use workload::Workload;
 
 use crate::client::{Address, Error as ClientError};
 use crate::env::shutdown::Shutdown;
+use crate::types::NodeId;
 use history::Op;
 use nemesis::Nemesis;
 use site::Site;
@@ -45,6 +49,7 @@ use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use workload::state::{self, State, Swarm, Tools};
 use workload::{Load, REPLICAS, Recorder, World};
 
 /// Why a run did not come to a judgement.
@@ -140,6 +145,8 @@ pub(crate) struct Extras {
     pub(crate) scenarios: Vec<Scenario>,
     /// Whether the workload `txn` runs, beside [`Options::workloads`].
     pub(crate) has_txn: bool,
+    /// Whether the workload `state` runs too. It needs a cluster of the run's own.
+    pub(crate) has_state: bool,
     /// The program that the nodes run, instead of this one.
     pub(crate) binary: Option<PathBuf>,
     /// How clients connect to a standing cluster.
@@ -174,16 +181,16 @@ pub async fn run(
     stop: Shutdown,
     tell: impl FnMut(&str),
 ) -> Result<Verdict, Error> {
-    run_with(options, &Extras::default(), stop, tell).await
+    run_with(options, &Extras::default(), stop, tell).await.map(|(verdict, _)| verdict)
 }
 
-/// As [`run`], with more options.
+/// As [`run`], with more options. Also returns [`check::rare_states`].
 pub(crate) async fn run_with(
     options: &Options,
     extras: &Extras,
     stop: Shutdown,
     mut tell: impl FnMut(&str),
-) -> Result<Verdict, Error> {
+) -> Result<(Verdict, String), Error> {
     check_room(&options.folder)?;
     let recorder = Arc::new(Recorder::new());
     let (mut site, mut security) = (None, extras.security.clone());
@@ -199,7 +206,13 @@ pub(crate) async fn run_with(
         }
         Target::Standing(addresses) => addresses.clone(),
     };
+    let state = site.as_ref().filter(|_| extras.has_state).map(|site| {
+        let swarm = Swarm::draw(options.seed);
+        tell(&swarm.describe());
+        State::new(swarm, tools(options, site))
+    });
     let load = Load {
+        state,
         workloads: options.workloads.clone(),
         has_txn: extras.has_txn,
         rate: options.rate,
@@ -269,7 +282,23 @@ pub(crate) async fn run_with(
         None if verdict.is_good() => world.delete_topics().await,
         None => tell(&format!("the topics {}-… are left for you to look at", world.name())),
     }
-    Ok(verdict)
+    Ok((verdict, check::rare_states(&ops)))
+}
+
+fn tools(options: &Options, site: &Site) -> Tools {
+    let nodes: Vec<NodeId> = site.nodes.iter().map(|node| NodeId(node.id)).collect();
+    Tools {
+        binary: site.binary().to_owned(),
+        folder: options.folder.clone(),
+        bootstrap: site.addresses().join(","),
+        command_config: site.command_config(),
+        mutant: match &options.target {
+            Target::Own(own) => own.mutant.clone(),
+            Target::Standing(_) => None,
+        },
+        victim: nodes[nemesis::victim_index(options.seed, nodes.len())],
+        nodes,
+    }
 }
 
 /// Says which workloads these brokers cannot have.
@@ -309,10 +338,12 @@ fn make_room(options: &Options) -> Result<(), Error> {
 }
 
 fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan, SiteError> {
-    let clock_library =
-        clock_library().filter(|_| options.faults.iter().any(|fault| fault.needs_clocks()));
+    let needs_clocks = options.faults.iter().any(|fault| fault.needs_clocks())
+        || extras.scenarios.contains(&Scenario::WrongClock);
+    let clock_library = clock_library().filter(|_| needs_clocks);
     let usual = IMPATIENT.iter().map(|setting| (*setting).to_owned());
-    let settings = usual.chain(own.settings.iter().cloned());
+    let of_state = extras.has_state.then(|| Swarm::draw(options.seed).node_settings());
+    let settings = usual.chain(of_state.into_iter().flatten()).chain(own.settings.iter().cloned());
     let mutant = own.mutant.iter().map(|name| ("PURLIN_MUTANT".to_owned(), name.clone()));
     Ok(site::Plan {
         binary: extras.binary.clone().map_or_else(std::env::current_exe, Ok)?,
@@ -415,6 +446,9 @@ async fn drive(
         let what = format!("not every last value could be read: {error}");
         world.recorder.fault(unknown, what, true);
     }
+    if let Some(run) = state::Run::of(world) {
+        run.finish(patience).await;
+    }
     if let Some(nemesis) = nemesis {
         go_on(world, nemesis.look_again().await)?;
     }
@@ -465,6 +499,7 @@ fn write_page(
         format!("workloads: {}", words(world.workload_names())),
         world.layout(),
         format!("faults: {}", words(faults.map(str::to_owned).collect())),
+        check::rare_states(ops),
     ];
     std::fs::write(options.folder.join(PAGE), report::page(ops, verdict, &about))
 }

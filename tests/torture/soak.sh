@@ -6,6 +6,7 @@
 #
 # PURLIN_HOURS is how long all runs take together, PURLIN_AT_ONCE how many go on side by side, PURLIN_TIME
 # how many seconds each has under faults, PURLIN_RATE its records a second, PURLIN_TEST_SEED the first seed.
+# PURLIN_ONLY is a pattern of plan names.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -34,7 +35,11 @@ plans=(
     "clocks|--faults clock,kill,partition --nodes 3"
     "damage and moves|--faults corrupt,membership,moves,kill"
     "without root|--unprivileged --faults kill,pause,partition,one-way,clients,slow"
+    "state|--workload state --faults swarm --nodes 3"
+    "state, composed|--workload state --faults composed --nodes 4"
 )
+mapfile -t plans < <(printf '%s\n' "${plans[@]}" | grep -E "^[^|]*(${PURLIN_ONLY:-.*})[^|]*\|")
+((${#plans[@]})) || { echo "no plan matches PURLIN_ONLY=${PURLIN_ONLY:-}" >&2 && exit 2; }
 
 # One run. Leaves a line: plan, seconds, operations, faults, acknowledged, findings, directory.
 one() {
@@ -47,9 +52,10 @@ one() {
     local ops faults acked
     read -r ops faults < <(sed -nE 's/^([0-9]+) operations, ([0-9]+) faults$/\1 \2/p' "$work/$number.out") || true
     acked=$(sed -nE 's/^([0-9]+) records acknowledged.*/\1/p' "$work/$number.out")
+    sed -nE 's/^ *([0-9]+)  ([a-z].*)$/\2|\1/p' "$work/$number.out" >>"$work/rare"
     # What could not tell counts for nothing: mostly the machine had too much to do.
     if ((status == 3)); then
-        echo "could not tell: $name, --seed $number: $(sed -n 's/^could not tell: //p' "$work/$number.out")" |
+        echo "could not tell: $name, --seed $number: $(sed -n 's/^inconclusive: //p' "$work/$number.out")" |
             tee -a "$work/unjudged" >&2
     else
         echo "$name|$((SECONDS - began))|${ops:-0}|${faults:-0}|${acked:-0}|$status|$number" >>"$work/runs"
@@ -64,6 +70,7 @@ one() {
 
 : >"$work/runs"
 : >"$work/unjudged"
+: >"$work/rare"
 enough() { awk -F'|' -v want="$hours" '{ sum += $2 } END { exit !(sum >= want * 3600) }' "$work/runs"; }
 # Runs that go on are counted when they end.
 while ! enough; do
@@ -87,6 +94,10 @@ awk -F'|' '
         printf "%s| %s | %d | %.2f | %d | %d | %d | %d |\n", name == "all", name, runs[name], time[name] / 3600,
             ops[name], faults[name], acked[name], bad[name] }
 ' "$work/runs" | sort | cut -c2-
+if [[ -s $work/rare ]]; then
+    printf '\n| rare state | reached |\n|---|---|\n'
+    awk -F'|' '{ sum[$1] += $2 } END { for (name in sum) print "| " name " | " sum[name] " |" }' "$work/rare" | sort
+fi
 if grep -qv '|0|[0-9]*$' "$work/runs"; then
     echo "results of runs that did not end well: $work" >&2
     exit 1

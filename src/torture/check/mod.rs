@@ -13,6 +13,7 @@
 
 mod availability;
 mod cycles;
+mod events;
 mod graph;
 mod groups;
 mod log;
@@ -23,12 +24,15 @@ mod registers;
 mod rising;
 mod scope;
 mod service;
+mod state;
 
 pub(super) use availability::{HEALTH, HealthSample, SERVING, STALL_MAX};
+pub(super) use events::{Event, Place, REACHED, Reading, Row, STATE, Source};
 pub(super) use service::{
-    ALL, DOUBT, DOWN, RESET, RUN, STRANDED, UNFENCED, UNHEALTHY, UNREAD, UNREADABLE, UNSYNCED,
-    WATCHED, injection, is_done,
+    ALL, AUDIT_ALARM, BAD_BACKUP, CORRUPT_READ, DOUBT, DOWN, RESET, RUN, STRANDED, UNFENCED,
+    UNHEALTHY, UNREAD, UNREADABLE, UNSYNCED, WATCHED, injection, is_done,
 };
+pub(crate) use state::rare_states;
 
 use super::history::Op;
 use records::Records;
@@ -218,6 +222,7 @@ pub fn check(ops: &[Op], bounds: Bounds) -> Verdict {
     for fault in ops.iter().filter_map(service::injection) {
         *verdict.injected.entry(fault.name.clone()).or_default() += 1;
     }
+    let covered = state::check(ops, &mut verdict);
     let was_all_read = service::check_doubts(ops, &mut verdict);
     verdict.unchecked = scope::unchecked(ops, was_all_read);
     log::check(&records, &mut verdict);
@@ -232,7 +237,7 @@ pub fn check(ops: &[Op], bounds: Bounds) -> Verdict {
     service::check(ops, bounds, &mut verdict);
     availability::check(ops, &mut verdict);
     // What was found was looked for.
-    verdict.unchecked.retain(|anomaly| !verdict.counts.contains_key(anomaly));
+    verdict.unchecked.retain(|it| !verdict.counts.contains_key(it) && !covered.contains(it));
     for finding in &mut verdict.findings {
         // An entry is where its index says.
         let entries = finding.ops.iter().filter_map(|index| ops.get(usize::try_from(*index).ok()?));

@@ -1,6 +1,6 @@
 //! After everything is mended, the cluster serves: every process runs, every partition takes writes.
 
-use super::{Anomaly, Bounds, HEALTH, SERVING, Totals, Verdict};
+use super::{Anomaly, Bounds, HEALTH, REACHED, SERVING, STATE, Totals, Verdict};
 use crate::torture::history::{Action, Fault, Key, Kind, Op, Step};
 use std::collections::BTreeMap;
 
@@ -28,8 +28,20 @@ pub(in crate::torture) const RESET: &str = "reset";
 /// Nor this: a commit was acknowledged after a newer producer had aborted the transaction.
 pub(in crate::torture) const UNFENCED: &str = "unfenced";
 
+/// Nor this: a replica served a batch that is corrupt.
+pub(in crate::torture) const CORRUPT_READ: &str = "corrupt-read";
+
+/// Nor this: a backup of a healed cluster failed, or a complete snapshot did not restore.
+pub(in crate::torture) const BAD_BACKUP: &str = "bad-backup";
+
+/// Nor this: the replica audit raised a false alarm, or one that did not heal.
+pub(in crate::torture) const AUDIT_ALARM: &str = "audit-alarm";
+
 /// Marks for violations that the run observed itself, and the anomaly that each stands for.
-const OBSERVED: [(&str, Anomaly); 7] = [
+const OBSERVED: [(&str, Anomaly); 10] = [
+    (CORRUPT_READ, Anomaly::PhantomRead),
+    (BAD_BACKUP, Anomaly::Unavailable),
+    (AUDIT_ALARM, Anomaly::InconsistentOffsets),
     (DOWN, Anomaly::NodeDown),
     (UNREADABLE, Anomaly::Unavailable),
     (UNSYNCED, Anomaly::Unavailable),
@@ -58,7 +70,8 @@ pub(in crate::torture) const WATCHED: &str = "watched";
 /// Whether something was done to the cluster, and not only told of it.
 pub(in crate::torture) fn is_done(fault: &Fault) -> bool {
     observed(fault).is_none()
-        && ![UNREAD, DOUBT, RUN, WATCHED, SERVING, HEALTH].contains(&fault.name.as_str())
+        && ![UNREAD, DOUBT, RUN, WATCHED, SERVING, HEALTH, STATE, REACHED]
+            .contains(&fault.name.as_str())
 }
 
 /// What an entry begins to do to the cluster, if it does.

@@ -52,6 +52,11 @@ fn words(action: &Action) -> String {
             }
             None => format!("high watermark of {}", mark.key),
         },
+        // A reading of the workload `state` ends with all its records.
+        Action::Fault(fault) if fault.what.starts_with('{') => {
+            let head = fault.what.split(",\"records\"").next().unwrap_or_default();
+            format!("{}: {head}", fault.name)
+        }
         Action::Fault(fault) => {
             let end = if fault.begins { "" } else { " ends" };
             format!("{}{end}: {}", fault.name, fault.what)

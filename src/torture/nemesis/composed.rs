@@ -42,6 +42,7 @@ impl Nemesis {
         };
         self.recorder.fault(name, &what, true);
         tell(&format!("{name}: {what}"));
+        let fault = format!("{name} ({what})");
         match scenario {
             Scenario::OutageCorrupt | Scenario::OutageRollback => {
                 let crashes = self.chance.below(2);
@@ -51,19 +52,53 @@ impl Nemesis {
                 let crashes = 1 + self.chance.below(4);
                 self.boot(crashes).await?;
             }
+            Scenario::OutageDelete => self.boot(0).await?,
+            Scenario::TailCorrupt => {
+                self.launch(&self.site.numbers()).await?;
+                self.site.all_ready().await?;
+                self.expect_service(&fault).await;
+            }
+            Scenario::LiveRollback => {
+                self.restart_victim(None).await?;
+                self.interrupt_victim().await?;
+            }
+            Scenario::LiveCorrupt | Scenario::CompactedCorrupt | Scenario::ReadError => {
+                if scenario == Scenario::LiveCorrupt {
+                    self.interrupt_victim().await?;
+                }
+                self.expect_service(&fault).await;
+                if scenario == Scenario::CompactedCorrupt {
+                    self.delay_peer_compaction(false).await;
+                }
+                self.follow_advice().await?;
+            }
+            Scenario::WrongClock => {
+                self.expect_service(&fault).await;
+                self.expect_finding("clock", &fault).await;
+            }
+            Scenario::WrongSettings => {
+                self.expect_service(&fault).await;
+                self.expect_finding("defaults", &fault).await;
+                self.restart_victim(None).await?;
+            }
             _ => match isolated {
                 Some(isolated) => {
                     let served = self.watch_minority(isolated).await?;
                     tell(&format!("{name}: it served {served} fetches while behind the majority"));
                 }
-                None => self.expect_service(&format!("{name} ({what})")).await,
+                None => self.expect_service(&fault).await,
             },
         }
         self.lift_all().await?;
         self.site.all_ready().await?;
         self.recorder.fault(name, &what, false);
         if let Err(reason) = self.settle().await {
-            let what = format!("no recovery within {SYNC_MAX:?} of {name} ({what}): {reason}");
+            let what = format!("no recovery within {SYNC_MAX:?} of {fault}: {reason}");
+            self.recorder.fault(UNHEALTHY, what, true);
+        } else if let Some(run) = workload::state::Run::of(&self.world)
+            && let Err(reason) = run.read_all_replicas(SYNC_MAX).await
+        {
+            let what = format!("healthy after {fault}, but a replica stays unreadable: {reason}");
             self.recorder.fault(UNHEALTHY, what, true);
         }
         workload::ask_settled(&self.world).await;
@@ -108,6 +143,14 @@ impl Nemesis {
                 let delay = Duration::from_millis(250 << self.chance.below(4));
                 format!("{}: {delay:?} per sync", self.on_disk(|disk| disk.slow_syncs(delay)))
             }
+            Scenario::LiveCorrupt => self.corrupt_live()?,
+            Scenario::CompactedCorrupt => self.corrupt_compacted().await?,
+            Scenario::TailCorrupt => self.damage_tail().await?,
+            Scenario::ReadError => self.fail_reads()?,
+            Scenario::LiveRollback => return self.restore_old_copy().await,
+            Scenario::OutageDelete => self.delete_during_outage().await?,
+            Scenario::WrongClock => self.skew_clock()?,
+            Scenario::WrongSettings => self.misconfigure().await?,
             Scenario::NodeLoss => self.lose_node().await?,
             Scenario::IsolatedMinority => {
                 format!("nodes {:?}", isolated.insert(self.isolate_minority().await?).nodes)
@@ -121,9 +164,8 @@ impl Nemesis {
     }
 
     /// The node with faulty storage, and its data directory.
-    fn victim(&self) -> (usize, PathBuf) {
-        let index = usize::try_from(self.seed % self.site.nodes.len() as u64).unwrap_or_default();
-        let node = &self.site.nodes[index];
+    pub(super) fn victim(&self) -> (usize, PathBuf) {
+        let node = &self.site.nodes[super::victim_index(self.seed, self.site.nodes.len())];
         (node.number, node.data.clone())
     }
 
@@ -149,18 +191,24 @@ impl Nemesis {
         Ok(format!("{} of {who}: {one}", kind.name()))
     }
 
-    /// Copies the stopped victim, lets it run on, and restores the copy during an outage.
-    async fn roll_back(&mut self) -> Result<Option<String>, Error> {
+    /// Copies the stopped victim, and lets it run on. Returns how it was stopped.
+    pub(super) async fn copy_victim(&mut self) -> Result<FaultKind, Error> {
         let (victim, data) = self.victim();
         let stop = if self.chance.chance(50) { FaultKind::Stop } else { FaultKind::Kill };
         self.strike(stop, &[victim]).await?;
         if let Some(node) = self.site.node(victim) {
             node.wait().await?;
         }
-        let copy = self.site.copy_folder(victim);
-        rollback::replace(&copy, &data)?;
+        rollback::replace(&self.site.copy_folder(victim), &data)?;
         self.launch(&[victim]).await?;
         self.site.all_ready().await?;
+        Ok(stop)
+    }
+
+    /// Restores a copy of the victim during an outage.
+    async fn roll_back(&mut self) -> Result<Option<String>, Error> {
+        let (victim, data) = self.victim();
+        let (stop, copy) = (self.copy_victim().await?, self.site.copy_folder(victim));
         sleep(self.plan.interval).await;
         if !self.outage().await? {
             return Ok(None);
@@ -179,7 +227,7 @@ impl Nemesis {
     }
 
     /// Kills the nodes. Half of the time they also lose unsynced writes, if their disks can.
-    async fn crash(&mut self, nodes: &[usize]) -> Result<(), Error> {
+    pub(super) async fn crash(&mut self, nodes: &[usize]) -> Result<(), Error> {
         self.look_for_the_fallen().await?;
         if self.chance.chance(50) {
             return self.site.kill(nodes).await;

@@ -1,11 +1,11 @@
-//! Damages the files of a node that is down.
+//! Damages the files of a node. If it runs, files may vanish meanwhile.
 
 use super::take;
 use crate::env::rng::Seeded;
 use crate::limits::SEGMENT_ROOM_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
@@ -21,6 +21,8 @@ const SPARED: [&str; 4] = ["lock", "meta.properties", "node.toml", "trust/ca.jso
 #[derive(Debug, Clone, Copy)]
 enum Damage {
     BitFlip,
+    /// A flipped bit in the last record.
+    TailFlip,
     ZeroedBlock,
     Truncation,
     Deletion,
@@ -64,21 +66,74 @@ pub(super) fn damage_any(data: &Path, chance: &mut Seeded) -> io::Result<String>
     Ok(done.join(", "))
 }
 
+/// Flips a bit in each file of the run's topics that has this extension.
+pub(super) fn flip_each(data: &Path, extension: &str, chance: &mut Seeded) -> io::Result<String> {
+    let files = topic_files(data, extension)?;
+    files.iter().try_for_each(|file| apply(Damage::BitFlip, &data.join(file), chance))?;
+    Ok(format!("BitFlip in each of {} .{extension} files", files.len()))
+}
+
+/// Flips a bit in the first segment of each of the run's partitions.
+pub(super) fn flip_oldest(data: &Path, chance: &mut Seeded) -> io::Result<String> {
+    let mut oldest = segments(data)?;
+    oldest.dedup_by(|later, earlier| later.parent() == earlier.parent());
+    oldest.iter().try_for_each(|file| apply(Damage::BitFlip, &data.join(file), chance))?;
+    Ok(format!("BitFlip in the first segment of {} partitions", oldest.len()))
+}
+
+/// Flips a bit in the last batch of each of the run's partitions.
+pub(super) fn flip_tails(data: &Path, chance: &mut Seeded) -> io::Result<String> {
+    let mut newest = segments(data)?;
+    newest.reverse();
+    newest.dedup_by(|earlier, later| earlier.parent() == later.parent());
+    newest.iter().try_for_each(|file| apply(Damage::TailFlip, &data.join(file), chance))?;
+    Ok(format!("BitFlip in the last batch of {} partitions", newest.len()))
+}
+
+/// Picks a few files of partitions, and drops their cached pages, so that reads reach the disk.
+pub(super) fn uncached_files(data: &Path, chance: &mut Seeded) -> io::Result<Vec<PathBuf>> {
+    let mut picked = Vec::new();
+    for extension in ["log", "log", "log", "index", "txnindex"] {
+        let mut files = topic_files(data, extension)?;
+        picked.extend((!files.is_empty()).then(|| take(&mut files, chance)));
+    }
+    for file in &picked {
+        // The FUSE disk keeps no pages across an open.
+        unless_gone(File::open(data.join(file)))?;
+    }
+    Ok(picked)
+}
+
 fn segments(data: &Path) -> io::Result<Vec<PathBuf>> {
+    topic_files(data, "log")
+}
+
+fn topic_files(data: &Path, extension: &str) -> io::Result<Vec<PathBuf>> {
     let mut found = files(data, Path::new("logs"))?;
     found.retain(|path| {
         path.to_string_lossy().starts_with("logs/torture-")
-            && path.extension().is_some_and(|extension| extension == "log")
+            && path.extension().is_some_and(|it| it == extension)
     });
     Ok(found)
+}
+
+/// `None` if a running node has removed or shortened the file.
+fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => {
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
 }
 
 /// The non-empty files below `folder`, relative to `data`, sorted.
 fn files(data: &Path, folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(data.join(folder))? {
-        let entry = entry?;
-        let (path, metadata) = (folder.join(entry.file_name()), entry.metadata()?);
+    for entry in unless_gone(fs::read_dir(data.join(folder)))?.into_iter().flatten() {
+        let Some(entry) = unless_gone(entry)? else { break };
+        let Some(metadata) = unless_gone(entry.metadata())? else { continue };
+        let path = folder.join(entry.file_name());
         if metadata.is_dir() {
             found.extend(files(data, &path)?);
         } else if metadata.len() > 0 && !SPARED.iter().any(|name| path == Path::new(name)) {
@@ -100,10 +155,18 @@ fn used(file: &File) -> io::Result<u64> {
 }
 
 fn apply(damage: Damage, path: &Path, chance: &mut Seeded) -> io::Result<()> {
+    unless_gone(try_apply(damage, path, chance)).map(drop)
+}
+
+fn try_apply(damage: Damage, path: &Path, chance: &mut Seeded) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
-    let at = chance.below(used(&file)?);
+    let used = used(&file)?;
+    let at = match damage {
+        Damage::TailFlip => used - 1,
+        _ => chance.below(used),
+    };
     match damage {
-        Damage::BitFlip => {
+        Damage::BitFlip | Damage::TailFlip => {
             let mut byte = [0];
             file.read_exact_at(&mut byte, at)?;
             byte[0] ^= 1 << chance.below(8);
@@ -111,7 +174,7 @@ fn apply(damage: Damage, path: &Path, chance: &mut Seeded) -> io::Result<()> {
         }
         Damage::ZeroedBlock => {
             let start = at - at % BLOCK_BYTES;
-            let length = BLOCK_BYTES.min(file.metadata()?.len() - start);
+            let length = BLOCK_BYTES.min(file.metadata()?.len().saturating_sub(start));
             file.write_all_at(&vec![0; usize::try_from(length).unwrap_or_default()], start)?;
         }
         Damage::Truncation => file.set_len(at)?,

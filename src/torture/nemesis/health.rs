@@ -1,7 +1,7 @@
 //! Runs `purlin cluster health` as an operator would, with the binary that the nodes run.
 
 use super::{Nemesis, SYNC_MAX};
-use crate::torture::check::{HEALTH, HealthSample};
+use crate::torture::check::{HEALTH, HealthSample, REACHED};
 use std::fs::{self, File};
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,13 @@ struct Report {
     stalled: Vec<String>,
     offline: Vec<String>,
     quorum: Option<Quorum>,
+    #[serde(default)]
+    findings: Vec<Finding>,
+}
+
+#[derive(serde::Deserialize)]
+struct Finding {
+    code: String,
 }
 
 #[derive(serde::Deserialize)]
@@ -29,7 +36,17 @@ impl Nemesis {
         let path = self.site.health_file();
         let output = File::create(&path).ok()?;
         self.operate_into(&["cluster", "health", "-o", "json"], output.into()).await.ok()?;
-        serde_json::from_slice(&fs::read(path).ok()?).ok()
+        let report: Report = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
+        for finding in report.findings.iter().filter(|_| self.world.load.state.is_some()) {
+            self.recorder.fault(REACHED, format!("health reported {}", finding.code), true);
+        }
+        Some(report)
+    }
+
+    /// The codes of all nodes' findings.
+    pub(super) async fn findings(&self) -> Vec<String> {
+        let findings = self.health().await.into_iter().flat_map(|report| report.findings);
+        findings.map(|finding| finding.code).collect()
     }
 
     /// Records health reports in the history until it is cancelled.

@@ -14,6 +14,7 @@
 
 mod composed;
 mod corrupt;
+mod divergence;
 mod health;
 mod kinds;
 mod minority;
@@ -88,7 +89,7 @@ pub(super) struct Plan {
 }
 
 /// A command that is killed when its caller gives up or is cancelled.
-struct Running(Child);
+pub(super) struct Running(pub(super) Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -99,8 +100,18 @@ impl Drop for Running {
 }
 
 /// Removes a random element from a list that is not empty.
-fn take<T>(from: &mut Vec<T>, chance: &mut Seeded) -> T {
+pub(super) fn take<T>(from: &mut Vec<T>, chance: &mut Seeded) -> T {
     from.swap_remove(usize::try_from(chance.below(from.len() as u64)).unwrap_or_default())
+}
+
+/// Whether the fault with this name alters or loses what a node has stored.
+pub(super) fn damages_storage(name: &str) -> bool {
+    name.contains("corrupt") || name.contains("rollback") || name == Scenario::ReadError.name()
+}
+
+/// The index of the node whose storage, clock and settings go wrong in composed faults.
+pub(super) fn victim_index(seed: u64, nodes: usize) -> usize {
+    usize::try_from(seed % nodes as u64).unwrap_or_default()
 }
 
 impl Nemesis {

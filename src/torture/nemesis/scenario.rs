@@ -24,6 +24,22 @@ pub(crate) enum Scenario {
     IsolatedMinority,
     /// Round trips between nodes take 70 to 200 ms; writes must continue
     Latency,
+    /// Files of one running node are corrupted, truncated or deleted; writes must continue
+    LiveCorrupt,
+    /// One node compacts further than the others, and its oldest segments are corrupted
+    CompactedCorrupt,
+    /// One node appends after the others have crashed, stops, and bits flip in those records
+    TailCorrupt,
+    /// Reads of some files fail on one node; writes must continue
+    ReadError,
+    /// One node is restored from a copy that is older than the expired tombstones
+    LiveRollback,
+    /// Records are deleted while one node is down, and then all nodes crash
+    OutageDelete,
+    /// The clock of one node is wrong by 10 minutes to 21 hours; health must report it
+    WrongClock,
+    /// One node has other retention or cleanup defaults; health must report it
+    WrongSettings,
 }
 
 impl Scenario {
@@ -39,6 +55,14 @@ impl Scenario {
             Self::NodeLoss => "node-loss",
             Self::IsolatedMinority => "isolated-minority",
             Self::Latency => "latency",
+            Self::LiveCorrupt => "live-corrupt",
+            Self::CompactedCorrupt => "compacted-corrupt",
+            Self::TailCorrupt => "tail-corrupt",
+            Self::ReadError => "read-error",
+            Self::LiveRollback => "live-rollback",
+            Self::OutageDelete => "outage-delete",
+            Self::WrongClock => "wrong-clock",
+            Self::WrongSettings => "wrong-settings",
         }
     }
 
@@ -47,6 +71,8 @@ impl Scenario {
         match self {
             Self::DiskHang | Self::DiskCrawl => FaultKind::DiskSlow,
             Self::DiskFill => FaultKind::DiskFull,
+            Self::ReadError => FaultKind::SyncError,
+            Self::WrongClock => FaultKind::Clock,
             _ => FaultKind::Kill,
         }
     }
@@ -54,6 +80,21 @@ impl Scenario {
     /// Whether it needs the FUSE disks.
     pub(in crate::torture) fn needs_disks(self) -> bool {
         self.basis().needs_disks()
+    }
+
+    /// Whether it is aimed at the topics of the workload `state`, and so needs that workload.
+    pub(crate) fn needs_state(self) -> bool {
+        matches!(
+            self,
+            Self::LiveCorrupt
+                | Self::CompactedCorrupt
+                | Self::TailCorrupt
+                | Self::ReadError
+                | Self::LiveRollback
+                | Self::OutageDelete
+                | Self::WrongClock
+                | Self::WrongSettings
+        )
     }
 
     /// The requirement that this cluster does not meet, if any.

@@ -18,6 +18,7 @@ pub(super) use secure::Secrets;
 use super::disk::{Cut, FileSystem, PowerDisk};
 use super::network::{self, Network};
 use super::relay::Relays;
+use super::workload::state::FOLDERS;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -79,7 +80,7 @@ pub(super) struct Site {
 impl Site {
     /// Starts the nodes, one after the other, and waits until all serve.
     pub(super) async fn start(plan: Plan) -> Result<Self, Error> {
-        if plan.is_apart && plan.has_delays {
+        if plan.is_apart {
             network::enable_loopback()?;
         }
         // One more than there are nodes: for one that joins later.
@@ -313,6 +314,10 @@ pub(super) fn clear(folder: &Path) -> io::Result<()> {
         let entry = entry?;
         if secure::FILES.iter().any(|name| entry.file_name() == *name) {
             fs::remove_file(entry.path())?;
+            continue;
+        }
+        if FOLDERS.iter().any(|name| entry.file_name() == *name) {
+            fs::remove_dir_all(entry.path())?;
             continue;
         }
         match (kind_of(&entry.file_name().to_string_lossy()), entry.file_type()?.is_dir()) {

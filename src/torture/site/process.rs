@@ -51,6 +51,8 @@ pub(in crate::torture) struct Node {
     binary: PathBuf,
     /// Arguments of every start.
     settings: Vec<String>,
+    /// A broker setting, as `KEY=VALUE`, that replaces the usual value.
+    overridden: Option<String>,
     /// Variables of every start.
     variables: Vec<(String, String)>,
     child: Option<Child>,
@@ -76,6 +78,7 @@ impl Node {
             folder: plan.folder.clone(),
             binary: plan.binary.clone(),
             settings: Vec::new(),
+            overridden: None,
             variables: Vec::new(),
             child: None,
         }
@@ -85,6 +88,11 @@ impl Node {
         settings.clone_into(&mut self.settings);
         variables.clone_into(&mut self.variables);
         self
+    }
+
+    /// Gives later starts this setting, or the usual ones again.
+    pub(in crate::torture) fn override_setting(&mut self, setting: Option<&str>) {
+        self.overridden = setting.map(str::to_owned);
     }
 
     /// `HOST:PORT` for clients.
@@ -131,7 +139,8 @@ impl Node {
             .arg("--data-dir")
             .arg(&self.data)
             .args(["--kafka", kafka, "--rpc", rpc, "--admin", admin])
-            .args(&self.settings);
+            .args(&self.settings)
+            .args(self.overridden.iter().flat_map(|setting| ["--set", setting.as_str()]));
         if let Some([kafka, rpc]) = &self.relays {
             command.args(["--advertise", kafka, "--advertise-rpc", rpc]);
         }

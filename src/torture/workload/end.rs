@@ -2,7 +2,7 @@
 
 use super::driver::Sender;
 use super::queue::{consumer_options, send, take};
-use super::{REST, Workload, World, compact, metadata, topics};
+use super::{REST, Workload, World, compact, metadata, state, topics};
 use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
 use crate::client::{Consumer, Error, Producer, ProducerOptions, StartAt};
 use crate::torture::history::{Action, Assign, Key, Kind, Process, Step};
@@ -21,7 +21,14 @@ pub(super) const LEARN_MAX: Duration = Duration::from_secs(30);
 pub(in crate::torture) async fn write_all(world: &Arc<World>, patience: Duration) -> bool {
     let until = Instant::now() + patience;
     let all = world.keys().into_iter().map(|key| write_one(world, key, until));
-    futures::future::join_all(all).await.into_iter().all(|written| written)
+    let beside = async {
+        match state::Run::of(world) {
+            Some(run) => run.write_everywhere(until).await,
+            None => true,
+        }
+    };
+    let (all, beside) = tokio::join!(futures::future::join_all(all), beside);
+    beside && all.into_iter().all(|written| written)
 }
 
 /// Writes one record, with a new client for each attempt. True if one was acknowledged.

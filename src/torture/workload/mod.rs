@@ -10,6 +10,7 @@
 //! | `driver` | the client that `queue` uses: ours, or librdkafka |
 //! | `groups`, `zombie` | members of groups read and commit, crash and come back; some do not know that they crashed |
 //! | `txn` | transactions send, read and commit offsets |
+//! | `state` | compaction, transactions, deletion, moves and backups at once; every replica is read |
 //! | `compact` | the last value of each key of a compacted topic |
 //! | `metadata`, `topics` | settings are written, topics made and deleted, and every node is asked |
 //! | `watch` | questions beside: high watermarks, committed offsets |
@@ -31,6 +32,7 @@ pub(super) mod minority;
 mod probe;
 mod queue;
 mod recorder;
+pub(super) mod state;
 mod topics;
 mod txn;
 mod watch;
@@ -94,6 +96,8 @@ pub(super) struct Load {
     pub(super) workloads: Vec<Workload>,
     /// Whether the workload `txn` runs beside those.
     pub(super) has_txn: bool,
+    /// Set if the workload `state` runs too.
+    pub(super) state: Option<Arc<state::State>>,
     /// Records a second, all senders together.
     pub(super) rate: u64,
     /// Processes that send and read.
@@ -178,7 +182,11 @@ impl World {
             world.txn_refusal = txn::warm_up(&world).await.err();
             world.load.has_txn = world.txn_refusal.is_none();
         }
-        Ok(Arc::new(world))
+        let world = Arc::new(world);
+        if let Some(run) = state::Run::of(&world) {
+            run.create_topics().await?;
+        }
+        Ok(world)
     }
 
     async fn make_topics(&self, admin: &Admin) -> Result<(), Error> {
@@ -211,7 +219,8 @@ impl World {
     /// The names of all workloads that run, for people.
     pub(super) fn workload_names(&self) -> Vec<String> {
         let names = self.load.workloads.iter().map(|one| format!("{one:?}"));
-        names.chain(self.load.has_txn.then(|| "Txn".to_owned())).collect()
+        let names = names.chain(self.load.has_txn.then(|| "Txn".to_owned()));
+        names.chain(self.load.state.is_some().then(|| "State".to_owned())).collect()
     }
 
     /// What there is to be written to, for people.
@@ -291,17 +300,7 @@ impl World {
         bootstrap: Vec<Address>,
         client_id: &str,
     ) -> Result<Arc<Cluster>, Error> {
-        let options = ClusterOptions {
-            bootstrap,
-            client_id: client_id.to_owned(),
-            reach_timeout_ms: PATIENCE_MS,
-            connect_timeout_ms: PATIENCE_MS,
-            request_timeout_ms: PATIENCE_MS,
-            first_timeout_ms: PATIENCE_MS,
-            retry_backoff_ms: 20,
-            // A node that was cut off may have told old news.
-            metadata_age_ms_max: 2_000,
-        };
+        let options = cluster_options(bootstrap, client_id);
         Cluster::connect_with(options, self.security.clone()).await
     }
 
@@ -416,17 +415,34 @@ impl World {
         for slot in (0..txn::SLOTS).filter(|_| self.load.has_txn) {
             running.push(spawn::spawn("torture txn", txn::live(self.clone(), slot)));
         }
+        running.extend(state::Run::of(self).iter().flat_map(state::Run::start));
         running
     }
 }
 
+fn cluster_options(bootstrap: Vec<Address>, client_id: &str) -> ClusterOptions {
+    ClusterOptions {
+        bootstrap,
+        client_id: client_id.to_owned(),
+        reach_timeout_ms: PATIENCE_MS,
+        connect_timeout_ms: PATIENCE_MS,
+        request_timeout_ms: PATIENCE_MS,
+        first_timeout_ms: PATIENCE_MS,
+        retry_backoff_ms: 20,
+        // A node that was cut off may have told old news.
+        metadata_age_ms_max: 2_000,
+    }
+}
+
 /// What was to be done and never succeeded: nothing was tested there.
-pub(super) fn idle(world: &World) -> Vec<String> {
+pub(super) fn idle(world: &Arc<World>) -> Vec<String> {
     let has_worked =
         |workload: &&Workload| world.worked[**workload as usize].load(Ordering::Relaxed);
     let idle = world.load.workloads.iter().filter(|workload| !has_worked(workload));
     let is_txn_idle = world.load.has_txn && !world.has_committed.load(Ordering::Relaxed);
     let names = idle.map(|one| format!("{one:?}")).chain(is_txn_idle.then(|| "Txn".to_owned()));
+    let is_state_idle = state::Run::of(world).is_some_and(|run| !run.has_written());
+    let names = names.chain(is_state_idle.then(|| "State".to_owned()));
     names.map(|name| format!("the workload {name} got nothing done")).collect()
 }
 

@@ -50,6 +50,8 @@ impl Recorder {
     ) {
         let records: usize = match &action {
             Action::Steps(steps) | Action::Txn(steps) => steps.iter().map(records_of).sum(),
+            // A record of a reading takes about 16 bytes of text.
+            Action::Fault(mark) => mark.what.len() / 16,
             _ => 0,
         };
         self.bytes.fetch_add(ENTRY_BYTES + RECORD_BYTES * records as u64, Ordering::Relaxed);
@@ -75,6 +77,11 @@ impl Recorder {
     pub(in crate::torture) fn fault(&self, name: &str, what: impl Into<String>, begins: bool) {
         let fault = Fault { name: name.to_owned(), what: what.into(), begins };
         self.note(Process::Nemesis, Kind::Info, Action::Fault(fault), None);
+    }
+
+    /// The time of an entry that is taken down now.
+    pub(in crate::torture) fn elapsed_ms(&self) -> i64 {
+        i64::try_from(self.begun.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
     /// Whether the run has to end, as no machine could judge much more.

@@ -62,7 +62,7 @@ pub(super) async fn warm_up(world: &World) -> Result<(), Error> {
     }
 }
 
-async fn init(
+pub(super) async fn init(
     world: &World,
     name: &str,
     version_max: TransactionVersion,

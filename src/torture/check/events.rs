@@ -1,0 +1,104 @@
+//! The entries of the workload `state`. [`crate::torture::history::Action`] cannot grow, so each
+//! is a mark whose text is JSON. Times are milliseconds since the start of the run.
+
+use serde::{Deserialize, Serialize};
+
+/// The name of a mark whose text is an [`Event`].
+pub(in crate::torture) const STATE: &str = "state";
+
+/// The name of a mark whose text names a rare state that the run has reached.
+pub(in crate::torture) const REACHED: &str = "reached";
+
+/// A partition of one incarnation of a topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::torture) struct Place {
+    pub(in crate::torture) topic: String,
+    pub(in crate::torture) incarnation: u64,
+    pub(in crate::torture) index: i32,
+}
+
+/// A record that was read: its offset, id and key, and whether it is a tombstone.
+pub(in crate::torture) type Row = (i64, u64, u64, bool);
+
+/// What a reading may be held to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(in crate::torture) enum Source {
+    Follower,
+    Leader,
+    /// Any replica, after the last write.
+    Final,
+    Backup,
+}
+
+/// The committed records of one replica, or of one partition of a restored backup.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::torture) struct Reading {
+    pub(in crate::torture) observer: String,
+    pub(in crate::torture) source: Source,
+    pub(in crate::torture) place: Place,
+    pub(in crate::torture) began: i64,
+    pub(in crate::torture) ended: i64,
+    pub(in crate::torture) start: i64,
+    pub(in crate::torture) end: i64,
+    pub(in crate::torture) records: Vec<Row>,
+}
+
+/// A request, a response or a reading. A request without a response is indeterminate.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(in crate::torture) enum Event {
+    Created {
+        place: Place,
+        /// Set if the topic is compacted.
+        delete_retention_ms: Option<i64>,
+        retention_ms: Option<i64>,
+    },
+    Sent {
+        place: Place,
+        id: u64,
+        key: u64,
+        tombstone: bool,
+        transaction: Option<u64>,
+    },
+    Acknowledged {
+        id: u64,
+        offset: i64,
+    },
+    Committing(u64),
+    Committed(u64),
+    Aborted(u64),
+    Deleting {
+        place: Place,
+        offset: i64,
+    },
+    /// A client was told the log start offset.
+    Starts {
+        place: Place,
+        offset: i64,
+    },
+    OffsetSent {
+        id: u64,
+        group: String,
+        place: Place,
+        offset: i64,
+        transaction: Option<u64>,
+    },
+    OffsetAcknowledged(u64),
+    OffsetRead {
+        observer: String,
+        group: String,
+        place: Place,
+        began: i64,
+        ended: i64,
+        offset: Option<i64>,
+    },
+    Read(Reading),
+    /// A restored snapshot. Each reading ends at the first transaction that the restore aborted.
+    Restored {
+        atomic: bool,
+        readings: Vec<Reading>,
+        /// The ids of the visible records after those ends.
+        later: Vec<u64>,
+    },
+}

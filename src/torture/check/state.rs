@@ -1,0 +1,238 @@
+//! Replays the entries of the workload `state` into the reference model, and counts rare states.
+
+use super::events::{Event, Place, REACHED, Reading, Row, STATE, Source};
+use super::{Anomaly, Verdict};
+use crate::torture::history::{Action, Op};
+use crate::torture::model::{
+    Commit, Kind, Model, OffsetRead, Outcome, Partition, Policy, Reach, Seen, View, Write,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Rare states that are listed even if a run never reaches them.
+const EXPECTED: [&str; 20] = [
+    "aborted records skipped",
+    "audit passed",
+    "backup interrupted",
+    "backup read compacted offsets",
+    "backup was incremental",
+    "commit indeterminate",
+    "compacted log read",
+    "follower behind",
+    "log start advanced",
+    "marker due to expire",
+    "read held by a transaction",
+    "records deleted",
+    "replica moved away and back",
+    "restore aborted a transaction",
+    "snapshot restored",
+    "tombstone expired",
+    "topic recreated",
+    "transaction abandoned",
+    "transaction aborted",
+    "write indeterminate",
+];
+
+/// The anomalies that readings can show.
+const COVERED: [Anomaly; 9] = [
+    Anomaly::LostWrite,
+    Anomaly::Unseen,
+    Anomaly::InconsistentOffsets,
+    Anomaly::Duplicate,
+    Anomaly::AbortedRead,
+    Anomaly::IntNonmonotonicPoll,
+    Anomaly::CommitRegress,
+    Anomaly::PhantomRead,
+    Anomaly::StaleRead,
+];
+
+fn anomaly_of(kind: Kind) -> Anomaly {
+    match kind {
+        Kind::Disordered => Anomaly::IntNonmonotonicPoll,
+        Kind::Phantom => Anomaly::PhantomRead,
+        Kind::RejectedRead | Kind::AbortedRead => Anomaly::AbortedRead,
+        Kind::Duplicate => Anomaly::Duplicate,
+        Kind::Diverged => Anomaly::InconsistentOffsets,
+        Kind::Lost | Kind::DeletedEarly | Kind::TornTransaction => Anomaly::LostWrite,
+        Kind::Resurrected | Kind::StartRegressed => Anomaly::StaleRead,
+        Kind::Stale => Anomaly::Unseen,
+        Kind::WrongGroupOffset => Anomaly::CommitRegress,
+    }
+}
+
+fn marks<'a>(ops: &'a [Op], name: &'a str) -> impl Iterator<Item = (&'a Op, &'a str)> {
+    ops.iter().filter_map(move |op| match &op.action {
+        Action::Fault(mark) if mark.name == name => Some((op, mark.what.as_str())),
+        _ => None,
+    })
+}
+
+fn partition(place: &Place) -> Partition {
+    Partition { topic: place.topic.clone(), incarnation: place.incarnation, index: place.index }
+}
+
+/// A write, as far as the checks beside the model need it.
+struct Written {
+    place: Place,
+    transaction: Option<u64>,
+    offset: Option<i64>,
+}
+
+#[derive(Default)]
+struct Replay {
+    model: Model,
+    writes: BTreeMap<u64, Written>,
+    views: Vec<View>,
+    offset_reads: Vec<OffsetRead>,
+    /// The entry and the source of each observer.
+    observers: BTreeMap<String, (u64, Source)>,
+    /// The entries, readings and later records of snapshots that claim whole transactions.
+    atomic: Vec<(u64, Vec<Reading>, Vec<u64>)>,
+}
+
+/// Judges the entries, and adds them to the totals. Returns the anomalies that it looked for.
+pub(super) fn check(ops: &[Op], verdict: &mut Verdict) -> &'static [Anomaly] {
+    let mut replay = Replay::default();
+    for (op, text) in marks(ops, STATE) {
+        match serde_json::from_str(text) {
+            Ok(event) => replay.add(op, event),
+            Err(error) => verdict.doubts.push(format!("entry {}: {error}", op.index)),
+        }
+    }
+    let acknowledged = replay.writes.values().filter(|write| write.offset.is_some()).count();
+    verdict.totals.ops += (replay.writes.len() + replay.observers.len()) as u64;
+    verdict.totals.acknowledged += acknowledged as u64;
+    verdict.totals.unknown += (replay.writes.len() - acknowledged) as u64;
+    verdict.totals.read += replay.views.iter().map(|view| view.records.len() as u64).sum::<u64>();
+    let covered: &[Anomaly] = if replay.views.is_empty() { &[] } else { &COVERED };
+    replay.judge(verdict);
+    covered
+}
+
+impl Replay {
+    fn add(&mut self, op: &Op, event: Event) {
+        let now = i64::try_from(op.time_ns / 1_000_000).unwrap_or(i64::MAX);
+        let model = &mut self.model;
+        match event {
+            Event::Created { place, delete_retention_ms: compaction, retention_ms: retention } => {
+                let policy = Policy { compaction, retention, ..Policy::default() };
+                model.create(&partition(&place), policy);
+            }
+            Event::Sent { place, id, key, tombstone, transaction } => {
+                let write = Write { id, key, tombstone, transaction, sent: now, timestamp: now };
+                model.sent(&partition(&place), write);
+                self.writes.insert(id, Written { place, transaction, offset: None });
+            }
+            Event::Acknowledged { id, offset } => {
+                model.acknowledged(id, offset, now);
+                self.writes.entry(id).and_modify(|write| write.offset = Some(offset));
+            }
+            Event::Committing(transaction) => model.commit_sent(transaction, now),
+            Event::Committed(transaction) => model.committed(transaction, now),
+            Event::Aborted(transaction) => model.aborted(transaction),
+            Event::Deleting { place, offset } => {
+                model.deletion_sent(&partition(&place), offset, now);
+            }
+            Event::Starts { place, offset } => {
+                model.start_reported(&partition(&place), offset, now);
+            }
+            Event::OffsetSent { id, group, place, offset, transaction } => {
+                let partition = partition(&place);
+                model.offset_sent(id, Commit { group, partition, offset, transaction, sent: now });
+            }
+            Event::OffsetAcknowledged(id) => model.offset_outcome(id, Outcome::Acknowledged(now)),
+            Event::OffsetRead { observer, group, place, began, ended, offset } => {
+                let observer = self.observer(op, &observer, Source::Leader);
+                let partition = partition(&place);
+                let read = OffsetRead { observer, group, partition, began, ended, offset };
+                self.offset_reads.push(read);
+            }
+            Event::Read(reading) => self.add_view(op, &reading),
+            Event::Restored { atomic, readings, later } => {
+                readings.iter().for_each(|reading| self.add_view(op, reading));
+                self.atomic.extend(atomic.then_some((op.index, readings, later)));
+            }
+        }
+    }
+
+    /// A name that leads from the model's findings back to the entry.
+    fn observer(&mut self, op: &Op, name: &str, source: Source) -> String {
+        let name = format!("{name} in entry {}", op.index);
+        self.observers.insert(name.clone(), (op.index, source));
+        name
+    }
+
+    fn add_view(&mut self, op: &Op, reading: &Reading) {
+        let seen = |&(offset, id, key, tombstone): &Row| Seen { offset, id, key, tombstone };
+        let (reach, snapshot) = match reading.source {
+            Source::Follower => (Reach::Lagging, false),
+            Source::Leader => (Reach::Stable, false),
+            Source::Final => (Reach::Final, true),
+            Source::Backup => (Reach::Stable, true),
+        };
+        let view = View {
+            observer: self.observer(op, &reading.observer, reading.source),
+            partition: partition(&reading.place),
+            began: reading.began,
+            ended: reading.ended,
+            start: reading.start,
+            end: reading.end,
+            reach,
+            snapshot,
+            records: reading.records.iter().map(seen).collect(),
+        };
+        self.views.push(view);
+    }
+
+    fn judge(mut self, verdict: &mut Verdict) {
+        for (entry, readings, later) in &self.atomic {
+            if let Some(what) = self.torn(readings, later) {
+                verdict.found(Anomaly::LostWrite, &[*entry], || what);
+            }
+        }
+        // The verdict judges each of these again, by all that the others showed.
+        for view in self.views {
+            self.model.observe(view);
+        }
+        for read in self.offset_reads {
+            self.model.observe_offset(read);
+        }
+        // A wrong replica stays wrong, and is read many times.
+        let mut reported = BTreeSet::new();
+        for found in self.model.verdict() {
+            let observer = self.observers.get(&found.observer);
+            let is_backup = observer.is_some_and(|(_, source)| *source == Source::Backup);
+            if reported.insert((found.kind, found.partition.topic.clone(), is_backup)) {
+                let entries: Vec<u64> = observer.iter().map(|(entry, _)| *entry).collect();
+                verdict.found(anomaly_of(found.kind), &entries, || found.to_string());
+            }
+        }
+    }
+
+    /// Finds a transaction of which a snapshot shows one record, and lacks one after a reading's end.
+    fn torn(&self, readings: &[Reading], later: &[u64]) -> Option<String> {
+        let rows = readings.iter().flat_map(|reading| &reading.records);
+        let ids = rows.map(|row| row.1).chain(later.iter().copied());
+        let shown: BTreeSet<u64> = ids.filter_map(|id| self.writes.get(&id)?.transaction).collect();
+        self.writes.iter().find_map(|(id, write)| {
+            let transaction = write.transaction.filter(|it| shown.contains(it))?;
+            let reading = readings.iter().find(|reading| reading.place == write.place)?;
+            let offset = write.offset.filter(|at| *at >= reading.end && !later.contains(id))?;
+            let (observer, Place { topic, index, .. }) = (&reading.observer, &write.place);
+            Some(format!(
+                "TornTransaction: {observer} is atomic, and shows transaction {transaction} \
+                 without its record at offset {offset} of {topic}-{index}"
+            ))
+        })
+    }
+}
+
+/// How often the run reached each rare state, for people. Empty without the workload `state`.
+pub(crate) fn rare_states(ops: &[Op]) -> String {
+    if marks(ops, STATE).next().is_none() {
+        return String::new();
+    }
+    let mut counts: BTreeMap<&str, usize> = EXPECTED.iter().map(|name| (*name, 0)).collect();
+    marks(ops, REACHED).for_each(|(_, name)| *counts.entry(name).or_default() += 1);
+    let lines = counts.iter().map(|(name, count)| format!("{count:>7}  {name}\n"));
+    std::iter::once("rare states reached:\n".to_owned()).chain(lines).collect()
+}

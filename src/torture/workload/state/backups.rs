@@ -1,0 +1,179 @@
+//! Takes backups under load, restores each snapshot into a new node, and reads it there.
+
+use super::super::cluster_options;
+use super::readers::bounds;
+use super::scan::Replica;
+use super::{Role, Run, Topic};
+use crate::client::{Admin, Cluster};
+use crate::torture::check::{BAD_BACKUP, DOUBT, Event, Reading, Source};
+use crate::types::TopicId;
+use serde::Deserialize;
+use std::error::Error;
+use std::fs;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Slow enough for compaction to overtake a backup of this workload's topics.
+const SLOW_RATE: &str = "16384";
+
+/// Groups that are read from each restored snapshot.
+const GROUPS_MAX: usize = 4;
+
+/// The part of a snapshot's manifest that says what it claims to hold.
+#[derive(Deserialize)]
+struct Manifest {
+    atomic: bool,
+    topics: Vec<SavedTopic>,
+}
+
+#[derive(Deserialize)]
+struct SavedTopic {
+    name: String,
+    id: String,
+    partitions: Vec<SavedPartition>,
+}
+
+#[derive(Deserialize)]
+struct SavedPartition {
+    end: i64,
+}
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+impl Run {
+    pub(super) async fn back_up_often(self) {
+        let mut chance = self.chance();
+        let has_little_data = self.world.load.workloads.is_empty() && !self.world.load.has_txn;
+        while self.rest(2_000 + chance.below(6_000)).await {
+            let mut flags: Vec<&str> = Vec::new();
+            flags.extend(chance.chance(25).then_some("--full"));
+            if has_little_data && chance.chance(50) {
+                flags.extend(["--max-rate", SLOW_RATE]);
+            }
+            let limit = chance.chance(10).then(|| Duration::from_millis(chance.below(3_000)));
+            // Faults may keep a backup from finishing. The next one resumes it.
+            if self.back_up(&flags, limit).await.is_err() {
+                self.reached("backup interrupted");
+            }
+        }
+    }
+
+    pub(super) async fn back_up_finally(&self) {
+        if let Err(said) = self.back_up(&[], None).await {
+            let what = format!("a backup fails after all faults: {said}");
+            self.world.recorder.fault(BAD_BACKUP, what, true);
+        }
+    }
+
+    /// The error has the output of a backup that did not finish.
+    async fn back_up(&self, flags: &[&str], limit: Option<Duration>) -> Result<(), String> {
+        let tools = &self.state.tools;
+        let folder = tools.backup_folder().to_string_lossy().into_owned();
+        let mut words = vec!["cluster", "backup", &folder, "--without-access", "-o", "json"];
+        words.extend(["--retry-timeout", "10"].iter().chain(flags));
+        let began = self.now();
+        let done = tools.on_cluster("backup", &words, limit).await;
+        let taken = began..self.now();
+        let report = done.json().filter(|_| done.code == Some(0)).ok_or_else(|| done.said())?;
+        if report["copied_bytes"].as_u64() < report["bytes"].as_u64() {
+            self.reached("backup was incremental");
+        }
+        let number = report["snapshot"].as_u64().unwrap_or_default();
+        let (_node, address) = match tools.start_target().await {
+            Ok(target) => target,
+            Err(error) => {
+                let what = format!("snapshot {number} was not restored: {error}");
+                self.world.recorder.fault(DOUBT, what, true);
+                return Ok(());
+            }
+        };
+        let target = address.to_string();
+        let mut words = vec!["cluster", "restore", &folder, "-b", &target];
+        words.extend(["-c", "retention.ms=-1", "-c", "min.insync.replicas=1"]);
+        let done = tools.run("restore", &words).await;
+        let mut options = cluster_options(vec![address], "torture-state");
+        // No fault touches this node, so only a busy machine delays it.
+        (options.request_timeout_ms, options.first_timeout_ms) = (60_000, 60_000);
+        let result = match (done.code, Cluster::connect(options).await) {
+            (Some(0), Ok(cluster)) => self.read_restored(cluster, number, &taken).await,
+            (Some(0), Err(error)) => Err(error.into()),
+            _ => Err(done.said().into()),
+        };
+        match result {
+            Ok(()) => self.reached("snapshot restored"),
+            Err(error) => {
+                let what = format!("snapshot {number} does not restore: {error}");
+                self.world.recorder.fault(BAD_BACKUP, what, true);
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_restored(
+        &self,
+        cluster: Arc<Cluster>,
+        number: u64,
+        taken: &Range<i64>,
+    ) -> Result<(), Failure> {
+        let path = self.state.tools.backup_folder().join(format!("snapshots/{number:06}"));
+        let text = fs::read_to_string(path)?;
+        let manifest: Manifest = serde_json::from_str(text.split_once('\n').unwrap_or_default().1)?;
+        let observer = format!("snapshot {number}");
+        let (mut readings, mut later) = (Vec::new(), Vec::new());
+        let mut roles: Vec<Role> = self.lasting_topics().iter().map(|topic| topic.role).collect();
+        roles.push(Role::Recreated);
+        for role in roles {
+            let name = self.name(role);
+            let saved = match manifest.topics.iter().find(|topic| topic.name == name) {
+                Some(saved) => saved,
+                None if role == Role::Recreated => continue,
+                None => return Err(format!("it lacks topic {name}").into()),
+            };
+            let id = TopicId::parse(&saved.id).ok_or("a topic id is invalid")?;
+            let restored = cluster.require_topic(&name).await?;
+            let original = Topic { role, name, id };
+            let topic = Topic { id: restored.id, ..original.clone() };
+            for (index, partition) in (0..).zip(&saved.partitions) {
+                let place = original.place(index);
+                let bounds = bounds(&cluster, &place).await?;
+                let node = cluster.leader(&topic.name, index).ok_or("it has no leader")?.0;
+                let scan = Replica::on(&cluster, node, &topic, index).await?.scan(&bounds).await?;
+                if scan.end < partition.end {
+                    let (name, end, saved) = (&topic.name, scan.end, partition.end);
+                    return Err(format!("{name}-{index} ends at {end}, before {saved}").into());
+                }
+                // The source may have committed these transactions later.
+                let aborted = scan.aborts.range(partition.end..).map(|(_, first)| *first).min();
+                if aborted.is_some() {
+                    self.reached("restore aborted a transaction");
+                }
+                if role.is_compacted() && scan.reached.contains("compacted log read") {
+                    self.reached("backup read compacted offsets");
+                }
+                let end = aborted.unwrap_or(partition.end).max(scan.start);
+                let mut records = scan.records;
+                let stable = records.partition_point(|row| row.0 < end);
+                later.extend(records.drain(stable..).map(|row| row.1));
+                readings.push(Reading {
+                    observer: observer.clone(),
+                    source: Source::Backup,
+                    place,
+                    began: taken.start,
+                    ended: taken.end,
+                    start: scan.start,
+                    end,
+                    records,
+                });
+            }
+        }
+        self.note(&Event::Restored { atomic: manifest.atomic, readings, later });
+        // A backup does not wait for the offsets of a transaction that is committing.
+        let groups: Vec<_> = self.known().groups.iter().rev().take(GROUPS_MAX).cloned().collect();
+        let admin = Admin::new(cluster);
+        for group in groups {
+            self.read_group(&admin, &group, Some((observer.as_str(), taken))).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,147 @@
+//! Runs `purlin` commands, and the single node that backups are restored into.
+
+use crate::client::Address;
+use crate::torture::nemesis::Running;
+use crate::torture::network;
+use crate::types::NodeId;
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+const BACKUP: &str = "backup";
+const WORK: &str = "restored";
+
+/// The workload's directories among the results.
+pub(in crate::torture) const FOLDERS: [&str; 2] = [BACKUP, WORK];
+
+/// How long a command, or the start of a node, may take.
+const COMMAND_MAX: Duration = Duration::from_secs(120);
+
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// Characters of a command's output that a finding shows.
+const SHOWN_MAX: usize = 1_500;
+
+/// What the workload needs to know of the site.
+#[derive(Debug, Clone)]
+pub(in crate::torture) struct Tools {
+    pub(in crate::torture) binary: PathBuf,
+    pub(in crate::torture) folder: PathBuf,
+    pub(in crate::torture) bootstrap: String,
+    pub(in crate::torture) command_config: Option<PathBuf>,
+    pub(in crate::torture) mutant: Option<String>,
+    pub(in crate::torture) nodes: Vec<NodeId>,
+    /// The node that composed faults give faulty storage.
+    pub(in crate::torture) victim: NodeId,
+}
+
+/// A command that has ended.
+#[derive(Debug, Default)]
+pub(super) struct Done {
+    /// `None` if it was killed, or did not start.
+    pub(super) code: Option<i32>,
+    stdout: String,
+    stderr: String,
+}
+
+impl Done {
+    pub(super) fn json(&self) -> Option<serde_json::Value> {
+        serde_json::from_str(&self.stdout).ok()
+    }
+
+    pub(super) fn said(&self) -> String {
+        let words = self.stderr.split_whitespace().chain(self.stdout.split_whitespace());
+        words.collect::<Vec<_>>().join(" ").chars().take(SHOWN_MAX).collect()
+    }
+}
+
+impl Tools {
+    pub(super) fn backup_folder(&self) -> PathBuf {
+        self.folder.join(BACKUP)
+    }
+
+    fn file(&self, name: &str, extension: &str) -> PathBuf {
+        self.folder.join(WORK).join(format!("{name}.{extension}"))
+    }
+
+    /// `name` names the files that take its output.
+    fn spawn(&self, name: &str, words: &[&str], is_source: bool) -> io::Result<Running> {
+        fs::create_dir_all(self.folder.join(WORK))?;
+        let mut command = match network::tied().split_first() {
+            Some((program, around)) => {
+                let mut command = Command::new(program);
+                command.args(around).arg(&self.binary);
+                command
+            }
+            None => Command::new(&self.binary),
+        };
+        for (name, _) in std::env::vars_os() {
+            if name.to_string_lossy().starts_with("PURLIN_") {
+                command.env_remove(name);
+            }
+        }
+        command.args(words).envs(self.mutant.iter().map(|name| ("PURLIN_MUTANT", name)));
+        if is_source {
+            command.args(["-b", &self.bootstrap]);
+            command.envs(self.command_config.iter().map(|path| ("PURLIN_COMMAND_CONFIG", path)));
+        }
+        command.stdin(Stdio::null()).stdout(File::create(self.file(name, "out"))?);
+        command.stderr(File::create(self.file(name, "err"))?).spawn().map(Running)
+    }
+
+    async fn finish(&self, name: &str, running: io::Result<Running>, limit: Duration) -> Done {
+        let mut running = match running {
+            Ok(running) => running,
+            Err(error) => return Done { stderr: error.to_string(), ..Done::default() },
+        };
+        let (begun, mut status) = (Instant::now(), None);
+        while status.is_none() && begun.elapsed() < limit {
+            tokio::time::sleep(LOOK_EVERY).await;
+            status = running.0.try_wait().ok().flatten();
+        }
+        let read = |extension| fs::read_to_string(self.file(name, extension)).unwrap_or_default();
+        Done { code: status.and_then(|it| it.code()), stdout: read("out"), stderr: read("err") }
+    }
+
+    /// Runs a command against the cluster under test, and kills it after `limit`.
+    pub(super) async fn on_cluster(
+        &self,
+        name: &str,
+        words: &[&str],
+        limit: Option<Duration>,
+    ) -> Done {
+        self.finish(name, self.spawn(name, words, true), limit.unwrap_or(COMMAND_MAX)).await
+    }
+
+    /// Runs a command that names its cluster itself.
+    pub(super) async fn run(&self, name: &str, words: &[&str]) -> Done {
+        self.finish(name, self.spawn(name, words, false), COMMAND_MAX).await
+    }
+
+    /// Starts a new cluster of one node, which does not compact: it shows a backup as it is.
+    pub(super) async fn start_target(&self) -> io::Result<(Running, Address)> {
+        let data = self.folder.join(WORK).join("data");
+        if data.exists() {
+            fs::remove_dir_all(&data)?;
+        }
+        let (data, any) = (data.to_string_lossy(), "127.0.0.1:0");
+        let mut words = vec!["node", "init", "--data-dir", &data];
+        words.extend(["--kafka", any, "--rpc", any, "--admin", any]);
+        words.extend(["--set", "log.cleaner.enable=false"]);
+        words.extend(["--set", "offsets.topic.num.partitions=1"]);
+        let mut running = self.spawn("node", &words, false)?;
+        let begun = Instant::now();
+        while begun.elapsed() < COMMAND_MAX && running.0.try_wait()?.is_none() {
+            let said = fs::read_to_string(self.file("node", "out"))?;
+            let address = said.strip_prefix("ready kafka=").and_then(|rest| rest.split_once(' '));
+            if let Some(address) = address.and_then(|(address, _)| Address::parse(address).ok()) {
+                return Ok((running, address));
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        let log = self.file("node", "err");
+        Err(io::Error::other(format!("the node did not start; see {}", log.display())))
+    }
+}

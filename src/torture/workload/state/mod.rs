@@ -1,0 +1,270 @@
+//! The workload `state`: compaction, transactions, deletion, moves and backups at once, with every
+//! replica and every restored backup read back for the reference model.
+//!
+//! Invariant: a request is in the history before it is sent, and only a definite response follows it.
+
+mod backups;
+mod commands;
+mod operator;
+mod readers;
+mod scan;
+mod swarm;
+mod writers;
+
+pub(in crate::torture) use commands::{FOLDERS, Tools};
+pub(in crate::torture) use swarm::Swarm;
+
+use super::{REST, World};
+use crate::client::admin::NewTopic;
+use crate::client::{Admin, Error};
+use crate::env::rng::Seeded;
+use crate::env::spawn;
+use crate::torture::check::{Event, Place, REACHED, STATE, UNREADABLE};
+use crate::types::TopicId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use swarm::Feature;
+use tokio::task::JoinHandle;
+
+/// Of each topic.
+const PARTITIONS: i32 = 2;
+
+/// `retention.ms` of the topic whose records expire.
+const RETENTION_MS: i64 = 15_000;
+
+/// What a topic is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    /// Compacted.
+    Table,
+    /// Compacted, and its records can be deleted.
+    Mixed,
+    /// Keeps every record that no client deletes.
+    Log,
+    Expiring,
+    /// Compacted. Its only writer deletes it and creates it again.
+    Recreated,
+}
+
+impl Role {
+    fn is_compacted(self) -> bool {
+        matches!(self, Self::Table | Self::Mixed | Self::Recreated)
+    }
+}
+
+/// One incarnation of a topic.
+#[derive(Debug, Clone)]
+struct Topic {
+    role: Role,
+    name: String,
+    id: TopicId,
+}
+
+impl Topic {
+    fn place(&self, index: i32) -> Place {
+        let incarnation = u128::from_be_bytes(self.id.0) as u64;
+        Place { topic: self.name.clone(), incarnation, index }
+    }
+}
+
+/// What the processes of the workload share.
+#[derive(Debug)]
+pub(in crate::torture) struct State {
+    swarm: Swarm,
+    tools: Tools,
+    /// The next id of a write, a transaction or an offset commit.
+    ids: AtomicU64,
+    known: Mutex<Known>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    /// Lacks a topic while it is being recreated.
+    topics: BTreeMap<Role, Topic>,
+    /// Groups that commit outside transactions, and those that commit within.
+    groups: BTreeSet<String>,
+    transactional_groups: BTreeSet<String>,
+    /// Acknowledged tombstones that no reader has missed yet, by id.
+    tombstones: BTreeMap<u64, writers::Tombstone>,
+    has_written: bool,
+}
+
+impl State {
+    pub(in crate::torture) fn new(swarm: Swarm, tools: Tools) -> Arc<Self> {
+        Arc::new(Self { swarm, tools, ids: AtomicU64::new(1), known: Mutex::default() })
+    }
+}
+
+/// The workload in its run.
+#[derive(Debug, Clone)]
+pub(in crate::torture) struct Run {
+    world: Arc<World>,
+    state: Arc<State>,
+}
+
+impl Run {
+    /// `None` if the run lacks this workload.
+    pub(in crate::torture) fn of(world: &Arc<World>) -> Option<Self> {
+        Some(Self { world: Arc::clone(world), state: world.load.state.clone()? })
+    }
+
+    pub(super) async fn create_topics(&self) -> Result<(), Error> {
+        let admin = self.admin().await?;
+        let mut roles = vec![Role::Table, Role::Mixed, Role::Log];
+        roles.extend(self.has(Feature::Retention).then_some(Role::Expiring));
+        roles.extend(self.has(Feature::Recreation).then_some(Role::Recreated));
+        for role in roles {
+            self.create(&admin, role).await?;
+        }
+        Ok(())
+    }
+
+    async fn create(&self, admin: &Admin, role: Role) -> Result<(), Error> {
+        let swarm = &self.state.swarm;
+        // Logs that keep all their segments roll less often.
+        let scale = if role == Role::Log { 4 } else { 1 };
+        let mut configs = vec![
+            ("segment.bytes", (swarm.segment_bytes * scale).to_string()),
+            ("segment.ms", (swarm.segment_ms * scale).to_string()),
+            ("min.cleanable.dirty.ratio", "0.01".to_owned()),
+        ];
+        configs.extend(self.world.can_spare_one().then(|| ("min.insync.replicas", "2".to_owned())));
+        configs.extend(match role {
+            Role::Table | Role::Recreated => Some(("cleanup.policy", "compact".to_owned())),
+            Role::Mixed => Some(("cleanup.policy", "compact,delete".to_owned())),
+            Role::Expiring => Some(("retention.ms", RETENTION_MS.to_string())),
+            Role::Log => None,
+        });
+        let new = NewTopic {
+            name: self.name(role),
+            partitions: Some(PARTITIONS),
+            replication_factor: self.world.load.replicas,
+            configs: configs.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
+        };
+        let id = admin.create_topic(&new, false).await?.id;
+        let topic = Topic { role, id, name: new.name };
+        let delete_retention_ms = swarm.delete_retention_ms.cast_signed();
+        for index in 0..PARTITIONS {
+            self.note(&Event::Created {
+                place: topic.place(index),
+                delete_retention_ms: role.is_compacted().then_some(delete_retention_ms),
+                // The history's clock and the wall clock are rounded differently.
+                retention_ms: (role == Role::Expiring).then_some(RETENTION_MS - 10),
+            });
+        }
+        self.known().topics.insert(role, topic);
+        Ok(())
+    }
+
+    /// Starts the processes. They end after [`World::stop`].
+    pub(super) fn start(&self) -> Vec<JoinHandle<Option<()>>> {
+        let mut running = vec![
+            spawn::spawn("torture replicas", self.clone().read_replicas()),
+            spawn::spawn("torture audit", self.clone().audit_often()),
+        ];
+        for topic in self.topics() {
+            running.push(spawn::spawn("torture keys", self.clone().write(topic.role)));
+        }
+        for slot in (0..writers::SLOTS).filter(|_| self.has(Feature::Transactions)) {
+            running.push(spawn::spawn("torture transactions", self.clone().transact(slot)));
+        }
+        if self.has(Feature::DeleteRecords) {
+            running.push(spawn::spawn("torture deletions", self.clone().delete_often()));
+        }
+        if self.has(Feature::Moves) {
+            running.push(spawn::spawn("torture moves", self.clone().move_often()));
+        }
+        if self.has(Feature::Backups) {
+            running.push(spawn::spawn("torture backups", self.clone().back_up_often()));
+        }
+        running
+    }
+
+    /// After the load: reads every replica and group, audits, and restores a last backup.
+    pub(in crate::torture) async fn finish(&self, patience: Duration) {
+        if !self.write_everywhere(Instant::now() + patience).await {
+            let what = "a partition of the workload State accepts no writes after all faults";
+            self.world.recorder.fault(UNREADABLE, what, true);
+        }
+        if let Err(error) = self.read_everything(patience).await {
+            self.world.recorder.fault(UNREADABLE, error, true);
+            return;
+        }
+        self.audit_finally().await;
+        if self.has(Feature::Backups) {
+            self.back_up_finally().await;
+        }
+    }
+
+    /// How long it takes until a tombstone that is written now has expired.
+    pub(in crate::torture) fn expiry(&self) -> Duration {
+        let swarm = &self.state.swarm;
+        Duration::from_millis(swarm.delete_retention_ms + 3 * swarm.segment_ms + 2_000)
+    }
+
+    pub(super) fn has_written(&self) -> bool {
+        self.known().has_written
+    }
+
+    fn has(&self, feature: Feature) -> bool {
+        self.state.swarm.has(feature)
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        // Nothing is ever half done under this lock.
+        self.state.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn name(&self, role: Role) -> String {
+        format!("{}-{role:?}", self.world.name).to_lowercase()
+    }
+
+    fn topic(&self, role: Role) -> Option<Topic> {
+        self.known().topics.get(&role).cloned()
+    }
+
+    fn topics(&self) -> Vec<Topic> {
+        self.known().topics.values().cloned().collect()
+    }
+
+    /// The topics that keep their id.
+    fn lasting_topics(&self) -> Vec<Topic> {
+        self.topics().into_iter().filter(|topic| topic.role != Role::Recreated).collect()
+    }
+
+    fn next_id(&self) -> u64 {
+        self.state.ids.fetch_add(1, Ordering::Relaxed)
+    }
+
+    fn chance(&self) -> Seeded {
+        self.world.chance(self.world.new_process())
+    }
+
+    fn now(&self) -> i64 {
+        self.world.recorder.elapsed_ms()
+    }
+
+    fn note(&self, event: &Event) {
+        let json = serde_json::to_string(event).expect("invariant: plain data");
+        self.world.recorder.fault(STATE, json, true);
+    }
+
+    fn reached(&self, state: &str) {
+        self.world.recorder.fault(REACHED, state, true);
+    }
+
+    async fn admin(&self) -> Result<Admin, Error> {
+        self.world.cluster("torture-state").await.map(Admin::new)
+    }
+
+    /// Waits for so many milliseconds. False once the run is over.
+    async fn rest(&self, ms: u64) -> bool {
+        let until = Instant::now() + Duration::from_millis(ms);
+        while !self.world.is_over() && Instant::now() < until {
+            tokio::time::sleep(REST.min(until.saturating_duration_since(Instant::now()))).await;
+        }
+        !self.world.is_over()
+    }
+}

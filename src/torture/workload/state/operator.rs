@@ -1,0 +1,196 @@
+//! What an operator does under load: deletes records, moves replicas, recreates a topic, and audits.
+
+use super::readers::bounds;
+use super::{PARTITIONS, Role, Run, Topic};
+use crate::client::admin::Move;
+use crate::client::{Admin, Error};
+use crate::env::rng::Seeded;
+use crate::protocol::ErrorCode;
+use crate::torture::check::{AUDIT_ALARM, Event, injection};
+use crate::torture::nemesis::{damages_storage, take};
+use crate::types::{NodeId, Offset};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// How long the last audit may take to find, heal and confirm.
+const AUDIT_MAX: Duration = Duration::from_secs(90);
+
+/// What `purlin cluster verify` said.
+enum Audit {
+    Passed,
+    /// The binary has no such command.
+    Unsupported,
+    /// Replicas differ.
+    Alarm(String),
+    /// It could not compare all replicas.
+    Incomplete(String),
+}
+
+impl Run {
+    pub(super) async fn delete_often(self) {
+        let mut chance = self.chance();
+        while self.rest(2_000 + chance.below(8_000)).await {
+            self.delete_records(&mut chance).await;
+        }
+    }
+
+    /// Deletes up to half of the first partition of two topics. The others keep their history.
+    pub(in crate::torture) async fn delete_records(&self, chance: &mut Seeded) {
+        for topic in [Role::Log, Role::Mixed].into_iter().filter_map(|role| self.topic(role)) {
+            // A request without a response is in the history.
+            let _ = self.delete_from(&topic, chance).await;
+        }
+    }
+
+    async fn delete_from(&self, topic: &Topic, chance: &mut Seeded) -> Result<(), Error> {
+        let (cluster, place) = (self.world.cluster("torture-state").await?, topic.place(0));
+        let bounds = bounds(&cluster, &place).await?;
+        let half = (bounds.end - bounds.start).max(0).unsigned_abs() / 2;
+        let offset = bounds.start + (half - chance.below(half + 1)).cast_signed();
+        self.note(&Event::Deleting { place: place.clone(), offset });
+        let before = BTreeMap::from([(place.index, Offset(offset))]);
+        for outcome in Admin::new(cluster).delete_records(&topic.name, &before).await.into_values()
+        {
+            self.note(&Event::Starts { place: place.clone(), offset: outcome?.0 });
+            self.reached("records deleted");
+        }
+        Ok(())
+    }
+
+    /// Reads the topic, deletes it, and creates it again. Its writer has stopped.
+    pub(super) async fn recreate(&self) {
+        if let Some(topic) = self.topic(Role::Recreated) {
+            let _ = self.read_topic(&topic, false).await;
+        }
+        self.known().topics.remove(&Role::Recreated);
+        // Only a response tells the new id, so a creation without one is deleted too.
+        while self.try_recreate().await.is_err() {
+            if !self.rest(500).await {
+                return;
+            }
+        }
+        self.reached("topic recreated");
+    }
+
+    async fn try_recreate(&self) -> Result<(), Error> {
+        let admin = self.admin().await?;
+        match admin.delete_topic(&self.name(Role::Recreated)).await {
+            Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => Err(error),
+            _ => self.create(&admin, Role::Recreated).await,
+        }
+    }
+
+    pub(super) async fn move_often(self) {
+        let mut chance = self.chance();
+        while self.rest(8_000 + chance.below(12_000)).await {
+            let topic = take(&mut self.lasting_topics(), &mut chance);
+            let index = take(&mut Vec::from_iter(0..PARTITIONS), &mut chance);
+            let Some((home, away)) = self.plan_move(&topic, index, &mut chance).await else {
+                continue;
+            };
+            let has_left = self.reassign(&topic, index, &away).await.is_some();
+            self.rest(chance.below(4_000)).await;
+            // Also after a request without a response, and once more after the run.
+            while self.reassign(&topic, index, &home).await.is_none() {
+                if !self.rest(500).await {
+                    return;
+                }
+            }
+            if has_left {
+                self.reached("replica moved away and back");
+            }
+        }
+    }
+
+    /// The partition's replicas, and others to move it to. Without a spare node it only drops the
+    /// node with faulty storage, so that two sound replicas remain.
+    async fn plan_move(
+        &self,
+        topic: &Topic,
+        index: i32,
+        chance: &mut Seeded,
+    ) -> Option<(Vec<NodeId>, Vec<NodeId>)> {
+        let admin = self.admin().await.ok()?;
+        let info = admin.topic(&topic.name).await.ok()?;
+        let home = info.partition(index)?.replicas.clone();
+        let (mut away, mut spare) = (home.clone(), self.state.tools.nodes.clone());
+        spare.retain(|node| !home.contains(node));
+        if spare.is_empty() {
+            away.retain(|node| *node != self.state.tools.victim);
+        } else {
+            take(&mut away, chance);
+            away.push(take(&mut spare, chance));
+        }
+        let is_settled = admin.moving().await.ok()?.is_empty();
+        (is_settled && away.len() >= 2 && away != home).then_some((home, away))
+    }
+
+    /// `None` unless the move completes soon.
+    async fn reassign(&self, topic: &Topic, partition: i32, replicas: &[NodeId]) -> Option<()> {
+        let admin = self.admin().await.ok()?;
+        let one = Move { topic: topic.name.clone(), partition, replicas: Some(replicas.to_vec()) };
+        admin.reassign(&[one]).await.ok()?.pop()?.ok()?;
+        for _ in 0..20 {
+            tokio::time::sleep(Duration::from_millis(250)).await;
+            if !admin.moving().await.ok()?.contains_key(&(topic.name.clone(), partition)) {
+                return Some(());
+            }
+        }
+        None
+    }
+
+    /// Until storage is first damaged, replicas cannot differ, and every alarm is false.
+    pub(super) async fn audit_often(self) {
+        while self.rest(10_000).await {
+            match self.audit().await {
+                Audit::Unsupported => return,
+                Audit::Alarm(said) if !self.has_damaged_storage() => {
+                    let what = format!("`cluster verify` raised an alarm without damage: {said}");
+                    self.world.recorder.fault(AUDIT_ALARM, what, true);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Every replica was read just before, and the model judges those readings.
+    pub(super) async fn audit_finally(&self) {
+        let until = Instant::now() + AUDIT_MAX;
+        loop {
+            match self.audit().await {
+                Audit::Passed | Audit::Unsupported => return,
+                Audit::Incomplete(_) if Instant::now() < until => {}
+                // Damage to an internal topic may have gone unnoticed so far.
+                Audit::Alarm(_) if self.has_damaged_storage() && Instant::now() < until => {}
+                Audit::Alarm(said) | Audit::Incomplete(said) => {
+                    let what = format!("`cluster verify` fails after all faults: {said}");
+                    return self.world.recorder.fault(AUDIT_ALARM, what, true);
+                }
+            }
+            tokio::time::sleep(Duration::from_secs(2)).await;
+        }
+    }
+
+    async fn audit(&self) -> Audit {
+        let tools = &self.state.tools;
+        let done = tools.on_cluster("audit", &["cluster", "verify", "-o", "json"], None).await;
+        let differs = |report: serde_json::Value| {
+            let mut rows = report.as_array().into_iter().flatten();
+            rows.any(|row| row["status"] == "diverged" || row["status"] == "disputed")
+        };
+        let (state, audit) = match done.code {
+            Some(0) => ("audit passed", Audit::Passed),
+            Some(2) => return Audit::Unsupported,
+            _ if done.json().is_some_and(differs) => ("audit alarm", Audit::Alarm(done.said())),
+            _ => ("audit incomplete", Audit::Incomplete(done.said())),
+        };
+        self.reached(state);
+        audit
+    }
+
+    fn has_damaged_storage(&self) -> bool {
+        self.world
+            .recorder
+            .look(|ops| ops.iter().filter_map(injection).any(|fault| damages_storage(&fault.name)))
+    }
+}

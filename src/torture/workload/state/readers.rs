@@ -1,0 +1,210 @@
+//! Reads every replica and every group, during the run and after it.
+
+use super::super::REST;
+use super::scan::{Replica, Scan};
+use super::{PARTITIONS, Role, Run, Topic};
+use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
+use crate::client::{Admin, Cluster, Error};
+use crate::protocol::ErrorCode;
+use crate::torture::check::{CORRUPT_READ, Event, Place, Reading, Source};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+/// Between two rounds over all replicas.
+const ROUND_MS: u64 = 3_000;
+
+async fn offset(
+    cluster: &Cluster,
+    place: &Place,
+    query: OffsetQuery,
+    isolation: Isolation,
+) -> Result<i64, Error> {
+    let offsets = list_offsets(cluster, &place.topic, &[place.index], query, isolation).await?;
+    let missing = || Error::refused(place.topic.clone(), ErrorCode::LeaderNotAvailable, None);
+    offsets.get(&place.index).map(|offset| offset.0).ok_or_else(missing)
+}
+
+/// The leader's log start offset and last stable offset.
+pub(super) async fn bounds(cluster: &Cluster, place: &Place) -> Result<Range<i64>, Error> {
+    let start = offset(cluster, place, OffsetQuery::Earliest, Isolation::ReadCommitted).await?;
+    Ok(start..offset(cluster, place, OffsetQuery::Latest, Isolation::ReadCommitted).await?)
+}
+
+impl Run {
+    /// Reads until the run is over. Replicas that do not respond are left for the next round.
+    pub(super) async fn read_replicas(self) {
+        while self.rest(ROUND_MS).await {
+            for topic in self.lasting_topics() {
+                let _ = self.read_topic(&topic, false).await;
+            }
+            let (mut current, suffix) = (self.groups(), self.group_suffix());
+            current.retain(|group| group.ends_with(&suffix));
+            let _ = self.read_groups(&current).await;
+        }
+    }
+
+    /// Reads every replica of a healthy cluster. The error names one that stays unreadable.
+    pub(in crate::torture) async fn read_all_replicas(
+        &self,
+        patience: Duration,
+    ) -> Result<(), String> {
+        self.read_patiently(self.lasting_topics(), false, Instant::now() + patience).await
+    }
+
+    /// Reads every replica to the end of its partition, and every group.
+    pub(super) async fn read_everything(&self, patience: Duration) -> Result<(), String> {
+        let until = Instant::now() + patience;
+        self.read_patiently(self.topics(), true, until).await?;
+        loop {
+            match self.read_groups(&self.groups()).await {
+                Err(_) if Instant::now() < until => tokio::time::sleep(REST).await,
+                result => return result.map_err(|error| error.to_string()),
+            }
+        }
+    }
+
+    async fn read_patiently(
+        &self,
+        topics: Vec<Topic>,
+        is_final: bool,
+        until: Instant,
+    ) -> Result<(), String> {
+        let mut result = Ok(());
+        for topic in topics {
+            while let Err(error) = self.read_topic(&topic, is_final).await {
+                if Instant::now() >= until {
+                    result = result.and(Err(error));
+                    break;
+                }
+                tokio::time::sleep(10 * REST).await;
+            }
+        }
+        result
+    }
+
+    /// Reads as many replicas as it can, and returns the first error.
+    pub(super) async fn read_topic(&self, topic: &Topic, is_final: bool) -> Result<(), String> {
+        let cluster = self.world.cluster("torture-state").await.map_err(|it| it.to_string())?;
+        let mut result = Ok(());
+        for index in 0..PARTITIONS {
+            result = result.and(self.read_partition(&cluster, topic, index, is_final).await);
+        }
+        result
+    }
+
+    async fn read_partition(
+        &self,
+        cluster: &Cluster,
+        topic: &Topic,
+        index: i32,
+        is_final: bool,
+    ) -> Result<(), String> {
+        let text = |error: Error| error.to_string();
+        let (place, began) = (topic.place(index), self.now());
+        let info = cluster.require_topic(&topic.name).await.map_err(text)?;
+        let Some(info) = info.partition(index).filter(|_| info.id == topic.id).cloned() else {
+            return Err(format!("topic {} has another id", topic.name));
+        };
+        let mut bounds = bounds(cluster, &place).await.map_err(text)?;
+        self.note(&Event::Starts { place: place.clone(), offset: bounds.start });
+        if is_final {
+            // No transaction may stay open.
+            let end = offset(cluster, &place, OffsetQuery::Latest, Isolation::ReadUncommitted);
+            bounds.end = end.await.map_err(text)?;
+        }
+        let mut result = Ok(());
+        for node in info.replicas.clone() {
+            let scan = match Replica::on(cluster, node, topic, index).await {
+                Ok(replica) => replica.scan(&bounds).await,
+                Err(error) => Err(error),
+            };
+            let scan = match scan {
+                Ok(scan) => scan,
+                Err(error) => {
+                    let what = format!("node {node}: {error}");
+                    if matches!(error, Error::Corrupt { .. }) {
+                        self.world.recorder.fault(CORRUPT_READ, &what, true);
+                    }
+                    result = result.and(Err(what));
+                    continue;
+                }
+            };
+            let source = if scan.end < bounds.end {
+                self.reached("follower behind");
+                let (name, end) = (&topic.name, scan.end);
+                let what = format!("node {node} serves {name}-{index} only to {end} of {bounds:?}");
+                result = result.and(if is_final { Err(what) } else { Ok(()) });
+                Source::Follower
+            } else if is_final {
+                Source::Final
+            } else if info.leader == Some(node) {
+                Source::Leader
+            } else {
+                Source::Follower
+            };
+            self.count_rare_states(topic, &place, &scan);
+            let Scan { start, end, records, .. } = scan;
+            let (observer, place, ended) = (format!("node {node}"), place.clone(), self.now());
+            let reading = Reading { observer, source, place, began, ended, start, end, records };
+            self.note(&Event::Read(reading));
+        }
+        result
+    }
+
+    fn count_rare_states(&self, topic: &Topic, place: &Place, scan: &Scan) {
+        scan.reached.iter().for_each(|state| self.reached(state));
+        if scan.start > 0 {
+            self.reached("log start advanced");
+        }
+        let latest: BTreeMap<u64, i64> = scan.records.iter().map(|row| (row.2, row.0)).collect();
+        self.known().tombstones.retain(|_, tombstone| {
+            if tombstone.place != *place || tombstone.offset >= scan.end {
+                return true;
+            }
+            let shown = latest.get(&tombstone.key);
+            if shown.is_none() && tombstone.offset >= scan.start {
+                self.reached("tombstone expired");
+            }
+            topic.role.is_compacted() && shown == Some(&tombstone.offset)
+        });
+    }
+
+    fn groups(&self) -> Vec<String> {
+        let known = self.known();
+        known.groups.iter().chain(&known.transactional_groups).cloned().collect()
+    }
+
+    async fn read_groups(&self, groups: &[String]) -> Result<(), Error> {
+        let admin = self.admin().await?;
+        for group in groups {
+            self.read_group(&admin, group, None).await?;
+        }
+        Ok(())
+    }
+
+    /// `backup` has the name and the times of the snapshot that `admin`'s cluster was restored from.
+    pub(super) async fn read_group(
+        &self,
+        admin: &Admin,
+        group: &str,
+        backup: Option<(&str, &Range<i64>)>,
+    ) -> Result<(), Error> {
+        let Some(topic) = self.topic(Role::Log) else { return Ok(()) };
+        let began = self.now();
+        let offset = admin.committed_offset(group, (topic.name.as_str(), 0), true).await?;
+        let (observer, began, ended) = match backup {
+            Some((name, taken)) => (name, taken.start, taken.end),
+            None => ("the coordinator", began, self.now()),
+        };
+        self.note(&Event::OffsetRead {
+            observer: observer.to_owned(),
+            group: group.to_owned(),
+            place: topic.place(0),
+            began,
+            ended,
+            offset: offset.map(|offset| offset.0),
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,186 @@
+//! Reads one replica as a `read_committed` consumer would, if that replica were the leader.
+
+use super::Topic;
+use crate::client::connection::Connection;
+use crate::client::consumer::Isolation;
+use crate::client::{Cluster, Error};
+use crate::limits::DECOMPRESSED_BYTES_MAX;
+use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use crate::protocol::records::{
+    BatchError, BatchHeader, BatchIter, ControlKind, ControlRecord, Record, decode_records,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::torture::check::Row;
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+const FETCH_BYTES: i32 = 1 << 20;
+
+/// How often a compacted log is read again, for two reads that agree.
+const ATTEMPTS: usize = 4;
+
+/// The committed records of `start..end`.
+#[derive(Debug, Default)]
+pub(super) struct Scan {
+    pub(super) start: i64,
+    pub(super) end: i64,
+    pub(super) records: Vec<Row>,
+    /// The first offset of each aborted transaction, by the offset of its marker.
+    pub(super) aborts: BTreeMap<i64, i64>,
+    /// The rare states that it met.
+    pub(super) reached: BTreeSet<&'static str>,
+}
+
+/// One partition on one node.
+pub(super) struct Replica<'a> {
+    connection: Connection,
+    topic: &'a Topic,
+    index: i32,
+}
+
+impl<'a> Replica<'a> {
+    pub(super) async fn on(
+        cluster: &Cluster,
+        node: NodeId,
+        topic: &'a Topic,
+        index: i32,
+    ) -> Result<Self, Error> {
+        Ok(Self { connection: cluster.broker(node).await?, topic, index })
+    }
+
+    /// Reads up to the replica's last stable offset. `bounds` are those of the leader.
+    pub(super) async fn scan(&self, bounds: &Range<i64>) -> Result<Scan, Error> {
+        let mut scan = self.scan_once(bounds).await?;
+        if !self.topic.role.is_compacted() {
+            return Ok(scan);
+        }
+        // Between two fetches, compaction may remove a record that was read and then its tombstone.
+        for _ in 0..ATTEMPTS {
+            let next = self.scan_once(bounds).await?;
+            if next.records.starts_with(&scan.records) {
+                return Ok(scan);
+            }
+            scan = next;
+        }
+        Err(Error::refused(self.what(), ErrorCode::OffsetNotAvailable, Some("it keeps changing")))
+    }
+
+    async fn scan_once(&self, bounds: &Range<i64>) -> Result<Scan, Error> {
+        let mut start = bounds.start;
+        let mut data = match self.fetch(start).await {
+            // The replica has deleted more than the leader had.
+            Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
+                start = self.fetch(bounds.end).await?.log_start_offset.0.max(start);
+                self.fetch(start).await?
+            }
+            data => data?,
+        };
+        let stable = data.last_stable_offset.0;
+        let mut scan = Scan { start, end: start, ..Scan::default() };
+        let is_held = data.last_stable_offset < data.high_watermark;
+        scan.reached.extend(is_held.then_some("read held by a transaction"));
+        while scan.end < stable {
+            let offset = Offset(scan.end);
+            scan.add(&data).map_err(|cause| {
+                let (topic, partition) = (self.topic.name.clone(), self.index);
+                Error::Corrupt { topic, partition, offset, cause }
+            })?;
+            if scan.end == offset.0 {
+                let why = Some("it serves nothing below its last stable offset");
+                return Err(Error::refused(self.what(), ErrorCode::OffsetNotAvailable, why));
+            }
+            if scan.end < stable {
+                data = self.fetch(scan.end).await?;
+            }
+        }
+        Ok(scan)
+    }
+
+    fn what(&self) -> String {
+        format!("reading {}-{}", self.topic.name, self.index)
+    }
+
+    async fn fetch(&self, offset: i64) -> Result<PartitionData, Error> {
+        let partition = FetchPartition {
+            partition: PartitionIndex(self.index),
+            current_leader_epoch: LeaderEpoch::NONE,
+            fetch_offset: Offset(offset),
+            partition_max_bytes: FETCH_BYTES,
+            ..FetchPartition::default()
+        };
+        let topic = FetchTopic {
+            topic: Str::from(&self.topic.name),
+            topic_id: self.topic.id,
+            partitions: vec![partition],
+            ..FetchTopic::default()
+        };
+        let request = FetchRequest {
+            max_bytes: FETCH_BYTES,
+            isolation_level: Isolation::ReadCommitted.to_i8(),
+            topics: vec![topic],
+            ..FetchRequest::default()
+        };
+        let response = self.connection.call(&request).await?;
+        match response.responses.into_iter().flat_map(|topic| topic.partitions).next() {
+            Some(data) if data.error_code.is_ok() => Ok(data),
+            data => {
+                let code = data.map_or(response.error_code, |data| data.error_code);
+                Err(Error::refused(self.what(), code, None))
+            }
+        }
+    }
+}
+
+impl Scan {
+    /// Adds a response, without the transactions that it lists as aborted (KIP-98).
+    fn add(&mut self, data: &PartitionData) -> Result<(), BatchError> {
+        let mut aborted: Vec<_> = data.aborted_transactions.iter().flatten().collect();
+        aborted.sort_by_key(|transaction| transaction.first_offset);
+        let mut aborted = aborted.into_iter().peekable();
+        let mut skipping = BTreeMap::new();
+        let bytes = data.records.clone().unwrap_or_default();
+        for batch in BatchIter::new(&bytes) {
+            let batch = match batch {
+                Err(BatchError::Truncated { .. }) => break,
+                batch => bytes.slice_ref(batch?.1),
+            };
+            let header = BatchHeader::parse_checked(&batch)?;
+            while let Some(next) = aborted.next_if(|it| it.first_offset <= header.last_offset()) {
+                skipping.insert(next.producer_id, next.first_offset.0);
+            }
+            let has_gap =
+                header.base_offset.0 > self.end || header.record_count <= header.last_offset_delta;
+            self.reached.extend(has_gap.then_some("compacted log read"));
+            for record in decode_records(&batch, DECOMPRESSED_BYTES_MAX)? {
+                let record = record?;
+                let offset = header.base_offset.0 + i64::from(record.offset_delta);
+                if header.is_control() {
+                    let expires = header.has_delete_horizon();
+                    self.reached.extend(expires.then_some("marker due to expire"));
+                    let marker =
+                        ControlRecord::parse(record.key.as_deref(), record.value.as_deref())?;
+                    if marker.kind == ControlKind::Abort {
+                        let first = skipping.remove(&header.producer_id);
+                        self.aborts.extend(first.map(|first| (offset, first)));
+                    }
+                } else if header.is_transactional() && skipping.contains_key(&header.producer_id) {
+                    self.reached.insert("aborted records skipped");
+                } else if offset >= self.start {
+                    self.records.push(row(offset, &record));
+                }
+            }
+            self.end = self.end.max(header.next_offset().0);
+        }
+        Ok(())
+    }
+}
+
+/// A record that no client wrote like this gets the id 0, which no write has.
+fn row(offset: i64, record: &Record) -> Row {
+    let number = |bytes: Option<&[u8]>| str::from_utf8(bytes?).ok()?.parse::<u64>().ok();
+    let id = record.headers.first().and_then(|header| number(header.value.as_deref()));
+    let id = id.filter(|id| record.value.is_none() || number(record.value.as_deref()) == Some(*id));
+    let key = number(record.key.as_deref()).unwrap_or(u64::MAX);
+    (offset, id.unwrap_or(0), key, record.value.is_none())
+}

@@ -1,0 +1,86 @@
+//! What one run does, and with which limits (swarm testing: Groce et al., ISSTA 2012).
+//!
+//! Features hide each other's bugs: deleted records take the evidence with them, and a moved
+//! replica is a fresh copy. So each run leaves some of them out.
+
+use crate::env::rng::Seeded;
+
+/// The chance of each feature, in percent.
+const CHANCE: u64 = 75;
+
+/// Something that clients do in only some runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Feature {
+    Tombstones,
+    Transactions,
+    Offsets,
+    DeleteRecords,
+    Retention,
+    Moves,
+    Recreation,
+    Backups,
+}
+
+/// The choices of one run.
+#[derive(Debug, Clone)]
+pub(in crate::torture) struct Swarm {
+    features: Vec<Feature>,
+    pub(super) segment_bytes: u64,
+    pub(super) segment_ms: u64,
+    pub(in crate::torture) delete_retention_ms: u64,
+    /// Keys of a partition that are written often at one time.
+    pub(super) hot_keys: u64,
+}
+
+impl Swarm {
+    pub(in crate::torture) fn draw(seed: u64) -> Self {
+        let mut chance = Seeded::new(!seed);
+        let mut features = vec![
+            Feature::Tombstones,
+            Feature::Transactions,
+            Feature::Offsets,
+            Feature::DeleteRecords,
+            Feature::Retention,
+            Feature::Moves,
+            Feature::Recreation,
+            Feature::Backups,
+        ];
+        features.retain(|_| chance.chance(CHANCE));
+        Self {
+            features,
+            segment_bytes: 2_048 << chance.below(3),
+            segment_ms: 500 << chance.below(3),
+            delete_retention_ms: 500 << chance.below(4),
+            hot_keys: 4 << chance.below(3),
+        }
+    }
+
+    pub(super) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    /// Settings of every node. Topics inherit the first three, so that one node can differ.
+    pub(in crate::torture) fn node_settings(&self) -> Vec<String> {
+        let fixed = [
+            "log.retention.ms=-1",
+            "log.cleanup.policy=delete",
+            "log.cleaner.backoff.ms=200",
+            "log.retention.check.interval.ms=500",
+            "offsets.topic.num.partitions=3",
+            "offsets.topic.segment.bytes=16384",
+            "transaction.state.log.num.partitions=3",
+            "transaction.state.log.segment.bytes=16384",
+        ];
+        let retention = format!("log.cleaner.delete.retention.ms={}", self.delete_retention_ms);
+        std::iter::once(retention).chain(fixed.map(str::to_owned)).collect()
+    }
+
+    /// For people.
+    pub(in crate::torture) fn describe(&self) -> String {
+        let Self { features, segment_bytes, segment_ms, delete_retention_ms, hot_keys } = self;
+        format!(
+            "state: {features:?}, {hot_keys} hot keys, segment.bytes={segment_bytes}, \
+             segment.ms={segment_ms}, delete.retention.ms={delete_retention_ms}"
+        )
+    }
+}

@@ -1,0 +1,289 @@
+//! Clients that write keys and tombstones, alone and in transactions, and commit offsets.
+
+use super::super::driver::DELIVERY_MS_MAX;
+use super::super::{PATIENCE_MS, REST, txn};
+use super::{Feature, PARTITIONS, Role, Run, Topic};
+use crate::client::producer::{Delivery, TransactionVersion};
+use crate::client::{
+    Admin, Error, GroupOffsets, Producer, ProducerOptions, ProducerRecord, TransactionError,
+    TransactionalProducer,
+};
+use crate::env::rng::Seeded;
+use crate::protocol::records::Header;
+use crate::torture::check::{Event, Place};
+use crate::types::Offset;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Transactional ids.
+pub(super) const SLOTS: u32 = 2;
+
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The hot keys change this often. Earlier ones mostly keep their last state, so that a value
+/// that was lost or has returned stays visible.
+const HOT_MS: i64 = 4_000;
+
+/// Commits go to a new group this often, which keeps each group's history short.
+const GROUP_MS: i64 = 30_000;
+
+/// Bursts of a writer per second, for each thousand of `--rate`.
+const BURSTS_PER_THOUSAND: u64 = 12;
+
+/// An acknowledged tombstone.
+#[derive(Debug)]
+pub(super) struct Tombstone {
+    pub(super) place: Place,
+    pub(super) key: u64,
+    pub(super) offset: i64,
+}
+
+/// A write that is in the history.
+struct Write {
+    id: u64,
+    place: Place,
+    /// The key, if it is a tombstone outside a transaction.
+    deletes: Option<u64>,
+}
+
+impl Run {
+    /// Draws a record, and notes it as sent.
+    fn draw(
+        &self,
+        topic: &Topic,
+        index: i32,
+        transaction: Option<u64>,
+        chance: &mut Seeded,
+    ) -> (Write, ProducerRecord) {
+        let hot_keys = self.state.swarm.hot_keys;
+        let first_hot = (self.now() / HOT_MS).unsigned_abs() * hot_keys;
+        let is_cold = first_hot > 0 && chance.chance(25);
+        let key =
+            if is_cold { chance.below(first_hot) } else { first_hot + chance.below(hot_keys) };
+        let tombstone =
+            self.has(Feature::Tombstones) && chance.chance(if is_cold { 70 } else { 20 });
+        let (id, place) = (self.next_id(), topic.place(index));
+        self.note(&Event::Sent { place: place.clone(), id, key, tombstone, transaction });
+        let text = Bytes::from(id.to_string());
+        let record = ProducerRecord {
+            topic: Arc::from(topic.name.as_str()),
+            partition: Some(index),
+            timestamp_ms: None,
+            key: Some(Bytes::from(key.to_string())),
+            value: (!tombstone).then(|| text.clone()),
+            headers: vec![Header { key: Bytes::from_static(b"id"), value: Some(text) }],
+        };
+        (Write { id, place, deletes: (tombstone && transaction.is_none()).then_some(key) }, record)
+    }
+
+    /// Waits for the response, and notes it. Returns the offset.
+    async fn acknowledge(&self, write: Write, delivery: Delivery) -> Option<i64> {
+        let stored = delivery.wait().await.ok();
+        let Some(offset) = stored.map(|stored| stored.offset.0).filter(|at| *at >= 0) else {
+            self.reached("write indeterminate");
+            return None;
+        };
+        self.note(&Event::Acknowledged { id: write.id, offset });
+        let mut known = self.known();
+        known.has_written = true;
+        if let Some(key) = write.deletes {
+            known.tombstones.insert(write.id, Tombstone { place: write.place, key, offset });
+        }
+        Some(offset)
+    }
+
+    async fn producer(&self, delivery_timeout_ms: u64) -> Result<Producer, Error> {
+        let options = ProducerOptions {
+            request_timeout_ms: PATIENCE_MS,
+            delivery_timeout_ms,
+            linger_ms: 0,
+            ..ProducerOptions::default()
+        };
+        Producer::start(self.world.cluster("torture-state").await?, options).await
+    }
+
+    /// Writes one record to each of these partitions. Returns their offsets, if all were stored.
+    async fn burst(
+        &self,
+        producer: &Producer,
+        topic: &Topic,
+        partitions: Vec<i32>,
+        chance: &mut Seeded,
+    ) -> Option<BTreeMap<i32, i64>> {
+        let mut in_flight = Vec::new();
+        for index in partitions {
+            let (write, record) = self.draw(topic, index, None, chance);
+            in_flight.push((index, write, producer.send(record).await.ok()?));
+        }
+        let mut offsets = Vec::new();
+        for (index, write, delivery) in in_flight {
+            offsets.push(self.acknowledge(write, delivery).await.map(|offset| (index, offset)));
+        }
+        offsets.into_iter().collect()
+    }
+
+    fn period_ms(&self) -> u64 {
+        (1_000_000 / BURSTS_PER_THOUSAND / self.world.load.rate.max(1)).min(1_000)
+    }
+
+    /// Writes to one topic until the run is over.
+    pub(super) async fn write(self, role: Role) {
+        let mut chance = self.chance();
+        let mut recreate_at = self.now() + 10_000;
+        while self.rest(100).await {
+            if role == Role::Recreated && self.now() >= recreate_at {
+                self.recreate().await;
+                recreate_at = self.now() + 5_000 + chance.below(15_000).cast_signed();
+            }
+            let Some(topic) = self.topic(role) else { continue };
+            let Ok(producer) = self.producer(DELIVERY_MS_MAX).await else { continue };
+            let Ok(admin) = self.admin().await else { continue };
+            while self.rest(self.period_ms()).await {
+                let partitions = (0..=chance.below(6)).map(|_| partition(&mut chance)).collect();
+                let Some(offsets) = self.burst(&producer, &topic, partitions, &mut chance).await
+                else {
+                    break;
+                };
+                if let Some(offset) = offsets.get(&0)
+                    && role == Role::Log
+                    && self.has(Feature::Offsets)
+                    && chance.chance(25)
+                {
+                    self.commit_offset(&admin, topic.place(0), *offset).await;
+                }
+                if role == Role::Recreated && self.now() >= recreate_at {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Writes to every partition until each has acknowledged a record. False if `until` comes first.
+    pub(in crate::torture) async fn write_everywhere(&self, until: Instant) -> bool {
+        let mut chance = self.chance();
+        let mut left = self.lasting_topics();
+        while let Some(topic) = left.last() {
+            if let Ok(producer) = self.producer(PATIENCE_MS).await {
+                let partitions = (0..PARTITIONS).collect();
+                if self.burst(&producer, topic, partitions, &mut chance).await.is_some() {
+                    left.pop();
+                    continue;
+                }
+            }
+            if Instant::now() >= until {
+                return false;
+            }
+            tokio::time::sleep(REST).await;
+        }
+        true
+    }
+
+    fn group(&self, kind: &str) -> String {
+        format!("{}-{kind}{}", self.world.name, self.group_suffix())
+    }
+
+    /// How the names of the groups that commit now end.
+    pub(super) fn group_suffix(&self) -> String {
+        format!("-{}", self.now() / GROUP_MS)
+    }
+
+    async fn commit_offset(&self, admin: &Admin, place: Place, offset: i64) {
+        let (id, group) = (self.next_id(), self.group("plain"));
+        self.known().groups.insert(group.clone());
+        let offsets = BTreeMap::from([((place.topic.clone(), place.index), Offset(offset))]);
+        self.note(&Event::OffsetSent {
+            id,
+            group: group.clone(),
+            place,
+            offset,
+            transaction: None,
+        });
+        if admin.commit(&group, &offsets).await.is_ok() {
+            self.note(&Event::OffsetAcknowledged(id));
+        }
+    }
+
+    /// Runs the transactions of one transactional id until the run is over.
+    pub(super) async fn transact(self, slot: u32) {
+        let (mut chance, name) = (self.chance(), format!("state-{slot}"));
+        loop {
+            let version =
+                if chance.chance(50) { TransactionVersion::V1 } else { TransactionVersion::V2 };
+            // This also ends the transaction that the last producer left open.
+            let producer = txn::init(&self.world, &name, version, TRANSACTION_TIMEOUT).await;
+            if self.world.is_over() {
+                return;
+            }
+            let Ok(mut producer) = producer else {
+                tokio::time::sleep(REST).await;
+                continue;
+            };
+            while self.rest(2 * self.period_ms()).await {
+                if self.transaction(&mut producer, slot, &mut chance).await.is_none() {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// `None` if the producer cannot go on.
+    async fn transaction(
+        &self,
+        producer: &mut TransactionalProducer,
+        slot: u32,
+        chance: &mut Seeded,
+    ) -> Option<()> {
+        let transaction = self.next_id();
+        producer.begin().await.ok()?;
+        for _ in 0..=chance.below(4) {
+            let role = match chance.below(4) {
+                0 => Role::Log,
+                1 => Role::Mixed,
+                _ => Role::Table,
+            };
+            let (topic, index) = (self.topic(role)?, partition(chance));
+            let (write, record) = self.draw(&topic, index, Some(transaction), chance);
+            let offset = self.acknowledge(write, producer.send(record).await.ok()?).await?;
+            if role == Role::Log && index == 0 && self.has(Feature::Offsets) {
+                let (id, group) = (self.next_id(), self.group(&format!("slot{slot}")));
+                self.known().transactional_groups.insert(group.clone());
+                let mut offsets = GroupOffsets::new(group.clone());
+                offsets.set(&topic.name, index, Offset(offset));
+                let (place, transaction) = (topic.place(index), Some(transaction));
+                self.note(&Event::OffsetSent { id, group, place, offset, transaction });
+                producer.send_offsets(&offsets).await.ok()?;
+                self.note(&Event::OffsetAcknowledged(id));
+            }
+        }
+        if chance.chance(10) {
+            // Its records and its marker end up in different segments, snapshots or leader epochs.
+            self.rest(chance.below(3_000)).await;
+        }
+        match chance.below(100) {
+            0..4 => {
+                self.reached("transaction abandoned");
+                None
+            }
+            4..40 => {
+                self.reached("transaction aborted");
+                producer.abort().await.ok()
+            }
+            _ => {
+                self.note(&Event::Committing(transaction));
+                let result = producer.commit().await;
+                match &result {
+                    Ok(()) => self.note(&Event::Committed(transaction)),
+                    Err(TransactionError::Abortable(_)) => self.note(&Event::Aborted(transaction)),
+                    Err(_) => self.reached("commit indeterminate"),
+                }
+                result.ok()
+            }
+        }
+    }
+}
+
+fn partition(chance: &mut Seeded) -> i32 {
+    i32::try_from(chance.below(PARTITIONS.unsigned_abs().into())).unwrap_or_default()
+}
