@@ -38,3 +38,15 @@ pub(crate) const SCRUB_SEGMENT_COST_BYTES: u64 = 64 * 1024;
 
 /// Distinct expiry times of tombstones and markers that a log remembers between compactions.
 pub(crate) const EXPIRY_TIMES_MAX: usize = 256;
+
+/// The unit in which a failed read is repeated: Linux fails whole pages.
+pub(crate) const BAD_BLOCK_BYTES: u64 = 4096;
+
+/// Unreadable ranges that are remembered for one file. Further ones widen the last.
+pub(crate) const BAD_RANGES_MAX: usize = 64;
+
+/// Logs whose read errors are remembered for health.
+pub(crate) const READ_ERROR_LOGS_MAX: usize = 1024;
+
+/// Bytes above the high watermark that a replica verifies before it reports for an election.
+pub(crate) const ELECTION_VERIFY_BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -289,6 +289,8 @@ impl Log {
                 rolled => rolled.map_err(|error| self.refused("rolling a segment", error))?,
             }
         }
+        self.require_continuation(run, bytes.len() as u64)
+            .map_err(|error| AppendError::Failed(error.to_string()))?;
         let wants_room = self.wal().is_none();
         let written = self.active().write(bytes, wants_room);
         // A power loss must not bring back what a failed write left.
@@ -316,6 +318,28 @@ impl Log {
         Ok(())
     }
 
+    /// Asserts that the run continues the log, and that the indexes can address it.
+    fn require_continuation(&mut self, run: &[Planned], bytes: u64) -> Result<(), Error> {
+        let (start, flushed, mut next) = (self.start, self.flushed, self.end);
+        let active = self.active();
+        let (base, size) = (active.base(), active.size);
+        self.require(
+            start <= next && flushed <= next && size + bytes <= u64::from(u32::MAX),
+            format_args!(
+                "{bytes} bytes at position {size} of a log from {start} to {next}, flushed to {flushed}"
+            ),
+        )?;
+        for Planned { header, .. } in run {
+            let (first, last) = (header.base_offset, header.last_offset());
+            self.require(
+                next.max(base) <= first && first <= last && last.since(base) <= i64::from(u32::MAX),
+                format_args!("offsets {first} to {last} after {next} in segment {base}"),
+            )?;
+            next = last.next();
+        }
+        Ok(())
+    }
+
     /// Whether the active segment's format can hold the run, whatever `segment.bytes` says.
     fn can_overfill(&self, bytes: &Bytes, run: &[Planned]) -> bool {
         self.segments.back().zip(run.last()).is_some_and(|(active, last)| {
@@ -339,7 +363,7 @@ impl Log {
             active.has_txn_index = true;
             self.names_changed = true;
         }
-        match txn_index::append(&self.active().files, &aborted(completed)) {
+        match txn_index::append(self.active(), &aborted(completed)) {
             Ok(file) => {
                 self.unsynced_files.push(file);
                 Ok(())
@@ -390,7 +414,7 @@ impl Log {
             .and_then(|file| file.write_all_at(&bytes, 0).map(|()| file));
         self.unsynced_files.push(written.map_err(Error::io(&path))?);
         self.names_changed = true;
-        self.record_txn_checksums(self.end);
+        self.record_txn_checksums();
         Ok(())
     }
 }

@@ -17,6 +17,7 @@ use crate::env::clock::Clock;
 use crate::env::disk::{Disk, DiskFile};
 use crate::types::{LeaderEpoch, Offset, TopicId};
 use std::collections::VecDeque;
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -110,6 +111,8 @@ pub struct Log {
     pub(super) key: Option<Key>,
     /// Checksum of the leader epoch checkpoint on disk.
     pub(super) epochs_crc: u32,
+    /// Checksum of `txnindex-checksums` on disk, if there is one.
+    pub(super) txn_checksums_crc: Option<u32>,
     /// The lowest offset from which producer state was rebuilt from the segments.
     pub(super) replayed_from: Offset,
     /// Before this offset compaction has dropped what was overtaken.
@@ -299,9 +302,20 @@ impl Log {
     }
 
     /// Marks the log as failed for good.
-    pub(super) fn fail(&mut self, why: &str) {
+    pub(crate) fn fail(&mut self, why: &str) {
         tracing::error!(dir = %self.dir.display(), why, "the log accepts no more writes");
         self.failure.get_or_insert_with(|| why.to_owned());
+    }
+
+    /// An assertion that stays on in release builds. A violation fails the log, which takes its
+    /// replica offline. Call it before the write that it guards.
+    pub(crate) fn require(&mut self, holds: bool, what: fmt::Arguments<'_>) -> Result<(), Error> {
+        if holds {
+            return Ok(());
+        }
+        let why = format!("assertion failed: {what}");
+        self.fail(&why);
+        Err(Error::Failed(why))
     }
 
     /// As [`Self::or_fail`], for a step that can be repeated once there are file descriptors again.

@@ -11,6 +11,7 @@ use super::error::{AppendError, Error};
 use super::files;
 use super::placeholder::filler;
 use super::quarantine::Reason;
+use super::shared::Shared;
 use crate::env::disk::Disk;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
@@ -48,7 +49,7 @@ pub struct Damage {
 pub(super) struct Ledger {
     /// Where corruption was reported whose bounds are not known yet.
     pub(super) reported: Option<Offset>,
-    /// The ranges that have a placeholder: from, upto.
+    /// The ranges that have a placeholder, or that the disk cannot read: from, upto.
     pub(super) holes: BTreeMap<Offset, Offset>,
     /// What recovery truncated or found missing at the end.
     pub(super) missing: Option<Damage>,
@@ -56,8 +57,8 @@ pub(super) struct Ledger {
 
 impl Ledger {
     /// A malformed file still says that there was damage, so it reports some at the start.
-    pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
-        let Some(bytes) = files::read_small(disk, &dir.join(FILE))? else {
+    pub(super) fn read(shared: &Shared, disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
+        let Some(bytes) = shared.read_derived(disk, &dir.join(FILE))? else {
             return Ok(Self::default());
         };
         let parsed = std::str::from_utf8(&bytes).ok().and_then(Self::parse);

@@ -81,6 +81,8 @@ pub(super) struct DurableOffsets {
 #[derive(Debug, Default)]
 struct Table {
     is_loaded: bool,
+    /// Whether the first write has to replace the file.
+    is_unreadable: bool,
     file: Option<Arc<dyn DiskFile>>,
     /// Each entry with its slot in the file.
     entries: BTreeMap<Key, (usize, Durable)>,
@@ -106,7 +108,9 @@ impl DurableOffsets {
     fn table(&self) -> Result<MutexGuard<'_, Table>, Error> {
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
         if !table.is_loaded {
-            let bytes = files::read_small(&*self.disk, &self.dir.join(FILE))?.unwrap_or_default();
+            let bytes = self.read()?;
+            table.is_unreadable = bytes.is_none();
+            let bytes = bytes.unwrap_or_default();
             for (slot, bytes) in bytes.as_chunks::<ENTRY_BYTES>().0.iter().enumerate() {
                 match decode(bytes).filter(|(key, _)| !table.entries.contains_key(key)) {
                     Some((key, entry)) => _ = table.entries.insert(key, (slot, entry)),
@@ -117,6 +121,23 @@ impl DurableOffsets {
             table.is_loaded = true;
         }
         Ok(table)
+    }
+
+    /// `None` if the file is unreadable.
+    fn read(&self) -> Result<Option<Vec<u8>>, Error> {
+        let read = || files::read_small(&*self.disk, &self.dir.join(FILE));
+        match read().or_else(|_| read()) {
+            Err(error) if !error.is_shortage() => {
+                tracing::error!(%error, "continuing without the flushed offsets; check the disk");
+                Ok(None)
+            }
+            read => Ok(Some(read?.unwrap_or_default())),
+        }
+    }
+
+    /// The logs that have an entry.
+    pub(super) fn entries(&self) -> Result<Vec<(Key, Durable)>, Error> {
+        Ok(self.table()?.entries.iter().map(|(key, (_, entry))| (*key, *entry)).collect())
     }
 
     fn io(&self) -> impl FnOnce(io::Error) -> Error + '_ {
@@ -181,6 +202,11 @@ impl DurableOffsets {
     fn file(&self, table: &mut Table) -> io::Result<Arc<dyn DiskFile>> {
         if let Some(file) = &table.file {
             return Ok(Arc::clone(file));
+        }
+        if table.is_unreadable {
+            // If it became readable again, its promises would be out of date.
+            files::replace_small(&*self.disk, &self.dir.join(FILE), &[])?;
+            table.is_unreadable = false;
         }
         let file = self.disk.open(&self.dir.join(FILE), OpenMode::CreateOrWrite)?;
         self.disk.sync_dir(&self.dir)?;

@@ -84,6 +84,11 @@ impl Error {
         matches!(self, Self::Io { source, .. } if is_shortage(source))
     }
 
+    /// Whether the disk failed an operation for another reason than a lack of space or descriptors.
+    pub(crate) fn is_disk_fault(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if !is_shortage(source) && !super::append::is_full(source))
+    }
+
     /// Names the path that an I/O error happened at.
     pub(super) fn io(path: &Path) -> impl FnOnce(io::Error) -> Self + '_ {
         move |source| Self::Io { path: path.to_owned(), source }

@@ -166,7 +166,9 @@ impl Log {
             self.fail(&format!("a sync failed: {error}"));
         }
         self.check_failure()?;
-        self.flushed = self.flushed.max(job.upto.min(limit));
+        let (flushed, end) = (self.flushed.max(job.upto.min(limit)), self.end);
+        self.require(flushed <= end, format_args!("flushed to {flushed}, but the end is {end}"))?;
+        self.flushed = flushed;
         self.shared.note_flushed(job.bytes);
         Ok(self.flushed)
     }

@@ -60,6 +60,7 @@ impl Log {
         self.active().write_waiting();
         self.settle_damage()?;
         self.repair_indexes()?;
+        self.update_txn_checksums();
         if self.writing_epochs {
             return Ok(None);
         }

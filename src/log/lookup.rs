@@ -8,6 +8,7 @@ use super::segment::Segment;
 use super::walk::{Item, Walker};
 use crate::protocol::records::BatchHeader;
 use crate::types::{Offset, TimestampMs};
+use std::sync::atomic::Ordering;
 
 impl Log {
     /// The first record before `upto` whose timestamp is `target` or later.
@@ -26,8 +27,9 @@ impl Log {
             if segment.size == 0 || segment.max()?.timestamp < target {
                 continue;
             }
-            // Before this batch every record is older than the entry, so older than the target.
-            let entry = segment.time_entry(|entry| entry.timestamp <= target)?;
+            // Before this batch every record is older than the target. An entry for the target
+            // itself would not do: a flipped bit can move it to a later batch of that timestamp.
+            let entry = segment.time_entry(|entry| entry.timestamp < target)?;
             let start = entry.map_or(0, |(_, position)| position);
             let found = self.first_record(segment, start, upto, |time| time >= target)?;
             if found.is_some() {
@@ -60,7 +62,7 @@ impl Log {
         }
         match best {
             Some((timestamp, segment)) if timestamp > TimestampMs::NONE => {
-                let entry = segment.time_entry(|entry| entry.timestamp <= timestamp)?;
+                let entry = segment.time_entry(|entry| entry.timestamp < timestamp)?;
                 let start = entry.map_or(0, |(_, position)| position);
                 self.first_record(segment, start, upto, |time| time >= timestamp)
             }
@@ -125,6 +127,8 @@ impl Log {
                     }
                 }
                 Some(Item::Hole(hole)) if hole.offsets.start < upto.min(hole.offsets.end) => {
+                    let is_new = !self.knows_damage_at(hole.offsets.start.max(self.start));
+                    segment.files.needs_scrub.fetch_or(is_new, Ordering::Relaxed);
                     return Err(segment.corrupt(hole.offsets.start, hole.describe()));
                 }
                 _ => return Ok(None),

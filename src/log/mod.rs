@@ -12,7 +12,7 @@
 //! - Indexes and snapshots are hints: whatever they hold, a read gives the right batches or an
 //!   error. Batches are the truth, guarded by their checksums.
 //! - Corruption costs only the batches that it touches, and their offsets are not assigned again.
-//! - A failed sync is final for the log.
+//! - A failed sync, or a violated assertion, is final for the log.
 //!
 //! Must never: serve bytes whose checksum is wrong, wait for another node, or touch a file other
 //! than through `env::disk`.
@@ -35,6 +35,7 @@ mod flush_batch;
 mod flusher;
 mod history;
 mod index;
+mod index_check;
 mod lifecycle;
 mod logged;
 mod lookup;
@@ -66,6 +67,8 @@ mod sync_costs;
 mod tail;
 mod truncate;
 mod txn_index;
+mod txn_rebuild;
+mod unreadable;
 mod validate;
 mod wal;
 mod walk;

@@ -6,7 +6,7 @@ use super::checkpoint;
 use super::config::LogConfig;
 use super::core::{Log, OpenHints, RecoveryReport};
 use super::damage::{DamageKind, Ledger};
-use super::durable::{Durable, key_of};
+use super::durable::{Durable, Key, key_of};
 use super::epochs::Epochs;
 use super::error::Error;
 use super::files::{FileKind, parse_name};
@@ -22,7 +22,7 @@ use super::walk::Hole;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::types::version::Feature;
-use crate::types::{Offset, TopicId};
+use crate::types::{Offset, TopicId, TopicPartition};
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
@@ -39,8 +39,12 @@ pub(super) struct Listing {
 }
 
 impl Listing {
+    /// A missing directory is empty.
     pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
-        let entries = disk.list(dir).map_err(Error::io(dir))?;
+        let entries = match disk.list(dir) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+            listed => listed.map_err(Error::io(dir))?,
+        };
         let names =
             entries.into_iter().filter(|entry| !entry.is_dir).map(|entry| entry.name).collect();
         let mut listing = Self { names, bases: Vec::new() };
@@ -74,6 +78,19 @@ impl Listing {
         };
         base.filter(|base| *base < first).map(|base| base.max(first.plus(-i64::from(i32::MAX))))
     }
+}
+
+/// Whether the node has renamed a directory of this replica, to delete it or as a stray.
+pub(super) fn is_set_aside(disk: &dyn Disk, logs_dir: &Path, key: Key) -> Result<bool, Error> {
+    let (topic_id, index) = key;
+    let mark = format!(".{topic_id}");
+    // A long name is shortened, and loses its partition number.
+    let is_its = |name: &str| TopicPartition::parse(name).is_none_or(|one| one.partition == index);
+    let names = match disk.list(logs_dir) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+        listed => listed.map_err(Error::io(logs_dir))?,
+    };
+    Ok(names.iter().any(|entry| entry.name.split_once(&mark).is_some_and(|(name, _)| is_its(name))))
 }
 
 /// The log start offset that was recorded last, preferring the record with a checksum.
@@ -121,7 +138,7 @@ impl Log {
         }
         let durable = shared.durable.get(key)?;
         let evidence = Evidence::new(&hints, durable, redundancy, config.compact);
-        let damage = Ledger::read(&*disk, dir)?;
+        let damage = Ledger::read(&shared, &*disk, dir)?;
         let mut log = Self {
             key,
             disk,
@@ -148,6 +165,7 @@ impl Log {
             saved_damage: damage.clone(),
             damage,
             epochs_crc: 0,
+            txn_checksums_crc: None,
             replayed_from: Offset(i64::MAX),
             compacted: Offset::ZERO,
             expiring: Default::default(),

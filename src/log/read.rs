@@ -114,15 +114,16 @@ impl Log {
 
     /// Whether [`Self::aborted_transactions`] may have to read a file.
     pub(crate) fn has_txn_index_from(&self, from: Offset) -> bool {
-        self.segments.range(self.segment_at(from)..).any(|segment| segment.has_txn_index)
+        let mut later = self.segments.range(self.segment_at(from)..);
+        later.any(|segment| segment.has_txn_index || segment.files.is_txn_index_suspect())
     }
 
     /// The aborted transactions that overlap `from` (inclusive) to `upto` (exclusive), by first
     /// offset.
     ///
     /// # Errors
-    /// Those of the disk, and [`Error::Corrupt`] for a damaged transaction index, which the next
-    /// open rebuilds.
+    /// Those of the disk, and [`Error::Corrupt`] for a damaged transaction index, until a repair
+    /// or the next open has rebuilt it.
     pub fn aborted_transactions(
         &self,
         from: Offset,
@@ -130,10 +131,7 @@ impl Log {
     ) -> Result<Vec<AbortedTransaction>, Error> {
         let mut found = Vec::new();
         for segment in self.segments.iter().skip(self.segment_at(from)) {
-            if !segment.has_txn_index {
-                continue;
-            }
-            let entries = txn_index::read(&segment.files).map_err(segment.io())?;
+            let entries = txn_index::verified(segment).map_err(segment.io())?;
             let damaged = "the transaction index is corrupt".to_owned();
             let entries = entries.ok_or_else(|| segment.corrupt(segment.base(), damaged))?;
             let overlaps = |entry: &&AbortedTransaction| {

@@ -4,12 +4,12 @@ use super::append::aborted;
 use super::config::AbortedTransaction;
 use super::core::Log;
 use super::error::Error;
-use super::files::{self, FileKind, parse_name, path_of};
+use super::files::{FileKind, parse_name, path_of};
 use super::producers::{self, Producers};
+use super::records;
 use super::resume::Resume;
 use super::segment::Segment;
 use super::walk::{End, Item, Walker};
-use super::{records, txn_index};
 use crate::limits;
 use crate::protocol::records::BatchHeader;
 use crate::types::{Offset, TimestampMs};
@@ -39,8 +39,12 @@ impl Log {
         place: usize,
     ) -> Result<(), Error> {
         self.remove_snapshots(|offset| offset > from)?;
+        if self.txn_checksums_crc.is_some() {
+            // New checksums end an owed rebuild, so outdated snapshots must be gone before.
+            self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
+        }
         self.replay(Some(place))?;
-        self.record_txn_checksums(from);
+        self.record_txn_checksums();
         Ok(())
     }
 
@@ -58,7 +62,7 @@ impl Log {
         for later in place + 1..self.segments.len() {
             self.replay_segment(later, base, true, now)?;
         }
-        self.record_txn_checksums(base);
+        self.record_txn_checksums();
         Ok(())
     }
 
@@ -71,7 +75,7 @@ impl Log {
         let usable = self.snapshot_offsets()?.into_iter().filter(|offset| *offset >= first);
         for offset in usable.rev() {
             let path = path_of(&self.dir, offset, FileKind::Snapshot);
-            let bytes = files::read_small(&*self.disk, &path)?.unwrap_or_default();
+            let bytes = self.shared.read_derived(&*self.disk, &path)?.unwrap_or_default();
             if let Some(rows) = producers::decode(&bytes) {
                 for row in rows {
                     self.producers.restore(row, now);
@@ -149,16 +153,7 @@ impl Log {
             let completed = self.producers.apply(&header, marker, now);
             found.extend(completed.filter(|done| done.aborted).as_ref().map(aborted));
         }
-        if index && (segment.has_txn_index || !found.is_empty()) {
-            let path = segment.files.path(FileKind::TxnIndex);
-            let written = txn_index::replace(&segment.files, &found).map_err(Error::io(&path))?;
-            self.unsynced_files.push(written);
-            self.names_changed = true;
-            if let Some(segment) = self.segments.get_mut(place) {
-                segment.has_txn_index = true;
-            }
-        }
-        Ok(())
+        if index { self.write_txn_index(place, &found) } else { Ok(()) }
     }
 
     /// A snapshot keeps one batch per producer. The others of each window lie shortly before it.

@@ -6,11 +6,12 @@
 //! crash only what follows the recovery checkpoint.
 
 use super::append::is_full;
+use super::checkpoint::read_topic_id;
 use super::core::{Log, OpenHints, RecoveryReport};
 use super::damage::DamageKind;
 use super::durable::Durable;
 use super::error::Error;
-use super::files::{FileKind, copy_range};
+use super::files::copy_range;
 use super::page_window::{Access, whole_steps};
 use super::quarantine::Reason;
 use super::recover_epochs::EpochReader;
@@ -18,8 +19,7 @@ use super::resume::Resume;
 use super::retain::remove_segment;
 use super::room::is_room;
 use super::segment::{Indexed, Segment};
-use super::survey::{Action, Evidence, Finding, Plan, Survey};
-use super::txn_index;
+use super::survey::{Action, Evidence, Finding, Plan, Redundancy, Survey};
 use super::walk::{Item, Walker};
 use crate::limits::storage::RESYNC_BYTES_MAX;
 use crate::types::Offset;
@@ -36,7 +36,7 @@ impl Log {
         let clean_end = if hints.clean_shutdown { self.clean_end(evidence)? } else { None };
         let checkpoint = hints.flushed_checkpoint.unwrap_or(Offset::ZERO);
         let point = durable.map_or(checkpoint, |durable| durable.recovery_point.min(checkpoint));
-        let damaged_txn_index = self.first_damaged_txn_index();
+        let damaged_txn_index = self.load_txn_checksums()?;
         let unclean = clean_end.is_none().then(|| self.segment_at(point));
         let Some(first) = unclean.into_iter().chain(damaged_txn_index).min() else {
             self.end = clean_end.unwrap_or(self.end);
@@ -51,7 +51,8 @@ impl Log {
                 tracing::warn!(%error, "the end of a segment cannot be read");
             }
         }
-        let may_resume = hints.flushed_checkpoint.is_some() && damaged_txn_index.is_none();
+        // The checkpoint has a checksum of its own for the aborted transactions before it.
+        let may_resume = hints.flushed_checkpoint.is_some() && unclean == Some(first);
         let resume = if may_resume { self.read_resume(first, durable)? } else { None };
         let from = resume.as_ref().map_or(base, |resume| resume.cursor.1);
         let verified_upto = self.load_epochs(from, durable, report)?;
@@ -59,6 +60,7 @@ impl Log {
         let (survey, leftovers) =
             self.survey(first, resume.as_ref(), evidence, &mut epochs, report)?;
         let plan = survey.decide(evidence);
+        self.check_readable(&plan, evidence)?;
         self.end = plan.end;
         self.epochs = epochs.finish(plan.end);
         self.names_changed = true;
@@ -77,15 +79,36 @@ impl Log {
         self.lower_durable(self.end)?;
         report.lost_flushed = evidence.flushed.is_none() && report.removed_segments > 0;
         self.rewrite_unproven(evidence.flushed.map_or(base, |flushed| flushed.max(base)))?;
-        for segment in self.segments.range(first..).filter(|segment| segment.has_txn_index) {
-            let path = segment.files.path(FileKind::TxnIndex);
-            let emptied = txn_index::replace(&segment.files, &[]).map_err(Error::io(&path))?;
-            self.unsynced_files.push(emptied);
-        }
         match resume {
             Some(resume) => self.resume_producers_and_aborted(first, resume),
             None => self.rebuild_producers_and_aborted(base, first),
         }
+    }
+
+    /// A read error may be temporary, so only a replica with peers removes what it cannot read,
+    /// and only if another file shows that the disk reads at all.
+    fn check_readable(&self, plan: &Plan, evidence: &Evidence) -> Result<(), Error> {
+        let can_read = || matches!(read_topic_id(&self.disk, &self.dir), Ok(Some(_)));
+        let has_bad_blocks = self.segments.iter().any(|one| !one.files.bad_blocks.is_empty());
+        if !has_bad_blocks || (evidence.redundancy == Redundancy::Replicated && can_read()) {
+            return Ok(());
+        }
+        if self.key.is_none() {
+            // The metadata log has no scrub that would notice when the error has gone.
+            let check = |segment: &Segment| segment.files.bad_blocks.check().map_err(segment.io());
+            return self.segments.iter().try_for_each(check);
+        }
+        let removals = plan.actions.iter().filter(|(_, action)| *action != Action::Isolate);
+        for (finding, action) in removals {
+            let place = self.segment_at(finding.base);
+            let segment = &self.segments[place];
+            let bytes = finding.hole.bytes.start..segment.size;
+            // Skipping a hole rewrites its whole segment.
+            if matches!(action, Action::Skip(_)) || segment.files.bad_blocks.overlaps(&bytes) {
+                segment.files.bad_blocks.check().map_err(segment.io())?;
+            }
+        }
+        Ok(())
     }
 
     /// The log end offset, if the end of the last segment is as a clean stop leaves it.
@@ -218,6 +241,10 @@ impl Log {
             let file = segment.files.log_for_writing().map_err(segment.io())?;
             // The failed sync may have been that of a truncation.
             file.set_len(segment.size).map_err(segment.io())?;
+            if segment.files.bad_blocks.overlaps(&(from..segment.size)) {
+                // Its repair rewrites the file.
+                continue;
+            }
             let copied = copy_range(&*file, from..segment.size, &*file, from);
             unless_full(copied.map(drop).map_err(segment.io()))?;
             segment.dirty = true;

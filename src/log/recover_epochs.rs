@@ -5,7 +5,6 @@ use super::core::{Log, RecoveryReport};
 use super::durable::Durable;
 use super::epochs::{self, Epochs};
 use super::error::Error;
-use super::files;
 use super::walk::{End, Item, Walker};
 use crate::limits::storage::EPOCH_ROWS_CHECKED_MAX;
 use crate::protocol::records::BatchHeader;
@@ -19,15 +18,17 @@ impl Log {
         durable: Option<Durable>,
         report: &mut RecoveryReport,
     ) -> Result<Offset, Error> {
-        let bytes =
-            files::read_small(&*self.disk, &self.dir.join(epochs::FILE))?.unwrap_or_default();
+        let path = self.dir.join(epochs::FILE);
+        let bytes = self.shared.read_derived(&*self.disk, &path)?.unwrap_or_default();
         self.epochs_crc = crc32c::crc32c(&bytes);
         let parsed = std::str::from_utf8(&bytes).ok().and_then(Epochs::parse);
         let mut parsed = parsed.unwrap_or_default();
         let vouched = durable.filter(|durable| durable.epochs_crc == self.epochs_crc);
         let verified_upto =
             vouched.map(|durable| durable.recovery_point).filter(|point| *point >= upto);
-        if verified_upto.is_none() && !self.batches_agree(&parsed, upto)? {
+        let is_altered = durable.is_some() && vouched.is_none();
+        let rows_max = if is_altered { usize::MAX } else { EPOCH_ROWS_CHECKED_MAX };
+        if verified_upto.is_none() && !self.batches_agree(&parsed, upto, rows_max)? {
             tracing::warn!(dir = %self.dir.display(), "the leader epoch checkpoint contradicts the log; rebuilding it");
             parsed = Epochs::default();
         }
@@ -55,9 +56,9 @@ impl Log {
     }
 
     /// Compares the file with the batches around its newest rows, and with the last before `upto`.
-    fn batches_agree(&self, file: &Epochs, upto: Offset) -> Result<bool, Error> {
+    fn batches_agree(&self, file: &Epochs, upto: Offset, rows_max: usize) -> Result<bool, Error> {
         let rows = file.between(Offset::ZERO, upto);
-        let starts = rows.iter().rev().take(EPOCH_ROWS_CHECKED_MAX).map(|row| row.1);
+        let starts = rows.iter().rev().take(rows_max).map(|row| row.1);
         let probes =
             starts.chain([upto]).flat_map(|start| [Offset(start.0.saturating_sub(1)), start]);
         let agrees = |header: &BatchHeader| {

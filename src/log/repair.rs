@@ -37,7 +37,7 @@ pub(crate) struct RepairJob {
     epoch: LeaderEpoch,
     /// The leader epochs of the replacement, with their first offsets.
     epochs: Vec<(LeaderEpoch, Offset)>,
-    has_markers: bool,
+    has_transactions: bool,
     segment_bytes: u64,
     index_interval: u64,
     path: PathBuf,
@@ -86,7 +86,7 @@ impl RepairJob {
                 }
                 (self.written_upto, self.epoch) = (next, header.leader_epoch);
                 // Compaction drops an abort from the index together with its records.
-                self.has_markers |= header.is_control() || header.is_transactional();
+                self.has_transactions |= header.is_control() || header.is_transactional();
             }
             self.wanted.start = next;
         }
@@ -136,12 +136,14 @@ impl Log {
     /// Begins to repair the hole that holds `offset`.
     ///
     /// # Errors
-    /// [`Error::Moved`] if it has no placeholder: it is then reported, to be located again.
+    /// [`Error::Moved`] if it is not isolated: it is then reported, to be located again.
     pub(crate) fn start_repair(&mut self, offset: Offset) -> Result<RepairJob, Error> {
         self.check_failure()?;
         let place = self.segment_at(offset);
         match self.item_at(place, offset)? {
-            Some(Item::Hole(hole)) if hole.has_placeholder => self.repair_job(place, hole),
+            Some(Item::Hole(hole)) if self.is_isolated(place, &hole) => {
+                self.repair_job(place, hole)
+            }
             _ => {
                 self.damage.reported.get_or_insert(offset);
                 Err(Error::Moved)
@@ -168,7 +170,7 @@ impl Log {
             written_upto: hole.offsets.start,
             epoch: self.epochs.epoch_for(known).unwrap_or(LeaderEpoch::NONE),
             epochs: Vec::new(),
-            has_markers: false,
+            has_transactions: false,
             segment_bytes: u64::from(self.config.segment_bytes),
             index_interval: u64::from(self.config.index_interval_bytes),
             path,
@@ -181,7 +183,13 @@ impl Log {
 
     /// Puts a repaired segment in place, after [`RepairJob::copy_rest`].
     pub(crate) fn finish_repair(&mut self, mut job: RepairJob) -> Result<(), Error> {
-        let place = self.swap_in(&mut job)?;
+        let place = self.unchanged_place(&job.source, job.moves_before)?;
+        // Producer state that was replayed across the hole lacks its batches.
+        let must_rebuild = job.has_transactions || job.hole.offsets.end > self.replayed_from;
+        if must_rebuild {
+            self.owe_rebuild(place)?;
+        }
+        self.swap_in(&mut job)?;
         let (base, from) = (job.extent.base, job.hole.offsets.start);
         self.damage.holes.remove(&from);
         let ends = job.epochs.iter().skip(1).map(|next| next.1).chain([job.written_upto]);
@@ -194,8 +202,7 @@ impl Log {
             let rest = Hole { bytes: 0..0, offsets: job.wanted.clone(), has_placeholder: false };
             self.isolate(base, &rest, Reason::Corrupt)?;
         }
-        // Producer state that was replayed across the hole lacks its batches.
-        if job.has_markers || job.hole.offsets.end > self.replayed_from {
+        if must_rebuild {
             let rebuilt = self.rebuild_producers_and_aborted(base, place);
             self.or_fail(rebuilt)?;
         }
@@ -233,6 +240,11 @@ impl Log {
 
     fn swap_in(&mut self, job: &mut RepairJob) -> Result<usize, Error> {
         let place = self.unchanged_place(&job.source, job.moves_before)?;
+        let (base, written, upto) = (job.extent.base, job.written_upto, job.hole.offsets.end);
+        self.require(
+            written <= upto,
+            format_args!("a repair of segment {base} reaches {written}, beyond its hole at {upto}"),
+        )?;
         self.settle_replaced()?;
         let appended = job.extent.size..self.segments[place].size;
         if !appended.is_empty() {
@@ -246,6 +258,10 @@ impl Log {
         files.pin(Arc::clone(&job.output));
         let mut segment = Segment::with_files(files, job.size, self.segments[place].created);
         segment.has_txn_index = self.segments[place].has_txn_index;
+        segment.txn_crc = self.segments[place].txn_crc;
+        segment.files.set_txn_index_suspect(job.source.is_txn_index_suspect());
+        // Other bad blocks were copied as corrupt bytes.
+        segment.files.needs_scrub.store(!job.source.bad_blocks.is_empty(), Ordering::Relaxed);
         if let Err(error) = segment.replace_indexes(std::mem::take(&mut job.indexed)) {
             segment.files.distrust(&error.to_string());
         }

@@ -9,11 +9,9 @@ use super::core::Log;
 use super::damage::Ledger;
 use super::durable::Durable;
 use super::error::Error;
-use super::files;
 use super::index::TimeEntry;
 use super::producers::{Producers, Stored};
 use super::scan::{Scanner, Step};
-use super::segment::Segment;
 use super::txn_index;
 use crate::env::disk::{Disk, OpenMode};
 use crate::limits::SMALL_FILE_BYTES_MAX;
@@ -78,10 +76,12 @@ pub(super) fn write(disk: &dyn Disk, dir: &Path, bytes: &[u8]) -> io::Result<()>
     disk.open(&dir.join(FILE), OpenMode::CreateOrWrite)?.write_all_at(bytes, 0)
 }
 
-/// The aborted transactions of a segment that end before `upto`, and their checksum.
-fn aborted_before(segment: &Segment, upto: Offset) -> Option<(Vec<AbortedTransaction>, u32)> {
-    let mut entries =
-        if segment.has_txn_index { txn_index::read(&segment.files).ok()?? } else { Vec::new() };
+/// The aborted transactions that end before `upto`, and their checksum.
+fn aborted_before(
+    entries: io::Result<Option<Vec<AbortedTransaction>>>,
+    upto: Offset,
+) -> Option<(Vec<AbortedTransaction>, u32)> {
+    let mut entries = entries.ok()??;
     entries.retain(|entry| entry.last_offset < upto);
     let crc = txn_index::checksum_of(&entries);
     Some((entries, crc))
@@ -110,7 +110,7 @@ impl Log {
                 (active.positions.count(), active.positions.last().map(|entry| entry.offset)),
                 (active.times.count(), active.times.last().map(|entry| entry.offset)),
             ],
-            aborted_crc: aborted_before(active, self.end)?.1,
+            aborted_crc: aborted_before(txn_index::verified(active), self.end)?.1,
             producers: self.producers.to_stored(),
         };
         self.resumable = Some((content.segment, content.position));
@@ -126,11 +126,7 @@ impl Log {
         let Some(durable) = durable.filter(|_| self.damage == Ledger::default()) else {
             return Ok(None);
         };
-        let bytes = files::read_small(&*self.disk, &self.dir.join(FILE));
-        let bytes = match bytes {
-            Err(Error::Malformed { .. }) => None,
-            other => other?,
-        };
+        let bytes = self.shared.read_derived(&*self.disk, &self.dir.join(FILE))?;
         let segment = &self.segments[place];
         let Some(content) = bytes.and_then(|bytes| decode(&bytes)).filter(|content| {
             content.segment == segment.base()
@@ -152,7 +148,7 @@ impl Log {
             && segment.positions.last_of(files, positions).map(|entry| entry.offset)
                 == last_position
             && segment.times.last_of(files, times).map(|entry| entry.offset) == last_time;
-        let aborted = aborted_before(segment, offset);
+        let aborted = aborted_before(txn_index::stored(segment), offset);
         let aborted = aborted.filter(|(_, crc)| matches && *crc == content.aborted_crc);
         Ok(aborted.map(|(aborted, _)| Resume {
             cursor: (position, offset),

@@ -3,15 +3,18 @@
 use super::core::Log;
 use super::error::Error;
 use super::files::FileKind;
+use super::index_check::IndexCheck;
 use super::placeholder::placeholder;
 use super::quarantine::Reason;
 use super::room::is_room;
 use super::segment::Segment;
 use super::segment_files::SegmentFiles;
+use super::txn_index;
 use super::walk::{End, Extent, HEADER_BYTES, Hole, Item, Walker};
 use crate::env::disk::OpenMode;
 use crate::limits::SCAN_BUFFER_BYTES;
 use crate::types::Offset;
+use crate::types::mutant::Planted;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,6 +30,7 @@ pub(crate) struct ScrubJob {
     evicts: bool,
     holes: Vec<Hole>,
     file: FileState,
+    has_wrong_index: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,8 +64,10 @@ impl ScrubJob {
             self.file = FileState::Unlinked;
         }
         let mut walker = Walker::new(&*file, self.extent);
+        let mut indexes = IndexCheck::load(&self.files, self.extent);
         let mut paced = 0;
         while let Some(item) = walker.step().map_err(Error::io(&path))? {
+            indexes.observe(&item);
             if let Item::Hole(hole) = item {
                 self.holes.push(hole);
             }
@@ -76,11 +82,40 @@ impl ScrubJob {
                 }
             }
         }
+        self.has_wrong_index = indexes.is_wrong();
+        if Planted::ScrubReadErrorIgnored.is_active() {
+            self.files.bad_blocks.take_news();
+            self.files.bad_blocks.check().map_err(Error::io(&path))?;
+        }
         Ok(())
     }
 }
 
 impl Log {
+    /// Whether a repair has something to do: a corrupt range, or a file that a read found wrong.
+    pub(crate) fn needs_repair(&self) -> bool {
+        let is_suspect = |segment: &Segment| {
+            segment.files.is_txn_index_suspect()
+                || segment.files.bad_blocks.has_news()
+                || segment.files.needs_scrub.load(Ordering::Relaxed)
+        };
+        self.damaged_from().is_some() || self.segments.iter().any(is_suspect)
+    }
+
+    /// The base offsets of the segments in which a read met a fault that it could not report.
+    pub(crate) fn take_suspect_segments(&self) -> Vec<Offset> {
+        let suspect = self.segments.iter().filter(|segment| {
+            let files = &segment.files;
+            files.bad_blocks.take_news() | files.needs_scrub.swap(false, Ordering::Relaxed)
+        });
+        suspect.map(Segment::base).collect()
+    }
+
+    /// Whether a hole in the segment at `place` is ready for its repair.
+    pub(super) fn is_isolated(&self, place: usize, hole: &Hole) -> bool {
+        hole.has_placeholder || self.segments[place].files.bad_blocks.overlaps(&hole.bytes)
+    }
+
     /// Prepares to verify the segment that holds `offset`.
     pub(crate) fn start_scrub(&self, offset: Offset) -> ScrubJob {
         let place = self.segment_at(offset.max(self.start));
@@ -93,6 +128,7 @@ impl Log {
                 && self.segments[place].files.is_cold(self.clock.now()),
             holes: Vec::new(),
             file: FileState::Present,
+            has_wrong_index: false,
         }
     }
 
@@ -125,16 +161,50 @@ impl Log {
         for hole in &job.holes {
             if !hole.offsets.is_empty() {
                 self.isolate(base, hole, Reason::Corrupt)?;
-            } else if job.next().is_some() {
+            } else if job.next().is_some() && !job.files.bad_blocks.overlaps(&hole.bytes) {
                 self.trim_hole(base, hole)?;
             }
         }
         let scrubbed = base..job.extent.end.offset().unwrap_or(base);
+        let known = self.damage.holes.len();
         self.damage.holes.retain(|from, _| {
             !scrubbed.contains(from) || job.holes.iter().any(|hole| hole.offsets.start == *from)
         });
+        let was_damaged = self.damage.holes.len() < known || !job.files.bad_blocks.is_empty();
+        self.check_derived(place, job, was_damaged && job.holes.is_empty())?;
         self.damage.reported.take_if(|from| Some(*from) == job.reported);
         self.settle_damage()
+    }
+
+    /// Has what is derived from a scrubbed segment rebuilt where it is wrong. If the segment
+    /// `has_healed` by itself, all of it may lack the batches that could not be read.
+    fn check_derived(
+        &mut self,
+        place: usize,
+        job: &ScrubJob,
+        has_healed: bool,
+    ) -> Result<(), Error> {
+        let segment = &self.segments[place];
+        if has_healed || job.has_wrong_index {
+            segment.files.distrust("it does not match the batches");
+            self.repair_indexes()?;
+        }
+        let segment = &self.segments[place];
+        let path = segment.files.path(FileKind::TxnIndex);
+        if segment.has_txn_index && !self.disk.exists(&path).map_err(Error::io(&path))? {
+            // A descriptor that is still open hides the deletion from reads.
+            segment.files.set_txn_index_suspect(true);
+        }
+        txn_index::verified(segment).map_err(segment.io())?;
+        if has_healed {
+            segment.files.bad_blocks.clear();
+            if self.segment_end(place) > self.replayed_from || self.txn_checksums_crc.is_some() {
+                self.owe_rebuild(place)?;
+                let rebuilt = self.rebuild_producers_and_aborted(job.extent.base, place);
+                self.or_fail(rebuilt)?;
+            }
+        }
+        Ok(())
     }
 
     /// The place of a segment that was read without the lock, if it is still as it was.
@@ -163,6 +233,10 @@ impl Log {
             return Ok(());
         }
         self.shared.counts.corrupt_ranges.fetch_add(u64::from(is_new), Ordering::Relaxed);
+        if self.segments[self.segment_at(base)].files.bad_blocks.overlaps(&hole.bytes) {
+            tracing::error!(dir = %self.dir.display(), %from, %upto, "the disk cannot read a range");
+            return self.save_damage();
+        }
         tracing::error!(dir = %self.dir.display(), %from, %upto, ?reason, "found an unreadable range");
         self.save_damage()?;
         let (mut place, mut bytes) = (self.segment_at(base), hole.bytes.clone());

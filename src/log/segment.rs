@@ -32,6 +32,8 @@ pub(super) struct Segment {
     /// Whether bytes were written that no flush has begun to sync.
     pub(super) dirty: bool,
     pub(super) has_txn_index: bool,
+    /// The checksum that the transaction index must have.
+    pub(super) txn_crc: u32,
     pub(super) created: TimestampMs,
     /// Largest timestamp of the first batch, from which time-based rolls count.
     first_timestamp: OnceLock<TimestampMs>,
@@ -95,6 +97,7 @@ impl Segment {
             blocks_end: size + blocks_ahead(size),
             dirty: false,
             has_txn_index: false,
+            txn_crc: 0,
             created,
             first_timestamp: OnceLock::new(),
             max: OnceLock::new(),
@@ -158,6 +161,7 @@ impl Segment {
         let files = SegmentFiles::new(Arc::clone(disk), Arc::clone(shared), dir, written.base);
         let mut segment = Self::with_files(files, written.size, created);
         segment.has_txn_index = written.has_txn_index;
+        segment.txn_crc = written.txn_crc;
         if let Some(max) = written.indexed.max {
             segment.max = OnceLock::from(max);
         }

@@ -3,6 +3,7 @@
 use super::files::{FileKind, path_of};
 use super::page_window::{Access, Readers, Span};
 use super::shared::Shared;
+use super::unreadable::BadBlocks;
 use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::limits::wal::SCRUB_KEEPS_CACHE_MS;
 use crate::types::{Offset, TimestampMs};
@@ -32,6 +33,11 @@ pub(super) struct SegmentFiles {
     pub(super) is_leaving: AtomicBool,
     /// Whether an index entry was found that does not fit the log.
     pub(super) suspect: AtomicBool,
+    /// Whether the transaction index failed its check. It is not used until it is rebuilt.
+    txn_index_suspect: AtomicBool,
+    /// Whether a lookup met a hole that the log does not know.
+    pub(super) needs_scrub: AtomicBool,
+    pub(super) bad_blocks: Arc<BadBlocks>,
     /// Whether it was written or read since [`Self::is_cold`] last looked, and when that last saw so.
     was_used: AtomicBool,
     used_ms: AtomicI64,
@@ -52,6 +58,12 @@ impl SegmentFiles {
     pub(super) fn new(disk: Arc<dyn Disk>, shared: Arc<Shared>, dir: &Path, base: Offset) -> Self {
         Self {
             id: shared.next_segment_id(),
+            bad_blocks: BadBlocks::new(
+                path_of(dir, base, FileKind::Log),
+                Arc::clone(&shared.read_errors),
+            ),
+            txn_index_suspect: AtomicBool::new(false),
+            needs_scrub: AtomicBool::new(false),
             base,
             dir: dir.to_owned(),
             disk,
@@ -74,14 +86,14 @@ impl SegmentFiles {
         self.pinned.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The log file, for reading.
+    /// The log file, for reading. Its bad blocks read as corrupt bytes.
     pub(super) fn log(&self) -> io::Result<Arc<dyn DiskFile>> {
-        match self.pinned() {
+        self.bad_blocks.around_opened(match self.pinned() {
             Some(file) => Ok(file),
             None => self.shared.open_files.get((self.id, FileKind::Log), || {
                 self.disk.open(&self.path(FileKind::Log), OpenMode::Read)
             }),
-        }
+        })
     }
 
     /// Takes note of bytes of the log file that were just written or read, and lets the system have
@@ -164,6 +176,23 @@ impl SegmentFiles {
         self.shared
             .open_files
             .get((self.id, kind), || self.disk.open(&self.path(kind), OpenMode::CreateOrWrite))
+    }
+
+    /// An empty index file in place of the old one, which may have been deleted while it was open.
+    pub(super) fn recreate_index(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
+        self.shared.open_files.forget(self.id);
+        self.shared
+            .open_files
+            .get((self.id, kind), || self.disk.open(&self.path(kind), OpenMode::CreateOrTruncate))
+    }
+
+    pub(super) fn is_txn_index_suspect(&self) -> bool {
+        self.txn_index_suspect.load(Ordering::Relaxed)
+    }
+
+    /// Returns the previous value.
+    pub(super) fn set_txn_index_suspect(&self, is_suspect: bool) -> bool {
+        self.txn_index_suspect.swap(is_suspect, Ordering::Relaxed)
     }
 
     /// Whether nothing is left but what is open.

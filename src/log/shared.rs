@@ -2,13 +2,14 @@
 
 use super::durable::DurableOffsets;
 use super::error::Error;
-use super::files::OpenFiles;
+use super::files::{OpenFiles, read_small};
 use super::page_window::PageWindow;
 use super::quarantine::{Quarantine, Quarantined};
 use super::removed::RemovedFiles;
 use super::segment_files::SegmentFiles;
 use super::space::Space;
 use super::tail::TailBudget;
+use super::unreadable::ReadErrors;
 use super::wal::{Wal, WalBounds, WalStats};
 use crate::env::buffers::Buffers;
 use crate::env::clock::Clock;
@@ -85,6 +86,7 @@ pub struct Shared {
     pub(super) durable: DurableOffsets,
     pub(super) quarantine: Quarantine,
     pub(super) counts: Counts,
+    pub(super) read_errors: Arc<ReadErrors>,
     pub(super) wal: OnceLock<Arc<Wal>>,
     gate: OnceLock<VersionGate>,
     segments: AtomicU64,
@@ -108,6 +110,7 @@ impl Shared {
             durable: DurableOffsets::new(Arc::clone(&disk), data_dir),
             quarantine: Quarantine::new(Arc::clone(&disk), data_dir),
             counts: Counts::default(),
+            read_errors: Arc::default(),
             wal: OnceLock::new(),
             gate: OnceLock::new(),
             space: Space::new(disk, data_dir, bounds.reserve_bytes),
@@ -174,6 +177,30 @@ impl Shared {
             scrub_passes: self.counts.scrub_passes.load(Ordering::Relaxed),
             corrupt_ranges: self.counts.corrupt_ranges.load(Ordering::Relaxed),
             repaired_ranges: self.counts.repaired_ranges.load(Ordering::Relaxed),
+        }
+    }
+
+    /// The logs in which a read has failed since the start. Never waits for the disk.
+    pub(crate) fn logs_with_read_errors(&self) -> Vec<String> {
+        self.read_errors.dirs()
+    }
+
+    /// Reads a small file that the log can do without. One that cannot be read is returned empty,
+    /// which every format treats as corrupt.
+    pub(super) fn read_derived(
+        &self,
+        disk: &dyn Disk,
+        path: &Path,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        match read_small(disk, path).or_else(|_| read_small(disk, path)) {
+            Err(error) if error.is_shortage() => Err(error),
+            Err(error) => {
+                if let Error::Io { source, .. } = &error {
+                    self.read_errors.note(path, source);
+                }
+                Ok(Some(Vec::new()))
+            }
+            read => read,
         }
     }
 

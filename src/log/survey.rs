@@ -36,7 +36,7 @@ pub(super) struct Evidence {
     pub(super) flushed: Option<Offset>,
     /// Whether `flushed` was recorded with every flush, rather than by a periodic checkpoint.
     is_current: bool,
-    redundancy: Redundancy,
+    pub(super) redundancy: Redundancy,
     is_compacted: bool,
 }
 

@@ -14,7 +14,6 @@ use super::walk::Item;
 use crate::types::Offset;
 use crate::types::mutant::Mutant;
 use std::io;
-use std::sync::Arc;
 
 impl Log {
     /// Cuts the log so that it ends at `offset`, or at the start of the batch that `offset` lies
@@ -71,6 +70,11 @@ impl Log {
     fn cut_from(&mut self, offset: Offset) -> Result<(), Error> {
         let place = self.segment_at(offset.plus(-1));
         let (position, end) = self.truncation_point(place, offset)?;
+        let (base, size) = (self.segments[place].base(), self.segments[place].size);
+        self.require(
+            end <= offset && position <= size,
+            format_args!("truncating to {offset} at {end}, position {position} of segment {base}"),
+        )?;
         self.lower_durable(end)?;
         self.remove_back_to(place + 1)?;
         if position < self.active().size {
@@ -96,12 +100,14 @@ impl Log {
         if !active.has_txn_index {
             return Ok(());
         }
-        let files = Arc::clone(&active.files);
-        let path = files.path(FileKind::TxnIndex);
-        let cut = || -> io::Result<()> {
-            let mut entries = txn_index::read(&files)?.unwrap_or_default();
+        let path = active.files.path(FileKind::TxnIndex);
+        let mut cut = || -> io::Result<()> {
+            let entries =
+                if active.size == 0 { Some(Vec::new()) } else { txn_index::verified(active)? };
+            // A corrupt index is not used until it is rebuilt from the batches that remain.
+            let Some(mut entries) = entries else { return Ok(()) };
             entries.retain(|entry| entry.last_offset < end);
-            txn_index::replace(&files, &entries)?.sync_data()
+            txn_index::replace(active, &entries)?.sync_data()
         };
         cut().map_err(Error::io(&path))
     }

@@ -5,16 +5,20 @@
 //! ```
 //!
 //! Kafka's format has no checksum, and a lost entry turns aborted records into committed ones. So
-//! `txnindex-checksums` has a row for each index: base offset, segment size and CRC-32C. A row for
-//! another size is out of date. A wrong row only causes a rebuild.
+//! an open segment keeps the CRC-32C of the entries that it wrote, and every read is checked.
+//! `txnindex-checksums` carries it over a restart, in a row of base offset, segment size and CRC.
+//! An index without a matching row is rebuilt, so a row for no size records that a rebuild is owed.
 
 use super::checkpoint::{encode_rows, parse_rows};
 use super::config::AbortedTransaction;
 use super::core::Log;
-use super::files::{FileKind, read_small};
+use super::error::{Error, is_shortage};
+use super::files::{FileKind, replace_small};
+use super::recover::unless_full;
 use super::segment::Segment;
 use super::segment_files::SegmentFiles;
 use crate::env::disk::{DiskFile, OpenMode};
+use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use crate::types::{Offset, ProducerId};
 use std::collections::BTreeMap;
@@ -22,6 +26,8 @@ use std::io;
 use std::sync::Arc;
 
 const CHECKSUMS_FILE: &str = "txnindex-checksums";
+/// No segment has this size.
+const OWED: u64 = u64::MAX;
 
 /// Bytes of an entry.
 pub(super) const ENTRY_BYTES: usize = 34;
@@ -67,92 +73,190 @@ pub(super) fn decode_all(bytes: &[u8], base: Offset) -> Option<Vec<AbortedTransa
 }
 
 /// All entries of a segment; `None` when they are damaged.
-pub(super) fn read(files: &SegmentFiles) -> io::Result<Option<Vec<AbortedTransaction>>> {
+fn read(files: &SegmentFiles) -> io::Result<Option<Vec<AbortedTransaction>>> {
     let file = files.index(FileKind::TxnIndex)?;
     let mut bytes = vec![0; usize::try_from(file.len()?).unwrap_or(0)];
     let read = file.read_at(&mut bytes, 0)?;
     Ok(decode_all(&bytes[..read], files.base))
 }
 
+/// The entries in a segment's file, unchecked; `None` when they are malformed or unreadable.
+pub(super) fn stored(segment: &Segment) -> io::Result<Option<Vec<AbortedTransaction>>> {
+    if !segment.has_txn_index {
+        return Ok(Some(Vec::new()));
+    }
+    match read(&segment.files) {
+        Err(error) if !is_shortage(&error) => Ok(None),
+        read => read,
+    }
+}
+
+/// The entries of an open segment. `None` if they fail their check: a rebuild is then owed.
+pub(super) fn verified(segment: &Segment) -> io::Result<Option<Vec<AbortedTransaction>>> {
+    if Planted::TxnIndexTrusted.is_active() {
+        return stored(segment);
+    }
+    if segment.files.is_txn_index_suspect() {
+        return Ok(None);
+    }
+    let entries = stored(segment)?.filter(|entries| checksum_of(entries) == segment.txn_crc);
+    if entries.is_none() && !segment.files.set_txn_index_suspect(true) {
+        let path = segment.files.path(FileKind::TxnIndex);
+        tracing::error!(path = %path.display(), "a transaction index is corrupt; it will be rebuilt");
+    }
+    Ok(entries)
+}
+
 /// Adds an entry. Gives the file, which has to be synced: unlike the others, this index cannot be
 /// checked against the batch it points at.
 pub(super) fn append(
-    files: &SegmentFiles,
+    segment: &mut Segment,
     entry: &AbortedTransaction,
 ) -> io::Result<Arc<dyn DiskFile>> {
-    let file = files.index_for_writing(FileKind::TxnIndex)?;
+    let file = segment.files.index_for_writing(FileKind::TxnIndex)?;
+    segment.txn_crc = crc32c::crc32c_append(segment.txn_crc, &encode(entry));
     file.write_all_at(&encode(entry), file.len()?)?;
     Ok(file)
 }
 
 /// Replaces all entries. Gives the file, which has to be synced.
 pub(super) fn replace(
-    files: &SegmentFiles,
+    segment: &mut Segment,
     entries: &[AbortedTransaction],
 ) -> io::Result<Arc<dyn DiskFile>> {
-    let file = files.index_for_writing(FileKind::TxnIndex)?;
-    file.set_len(0)?;
+    segment.files.set_txn_index_suspect(true);
+    let file = segment.files.recreate_index(FileKind::TxnIndex)?;
+    segment.has_txn_index = true;
     let bytes: Vec<u8> = entries.iter().flat_map(encode).collect();
     if !bytes.is_empty() {
         file.write_all_at(&bytes, 0)?;
     }
+    segment.txn_crc = checksum_of(entries);
+    segment.files.set_txn_index_suspect(false);
     Ok(file)
-}
-
-/// The checksum of a segment's entries; `None` when they are unreadable.
-fn checksum(segment: &Segment) -> Option<u32> {
-    let entries = if segment.has_txn_index { read(&segment.files).ok()?? } else { Vec::new() };
-    Some(checksum_of(&entries))
 }
 
 pub(super) fn checksum_of(entries: &[AbortedTransaction]) -> u32 {
     entries.iter().fold(0, |crc, entry| crc32c::crc32c_append(crc, &encode(entry)))
 }
 
+/// Size and checksum by base offset; `None` when the file is malformed.
+fn parse_checksums(bytes: &[u8]) -> Option<BTreeMap<Offset, (u64, u32)>> {
+    let parse = |row: &str| {
+        let mut fields = row.split(' ');
+        let base = Offset(fields.next()?.parse().ok()?);
+        Some((base, (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?)))
+    };
+    parse_rows(std::str::from_utf8(bytes).ok()?)?.into_iter().map(parse).collect()
+}
+
 impl Log {
-    /// The recorded checksums, by base offset and size of the segment.
-    fn txn_checksums(&self) -> BTreeMap<(Offset, u64), u32> {
-        let bytes = read_small(&*self.disk, &self.dir.join(CHECKSUMS_FILE)).ok().flatten();
-        let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
-        let parse = |row: &str| {
-            let mut fields = row.split(' ');
-            let key = (Offset(fields.next()?.parse().ok()?), fields.next()?.parse().ok()?);
-            Some((key, fields.next()?.parse().ok()?))
+    /// Checks the transaction indexes at a start. Returns the place of the first that is malformed,
+    /// altered, missing or not vouched for.
+    pub(super) fn load_txn_checksums(&mut self) -> Result<Option<usize>, Error> {
+        let bytes = self.shared.read_derived(&*self.disk, &self.dir.join(CHECKSUMS_FILE))?;
+        self.txn_checksums_crc = bytes.as_deref().map(crc32c::crc32c);
+        let Some(rows) = bytes.as_deref().map_or(Some(BTreeMap::new()), parse_checksums) else {
+            // A bad block may not be writable either.
+            let path = self.dir.join(CHECKSUMS_FILE);
+            let owed = encode_rows([format!("{} {OWED} 0", self.segments[0].base())].into_iter());
+            unless_full(
+                replace_small(&*self.disk, &path, owed.as_bytes()).map_err(Error::io(&path)),
+            )?;
+            return Ok(Some(0));
         };
-        parse_rows(&text).into_iter().flatten().filter_map(parse).collect()
+        let needs_rows = self.shared.supports(Feature::Transactions);
+        for (place, segment) in self.segments.iter_mut().enumerate() {
+            let Some(entries) = stored(segment).map_err(segment.io())? else {
+                return Ok(Some(place));
+            };
+            segment.txn_crc = checksum_of(&entries);
+            let is_vouched = match rows.get(&segment.base()) {
+                Some(row) => *row == (segment.size, segment.txn_crc),
+                None => !(segment.has_txn_index && needs_rows),
+            };
+            if !is_vouched {
+                return Ok(Some(place));
+            }
+        }
+        Ok(None)
     }
 
-    /// The place of the first segment whose transaction index is malformed, altered or missing.
-    pub(super) fn first_damaged_txn_index(&self) -> Option<usize> {
-        let recorded = self.txn_checksums();
-        self.segments.iter().position(|segment| {
-            let expected = recorded.get(&(segment.base(), segment.size));
-            checksum(segment).is_none_or(|found| expected.is_some_and(|crc| *crc != found))
-        })
+    /// Replaces the index of the segment at `place`. The next flush syncs it.
+    pub(super) fn write_txn_index(
+        &mut self,
+        place: usize,
+        entries: &[AbortedTransaction],
+    ) -> Result<(), Error> {
+        let segment = &mut self.segments[place];
+        if !segment.has_txn_index && entries.is_empty() {
+            segment.txn_crc = 0;
+            segment.files.set_txn_index_suspect(false);
+            return Ok(());
+        }
+        let path = segment.files.path(FileKind::TxnIndex);
+        let written = replace(segment, entries).map_err(Error::io(&path))?;
+        self.unsynced_files.push(written);
+        self.names_changed = true;
+        Ok(())
     }
 
-    /// Records the checksums. Those of segments before `changed_from` are kept where known, so that
-    /// corruption is never recorded as correct.
-    pub(super) fn record_txn_checksums(&mut self, changed_from: Offset) {
-        let has_index = self.segments.iter().any(|segment| segment.has_txn_index);
-        if !has_index || !self.shared.supports(Feature::Transactions) {
+    /// Records, durably, that producer state and transaction indexes from the segment at `place` on
+    /// are about to be out of date. A start rebuilds them, unless new checksums are recorded first.
+    pub(super) fn owe_rebuild(&mut self, place: usize) -> Result<(), Error> {
+        if !self.shared.supports(Feature::Transactions) {
+            return Ok(());
+        }
+        self.segments[place].files.set_txn_index_suspect(true);
+        let (path, text) = (self.dir.join(CHECKSUMS_FILE), self.txn_checksums_text());
+        self.txn_checksums_crc = Some(crc32c::crc32c(text.as_bytes()));
+        replace_small(&*self.disk, &path, text.as_bytes()).map_err(Error::io(&path))
+    }
+
+    fn txn_checksums_text(&self) -> String {
+        let row = |segment: &Segment| {
+            let is_owed = segment.files.is_txn_index_suspect();
+            let size = if is_owed { OWED } else { segment.size };
+            (segment.has_txn_index || is_owed)
+                .then(|| format!("{} {size} {}", segment.base(), segment.txn_crc))
+        };
+        encode_rows(self.segments.iter().filter_map(row))
+    }
+
+    /// Records the checksums if they have changed, as a compaction does.
+    pub(super) fn update_txn_checksums(&mut self) {
+        if self.txn_checksums_crc != Some(crc32c::crc32c(self.txn_checksums_text().as_bytes())) {
+            self.record_txn_checksums();
+        }
+    }
+
+    /// Records the checksums. The next flush syncs them.
+    pub(super) fn record_txn_checksums(&mut self) {
+        if !self.shared.supports(Feature::Transactions) {
             return;
         }
-        let recorded = self.txn_checksums();
-        let rows =
-            self.segments.iter().filter(|segment| segment.has_txn_index).filter_map(|segment| {
-                let (base, size) = (segment.base(), segment.size);
-                let known = recorded.get(&(base, size)).filter(|_| base < changed_from);
-                Some(format!("{base} {size} {}", known.copied().or_else(|| checksum(segment))?))
-            });
-        let text = encode_rows(rows);
         let path = self.dir.join(CHECKSUMS_FILE);
-        let file = self.disk.open(&path, OpenMode::CreateOrTruncate);
-        match file.and_then(|file| file.write_all_at(text.as_bytes(), 0).map(|()| file)) {
-            Ok(file) => self.unsynced_files.push(file),
+        let is_needed = self.txn_checksums_crc.is_some()
+            || self.segments.iter().any(|segment| segment.has_txn_index);
+        if !is_needed {
+            return;
+        }
+        let text = self.txn_checksums_text();
+        let crc = Some(crc32c::crc32c(text.as_bytes()));
+        // Not truncated first: a start that finds it malformed reads the whole log.
+        let written = self.disk.open(&path, OpenMode::CreateOrWrite).and_then(|file| {
+            file.write_all_at(text.as_bytes(), 0)?;
+            file.set_len(text.len() as u64).map(|()| file)
+        });
+        match written {
+            Ok(file) => {
+                self.unsynced_files.push(file);
+                self.txn_checksums_crc = crc;
+            }
             // A full disk must not fail a start or a stop for this.
             Err(error) => {
-                tracing::warn!(%error, path = %path.display(), "no checksums were written")
+                tracing::warn!(%error, path = %path.display(), "no checksums were written");
+                self.txn_checksums_crc = Some(0);
             }
         }
         self.names_changed = true;

@@ -102,6 +102,7 @@ impl Evidence {
 }
 
 fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
+    partition.verify_tail();
     // The epoch is read first: if the log changes afterwards, the report is rejected as outdated.
     let offsets = partition.offsets().ok()?;
     let summary = partition.log_summary()?;

@@ -10,9 +10,11 @@
 
 use super::follow::view_of;
 use super::{Aftermath, Inner, Partition};
+use crate::limits::storage::{ELECTION_VERIFY_BYTES_MAX, REPAIR_READ_BYTES_MAX};
 use crate::log::{self, Damage, Log, ReadPlan, Reason};
 use crate::replica::{FlushReport, Input};
 use crate::rpc::replica::ReplicaError;
+use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use bytes::Bytes;
@@ -53,6 +55,32 @@ impl Partition {
     #[must_use]
     pub fn damaged_from(&self) -> Option<Offset> {
         self.lock().log.as_ref().and_then(Log::damaged_from)
+    }
+
+    /// Reads the records above the high watermark, once in a leader epoch. No other replica may have
+    /// them, so an election has to know whether they are intact. May wait for the disk.
+    pub(crate) fn verify_tail(&self) {
+        let mut from = {
+            let mut inner = self.lock();
+            let epoch = Some(inner.replica.leader_epoch());
+            let is_verified = std::mem::replace(&mut inner.tail_verified_in, epoch) == epoch;
+            if is_verified || Planted::DamagedTailOutranks.is_active() {
+                return;
+            }
+            inner.replica.high_watermark()
+        };
+        let mut budget = ELECTION_VERIFY_BYTES_MAX;
+        while budget > 0 {
+            let plan =
+                |log: &Log| log.read(from, log.log_end_offset(), REPAIR_READ_BYTES_MAX, true);
+            let Some(Ok(plan)) = self.lock().log.as_ref().map(plan) else { return };
+            let batches = match plan.execute() {
+                Ok(batches) => batches,
+                Err(error) => return self.found_damage(&error),
+            };
+            let Some(next) = super::next_offset(&batches) else { return };
+            (from, budget) = (next, budget.saturating_sub(batches.len()));
+        }
     }
 
     /// No leader epoch newer than `newest` was ever decided: a log that has one is damaged there. (No
@@ -161,6 +189,11 @@ impl Inner {
         if self.replica.leader().is_none_or(|leader| leader.isr().len() == 1) {
             return Aftermath::default();
         }
+        self.resign(damaged_at)
+    }
+
+    /// Stops a leader, which also takes it out of the ISR and the ELR.
+    pub(super) fn resign(&mut self, damaged_at: Offset) -> Aftermath {
         self.has_yielded = true;
         self.fail(&format!("corrupt at {damaged_at}; another replica takes over"))
     }

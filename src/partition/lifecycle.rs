@@ -132,6 +132,8 @@ impl Partition {
             must_refetch,
             has_yielded: false,
             is_flush_postponed: false,
+            is_failure_unreported: false,
+            tail_verified_in: None,
         };
         let partition = Arc::new_cyclic(|myself| Self {
             name: options.name,
@@ -211,16 +213,17 @@ impl Partition {
         self.retry_flush();
     }
 
-    /// Repeats a flush that found no file descriptor, and has one report a failed background sync.
+    /// Repeats a flush that found no file descriptor, and reports a failed background sync or a panic.
     pub(crate) fn retry_flush(&self) {
-        let is_due = {
+        let aftermath = {
             let mut inner = self.lock();
-            std::mem::take(&mut inner.is_flush_postponed)
-                || inner.log.as_ref().is_some_and(Log::has_failed_in_background)
+            let flush = std::mem::take(&mut inner.is_flush_postponed)
+                || inner.log.as_ref().is_some_and(Log::has_failed_in_background);
+            let is_unreported = std::mem::take(&mut inner.is_failure_unreported);
+            let failed = is_unreported.then(|| inner.failure.clone()).flatten();
+            Aftermath { flush, wake: is_unreported, failed, ..Aftermath::default() }
         };
-        if is_due {
-            self.request_flush();
-        }
+        self.finish(aftermath);
     }
 
     /// Whether the replica is stopped although its disk works, so that reopening brings it back.

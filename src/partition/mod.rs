@@ -9,12 +9,13 @@
 //!   under it.
 //! - A produce with `acks=all` is answered only after the high watermark passed it; a duplicate
 //!   only after it passed the original (`DurableAcknowledgement`).
-//! - After a failed write or sync the replica is stopped: nothing it holds is acknowledged.
+//! - After a failed write, sync or assertion the replica is stopped: nothing it holds is acknowledged.
 //!
 //! Must never: decide who leads, or look at the metadata.
 
 mod ahead;
 mod append;
+mod assertions;
 mod changes;
 mod committed;
 mod compact;
@@ -138,6 +139,10 @@ struct Inner {
     has_yielded: bool,
     /// Whether a flush found no file descriptor, and has to be repeated.
     is_flush_postponed: bool,
+    /// Whether the node has yet to be told of `failure`.
+    is_failure_unreported: bool,
+    /// The leader epoch in which the records above the high watermark were last verified.
+    tail_verified_in: Option<LeaderEpoch>,
 }
 
 /// What is left to do once the lock is released.
@@ -273,12 +278,8 @@ impl Partition {
             Err(poisoned) => {
                 self.inner.clear_poison();
                 let mut inner = poisoned.into_inner();
-                let effects = replica::step(&mut inner.replica, Input::StorageFailed);
-                let _ = inner.apply(effects);
-                inner.failure.get_or_insert_with(|| {
-                    "a panic left the partition's state unknown; restart the node".to_owned()
-                });
-                inner.waiters.fail_all(Outcome::Failed);
+                let _ = inner.halt("a panic left the partition's state unknown; restart the node");
+                inner.is_failure_unreported = true;
                 inner
             }
         }
@@ -338,7 +339,10 @@ impl Partition {
 impl Inner {
     fn step(&mut self, input: Input) -> Aftermath {
         let effects = replica::step(&mut self.replica, input);
-        self.apply(effects)
+        match self.check_step(&effects) {
+            Ok(()) => self.apply(effects),
+            Err(what) => self.halt(&format!("assertion failed: {what}")),
+        }
     }
 
     fn apply(&mut self, effects: Vec<Effect>) -> Aftermath {

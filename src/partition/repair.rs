@@ -9,6 +9,7 @@ use crate::log::{self, Log, RepairJob, is_filler};
 use crate::protocol::records::BatchIter;
 use crate::replica::Follower;
 use crate::rpc::replica::{RangeRequest, ReplicaError};
+use crate::types::mutant::Planted;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
 
@@ -17,13 +18,50 @@ impl Partition {
     /// it may wait, or cancel by returning false.
     ///
     /// # Errors
-    /// [`Error::Storage`] if a segment cannot be read.
+    /// [`Error::Storage`] if a segment cannot be opened or isolated. A replica with peers is then
+    /// stopped. Bad blocks are no error: they count as corrupt.
     pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<(), Error> {
         let mut next = Some(Offset::ZERO);
         while let Some(offset) = next.filter(|_| pace(SCRUB_SEGMENT_COST_BYTES)) {
             next = self.scrub_segment(offset, pace)?;
         }
+        self.rebuild_txn_indexes()
+    }
+
+    /// Whether [`Self::repair`] has something to do.
+    pub(crate) fn needs_repair(&self) -> bool {
+        self.lock().log.as_ref().is_some_and(Log::needs_repair)
+    }
+
+    /// Rebuilds the transaction indexes that failed their check.
+    fn rebuild_txn_indexes(&self) -> Result<(), Error> {
+        let segments = self.lock().log.as_ref().map_or(0, Log::segment_count);
+        for _ in 0..segments {
+            let rebuilt = self.change_log(|log| log.start_txn_rebuild()).and_then(|job| {
+                let Some(mut job) = job else { return Ok(false) };
+                job.run()?;
+                self.change_log(|log| log.finish_txn_rebuild(job)).map(|()| true)
+            });
+            match rebuilt {
+                Ok(true) => self.request_flush(),
+                Ok(false) | Err(log::Error::Moved | log::Error::CalledOff) => return Ok(()),
+                Err(error @ log::Error::Corrupt { .. }) => {
+                    self.found_damage(&error);
+                    return Ok(());
+                }
+                Err(error) => return Err(self.cannot_serve(Offset::ZERO, error)),
+            }
+        }
         Ok(())
+    }
+
+    /// A leader that cannot mend its own files yields to an in-sync replica.
+    fn cannot_serve(&self, from: Offset, error: log::Error) -> Error {
+        if !error.is_shortage() {
+            let aftermath = self.lock().yield_leadership(from);
+            self.finish(aftermath);
+        }
+        error.into()
     }
 
     /// Returns the base offset of the next segment.
@@ -38,7 +76,14 @@ impl Partition {
         match job.run(pace).and_then(|()| self.change_log(|log| log.finish_scrub(&job))) {
             Ok(()) | Err(log::Error::Moved) => Ok(job.next()),
             Err(log::Error::CalledOff) => Ok(None),
-            Err(error) => Err(error.into()),
+            Err(error) => {
+                let is_fault = error.is_disk_fault() && !Planted::ScrubReadErrorIgnored.is_active();
+                if is_fault && self.lock().replica_count > 1 {
+                    // In the ISR, it would count as a good copy.
+                    self.fail(&error.to_string());
+                }
+                Err(error.into())
+            }
         }
     }
 
@@ -65,7 +110,8 @@ impl Partition {
     }
 
     /// Locates reported corruption, and repairs each hole for which `fetch` finds a peer to answer
-    /// with [`Self::read_range`]. Returns the number of holes that were repaired.
+    /// with [`Self::read_range`]. Rebuilds corrupt transaction indexes. Returns the number of holes
+    /// that were repaired.
     ///
     /// # Errors
     /// [`Error::Storage`]; the hole stays, and the repair can be repeated.
@@ -73,10 +119,19 @@ impl Partition {
         &self,
         fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
     ) -> Result<usize, Error> {
-        let reported = self.lock().log.as_ref().and_then(Log::reported_damage);
-        if let Some(offset) = reported {
+        let suspects = |log: &Log| (log.reported_damage(), log.take_suspect_segments());
+        let (reported, others) = self.lock().log.as_ref().map(suspects).unwrap_or_default();
+        for offset in reported.into_iter().chain(others) {
             self.scrub_segment(offset, &mut |_| true)?;
         }
+        let repaired = self.repair_holes(fetch)?;
+        self.rebuild_txn_indexes().map(|()| repaired)
+    }
+
+    fn repair_holes(
+        &self,
+        fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
+    ) -> Result<usize, Error> {
         let (holes, epoch) = {
             let mut inner = self.lock();
             if !inner.repairs_ranges() {
@@ -107,7 +162,7 @@ impl Partition {
             match self.repair_hole(request, batches, fetch) {
                 Ok(()) => repaired += 1,
                 Err(log::Error::Moved | log::Error::CalledOff) => {}
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(self.cannot_serve(hole.from, error)),
             }
         }
         Ok(repaired)
@@ -140,16 +195,23 @@ impl Partition {
         let aftermath = {
             let mut inner = self.lock();
             let Some(leader) = inner.replica.leader() else { return };
-            let mut in_sync = leader.followers().filter(|(node, _)| leader.isr().contains(node));
-            let none_has_it =
-                in_sync.all(|(_, progress)| progress.end.is_some_and(|end| end < hole.upto));
-            drop(in_sync);
-            // Records from before this leadership may be committed without this leader knowing.
-            if !none_has_it || hole.upto <= leader.epoch_start().max(inner.replica.high_watermark())
-            {
+            // An electable replica has every committed record, so one that ends before the hole
+            // does proves that the rest is uncommitted, whatever this leader knows.
+            let high_watermark = inner.replica.high_watermark();
+            let is_alone = leader.isr().len() == 1;
+            let electable = if is_alone { &inner.elr } else { leader.isr() };
+            let ends: Vec<_> = leader
+                .followers()
+                .filter(|(node, one)| electable.contains(node) && one.broker_epoch.is_some())
+                .filter_map(|(_, progress)| progress.end)
+                .collect();
+            let is_stuck = |end: &Offset| (high_watermark..hole.upto).contains(end);
+            let is_kept = Planted::DamagedTailOutranks.is_active()
+                && (is_alone || hole.upto <= leader.epoch_start());
+            if is_kept || ends.is_empty() || !ends.iter().all(is_stuck) {
                 return;
             }
-            inner.yield_leadership(hole.from)
+            inner.resign(hole.from)
         };
         self.finish(aftermath);
     }

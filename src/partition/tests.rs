@@ -699,3 +699,27 @@ fn before_a_log_is_cut_the_checkpoint_promises_less() {
     assert_eq!(answer(), Offset(1));
     assert_eq!(promised(), Offset(1));
 }
+
+#[test]
+fn a_violated_assertion_acknowledges_nothing_and_takes_the_replica_offline() {
+    let fixture = Fixture::led();
+    fixture.append(Acks::All, &["not flushed"]).expect("appended");
+    fixture.partition.step(Input::Flushed { upto: Offset(1) });
+    let failure = fixture.partition.failure().expect("stopped");
+    assert!(failure.starts_with("assertion failed") && !fixture.partition.can_reopen());
+    assert_eq!(*fixture.heard.0.lock().expect("not poisoned"), [failure]);
+    assert!(matches!(fixture.append(Acks::All, &["more"]), Err(Error::Storage(_))));
+}
+
+#[test]
+fn the_node_is_told_of_a_panic_under_the_lock() {
+    let fixture = Fixture::led();
+    let partition = Arc::clone(&fixture.partition);
+    let panicking = std::thread::spawn(move || {
+        let _held = partition.lock();
+        panic!("on purpose");
+    });
+    assert!(panicking.join().is_err());
+    (0..2).for_each(|_| fixture.partition.tick());
+    assert_eq!(fixture.heard.0.lock().expect("not poisoned").len(), 1);
+}

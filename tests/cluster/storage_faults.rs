@@ -117,3 +117,54 @@ fn the_scrub_finds_corruption_on_every_replica_and_peers_repair_it_online() {
     assert_eq!(consume(&cluster, "0"), Ok((0..7).collect()));
     cluster.wait_healthy();
 }
+
+#[test]
+fn a_deleted_directory_is_found_offline_and_its_loss_is_recorded() {
+    let mut cluster = Cluster::start(1);
+    cluster.create_topic("t", 1, 1, &[]);
+    cluster.create_topic("deleted", 1, 1, &[]);
+    cluster.produce("deleted", "record\n");
+    produce(&cluster, 0..2);
+    cluster.output("topic delete deleted");
+    let dir = cluster.node(1).data().to_owned();
+    cluster.node(1).terminate();
+    log_command(&dir, &["verify"], 0);
+    fs::remove_dir_all(dir.join("logs/t-0")).unwrap();
+    let found = log_command(&dir, &["verify", "-o", "jsonl"], 1).text();
+    assert!(
+        found.contains(r#""first_offset":0,"last_offset":1,"detail":"the directory"#),
+        "{found}"
+    );
+    log_command(&dir, &["repair", "--apply"], 0);
+    log_command(&dir, &["verify"], 0);
+    cluster.restart(1);
+    produce(&cluster, 2..3);
+    assert_eq!(consume(&cluster, "0"), Ok(vec![2]));
+    cluster.wait_for_output(&["cluster", "health"], "lost records");
+    fs::rename(dir.join("quarantine"), dir.join("acknowledged")).unwrap();
+    cluster.wait_healthy();
+}
+
+/// Does what `records_unreadable` and `records_lost` advise.
+#[test]
+fn the_advice_for_a_range_that_no_replica_has_works() {
+    let mut cluster = Cluster::start(3);
+    cluster.create_topic("t", 1, 2, &[]);
+    produce(&cluster, 0..3);
+    let replicas = cluster.view().unwrap()[&("t".to_owned(), 0)].replicas.clone();
+    for id in &replicas {
+        zero_batch(&segment(&mut cluster, *id), 1);
+    }
+    for id in &replicas {
+        cluster.node(*id).terminate();
+        log_command(cluster.node(*id).data(), &["repair", "--apply"], 0);
+        cluster.restart(*id);
+        cluster.wait_in_sync(LIMIT);
+    }
+    assert_eq!(consume(&cluster, "0"), Ok(vec![0, 2]));
+    for id in replicas {
+        let dir = cluster.node(id).data();
+        fs::rename(dir.join("quarantine"), dir.join("acknowledged")).unwrap();
+    }
+    cluster.wait_healthy();
+}

@@ -138,6 +138,16 @@ fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
             Err(error) => rows.push(Row::new(name, Status::Failed, error.to_string())),
         }
     }
+    if args.partition.is_empty() && !args.metadata {
+        rows.extend(logs.unnamed_missing().iter().map(|(topic_id, index)| {
+            let detail = "the directory is missing; the node creates it again when it starts";
+            Row::new(
+                &format!("partition {index} of topic {topic_id}"),
+                Status::Failed,
+                detail.to_owned(),
+            )
+        }));
+    }
     status.finish();
     Ok(rows)
 }
@@ -208,7 +218,7 @@ fn check_partition(
         last_offset: (from < upto).then_some(upto - 1),
         ..Row::new(name, status, detail)
     };
-    if found.damage.is_empty() {
+    if found.is_intact() {
         return Ok(vec![row(
             Status::Ok,
             format!("{} bytes", found.intact_bytes),
@@ -219,8 +229,20 @@ fn check_partition(
     if apply {
         logs.repair(name, Arc::new(SystemClock))?;
     }
+    if found.damage.is_empty() {
+        let (detail, repair) = match found.is_missing {
+            true => ("the directory is missing, but no records are", "create it again"),
+            false => ("a segment has bad blocks, but no records in them", "rewrite it"),
+        };
+        let status = if apply { Status::Repaired } else { Status::Corrupt };
+        let row = Row::new(name, status, detail.to_owned());
+        return Ok(vec![Row { repair: Some(repair.to_owned()), ..row }]);
+    }
     let rows = found.damage.iter().map(|damage| {
         let (status, detail, repair) = match damage.kind {
+            DamageKind::Corrupt if found.is_missing => {
+                (Status::Corrupt, "the directory is missing", "create it and skip the offsets")
+            }
             DamageKind::Corrupt => (
                 Status::Corrupt,
                 "records are corrupt or missing",

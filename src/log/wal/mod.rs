@@ -9,12 +9,14 @@
 //! - A log's entries are durably cancelled before its segments are truncated or rewritten, and
 //!   before its directory is opened again. So replay never brings back removed data.
 //! - An entry's segment has a durable name, and all bytes before the entry are durable.
+//! - Replay fills gaps. It never replaces an intact batch, even if a cancellation was lost.
 //! - When an entry cannot be written, its log syncs the segment instead.
 //!
 //! Locks, outermost first: a log's, `Wal::reclaim`, `Wal::unreplayed`, and then either a member's
 //! syncs or `Wal::writer`.
 
 mod entry;
+mod fit;
 mod member;
 mod overlay;
 mod reclaim;

@@ -12,7 +12,8 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(in crate::log) struct Overlay {
     pub(in crate::log) path: PathBuf,
-    segment: Arc<dyn DiskFile>,
+    /// `None` if replay creates it again.
+    segment: Option<Arc<dyn DiskFile>>,
     /// In the order of their positions.
     entries: Vec<Stored>,
 }
@@ -24,15 +25,16 @@ pub(in crate::log) fn overlaid(
     stream: &Stream,
     durable: &mut Option<Durable>,
 ) -> Result<Option<Overlay>, Error> {
-    let Some(plan) = stream.plan(disk, dir)? else { return Ok(None) };
+    let Some(plan) = stream.plan(disk, dir, *durable)? else { return Ok(None) };
     *durable = durable.map(|old| plan.raise(old));
-    let segment = disk.open(&plan.segment, OpenMode::Read).map_err(Error::io(&plan.segment))?;
+    let segment = (!plan.is_missing).then(|| disk.open(&plan.segment, OpenMode::Read));
+    let segment = segment.transpose().map_err(Error::io(&plan.segment))?;
     let intact = plan.accepted.iter().filter(|entry| entry.first_batch.is_some());
     Ok(Some(Overlay { entries: intact.cloned().collect(), path: plan.segment, segment }))
 }
 
 fn end_of(entry: &Stored) -> u64 {
-    entry.place.position + (entry.bytes.end - entry.bytes.start)
+    entry.in_segment().end
 }
 
 fn read_only() -> io::Result<()> {
@@ -43,7 +45,7 @@ impl DiskFile for Overlay {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let end = self.len()?.clamp(position, position + buffer.len() as u64);
         let buffer = &mut buffer[..(end - position) as usize];
-        let stored = self.segment.read_at(buffer, position)?;
+        let stored = self.segment.as_ref().map_or(Ok(0), |file| file.read_at(buffer, position))?;
         buffer[stored..].fill(0);
         let first = self.entries.partition_point(|entry| end_of(entry) <= position);
         for entry in self.entries[first..].iter().take_while(|entry| entry.place.position < end) {
@@ -57,11 +59,12 @@ impl DiskFile for Overlay {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.segment.len()?.max(self.entries.last().map_or(0, end_of)))
+        let stored = self.segment.as_ref().map_or(Ok(0), |file| file.len())?;
+        Ok(stored.max(self.entries.last().map_or(0, end_of)))
     }
 
     fn has_name(&self) -> io::Result<bool> {
-        self.segment.has_name()
+        self.segment.as_ref().map_or(Ok(true), |file| file.has_name())
     }
 
     fn write_all_at(&self, _: &[u8], _: u64) -> io::Result<()> {

@@ -1,19 +1,21 @@
 //! Writes the previous run's entries to their segments. Repeating that changes nothing.
 
+use super::entry::Place;
+use super::fit::Target;
 use super::scan::{Contents, Stored, Stream};
 use super::writer::{File, Live};
 use super::{DIR, Wal, lock};
-use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::env::disk::{Disk, OpenMode};
 use crate::env::spawn;
-use crate::limits::storage::STORED_BATCH_BYTES_MAX;
 use crate::limits::wal::WAL_THREADS;
-use crate::log::checkpoint::{read_topic_id, resembles};
+use crate::log::checkpoint::{read_topic_id, resembles, write_topic_id};
 use crate::log::durable::{Durable, key_of};
 use crate::log::error::Error;
 use crate::log::files::{FileKind, copy_range, path_of};
+use crate::log::open::{Listing, is_set_aside};
 use crate::log::quarantine::Reason;
 use crate::log::shared::Shared;
-use crate::protocol::records::BatchHeader;
+use crate::log::unreadable::BadBlocks;
 use crate::types::mutant::Planted;
 use crate::types::{LeaderEpoch, Offset};
 use std::collections::BTreeMap;
@@ -26,6 +28,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
     pub(super) segment: PathBuf,
+    /// Whether the segment, and perhaps its directory, has to be created again.
+    pub(super) is_missing: bool,
     /// The entries that fit the segment, and those after them, which do not.
     pub(super) accepted: &'a [Stored],
     rejected: &'a [Stored],
@@ -37,7 +41,10 @@ impl Plan<'_> {
     /// Adds the entries' evidence, so that recovery reports what is missing below it.
     pub(super) fn raise(&self, durable: Durable) -> Durable {
         match self.flushed {
-            Some((flushed, last_epoch)) if flushed > durable.flushed => {
+            // A newer epoch below the entries shows that they were truncated.
+            Some((flushed, last_epoch))
+                if flushed > durable.flushed && last_epoch >= durable.last_epoch =>
+            {
                 Durable { flushed, last_epoch, ..durable }
             }
             _ => durable,
@@ -46,51 +53,83 @@ impl Plan<'_> {
 }
 
 impl Stream {
-    /// Inspects the log in `dir`. `None` if the log or the segment was deleted.
-    pub(super) fn plan(&self, disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<Plan<'_>>, Error> {
+    /// Inspects the log in `dir`. `None` if the log or the segment was deleted on purpose.
+    pub(super) fn plan(
+        &self,
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        durable: Option<Durable>,
+    ) -> Result<Option<Plan<'_>>, Error> {
         let Some(first) = self.entries.first() else { return Ok(None) };
-        let segment = path_of(dir, first.place.segment, FileKind::Log);
-        let file = match disk.open(&segment, OpenMode::Read) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            opened => opened.map_err(Error::io(&segment))?,
-        };
         match read_topic_id(disk, dir) {
             Ok(Some(found)) if !resembles(found, self.topic_id) => return Ok(None),
-            Ok(_) | Err(Error::Malformed { .. }) => {}
-            Err(error) => return Err(error),
+            Err(error) if error.is_shortage() => return Err(error),
+            _ => {}
         }
-        let length = file.len().map_err(Error::io(&segment))?;
-        let mut proven = self.entries.len();
-        for (index, entry) in self.entries.iter().enumerate() {
-            if contradicts(&*file, length, entry).map_err(Error::io(&segment))? {
-                proven = index;
-                break;
+        let (disk, base) = (&**disk, first.place.segment);
+        let bases = Listing::read(disk, dir)?.bases;
+        let next = bases.iter().copied().find(|other| *other > base);
+        let segment = path_of(dir, base, FileKind::Log);
+        let is_missing = !bases.contains(&base);
+        let (proven, length) = if is_missing {
+            let was_set_aside = match dir.parent().zip(key_of(Some(self.topic_id), dir)) {
+                Some((logs_dir, key)) if bases.is_empty() => is_set_aside(disk, logs_dir, key)?,
+                _ => false,
+            };
+            if was_set_aside || !self.is_lost(disk, dir, &bases, durable)? {
+                return Ok(None);
             }
-        }
+            (self.entries.len(), 0)
+        } else {
+            let fit = |target: &Target<'_>| {
+                Ok((target.fitting(&self.entries, next, durable)?, target.length))
+            };
+            inspect(disk, dir, base, fit)?
+        };
         // A segment that lacks bytes before the first entry may be an older, divergent version.
-        let fitting = if first.place.position > length { 0 } else { proven };
+        let fitting = if (1..first.place.position).contains(&length) { 0 } else { proven };
         let (accepted, rejected) = self.entries.split_at(fitting);
         let flushed = self.entries[..proven].last().map(|last| (last.place.upto, last.place.epoch));
-        Ok(Some(Plan { segment, accepted, rejected, flushed }))
+        Ok(Some(Plan { segment, is_missing, accepted, rejected, flushed }))
+    }
+
+    /// Whether the entries' segment, which is not among `bases`, should still exist.
+    ///
+    /// `durable-offsets` is synced before retention, a truncation or the replica's deletion removes
+    /// a file. Compaction leaves a segment that covers the entries.
+    fn is_lost(
+        &self,
+        disk: &dyn Disk,
+        dir: &Path,
+        bases: &[Offset],
+        durable: Option<Durable>,
+    ) -> Result<bool, Error> {
+        let (Some(durable), Some(last)) = (durable, self.entries.last()) else { return Ok(false) };
+        let Place { segment: base, upto, .. } = last.place;
+        if upto <= durable.start || bases.iter().any(|other| (base..upto).contains(other)) {
+            return Ok(false);
+        }
+        let Some(before) = bases.iter().copied().rfind(|other| *other < base) else {
+            return Ok(true);
+        };
+        let end = inspect(disk, dir, before, |target| target.end_offset())?;
+        Ok(end == base || (end < base && durable.flushed > base))
     }
 }
 
-/// Whether another intact batch lies in the entry's place. Its cancellation was then lost.
-fn contradicts(segment: &dyn DiskFile, length: u64, entry: &Stored) -> io::Result<bool> {
-    let (position, mut head) = (entry.place.position, [0; BatchHeader::SIZE]);
-    let count = segment.read_at(&mut head, position)?;
-    let (Some((crc, epoch)), Ok(found)) = (entry.first_batch, BatchHeader::parse(&head[..count]))
-    else {
-        return Ok(false);
-    };
-    let bytes = found.total_bytes();
-    let is_same = found.crc == crc && found.leader_epoch <= epoch;
-    if is_same || bytes > STORED_BATCH_BYTES_MAX || position + bytes as u64 > length {
-        return Ok(false);
-    }
-    let mut batch = vec![0; bytes];
-    segment.read_at(&mut batch, position)?;
-    Ok(BatchHeader::parse_checked(&batch).is_ok())
+/// Opens the segment at `base` for `look`.
+fn inspect<T>(
+    disk: &dyn Disk,
+    dir: &Path,
+    base: Offset,
+    look: impl FnOnce(&Target<'_>) -> io::Result<T>,
+) -> Result<T, Error> {
+    let path = path_of(dir, base, FileKind::Log);
+    let looked = disk.open(&path, OpenMode::Read).and_then(|file| {
+        let file = BadBlocks::new(path.clone(), Arc::default()).around(file);
+        look(&Target { disk, dir, base, file: &*file, length: file.len()? })
+    });
+    looked.map_err(Error::io(&path))
 }
 
 type Streams = BTreeMap<String, Stream>;
@@ -177,7 +216,13 @@ impl Wal {
 
     fn replay(&self, name: &str, stream: &Stream) -> Result<(), Error> {
         let (shared, dir) = (self.shared()?, self.logs_dir.join(name));
-        let Some(plan) = stream.plan(&self.disk, &dir)? else { return Ok(()) };
+        let key = key_of(Some(stream.topic_id), &dir);
+        let Some(plan) = stream.plan(&self.disk, &dir, shared.durable.get(key)?)? else {
+            return Ok(());
+        };
+        if plan.is_missing {
+            self.recreate(&dir, stream, &plan.segment)?;
+        }
         if let Some((first, last)) = plan.rejected.first().zip(plan.rejected.last()) {
             let offsets = first.place.from..last.place.upto;
             tracing::error!(
@@ -199,8 +244,22 @@ impl Wal {
             if Planted::WalReplayNotSynced.is_active() { Ok(()) } else { segment.sync_data() }
         };
         write().map_err(Error::io(&plan.segment))?;
-        if let Some(key) = key_of(Some(stream.topic_id), &dir) {
+        if let Some(key) = key {
             shared.durable.update(key, |old| old.map(|old| plan.raise(old)))?;
+        }
+        Ok(())
+    }
+
+    /// Creates an empty segment for the entries. Recovery finds the holes around them.
+    fn recreate(&self, dir: &Path, stream: &Stream, segment: &Path) -> Result<(), Error> {
+        tracing::error!(path = %segment.display(), "a segment is missing; restoring what the write-ahead log has of it");
+        self.disk.create_dir_all(dir).map_err(Error::io(dir))?;
+        if matches!(read_topic_id(&self.disk, dir), Ok(None)) {
+            write_topic_id(&*self.disk, dir, stream.topic_id)?;
+        }
+        self.disk.open(segment, OpenMode::CreateOrWrite).map_err(Error::io(segment))?;
+        for dir in [dir, &self.logs_dir, &self.data_dir] {
+            self.disk.sync_dir(dir).map_err(Error::io(dir))?;
         }
         Ok(())
     }

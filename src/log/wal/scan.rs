@@ -7,6 +7,7 @@ use crate::limits::wal::{WAL_ENTRY_BYTES_MAX, WAL_RESYNC_BYTES_MAX};
 use crate::log::dump;
 use crate::log::error::Error;
 use crate::log::scan::Scanner;
+use crate::log::unreadable::BadBlocks;
 use crate::protocol::records::BatchHeader;
 use crate::types::{LeaderEpoch, TopicId, TopicPartition};
 use std::collections::BTreeMap;
@@ -26,11 +27,18 @@ pub(super) struct Stored {
     pub(super) first_batch: Option<(u32, LeaderEpoch)>,
 }
 
+impl Stored {
+    /// Where its batches belong in the segment.
+    pub(super) fn in_segment(&self) -> Range<u64> {
+        self.place.position..self.place.position + (self.bytes.end - self.bytes.start)
+    }
+}
+
 /// The entries of one log that replay considers: those of its newest generation and segment.
 #[derive(Debug, Clone)]
 pub(in crate::log) struct Stream {
     pub(super) generation: u64,
-    pub(super) topic_id: TopicId,
+    pub(in crate::log) topic_id: TopicId,
     pub(super) entries: Vec<Stored>,
 }
 
@@ -82,12 +90,27 @@ impl Contents {
     fn read_file(&mut self, id: FileId, path: &Path, file: &Arc<dyn DiskFile>) -> io::Result<()> {
         let length = file.len()?;
         self.files.push((id, length));
-        let (found, synced) = entries(file, length, id.salt)?;
-        for bytes in corrupt_ranges(&found, synced, length) {
-            let (path, file) = (path.to_owned(), Arc::clone(file));
+        let bad = BadBlocks::new(path.to_owned(), Arc::default());
+        let tolerant = bad.around(Arc::clone(file));
+        let (found, synced) = entries(&tolerant, length, id.salt)?;
+        let unreadable = bad.ranges();
+        if unreadable.iter().any(|bytes| *bytes == (0..length)) {
+            // More likely an outage than bad blocks, and the file may hold the only copies.
+            bad.check()?;
+        }
+        let mut corrupt = corrupt_ranges(&found, synced, length);
+        let is_new = |bytes: &Range<u64>| !corrupt.iter().any(|one| one.contains(&bytes.start));
+        let unreadable: Vec<_> = unreadable.into_iter().filter(is_new).collect();
+        corrupt.extend(unreadable);
+        for bytes in corrupt {
+            let (path, file) = (path.to_owned(), Arc::clone(&tolerant));
             self.corruptions.push(Corruption { path, bytes, file });
         }
-        for entry in found {
+        for mut entry in found {
+            if entry.is_intact {
+                // A block that fails later must fail the replay, and not be copied.
+                entry.stored.file = Arc::clone(file);
+            }
             let was_durable = entry.number < synced;
             self.add(entry, was_durable);
         }

@@ -1,6 +1,7 @@
 //! Findings about the replicas on this node. Takes every partition's lock.
 
 use super::super::admin::Vitals;
+use super::super::reconcile::{Fetchers, Reconciler};
 use super::finding;
 use crate::limits::health::FINDING_ITEMS_MAX;
 use crate::log::{DamageKind, Reason, WAL_DIR};
@@ -11,7 +12,7 @@ use crate::types::{NodeId, Offset, TimestampMs};
 use std::fmt::Display;
 
 pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
-    let mut all = storage(vitals);
+    let mut all = storage(&vitals.reconciler);
     // An isolated node's metadata may be out of date.
     if !vitals.metadata.is_isolated() {
         let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
@@ -22,13 +23,13 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
     all
 }
 
-fn storage(vitals: &Vitals) -> Vec<Finding> {
+pub(in crate::node) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
     let range = |log: &dyn Display, from: Offset, upto: Offset| match upto.0 - 1 {
         last if last > from.0 => format!("{log} offsets {from} to {last}"),
         _ => format!("{log} offset {from}"),
     };
     let (mut failed, mut corrupt, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
-    for partition in vitals.reconciler.table.all() {
+    for partition in reconciler.table.all() {
         let name = partition.topic_partition();
         failed.extend(partition.failure().map(|reason| format!("{name} ({reason})")));
         let damage = partition.log_summary().into_iter().flat_map(|log| log.damage);
@@ -37,15 +38,16 @@ fn storage(vitals: &Vitals) -> Vec<Finding> {
             list.push(range(name, damage.from, damage.upto));
         }
     }
-    let unopened = vitals.reconciler.open_failures();
-    failed.extend((unopened > 0).then(|| format!("{unopened} that could not be opened")));
-    let quarantined = vitals.reconciler.shared.integrity().quarantined;
+    failed.extend(reconciler.unopened().iter().map(|name| format!("{name} (could not be opened)")));
+    let quarantined = reconciler.shared.integrity().quarantined;
     let with = |reason: Reason| {
         let files = quarantined.iter().filter(|file| file.reason == reason);
         files.map(|file| range(&file.log, file.from, file.upto)).collect()
     };
     let in_wal = quarantined.iter().filter(|file| file.log == WAL_DIR);
-    let repair = "if no replica has a good copy, stop the node and run `purlin log repair`";
+    // A leader takes no filler from a follower, and leadership moves when its node stops.
+    let repair = "if it stays, no replica has a good copy: on each replica's node in turn, stop it, \
+                  run `purlin log repair --data-dir DIR --apply`, and start it";
     let clear = "to acknowledge this, move the files out of the node's quarantine directory";
     let all = [
         listing(
@@ -53,7 +55,15 @@ fn storage(vitals: &Vitals) -> Vec<Finding> {
             Degraded,
             "failed replicas",
             failed,
-            "check the disk and the log",
+            "check the disk and the node's log, then restart the node; if a replica still cannot \
+             be opened, stop the node and run `purlin log verify --data-dir DIR`",
+        ),
+        listing(
+            "read_errors",
+            Notice,
+            "reads have failed since the node started",
+            reconciler.shared.logs_with_read_errors(),
+            "peers repair the records; check the disk, and restart the node to acknowledge this",
         ),
         listing("replica_corrupt", Degraded, "corrupt ranges await repair", corrupt, repair),
         listing("records_unreadable", Impaired, "corrupt ranges on the leader", unreadable, repair),
@@ -119,7 +129,8 @@ fn elections(image: &Image, node: NodeId, now: TimestampMs) -> [Option<Finding>;
     });
     let risky = image.state().risky_elections(now).filter(|(.., election)| election.leader == node);
     let risky = risky.map(|(topic, index, _)| format!("{}-{index}", topic.name));
-    let start = "start it, or accept possible loss with unclean.leader.election.enable=true";
+    let start = "start it, restart it if it reports replica_failed, or accept possible loss with \
+                 unclean.leader.election.enable=true";
     let check = "no log was confirmed complete, so the newest records may be lost";
     [
         listing("election_waiting", Impaired, "elections are waiting", waiting.collect(), start),

@@ -59,7 +59,7 @@ async fn repair(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut s
             (Arc::clone(reconciler), metadata.clone(), shutdown.clone());
         spawn::blocking("repair", move || {
             for partition in reconciler.table.all() {
-                if partition.damaged_from().is_some() && !stopping.has_begun() {
+                if partition.needs_repair() && !stopping.has_begun() {
                     repair_one(&reconciler, &metadata.image(), &partition, &stopping);
                 }
             }

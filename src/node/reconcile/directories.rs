@@ -11,6 +11,7 @@ use crate::metadata::state::{LeaderRecoveryState, Topic};
 use crate::partition::Partition;
 use crate::types::mutant::Planted;
 use crate::types::{TopicId, TopicPartition};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
@@ -79,6 +80,7 @@ impl<F: Fetchers> Reconciler<F> {
             Ok(Some(found)) if !(checks && resembles(found, topic.id)) => found,
             Ok(_) => checkpointed.unwrap_or(topic.id),
             Err(log::Error::Malformed { .. }) if checks => checkpointed.unwrap_or(topic.id),
+            Err(error) if error.is_disk_fault() && checkpointed == Some(topic.id) => topic.id,
             Err(error) => return Err(io::Error::other(error.to_string())),
         };
         if owner == topic.id {
@@ -189,11 +191,12 @@ impl<F: Fetchers> Reconciler<F> {
             return false;
         }
         let Ok(entries) = self.disk.list(&self.logs_dir) else { return false };
-        let (mut doomed, mut is_done) = (Vec::new(), true);
+        let (mut doomed, mut moved, mut is_done) = (Vec::new(), BTreeSet::new(), true);
         for entry in entries.into_iter().filter(|entry| entry.is_dir) {
             let dir = self.logs_dir.join(&entry.name);
             match self.unassigned(image, &entry.name) {
                 Some((id, Leftover::Redundant)) => {
+                    moved.extend(TopicPartition::parse(&entry.name).map(|one| (id, one.partition)));
                     match rename_aside(&self.disk, &dir, &id.to_string(), DELETED) {
                         Ok(aside) => doomed.push(aside),
                         Err(error) => {
@@ -209,6 +212,11 @@ impl<F: Fetchers> Reconciler<F> {
         if !doomed.is_empty() {
             tracing::info!(replicas = doomed.len(), "removing replicas that moved to other nodes");
             self.sync_names();
+            // First, or a replica without its directory would look lost.
+            let stays = |topic, index| !moved.contains(&(topic, index));
+            if let Err(error) = self.shared.sync_durable_offsets(stays) {
+                tracing::warn!(%error, "cannot drop the flushed offsets of moved replicas");
+            }
             self.remove_directories(doomed);
         }
         is_done

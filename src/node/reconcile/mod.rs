@@ -193,6 +193,12 @@ impl<F: Fetchers> Reconciler<F> {
         self.failed().values().filter(|one| one.has_failed).count()
     }
 
+    /// The names of the partitions that [`Self::open_failures`] counts.
+    pub(super) fn unopened(&self) -> Vec<String> {
+        let failed = self.failed();
+        failed.values().filter(|one| one.has_failed).map(|one| one.name.to_string()).collect()
+    }
+
     /// How many partitions did not open.
     pub(super) fn failed_count(&self) -> usize {
         self.failed().len()

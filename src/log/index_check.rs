@@ -1,0 +1,74 @@
+//! Compares a segment's offset and time index with its batches, as the scrub passes them.
+//!
+//! A lookup checks only the entry that it uses, and cannot tell whether a time entry is the largest
+//! so far. Missing entries are no fault: they only make a lookup slower.
+
+use super::error::is_shortage;
+use super::files::FileKind;
+use super::index::{Entry, PositionEntry, TimeEntry, decode_all};
+use super::segment_files::SegmentFiles;
+use super::walk::{End, Extent, Item};
+use crate::types::{Offset, TimestampMs};
+use std::collections::VecDeque;
+use std::io;
+
+pub(super) struct IndexCheck {
+    /// The entries that no batch has matched yet.
+    positions: VecDeque<PositionEntry>,
+    times: VecDeque<TimeEntry>,
+    max: TimestampMs,
+    /// Entries from here on may have been appended since the scrub began.
+    end: Offset,
+    is_unreadable: bool,
+    has_holes: bool,
+}
+
+fn read<E: Entry>(files: &SegmentFiles, kind: FileKind, size: u64) -> io::Result<VecDeque<E>> {
+    let file = files.index(kind)?;
+    // An index is smaller than its segment.
+    let mut bytes = vec![0; file.len()?.min(size) as usize];
+    let count = file.read_at(&mut bytes, 0)?;
+    Ok(decode_all(&bytes[..count], files.base).into())
+}
+
+impl IndexCheck {
+    pub(super) fn load(files: &SegmentFiles, extent: Extent) -> Self {
+        let positions = read(files, FileKind::Index, extent.size);
+        let times = read(files, FileKind::TimeIndex, extent.size);
+        let mut errors = positions.as_ref().err().into_iter().chain(times.as_ref().err());
+        let is_unreadable = errors.any(|error| !is_shortage(error));
+        let is_sealed = matches!(extent.end, End::Sealed(_));
+        Self {
+            positions: positions.unwrap_or_default(),
+            times: times.unwrap_or_default(),
+            max: TimestampMs::NONE,
+            end: extent.end.offset().filter(|_| !is_sealed).unwrap_or(Offset(i64::MAX)),
+            is_unreadable,
+            has_holes: false,
+        }
+    }
+
+    pub(super) fn observe(&mut self, item: &Item) {
+        let Item::Batch { position, header } = item else {
+            self.has_holes = true;
+            return;
+        };
+        let offset = header.last_offset();
+        if self.positions.front() == Some(&PositionEntry { offset, position: *position }) {
+            self.positions.pop_front();
+        }
+        if header.max_timestamp > self.max {
+            self.max = header.max_timestamp;
+            if self.times.front() == Some(&TimeEntry { timestamp: self.max, offset }) {
+                self.times.pop_front();
+            }
+        }
+    }
+
+    /// Whether an entry matched no batch. The repair of a hole rebuilds both indexes anyway.
+    pub(super) fn is_wrong(&self) -> bool {
+        let offsets = self.positions.iter().map(|entry| entry.offset);
+        let mut offsets = offsets.chain(self.times.iter().map(|entry| entry.offset));
+        !self.has_holes && (self.is_unreadable || offsets.any(|offset| offset < self.end))
+    }
+}

@@ -1,0 +1,165 @@
+//! Whether a log's entries belong to the history that its segments hold.
+//!
+//! A cancellation can be lost with the end of the write-ahead log. The entries before it then
+//! describe batches that were truncated or compacted, and others may lie in their place.
+
+use super::scan::Stored;
+use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::limits::storage::STORED_BATCH_BYTES_MAX;
+use crate::log::durable::Durable;
+use crate::log::files::{FileKind, path_of};
+use crate::log::index::{Entry as _, PositionEntry, last_where};
+use crate::log::scan::{Scanner, Step};
+use crate::log::walk::{End, Extent, Walker};
+use crate::protocol::records::BatchHeader;
+use crate::types::Offset;
+use crate::types::mutant::Planted;
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+
+/// A segment before replay.
+pub(super) struct Target<'a> {
+    pub(super) disk: &'a dyn Disk,
+    pub(super) dir: &'a Path,
+    pub(super) base: Offset,
+    pub(super) file: &'a dyn DiskFile,
+    pub(super) length: u64,
+}
+
+impl Target<'_> {
+    /// How many of `entries` may be replayed. `next` is the base offset of the following segment.
+    ///
+    /// A segment is synced before its entries are cancelled. So once a cancellation is known to be
+    /// lost, no entry is needed, and only those that change nothing count.
+    pub(super) fn fitting(
+        &self,
+        entries: &[Stored],
+        next: Option<Offset>,
+        durable: Option<Durable>,
+    ) -> io::Result<usize> {
+        if Planted::ReplayOverwritesBatches.is_active() {
+            return self.fitting_by_first_batches(entries);
+        }
+        let mut held = 0;
+        for entry in entries {
+            if entry.first_batch.is_some() && self.differs(entry, entry.in_segment())? {
+                break;
+            }
+            held += 1;
+        }
+        let overruns = entries.last().zip(next).is_some_and(|(last, next)| last.place.upto > next);
+        let is_stale = held < entries.len()
+            && (overruns || self.holds_other_batches(&entries[held..], durable)?);
+        Ok(if is_stale { held } else { entries.len() })
+    }
+
+    /// The offset after the last intact batch.
+    pub(super) fn end_offset(&self) -> io::Result<Offset> {
+        let mut walker = self.walk_to(self.length, End::UNKNOWN)?;
+        while walker.next_batch()?.is_some() {}
+        Ok(walker.cursor().1)
+    }
+
+    /// Whether writing `entries` would change an intact batch, or continue another history.
+    fn holds_other_batches(
+        &self,
+        entries: &[Stored],
+        durable: Option<Durable>,
+    ) -> io::Result<bool> {
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(false) };
+        let end = End::Unknown { flushed: Some(first.place.from), dense: false };
+        let mut walker = self.walk_to(first.place.position, end)?;
+        while let Some((position, header)) = walker.next_batch()?
+            && position < last.in_segment().end
+        {
+            let bytes = position..position + header.total_bytes() as u64;
+            if bytes.end == first.place.position && cannot_precede(&header, first, durable) {
+                return Ok(true);
+            }
+            let from = entries.partition_point(|entry| entry.in_segment().end <= bytes.start);
+            let touched = entries[from..].iter().take_while(|one| one.place.position < bytes.end);
+            for entry in touched.filter(|entry| entry.first_batch.is_some()) {
+                if self.would_replace(entry, &header, bytes.clone())? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether `entry` has something else where the intact batch `found` lies.
+    fn would_replace(
+        &self,
+        entry: &Stored,
+        found: &BatchHeader,
+        bytes: Range<u64>,
+    ) -> io::Result<bool> {
+        let covered = entry.in_segment();
+        let shared = bytes.start.max(covered.start)..bytes.end.min(covered.end);
+        if !self.differs(entry, shared.clone())? {
+            return Ok(false);
+        }
+        // No checksum covers a batch's offset and epoch, so replay may correct them. A newer epoch
+        // is the same records again, from a later leader.
+        let at = entry.bytes.start + (shared.start - covered.start);
+        let logged = Scanner::new(&*entry.file, at, entry.bytes.end).step()?;
+        Ok(!matches!(logged, Step::Batch { header } if shared == bytes
+            && header.crc == found.crc
+            && header.leader_epoch >= found.leader_epoch))
+    }
+
+    /// Whether the segment lacks some of the bytes that `entry` has for these positions.
+    fn differs(&self, entry: &Stored, bytes: Range<u64>) -> io::Result<bool> {
+        let count = (bytes.end - bytes.start) as usize;
+        let (mut stored, mut logged) = (vec![0; count], vec![0; count]);
+        entry
+            .file
+            .read_at(&mut logged, entry.bytes.start + (bytes.start - entry.place.position))?;
+        Ok(self.file.read_at(&mut stored, bytes.start)? < count || stored != logged)
+    }
+
+    /// A walk from a batch before `position`, which the offset index may spare most of the segment.
+    fn walk_to(&self, position: u64, end: End) -> io::Result<Walker<'_>> {
+        let index = self.disk.open(&path_of(self.dir, self.base, FileKind::Index), OpenMode::Read);
+        let hint = index.and_then(|index| {
+            let count = index.len()? / PositionEntry::SIZE as u64;
+            last_where(&*index, self.base, count, |entry: PositionEntry| entry.position < position)
+        });
+        let mut start = 0;
+        if let Ok(Some(hint)) = hint
+            && let Step::Batch { header } =
+                Scanner::new(self.file, hint.position, self.length).step()?
+            && header.last_offset() == hint.offset
+        {
+            start = hint.position;
+        }
+        Walker::at(self.file, Extent { base: self.base, size: self.length, end }, start)
+    }
+
+    /// The planted bug: only the first batch of each entry is compared.
+    fn fitting_by_first_batches(&self, entries: &[Stored]) -> io::Result<usize> {
+        for (index, entry) in entries.iter().enumerate() {
+            let position = entry.place.position;
+            let mut scanner = Scanner::new(self.file, position, self.length);
+            if let (Some((crc, epoch)), Step::Batch { header }) =
+                (entry.first_batch, scanner.step()?)
+                && (header.crc != crc || header.leader_epoch > epoch)
+                && header.total_bytes() <= STORED_BATCH_BYTES_MAX
+                && BatchHeader::parse_checked(scanner.bytes(position, header.total_bytes())?)
+                    .is_ok()
+            {
+                return Ok(index);
+            }
+        }
+        Ok(entries.len())
+    }
+}
+
+/// Whether the batch that ends where `entry` begins is of a later history. Its epoch counts only
+/// if `durable-offsets` confirms it, or one flipped bit would discard acknowledged entries.
+fn cannot_precede(batch: &BatchHeader, entry: &Stored, durable: Option<Durable>) -> bool {
+    let is_confirmed = durable.is_some_and(|durable| durable.last_epoch > entry.place.epoch);
+    batch.next_offset() > entry.place.from
+        || (is_confirmed && batch.leader_epoch > entry.place.epoch)
+}

@@ -1,0 +1,46 @@
+//! Assertions on the replica's offsets and epochs. They stay on in release builds, and run before
+//! the effects of a step, so a violation acknowledges nothing and takes the replica offline.
+
+use super::{Aftermath, Inner};
+use crate::replica::Effect;
+
+impl Inner {
+    /// Compares the state after a step, and its effects, with the log.
+    pub(super) fn check_step(&self, effects: &[Effect]) -> Result<(), String> {
+        let Some(log) = self.log.as_ref().filter(|_| self.failure.is_none()) else { return Ok(()) };
+        let (view, high_watermark) = (self.replica.log(), self.replica.high_watermark());
+        let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        let flushed = log.flushed_offset();
+        let is_ordered = view.start <= high_watermark
+            && high_watermark <= view.end
+            && view.end <= end
+            && view.flushed <= flushed.max(start);
+        if !is_ordered {
+            return Err(format!(
+                "high watermark {high_watermark} and {view:?} in a log from {start} to {end}, \
+                 flushed to {flushed}"
+            ));
+        }
+        for effect in effects {
+            match effect {
+                Effect::RecordEpoch { epoch, start } if *start != end => {
+                    return Err(format!("epoch {epoch} begins at {start}, but the end is {end}"));
+                }
+                Effect::Truncate { to, unclean: false } if *to < high_watermark => {
+                    return Err(format!("truncating to {to}, below {high_watermark}, unreported"));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Stops the replica and its log, because their state cannot be trusted. Only a restart, which
+    /// recovers from the files, brings it back.
+    pub(super) fn halt(&mut self, reason: &str) -> Aftermath {
+        if let Some(log) = &mut self.log {
+            log.fail(reason);
+        }
+        self.fail(reason)
+    }
+}
