@@ -2,6 +2,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::{Node, Place, scratch};
+use serde_json::{Value, json};
 
 /// Three nodes, the third with a planted bug, after a topic with a config was created.
 fn with_bug_in_node_3(bug: &str, check: impl FnOnce(&mut Cluster)) {
@@ -40,6 +41,38 @@ fn a_node_whose_metadata_diverged_is_reported() {
     with_bug_in_node_3("TopicConfigsDropped", |cluster| {
         cluster.expect_finding(3, "metadata_mismatch", true);
     });
+}
+
+#[test]
+fn single_replicas_are_a_warning_once_there_are_several_nodes() {
+    let mut cluster = Cluster::start(1);
+    cluster.create_topic("logs", 1, 1, &[]);
+    cluster.wait_healthy();
+    assert_eq!(cluster.json("cluster health")["warnings"], json!([]));
+
+    let (folder, seed) = (scratch("health-"), cluster.node(1).ready().rpc.clone());
+    let _second =
+        Node::start_at(Place::loopback(folder.path()), &["join", "--seed", &seed], Vec::new());
+    let health = ["cluster", "health"];
+    cluster.wait_for_output(
+        &health,
+        "healthy: 2 nodes, 1 topic, 1 partition\n  warning: 1 of 1 partitions have a single replica \
+         (unavailable while its node is down): logs-0; run `purlin topic alter TOPIC \
+         --replication-factor 2`\n",
+    );
+    let report = || -> Value {
+        let changes = cluster.output("cluster health --until-healthy -o jsonl");
+        serde_json::from_str(changes.lines().last().unwrap()).unwrap()
+    };
+    assert_eq!(report()["single_replica"], json!(["logs-0"]));
+    let (_, console) = cluster.nodes()[0].admin_get("/api/v1/health");
+    let console: Value = serde_json::from_str(&console).unwrap();
+    let mut reasons = console["reasons"].as_array().unwrap().iter();
+    let warning = reasons.find(|one| one["code"] == "single_replica").expect("a warning");
+    assert_eq!(warning["severity"], "warning");
+
+    cluster.output("topic alter logs --replication-factor 2");
+    assert_eq!(report()["warnings"], json!([]));
 }
 
 #[test]
