@@ -40,6 +40,12 @@ serve() {
     start_node "node-$1" purlin node "${@:2}"
 }
 
+# As `serve`, for a command in the page's prose.
+serve_inline() {
+    grep -qF "\`purlin node ${*:2} &\`" "$root/$page" || fail "$page does not say \`purlin node ${*:2} &\`"
+    start_node "node-$1" purlin node "${@:2}"
+}
+
 # stop PID DIRECTORY [SIGNAL] runs the page's kill command, and waits for the node.
 stop() {
     run "kill ${3:+$3 }\$(cut -d' ' -f2 $2/lock)"
@@ -53,8 +59,16 @@ finish_page() {
     rm "$scratch/ran"
 }
 
+# Whether the output matches a regular expression.
 health_says() {
-    [[ $(run 'purlin cluster health') == *"$1"* ]]
+    local output
+    output=$(run 'purlin cluster health') || true
+    echo "$output"
+    [[ $output =~ $1 ]]
+}
+
+has_rebalanced() {
+    purlin topic describe visits -o json | grep '"leader": 3'
 }
 
 three_vote() {
@@ -97,35 +111,51 @@ run 'purlin bench --rate 1000 --linger 0 --warm-up 1 --time 3'
 stop $! data
 finish_page
 
+# The README's tour, with the first node as the latest background job, and the log file in the topic `logs`.
+# The arguments are a command to run after the joins.
+three_nodes() {
+    local first=$! second third
+    serve 2 join --seed 127.0.0.1:9192 --data-dir ./data2 --kafka 127.0.0.1:9093 --rpc 127.0.0.1:9193 --admin 127.0.0.1:9645
+    second=$!
+    serve 3 join --seed 127.0.0.1:9192 --data-dir ./data3 --kafka 127.0.0.1:9094 --rpc 127.0.0.1:9194 --admin 127.0.0.1:9646
+    third=$!
+    "$@"
+    eventually health_says '^healthy: 3 nodes.*warning: .* single replica'
+    run 'purlin topic create orders -p 12 -r 3'
+    run 'purlin topic alter --all --replication-factor 3'
+    run 'seq 1000 | purlin produce orders -b 127.0.0.1:9092'
+    prints '^1000$' 'purlin consume orders -b 127.0.0.1:9094 --from-beginning --exit-at-end -q | wc -l'
+    purlin produce orders <app.log
+    purlin consume orders -b 127.0.0.1:9094 --from-beginning --exit-at-end -q | sort | cmp - <(seq 1000 | sort - app.log)
+    eventually three_vote
+    eventually health_says '^healthy: 3 nodes'
+    ! health_says 'single replica' >/dev/null || fail "single replicas remain"
+
+    stop "$third" data3 -9
+    eventually health_says '^degraded: 3 nodes.*node 3 is down'
+    serve_inline 3 start --data-dir ./data3
+    third=$!
+    eventually purlin cluster health
+
+    # With three replicas, the log outlives the node that it was written to.
+    kill -9 "$first"
+    wait "$first" 2>/dev/null || true
+    PURLIN_BOOTSTRAP=127.0.0.1:9093 eventually health_says '^degraded: 3 nodes.*node 1 is down'
+    PURLIN_BOOTSTRAP=127.0.0.1:9093 bash -o pipefail -c "$log_is_intact"
+    finish_page
+    kill -9 "$second" "$third"
+    wait "$second" "$third" 2>/dev/null || true
+    rm -r data data2 data3
+}
+
+# After the tutorial, and slowly enough that its single replicas have moved to the new nodes.
 page=README.md
-rm -r data
+serve_inline 1 start --data-dir ./data
+three_nodes eventually has_rebalanced
+
+# On a new node, without a pause.
 start_node node-1 purlin node init --data-dir ./data
-first=$!
 purlin topic create logs
 purlin produce logs <app.log
-serve 2 join --seed 127.0.0.1:9192 --data-dir ./data2 --kafka 127.0.0.1:9093 --rpc 127.0.0.1:9193 --admin 127.0.0.1:9645
-serve 3 join --seed 127.0.0.1:9192 --data-dir ./data3 --kafka 127.0.0.1:9094 --rpc 127.0.0.1:9194 --admin 127.0.0.1:9646
-third=$!
-run 'purlin topic create orders -p 12 -r 3'
-run 'seq 1000 | purlin produce orders -b 127.0.0.1:9092'
-prints '^1000$' 'purlin consume orders -b 127.0.0.1:9094 --from-beginning --exit-at-end -q | wc -l'
-purlin produce orders <app.log
-purlin consume orders -b 127.0.0.1:9094 --from-beginning --exit-at-end -q | sort | cmp - <(seq 1000 | sort - app.log)
-eventually three_vote
-eventually purlin cluster health
-
-stop "$third" data3 -9
-eventually health_says "node 3 is down"
-eventually health_says "writes with acks=all: 13 of 13"
-serve 3 start --data-dir ./data3
-eventually purlin cluster health
-
-# With three replicas, the log outlives the node that it was written to.
-run 'purlin topic alter --all --replication-factor 3'
-kill -9 "$first"
-wait "$first" 2>/dev/null || true
-export PURLIN_BOOTSTRAP=127.0.0.1:9093
-eventually health_says "writes with acks=all: 13 of 13"
-bash -o pipefail -c "$log_is_intact"
-finish_page
+three_nodes true
 echo "the tour passed with $(wc -l <app.log) lines of $log"
