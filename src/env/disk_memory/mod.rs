@@ -123,6 +123,30 @@ impl MemoryDisk {
         state.inode(inode).flip_bit(usize::try_from(byte).expect("a small file"), bit);
     }
 
+    /// A bad sector: every read of this byte fails with `EIO`, also after a crash, until the byte
+    /// is overwritten or truncated.
+    ///
+    /// # Panics
+    /// When there is no such file.
+    pub fn make_unreadable(&self, path: &Path, byte: u64) {
+        let mut state = self.state();
+        let inode = state.file_at(path).expect("invariant: the test names a file that exists");
+        state.unreadable.insert((inode, byte));
+    }
+
+    /// The first byte of the file that [`Self::make_unreadable`] still affects.
+    #[must_use]
+    pub fn first_unreadable(&self, path: &Path) -> Option<u64> {
+        let state = self.state();
+        let inode = state.file_at(path).ok()?;
+        state.unreadable.iter().find(|(file, _)| *file == inode).map(|(_, byte)| *byte)
+    }
+
+    /// Undoes every [`Self::make_unreadable`].
+    pub fn make_readable(&self) {
+        self.state().unreadable.clear();
+    }
+
     /// The bytes of files that [`DiskFile::release_pages`] was told of, in that order.
     #[must_use]
     pub fn released(&self) -> Vec<Range<u64>> {

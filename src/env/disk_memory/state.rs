@@ -102,6 +102,8 @@ pub(super) struct State {
     pub(super) cut_at: Option<u64>,
     power_off: bool,
     pub(super) faults: Vec<Fault>,
+    /// Inodes and positions of bytes that fail every read, until they are overwritten.
+    pub(super) unreadable: BTreeSet<(u64, u64)>,
     /// Opens that succeed before descriptors run out.
     pub(super) opens_left: Option<u64>,
     pub(super) capacity: Option<u64>,
@@ -123,6 +125,7 @@ impl Default for State {
             cut_at: None,
             power_off: false,
             faults: Vec::new(),
+            unreadable: BTreeSet::new(),
             opens_left: None,
             capacity: None,
             file_system_sync: false,
@@ -452,6 +455,10 @@ impl State {
         if let Some(error) = self.take_fault(OpKind::Read, path) {
             return Err(error);
         }
+        let wanted = (inode, position)..(inode, position.saturating_add(buffer.len() as u64));
+        if self.unreadable.range(wanted).next().is_some() {
+            return Err(rustix::io::Errno::IO.into());
+        }
         let bytes = self.inode(inode).bytes();
         let from = usize::try_from(position).unwrap_or(usize::MAX).min(bytes.len());
         let count = buffer.len().min(bytes.len() - from);
@@ -490,6 +497,8 @@ impl State {
             }
         }
         self.inode(inode).write(at, bytes);
+        let written = position..position + bytes.len() as u64;
+        self.unreadable.retain(|(file, byte)| *file != inode || !written.contains(byte));
         Ok(())
     }
 
@@ -501,6 +510,7 @@ impl State {
     pub(super) fn set_len(&mut self, inode: u64, path: &Path, length: u64) -> io::Result<()> {
         let lit = self.judge_name(OpKind::SetLen, path)?;
         self.inode(inode).set_len(usize::try_from(length).map_err(io::Error::other)?);
+        self.unreadable.retain(|(file, byte)| *file != inode || *byte < length);
         if lit { Ok(()) } else { Err(power_cut()) }
     }
 
