@@ -15,6 +15,7 @@ use std::sync::Arc;
 mod appending;
 mod compacting;
 mod deleting;
+mod derived;
 mod faults;
 mod files;
 mod flushing;

@@ -1,10 +1,14 @@
 //! Online repair of corrupt ranges from peers, and the quarantine of truncated records.
 
-use super::trio::{ONE, THREE, TWO, Trio};
+use super::trio::{NOW, ONE, THREE, TWO, Trio};
 use purlin::env::disk::{Disk, OpenMode};
-use purlin::log::{Reason, read_small};
+use purlin::env::disk_memory::OpKind;
+use purlin::log::{Origin, Reason, read_small};
+use purlin::partition::{Acks, Isolation, ReadRequest};
+use purlin::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
+use purlin::types::mutant::Planted;
 use purlin::types::version::MetadataVersion;
-use purlin::types::{LeaderEpoch, NodeId, Offset};
+use purlin::types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Sequence};
 use std::path::{Path, PathBuf};
 
 const ALL: [NodeId; 3] = [ONE, TWO, THREE];
@@ -186,4 +190,142 @@ fn truncated_records_are_quarantined_unless_they_are_known_to_be_uncommitted() {
             );
         }
     }
+}
+
+/// The first replica leads with four records that no other has, and the second of them is corrupt.
+fn leader_with_a_damaged_tail(isr: &[NodeId], elr: &[NodeId]) -> Trio {
+    let mut trio = filled();
+    for _ in 0..4 {
+        trio.produce(ONE, "mine").expect("taken");
+    }
+    trio.flush(ONE);
+    trio.checkpoint(ONE);
+    flip(&mut trio, ONE, 3, 13 * 72 + 68);
+    for id in ALL {
+        trio.node(id).running = None;
+        trio.start(id);
+    }
+    trio.elr = elr.iter().copied().collect();
+    trio.elect(ONE, 4, isr);
+    trio.settle();
+    trio
+}
+
+#[test]
+fn a_leader_yields_when_its_damaged_tail_is_from_an_earlier_epoch() {
+    for (isr, elr) in [(&ALL[..], &[][..]), (&[ONE][..], &[TWO][..])] {
+        let yields = || {
+            let mut trio = leader_with_a_damaged_tail(isr, elr);
+            repair(&trio, ONE);
+            if !trio.partition(ONE).can_reopen() {
+                return false;
+            }
+            trio.elr.clear();
+            restart(&mut trio, TWO, 5);
+            let appended = trio.produce(TWO, "next").expect("taken");
+            trio.settle();
+            trio.is_acknowledged(TWO, &appended) && trio.shown(ONE) == trio.shown(TWO)
+        };
+        assert!(yields(), "{isr:?}");
+        assert!(!Planted::DamagedTailOutranks.with(yields), "{isr:?}");
+    }
+}
+
+#[test]
+fn a_leader_keeps_a_damaged_tail_that_may_be_the_only_copy_of_committed_records() {
+    let trio = leader_with_a_damaged_tail(&[ONE], &[]);
+    repair(&trio, ONE);
+    assert!(trio.partition(ONE).is_leader());
+}
+
+#[test]
+fn a_leader_that_cannot_write_its_repair_yields() {
+    let mut trio = filled();
+    flip(&mut trio, ONE, 0, 140);
+    trio.partition(ONE).scrub(&mut |_| true).expect("scrubbed");
+    trio.node(ONE).disk.fail(OpKind::Write, "repair-", 0, std::io::ErrorKind::Other);
+    let peer = trio.partition(TWO);
+    assert!(trio.partition(ONE).repair(&mut |range| peer.read_range(range).ok()).is_err());
+    assert!(trio.partition(ONE).can_reopen());
+}
+
+#[test]
+fn a_flipped_bit_in_a_running_leaders_transaction_index_shows_no_aborted_record() {
+    let hides = || {
+        let mut trio = filled();
+        let marker = ControlRecord { kind: ControlKind::Abort, coordinator_epoch: 0 };
+        for is_marker in [false, true] {
+            let mut batch = BatchBuilder::new(Compression::None);
+            batch.append(NOW, Some(&marker.key()), Some(&marker.value()), &[]);
+            let sequence = if is_marker { Sequence::NONE } else { Sequence(0) };
+            batch.set_producer(ProducerId(8), ProducerEpoch(0), sequence);
+            batch.set_transactional(true);
+            batch.set_control(is_marker);
+            let origin = if is_marker { Origin::Coordinator } else { Origin::Client };
+            trio.partition(ONE).append_from(batch.build(), Acks::All, origin).expect("taken");
+        }
+        trio.settle();
+        let index = segments(&mut trio, ONE).pop().expect("a segment").with_extension("txnindex");
+        trio.node(ONE).disk.flip_bit(&index, 9, 0);
+        let aborted = || {
+            let answer = trio.partition(ONE).read(ReadRequest {
+                offset: Offset(54),
+                bytes_max: 1 << 20,
+                at_least_one: true,
+                isolation: Isolation::ReadCommitted,
+                current_leader_epoch: LeaderEpoch::NONE,
+            });
+            answer.ok().and_then(|answer| answer.aborted)
+        };
+        let expected = Some(vec![(ProducerId(8), Offset(54))]);
+        let first = aborted();
+        trio.partition(ONE).repair(&mut |_| None).expect("rebuilt");
+        (first.is_none() || first == expected) && aborted() == expected
+    };
+    assert!(hides());
+    assert!(!Planted::TxnIndexTrusted.with(hides));
+}
+
+#[test]
+fn a_bad_block_that_the_scrub_finds_is_repaired_from_a_peer() {
+    for (id, segment) in [ONE, TWO].into_iter().flat_map(|id| (0..4).map(move |at| (id, at))) {
+        let is_repaired = || {
+            let mut trio = filled();
+            let (expected, path) = (trio.shown(THREE), segments(&mut trio, id).remove(segment));
+            trio.node(id).disk.make_unreadable(&path, 300);
+            let (partition, peer) = (trio.partition(id), trio.partition(THREE));
+            let _ = partition.scrub(&mut |_| true);
+            let is_reported = partition.damaged_from().is_some();
+            for _ in 0..2 {
+                let _ = partition.repair(&mut |range| peer.read_range(range).ok());
+            }
+            if !is_reported || trio.node(id).disk.first_unreadable(&path).is_some() {
+                return false;
+            }
+            assert_eq!(partition.log_summary(), peer.log_summary());
+            restart(&mut trio, id, 4);
+            trio.shown(id) == expected
+        };
+        assert!(is_repaired(), "segment {segment} of node {id}");
+        assert!(!Planted::ScrubReadErrorIgnored.with(is_repaired));
+    }
+}
+
+#[test]
+fn a_bad_block_that_a_followers_fetch_meets_is_repaired_and_the_leader_stays() {
+    let mut trio = filled();
+    restart(&mut trio, ONE, 4);
+    let (expected, path) = (trio.shown(TWO), segments(&mut trio, ONE).remove(1));
+    trio.node(ONE).disk.make_unreadable(&path, 300);
+    trio.node(THREE).running = None;
+    trio.node(THREE).disk.remove_dir_all(Path::new("/d/t-0")).expect("removed");
+    trio.start(THREE);
+    trio.elect(ONE, 4, &[ONE, TWO]);
+    trio.settle();
+    let (leader, peer) = (trio.partition(ONE), trio.partition(TWO));
+    assert!(leader.is_leader() && leader.damaged_from().is_some());
+    assert_eq!(leader.repair(&mut |range| peer.read_range(range).ok()).expect("repaired"), 1);
+    trio.clock.advance(5_000);
+    trio.settle();
+    assert_eq!(trio.shown(THREE), expected);
 }

@@ -1,5 +1,6 @@
 //! The write-ahead log and recovery checkpoints, case by case. [`random`] has everything at once.
 
+mod gaps;
 mod random;
 
 use super::compacting::{contents, keyed, round};

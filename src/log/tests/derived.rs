@@ -1,0 +1,274 @@
+//! Derived files are checked when they are used, and read errors cost no more than corruption.
+
+use super::compacting::{end_transaction, in_transaction};
+use super::*;
+use crate::protocol::records::ControlKind;
+use crate::types::TopicPartition;
+use crate::types::version::{MetadataVersion, VersionGate};
+
+const DIR: &str = "/data/logs/t-0";
+
+fn room(segment_bytes: u32) -> Room {
+    let mut room = Room::new();
+    room.disk.create_dir_all(Path::new("/data/logs")).expect("make");
+    room.disk.sync_dir(Path::new("/data")).expect("sync");
+    room.config.segment_bytes = segment_bytes;
+    room.hints.topic_id = Some(TopicId([7; 16]));
+    room
+}
+
+fn try_open(room: &Room, redundancy: Redundancy) -> Result<Log, Error> {
+    let disk: Arc<dyn Disk> = Arc::new(room.disk.clone());
+    let bounds = SharedBounds { tail_bytes_max: 0, ..SharedBounds::default() };
+    let shared = Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds);
+    let shared = Some(shared.gated(VersionGate::new(MetadataVersion::LATEST)));
+    let (hints, clock) = (OpenHints { shared, ..room.hints.clone() }, Arc::new(room.clock.clone()));
+    Ok(Log::open_with(disk, Path::new(DIR), room.config.clone(), clock, hints, redundancy)?.0)
+}
+
+fn open(room: &Room) -> Log {
+    try_open(room, Redundancy::Sole).expect("open")
+}
+
+fn file(base: i64, suffix: &str) -> PathBuf {
+    Path::new(DIR).join(format!("{base:020}.{suffix}"))
+}
+
+/// Makes everything durable, so that a start after a crash reads only the last segment.
+fn checkpoint(room: &mut Room, log: &mut Log) {
+    log.checkpoint().expect("checkpoint");
+    flush(log);
+    log.record_flushed();
+    log.shared.sync_durable_offsets(|_, _| true).expect("sync");
+    room.hints.flushed_checkpoint = Some(log.recovery_point());
+}
+
+/// Twenty aborted transactions in several segments.
+fn with_aborts(room: &mut Room) -> (Log, Vec<AbortedTransaction>) {
+    let mut log = open(room);
+    for id in 0..20 {
+        append(&mut log, in_transaction(id, 0, "aborted"));
+        end_transaction(&mut log, id, ControlKind::Abort);
+    }
+    checkpoint(room, &mut log);
+    let aborted = aborted(&log).expect("intact");
+    assert_eq!(aborted.len(), 20);
+    (log, aborted)
+}
+
+fn aborted(log: &Log) -> Result<Vec<AbortedTransaction>, Error> {
+    log.aborted_transactions(Offset::ZERO, ALL)
+}
+
+fn rebuild(log: &mut Log) {
+    while let Some(mut job) = log.start_txn_rebuild().expect("plan") {
+        job.run().expect("run");
+        log.finish_txn_rebuild(job).expect("finish");
+    }
+}
+
+#[test]
+fn every_flipped_bit_of_a_transaction_index_is_caught_and_rebuilt() {
+    let mut room = room(1000);
+    let (mut log, expected) = with_aborts(&mut room);
+    for base in [log.segments[1].base(), log.active().base()] {
+        for bit in 0..34 * 8 {
+            room.disk.flip_bit(&file(base.0, "txnindex"), bit / 8, (bit % 8) as u8);
+            assert!(matches!(aborted(&log), Err(Error::Corrupt { .. })), "bit {bit}");
+            assert!(log.needs_repair());
+            rebuild(&mut log);
+            assert_eq!(aborted(&log).expect("rebuilt"), expected);
+        }
+    }
+}
+
+#[test]
+fn a_corrupt_transaction_index_is_rebuilt_whatever_happens_to_the_log_next() {
+    type Fault = fn(&MemoryDisk, &Path);
+    let faults: [Fault; 4] = [
+        |disk, path| disk.flip_bit(path, 9, 6),
+        |disk, path| disk.open(path, OpenMode::CreateOrTruncate).map(drop).expect("empty"),
+        |disk, path| disk.remove_file(path).expect("remove"),
+        |disk, path| disk.make_unreadable(path, 3),
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        for next in ["scrub", "roll and crash", "close", "truncate and close"] {
+            let mut room = room(1000);
+            let (mut log, mut expected) = with_aborts(&mut room);
+            fault(&room.disk, &file(log.active().base().0, "txnindex"));
+            match next {
+                "scrub" => {
+                    log.scrub_all().expect("scrub");
+                    assert!(log.needs_repair(), "fault {number}");
+                    rebuild(&mut log);
+                    assert_eq!(aborted(&log).expect("rebuilt"), expected);
+                }
+                "roll and crash" => {
+                    log.roll(log.log_end_offset()).expect("roll");
+                    checkpoint(&mut room, &mut log);
+                }
+                "truncate and close" => {
+                    log.truncate_to(Offset(38)).expect("truncate");
+                    expected.pop();
+                }
+                _ => {}
+            }
+            room.hints.clean_shutdown = next.ends_with("close");
+            match room.hints.clean_shutdown {
+                true => drop(log.close().expect("close")),
+                false => drop(log),
+            }
+            room.disk.crash(1);
+            assert_eq!(aborted(&open(&room)).expect("read"), expected, "fault {number}, {next}");
+        }
+    }
+}
+
+/// The repaired batch is the whole of an aborted transaction, which the index was built without.
+#[test]
+fn a_repair_that_stops_anywhere_still_owes_its_rebuild() {
+    for cut in 0.. {
+        let mut room = room(1000);
+        let (log, expected) = with_aborts(&mut room);
+        let read = log.read(Offset(2), Offset(3), 1000, true).and_then(|plan| plan.execute());
+        let (good, before) = (read.expect("read"), read_all(&log, Offset::ZERO));
+        drop(log);
+        let position = before[..2].iter().map(BatchHeader::total_bytes).sum::<usize>();
+        room.disk.flip_bit(&file(0, "log"), position as u64 + 65, 0);
+        room.disk.flip_bit(&file(0, "txnindex"), 9, 0);
+        let mut log = open(&room);
+        log.roll(log.log_end_offset()).expect("roll");
+        checkpoint(&mut room, &mut log);
+        assert_eq!(aborted(&log).expect("read").len(), 19);
+        drop(log);
+
+        let repair = |log: &mut Log| {
+            let mut job = log.start_repair(Offset(2))?;
+            job.add(&good)?;
+            job.copy_rest()?;
+            log.finish_repair(job)?;
+            log.flush_now()
+        };
+        let mut log = open(&room);
+        room.disk.cut_power_at(room.disk.changes() + cut);
+        let is_done = repair(&mut log).is_ok();
+        drop(log);
+        room.disk.crash(cut);
+        let mut log = open(&room);
+        if log.read(Offset(2), ALL, 1000, true).and_then(|plan| plan.execute()).is_err() {
+            repair(&mut log).expect("repair");
+        }
+        assert_eq!(aborted(&log).expect("read"), expected, "power loss at change {cut}");
+        if is_done {
+            break;
+        }
+    }
+}
+
+#[test]
+fn the_scrub_rebuilds_an_offset_or_time_index_with_any_flipped_bit() {
+    let mut room = room(2000);
+    let mut log = open(&room);
+    for number in 0..40 {
+        append(&mut log, build(Compression::None, 1, "value", NOW + number / 8).build());
+    }
+    checkpoint(&mut room, &mut log);
+    for suffix in ["index", "timeindex"] {
+        let content = || read_small(&room.disk, &file(0, suffix)).expect("read").expect("exists");
+        let intact = content();
+        for bit in 0..intact.len() as u64 * 8 {
+            room.disk.flip_bit(&file(0, suffix), bit / 8, (bit % 8) as u8);
+            let found = log.offset_for_timestamp(TimestampMs(NOW + 1), ALL).expect("look up");
+            assert_eq!(found.map(|found| found.offset), Some(Offset(8)), "{suffix}, bit {bit}");
+            log.segments[0].files.suspect.store(false, std::sync::atomic::Ordering::Relaxed);
+            log.scrub_all().expect("scrub");
+            assert_eq!(content(), intact, "{suffix}, bit {bit}");
+        }
+    }
+}
+
+/// 100 batches of about 270 bytes in one segment, after a kill.
+fn killed() -> Room {
+    let mut room = room(1 << 20);
+    let mut log = open(&room);
+    for _ in 0..100 {
+        append(&mut log, builder(1, &"x".repeat(200)).build());
+    }
+    checkpoint(&mut room, &mut log);
+    room
+}
+
+#[test]
+fn a_temporary_read_error_destroys_nothing_on_a_single_replica() {
+    let room = killed();
+    let mut log = open(&room);
+    room.disk.make_unreadable(&file(0, "log"), 5000);
+    log.scrub_all().expect("scrub");
+    let [hole] = log.damage()[..] else { panic!("{:?}", log.damage()) };
+    assert!(hole.upto.since(hole.from) <= 17, "one block: {hole:?}");
+    assert_eq!(log.shared.logs_with_read_errors(), ["t-0"]);
+    drop(log);
+    let mut log = open(&room);
+    assert_eq!((log.damage(), log.log_end_offset()), (vec![hole], Offset(100)));
+    room.disk.make_readable();
+    log.scrub_all().expect("scrub");
+    assert_eq!((log.damage(), bases(&log).len()), (vec![], 100));
+}
+
+#[test]
+fn an_unreadable_end_is_given_up_only_with_peers_or_by_an_operator() {
+    for has_peers in [true, false] {
+        let room = killed();
+        room.disk.make_unreadable(&file(0, "log"), 26_000);
+        assert!(try_open(&room, Redundancy::Sole).is_err());
+        if has_peers {
+            let log = try_open(&room, Redundancy::Replicated).expect("open");
+            assert_eq!(log.missing_tail().map(|tail| tail.upto), Some(Offset(100)));
+            continue;
+        }
+        let offline = OfflineLogs::new(Arc::new(room.disk.clone()), Path::new("/data"));
+        let (offline, name) =
+            (offline.expect("list"), TopicPartition::parse("t-0").expect("valid"));
+        assert!(!offline.inspect(&name).expect("inspect").is_intact());
+        offline.repair(&name, Arc::new(room.clock.clone())).expect("repair");
+        let log = open(&room);
+        assert!(bases(&log).len() > 85 && log.log_end_offset() == Offset(100));
+    }
+}
+
+#[test]
+fn no_unreadable_derived_file_keeps_a_log_from_opening() {
+    for number in 0.. {
+        let mut room = room(1000);
+        let (log, expected) = with_aborts(&mut room);
+        let (producers, epochs) = (log.producers(), log.epochs_with_records());
+        log.close().expect("close");
+        room.hints.clean_shutdown = true;
+        let names = room.disk.list(Path::new(DIR)).expect("list").into_iter().map(|one| one.name);
+        let derived = names.filter(|name| !name.ends_with(".log") && name != "partition.metadata");
+        let mut paths = derived
+            .map(|name| Path::new(DIR).join(name))
+            .chain([PathBuf::from("/data/durable-offsets")]);
+        let Some(path) = paths.nth(number) else {
+            assert!(number > 15);
+            break;
+        };
+        println!("{}", path.display());
+        room.disk.make_unreadable(&path, 0);
+        let log = open(&room);
+        assert_eq!(aborted(&log).expect("read"), expected);
+        assert_eq!((log.producers(), log.epochs_with_records()), (producers, epochs));
+        assert_eq!(bases(&log).len(), 40);
+    }
+}
+
+#[test]
+fn a_violated_assertion_fails_the_log_before_it_writes() {
+    let mut log = open(&room(1000));
+    append(&mut log, plain(2));
+    let size = log.size_bytes();
+    log.flushed = Offset(3);
+    let refused = log.append_as_leader(plain(1), LeaderEpoch(0), Origin::Client);
+    assert!(matches!(refused, Err(AppendError::Failed(why)) if why.contains("assertion failed")));
+    assert_eq!((log.size_bytes(), log.failure().is_some()), (size, true));
+}
