@@ -83,6 +83,7 @@ async fn try_cut(session: &Session<'_>) -> Result<(Snapshot, bool), Error> {
     let Bounds { topics, atomic, has_all_partitions } = session.retrying(None, read).await?;
     let mut snapshot = Snapshot { taken_ms, atomic, configs, topics, groups, ..Default::default() };
     snapshot.fit_groups();
+    session.save_lineage(&mut snapshot.topics).await?;
     Ok((snapshot, has_all_partitions))
 }
 

@@ -17,6 +17,7 @@ mod error;
 mod format;
 mod gaps;
 mod groups;
+mod lineage;
 mod load;
 mod meter;
 mod plan;

@@ -6,7 +6,7 @@ use super::session::{Bound, Offsets, concurrently, offset_of};
 use super::{Error, RestoreOptions, Session};
 use crate::client::{self, admin::NewTopic};
 use crate::types::TopicId;
-use crate::types::restore::RESTORE_CONFIG;
+use crate::types::restore::{LINEAGE_CONFIG, RESTORE_CONFIG};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// In force while a topic is loaded. Nothing expires or is compacted, the log start can be set,
@@ -199,6 +199,7 @@ impl<'a> Job<'a> {
 
     fn final_configs(&self, topic: &Topic) -> Configs {
         let mut configs = topic.configs.clone();
+        configs.remove(LINEAGE_CONFIG);
         configs.extend(self.options.topic_configs.iter().cloned());
         configs
     }

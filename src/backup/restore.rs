@@ -127,6 +127,7 @@ impl<'a> Job<'a> {
         }))
         .await?;
 
+        session.restore_lineage(&topics).await?;
         self.commit_groups(&topics).await?;
         session.restore_quotas(&plan.access).await?;
         session.meter.begin("opening the topics", 0);

@@ -37,11 +37,15 @@ pub(crate) const DISK_TIMEOUT: &str = "purlin.disk.timeout.ms";
 /// The topic config that marks a restore in progress.
 pub(crate) const RESTORE: &str = crate::types::restore::RESTORE_CONFIG;
 
+/// The topic config that names the topics from which one was restored.
+const LINEAGE: &str = crate::types::restore::LINEAGE_CONFIG;
+
 /// Configs that can be stored in the metadata only from a later version on. An older binary would
 /// reject the command that sets one.
 pub(super) const GATED: &[(&str, Feature)] = &[
     (DISK_TIMEOUT, Feature::DiskDemotion),
     (RESTORE, Feature::Restore),
+    (LINEAGE, Feature::SharedHistory),
     ("errors.deadletterqueue.group.enable", Feature::KafkaConfigs),
     ("internal.segment.bytes", Feature::KafkaConfigs),
     ("log.remote.copy.lag.bytes", Feature::KafkaConfigs),

@@ -56,6 +56,14 @@ pub(super) static INTERNAL_TOPIC_CONFIGS: &[ConfigDef] = &[
         )
     },
     define(super::RESTORE, Text, "", Valid::Any, &[], "Marks a topic that a restore is filling."),
+    define(
+        super::LINEAGE,
+        Text,
+        "",
+        Valid::Any,
+        &[],
+        "The topics that this one was restored from.",
+    ),
 ];
 
 /// Every topic config, sorted by name.
