@@ -265,7 +265,8 @@ impl<M: Machine> Shard<M> {
                 return None;
             }
         }
-        let output = serving.machine.tick(now, &ImageTopics(&self.metadata.image()));
+        let image = self.metadata.image();
+        let output = serving.machine.tick(now, &ImageTopics(&image));
         self.carry_out(&mut state, output, None).ok()?;
         Some(Duration::ZERO)
     }
@@ -324,10 +325,14 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Appends a transaction marker, and applies it to the state machine.
-    pub(super) fn append_marker(&self, marker: &Marker) -> Result<Appended, partition::Error> {
+    pub(super) fn append_marker(
+        &self,
+        marker: &Marker,
+        is_current: &dyn Fn(LeaderEpoch) -> bool,
+    ) -> Result<Appended, partition::Error> {
         let mut state = self.lock();
         let State::Serving(serving) = &mut *state else { return Err(partition::Error::NotLeader) };
-        let appended = self.partition.append_marker(marker, self.epoch)?;
+        let appended = self.partition.append_marker(marker, self.epoch, is_current)?;
         serving.written = Some(appended);
         let entry = Entry::Marker { producer_id: marker.producer_id, commit: marker.commit };
         serving.machine.replay(entry).expect("invariant: a marker has nothing to decode");

@@ -96,14 +96,19 @@ impl Partition {
     }
 
     /// Appends a marker as the leader of `epoch`, or of any epoch if that is unknown.
+    /// `is_current` gets the leader epoch under the lock, and can reject a delayed marker.
     pub(crate) fn append_marker(
         &self,
         marker: &Marker,
         epoch: LeaderEpoch,
+        is_current: &dyn Fn(LeaderEpoch) -> bool,
     ) -> Result<Appended, Error> {
         let batch = marker.to_batch(self.clock.now());
         self.append_with(batch, Origin::Coordinator, |inner, batch| {
             let log = inner.led_log(epoch)?;
+            if !is_current(inner.replica.leader_epoch()) {
+                return Err(Error::FencedEpoch);
+            }
             if marker.bumps_epoch {
                 log.check_bumped(marker.producer_id, marker.producer_epoch)?;
             }

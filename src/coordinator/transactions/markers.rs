@@ -1,5 +1,6 @@
 //! Delivers a decided transaction's markers to the leaders of its partitions.
 
+use super::attempts::{Attempt, Attempts};
 use super::network::{Network, PeerRequest};
 use crate::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::group::Groups;
@@ -11,6 +12,7 @@ use crate::metadata::Image;
 use crate::partition::{self, Marker, Partition};
 use crate::protocol::ErrorCode;
 use crate::types::mutant::Planted;
+use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, TopicPartition};
 use futures::future::{BoxFuture, join_all};
 use std::collections::BTreeMap;
@@ -24,6 +26,7 @@ pub(super) struct Markers {
     pub(super) groups: Arc<Runtime<Groups>>,
     pub(super) network: Option<Network>,
     pub(super) config: Config,
+    pub(super) attempts: Attempts,
 }
 
 impl Driver<TxnShard> for Markers {
@@ -87,20 +90,37 @@ impl Markers {
         names: Vec<TopicPartition>,
     ) -> Vec<TopicPartition> {
         let codes = if leader == self.groups.local.node_id {
-            join_all(names.iter().map(|name| self.write_here(marker, name))).await
+            join_all(names.iter().map(|name| self.write_here(marker, name, None))).await
         } else {
             let Some(network) = &self.network else { return names };
-            let request = PeerRequest::WriteMarkers { marker: *marker, partitions: names.clone() };
+            let request = self.request(image, *marker, names.clone());
             let codes = tokio::select! {
                 codes = network.call::<Vec<i16>>(image, leader, &request) => codes,
                 () = self.fenced(leader) => None,
             };
+            if codes.is_none() {
+                self.attempts.abandon();
+            }
             codes.into_iter().flatten().map(ErrorCode::from_i16).collect()
         };
         // A later epoch has written there, so this transaction was ended there before.
         let is_done = |code| matches!(code, ErrorCode::None | ErrorCode::InvalidProducerEpoch);
         let mut codes = codes.into_iter();
         names.into_iter().filter(|_| !codes.next().is_some_and(is_done)).collect()
+    }
+
+    fn request(&self, image: &Image, marker: Marker, names: Vec<TopicPartition>) -> PeerRequest {
+        let is_fenced = image.state().metadata_version().supports(Feature::ReplicaAudit);
+        let Some(own) = image.broker(self.groups.local.node_id).filter(|_| is_fenced) else {
+            return PeerRequest::WriteMarkers { marker, partitions: names };
+        };
+        let with_epoch = |name: TopicPartition| {
+            let epoch = image.partition(&name).map_or(LeaderEpoch::NONE, |one| one.leader_epoch);
+            (name, epoch)
+        };
+        let attempt = self.attempts.current(own.id, own.epoch);
+        let partitions = names.into_iter().map(with_epoch).collect();
+        PeerRequest::WriteFencedMarkers { marker, attempt, partitions }
     }
 
     /// Resolves once a node has lost its leaderships, so that a call need not run to its deadline.
@@ -114,7 +134,13 @@ impl Markers {
     }
 
     /// Appends a marker to a partition that this node leads, and waits until it is replicated.
-    pub(super) async fn write_here(&self, marker: &Marker, name: &TopicPartition) -> ErrorCode {
+    /// One from another node comes with its attempt, and the leader epoch that it was sent to.
+    pub(super) async fn write_here(
+        &self,
+        marker: &Marker,
+        name: &TopicPartition,
+        sent: Option<(Attempt, LeaderEpoch)>,
+    ) -> ErrorCode {
         use partition::Error as E;
         let local = &self.groups.local;
         let image = local.metadata.image();
@@ -125,7 +151,7 @@ impl Markers {
         let Some(partition) = local.partitions.by_id(topic.id, name.partition) else {
             return ErrorCode::NotLeaderOrFollower;
         };
-        match self.append(marker, &partition).await {
+        match self.append(marker, &partition, sent).await {
             Ok(()) => ErrorCode::None,
             Err(E::Append(AppendError::InvalidProducerEpoch(_))) => ErrorCode::InvalidProducerEpoch,
             Err(E::Append(AppendError::CoordinatorFenced(_))) => {
@@ -139,14 +165,22 @@ impl Markers {
         }
     }
 
-    async fn append(&self, marker: &Marker, partition: &Partition) -> Result<(), partition::Error> {
+    async fn append(
+        &self,
+        marker: &Marker,
+        partition: &Partition,
+        sent: Option<(Attempt, LeaderEpoch)>,
+    ) -> Result<(), partition::Error> {
+        let is_current = |epoch: LeaderEpoch| {
+            sent.is_none_or(|(attempt, sent_to)| sent_to == epoch && self.attempts.admit(attempt))
+        };
         let name = partition.topic_partition();
         let appended = if name.topic.as_str() == OFFSETS_TOPIC {
             // The group coordinator has to apply it in log order.
             let shard = self.groups.loaded_shard(name.partition).await;
-            shard.map_err(|_| partition::Error::NotLeader)?.append_marker(marker)?
+            shard.map_err(|_| partition::Error::NotLeader)?.append_marker(marker, &is_current)?
         } else {
-            partition.append_marker(marker, LeaderEpoch::NONE)?
+            partition.append_marker(marker, LeaderEpoch::NONE, &is_current)?
         };
         partition
             .committed(&appended, Instant::now() + Duration::from_millis(MARKER_COMMIT_MS))

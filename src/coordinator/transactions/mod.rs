@@ -1,6 +1,7 @@
 //! The shell around [`super::txn`]: serves clients, verifies writes for partition leaders, and
 //! delivers markers.
 
+mod attempts;
 mod markers;
 mod network;
 
@@ -72,7 +73,7 @@ impl Transactions {
             min_insync_replicas: number("transaction.state.log.min.isr"),
         };
         let local = groups.local.clone();
-        let markers = Arc::new(Markers { groups, network, config });
+        let markers = Arc::new(Markers { groups, network, config, attempts: Default::default() });
         Self { runtime: Runtime::new(local, spec, Arc::<Markers>::clone(&markers)), markers }
     }
 
@@ -246,7 +247,7 @@ impl Transactions {
     /// Appends a marker to a partition that this node leads, and waits until it is replicated.
     pub(crate) async fn write_marker(&self, marker: &Marker, name: &TopicPartition) -> ErrorCode {
         match self.check_enabled() {
-            Ok(()) => self.markers.write_here(marker, name).await,
+            Ok(()) => self.markers.write_here(marker, name, None).await,
             Err(_) => ErrorCode::UnsupportedVersion,
         }
     }
@@ -262,6 +263,13 @@ impl Transactions {
                 }
                 PeerRequest::WriteMarkers { marker, partitions } => {
                     let writes = partitions.iter().map(|name| this.write_marker(&marker, name));
+                    let codes = join_all(writes).await.into_iter().map(ErrorCode::to_i16);
+                    Payload::encode(&codes.collect::<Vec<_>>())
+                }
+                PeerRequest::WriteFencedMarkers { marker, attempt, partitions } => {
+                    let writes = partitions.iter().map(|(name, epoch)| {
+                        this.markers.write_here(&marker, name, Some((attempt, *epoch)))
+                    });
                     let codes = join_all(writes).await.into_iter().map(ErrorCode::to_i16);
                     Payload::encode(&codes.collect::<Vec<_>>())
                 }

@@ -1,12 +1,13 @@
 //! Transaction calls between nodes.
 
+use super::attempts::Attempt;
 use crate::coordinator::txn::Producer;
 use crate::env::spawn;
 use crate::limits::txn::{PEER_CALL_MS, PEER_CALLS_MAX};
 use crate::metadata::Image;
 use crate::partition::Marker;
 use crate::rpc::{Payload, Pool};
-use crate::types::{NodeId, TopicPartition};
+use crate::types::{LeaderEpoch, NodeId, TopicPartition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -24,6 +25,12 @@ pub(super) enum PeerRequest {
     Enlist(Enlistment),
     /// From a coordinator to a partition leader. The response is `Vec<i16>`, one per partition.
     WriteMarkers { marker: Marker, partitions: Vec<TopicPartition> },
+    /// As `WriteMarkers`, but rejected once it was retried. Needs `Feature::ReplicaAudit`.
+    WriteFencedMarkers {
+        marker: Marker,
+        attempt: Attempt,
+        partitions: Vec<(TopicPartition, LeaderEpoch)>,
+    },
 }
 
 /// Adds partitions to a transaction, or verifies that they were added.
@@ -65,7 +72,7 @@ impl Network {
         let peer = self.pool.control(node, &image.broker(node)?.rpc);
         let slots = {
             let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-            let key = (node, matches!(request, PeerRequest::WriteMarkers { .. }));
+            let key = (node, !matches!(request, PeerRequest::Enlist(_)));
             Arc::clone(slots.entry(key).or_insert_with(|| Arc::new(Semaphore::new(PEER_CALLS_MAX))))
         };
         let deadline = Duration::from_millis(PEER_CALL_MS);

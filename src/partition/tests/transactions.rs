@@ -26,7 +26,7 @@ impl Fixture {
             coordinator_epoch: 0,
             bumps_epoch,
         };
-        self.partition.append_marker(&marker, NO_CHECK).expect("appended");
+        self.partition.append_marker(&marker, NO_CHECK, &|_| true).expect("appended");
     }
 }
 

@@ -1,0 +1,55 @@
+//! Fences marker calls that their sender has given up on.
+//!
+//! A call without a response may still arrive after its retry has ended the transaction. A marker
+//! of transaction version 1 has the same epochs as the producer's next transaction, and would end
+//! that one too. So a retry has a higher [`Attempt`] than the call that it replaces, and a leader
+//! rejects markers below the highest that it has seen from their sender. A retry to another leader
+//! is covered by the leader epoch, which the call names too.
+
+use crate::types::{BrokerEpoch, NodeId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Orders the marker calls of one node. Rejecting one is always safe, because its sender retries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Attempt {
+    sender: NodeId,
+    broker_epoch: BrokerEpoch,
+    /// How many calls this process had given up on before.
+    abandoned: u64,
+}
+
+/// Both sides of the fence on one node.
+#[derive(Debug, Default)]
+pub(super) struct Attempts {
+    abandoned: AtomicU64,
+    /// The highest attempt of each node that has sent markers here.
+    highest: Mutex<BTreeMap<NodeId, Attempt>>,
+}
+
+impl Attempts {
+    /// The attempt of this node's next call.
+    pub(super) fn current(&self, sender: NodeId, broker_epoch: BrokerEpoch) -> Attempt {
+        Attempt { sender, broker_epoch, abandoned: self.abandoned.load(Ordering::SeqCst) }
+    }
+
+    /// Notes that a call of this node ended without a response.
+    pub(super) fn abandon(&self) {
+        self.abandoned.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Whether a marker may be appended. Must be called under the partition's lock, so that the
+    /// retry's marker cannot land between this check and the append.
+    pub(super) fn admit(&self, attempt: Attempt) -> bool {
+        let mut highest = self.highest();
+        let highest = highest.entry(attempt.sender).or_insert(attempt);
+        *highest = attempt.max(*highest);
+        *highest == attempt
+    }
+
+    fn highest(&self) -> MutexGuard<'_, BTreeMap<NodeId, Attempt>> {
+        self.highest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
