@@ -5,6 +5,7 @@
 //! default is here) is a bug.
 
 pub(crate) mod access;
+pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod connect;
 pub(crate) mod console;

@@ -8,6 +8,7 @@ mod replicas;
 mod reports;
 mod transactions;
 mod trust;
+mod verify;
 
 pub(crate) use access::QuotaChange;
 pub use groups::{GroupInfo, GroupListing, GroupMember, TopicPartition};

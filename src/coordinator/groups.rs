@@ -7,6 +7,7 @@ use super::group::{
 };
 use super::machine::{Access, Entry, Machine, Output, ReplayError};
 use super::runtime::Driver;
+use crate::metadata::state::{State, configs::defaults};
 use crate::protocol::messages::offset_commit::OffsetCommitRequest;
 use crate::types::{LeaderEpoch, ProducerId};
 use futures::future::BoxFuture;
@@ -91,6 +92,11 @@ impl Machine for Groups {
 
     fn postpone(&mut self, by_ms: i64) {
         Self::postpone(self, by_ms);
+    }
+
+    fn limit_expiry(&mut self, cluster: &State, is_clock_trusted: bool) {
+        let minutes = defaults::largest(cluster, defaults::OFFSETS_RETENTION);
+        self.limit_offset_expiry(minutes.saturating_mul(60_000), !is_clock_trusted);
     }
 
     fn topics_changed(

@@ -2,6 +2,7 @@
 
 use super::group::record::Encoded;
 use super::group::{Now, Ticket, Topics, TopicsChange};
+use crate::metadata::state::State;
 use crate::types::ProducerId;
 use bytes::Bytes;
 use std::fmt::Debug;
@@ -45,6 +46,10 @@ pub(super) trait Machine: Debug + Send + Sized + 'static {
 
     /// Reports that the shard could not write for `_by_ms`.
     fn postpone(&mut self, _by_ms: i64) {}
+
+    /// Tells the next [`Self::tick`] what it may expire. It follows the longest retention that any
+    /// node has in `cluster`, and expires nothing unless the clock is trusted.
+    fn limit_expiry(&mut self, _cluster: &State, _is_clock_trusted: bool) {}
 
     /// Reports created, changed and deleted topics.
     fn topics_changed(&mut self, _: Now, _: &dyn Topics, _: &TopicsChange) -> Output<Self> {

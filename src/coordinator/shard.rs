@@ -266,6 +266,7 @@ impl<M: Machine> Shard<M> {
             }
         }
         let image = self.metadata.image();
+        serving.machine.limit_expiry(image.state(), self.clock.is_trusted());
         let output = serving.machine.tick(now, &ImageTopics(&image));
         self.carry_out(&mut state, output, None).ok()?;
         Some(Duration::ZERO)

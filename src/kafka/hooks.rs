@@ -1,5 +1,6 @@
 //! What the client port shares with the node's health checks.
 
+use crate::types::audit;
 use crate::types::health::Report;
 use futures::future::BoxFuture;
 use std::fmt;
@@ -18,9 +19,10 @@ pub(crate) struct Hooks {
     pub(crate) trust: Option<Arc<dyn crate::security::trust::control::Handler>>,
 }
 
-/// The source of the node's health report.
+/// The source of the node's health report, and of audits on demand.
 pub(crate) trait Reporter: fmt::Debug + Send + Sync {
     fn report(self: Arc<Self>) -> BoxFuture<'static, Report>;
+    fn verify(&self, request: audit::Request) -> BoxFuture<'static, audit::Reply>;
 }
 
 /// Open client connections, which any thread can close even while their tasks are blocked.

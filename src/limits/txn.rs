@@ -39,6 +39,9 @@ pub(crate) const AWAITED_PRODUCERS_MAX: usize = 1024;
 /// Milliseconds past the maximum time-out, at most, before an open transaction counts as hanging.
 pub(crate) const HANGING_GRACE_MS_MAX: i64 = 60_000;
 
+/// Milliseconds before an id whose expiry was held back is checked again, at most.
+pub(crate) const EXPIRY_RECHECK_MS: i64 = 60_000;
+
 /// Milliseconds before a shard with a malformed record is read again.
 pub(crate) const MALFORMED_RELOAD_MS: i64 = 10_000;
 

@@ -1,6 +1,6 @@
 //! What everyone else reads: the applied state at one index, unchanging.
 
-use super::state::configs::{ConfigLayers, ConfigResource, StaticConfigs, TopicConfig};
+use super::state::configs::{ConfigLayers, ConfigResource, StaticConfigs, TopicConfig, defaults};
 use super::state::{Broker, Partition, State, Topic, record};
 use crate::env::spawn;
 use crate::limits::METADATA_DEPARTED_LISTED_MS;
@@ -181,7 +181,22 @@ impl Image {
         self.state.insync_replicas_min(&topic.name, partition)
     }
 
-    /// The values that count for a topic on a node.
+    /// Reads [`Self::config_layers`] with the defaults that apply: where the nodes differ on what
+    /// to delete, those that keep more.
+    pub(crate) fn in_force<T>(
+        &self,
+        topic: Option<&Topic>,
+        node_id: NodeId,
+        statics: &StaticConfigs,
+        read: impl FnOnce(&ConfigLayers<'_>) -> T,
+    ) -> T {
+        let own = self.config_layers(topic, node_id, statics);
+        let kept = defaults::broker_layer(&self.state, node_id, statics);
+        read(&ConfigLayers { broker: kept.as_ref().or(own.broker), ..own })
+    }
+
+    /// The values that count for a topic on a node. Where the nodes' defaults for retention and
+    /// cleanup differ, those that keep more count.
     #[must_use]
     pub fn topic_config(
         &self,
@@ -189,6 +204,6 @@ impl Image {
         node_id: NodeId,
         statics: &StaticConfigs,
     ) -> TopicConfig {
-        TopicConfig::effective(&self.config_layers(Some(topic), node_id, statics))
+        self.in_force(Some(topic), node_id, statics, TopicConfig::effective)
     }
 }

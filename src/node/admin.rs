@@ -6,7 +6,9 @@ mod listener;
 
 pub(super) use guard::Guard;
 
+use super::audit::Auditor;
 use super::broker::Broker;
+use super::clock::CheckedClock;
 use super::health::{self, Conditions};
 use super::lag::Lags;
 use super::metrics;
@@ -54,6 +56,8 @@ pub(super) struct Vitals {
     pub(super) metadata: metadata::Handle,
     pub(super) broker: Arc<Broker>,
     pub(super) coordinators: Arc<Coordinators>,
+    pub(super) auditor: Arc<Auditor>,
+    pub(super) clock: Arc<CheckedClock>,
     /// How far groups are behind.
     pub(super) lags: Arc<Lags>,
     pub(super) conditions: Conditions,
@@ -67,6 +71,8 @@ impl Vitals {
         reconciler: Arc<Reconciler>,
         broker: Arc<Broker>,
         coordinators: Arc<Coordinators>,
+        auditor: Arc<Auditor>,
+        clock: Arc<CheckedClock>,
     ) -> Self {
         let metadata = broker.metadata.clone();
         let phase = AtomicU8::new(Phase::Starting as u8);
@@ -79,6 +85,8 @@ impl Vitals {
             metadata,
             broker,
             coordinators,
+            auditor,
+            clock,
             lags,
             conditions: Conditions::default(),
             outage: outage::State::default(),

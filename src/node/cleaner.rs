@@ -4,6 +4,7 @@
 //! writes no faster than it may, and rests when nothing is due. All settings are looked up anew for
 //! each turn.
 
+use super::audit::Sessions;
 use super::history;
 use super::reconcile::Reconciler;
 use crate::env::shutdown::Shutdown;
@@ -60,6 +61,7 @@ impl Settings {
 pub(super) async fn clean(
     reconciler: Arc<Reconciler>,
     metadata: metadata::Handle,
+    audits: Arc<Sessions>,
     mut shutdown: Shutdown,
 ) {
     loop {
@@ -70,13 +72,19 @@ pub(super) async fn clean(
         }
         history::advance_horizons(&reconciler.table, &metadata, &mut shutdown).await;
         let (reconciler, metadata) = (Arc::clone(&reconciler), metadata.clone());
-        let stopping = shutdown.clone();
-        spawn::blocking("cleaner", move || take_turn(&reconciler, &metadata, &stopping)).await;
+        let (audits, stopping) = (Arc::clone(&audits), shutdown.clone());
+        let turn = move || take_turn(&reconciler, &metadata, &audits, &stopping);
+        spawn::blocking("cleaner", turn).await;
     }
 }
 
 /// Compacts one log after another until none is due. One that fails waits for the next turn.
-fn take_turn(reconciler: &Reconciler, metadata: &metadata::Handle, stopping: &Shutdown) {
+fn take_turn(
+    reconciler: &Reconciler,
+    metadata: &metadata::Handle,
+    audits: &Sessions,
+    stopping: &Shutdown,
+) {
     let counts = &reconciler.petitions.counts;
     let mut set_aside = BTreeSet::new();
     let mut compacted_any = false;
@@ -86,6 +94,10 @@ fn take_turn(reconciler: &Reconciler, metadata: &metadata::Handle, stopping: &Sh
             break;
         }
         let Some(partition) = dirtiest(reconciler, &mut set_aside) else { break };
+        let Some(_compacting) = audits.begin_compaction(place_of(&partition)) else {
+            set_aside.insert(place_of(&partition));
+            continue;
+        };
         let began = Instant::now();
         let mut throttle = Throttle::new(settings.bytes_per_second);
         let mut pace = |bytes: u64| {

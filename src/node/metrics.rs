@@ -53,6 +53,7 @@ pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
         recorder.export(&mut out);
     }
     compaction(&mut out, vitals);
+    audit(&mut out, vitals);
     groups(&mut out, vitals);
     replication(&mut out, vitals);
     metadata(&mut out, vitals);
@@ -218,6 +219,19 @@ fn compaction(out: &mut Page, vitals: &Vitals) {
         "Records that compaction removed.",
         counts.cleaner_records_removed.get(),
     );
+}
+
+fn audit(out: &mut Page, vitals: &Vitals) {
+    let counts = &vitals.auditor.counts;
+    out.counter("purlin_audit_bytes", "Bytes read to compare replicas.", counts.bytes.get());
+    let help = "Completed background audits of all partitions that this node leads.";
+    out.counter("purlin_audit_passes", help, counts.passes.get());
+    let help = "Audits led by this node that found the replicas equal or different.";
+    out.counter("purlin_audit_partitions", help, counts.partitions.get());
+    let help = "Audits led by this node that could not compare everything.";
+    out.counter("purlin_audit_incomplete", help, counts.incomplete.get());
+    let help = "Replicas on this node that differed from the majority.";
+    out.counter("purlin_diverged_replicas", help, counts.diverged.get());
 }
 
 /// What this node is to its cluster, and how far its copies are.

@@ -10,12 +10,15 @@
 
 mod admin;
 mod advertise;
+mod audit;
 mod broker;
 mod changes;
 mod cleaner;
+mod clock;
 mod console;
 mod counts;
 mod data_dir;
+mod defaults;
 mod discovery;
 mod error;
 mod evidence;

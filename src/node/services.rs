@@ -1,5 +1,7 @@
 //! What this node answers to other nodes.
 
+use super::audit::Auditor;
+use super::clock::CheckedClock;
 use crate::coordinator::Coordinators;
 use crate::metadata::{self, RaftCall};
 use crate::partition::serve::ReplicaServer;
@@ -7,9 +9,9 @@ use crate::rpc::replica::{
     FetchRequest, FetchResponse, RangeRequest, ReplicaError, Report, ReportResponse,
 };
 use crate::rpc::{Caller, ControlHandler, Declined, Payload, RaftHandler, ReplicaHandler};
-use crate::types::NodeId;
+use crate::types::{NodeId, TimestampMs};
 use bytes::Bytes;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Answers the members of the Raft group.
 #[derive(Debug)]
@@ -33,10 +35,14 @@ impl RaftHandler for RaftService {
     }
 }
 
-/// Answers registrations, heartbeats, forwarded proposals, transaction calls, and those who want to join.
+/// Answers registrations, heartbeats, forwarded proposals, transaction calls, audits, and those who
+/// want to join.
 #[derive(Debug)]
 pub(super) struct ControlService {
     pub(super) coordinators: Arc<Coordinators>,
+    pub(super) clock: Arc<CheckedClock>,
+    /// Set once the node has partitions.
+    pub(super) auditor: OnceLock<Arc<Auditor>>,
     pub(super) metadata: metadata::Handle,
 }
 
@@ -51,6 +57,15 @@ impl ControlHandler for ControlService {
 
     async fn transaction(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         self.coordinators.transactions().serve_peer(&request).await
+    }
+
+    async fn audit(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        let starting = || Declined("this node is starting".to_owned());
+        self.auditor.get().ok_or_else(starting)?.serve_peer(&request).await
+    }
+
+    fn wall_clock(&self) -> Option<TimestampMs> {
+        Some(self.clock.own_time())
     }
 
     fn refuses(&self, node: NodeId) -> Option<String> {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Settings that are read at each use, besides the defaults of topic configs.
-const RELOADABLE: [&str; 12] = [
+const RELOADABLE: [&str; 14] = [
     "auto.create.topics.enable",
     "default.replication.factor",
     "delete.topic.enable",
@@ -28,6 +28,8 @@ const RELOADABLE: [&str; 12] = [
     "max.connections.per.ip",
     "num.partitions",
     "producer.id.expiration.ms",
+    crate::types::audit::INTERVAL_CONFIG,
+    crate::types::audit::RATE_CONFIG,
     DISK_TIMEOUT,
 ];
 

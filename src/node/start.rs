@@ -2,9 +2,11 @@
 
 use super::admin::{self, Phase, Probes, Vitals};
 use super::advertise;
+use super::audit::Auditor;
 use super::broker::{Broker, Gone};
 use super::changes;
 use super::cleaner;
+use super::clock::{self, CheckedClock};
 use super::data_dir::{self, DataDir};
 use super::founding;
 use super::health;
@@ -19,7 +21,7 @@ use super::petitions;
 use super::reconcile::{Reconciler, removal};
 use super::secure::{self, Security, Upkeep};
 use super::services::{ControlService, RaftService, ReplicaService};
-use super::{Error, discovery, replenish, version};
+use super::{Error, defaults, discovery, replenish, version};
 use crate::config::{HostPort, NodeConfig, StartMode};
 use crate::coordinator::Coordinators;
 use crate::coordinator::transactions::Network;
@@ -99,7 +101,8 @@ fn launch(mut config: NodeConfig, security: secure::Options) -> Result<Launched,
     metrics::install(Some(Arc::clone(&recorder)));
     let disk_activity = Arc::new(Activity::observed_by(recorder));
     let disk = disk_activity.watch(Arc::new(RealDisk));
-    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    let checked_clock = Arc::new(CheckedClock::new(Arc::new(SystemClock)));
+    let clock: Arc<dyn Clock> = Arc::<CheckedClock>::clone(&checked_clock);
     let control = runtime("purlin-control", CONTROL_THREADS, CONTROL_BLOCKING_THREADS_MAX)?;
     if config.mode == StartMode::Init && !data_dir::holds_node(&config.data_dir)? {
         control.block_on(founding::refuse_if_there_is_a_cluster(&config))?;
@@ -124,6 +127,7 @@ fn launch(mut config: NodeConfig, security: secure::Options) -> Result<Launched,
         disk,
         disk_activity,
         clock,
+        checked_clock,
         dir,
         started,
         control,
@@ -154,6 +158,8 @@ struct Startup {
     disk: Arc<dyn Disk>,
     disk_activity: Arc<Activity>,
     clock: Arc<dyn Clock>,
+    /// The same clock.
+    checked_clock: Arc<CheckedClock>,
     dir: DataDir,
     started: Instant,
     control: Runtime,
@@ -240,11 +246,17 @@ impl Startup {
         let membership = self.become_member()?;
         let table = Arc::new(Table::new());
         let coordinators = self.coordinators(&membership, &table);
+        let control = Arc::new(ControlService {
+            metadata: membership.metadata.clone(),
+            coordinators: Arc::clone(&coordinators),
+            clock: Arc::clone(&self.checked_clock),
+            auditor: OnceLock::new(),
+        });
         tasks.extend(self.serve_nodes(
             sockets.rpc,
             &membership,
             &table,
-            &coordinators,
+            &control,
             &stop_background,
         ));
         let Membership { metadata, broker, pool } = membership;
@@ -252,7 +264,19 @@ impl Startup {
         if let Some(upkeep) = upkeep.clone() {
             tasks.push(self.spawn_control("certificates", upkeep.run(stop_background.clone())));
         }
-        let (reconciler, notices) = self.reconciler(table, &broker, pool)?;
+        let (reconciler, notices) = self.reconciler(table, &broker, pool.clone())?;
+        let auditor = Arc::clone(control.auditor.get_or_init(|| {
+            let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
+            let reconciler = Arc::clone(&reconciler);
+            Arc::new(Auditor::new(reconciler, metadata.clone(), pool.clone(), control, data))
+        }));
+        let comparing = clock::compare(
+            Arc::clone(&self.checked_clock),
+            Arc::clone(&broker),
+            pool,
+            stop_background.clone(),
+        );
+        tasks.push(self.spawn_control("clocks", comparing));
         // Deferred until the metadata contains this process's registration.
         reconciler.open_all(&metadata.image(), broker.registration.clean_shutdown);
 
@@ -262,6 +286,8 @@ impl Startup {
             Arc::clone(&reconciler),
             Arc::clone(&broker),
             coordinators,
+            auditor,
+            Arc::clone(&self.checked_clock),
         );
         let vitals = Arc::clone(probes.vitals.get_or_init(|| Arc::new(vitals)));
         let monitoring = outage::monitor(Arc::clone(&vitals), stop_background.clone());
@@ -442,17 +468,14 @@ impl Startup {
         listener: TcpListener,
         membership: &Membership,
         table: &Arc<Table>,
-        coordinators: &Arc<Coordinators>,
+        control: &Arc<ControlService>,
         stop: &Shutdown,
     ) -> Vec<Task> {
         let metadata = &membership.metadata;
         let server = ReplicaServer::new(Arc::clone(table), Arc::clone(&self.clock));
         let handlers = rpc::Handlers {
             raft: Arc::new(RaftService { metadata: metadata.clone() }),
-            control: Arc::new(ControlService {
-                metadata: metadata.clone(),
-                coordinators: Arc::clone(coordinators),
-            }),
+            control: Arc::clone(control),
             replica: Arc::new(ReplicaService { server }),
         };
         let _inside = self.control.enter();
@@ -574,6 +597,11 @@ impl Startup {
         let (root, activity) = (self.dir.root().to_owned(), Arc::clone(&self.disk_activity));
         health::disk_monitor::start(&vitals, root, activity, sockets, stop.clone())
             .map_err(|error| Error::System { what: "the disk monitor's threads", error })?;
+        let auditing = Arc::clone(&vitals.auditor).run(stop.clone());
+        parts.tasks.push(self.spawn_control("replica audit", auditing));
+        let (reconciler, metadata) = (Arc::clone(&parts.reconciler), parts.metadata.clone());
+        let publishing = defaults::maintain(reconciler, metadata, stop.clone());
+        parts.tasks.push(self.spawn_control("defaults", publishing));
         let checking = health::metadata_check::run(vitals, stop);
         parts.tasks.push(self.spawn_control("metadata check", checking));
         Ok(())
@@ -596,7 +624,9 @@ impl Startup {
         );
         let keep_up =
             maintenance::keep_up(Arc::clone(&parts.reconciler), parts.metadata.clone(), stop());
-        let clean = cleaner::clean(Arc::clone(&parts.reconciler), parts.metadata.clone(), stop());
+        let audits = Arc::clone(&parts.vitals.auditor.sessions);
+        let clean =
+            cleaner::clean(Arc::clone(&parts.reconciler), parts.metadata.clone(), audits, stop());
         [
             spawn::spawn("compaction", clean),
             spawn::spawn("retention", retain),
@@ -726,6 +756,8 @@ async fn take_up(parts: &Parts, mut taken: watch::Receiver<Option<Taken>>) -> Re
     taken.wait_for(Option::is_some).await.map_err(ended)?;
     // Else it could be elected for records that were lost here.
     parts.notices.petitions.all_told().await;
+    // Before it gets any records that the other nodes' defaults might delete.
+    defaults::publish(&parts.reconciler, &parts.metadata).await;
     parts.broker.set_ready();
     parts.broker.unfenced().await;
     // The word of the controller runs ahead of what is applied here.

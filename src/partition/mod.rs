@@ -25,6 +25,7 @@ mod error;
 pub mod fetcher;
 mod follow;
 mod history;
+pub(crate) mod inspect;
 mod lifecycle;
 mod offsets;
 mod read;

@@ -4,7 +4,7 @@ use super::replica::{
     FetchRequest, FetchResponse, RangeRequest, ReplicaError, Report, ReportResponse,
 };
 use super::{Error, Payload};
-use crate::types::{IncarnationId, NodeId};
+use crate::types::{IncarnationId, NodeId, TimestampMs};
 use bytes::Bytes;
 use std::future::Future;
 use std::sync::Arc;
@@ -79,6 +79,20 @@ pub trait ControlHandler: Send + Sync + 'static {
         _request: Payload,
     ) -> impl Future<Output = Result<Payload, Declined>> + Send {
         std::future::ready(Err(Declined("this node serves no transactions".to_owned())))
+    }
+
+    /// A partition leader's call in a replica audit. Declined by default.
+    fn audit(
+        &self,
+        _caller: Caller,
+        _request: Payload,
+    ) -> impl Future<Output = Result<Payload, Declined>> + Send {
+        std::future::ready(Err(Declined("this node audits no replicas".to_owned())))
+    }
+
+    /// The time that other nodes compare their clocks with. By default there is none.
+    fn wall_clock(&self) -> Option<TimestampMs> {
+        None
     }
 
     /// Why a node may not talk to this one at all: it was removed from the cluster. Asked at every

@@ -15,7 +15,7 @@ use crate::limits::{
     RPC_BACKOFF_MS_MAX, RPC_BACKOFF_MS_MIN, RPC_BULK_CALLS_PER_CONNECTION_MAX,
     RPC_CALLS_PER_CONNECTION_MAX, RPC_DEADLINE_MS_MAX,
 };
-use crate::types::{IncarnationId, NodeId};
+use crate::types::{IncarnationId, NodeId, TimestampMs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tarpc::client::{Channel, RpcError};
@@ -435,6 +435,21 @@ impl ControlPeer {
         deadline: Duration,
     ) -> Result<Payload, Error> {
         call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Transaction)
+    }
+
+    /// Reads the node's wall clock.
+    pub(crate) async fn clock(&self, deadline: Duration) -> Result<TimestampMs, Error> {
+        let nothing = Payload::encode(&());
+        call!(self.0, nothing, deadline, ClusterRequest, ClusterResponse, Clock)?.decode()
+    }
+
+    /// Makes a call of a replica audit.
+    pub(crate) async fn audit(
+        &self,
+        request: Payload,
+        deadline: Duration,
+    ) -> Result<Payload, Error> {
+        call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Audit)
     }
 
     /// Asks the node who it is: a round trip through all of it, unlike a probe.

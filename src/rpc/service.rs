@@ -56,6 +56,10 @@ pub(super) trait Cluster {
     async fn admit(call: Call) -> Answer;
     /// Verification of transactional writes, and markers.
     async fn transaction(call: Call) -> Answer;
+    /// The node's wall clock.
+    async fn clock(call: Call) -> Answer;
+    /// A step of a replica audit.
+    async fn audit(call: Call) -> Answer;
 }
 
 /// Between members of the Raft group.
@@ -116,7 +120,7 @@ macro_rules! numbered {
 }
 
 numbered!(ClusterRequest, ClusterResponse, {
-    1 => Identify, 2 => Control, 3 => Admit, 4 => Transaction,
+    1 => Identify, 2 => Control, 3 => Admit, 4 => Transaction, 5 => Clock, 6 => Audit,
 });
 numbered!(RaftRequest, RaftResponse, { 1 => AppendEntries, 2 => Vote, 3 => InstallSnapshot, });
 numbered!(ReplicaRequest, ReplicaResponse, { 1 => Fetch, 2 => Report, 3 => ReadRange, });
@@ -249,15 +253,20 @@ impl<H> Clone for Calls<H> {
     }
 }
 
+impl<H> Calls<H> {
+    fn check_member(&self) -> Result<(), Declined> {
+        let refusal = || Declined("a process without a node id may only ask for one".to_owned());
+        self.caller.node.map(drop).ok_or_else(refusal)
+    }
+}
+
 impl<C: ControlHandler> Cluster for Calls<C> {
     async fn identify(self, _: Context, _: Call) -> Answer {
         Ok(Payload::encode(&*self.own))
     }
 
     async fn control(self, _: Context, call: Call) -> Answer {
-        if self.caller.node.is_none() {
-            return Err(Declined("a process without a node id may only ask for one".to_owned()));
-        }
+        self.check_member()?;
         self.handler.control(self.caller, call.payload).await
     }
 
@@ -266,10 +275,19 @@ impl<C: ControlHandler> Cluster for Calls<C> {
     }
 
     async fn transaction(self, _: Context, call: Call) -> Answer {
-        if self.caller.node.is_none() {
-            return Err(Declined("a process without a node id may only ask for one".to_owned()));
-        }
+        self.check_member()?;
         self.handler.transaction(self.caller, call.payload).await
+    }
+
+    async fn clock(self, _: Context, _: Call) -> Answer {
+        self.check_member()?;
+        let time = self.handler.wall_clock();
+        Ok(Payload::encode(&time.ok_or_else(|| Declined("this node shows no clock".to_owned()))?))
+    }
+
+    async fn audit(self, _: Context, call: Call) -> Answer {
+        self.check_member()?;
+        self.handler.audit(self.caller, call.payload).await
     }
 }
 

@@ -7,6 +7,7 @@
 //!
 //! Must never: do I/O, read a clock, or import any other module of this crate.
 
+pub(crate) mod audit;
 pub(crate) mod bounds;
 pub(crate) mod build;
 mod epochs;

@@ -6,6 +6,7 @@ mod health;
 mod rebalance;
 mod restore;
 mod upgrade;
+mod verify;
 mod watch;
 
 use super::connect::{Connect, block_on};
@@ -23,6 +24,8 @@ pub(super) enum ClusterCommand {
     Describe(ClusterArgs),
     /// Check the cluster's health; exits with 1 and lists what is degraded if it is not healthy
     Health(health::HealthArgs),
+    /// Compare the replicas of each partition, and replace one that differs from the majority
+    Verify(verify::VerifyArgs),
     /// Show and change broker settings while the cluster runs
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -50,6 +53,7 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Describe(args) => block_on(describe(args)),
         ClusterCommand::Health(args) => block_on(health::run(args)),
+        ClusterCommand::Verify(args) => block_on(verify::run(args)),
         ClusterCommand::Config(command) => block_on(config::run(command)),
         ClusterCommand::Backup(args) => block_on(backup::run(args)),
         ClusterCommand::Restore(args) => block_on(restore::run(args)),

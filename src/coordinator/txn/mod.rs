@@ -27,7 +27,8 @@ pub(crate) use api::{Completion, Filter, Operation, Producer, Request, Response}
 use super::group::{Now, Ticket, Topics};
 use super::machine::{Access, Entry, Machine, Output, ReplayError};
 use crate::limits::GROUP_STEP_BYTES;
-use crate::limits::txn::{PARTITIONS_MAX, SHARD_BYTES_MAX, TIMERS_PER_STEP_MAX};
+use crate::limits::txn::{EXPIRY_RECHECK_MS, PARTITIONS_MAX, SHARD_BYTES_MAX, TIMERS_PER_STEP_MAX};
+use crate::metadata::state::{self, configs::defaults};
 use crate::protocol::Str;
 use crate::types::mutant::Planted;
 use record::{Record, State, Transaction};
@@ -67,12 +68,16 @@ pub(super) struct TxnShard {
     timers: BTreeSet<(i64, Str)>,
     /// Estimated memory.
     bytes: usize,
+    /// The longest expiration of any node; `None` while the wall clock is not trusted.
+    expiration_ms_min: Option<i64>,
 }
 
 #[derive(Debug)]
 struct Slot {
     stored: Transaction,
     due_ms: Option<i64>,
+    /// When this shard wrote or loaded it, on the monotonic clock.
+    seen_ms: i64,
 }
 
 /// The time and the output of one step.
@@ -95,7 +100,8 @@ fn bytes_of(id: &str, transaction: &Transaction) -> usize {
 
 impl TxnShard {
     pub(super) fn new(config: Config) -> Self {
-        Self { config, ids: BTreeMap::new(), timers: BTreeSet::new(), bytes: 0 }
+        let (ids, timers) = Default::default();
+        Self { config, ids, timers, bytes: 0, expiration_ms_min: Some(0) }
     }
 
     pub(super) fn open_count(&self) -> usize {
@@ -116,7 +122,7 @@ impl TxnShard {
         }
         if let Some(stored) = value {
             self.bytes += bytes_of(&id, &stored);
-            self.ids.insert(id, Slot { stored, due_ms: None });
+            self.ids.insert(id, Slot { stored, due_ms: None, seen_ms: 0 });
         }
     }
 
@@ -153,8 +159,25 @@ impl TxnShard {
         let elapsed_ms = step.now.time.0.saturating_sub(since.0).max(0);
         let due_ms = step.now.monotonic_ms.saturating_add(limit_ms.saturating_sub(elapsed_ms));
         if let Some(slot) = self.ids.get_mut(&id) {
-            slot.due_ms = Some(due_ms);
+            (slot.due_ms, slot.seen_ms) = (Some(due_ms), step.now.monotonic_ms);
         }
+        self.timers.insert((due_ms, id));
+    }
+
+    /// Deletes an unused id whose timer has fired, or sets the timer again. The timer came from
+    /// this node's setting and from its wall clock at the time, and either may have been wrong.
+    fn expire(&mut self, step: &mut Step, (due_ms, id): (i64, Str)) {
+        self.timers.remove(&(due_ms, id.clone()));
+        let Some(slot) = self.ids.get_mut(&id) else { return };
+        let Now { monotonic_ms, time } = step.now;
+        let unused_ms = time.since(slot.stored.updated).0.max(monotonic_ms - slot.seen_ms);
+        let own_ms = self.config.expiration_ms;
+        let left_ms = self.expiration_ms_min.map_or(own_ms, |ms| ms.max(own_ms) - unused_ms);
+        if left_ms <= 0 {
+            return self.write(step, &id, None);
+        }
+        let due_ms = monotonic_ms.saturating_add(left_ms.min(EXPIRY_RECHECK_MS));
+        slot.due_ms = Some(due_ms);
         self.timers.insert((due_ms, id));
     }
 
@@ -232,12 +255,13 @@ impl Machine for TxnShard {
 
     fn tick(&mut self, now: Now, _: &dyn Topics) -> Output<Self> {
         let mut step = Step::new(now);
-        while step.output.records.len() < TIMERS_PER_STEP_MAX && step.bytes < GROUP_STEP_BYTES {
+        for _ in 0..TIMERS_PER_STEP_MAX {
             let due = self.timers.first().filter(|(due_ms, _)| *due_ms <= now.monotonic_ms);
-            let Some((_, id)) = due.cloned() else { break };
+            let due = due.filter(|_| step.bytes < GROUP_STEP_BYTES);
+            let Some((due_ms, id)) = due.cloned() else { break };
             match self.get(&id).filter(|stored| stored.state == State::Ongoing).cloned() {
                 Some(open) => self.fence(&mut step, &id, open, true),
-                None => self.write(&mut step, &id, None),
+                None => self.expire(&mut step, (due_ms, id)),
             }
         }
         step.output
@@ -245,6 +269,11 @@ impl Machine for TxnShard {
 
     fn due_at_ms(&self) -> Option<i64> {
         self.timers.first().map(|(due_ms, _)| *due_ms)
+    }
+
+    fn limit_expiry(&mut self, cluster: &state::State, is_clock_trusted: bool) {
+        let longest = || defaults::largest(cluster, defaults::TRANSACTIONAL_ID_EXPIRATION);
+        self.expiration_ms_min = is_clock_trusted.then(longest);
     }
 
     fn access(request: &Request) -> Access {

@@ -298,6 +298,21 @@ fn scenario_27_many_ids_expire_in_bounded_batches() {
 }
 
 #[test]
+fn an_id_outlives_a_wrong_clock_and_a_shorter_expiration_than_another_nodes() {
+    let mut script = Script::with(Config { expiration_ms: 1_000, ..Config::default() });
+    script.init(None).expect("created");
+    script.now.time.0 += 5_000;
+    script.fail_over();
+    script.shard.expiration_ms_min = None;
+    assert_eq!(script.advance(0), [0], "the clock is ahead");
+    script.now.time.0 -= 5_000;
+    script.shard.expiration_ms_min = Some(3_000);
+    assert_eq!(script.advance(2_999), [0]);
+    assert_eq!(script.advance(1), [1]);
+    assert!(script.shard.ids.is_empty());
+}
+
+#[test]
 fn ids_and_partitions_are_bounded() {
     let mut script =
         Script::with(Config { partitions_max: 3, bytes_max: 500, ..Config::default() });

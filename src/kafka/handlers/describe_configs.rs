@@ -96,7 +96,7 @@ fn entries(
                 let message = format!("there is no topic '{name}'");
                 Refused { code: ErrorCode::UnknownTopicOrPartition, message }
             })?;
-            Ok(layers(Some(topic)).describe_topic())
+            Ok(image.in_force(Some(topic), context.node_id, &statics, |all| all.describe_topic()))
         }
         ConfigResource::Broker(_) => {
             let mut entries = layers(None).describe_broker();

@@ -134,8 +134,14 @@ impl<'de> Visitor<'de> for ProposalVisitor {
 
     fn visit_enum<A: EnumAccess<'de>>(self, data: A) -> Result<Proposal, A::Error> {
         let (index, body) = data.variant::<u32>()?;
-        if index == EXTENSION_INDEX && !Planted::ExtensionsUndecodable.is_active() {
-            return body.newtype_variant().map(Proposal::Extension);
+        if index == EXTENSION_INDEX {
+            let extension = body.newtype_variant()?;
+            // Configs stay readable, because a node sets one before it becomes ready.
+            let is_config = matches!(extension, Extension::SetConfigs(_));
+            if Planted::ExtensionsUndecodable.is_active() && !is_config {
+                return Err(serde::de::Error::custom("unknown command"));
+            }
+            return Ok(Proposal::Extension(extension));
         }
         Command::deserialize(EnumAccessDeserializer::new(Peeked(index, body))).map(Into::into)
     }

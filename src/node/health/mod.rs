@@ -1,8 +1,10 @@
 //! The node's one health assessment, behind `/readyz`, metrics and the report that tools request.
 
 pub(super) mod activity;
+mod audit;
 pub(super) mod disk_monitor;
 mod disk_state;
+pub(super) mod expiry;
 pub(super) mod metadata_check;
 mod partitions;
 mod transactions;
@@ -14,6 +16,7 @@ use crate::kafka::{Metrics, Reporter};
 use crate::limits::health::PARTITION_SCAN_MS_MAX;
 use crate::metadata::state::features;
 use crate::types::BrokerEpoch;
+use crate::types::audit::{Reply, Request};
 use crate::types::health::{Finding, Impact, NO_CONTROLLER, NodeVersions, READ_ONLY, Report};
 use disk_state::DiskFault;
 use futures::future::BoxFuture;
@@ -160,6 +163,10 @@ pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
 /// All findings, including those about single partitions.
 pub(super) async fn findings(vitals: &Arc<Vitals>) -> Vec<Finding> {
     let mut all = node_findings(vitals);
+    if vitals.is_serving() {
+        all.extend(expiry::findings(&*vitals.reconciler, &vitals.metadata.image(), &vitals.clock));
+        all.extend(audit::findings(vitals));
+    }
     if vitals.conditions.is_disk_hung() {
         return all;
     }
@@ -186,6 +193,10 @@ pub(super) async fn findings(vitals: &Arc<Vitals>) -> Vec<Finding> {
 impl Reporter for Vitals {
     fn report(self: Arc<Self>) -> BoxFuture<'static, Report> {
         Box::pin(report(self))
+    }
+
+    fn verify(&self, request: Request) -> BoxFuture<'static, Reply> {
+        Box::pin(Arc::clone(&self.auditor).serve_command(request))
     }
 }
 

@@ -16,8 +16,8 @@ const THROTTLED_RATE: &str = "follower.replication.throttled.rate";
 
 impl<F: Fetchers> Reconciler<F> {
     pub(super) fn configure_changed(&self, image: &Image, delta: &Delta) {
-        let everywhere = delta.configs.contains(&ConfigResource::BrokerDefault)
-            || delta.configs.contains(&ConfigResource::Broker(self.node));
+        // Another broker's defaults apply here too, if they keep more.
+        let everywhere = delta.configs.iter().any(|of| !matches!(of, ConfigResource::Topic(_)));
         let changed = |topic: &&Topic| {
             everywhere || delta.configs.contains(&ConfigResource::Topic(topic.name.clone()))
         };
@@ -137,7 +137,9 @@ impl<F: Fetchers> Reconciler<F> {
 
     pub(super) fn log_config(&self, image: &Image, values: &TopicConfig) -> LogConfig {
         let statics = self.statics();
-        let broker = image.config_layers(None, self.node, &statics);
+        let producer_expiration_ms = image.in_force(None, self.node, &statics, |broker| {
+            broker.broker_number("producer.id.expiration.ms")
+        });
         // Definitions keep these above zero.
         let size = |value: i32| u32::try_from(value).unwrap_or(0);
         LogConfig {
@@ -162,8 +164,7 @@ impl<F: Fetchers> Reconciler<F> {
             compaction_lag_ms_max: values.compaction_lag_ms_max,
             delete_retention_ms: values.delete_retention_ms,
             write_caching: values.write_caching,
-            producer_expiration_ms: broker
-                .broker_number("producer.id.expiration.ms")
+            producer_expiration_ms: producer_expiration_ms
                 .unwrap_or_else(|| self.config.producer_expiration_ms()),
         }
     }

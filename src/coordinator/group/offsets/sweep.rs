@@ -27,6 +27,10 @@ pub(super) struct Sweeps {
     deleted: Option<BTreeSet<Str>>,
     /// When the next one for expired offsets is due, on the monotonic clock.
     expiry_due_ms: i64,
+    /// The longest retention of any node.
+    retention_ms_min: i64,
+    /// Whether the wall clock is not trusted.
+    is_expiry_suspended: bool,
 }
 
 #[derive(Debug, Default)]
@@ -41,6 +45,16 @@ struct Sweep {
 }
 
 impl Groups {
+    /// Keeps offsets for at least `retention_ms_min`, or indefinitely while `is_suspended`.
+    pub(in crate::coordinator) fn limit_offset_expiry(
+        &mut self,
+        retention_ms_min: i64,
+        is_suspended: bool,
+    ) {
+        self.offsets.sweeps.retention_ms_min = retention_ms_min;
+        self.offsets.sweeps.is_expiry_suspended = is_suspended;
+    }
+
     /// Looks for expired offsets from now on: not at once, as members need time to come back to a
     /// cluster that was down.
     pub(in crate::coordinator::group) fn start_offset_expiry(&mut self, step: &Step<'_>) {
@@ -86,6 +100,7 @@ impl Groups {
             let deleted = sweeps.deleted.take().unwrap_or_default();
             Sweep { expires, deleted, ..Default::default() }
         });
+        sweep.expires &= !sweeps.is_expiry_suspended;
         let is_done = self.sweep(step, &mut sweep);
         let sweeps = &mut self.offsets.sweeps;
         let due_ms = if is_done && sweeps.deleted.is_none() {
@@ -128,7 +143,8 @@ impl Groups {
         let name = sweep.group.clone();
         let Some(group) = self.groups.get(&name) else { return true };
         let unread_since = if sweep.expires { group.unread_since() } else { None };
-        let retention_ms = self.config.offsets_retention_ms;
+        let retention_ms =
+            self.config.offsets_retention_ms.max(self.offsets.sweeps.retention_ms_min);
         let mut doomed = Vec::new();
         let mut topic: Option<TopicState> = None;
         let mut is_whole = true;

@@ -8,7 +8,7 @@ use super::super::validated::{ConfigUpdate, conflict};
 use super::definition::{ConfigDef, ConfigKind, Dynamic};
 use super::effective::{broker_definition, topic_definition};
 use super::shared::SHARED;
-use super::{ConfigResource, GATED, effects, value};
+use super::{ConfigResource, GATED, defaults, effects, value};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
 use crate::types::version::MetadataVersion;
 use std::collections::BTreeSet;
@@ -145,7 +145,11 @@ pub(super) fn merged(
     check_keys(change)?;
     let mut next = match change {
         ConfigChange::Incremental(_) => current.clone(),
-        ConfigChange::Replace(_) => ConfigMap::new(),
+        // Clients do not see a node's publication, so they cannot repeat it.
+        ConfigChange::Replace(_) => {
+            let hidden = current.get_key_value(defaults::PUBLISHED);
+            hidden.map(|(name, value)| (name.clone(), value.clone())).into_iter().collect()
+        }
     };
     match change {
         ConfigChange::Incremental(ops) => {
@@ -229,6 +233,9 @@ fn apply_op(
 fn definition(resource: &ConfigResource, name: &str) -> Result<&'static ConfigDef, Refusal> {
     let (found, of) = match resource {
         ConfigResource::Topic(_) => (topic_definition(name), "topic"),
+        ConfigResource::Broker(_) if name == defaults::PUBLISHED => {
+            (Some(&defaults::DEFINITION), "broker")
+        }
         ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
             (broker_definition(name), "broker")
         }

@@ -2,6 +2,7 @@
 
 mod broker;
 mod change;
+pub(crate) mod defaults;
 mod definition;
 mod effective;
 mod effects;
@@ -43,6 +44,9 @@ const LINEAGE: &str = crate::types::restore::LINEAGE_CONFIG;
 /// Configs that can be stored in the metadata only from a later version on. An older binary would
 /// reject the command that sets one.
 pub(super) const GATED: &[(&str, Feature)] = &[
+    (defaults::PUBLISHED, Feature::ReplicaAudit),
+    (crate::types::audit::INTERVAL_CONFIG, Feature::ReplicaAudit),
+    (crate::types::audit::RATE_CONFIG, Feature::ReplicaAudit),
     (DISK_TIMEOUT, Feature::DiskDemotion),
     (RESTORE, Feature::Restore),
     (LINEAGE, Feature::SharedHistory),

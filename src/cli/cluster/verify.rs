@@ -1,0 +1,142 @@
+//! `purlin cluster verify`: compares the replicas of each partition.
+
+use super::ClusterArgs;
+use crate::cli::failure::Failure;
+use crate::cli::output::table;
+use crate::cli::progress::StatusLine;
+use crate::cli::text::{bytes_for_people, counted};
+use crate::client::{Admin, Error};
+use crate::types::NodeId;
+use crate::types::audit::{Outcome, Status, Target};
+use futures::future::try_join_all;
+use serde::Serialize;
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+/// Flags of `cluster verify`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "A replica that differs from the majority is quarantined and copied again. \
+    Without a majority, nothing is discarded. The exit code is 0 only if all replicas were \
+    compared, and are equal."
+)]
+pub(in crate::cli) struct VerifyArgs {
+    /// The topic to verify [default: all, including internal ones]
+    topic: Option<String>,
+    /// Limit what each node reads to this many bytes per second [default: no limit]
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(65_536..))]
+    max_rate: Option<u64>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Serialize)]
+struct Row {
+    topic: String,
+    partition: i32,
+    #[serde(flatten)]
+    outcome: Outcome,
+}
+
+pub(super) async fn run(args: VerifyArgs) -> Result<(), Failure> {
+    let admin = Admin::new(args.cluster.connect.cluster().await?);
+    let targets = admin.verify_targets(args.topic.as_deref()).await?;
+    if let Some(topic) = args.topic.as_deref().filter(|_| targets.is_empty()) {
+        // Its error suggests a similar name.
+        admin.topic(topic).await?;
+        return Err(Failure::new("the topic has just been created", "run this command again"));
+    }
+    let line = StatusLine::new();
+    let rows = verify_all(&admin, &targets, args.max_rate, &line).await;
+    line.finish();
+    let rows = rows?;
+    let columns = ["topic", "partition", "status", "compared", "diverged", "end_offset", "detail"];
+    let text = || Ok(format!("{}\n{}\n", table(&columns, &rows)?, summary(&rows)));
+    // A closed pipe must not hide a difference from a script.
+    let printed = args.cluster.output.list(&rows, text);
+    failure(&rows).map_or(printed, Err)
+}
+
+/// Each leader audits one partition at a time.
+async fn verify_all(
+    admin: &Admin,
+    targets: &[Target],
+    max_rate: Option<u64>,
+    line: &StatusLine,
+) -> Result<Vec<Row>, Error> {
+    let mut by_leader: BTreeMap<Option<NodeId>, Vec<Target>> = BTreeMap::new();
+    for target in targets {
+        by_leader.entry(target.leader).or_default().push(target.clone());
+    }
+    let (done, total_bytes) = (Cell::new(0), Cell::new(0u64));
+    let verify_one = async |target: Target| {
+        let counted_bytes = Cell::new(0);
+        let progress = |bytes: u64| {
+            total_bytes.set(total_bytes.get() - counted_bytes.replace(bytes) + bytes);
+            let (all, read) = (counted(targets.len(), "partition"), total_bytes.get());
+            line.show(&format!("verified {} of {all}, {}", done.get(), bytes_for_people(read)));
+        };
+        let outcome = admin.verify(&target, max_rate, &progress).await?;
+        done.set(done.get() + 1);
+        progress(outcome.bytes);
+        Ok::<_, Error>(Row { topic: target.topic, partition: target.partition, outcome })
+    };
+    let verify_one = &verify_one;
+    let in_turn = |targets: Vec<Target>| async move {
+        let mut rows = Vec::new();
+        for target in targets {
+            rows.push(verify_one(target).await?);
+        }
+        Ok::<_, Error>(rows)
+    };
+    let by_leader = try_join_all(by_leader.into_values().map(in_turn)).await?;
+    let mut rows: Vec<Row> = by_leader.into_iter().flatten().collect();
+    rows.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    Ok(rows)
+}
+
+fn count(rows: &[Row], status: Status) -> usize {
+    rows.iter().filter(|row| row.outcome.status == status).count()
+}
+
+/// `6 partitions, 1.2 MB: 5 consistent, 1 diverged`.
+fn summary(rows: &[Row]) -> String {
+    let bytes = bytes_for_people(rows.iter().map(|row| row.outcome.bytes).sum());
+    let mut text = format!("{}, {bytes}", counted(rows.len(), "partition"));
+    text += &format!(": {} consistent", count(rows, Status::Consistent));
+    for (status, name) in [
+        (Status::Unreplicated, "unreplicated"),
+        (Status::Incomplete, "incomplete"),
+        (Status::Diverged, "diverged"),
+        (Status::Disputed, "disputed"),
+    ] {
+        if count(rows, status) > 0 {
+            text += &format!(", {} {name}", count(rows, status));
+        }
+    }
+    text
+}
+
+/// The gravest result, unless all is well.
+fn failure(rows: &[Row]) -> Option<Failure> {
+    let gravest_first = [
+        (
+            Status::Disputed,
+            "differ, and there is no majority; nothing was discarded",
+            "start missing replicas, or keep one with purlin partition reassign TOPIC:N --to NODE",
+        ),
+        (
+            Status::Diverged,
+            "differed; the minority is being copied again",
+            "purlin cluster health --until-healthy; then run this command again",
+        ),
+        (
+            Status::Incomplete,
+            "could not all be compared",
+            "purlin cluster health; then run this command again",
+        ),
+    ];
+    let (status, cause, next) = gravest_first.into_iter().find(|row| count(rows, row.0) > 0)?;
+    let partitions = counted(count(rows, status), "partition");
+    Some(Failure::new(format!("the replicas of {partitions} {cause}"), next))
+}

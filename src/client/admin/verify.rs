@@ -1,0 +1,105 @@
+//! Replica audits on demand: Purlin's own requests, in a tagged field of DescribeCluster.
+
+use super::{Admin, check};
+use crate::client::Error;
+use crate::env::rng;
+use crate::limits::audit::LEADER_WAIT_MS;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::describe_cluster::{
+    DescribeClusterRequest, DescribeClusterResponse,
+};
+use crate::types::NodeId;
+use crate::types::audit::{Outcome, Reply, Request, Status, Target, VERIFY_TAG};
+use std::time::Duration;
+use tokio::time::Instant;
+
+const SUBJECT: &str = "verifying replicas";
+
+impl Admin {
+    /// The partitions of one topic, or of all. Empty for an unknown topic.
+    pub(crate) async fn verify_targets(&self, topic: Option<&str>) -> Result<Vec<Target>, Error> {
+        let request = request_for(&Request::List { topic: topic.map(str::to_owned) });
+        match reply_of(&self.cluster.ask_any(&request).await?)? {
+            Reply::Partitions(targets) => Ok(targets),
+            _ => Err(refused(ErrorCode::UnknownServerError, "the broker sent another response")),
+        }
+    }
+
+    /// Audits a partition, and follows its leadership. `progress` gets the bytes read so far.
+    pub(crate) async fn verify(
+        &self,
+        target: &Target,
+        bytes_per_second: Option<u64>,
+        progress: &dyn Fn(u64),
+    ) -> Result<Outcome, Error> {
+        let Target { topic, partition, mut leader } = target.clone();
+        let token = u64::from(rng::positive_i32().unsigned_abs());
+        let request = request_for(&Request::Verify { topic, partition, token, bytes_per_second });
+        let incomplete = |why: String| Ok(Outcome::bare(Status::Incomplete, Some(why)));
+        let (mut backoff, mut heard) = (self.cluster.backoff(), Instant::now());
+        loop {
+            let Some(node) = leader else { return incomplete("it has no leader".to_owned()) };
+            let why = match self.ask_leader(node, &request).await {
+                Ok(Reply::Done(outcome)) => return Ok(outcome),
+                Ok(Reply::Running { bytes }) => {
+                    progress(bytes);
+                    heard = Instant::now();
+                    continue;
+                }
+                Ok(_) => format!("node {node} no longer leads it"),
+                Err(error) if is_transient(&error) => error.to_string(),
+                Err(error) => return Err(error),
+            };
+            if heard.elapsed() >= Duration::from_millis(LEADER_WAIT_MS) {
+                return incomplete(why);
+            }
+            backoff.wait().await;
+            let current = self.verify_targets(Some(&target.topic)).await?;
+            let Some(current) = current.iter().find(|one| one.partition == partition) else {
+                return incomplete("the topic was deleted".to_owned());
+            };
+            leader = current.leader.or(leader);
+            // The leader may be a broker that this client has not heard of.
+            self.cluster.refresh(Some(&[])).await?;
+        }
+    }
+
+    async fn ask_leader(
+        &self,
+        node: NodeId,
+        request: &DescribeClusterRequest,
+    ) -> Result<Reply, Error> {
+        reply_of(&self.cluster.broker(node).await?.call(request).await?)
+    }
+}
+
+fn is_transient(error: &Error) -> bool {
+    error.is_retriable() || error.code() == Some(ErrorCode::BrokerNotAvailable)
+}
+
+fn request_for(asked: &Request) -> DescribeClusterRequest {
+    let mut request = DescribeClusterRequest::default();
+    let json = serde_json::to_vec(asked).expect("invariant: plain data encodes");
+    request.unknown_tagged_fields.push(VERIFY_TAG, json.into());
+    request
+}
+
+fn reply_of(response: &DescribeClusterResponse) -> Result<Reply, Error> {
+    check(SUBJECT.to_owned(), response.error_code, response.error_message.as_deref())?;
+    let unsupported = |message| refused(ErrorCode::UnsupportedVersion, message);
+    let json = response.unknown_tagged_fields.get(VERIFY_TAG).ok_or_else(|| {
+        unsupported(
+            "this broker has no replica audit; upgrade every node, then run `purlin cluster \
+             upgrade finalize`",
+        )
+    })?;
+    match serde_json::from_slice(json) {
+        Ok(Reply::Refused(message)) => Err(refused(ErrorCode::InvalidRequest, &message)),
+        Ok(reply) => Ok(reply),
+        Err(_) => Err(unsupported("the response is not understood; upgrade this tool")),
+    }
+}
+
+fn refused(code: ErrorCode, message: &str) -> Error {
+    Error::refused(SUBJECT.to_owned(), code, Some(message))
+}

@@ -1,0 +1,76 @@
+//! Audits the partitions that this node leads, pass after pass, at the configured rate.
+
+use super::compare::Pace;
+use super::{Auditor, Place};
+use crate::env::rng;
+use crate::env::shutdown::Shutdown;
+use crate::limits::audit::{PARTITION_COST_BYTES, SETTINGS_CHECK_MS};
+use crate::types::audit::{INTERVAL_CONFIG, RATE_CONFIG};
+use crate::types::version::Feature;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+impl Auditor {
+    /// Runs until the shutdown.
+    pub(in crate::node) async fn run(self: Arc<Self>, mut shutdown: Shutdown) {
+        let passes = async {
+            let mut last_pass = Instant::now();
+            loop {
+                sleep(Duration::from_millis(SETTINGS_CHECK_MS)).await;
+                self.sessions.expire();
+                self.marks();
+                let interval = Duration::from_millis(self.setting(INTERVAL_CONFIG));
+                if last_pass.elapsed() >= interval && self.pass().await.is_some() {
+                    self.counts.passes.add_one();
+                    last_pass = Instant::now();
+                }
+            }
+        };
+        tokio::select! {
+            () = shutdown.wait() => {}
+            () = passes => {}
+        }
+    }
+
+    /// `None` if the audit is off, or was turned off meanwhile.
+    async fn pass(self: &Arc<Self>) -> Option<()> {
+        self.rate()?;
+        let pacer = |_| self.rate().map_or(Pace::Stop, Pace::Limited);
+        let mut led = self.led();
+        // A pass can take days, so after restarts it must not always begin with the same partitions.
+        let first = rng::positive_i32().unsigned_abs() as usize % led.len().max(1);
+        led.rotate_left(first);
+        for place in led {
+            self.audit(place, false, &pacer).await;
+            let pause_ms = self.sessions.charge(PARTITION_COST_BYTES, self.rate()?);
+            sleep(Duration::from_millis(pause_ms)).await;
+        }
+        Some(())
+    }
+
+    /// The replicated partitions that this node leads.
+    fn led(&self) -> Vec<Place> {
+        let (image, mut led) = (self.metadata.image(), Vec::new());
+        for topic in image.topics() {
+            let ours = topic.partitions().filter(|(_, one)| {
+                one.leader == Some(self.reconciler.node) && one.replicas.len() > 1
+            });
+            led.extend(ours.map(|(index, _)| (topic.id, index)));
+        }
+        led
+    }
+
+    /// Bytes per second, unless the background audit is off.
+    fn rate(&self) -> Option<u64> {
+        let version = self.metadata.image().state().metadata_version();
+        Some(self.setting(RATE_CONFIG))
+            .filter(|rate| *rate > 0 && version.supports(Feature::ReplicaAudit))
+    }
+
+    fn setting(&self, name: &str) -> u64 {
+        let (image, statics) = (self.metadata.image(), self.reconciler.statics());
+        let value = image.config_layers(None, self.reconciler.node, &statics).broker_number(name);
+        value.and_then(|value| u64::try_from(value).ok()).unwrap_or(0)
+    }
+}

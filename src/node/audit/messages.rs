@@ -1,0 +1,79 @@
+//! The calls of an audit, from a partition's leader to each replica. Variants are only appended.
+
+use super::digest::Digest;
+use crate::partition::inspect::{Obstacle, Position};
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use serde::{Deserialize, Serialize};
+
+/// Identifies one audit of one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct AuditId {
+    pub(super) topic: TopicId,
+    pub(super) partition: PartitionIndex,
+    pub(super) leader_epoch: LeaderEpoch,
+    /// An audit for `cluster verify` displaces one in the background.
+    pub(super) is_requested: bool,
+    pub(super) number: u64,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) enum Call {
+    /// Pauses compaction. The response is [`Response::Opened`].
+    Open,
+    /// Reads for a step. The response is [`Response::Stepped`].
+    Step(Step),
+    /// Resumes compaction, and acts on the conclusion.
+    Close(Conclusion),
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Step {
+    pub(super) method: Method,
+    pub(super) from: Offset,
+    pub(super) upto: Offset,
+    /// The high watermark that the replica must have reached. It is past the markers of all
+    /// transactions that began before `upto`.
+    pub(super) committed: Offset,
+    pub(super) bytes_per_second: Option<u64>,
+}
+
+/// What is hashed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Method {
+    /// The first batches of the range.
+    Batches,
+    /// The latest value of each key. Calls with the same number continue one scan.
+    Keys { scan: u32 },
+}
+
+/// What an audit means for one replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Conclusion {
+    Unknown,
+    InMajority,
+    Disputed,
+    Outvoted,
+}
+
+/// What one replica shows for a range.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct View {
+    pub(super) digest: Digest,
+    /// False if a transaction is still open in the range, so that `read_committed` stops there.
+    pub(super) is_stable: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) enum Response {
+    Opened(Position),
+    Stepped {
+        /// `None` while a scan of keys needs more steps.
+        view: Option<View>,
+        bytes: u64,
+        /// The wait before the next step that keeps the replica's node within the rate.
+        pause_ms: u64,
+    },
+    Closed,
+}
+
+pub(super) type Answer = Result<Response, Obstacle>;

@@ -1,0 +1,88 @@
+//! A replica's side of an audit. Takes the partition's lock, and waits for the disk.
+
+use super::digest;
+use super::messages::{Answer, AuditId, Call, Conclusion, Method, Response, Step, View};
+use super::{Auditor, Mark};
+use crate::partition::Partition;
+use crate::partition::inspect::Obstacle;
+
+impl Auditor {
+    pub(super) fn answer(&self, id: AuditId, call: Call) -> Answer {
+        let partition = self.reconciler.table.by_id(id.topic, id.partition);
+        let partition = partition.ok_or_else(|| Obstacle::Unavailable("has no replica".into()));
+        match call {
+            Call::Open => {
+                // First, so that the position covers everything that the cleaner has done.
+                self.sessions.open(id)?;
+                partition?.audit_position(id.leader_epoch).map(Response::Opened)
+            }
+            Call::Step(step) => self.step(&*partition?, id, step),
+            Call::Close(conclusion) => {
+                if self.sessions.close(id) {
+                    self.conclude(&*partition?, id, conclusion)?;
+                }
+                Ok(Response::Closed)
+            }
+        }
+    }
+
+    fn step(&self, partition: &Partition, id: AuditId, step: Step) -> Answer {
+        let Step { method, from, upto, committed, bytes_per_second } = step;
+        self.sessions.renew(id)?;
+        let position = partition.audit_position(id.leader_epoch)?;
+        if position.high_watermark < committed {
+            return Err(Obstacle::Busy("has not committed its latest records".to_owned()));
+        }
+        let read = |from, bytes_max| partition.audit_read(id.leader_epoch, from, upto, bytes_max);
+        let (digest, bytes, cost) = match method {
+            Method::Batches => {
+                let (digest, bytes) = digest::of_batches(&read, from..upto)?;
+                (Some(digest), bytes, bytes)
+            }
+            Method::Keys { scan: number } => {
+                let mut scan = self.sessions.take_scan(id, number, from..upto)?;
+                let (stepped, digest) = (scan.step(&read), scan.digest());
+                self.sessions.put_scan(id, number, scan);
+                let (bytes, cost) = stepped?;
+                (digest, bytes, cost)
+            }
+        };
+        // Had the session expired meanwhile, the cleaner could have changed what was read.
+        self.sessions.renew(id)?;
+        self.counts.bytes.add(bytes);
+        let is_stable = position.last_stable >= upto;
+        Ok(Response::Stepped {
+            view: digest.map(|digest| View { digest, is_stable }),
+            bytes,
+            pause_ms: bytes_per_second.map_or(0, |rate| self.sessions.charge(cost, rate)),
+        })
+    }
+
+    fn conclude(
+        &self,
+        partition: &Partition,
+        id: AuditId,
+        conclusion: Conclusion,
+    ) -> Result<(), Obstacle> {
+        let place = id.place();
+        match conclusion {
+            Conclusion::Unknown => {}
+            Conclusion::InMajority => {
+                let mut marks = self.lock_marks();
+                if marks.get(&place) == Some(&Mark::Disputed) {
+                    marks.remove(&place);
+                }
+            }
+            Conclusion::Disputed => drop(self.lock_marks().insert(place, Mark::Disputed)),
+            Conclusion::Outvoted => {
+                // Under another leader, the majority may be gone.
+                partition.audit_position(id.leader_epoch)?;
+                let at_ms = self.reconciler.clock.monotonic_ms();
+                self.lock_marks().insert(place, Mark::Outvoted { at_ms });
+                self.counts.diverged.add_one();
+                partition.copy_afresh("its records differ from those of most replicas");
+            }
+        }
+        Ok(())
+    }
+}

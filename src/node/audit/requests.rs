@@ -1,0 +1,111 @@
+//! Serves `purlin cluster verify`. An audit runs as a task for as long as the command polls it.
+
+use super::compare::Pace;
+use super::{Auditor, Place};
+use crate::env::spawn;
+use crate::limits::audit::{ABANDONED_MS, POLL_MS, REQUESTS_MAX};
+use crate::metadata::Image;
+use crate::types::PartitionIndex;
+use crate::types::audit::{Reply, Request, Target};
+use crate::types::version::Feature;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+/// The running audits, by partition and the command's token.
+#[derive(Debug, Default)]
+pub(super) struct Requests(Mutex<BTreeMap<Key, Job>>);
+
+type Key = (Place, u64);
+
+#[derive(Debug)]
+struct Job {
+    /// The audit stops when the last receiver is dropped.
+    reply: watch::Receiver<Reply>,
+    polled_at_ms: i64,
+}
+
+impl Auditor {
+    /// Responds within about [`POLL_MS`].
+    pub(in crate::node) async fn serve_command(self: Arc<Self>, request: Request) -> Reply {
+        let image = self.metadata.image();
+        let version = image.state().metadata_version();
+        if let Err(message) = version.require(Feature::ReplicaAudit, "verifying replicas") {
+            return Reply::Refused(message);
+        }
+        match request {
+            Request::List { topic } => Reply::Partitions(targets(&image, topic.as_deref())),
+            Request::Verify { topic, partition, token, bytes_per_second } => {
+                let Some(topic) = image.topic_by_name(&topic) else { return Reply::NotLeader };
+                let pace = bytes_per_second.map_or(Pace::Unlimited, Pace::Limited);
+                self.poll(((topic.id, PartitionIndex(partition)), token), pace).await
+            }
+        }
+    }
+
+    async fn poll(self: &Arc<Self>, key: Key, pace: Pace) -> Reply {
+        let wait = Duration::from_millis(POLL_MS);
+        let Some(mut reply) = self.find_or_start(key, pace) else {
+            sleep(wait).await;
+            return Reply::Running { bytes: 0 };
+        };
+        let is_final = |reply: &Reply| !matches!(reply, Reply::Running { .. });
+        let ended = timeout(wait, reply.wait_for(is_final)).await.map(|ended| ended.is_ok());
+        if ended.is_ok() {
+            self.jobs().remove(&key);
+        }
+        match ended {
+            Ok(false) => Reply::Refused("the audit failed; see the node's log".to_owned()),
+            _ => reply.borrow().clone(),
+        }
+    }
+
+    /// `None` while too many audits run.
+    fn find_or_start(self: &Arc<Self>, key: Key, pace: Pace) -> Option<watch::Receiver<Reply>> {
+        let polled_at_ms = self.reconciler.clock.monotonic_ms();
+        let mut jobs = self.jobs();
+        if let Some(job) = jobs.get_mut(&key) {
+            job.polled_at_ms = polled_at_ms;
+            return Some(job.reply.clone());
+        }
+        if jobs.len() >= REQUESTS_MAX {
+            return None;
+        }
+        let (sender, reply) = watch::channel(Reply::Running { bytes: 0 });
+        jobs.insert(key, Job { reply: reply.clone(), polled_at_ms });
+        let this = Arc::clone(self);
+        let _inside = self.control.enter();
+        spawn::spawn("requested audit", async move {
+            let pacer = |bytes| {
+                drop(this.jobs());
+                sender.send(Reply::Running { bytes }).map_or(Pace::Stop, |()| pace)
+            };
+            let outcome = this.audit(key.0, true, &pacer).await;
+            sender.send_replace(outcome.map_or(Reply::NotLeader, Reply::Done));
+        });
+        Some(reply)
+    }
+
+    /// The jobs, without those that nobody polls any more.
+    fn jobs(&self) -> MutexGuard<'_, BTreeMap<Key, Job>> {
+        let now_ms = self.reconciler.clock.monotonic_ms();
+        let mut jobs = self.requests.0.lock().unwrap_or_else(PoisonError::into_inner);
+        jobs.retain(|_, job| now_ms - job.polled_at_ms < ABANDONED_MS);
+        jobs
+    }
+}
+
+fn targets(image: &Image, only: Option<&str>) -> Vec<Target> {
+    let mut all = Vec::new();
+    for topic in image.topics().filter(|topic| only.is_none_or(|only| topic.name.as_str() == only))
+    {
+        all.extend(topic.partitions().map(|(index, decided)| Target {
+            topic: topic.name.to_string(),
+            partition: index.0,
+            leader: decided.leader,
+        }));
+    }
+    all
+}

@@ -1,0 +1,230 @@
+//! The audits that this node's replicas take part in, and their exclusion with the cleaner.
+//!
+//! Invariant: between a successful [`Sessions::open`] and the end of the session, no round of
+//! compaction runs on that partition.
+
+use super::Place;
+use super::digest::KeyScan;
+use super::messages::AuditId;
+use crate::env::clock::Clock;
+use crate::limits::audit::{
+    COMPACTION_PAUSE_MS_MAX, KEYS_MAX, KEYS_MIN, PAUSE_MS_MAX, SESSION_MS, SESSIONS_MAX,
+};
+use crate::partition::inspect::Obstacle;
+use crate::types::Offset;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// At most one audit per partition.
+#[derive(Debug)]
+pub(in crate::node) struct Sessions {
+    clock: Arc<dyn Clock>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    open: BTreeMap<Place, Session>,
+    compacting: Option<Place>,
+    /// When all rate-limited reads so far are paid for, in monotonic microseconds.
+    paid_at_us: i64,
+}
+
+#[derive(Debug)]
+struct Session {
+    id: AuditId,
+    opened_at_ms: i64,
+    expires_at_ms: i64,
+    /// Its share of [`KEYS_MAX`], once it scans keys.
+    keys_max: usize,
+    scan: Option<(u32, KeyScan)>,
+}
+
+/// Keeps audits away from a partition until it is dropped.
+#[derive(Debug)]
+pub(in crate::node) struct Compacting<'a>(&'a Sessions);
+
+impl Drop for Compacting<'_> {
+    fn drop(&mut self) {
+        self.0.state().compacting = None;
+    }
+}
+
+impl AuditId {
+    pub(super) fn place(&self) -> Place {
+        (self.topic, self.partition)
+    }
+}
+
+impl State {
+    fn renew(&mut self, id: AuditId, now_ms: i64) -> Result<&mut Session, Obstacle> {
+        let session = self.open.get_mut(&id.place()).filter(|session| session.id == id);
+        let session = session.ok_or_else(|| Obstacle::Unavailable("has left the audit".into()))?;
+        session.expires_at_ms = now_ms + SESSION_MS;
+        Ok(session)
+    }
+}
+
+impl Sessions {
+    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { clock, state: Mutex::default() }
+    }
+
+    /// The state, without expired sessions.
+    fn state(&self) -> MutexGuard<'_, State> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let now_ms = self.clock.monotonic_ms();
+        state.open.retain(|_, session| session.expires_at_ms > now_ms);
+        state
+    }
+
+    /// Frees the memory of audits whose leader is gone.
+    pub(super) fn expire(&self) {
+        drop(self.state());
+    }
+
+    /// Lets the cleaner work on a partition, unless that is being audited.
+    pub(in crate::node) fn begin_compaction(&self, place: Place) -> Option<Compacting<'_>> {
+        let mut state = self.state();
+        let paused_ms = |session: &Session| self.clock.monotonic_ms() - session.opened_at_ms;
+        let has_priority = |session: &Session| {
+            session.id.is_requested || paused_ms(session) < COMPACTION_PAUSE_MS_MAX
+        };
+        if state.open.get(&place).is_some_and(has_priority) {
+            return None;
+        }
+        state.open.remove(&place);
+        state.compacting = Some(place);
+        Some(Compacting(self))
+    }
+
+    /// Begins or renews a session. While a round of compaction runs, the session exists already, so
+    /// that no other round follows.
+    pub(super) fn open(&self, id: AuditId) -> Result<(), Obstacle> {
+        let busy = |why: &str| Err(Obstacle::Busy(why.to_owned()));
+        let rank = |id: AuditId| (id.leader_epoch, id.is_requested);
+        let mut state = self.state();
+        match state.open.get(&id.place()).map(|session| session.id) {
+            Some(other) if other == id => {}
+            Some(other) if rank(other) >= rank(id) => return busy("is in another audit"),
+            None if state.open.len() >= SESSIONS_MAX => return busy("is in too many audits"),
+            _ => {
+                let opened_at_ms = self.clock.monotonic_ms();
+                let session =
+                    Session { id, opened_at_ms, expires_at_ms: 0, keys_max: 0, scan: None };
+                state.open.insert(id.place(), session);
+            }
+        }
+        state.renew(id, self.clock.monotonic_ms())?;
+        if state.compacting == Some(id.place()) { busy("is being compacted") } else { Ok(()) }
+    }
+
+    /// Extends a session, or fails if it has ended.
+    pub(super) fn renew(&self, id: AuditId) -> Result<(), Obstacle> {
+        self.state().renew(id, self.clock.monotonic_ms()).map(drop)
+    }
+
+    /// Takes a scan out of its session for a step, or starts it.
+    pub(super) fn take_scan(
+        &self,
+        id: AuditId,
+        number: u32,
+        range: Range<Offset>,
+    ) -> Result<KeyScan, Obstacle> {
+        let mut state = self.state();
+        let taken: usize = state.open.values().map(|session| session.keys_max).sum();
+        let session = state.renew(id, self.clock.monotonic_ms())?;
+        if session.keys_max == 0 {
+            session.keys_max = (KEYS_MAX.saturating_sub(taken) / 2).max(KEYS_MIN);
+        }
+        let running = session.scan.take().filter(|(running, _)| *running == number);
+        Ok(running.map_or_else(|| KeyScan::new(range, session.keys_max), |(_, scan)| scan))
+    }
+
+    pub(super) fn put_scan(&self, id: AuditId, number: u32, scan: KeyScan) {
+        if let Ok(session) = self.state().renew(id, self.clock.monotonic_ms()) {
+            session.scan = Some((number, scan));
+        }
+    }
+
+    /// Ends a session. False if it had ended before.
+    pub(super) fn close(&self, id: AuditId) -> bool {
+        let mut state = self.state();
+        state.renew(id, 0).is_ok() && state.open.remove(&id.place()).is_some()
+    }
+
+    /// Counts work against the node's rate, which all audits share. Returns the milliseconds until
+    /// more may follow.
+    pub(super) fn charge(&self, bytes: u64, bytes_per_second: u64) -> u64 {
+        let now_us = self.clock.monotonic_ms() * 1_000;
+        let cost_us = bytes.saturating_mul(1_000_000) / bytes_per_second.max(1);
+        let mut state = self.state();
+        let owed_us = u64::try_from(state.paid_at_us - now_us).unwrap_or(0);
+        let wait_us = owed_us.saturating_add(cost_us).min(PAUSE_MS_MAX * 1_000);
+        state.paid_at_us = now_us + wait_us.cast_signed();
+        wait_us / 1_000
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::clock::ManualClock;
+    use crate::types::{LeaderEpoch, PartitionIndex, TopicId};
+
+    const ID: AuditId = AuditId {
+        topic: TopicId([1; 16]),
+        partition: PartitionIndex(0),
+        leader_epoch: LeaderEpoch(3),
+        is_requested: false,
+        number: 1,
+    };
+
+    #[test]
+    fn an_audit_and_the_cleaner_exclude_each_other_until_the_session_expires() {
+        let clock = ManualClock::default();
+        let sessions = Sessions::new(Arc::new(clock.clone()));
+        let round = sessions.begin_compaction(ID.place());
+        assert!(matches!(sessions.open(ID), Err(Obstacle::Busy(_))));
+        drop(round);
+        assert!(sessions.begin_compaction(ID.place()).is_none(), "the audit is next");
+        assert_eq!(sessions.open(ID), Ok(()));
+        clock.advance(SESSION_MS);
+        assert!(sessions.begin_compaction(ID.place()).is_some());
+        assert!(sessions.renew(ID).is_err() && !sessions.close(ID));
+    }
+
+    #[test]
+    fn a_long_background_audit_gives_way_to_the_cleaner() {
+        let clock = ManualClock::default();
+        let sessions = Sessions::new(Arc::new(clock.clone()));
+        assert_eq!(sessions.open(ID), Ok(()));
+        while sessions.begin_compaction(ID.place()).is_none() {
+            assert!(clock.monotonic_ms() < COMPACTION_PAUSE_MS_MAX);
+            clock.advance(SESSION_MS / 2);
+            assert_eq!(sessions.renew(ID), Ok(()));
+        }
+        assert_eq!(clock.monotonic_ms(), COMPACTION_PAUSE_MS_MAX);
+        assert!(sessions.renew(ID).is_err());
+    }
+
+    #[test]
+    fn a_requested_audit_displaces_the_background_audit() {
+        let sessions = Sessions::new(Arc::new(ManualClock::default()));
+        let requested = AuditId { is_requested: true, number: 2, ..ID };
+        assert_eq!((sessions.open(ID), sessions.open(requested)), (Ok(()), Ok(())));
+        assert!(sessions.open(ID).is_err() && !sessions.close(ID));
+        assert!(sessions.open(AuditId { number: 3, ..requested }).is_err());
+        assert!(sessions.close(requested));
+    }
+
+    #[test]
+    fn all_audits_of_a_node_share_the_rate() {
+        let clock = ManualClock::default();
+        let sessions = Sessions::new(Arc::new(clock.clone()));
+        assert_eq!([sessions.charge(500, 1_000), sessions.charge(500, 1_000)], [500, 1_000]);
+        clock.advance(60_000);
+        assert_eq!(sessions.charge(500, 1_000), 500, "idle time is not saved up");
+    }
+}

@@ -1,0 +1,109 @@
+//! Decides which replicas are in the minority. Pure.
+
+use crate::types::{NodeId, Offset};
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// The differences that an audit has found so far.
+#[derive(Debug)]
+pub(super) struct Tally {
+    /// All replicas of the partition. One that is absent counts against every majority.
+    voters: usize,
+    outvoted: BTreeSet<NodeId>,
+    is_split: bool,
+    /// From the first to the last range with a difference.
+    differing: Option<Range<Offset>>,
+}
+
+/// The result of a [`Tally`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Equal,
+    /// These replicas differ within the range, and a majority agrees everywhere.
+    Minority(BTreeSet<NodeId>, Range<Offset>),
+    NoMajority(Range<Offset>),
+}
+
+/// Whether all replicas show the same.
+pub(super) fn is_unanimous<T: PartialEq>(votes: &[(NodeId, T)]) -> bool {
+    votes.windows(2).all(|pair| pair[0].1 == pair[1].1)
+}
+
+impl Tally {
+    pub(super) fn new(voters: usize) -> Self {
+        Self { voters, outvoted: BTreeSet::new(), is_split: false, differing: None }
+    }
+
+    pub(super) fn is_majority(&self, count: usize) -> bool {
+        2 * count > self.voters
+    }
+
+    /// Counts what each replica shows for one range. Returns what a majority shows.
+    pub(super) fn count<'a, T: PartialEq>(
+        &mut self,
+        range: Range<Offset>,
+        votes: &'a [(NodeId, T)],
+    ) -> Option<&'a T> {
+        let shown = || votes.iter().map(|(_, vote)| vote);
+        let winner = shown().find(|a| self.is_majority(shown().filter(|b| a == b).count()));
+        if !is_unanimous(votes) {
+            let losers = votes.iter().filter(|(_, vote)| Some(vote) != winner);
+            self.outvoted.extend(losers.map(|(node, _)| *node));
+            self.is_split |= winner.is_none();
+            let start = self.differing.as_ref().map_or(range.start, |earlier| earlier.start);
+            self.differing = Some(start..range.end);
+        }
+        winner
+    }
+
+    /// `compared` are the replicas that took part to the end. A majority must be among them, and
+    /// must have won every range: otherwise each replica may hold the only good copy of something.
+    pub(super) fn verdict(&self, compared: &[NodeId]) -> Verdict {
+        let Some(range) = self.differing.clone() else { return Verdict::Equal };
+        let unblemished = compared.iter().filter(|node| !self.outvoted.contains(node)).count();
+        if self.is_split || !self.is_majority(unblemished) {
+            return Verdict::NoMajority(range);
+        }
+        Verdict::Minority(self.outvoted.clone(), range)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each text has one range's digests, a letter per replica.
+    fn verdict(voters: usize, ranges: &[&str]) -> Verdict {
+        let mut tally = Tally::new(voters);
+        let mut compared = Vec::new();
+        for (start, digests) in (0..).zip(ranges) {
+            let votes: Vec<(NodeId, char)> = (1..).map(NodeId).zip(digests.chars()).collect();
+            tally.count(Offset(start)..Offset(start + 1), &votes);
+            compared = votes.iter().map(|(node, _)| *node).collect();
+        }
+        tally.verdict(&compared)
+    }
+
+    #[test]
+    fn only_a_majority_of_all_replicas_that_agrees_everywhere_decides() {
+        let minority = |nodes: &[i32], start, end| {
+            let nodes = nodes.iter().copied().map(NodeId).collect();
+            Verdict::Minority(nodes, Offset(start)..Offset(end))
+        };
+        assert_eq!(verdict(3, &["aaa", "bb"]), Verdict::Equal);
+        assert_eq!(verdict(3, &["aaa", "xbb", "ccc"]), minority(&[1], 1, 2));
+        assert_eq!(verdict(5, &["aaaax", "bxbbb"]), minority(&[2, 5], 0, 2));
+        let undecided: [(usize, &[&str]); 7] = [
+            (2, &["ab"]),
+            (3, &["ab"]),
+            (3, &["abc"]),
+            (4, &["aabb"]),
+            (5, &["aab"]),
+            (3, &["xaa", "bxb"]),
+            (3, &["xaa", "bb"]),
+        ];
+        for (voters, ranges) in undecided {
+            assert!(matches!(verdict(voters, ranges), Verdict::NoMajority(_)), "{ranges:?}");
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Findings about what decides expiry: the nodes' defaults, and this node's clock.
+
+use super::super::clock::{CheckedClock, Verdict};
+use super::super::reconcile::{Fetchers, Reconciler};
+use super::finding;
+use super::partitions::listing;
+use crate::metadata::Image;
+use crate::metadata::state::configs::defaults::{self, Difference};
+use crate::types::NodeId;
+use crate::types::health::Finding;
+use crate::types::health::Impact::{Degraded, Notice};
+
+const SUSPENDED: &str = "time-based retention, compaction and the expiry of offsets, producers and transactional ids \
+     are suspended here";
+
+pub(in crate::node) fn findings<F: Fetchers>(
+    reconciler: &Reconciler<F>,
+    image: &Image,
+    clock: &CheckedClock,
+) -> Vec<Finding> {
+    let differences = defaults::differences(image.state(), reconciler.node, &reconciler.statics());
+    // A warning, because a rolling change of a setting passes through this state.
+    let defaults = listing(
+        "defaults_differ",
+        Notice,
+        "the nodes' settings differ, and the value that keeps more applies",
+        differences.iter().map(describe).collect(),
+        "give all nodes the same settings",
+    );
+    let clock = match clock.verdict() {
+        Verdict::Trusted | Verdict::Pending => None,
+        Verdict::Unverified => Some(finding(
+            "clock_unverified",
+            Degraded,
+            format!("no other node's clock can be read, so {SUSPENDED}; check the rpc ports"),
+        )),
+        Verdict::Wrong { ahead_ms } => {
+            let seconds = (ahead_ms.unsigned_abs() + 500) / 1000;
+            let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
+            let message = format!(
+                "its clock is {seconds} s {side} most other nodes, so {SUSPENDED}; synchronise \
+                 the clocks, for example with NTP"
+            );
+            Some(finding("clock_wrong", Degraded, message))
+        }
+    };
+    defaults.into_iter().chain(clock).collect()
+}
+
+/// `log.retention.ms=-1 (-1 on nodes 1,2,3; 604800000 on node 4)`.
+fn describe(Difference { name, nodes, kept }: &Difference) -> String {
+    let shown = |value: &str| if value.is_empty() { "none".to_owned() } else { value.to_owned() };
+    let one = |(value, ids): (&String, &Vec<NodeId>)| {
+        let noun = if ids.len() == 1 { "node" } else { "nodes" };
+        let ids: Vec<String> = ids.iter().map(NodeId::to_string).collect();
+        format!("{} on {noun} {}", shown(value), ids.join(","))
+    };
+    format!("{name}={} ({})", shown(kept), nodes.iter().map(one).collect::<Vec<_>>().join("; "))
+}
