@@ -121,6 +121,32 @@ groups:
           summary: "{{ $labels.instance }} found corrupt records"
           runbook: docs/MONITORING.md#purlincorruptionfound
 
+      - alert: PurlinReplicaDiverged
+        expr: purlin_health_finding{code="replica_diverged"} == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "A replica on {{ $labels.instance }} differed from the majority, and is copied again"
+          runbook: docs/MONITORING.md#purlinreplicadiverged
+
+      - alert: PurlinReplicasDisagree
+        expr: max by (job) (purlin_health_finding{code="replicas_disagree"}) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Replicas in {{ $labels.job }} hold different records, and no majority decides"
+          runbook: docs/MONITORING.md#purlinreplicasdisagree
+
+      - alert: PurlinExpirySuspended
+        expr: purlin_health_finding{code=~"clock_wrong|clock_unverified"} == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not trust its clock, and expires nothing ({{ $labels.code }})"
+          runbook: docs/MONITORING.md#purlinexpirysuspended
+
       - alert: PurlinRecordsLost
         expr: purlin_health_finding{code=~"records_lost|records_unreadable|committed_truncated"} == 1
         for: 1m
@@ -174,7 +200,7 @@ groups:
           runbook: docs/MONITORING.md#purlinpanic
 
       - alert: PurlinNodeUnhealthy
-        expr: purlin_health_finding{code!~"under_replicated|below_min_isr|offline|possible_loss|disk_.*|records_.*|committed_truncated|replica_failed|transaction_hanging"} == 1
+        expr: purlin_health_finding{code!~"under_replicated|below_min_isr|offline|possible_loss|disk_.*|records_.*|committed_truncated|replica_failed|replica_diverged|replicas_disagree|clock_.*|transaction_hanging"} == 1
         for: 10m
         labels:
           severity: warning
