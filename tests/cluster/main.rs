@@ -1,6 +1,7 @@
 //! Tests of the real binary that need neither root nor third-party software.
 
 mod access;
+mod audit;
 mod backup;
 #[path = "../cli/main.rs"]
 mod cli;
