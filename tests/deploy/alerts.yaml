@@ -20,3 +20,34 @@ tests:
             exp_annotations:
               summary: No node of purlin-a can be scraped
               runbook: docs/MONITORING.md#purlinclusterdown
+
+  - name: the audit's findings and a wrong clock raise their own alerts, and no other
+    interval: 1m
+    input_series:
+      - { series: 'purlin_health_finding{job="purlin", instance="1", code="replica_diverged"}', values: 1x30 }
+      - { series: 'purlin_health_finding{job="purlin", instance="1", code="replicas_disagree"}', values: 1x30 }
+      - { series: 'purlin_health_finding{job="purlin", instance="2", code="replicas_disagree"}', values: 1x30 }
+      - { series: 'purlin_health_finding{job="purlin", instance="3", code="clock_wrong"}', values: 1x30 }
+    alert_rule_test:
+      - { eval_time: 20m, alertname: PurlinNodeUnhealthy }
+      - eval_time: 20m
+        alertname: PurlinReplicaDiverged
+        exp_alerts:
+          - exp_labels: { job: purlin, instance: "1", code: replica_diverged, severity: warning }
+            exp_annotations:
+              summary: A replica on 1 differed from the majority, and is copied again
+              runbook: docs/MONITORING.md#purlinreplicadiverged
+      - eval_time: 20m
+        alertname: PurlinReplicasDisagree
+        exp_alerts:
+          - exp_labels: { job: purlin, severity: critical }
+            exp_annotations:
+              summary: Replicas in purlin hold different records, and no majority decides
+              runbook: docs/MONITORING.md#purlinreplicasdisagree
+      - eval_time: 20m
+        alertname: PurlinExpirySuspended
+        exp_alerts:
+          - exp_labels: { job: purlin, instance: "3", code: clock_wrong, severity: warning }
+            exp_annotations:
+              summary: 3 does not trust its clock, and expires nothing (clock_wrong)
+              runbook: docs/MONITORING.md#purlinexpirysuspended
