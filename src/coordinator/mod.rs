@@ -31,6 +31,8 @@ mod oversight;
 mod runtime;
 mod settings;
 mod shard;
+pub(crate) mod simulated;
+mod source;
 mod topic;
 mod topics;
 pub(crate) mod transactions;
@@ -51,6 +53,7 @@ use crate::types::{NodeId, Offset, PartitionIndex};
 use group::{Groups, WhoseOffset};
 use groups::GroupRequest;
 use runtime::{Local, Runtime};
+use source::Source;
 use std::sync::Arc;
 use transactions::{Network, Transactions};
 
@@ -81,7 +84,7 @@ impl Coordinators {
         clock: Arc<dyn Clock>,
         settings: Settings,
     ) -> Arc<Self> {
-        let local = Local { node_id, metadata, partitions, clock };
+        let local = Local { node_id, metadata: Source::Quorum(metadata), partitions, clock };
         Self::assemble(local, settings, &BrokerConfig::default(), None)
     }
 
@@ -93,6 +96,7 @@ impl Coordinators {
         config: &BrokerConfig,
         network: Network,
     ) -> Arc<Self> {
+        let metadata = Source::Quorum(metadata);
         let local = Local { node_id: network.node_id(), metadata, partitions, clock };
         Self::assemble(local, Settings::of(config), config, Some(network))
     }

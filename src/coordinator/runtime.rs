@@ -4,10 +4,10 @@ use super::Error;
 use super::group::record::Encoded;
 use super::machine::Machine;
 use super::shard::Shard;
+use super::source::Source;
 use super::topic::{self, TopicSpec};
 use crate::env::clock::Clock;
 use crate::limits::GROUP_LOAD_WAIT_MS;
-use crate::metadata;
 use crate::partition::{Partition, Table};
 use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicName, TopicPartition};
 use futures::future::BoxFuture;
@@ -20,7 +20,7 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub(super) struct Local {
     pub(super) node_id: NodeId,
-    pub(super) metadata: metadata::Handle,
+    pub(super) metadata: Source,
     pub(super) partitions: Arc<Table>,
     pub(super) clock: Arc<dyn Clock>,
 }

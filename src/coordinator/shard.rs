@@ -10,6 +10,7 @@ use super::batch::pack;
 use super::group::{Now, Ticket, TopicsChange};
 use super::machine::{Entry, Machine, Output};
 use super::runtime::{Driver, Local};
+use super::source::Source;
 use super::topics::ImageTopics;
 use super::{Error, loader};
 use crate::env::clock::Clock;
@@ -17,7 +18,6 @@ use crate::env::spawn;
 use crate::limits::txn::MALFORMED_RELOAD_MS;
 use crate::limits::{GROUP_COMMIT_MS_MAX, GROUP_RELOAD_MS, GROUP_STALLED_LOOK_MS};
 use crate::log::AppendError;
-use crate::metadata;
 use crate::partition::{self, Appended, Marker, Partition, TxnGuard};
 use crate::types::LeaderEpoch;
 use crate::types::mutant::Mutant;
@@ -39,7 +39,7 @@ const STALLED_LOOK: Duration = Duration::from_millis(GROUP_STALLED_LOOK_MS);
 pub(super) struct Shard<M: Machine> {
     partition: Arc<Partition>,
     epoch: LeaderEpoch,
-    metadata: metadata::Handle,
+    metadata: Source,
     clock: Arc<dyn Clock>,
     driver: Arc<dyn Driver<M>>,
     state: Mutex<State<M>>,

@@ -19,6 +19,8 @@ static PANICS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     static CAN_HAND_OVER: Cell<bool> = const { Cell::new(false) };
+    /// Set by [`keep_on_this_thread`].
+    static IS_SIMULATED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// How many panics have been caught since the process started.
@@ -89,7 +91,15 @@ async fn blocking_dyn(
             None
         }
     };
+    if IS_SIMULATED.get() {
+        return caught();
+    }
     tokio::task::spawn_blocking(caught).await.ok().flatten()
+}
+
+/// Makes [`blocking`] run its work on this thread from now on, so that a simulation is repeatable.
+pub(crate) fn keep_on_this_thread() {
+    IS_SIMULATED.set(true);
 }
 
 /// Lets [`in_place`] hand over the calling thread's tasks. For the threads of a multi-threaded runtime.

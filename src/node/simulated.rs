@@ -2,6 +2,14 @@
 //!
 //! The deterministic simulation drives the production code through this. It is not a stable API.
 
+mod services;
+mod upkeep;
+
+pub use crate::coordinator::simulated::PeerCall;
+pub use services::{Refusal, Services, Transactor};
+pub use upkeep::{Symptom, Upkeep};
+
+use super::clock::CheckedClock;
 use super::petitions::{Fate, Petitions, Request};
 use super::reconcile::{Fetchers, Reconciler, removal};
 use crate::config::BrokerConfig;
@@ -10,6 +18,7 @@ use crate::env::disk::Disk;
 use crate::log::flush::Flusher;
 use crate::log::{self, Shared, WalBounds, checkpoint};
 use crate::metadata::state::State;
+use crate::metadata::state::configs::StaticConfigs;
 use crate::metadata::state::recovery::LogReports;
 use crate::metadata::{Command, Delta, Image, Response};
 use crate::partition::{Notices, Partition, Table};
@@ -40,6 +49,7 @@ pub enum FetchOrder {
 pub struct Host {
     reconciler: Arc<Reconciler<Outbox>>,
     image: Arc<Image>,
+    clock: Arc<CheckedClock>,
     broker_epoch: BrokerEpoch,
     /// The current batch. Its first request is the one in flight.
     requests: VecDeque<Request>,
@@ -58,6 +68,8 @@ impl Host {
         state: &State,
     ) -> Self {
         let clean_shutdown = checkpoint::take_clean_shutdown(&disk, dir).unwrap_or(false);
+        let checked = Arc::new(CheckedClock::new(clock));
+        let clock: Arc<dyn Clock> = Arc::<CheckedClock>::clone(&checked);
         let gate = VersionGate::new(state.metadata_version());
         let reconciler = Arc::new_cyclic(|reconciler| {
             let outbox =
@@ -75,8 +87,8 @@ impl Host {
                 disk,
                 clock,
                 flusher,
+                statics: Arc::new(StaticConfigs(config.given().clone())),
                 config: Arc::new(config),
-                statics: Arc::default(),
                 notices: Arc::<Outbox>::clone(&outbox),
                 petitions: Arc::default(),
                 fetchers: outbox,
@@ -90,7 +102,7 @@ impl Host {
         reconciler.open_all(&image, clean_shutdown);
         reconciler.apply(&image, &Delta::everything(state));
         let broker_epoch = state.broker(node).map_or(BrokerEpoch::NONE, |broker| broker.epoch);
-        Self { reconciler, image, broker_epoch, requests: VecDeque::new() }
+        Self { reconciler, image, clock: checked, broker_epoch, requests: VecDeque::new() }
     }
 
     /// Reconciles the partitions with newer metadata.

@@ -95,6 +95,7 @@ impl Markers {
             let Some(network) = &self.network else { return names };
             let request = self.request(image, *marker, names.clone());
             let codes = tokio::select! {
+                biased;
                 codes = network.call::<Vec<i16>>(image, leader, &request) => codes,
                 () = self.fenced(leader) => None,
             };

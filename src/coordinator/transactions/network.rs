@@ -1,6 +1,7 @@
 //! Transaction calls between nodes.
 
 use super::attempts::Attempt;
+use crate::coordinator::simulated::Surroundings;
 use crate::coordinator::txn::Producer;
 use crate::env::spawn;
 use crate::limits::txn::{PEER_CALL_MS, PEER_CALLS_MAX};
@@ -42,9 +43,16 @@ pub(super) struct Enlistment {
     pub(super) partitions: Vec<TopicPartition>,
 }
 
+/// The route to other nodes.
+#[derive(Debug)]
+pub(crate) enum Network {
+    Rpc(Box<Connections>),
+    Simulated(Arc<Surroundings>),
+}
+
 /// The connections to other nodes, and the node's two runtimes.
 #[derive(Debug)]
-pub(crate) struct Network {
+pub(crate) struct Connections {
     pool: Pool,
     control: Handle,
     data: Handle,
@@ -55,15 +63,45 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn new(pool: Pool, control: Handle, data: Handle) -> Self {
-        Self { pool, control, data, slots: Mutex::default() }
+        Self::Rpc(Box::new(Connections { pool, control, data, slots: Mutex::default() }))
     }
 
     pub(in crate::coordinator) fn node_id(&self) -> NodeId {
-        self.pool.own().node_id
+        match self {
+            Self::Rpc(rpc) => rpc.pool.own().node_id,
+            Self::Simulated(surroundings) => surroundings.node_id,
+        }
     }
 
     /// Calls a node. After `None`, whether it acted is unknown.
     pub(super) async fn call<T: DeserializeOwned>(
+        &self,
+        image: &Image,
+        node: NodeId,
+        request: &PeerRequest,
+    ) -> Option<T> {
+        match self {
+            Self::Rpc(rpc) => rpc.call(image, node, request).await,
+            Self::Simulated(surroundings) => {
+                surroundings.call(node, Payload::encode(request)).await?.decode().ok()
+            }
+        }
+    }
+
+    /// Runs work that takes partition locks away from the threads that serve Raft.
+    pub(super) async fn on_data_runtime<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        match self {
+            Self::Rpc(rpc) => run_on(&rpc.data, work).await,
+            Self::Simulated(_) => Some(work.await),
+        }
+    }
+}
+
+impl Connections {
+    async fn call<T: DeserializeOwned>(
         &self,
         image: &Image,
         node: NodeId,
@@ -85,14 +123,6 @@ impl Network {
         });
         let response = response.await?.and_then(|payload| payload.decode());
         response.inspect_err(|error| tracing::debug!(%node, %error, "transaction call failed")).ok()
-    }
-
-    /// Runs work that takes partition locks away from the threads that serve Raft.
-    pub(super) async fn on_data_runtime<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> Option<T> {
-        run_on(&self.data, work).await
     }
 }
 

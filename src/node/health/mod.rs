@@ -6,7 +6,7 @@ pub(super) mod disk_monitor;
 mod disk_state;
 pub(super) mod expiry;
 pub(super) mod metadata_check;
-mod partitions;
+pub(super) mod partitions;
 mod transactions;
 
 use super::admin::Vitals;

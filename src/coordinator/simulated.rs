@@ -1,0 +1,103 @@
+//! Runs the coordinators without a metadata quorum or sockets, for the deterministic simulation.
+
+use super::runtime::Local;
+use super::source::Source;
+use super::topics::change;
+use super::transactions::Network;
+use super::{Coordinators, Settings};
+use crate::config::BrokerConfig;
+use crate::env::clock::Clock;
+use crate::metadata::{Delta, Image};
+use crate::partition::Table;
+use crate::rpc::Payload;
+use crate::types::NodeId;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::oneshot;
+
+/// A transaction call to another node. Dropping `reply` makes its outcome indeterminate.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct PeerCall {
+    /// The node that is called.
+    pub to: NodeId,
+    /// The encoded request.
+    pub request: Payload,
+    /// Takes the encoded response.
+    pub reply: oneshot::Sender<Payload>,
+}
+
+/// The metadata, lease and network of one simulated process.
+#[derive(Debug)]
+pub(crate) struct Surroundings {
+    pub(super) node_id: NodeId,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    image: Arc<Image>,
+    has_lease: bool,
+    /// The simulation takes them after each step.
+    calls: Vec<PeerCall>,
+}
+
+impl Surroundings {
+    pub(crate) fn new(node_id: NodeId, image: Arc<Image>) -> Arc<Self> {
+        let state = Mutex::new(State { image, has_lease: false, calls: Vec::new() });
+        Arc::new(Self { node_id, state })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn image(&self) -> Arc<Image> {
+        Arc::clone(&self.state().image)
+    }
+
+    pub(crate) fn set_image(&self, image: Arc<Image>) {
+        self.state().image = image;
+    }
+
+    pub(crate) fn has_lease(&self) -> bool {
+        self.state().has_lease
+    }
+
+    pub(crate) fn set_lease(&self, has_lease: bool) {
+        self.state().has_lease = has_lease;
+    }
+
+    pub(crate) fn take_calls(&self) -> Vec<PeerCall> {
+        std::mem::take(&mut self.state().calls)
+    }
+
+    pub(super) async fn call(&self, to: NodeId, request: Payload) -> Option<Payload> {
+        let (reply, response) = oneshot::channel();
+        self.state().calls.push(PeerCall { to, request, reply });
+        response.await.ok()
+    }
+}
+
+impl Coordinators {
+    /// Coordinators that [`Self::follow`] keeps current, in place of [`Self::oversee`].
+    pub(crate) fn simulated(
+        surroundings: &Arc<Surroundings>,
+        partitions: Arc<Table>,
+        clock: Arc<dyn Clock>,
+        config: &BrokerConfig,
+    ) -> Arc<Self> {
+        let metadata = Source::Simulated(Arc::clone(surroundings));
+        let local = Local { node_id: surroundings.node_id, metadata, partitions, clock };
+        let network = Network::Simulated(Arc::clone(surroundings));
+        Self::assemble(local, Settings::of(config), config, Some(network))
+    }
+
+    /// One round of [`Self::oversee`].
+    pub(crate) fn follow(&self, image: &Image, delta: &Delta) {
+        if let Some(change) = change(image, delta) {
+            self.groups.all().iter().for_each(|shard| shard.topics_changed(&change));
+        }
+        self.groups.follow_leaderships();
+        self.transactions.runtime.follow_leaderships();
+    }
+}

@@ -1,0 +1,43 @@
+//! Where the coordinators read metadata: the quorum, or the deterministic simulation.
+
+use super::simulated::Surroundings;
+use crate::metadata::{self, Command, Image, Response, Subscription};
+use std::sync::Arc;
+
+/// The part of [`metadata::Handle`] that coordinators use.
+#[derive(Debug, Clone)]
+pub(super) enum Source {
+    Quorum(metadata::Handle),
+    Simulated(Arc<Surroundings>),
+}
+
+impl Source {
+    pub(super) fn image(&self) -> Arc<Image> {
+        match self {
+            Self::Quorum(handle) => handle.image(),
+            Self::Simulated(surroundings) => surroundings.image(),
+        }
+    }
+
+    pub(super) fn may_be_fenced(&self) -> bool {
+        match self {
+            Self::Quorum(handle) => handle.may_be_fenced(),
+            Self::Simulated(surroundings) => !surroundings.has_lease(),
+        }
+    }
+
+    /// `None` in the simulation, which delivers each change itself.
+    pub(super) fn subscribe(&self) -> Option<Subscription> {
+        match self {
+            Self::Quorum(handle) => Some(handle.subscribe()),
+            Self::Simulated(_) => None,
+        }
+    }
+
+    pub(super) async fn propose(&self, command: Command) -> Result<Response, metadata::Error> {
+        match self {
+            Self::Quorum(handle) => handle.propose(command).await,
+            Self::Simulated(_) => Err(metadata::Error::Stopped),
+        }
+    }
+}

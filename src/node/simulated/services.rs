@@ -1,0 +1,230 @@
+//! The coordinators of a simulated process, and the requests that involve them.
+//!
+//! Every method must be called, and every future polled, inside the process's tokio runtime.
+
+use super::{Host, PeerCall};
+use crate::coordinator::Coordinators;
+use crate::coordinator::simulated::Surroundings;
+use crate::coordinator::transactions::Writer;
+use crate::coordinator::txn::{Operation, Producer, Response};
+use crate::env::spawn;
+use crate::metadata::Delta;
+use crate::metadata::state::bounds::{Advance, AdvanceBounds};
+use crate::partition::{Acks, Appended, Error, Partition};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use crate::rpc::Payload;
+use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// A transactional producer, as its requests name it.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Transactor {
+    /// The transactional id.
+    pub id: String,
+    /// The producer id; none before InitProducerId.
+    pub producer_id: ProducerId,
+    /// The producer epoch.
+    pub epoch: ProducerEpoch,
+    /// Whether it speaks transaction version 2.
+    pub is_version_2: bool,
+}
+
+impl Transactor {
+    /// A producer that has yet to call InitProducerId.
+    #[must_use]
+    pub fn new(id: String, is_version_2: bool) -> Self {
+        Self { id, producer_id: ProducerId::NONE, epoch: ProducerEpoch::NONE, is_version_2 }
+    }
+
+    fn producer(&self) -> Producer {
+        Producer { id: self.producer_id, epoch: self.epoch }
+    }
+
+    fn writer(&self) -> Writer {
+        Writer {
+            transactional_id: self.id.as_str().into(),
+            producer: self.producer(),
+            adds_partitions: self.is_version_2,
+        }
+    }
+}
+
+/// Why a transactional batch was not appended.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// The transaction coordinator did not confirm the partition.
+    Coordinator(ErrorCode),
+    /// The partition rejected the batch.
+    Partition(Error),
+}
+
+/// The group and transaction coordinators of one process.
+#[derive(Debug, Clone)]
+pub struct Services {
+    coordinators: Arc<Coordinators>,
+    surroundings: Arc<Surroundings>,
+}
+
+impl Services {
+    /// Starts coordinators on the host's partitions. From then on, this thread runs blocking work
+    /// itself.
+    #[must_use]
+    pub fn start(host: &Host) -> Self {
+        spawn::keep_on_this_thread();
+        let node = &host.reconciler;
+        let surroundings = Surroundings::new(node.node, Arc::clone(&host.image));
+        let (table, clock) = (Arc::clone(&node.table), Arc::clone(&node.clock));
+        let coordinators = Coordinators::simulated(&surroundings, table, clock, &node.config);
+        Self { coordinators, surroundings }
+    }
+
+    /// Adopts the host's metadata, and starts and ends shards as its leaderships require.
+    pub fn follow(&self, host: &Host) {
+        let before = self.surroundings.image();
+        let delta = match Arc::ptr_eq(&before, &host.image) {
+            true => Delta::default(),
+            false => Delta::between(before.state(), host.image.state()),
+        };
+        self.surroundings.set_image(Arc::clone(&host.image));
+        self.coordinators.follow(&host.image, &delta);
+    }
+
+    /// Sets whether the node's session is certain to be valid.
+    pub fn set_lease(&self, has_lease: bool) {
+        self.surroundings.set_lease(has_lease);
+    }
+
+    /// For group requests.
+    #[must_use]
+    pub fn coordinators(&self) -> &Arc<Coordinators> {
+        &self.coordinators
+    }
+
+    /// Takes the calls to other nodes, oldest first.
+    #[must_use]
+    pub fn peer_calls(&self) -> Vec<PeerCall> {
+        self.surroundings.take_calls()
+    }
+
+    /// Serves another node's [`PeerCall`].
+    pub async fn serve_peer(&self, request: &Payload) -> Option<Payload> {
+        self.coordinators.transactions().serve_peer(request).await.ok()
+    }
+
+    /// InitProducerId. `fresh` is an unused producer id.
+    ///
+    /// # Errors
+    /// The response's error code.
+    pub async fn init(
+        &self,
+        transactor: &Transactor,
+        timeout_ms: i32,
+        fresh: ProducerId,
+    ) -> Result<Transactor, ErrorCode> {
+        self.operate(transactor, Operation::Init { timeout_ms, held: None }, Some(fresh)).await
+    }
+
+    /// AddPartitionsToTxn.
+    ///
+    /// # Errors
+    /// The response's error code.
+    pub async fn add(
+        &self,
+        transactor: &Transactor,
+        name: TopicPartition,
+    ) -> Result<Transactor, ErrorCode> {
+        let operation = Operation::Add { producer: transactor.producer(), partitions: vec![name] };
+        self.operate(transactor, operation, None).await
+    }
+
+    /// EndTxn. Returns the producer that continues.
+    ///
+    /// # Errors
+    /// The response's error code.
+    pub async fn end(
+        &self,
+        transactor: &Transactor,
+        commit: bool,
+    ) -> Result<Transactor, ErrorCode> {
+        let (producer, bumps_epoch) = (transactor.producer(), transactor.is_version_2);
+        self.operate(transactor, Operation::End { producer, commit, bumps_epoch }, None).await
+    }
+
+    async fn operate(
+        &self,
+        transactor: &Transactor,
+        operation: Operation,
+        fresh: Option<ProducerId>,
+    ) -> Result<Transactor, ErrorCode> {
+        let id = transactor.id.as_str().into();
+        match self.coordinators.transactions().call(&id, &operation, fresh).await? {
+            Response::Done(Producer { id: producer_id, epoch }) => {
+                Ok(Transactor { producer_id, epoch, ..transactor.clone() })
+            }
+            _ => Err(ErrorCode::InvalidTxnState),
+        }
+    }
+
+    /// The steps of Produce for a transactional batch, up to the append.
+    ///
+    /// # Errors
+    /// Why nothing was appended.
+    pub async fn append(
+        &self,
+        transactor: &Transactor,
+        partition: &Partition,
+        batch: Bytes,
+        sequence: Sequence,
+    ) -> Result<Appended, Refusal> {
+        let writer = transactor.writer();
+        let guard = writer.guard(partition, Some(sequence)).map_err(Refusal::Partition)?;
+        if !guard.is_open() {
+            let names = vec![partition.topic_partition().clone()];
+            let missing = self.coordinators.transactions().enlist(&writer, names).await;
+            if !missing.map_err(Refusal::Coordinator)?.is_empty() {
+                return Err(Refusal::Coordinator(ErrorCode::TransactionAbortable));
+            }
+        }
+        partition.append_transactional(batch, Acks::All, &guard).map_err(Refusal::Partition)
+    }
+
+    /// The steps of DeleteRecords up to its decision. Returns the new log start, and what to
+    /// propose for it.
+    ///
+    /// # Errors
+    /// Why nothing is deleted.
+    pub async fn delete_records(
+        &self,
+        partition: &Arc<Partition>,
+        upto: Offset,
+    ) -> Result<(Offset, Vec<AdvanceBounds>), Error> {
+        let (upto, epoch) = partition.deletion(upto)?;
+        if self.surroundings.image().state().holds_bounds() {
+            let index = partition.topic_partition().partition;
+            let advance = Advance::log_start(partition.topic_id(), index, epoch, upto);
+            return Ok((upto, AdvanceBounds::batches(vec![advance])));
+        }
+        if !self.surroundings.has_lease() {
+            return Err(Error::NotLeader);
+        }
+        Ok((partition.delete_records(upto).await?, Vec::new()))
+    }
+
+    /// TxnOffsetCommit, in a version that names topics.
+    ///
+    /// # Errors
+    /// The error code of every partition.
+    pub async fn commit_offsets(
+        &self,
+        transactor: &Transactor,
+        request: OffsetCommitRequest,
+    ) -> Result<OffsetCommitResponse, ErrorCode> {
+        let version = if transactor.is_version_2 { 5 } else { 4 };
+        let writer = transactor.writer();
+        self.coordinators.transactions().commit_offsets(&writer, version, request).await
+    }
+}

@@ -1,0 +1,123 @@
+//! The background work of a simulated process, one step at a time, and its health findings.
+
+use super::super::clock::CheckedClock;
+use super::super::reconcile::Reconciler;
+use super::super::{defaults, health, history};
+use super::{Host, Outbox};
+use crate::env::clock::Clock as _;
+use crate::log::compact::Compacted;
+use crate::log::{self, Integrity};
+use crate::metadata::state::bounds::AdvanceBounds;
+use crate::metadata::{Command, Image};
+use crate::partition::{Error, Partition};
+use crate::types::health::Impact;
+use crate::types::{NodeId, TimestampMs};
+use std::sync::Arc;
+
+/// One health finding.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Symptom {
+    /// The finding's stable name.
+    pub code: String,
+    /// Whether it says that nothing is wrong now.
+    pub is_notice: bool,
+    /// The cause and the next step.
+    pub message: String,
+}
+
+/// A background task's hold on a host. The host may apply newer metadata meanwhile.
+#[derive(Debug)]
+pub struct Upkeep {
+    reconciler: Arc<Reconciler<Outbox>>,
+    image: Arc<Image>,
+    clock: Arc<CheckedClock>,
+}
+
+impl Host {
+    /// Starts background work with the current metadata.
+    #[must_use]
+    pub fn upkeep(&self) -> Upkeep {
+        let (reconciler, image) = (Arc::clone(&self.reconciler), Arc::clone(&self.image));
+        Upkeep { reconciler, image, clock: Arc::clone(&self.clock) }
+    }
+}
+
+impl Upkeep {
+    /// The command that publishes this node's defaults, unless the metadata has them.
+    #[must_use]
+    pub fn publication(&self) -> Option<Command> {
+        defaults::publication(&self.reconciler, &self.image)
+    }
+
+    /// Compares this node's clock with those that are due, and that `read` reaches.
+    pub fn compare_clocks(&self, read: &dyn Fn(NodeId) -> Option<TimestampMs>) {
+        for node in self.clock.due(&self.image, self.reconciler.node) {
+            if let Some(time) = read(node) {
+                self.clock.record(node, time, self.clock.monotonic_ms());
+            }
+        }
+    }
+
+    /// One retention pass. Returns the log starts to propose.
+    #[must_use]
+    pub fn retain(&self, has_lease: bool) -> Vec<AdvanceBounds> {
+        history::retain(&self.reconciler.table, &self.image, has_lease)
+    }
+
+    /// The compaction horizons to propose before a turn of the cleaner.
+    #[must_use]
+    pub fn horizons(&self) -> Vec<AdvanceBounds> {
+        history::horizons(&self.reconciler.table, &self.image)
+    }
+
+    /// One round of the cleaner, if the partition is due. `pace` is called between its steps.
+    ///
+    /// # Errors
+    /// Those of the disk, and corruption.
+    pub fn compact(
+        &self,
+        partition: &Partition,
+        keys_bytes_max: usize,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Option<Compacted>, Error> {
+        if partition.compaction_due()?.is_none() {
+            return Ok(None);
+        }
+        partition.compact_with(keys_bytes_max, history::expiry(&self.image, partition), pace)
+    }
+
+    /// Lists the quarantine, and syncs `durable-offsets`.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn sync_evidence(&self) -> Result<(), log::Error> {
+        let Reconciler { shared, table, node, .. } = &*self.reconciler;
+        shared.refresh_quarantine()?;
+        shared.sync_durable_offsets(|topic, index| {
+            let decided = self.image.topic_by_id(topic).and_then(|topic| topic.partition(index));
+            decided.is_some_and(|decided| decided.replicas.contains(node))
+                || table.by_id(topic, index).is_some()
+        })
+    }
+
+    /// The counters of the scrub and of repairs.
+    #[must_use]
+    pub fn integrity(&self) -> Integrity {
+        self.reconciler.shared.integrity()
+    }
+
+    /// What health reports about this node's replicas, defaults and clock.
+    #[must_use]
+    pub fn symptoms(&self) -> Vec<Symptom> {
+        let findings = health::partitions::storage(&self.reconciler).into_iter();
+        let findings =
+            findings.chain(health::expiry::findings(&self.reconciler, &self.image, &self.clock));
+        let symptoms = findings.map(|finding| Symptom {
+            code: finding.code,
+            is_notice: finding.impact == Impact::Notice,
+            message: finding.message,
+        });
+        symptoms.collect()
+    }
+}
