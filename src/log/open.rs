@@ -179,7 +179,11 @@ impl Log {
         let unwritten_id = log.check_identity(&hints)?;
         let marks = log.end_replacements()?;
         log.load_segments(&hints, durable, redundancy, &mut report)?;
+        let has_txn_checksums = log.has_txn_checksums()?;
         log.recover(&hints, durable, &evidence, &mut report)?;
+        if !has_txn_checksums {
+            log.rebuild_unvouched()?;
+        }
         log.settle_start()?;
         log.active().load_for_writing()?;
         log.remove_stray_snapshots()?;

@@ -182,6 +182,24 @@ impl Log {
         Ok(None)
     }
 
+    pub(super) fn has_txn_checksums(&self) -> Result<bool, Error> {
+        self.disk.exists(&self.dir.join(CHECKSUMS_FILE)).map_err(Error::io(&self.dir))
+    }
+
+    /// For a log that was opened without checksums. If it has markers, its indexes may have been
+    /// deleted too. Earlier releases wrote no checksums for a log without aborts.
+    pub(super) fn rebuild_unvouched(&mut self) -> Result<(), Error> {
+        if !self.has_markers() || !self.shared.supports(Feature::SharedHistory) {
+            return Ok(());
+        }
+        unless_full(self.owe_rebuild(0))?;
+        self.rebuild_producers_and_aborted(self.segments[0].base(), 0)
+    }
+
+    fn has_markers(&self) -> bool {
+        self.producers.iter().any(|(_, producer)| producer.coordinator_epoch >= 0)
+    }
+
     /// Replaces the index of the segment at `place`. The next flush syncs it.
     pub(super) fn write_txn_index(
         &mut self,
@@ -237,7 +255,8 @@ impl Log {
         }
         let path = self.dir.join(CHECKSUMS_FILE);
         let is_needed = self.txn_checksums_crc.is_some()
-            || self.segments.iter().any(|segment| segment.has_txn_index);
+            || self.segments.iter().any(|segment| segment.has_txn_index)
+            || self.has_markers();
         if !is_needed {
             return;
         }

@@ -723,3 +723,21 @@ fn the_node_is_told_of_a_panic_under_the_lock() {
     (0..2).for_each(|_| fixture.partition.tick());
     assert_eq!(fixture.heard.0.lock().expect("not poisoned").len(), 1);
 }
+
+#[test]
+fn corruption_above_the_high_watermark_is_known_before_an_election() {
+    let is_found = || {
+        let fixture = Fixture::led();
+        for _ in 0..3 {
+            fixture.append(Acks::Leader, &["x".repeat(5_000).as_str()]).expect("appended");
+        }
+        fixture.partition.close().expect("closed");
+        fixture.disk.flip_bit(Path::new("/d/t-0/00000000000000000000.log"), 100, 0);
+        let partition = Fixture::on(fixture.disk.clone(), Some(Offset(3))).partition;
+        assert_eq!(partition.damaged_from(), None, "a clean start reads only the end");
+        partition.verify_tail();
+        partition.damaged_from() == Some(Offset::ZERO)
+    };
+    assert!(is_found());
+    assert!(!crate::types::mutant::Planted::DamagedTailOutranks.with(is_found));
+}

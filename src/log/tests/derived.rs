@@ -124,6 +124,20 @@ fn a_corrupt_transaction_index_is_rebuilt_whatever_happens_to_the_log_next() {
     }
 }
 
+#[test]
+fn transaction_indexes_that_are_deleted_with_their_checksums_are_rebuilt() {
+    let mut room = room(1000);
+    let (log, expected) = with_aborts(&mut room);
+    log.close().expect("close");
+    room.hints.clean_shutdown = true;
+    for entry in room.disk.list(Path::new(DIR)).expect("list") {
+        if entry.name.contains("txnindex") {
+            room.disk.remove_file(&Path::new(DIR).join(entry.name)).expect("remove");
+        }
+    }
+    assert_eq!(aborted(&open(&room)).expect("read"), expected);
+}
+
 /// The repaired batch is the whole of an aborted transaction, which the index was built without.
 #[test]
 fn a_repair_that_stops_anywhere_still_owes_its_rebuild() {
