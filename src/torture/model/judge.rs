@@ -167,10 +167,12 @@ impl Model {
             write.transaction.is_some() && write.sent <= view.ended
         });
         let open = transactional.filter(|entry| entry.outcome != Outcome::Rejected);
-        let open = open.map(|entry| entry.offset.unwrap_or(view.end)).filter(|at| *at >= view.end);
+        // A transaction that began below the log start holds readers at the log start.
+        let open = open.map(|entry| entry.offset.unwrap_or(view.end));
+        let open = open.filter(|at| *at >= view.end || view.end == view.start);
         let limit = match view.reach {
             Reach::Lagging | Reach::Prefix => return None,
-            Reach::Stable => open.min().unwrap_or(i64::MAX),
+            Reach::Stable => open.min().unwrap_or(i64::MAX).max(view.end),
             Reach::Final => i64::MAX,
         };
         ledger.offsets.range(view.end..limit).find_map(|(offset, id)| {

@@ -176,6 +176,18 @@ impl Model {
         conflicts.chain(views).chain(reads).collect()
     }
 
+    /// Whether the view spans an acknowledged tombstone, and shows nothing of its key. Runs count
+    /// this, to prove that tombstones did expire.
+    pub(crate) fn lacks_a_tombstone(&self, view: &View) -> bool {
+        let Some(ledger) = self.partitions.get(&view.partition) else { return false };
+        let spanned = ledger.offsets.range(view.start..view.end.max(view.start));
+        spanned.filter_map(|(_, id)| ledger.writes.get(id)).any(|Entry { write, .. }| {
+            write.tombstone
+                && self.committed_since(write.transaction).is_some()
+                && view.records.iter().all(|seen| seen.key != write.key)
+        })
+    }
+
     /// Resolves the indeterminate writes and transactions that the view shows.
     fn learn(&mut self, view: &View) {
         let ledger = self.partitions.entry(view.partition.clone()).or_default();

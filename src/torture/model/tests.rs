@@ -139,6 +139,8 @@ fn a_transaction_that_may_be_open_holds_back_a_stable_view() {
     assert_eq!(judged(&model, stable(view(1, &[a]))), []);
     assert_eq!(judged(&model, stable(view(0, &[]))), [Kind::Stale]);
     assert_eq!(judged(&model, view(1, &[a])), [Kind::Stale]);
+    model.deletion_sent(&partition(0), 2, 6);
+    assert_eq!(judged(&model, stable(View { start: 2, ..view(2, &[]) })), []);
 }
 
 #[test]
