@@ -1,18 +1,21 @@
-//! Puts every known bug of `types::mutant` back, one at a time, and waits for the model or the
-//! simulation to find it. A bug that nobody finds fails the test: then the tools are blind there, or
-//! the guard is not needed.
+//! Switches on each planted bug that `catchers.txt` leaves to a script, the model checker or the
+//! simulation, and searches until one finds it. A bug that survives fails the test: either the
+//! tools are blind there, or the guard is not needed. `tests/mutants/run` covers the other rows too.
 //!
-//! `cargo test --test simulation mutants -- --nocapture` prints what caught each. `PURLIN_MUTANT=NAME` tries one
-//! alone; `PURLIN_MUTANT_ROUNDS` sets how long to look before giving up.
+//! `PURLIN_MUTANT=NAME` tries one bug; `PURLIN_MUTANT_ROUNDS` sets how long to search.
 
+pub mod catchers;
 mod scripts;
 
 use crate::model::{self, Cluster, Walk, configs};
-use crate::simulation::{self, plan::Mode};
+use crate::simulation;
+use crate::simulation::plan::Mode;
+use crate::simulation::state::swarm::{Features, Focus};
+use crate::{panics, wrong};
+use catchers::{Bug, Catcher};
 use purlin::types::mutant::Mutant;
 use stateright::{Checker as _, HasDiscoveries, Model as _};
 use std::collections::BTreeSet;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -33,7 +36,7 @@ const ASSERTION: &str = "an assertion of the code";
 
 fn script(mutant: Mutant) -> Option<Catch> {
     let failed = |script: &fn() -> purlin::types::invariant::Check| {
-        let outcome = catch_unwind(AssertUnwindSafe(|| mutant.with(script)));
+        let outcome = panics::caught(|| mutant.with(script));
         match outcome {
             Ok(check) => check.err().map(|violation| violation.invariant.to_string()),
             Err(_) => Some(ASSERTION.to_owned()),
@@ -76,7 +79,7 @@ fn simulate(mutant: Mutant, round: u64) -> Option<Catch> {
     for seed in round * SEEDS..(round + 1) * SEEDS {
         let mode = if seed % 3 == 0 { Mode::PowerLoss } else { Mode::Mixed };
         let run = || simulation::run(seed, mode, &BTreeSet::new(), false);
-        let by = match catch_unwind(AssertUnwindSafe(|| mutant.with(run))) {
+        let by = match panics::caught(|| mutant.with(run)) {
             Ok(outcome) => match outcome.violation {
                 Some(violation) => violation.invariant.to_string(),
                 None => continue,
@@ -89,6 +92,17 @@ fn simulate(mutant: Mutant, round: u64) -> Option<Catch> {
         });
     }
     None
+}
+
+/// Searches runs of the `State` mode. A seed counts only if it passes without the bug.
+fn simulate_state(bug: Bug, with: Features, rounds: u64) -> Option<Catch> {
+    let mode = Mode::State(Focus { with, without: Features::ALL });
+    let failure = |seed| wrong(seed, mode, &BTreeSet::new()).0;
+    (1..=rounds * SEEDS).find_map(|seed| {
+        let what = bug.with(|| failure(seed)).filter(|_| failure(seed).is_none())?;
+        let kind = what.split(": ").nth(1).unwrap_or(ASSERTION);
+        Some(Catch { by: format!("simulation, {with:?}: {kind}"), after: format!("seed {seed}") })
+    })
 }
 
 fn hunt(mutant: Mutant, rounds: u64) -> Option<Catch> {
@@ -107,35 +121,33 @@ fn the_scripts_hold_as_long_as_nothing_is_broken() {
 
 #[test]
 fn every_known_bug_is_found() {
-    // Bugs make assertions fail: only those of this test itself are to be printed.
-    let loud = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        if !Mutant::ALL.iter().any(|mutant| mutant.is_active()) {
-            loud(panic);
-        }
-    }));
     let wanted = std::env::var("PURLIN_MUTANT").ok();
     let rounds = std::env::var("PURLIN_MUTANT_ROUNDS").ok().and_then(|text| text.parse().ok());
     let rounds = rounds.unwrap_or(ROUNDS);
-    let mutants: Vec<Mutant> = Mutant::ALL
-        .iter()
-        .copied()
-        .filter(|mutant| !Mutant::WHOLE.contains(mutant))
-        .filter(|mutant| wanted.as_ref().is_none_or(|name| name == mutant.name()))
-        .collect();
-    assert!(!mutants.is_empty(), "there is no mutant of that name");
+    let mut mutants = catchers::table();
+    mutants.retain(|(bug, catcher)| {
+        matches!(catcher, Catcher::Search(_) | Catcher::State(_))
+            && wanted.as_ref().is_none_or(|name| name == bug.name())
+    });
+    assert!(!mutants.is_empty(), "catchers.txt leaves no bug of that name to this search");
     let (next, survivors) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
     println!("| mutant | caught by | after |\n|---|---|---|");
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
-                while let Some(mutant) = mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    match hunt(*mutant, rounds) {
+                while let Some((bug, catcher)) = mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    let mutant = bug.name();
+                    let catch = match *catcher {
+                        Catcher::Search(mutant) => hunt(mutant, rounds),
+                        Catcher::State(features) => simulate_state(*bug, features, rounds),
+                        Catcher::Fails(_) | Catcher::Shows(_) => continue,
+                    };
+                    match catch {
                         Some(Catch { by, after }) => println!("| {mutant} | {by} | {after} |"),
                         None => {
                             println!("| {mutant} | nobody | {rounds} rounds |");
-                            survivors.lock().expect("no panic under it").push(*mutant);
+                            survivors.lock().expect("no panic under it").push(mutant);
                         }
                     }
                 }

@@ -8,6 +8,7 @@ use purlin::protocol::records::{BatchBuilder, BatchIter, Compression, decode_rec
 use purlin::types::invariant as catalogue;
 use purlin::types::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs,
+    TopicId,
 };
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -117,7 +118,7 @@ pub fn decode(bytes: &Bytes) -> Vec<(i64, LeaderEpoch, Id)> {
 
 impl Sim {
     /// Who leads, as some node believes.
-    fn leader_seen(&mut self, partition: i32) -> Option<NodeId> {
+    pub fn leader_seen(&mut self, topic: TopicId, partition: PartitionIndex) -> Option<NodeId> {
         let asked = NodeId(
             1 + i32::try_from(self.below(u64::try_from(self.plan.nodes).expect("few")))
                 .expect("few"),
@@ -127,7 +128,7 @@ impl Sim {
             return None;
         }
         let state = &self.group.log[node.applied].state;
-        state.topic_by_id(TOPIC)?.partition(PartitionIndex(partition))?.leader
+        state.topic_by_id(topic)?.partition(partition)?.leader
     }
 
     pub fn batches_wanted(&self) -> u64 {
@@ -171,7 +172,7 @@ impl Sim {
     /// Sends what is new, or everything again, in order.
     fn transmit(&mut self, at: usize, lane: usize, again: bool) {
         let partition = i32::try_from(lane).expect("few");
-        let Some(node) = self.leader_seen(partition) else { return };
+        let Some(node) = self.leader_seen(TOPIC, PartitionIndex(partition)) else { return };
         let now_ms = self.now_ms;
         let connection = (node, self.node(node).boot);
         let entry = &mut self.producers[at].lanes[lane];
@@ -321,7 +322,7 @@ impl Sim {
         let pause = 10 + self.below(60);
         self.after(pause, Event::ReaderTick { reader: at });
         let partition = self.readers[at].partition;
-        let Some(leader) = self.leader_seen(partition.0) else { return };
+        let Some(leader) = self.leader_seen(TOPIC, partition) else { return };
         let node = self.node(leader);
         if !node.up || node.paused_until_ms > self.now_ms {
             return;

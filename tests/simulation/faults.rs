@@ -1,5 +1,6 @@
 //! What goes wrong, and how it is healed.
 
+use super::node::{DATA, dir_of};
 use super::plan::FaultKind;
 use super::{Event, Sim, TOPIC_NAME};
 use purlin::env::disk::Disk as _;
@@ -16,8 +17,8 @@ use std::sync::Arc;
 const CUT_AT_LAST_MS: i64 = 60;
 
 impl Sim {
-    pub fn fault(&mut self, at: usize) {
-        let kind = self.plan.faults[at].kind.clone();
+    pub fn fault(&mut self, kind: FaultKind) {
+        self.tell(|| format!("  fault {kind:?}"));
         let healed_after = match &kind {
             FaultKind::PowerCut { node, changes, .. } => {
                 let node = self.node_mut(NodeId(*node));
@@ -81,7 +82,18 @@ impl Sim {
                 None
             }
             FaultKind::Damage(damage) => {
-                self.damage(*damage);
+                self.damage(*damage, &dir_of(PartitionIndex(0)));
+                None
+            }
+            FaultKind::DamageIn { log, damage } => {
+                self.damage(*damage, &Path::new(DATA).join(log));
+                None
+            }
+            FaultKind::Interrupt { .. }
+            | FaultKind::Move { .. }
+            | FaultKind::DeleteTopic { .. }
+            | FaultKind::UnevenFailover { .. } => {
+                self.state_fault(&kind);
                 None
             }
             FaultKind::ControllerChanges => {
@@ -162,6 +174,9 @@ impl Sim {
             }
         }
         self.replace_disks();
+        if self.state.is_some() {
+            self.begin_ending();
+        }
         for producer in 0..self.producers.len() {
             self.after(1, Event::ProducerTick { producer });
         }
@@ -209,9 +224,7 @@ impl Sim {
 
     /// Whether the disk has reached the write at which the power was to go; then it goes.
     pub fn power_is_out(&mut self, id: NodeId) -> bool {
-        let node = self.node(id);
-        let reached = i64::try_from(node.disk.changes()).expect("few");
-        let out = node.power_ends.is_some_and(|end| reached > end);
+        let out = self.node(id).is_dark();
         if out {
             let back_after_ms = self.plan.faults.iter().find_map(|fault| match &fault.kind {
                 FaultKind::PowerCut { node, back_after_ms, .. } if *node == id.0 => {

@@ -6,19 +6,24 @@
 //! ones.
 
 use super::plan::Plan;
+use super::state::rare::Rare;
+use super::state::swarm::Feature;
 use super::{Event, Message, Sim, TOPIC, TOPIC_NAME};
 use purlin::metadata::liveness::{
     Beat, BrokerView, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
 };
+use purlin::metadata::state::bounds::{self, AdvanceBounds};
 use purlin::metadata::state::recovery::{self, ElectRecovered, LogReports, Recovery};
 use purlin::metadata::state::{
     self, ChangeFencing, Command, CreateTopics, Delta, Endpoint, FencingChange, NewTopic,
-    RegisterBroker, State,
+    RegisterBroker, State, TopicChange,
 };
 use purlin::types::version::{FEATURE_NAME, MetadataVersion};
 use purlin::types::{BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs};
 
 const TICK_MS: i64 = 25;
+/// A node counts its session as a tenth shorter than the controller does.
+const LEASE_MS: i64 = 900;
 /// A proposal that nobody waits for.
 pub const NO_CALL: u64 = u64::MAX;
 
@@ -113,7 +118,7 @@ impl Group {
 impl Sim {
     /// The cluster as it is after its nodes were started in peace.
     pub fn found(&mut self) {
-        let (nodes, partitions) = (self.plan.nodes, self.plan.partitions);
+        let nodes = self.plan.nodes;
         let mut commands = Vec::new();
         for id in (1..=nodes).map(NodeId) {
             self.node_mut(id).boot = 1;
@@ -127,7 +132,9 @@ impl Sim {
             commands.push(registration(id, incarnation, true));
         }
         if self.plan.finalised {
-            let update = state::UpdateFeatures { levels: latest_version(), validate_only: false };
+            let is_old = self.plan.swarm.as_ref().is_some_and(|it| it.has(Feature::Version7));
+            let levels = if is_old { vec![(FEATURE_NAME.to_owned(), 7)] } else { latest_version() };
+            let update = state::UpdateFeatures { levels, validate_only: false };
             commands.push(Command::UpdateFeatures(update));
         }
         for command in commands {
@@ -141,6 +148,40 @@ impl Sim {
         });
         let changes = changes.collect();
         self.apply(Command::ChangeFencing(ChangeFencing { changes }));
+        match self.plan.swarm.as_ref().map(|swarm| swarm.topics.len()) {
+            Some(topics) => (0..topics).for_each(|at| {
+                let (response, delta) = self.apply(self.creation(at));
+                assert!(!delta.topics.is_empty(), "the topic was not made: {response:?}");
+            }),
+            None => self.create_topic(),
+        }
+        let views = self.group.views();
+        self.group.liveness.step(0, Input::TermStarted(views));
+        for id in (1..=nodes).map(NodeId) {
+            let epoch = self.group.newest().broker(id).map(|broker| broker.epoch);
+            let newest = self.group.log.len() - 1;
+            let node = self.node_mut(id);
+            node.applied = newest;
+            self.boot_founded(id, epoch);
+        }
+        if self.state.is_some() {
+            self.publish_defaults();
+        }
+    }
+
+    /// Each node has done so before it was first unfenced, and its settings never change.
+    fn publish_defaults(&mut self) {
+        let hosts = self.nodes.iter().filter_map(|node| node.host.as_ref());
+        for command in hosts.filter_map(|host| host.upkeep().publication()).collect::<Vec<_>>() {
+            self.apply(command);
+        }
+        for id in (1..=self.plan.nodes).map(NodeId) {
+            self.learn(id, self.group.log.len() - 1);
+        }
+    }
+
+    fn create_topic(&mut self) {
+        let partitions = self.plan.partitions;
         let assignments =
             (0..partitions).map(|at| (PartitionIndex(at), assignment(&self.plan, at))).collect();
         self.apply(Command::CreateTopics(CreateTopics {
@@ -162,15 +203,6 @@ impl Sim {
             now: TimestampMs(0),
         }));
         assert!(self.group.newest().topic_by_id(TOPIC).is_some(), "the topic was not made");
-        let views = self.group.views();
-        self.group.liveness.step(0, Input::TermStarted(views));
-        for id in (1..=nodes).map(NodeId) {
-            let epoch = self.group.newest().broker(id).map(|broker| broker.epoch);
-            let newest = self.group.log.len() - 1;
-            let node = self.node_mut(id);
-            node.applied = newest;
-            self.boot_founded(id, epoch);
-        }
     }
 
     fn apply(&mut self, command: Command) -> (state::Response, Delta) {
@@ -233,6 +265,8 @@ impl Sim {
         let index = self.group.log.len() - 1;
         self.tell(|| format!("  entry {index}: {response:?}"));
         self.replicate(controller, index);
+        let deleted = delta.topics.iter().filter(|(_, it)| matches!(it, TopicChange::Deleted(_)));
+        self.note_topics(deleted.map(|(id, _)| *id));
         for broker in delta.brokers {
             let view = self.group.view(broker);
             self.feed(Input::Registered(view));
@@ -275,6 +309,27 @@ impl Sim {
             let mut state = self.group.newest().clone();
             recovery::elect(&mut state, command, &mut Delta::default());
             self.group.log.push(Entry { state });
+            self.count(Rare::RecoveryElection);
+            self.replicate(controller, self.group.log.len() - 1);
+        }
+    }
+
+    /// A leader's decisions travel to the controller, and may be lost.
+    pub fn propose_bounds(&mut self, from: NodeId, commands: Vec<AdvanceBounds>) {
+        let Some(controller) = self.group.controller.filter(|to| self.passes(from, *to)) else {
+            return;
+        };
+        for command in commands {
+            let (delay, term) = (2 + self.below(self.plan.delay_ms_max * 2), self.group.term);
+            self.after(delay, Event::CommitBounds { controller, term, command });
+        }
+    }
+
+    pub fn commit_bounds(&mut self, controller: NodeId, term: u64, command: AdvanceBounds) {
+        if self.can_commit(controller, term) {
+            let mut state = self.group.newest().clone();
+            bounds::advance(&mut state, command, &mut Delta::default());
+            self.group.log.push(Entry { state });
             self.replicate(controller, self.group.log.len() - 1);
         }
     }
@@ -314,7 +369,7 @@ impl Sim {
         }
     }
 
-    pub fn heartbeat(&mut self, to: NodeId, from: NodeId, beat: Beat) {
+    pub fn heartbeat(&mut self, to: NodeId, from: NodeId, beat: Beat, sent_ms: i64) {
         if self.group.controller != Some(to) {
             return;
         }
@@ -322,7 +377,9 @@ impl Sim {
         self.feed(Input::Heartbeat(beat));
         let answer = self.group.liveness.answer(from, epoch);
         let boot = self.node(from).boot;
-        self.send(to, from, Message::HeartbeatAnswer { boot, answer });
+        // A controller extends a session only while a quorum confirms its leadership.
+        let lease_until_ms = if self.has_quorum(to) { sent_ms + LEASE_MS } else { 0 };
+        self.send(to, from, Message::HeartbeatAnswer { boot, answer, lease_until_ms });
     }
 
     /// The controller's connection to a process was reset.

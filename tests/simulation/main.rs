@@ -10,16 +10,18 @@ mod model;
 mod model_check;
 #[path = "../mutants/main.rs"]
 mod mutants;
+mod panics;
 #[path = "../common/seed.rs"]
 mod seed;
 #[path = "mod.rs"]
 mod simulation;
+mod state_runs;
 mod sweep;
 
 use simulation::plan::{Mode, Plan};
+use simulation::state::swarm::Focus;
 use simulation::{Outcome, run};
 use std::collections::BTreeSet;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
@@ -27,17 +29,19 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
+/// Runs `work` with the bug that `PURLIN_TEST_MUTANT` names, if any.
+fn planted<T>(work: impl FnOnce() -> T) -> T {
+    match std::env::var("PURLIN_TEST_MUTANT") {
+        Ok(name) => mutants::catchers::Bug::named(&name).with(work),
+        Err(_) => work(),
+    }
+}
+
 /// What is wrong with a run, if anything; a panic of the code under test counts.
 fn wrong(seed: u64, mode: Mode, skip: &BTreeSet<usize>) -> (Option<String>, Option<Outcome>) {
-    match catch_unwind(AssertUnwindSafe(|| run(seed, mode, skip, false))) {
+    match panics::caught(|| planted(|| run(seed, mode, skip, false))) {
         Ok(outcome) => (outcome.violation.as_ref().map(ToString::to_string), Some(outcome)),
-        Err(panic) => {
-            let text = panic
-                .downcast_ref::<String>()
-                .cloned()
-                .or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-            (Some(format!("panic: {}", text.unwrap_or_default())), None)
-        }
+        Err(panic) => (Some(panic), None),
     }
 }
 
@@ -64,26 +68,41 @@ fn fail(test: &str, seed: u64, mode: Mode, what: &str) -> ! {
         .map(|(at, fault)| format!("  {at}: at {} ms {:?}", fault.at_ms, fault.kind))
         .collect();
     let skipped: Vec<String> = skip.iter().map(ToString::to_string).collect();
+    let focus = match mode {
+        Mode::State(Focus { with, without }) => {
+            format!("PURLIN_SIMULATION_WITH={with:?} PURLIN_SIMULATION_WITHOUT={without:?} ")
+        }
+        _ => String::new(),
+    };
     panic!(
-        "seed {seed}: {what}\nwith these faults alone:\n{}\nagain: PURLIN_TEST_SEED={seed} \
+        "seed {seed}: {what}\nwith these faults alone:\n{}\nagain: {focus}PURLIN_TEST_SEED={seed} \
          PURLIN_SIMULATION_SKIP={} cargo test --test simulation {test} -- --nocapture",
         kept.join("\n"),
         skipped.join(",")
     )
 }
 
+/// With `PURLIN_SIMULATION_SKIP` set, runs one seed and prints its trace and the nodes' logs.
+fn replay(mode: Mode) -> bool {
+    let Ok(skip) = std::env::var("PURLIN_SIMULATION_SKIP") else { return false };
+    let seed = seed::get(1);
+    let skip = skip.split(',').filter_map(|at| at.parse().ok()).collect();
+    println!("{:#?}", Plan::draw(seed, mode));
+    let logs = tracing_subscriber::fmt().without_time().with_ansi(false).with_test_writer();
+    let logs = logs.with_max_level(tracing::Level::DEBUG).finish();
+    let outcome = tracing::subscriber::with_default(logs, || {
+        planted(|| simulation::replay(seed, mode, &skip))
+    });
+    assert!(outcome.violation.is_none(), "{}", outcome.violation.expect("just seen"));
+    true
+}
+
 /// Runs seeds on every core; the first that fails ends the test.
 fn seeds(test: &str, mode: Mode, count: u64) {
-    let from = seed::get(1);
-    if let Ok(skip) = std::env::var("PURLIN_SIMULATION_SKIP") {
-        let seed = from;
-        let skip = skip.split(',').filter_map(|at| at.parse().ok()).collect();
-        println!("{:#?}", Plan::draw(seed, mode));
-        let outcome = run(seed, mode, &skip, true);
-        print!("{}", outcome.trace);
-        assert!(outcome.violation.is_none(), "{}", outcome.violation.expect("just seen"));
+    if replay(mode) {
         return;
     }
+    let from = seed::get(1);
     let count = number("PURLIN_SIMULATION_SEEDS").unwrap_or(count);
     let begun = Instant::now();
     let (next, stop) = (AtomicU64::new(from), AtomicBool::new(false));
@@ -154,9 +173,10 @@ fn a_calm_cluster_takes_everything() {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    for (seed, mode) in
-        [(11, Mode::Mixed), (12, Mode::Mixed), (13, Mode::PowerLoss), (14, Mode::BadNode)]
-    {
+    use simulation::state::swarm::Feature::*;
+    let state = Mode::State(Focus::only(&[Transactions, GroupOffsets, Compaction, Crashes]));
+    let modes = [Mode::Mixed, Mode::Mixed, Mode::PowerLoss, Mode::BadNode, state];
+    for (seed, mode) in (11..).zip(modes) {
         let first = run(seed, mode, &BTreeSet::new(), true);
         let second = run(seed, mode, &BTreeSet::new(), true);
         assert!(first.trace == second.trace, "seed {seed}: two runs differ");

@@ -15,6 +15,7 @@ mod finish;
 mod group;
 mod node;
 pub mod plan;
+pub mod state;
 pub mod storage;
 
 use clients::{Producer, Reader};
@@ -23,6 +24,7 @@ use node::Node;
 use plan::{Mode, Plan};
 use purlin::env::rng::Seeded;
 use purlin::metadata::liveness::{Beat, BeatAnswer};
+use purlin::metadata::state::bounds::AdvanceBounds;
 use purlin::metadata::state::recovery::{ElectRecovered, LogReports};
 use purlin::metadata::state::{Command, Response};
 use purlin::rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
@@ -65,11 +67,13 @@ pub enum Message {
         report: Report,
         response: ReportResponse,
     },
-    Heartbeat(Beat),
+    /// With the time at which it was sent.
+    Heartbeat(Beat, i64),
     LogReports(LogReports),
     HeartbeatAnswer {
         boot: u32,
         answer: BeatAnswer,
+        lease_until_ms: i64,
     },
     Propose {
         boot: u32,
@@ -144,6 +148,11 @@ pub enum Event {
         term: u64,
         command: ElectRecovered,
     },
+    CommitBounds {
+        controller: NodeId,
+        term: u64,
+        command: AdvanceBounds,
+    },
     GroupTick,
     Probe {
         controller: NodeId,
@@ -175,8 +184,11 @@ pub enum Event {
         reader: usize,
     },
     Fault(usize),
+    /// A fault that another one has scheduled.
+    Inject(Box<plan::FaultKind>),
     Heal(Box<plan::FaultKind>),
     Calm,
+    State(state::Step),
 }
 
 /// How a run ended.
@@ -187,8 +199,16 @@ pub struct Outcome {
     pub damaged_files: usize,
     pub events: u64,
     pub simulated_ms: i64,
+    pub counts: state::rare::Counts,
     /// Every event as a line, where that was asked for.
     pub trace: String,
+}
+
+/// Where the lines of the trace go.
+enum Trace {
+    Off,
+    Kept(String),
+    Printed,
 }
 
 /// The world of one seed.
@@ -203,6 +223,8 @@ pub struct Sim {
     pub group: Group,
     pub producers: Vec<Producer>,
     pub readers: Vec<Reader>,
+    /// The clients of the `State` mode, which has none of the above.
+    pub state: Option<state::Workload>,
     /// One-way cuts, counted, since they may overlap.
     pub cuts: BTreeMap<(i32, i32), u32>,
     pub calm: bool,
@@ -211,11 +233,11 @@ pub struct Sim {
     pub shown: BTreeMap<(i32, i64), Id>,
     /// Offsets that acknowledged records were said to have.
     pub acknowledged: BTreeMap<Id, (i32, i64)>,
-    pub leaders: BTreeMap<i32, EpochLeaders>,
+    pub leaders: BTreeMap<(TopicId, PartitionIndex), EpochLeaders>,
     /// The highest watermark of each leadership.
-    pub watermarks: BTreeMap<(i32, NodeId, LeaderEpoch), Offset>,
+    pub watermarks: BTreeMap<(TopicId, PartitionIndex, NodeId, LeaderEpoch), Offset>,
     pub violation: Option<Violation>,
-    trace: Option<String>,
+    trace: Trace,
     pub runtime: Rc<tokio::runtime::Runtime>,
 }
 
@@ -232,25 +254,38 @@ pub struct Waiting {
 
 /// Runs one seed. `skip` names faults to leave out.
 pub fn run(seed: u64, mode: Mode, skip: &BTreeSet<usize>, traced: bool) -> Outcome {
-    let mut sim = Sim::new(Plan::draw(seed, mode), traced);
+    run_with(seed, mode, skip, if traced { Trace::Kept(String::new()) } else { Trace::Off })
+}
+
+/// As [`run`], but prints the trace as it goes, so that a panic does not lose it.
+pub fn replay(seed: u64, mode: Mode, skip: &BTreeSet<usize>) -> Outcome {
+    run_with(seed, mode, skip, Trace::Printed)
+}
+
+fn run_with(seed: u64, mode: Mode, skip: &BTreeSet<usize>, trace: Trace) -> Outcome {
+    let mut sim = Sim::new(Plan::draw(seed, mode), trace);
     for (at, fault) in sim.plan.faults.clone().into_iter().enumerate() {
         if !skip.contains(&at) {
             sim.at(fault.at_ms, Event::Fault(at));
         }
     }
     sim.go();
+    if matches!(sim.trace, Trace::Printed) && sim.state.is_some() {
+        println!("{}", sim.describe_replicas());
+    }
     Outcome {
         violation: sim.violation,
         acknowledged: sim.acknowledged.len(),
         damaged_files: sim.damaged_files,
         events: sim.events,
         simulated_ms: sim.now_ms,
-        trace: sim.trace.unwrap_or_default(),
+        counts: sim.state.as_ref().map(state::Workload::counts).unwrap_or_default(),
+        trace: if let Trace::Kept(trace) = sim.trace { trace } else { String::new() },
     }
 }
 
 impl Sim {
-    fn new(plan: Plan, traced: bool) -> Self {
+    fn new(plan: Plan, trace: Trace) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
@@ -269,6 +304,7 @@ impl Sim {
             group: Group::new(&plan),
             producers: Vec::new(),
             readers: Vec::new(),
+            state: plan.swarm.clone().map(|swarm| state::Workload::new(swarm, plan.seed)),
             cuts: BTreeMap::new(),
             calm: false,
             damaged_files: 0,
@@ -277,7 +313,7 @@ impl Sim {
             leaders: BTreeMap::new(),
             watermarks: BTreeMap::new(),
             violation: None,
-            trace: traced.then(String::new),
+            trace,
             runtime,
             plan,
         };
@@ -294,29 +330,37 @@ impl Sim {
             sim.readers.push(Reader::new(partition));
             sim.at(5, Event::ReaderTick { reader: partition as usize });
         }
+        if sim.state.is_some() {
+            sim.start_workload();
+        }
         sim.at(20, Event::GroupTick);
         sim.at(sim.plan.calm_from_ms, Event::Calm);
         sim
     }
 
     fn go(&mut self) {
-        while let Some(((at_ms, _), event)) = self.queue.pop_first() {
-            self.now_ms = at_ms;
-            self.events += 1;
-            self.tell(|| format!("{event:?}"));
-            self.happen(event);
-            if self.violation.is_some() {
-                break;
-            }
-            if self.is_done() {
-                self.finish();
-                break;
-            }
-            if self.now_ms > END_MS || self.events > EVENTS_MAX {
-                self.stuck();
-                break;
+        while self.violation.is_none() && self.step() {
+            match &self.state {
+                Some(workload) if workload.ending.is_over => break,
+                // It has deadlines of its own.
+                Some(_) if self.events <= EVENTS_MAX => {}
+                None if self.violation.is_none() && self.is_done() => return self.finish(),
+                _ if self.now_ms > END_MS || self.events > EVENTS_MAX => return self.stuck(),
+                _ => {}
             }
         }
+    }
+
+    /// Handles the next event, if there is one.
+    fn step(&mut self) -> bool {
+        let Some(((at_ms, _), event)) = self.queue.pop_first() else { return false };
+        self.now_ms = at_ms;
+        self.events += 1;
+        self.state.iter().for_each(|workload| workload.set_time(at_ms));
+        self.tell(|| format!("{event:?}"));
+        self.happen(event);
+        self.heed_model();
+        true
     }
 
     pub fn at(&mut self, at_ms: i64, event: Event) {
@@ -334,8 +378,10 @@ impl Sim {
 
     /// Adds to the trace, where there is one: writing it takes longer than the run itself.
     pub fn tell(&mut self, line: impl FnOnce() -> String) {
-        if let Some(trace) = &mut self.trace {
-            let _ = writeln!(trace, "{} {}", self.now_ms, line());
+        match &mut self.trace {
+            Trace::Off => {}
+            Trace::Kept(trace) => drop(writeln!(trace, "{} {}", self.now_ms, line())),
+            Trace::Printed => println!("{} {}", self.now_ms, line()),
         }
     }
 
@@ -371,7 +417,7 @@ impl Sim {
             message,
             Message::Fetch { .. }
                 | Message::Report { .. }
-                | Message::Heartbeat(_)
+                | Message::Heartbeat(..)
                 | Message::LogReports(_)
         );
         if asks && !self.calm && self.rng.chance(self.plan.repeat_percent) {
@@ -421,6 +467,9 @@ impl Sim {
             Event::CommitElections { controller, term, command } => {
                 self.commit_elections(controller, term, command);
             }
+            Event::CommitBounds { controller, term, command } => {
+                self.commit_bounds(controller, term, command);
+            }
             Event::GroupTick => self.group_tick(),
             Event::Probe { controller, term, node, epoch } => {
                 self.probed(controller, term, node, epoch);
@@ -434,7 +483,10 @@ impl Sim {
             }
             Event::ProducerTick { producer } => self.producer_tick(producer),
             Event::ReaderTick { reader } => self.reader_tick(reader),
-            Event::Fault(at) => self.fault(at),
+            Event::Fault(at) => self.fault(self.plan.faults[at].kind.clone()),
+            Event::Inject(kind) if !self.calm => self.fault(*kind),
+            Event::Inject(_) => {}
+            Event::State(step) => self.state_step(step),
             Event::Heal(kind) => self.heal(&kind),
             Event::Calm => self.calm_down(),
         }
@@ -453,9 +505,11 @@ fn node_of(event: &Event) -> Option<NodeId> {
         | Event::Beat { node, .. }
         | Event::Tick { node, .. }
         | Event::Learn { node, .. }
+        | Event::State(state::Step::Request { node, .. })
         | Event::Produce { node, .. } => Some(*node),
         Event::Commit { controller, .. }
         | Event::CommitElections { controller, .. }
+        | Event::CommitBounds { controller, .. }
         | Event::Probe { controller, .. } => Some(*controller),
         _ => None,
     }

@@ -1,8 +1,11 @@
 //! One node: carries calls and time to the production reconciler, fetchers and replica server.
 
+use super::state::Process;
+use super::state::rare::Rare;
+use super::state::swarm::Work;
 use super::{Event, Message, Sim, TOPIC, TOPIC_NAME, Waiting};
 use purlin::config::BrokerConfig;
-use purlin::env::clock::ManualClock;
+use purlin::env::clock::{Clock as _, ManualClock};
 use purlin::env::disk::Disk;
 use purlin::env::disk_memory::MemoryDisk;
 use purlin::log::flush::Flusher;
@@ -26,7 +29,7 @@ const TICK_MS: i64 = 250;
 const LAG_MS_MAX: i64 = 600;
 const CALL_MS: i64 = 400;
 const FETCH_WAIT_MS: u32 = 250;
-const WALL_MS: i64 = 1_700_000_000_000;
+pub const WALL_MS: i64 = 1_700_000_000_000;
 
 /// A proposal that is under way.
 #[derive(Debug, Clone)]
@@ -46,6 +49,12 @@ pub struct Node {
     server: Arc<ReplicaServer>,
     /// There from the registration on.
     pub host: Option<Host>,
+    /// In the `State` mode, there with the host.
+    pub process: Option<Process>,
+    /// Until then the controller cannot have fenced this process.
+    pub lease_until_ms: i64,
+    /// Power losses that wait for background work, each after so many changes to the disk.
+    pub interrupts: Vec<(Work, u64)>,
     ready: bool,
     /// An earlier state of the disk.
     pub backup: Option<MemoryDisk>,
@@ -106,6 +115,9 @@ impl Node {
             table,
             server,
             host: None,
+            process: None,
+            lease_until_ms: 0,
+            interrupts: Vec::new(),
             ready: false,
             backup: None,
             boot_changes_max: None,
@@ -142,6 +154,11 @@ impl Node {
         self.table.by_id(TOPIC, index)
     }
 
+    /// What its wall clock shows at this moment of the simulation.
+    pub fn time(&self, now_ms: i64) -> TimestampMs {
+        TimestampMs(self.clock.now().0 + now_ms - self.clock_at_ms)
+    }
+
     fn set_time(&mut self, now_ms: i64) {
         if now_ms > self.clock_at_ms {
             self.clock.advance(now_ms - self.clock_at_ms);
@@ -155,7 +172,7 @@ impl Node {
             match order {
                 FetchOrder::Follow(partition, leader, epoch) => {
                     for (_, core) in self.cores.iter_mut().filter(|(other, _)| **other != leader) {
-                        core.remove(TOPIC, partition.topic_partition().partition);
+                        core.remove(partition.topic_id(), partition.topic_partition().partition);
                     }
                     let core = self.cores.entry(leader).or_insert_with(|| {
                         let throttle = Arc::clone(&self.throttle);
@@ -180,6 +197,11 @@ impl Node {
         }
     }
 
+    /// Whether the disk has reached the change at which its power fails.
+    pub fn is_dark(&self) -> bool {
+        self.power_ends.is_some_and(|end| i64::try_from(self.disk.changes()).expect("few") > end)
+    }
+
     /// The power fails after so many more changes to the disk.
     pub fn cut_power_after(&mut self, changes: u64) {
         let end = self.disk.changes() + changes;
@@ -195,9 +217,9 @@ pub fn dir_of(index: PartitionIndex) -> PathBuf {
 impl Sim {
     /// The process begins.
     pub fn boot(&mut self, id: NodeId) {
-        let now_ms = self.now_ms;
+        let (now_ms, is_absent) = (self.now_ms, self.is_absent(id));
         let node = self.node_mut(id);
-        if node.up && node.boot > 0 {
+        if is_absent || (node.up && node.boot > 0) {
             return;
         }
         node.up = true;
@@ -239,6 +261,8 @@ impl Sim {
         node.fetching.clear();
         node.reporting.clear();
         node.waiting.clear();
+        node.process = None;
+        node.lease_until_ms = 0;
         node.host = None;
         node.ready = false;
         node.asked.clear();
@@ -321,7 +345,7 @@ impl Sim {
         };
         if node.broker_epoch.is_some() {
             if let Some(controller) = self.group.controller {
-                self.send(id, controller, Message::Heartbeat(beat));
+                self.send(id, controller, Message::Heartbeat(beat, self.now_ms));
                 for reports in reports {
                     self.send(id, controller, Message::LogReports(reports));
                 }
@@ -339,7 +363,10 @@ impl Sim {
         let now_ms = self.now_ms;
         self.node_mut(id).set_time(now_ms);
         self.node(id).host.iter().for_each(Host::tick);
-        if self.node(id).hung_until_ms <= now_ms {
+        let is_hung = self.node(id).hung_until_ms > now_ms;
+        if !is_hung && self.state.is_some() {
+            self.keep_up(id);
+        } else if !is_hung {
             self.scrub_and_repair(id);
             if self.rng.chance(30) {
                 self.node(id).host.iter().for_each(Host::checkpoint);
@@ -373,13 +400,12 @@ impl Sim {
     fn reconcile(&mut self, id: NodeId) {
         let now_ms = self.now_ms;
         let state = self.group.log[self.node(id).applied].state.clone();
+        let config = self.config_of(id);
         let node = self.node_mut(id);
         node.set_time(now_ms);
         if let Some(host) = &mut node.host {
             host.apply(&state);
         } else if node.broker_epoch.is_some() {
-            let mut config = BrokerConfig::default();
-            config.set("replica.lag.time.max.ms", &LAG_MS_MAX.to_string());
             node.host = Some(Host::start(
                 (id, node.incarnation()),
                 (Arc::new(node.disk.clone()), Path::new(DATA)),
@@ -389,7 +415,21 @@ impl Sim {
                 config,
                 &state,
             ));
+            if node.is_dark() {
+                self.count(Rare::StopInRecovery);
+            }
         }
+        self.follow_metadata(id);
+    }
+
+    /// The settings that the node's process starts with.
+    pub fn config_of(&self, id: NodeId) -> BrokerConfig {
+        let mut config = BrokerConfig::default();
+        config.set("replica.lag.time.max.ms", &LAG_MS_MAX.to_string());
+        let settings =
+            self.plan.swarm.iter().flat_map(|it| &it.settings[usize::from(self.is_bad(id))]);
+        settings.for_each(|(name, value)| config.set(name, value));
+        config
     }
 
     pub fn arrive(&mut self, from: NodeId, to: NodeId, message: Message) {
@@ -408,10 +448,20 @@ impl Sim {
                 }
             },
             Message::Fetched { core, id, response } => {
+                let ends = |table: &Table| -> Vec<_> {
+                    table.all().iter().map(|one| one.offsets().ok().map(|it| it.log_end)).collect()
+                };
                 if node.boot == core.0
                     && let Some(core) = node.cores.get_mut(&from)
                 {
+                    let before =
+                        if node.process.is_some() { ends(&node.table) } else { Vec::new() };
                     core.on_response(now_ms, id, response);
+                    if !before.is_empty()
+                        && before.iter().zip(ends(&node.table)).any(|(a, b)| *a > b)
+                    {
+                        self.count(Rare::Truncated);
+                    }
                 }
             }
             Message::Report { core, report } => {
@@ -421,9 +471,13 @@ impl Sim {
             Message::Reported { core, report, response } => {
                 self.reported(to, core, &report, Some(&response));
             }
-            Message::Heartbeat(beat) => self.heartbeat(to, from, beat),
+            Message::Heartbeat(beat, sent_ms) => self.heartbeat(to, from, beat, sent_ms),
             Message::LogReports(reports) => self.logs_reported(to, reports),
-            Message::HeartbeatAnswer { boot, answer } => {
+            Message::HeartbeatAnswer { boot, answer, lease_until_ms } => {
+                if node.boot == boot {
+                    let extended = node.lease_until_ms.max(lease_until_ms);
+                    node.lease_until_ms = if answer.fenced { 0 } else { extended };
+                }
                 if node.boot == boot && answer.unknown && node.asked.is_empty() {
                     node.broker_epoch = None;
                 }
@@ -498,6 +552,9 @@ impl Sim {
         }
         let now_ms = self.now_ms;
         self.node_mut(id).set_time(now_ms);
+        if !self.node(id).is_dark() {
+            self.run_process(id);
+        }
         if self.power_is_out(id) {
             return;
         }
@@ -578,7 +635,7 @@ impl Sim {
         }
     }
 
-    fn wake(&mut self, id: NodeId, at_ms: i64) {
+    pub fn wake(&mut self, id: NodeId, at_ms: i64) {
         let at_ms = at_ms.max(self.now_ms + 1);
         let node = self.node_mut(id);
         if node.wakes_at_ms.is_none_or(|planned| planned > at_ms) {
@@ -591,7 +648,7 @@ impl Sim {
     /// Holds what can be seen of a node against the catalogue.
     fn watch(&mut self, id: NodeId) {
         for partition in self.node(id).table.all() {
-            let index = partition.topic_partition().partition;
+            let (topic, index) = (partition.topic_id(), partition.topic_partition().partition);
             let Ok(offsets) = partition.offsets() else { continue };
             let order = catalogue::offset_order(
                 offsets.log_start,
@@ -604,10 +661,10 @@ impl Sim {
                 continue;
             }
             let epoch = offsets.leader_epoch;
-            let led = self.leaders.entry(index.0).or_default().note(epoch, id);
+            let led = self.leaders.entry((topic, index)).or_default().note(epoch, id);
             self.broken(led);
             let known =
-                self.watermarks.entry((index.0, id, epoch)).or_insert(offsets.high_watermark);
+                self.watermarks.entry((topic, index, id, epoch)).or_insert(offsets.high_watermark);
             let before = std::mem::replace(known, offsets.high_watermark);
             let monotonic = catalogue::monotonic_high_watermark(id, before, offsets.high_watermark);
             self.broken(monotonic);

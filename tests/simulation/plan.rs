@@ -1,6 +1,7 @@
 //! What one seed stands for: the size of the cluster, the weather on the network, the load, and the
 //! list of faults. All drawn before the run begins, so that faults can be left out one by one.
 
+use super::state::swarm::{Focus, Swarm, Work};
 use super::storage::Damage;
 use purlin::env::rng::Seeded;
 
@@ -17,6 +18,8 @@ pub enum Mode {
     BadNode,
     /// One storage fault under load, with node 1 as the leader.
     One(Damage),
+    /// A random subset of all features and faults, judged by the reference model.
+    State(Focus),
 }
 
 /// One fault, and when.
@@ -63,6 +66,16 @@ pub enum FaultKind {
     PreferredLeaders,
     /// The wall clock of a node jumps.
     ClockJump { node: i32, by_ms: i64 },
+    /// As `Damage`, in the partition directory of this name.
+    DamageIn { log: String, damage: Damage },
+    /// The node loses power after so many changes to its disk in its next work of this kind.
+    Interrupt { node: i32, work: Work, changes: u64 },
+    /// As `Reassign`, for any topic.
+    Move { topic: &'static str, partition: i32, replicas: Vec<i32> },
+    /// The topic is deleted, and soon created again.
+    DeleteTopic { topic: &'static str },
+    /// The leader crashes while its successor has less than the other follower.
+    UnevenFailover { topic: &'static str, partition: i32, after_ms: i64 },
 }
 
 /// Everything that a seed decides before the run.
@@ -86,6 +99,7 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// Faults are over from here on.
     pub calm_from_ms: i64,
+    pub swarm: Option<Swarm>,
 }
 
 impl Plan {
@@ -110,6 +124,7 @@ impl Plan {
             flush_ms_max: 1 + rng.below(20),
             faults: Vec::new(),
             calm_from_ms,
+            swarm: None,
         };
         match mode {
             Mode::Calm => {
@@ -124,6 +139,7 @@ impl Plan {
                         .push(Fault { at_ms, kind: FaultKind::PowerCutAll { back_after_ms } });
                 }
             }
+            Mode::State(focus) => plan.draw_state(&mut rng, focus),
             Mode::BadNode => plan.draw_bad_node(&mut rng),
             Mode::One(damage) => {
                 plan.set_bad_node(damage.node, 300);

@@ -1,14 +1,17 @@
 //! Storage faults on one node: which file, what happens to it, and when.
 
-use super::node::{DATA, dir_of};
+use super::node::DATA;
+use super::state::rare::Rare;
 use super::{Event, Sim};
 use purlin::env::disk::{Disk as _, OpenMode};
 use purlin::env::disk_memory::MemoryDisk;
 use purlin::log::read_small;
-use purlin::types::{NodeId, PartitionIndex};
+use purlin::types::NodeId;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 const BLOCK_BYTES: usize = 128;
+const TAIL_BYTES: usize = 200;
 
 /// The files that a fault hits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +19,12 @@ pub enum Target {
     FirstSegment,
     MiddleSegment,
     LastSegment,
+    /// The last bytes of the last segment that has any.
+    Tail,
+    /// One file of the node, whatever its name.
+    AnyFile,
+    /// Every file of one kind that the node has.
+    AnyKind,
     /// Every file whose name ends like this.
     Files(&'static str),
     PartitionDirectory,
@@ -30,6 +39,8 @@ pub enum Harm {
     Deletion,
     /// Restored from the node's backup.
     OlderVersion,
+    /// Reads of one byte fail with `EIO`.
+    BadSector,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +94,7 @@ impl Damage {
     }
 }
 
-fn files_below(disk: &MemoryDisk, dir: &Path) -> Vec<PathBuf> {
+pub fn files_below(disk: &MemoryDisk, dir: &Path) -> Vec<PathBuf> {
     let entries = disk.list(dir).unwrap_or_default().into_iter();
     entries
         .flat_map(|entry| {
@@ -93,23 +104,43 @@ fn files_below(disk: &MemoryDisk, dir: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-fn select(disk: &MemoryDisk, target: Target) -> Vec<PathBuf> {
+/// `choice` decides among the candidates of `AnyFile` and `AnyKind`.
+fn select(disk: &MemoryDisk, target: Target, partition: &Path, choice: usize) -> Vec<PathBuf> {
     let ending = |dir: &Path, end: &str| {
         let mut files = files_below(disk, dir);
         files.retain(|path| path.to_string_lossy().ends_with(end));
         files
     };
-    let partition = dir_of(PartitionIndex(0));
-    let segments = ending(&partition, ".log");
+    let segments = ending(partition, ".log");
     let segment = match target {
         Target::FirstSegment => segments.first(),
         Target::MiddleSegment => segments.get(segments.len() / 2),
         Target::LastSegment => segments.last(),
+        Target::Tail => segments.iter().rfind(|path| used(&contents(disk, path)) > 0),
+        Target::AnyFile | Target::AnyKind => {
+            let mut files = ending(Path::new(DATA), "");
+            let kind =
+                |path: &PathBuf| path.extension().or(path.file_name()).map(ToOwned::to_owned);
+            let kinds: BTreeSet<_> = files.iter().map(kind).collect();
+            let chosen = kinds.iter().nth(choice % kinds.len().max(1));
+            files.retain(|path| Some(&kind(path)) == chosen);
+            let one = files.get(choice / 64 % files.len().max(1)).cloned();
+            return if target == Target::AnyKind { files } else { one.into_iter().collect() };
+        }
         Target::Files(end) => return ending(Path::new(DATA), end),
-        Target::PartitionDirectory => return ending(&partition, ""),
+        Target::PartitionDirectory => return ending(partition, ""),
         Target::Everything => return ending(Path::new(DATA), ""),
     };
     segment.cloned().into_iter().collect()
+}
+
+fn contents(disk: &MemoryDisk, path: &Path) -> Vec<u8> {
+    read_small(disk, path).ok().flatten().unwrap_or_default()
+}
+
+/// The length without the preallocated space that follows the last batch of a segment.
+fn used(bytes: &[u8]) -> usize {
+    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
 /// Overwrites the file in place, or removes it, durably.
@@ -135,7 +166,7 @@ impl Sim {
         }
     }
 
-    pub fn damage(&mut self, damage: Damage) {
+    pub fn damage(&mut self, damage: Damage, partition: &Path) {
         let bad = NodeId(damage.node);
         for id in (1..=self.plan.nodes).map(NodeId) {
             let back_after_ms = 20 + self.below(300);
@@ -146,6 +177,7 @@ impl Sim {
                 Moment::QuickRestart if id == bad => self.kill(id, 1),
                 Moment::Running | Moment::QuickRestart => {}
                 Moment::CleanStop => {
+                    node.process = None;
                     node.clean = node.host.take().is_some_and(|host| host.close().is_ok());
                     self.stop(id);
                     self.after(back_after_ms, Event::Boot { node: id });
@@ -157,26 +189,36 @@ impl Sim {
         if damage.moment == Moment::KillDuringBoot {
             self.node_mut(bad).boot_changes_max = Some(self.rng.below(60));
         }
-        self.harm(bad, damage);
+        self.harm(bad, damage, partition);
     }
 
-    fn harm(&mut self, id: NodeId, Damage { target, harm, .. }: Damage) {
+    fn harm(&mut self, id: NodeId, Damage { target, harm, .. }: Damage, dir: &Path) {
         let disk = self.node(id).disk.clone();
         let backup = self.node(id).backup.clone().unwrap_or_default();
-        let mut paths = select(&disk, target);
+        let is_random = matches!(target, Target::AnyFile | Target::AnyKind);
+        let choice = if is_random { self.below(1 << 20).unsigned_abs() as usize } else { 0 };
+        let mut paths = select(&disk, target, dir, choice);
+        disk.set_capacity(1 << 40);
         let whole = matches!(target, Target::PartitionDirectory | Target::Everything);
         if whole && harm == Harm::OlderVersion {
-            paths.extend(select(&backup, target));
+            paths.extend(select(&backup, target, dir, choice));
         }
         for path in paths {
-            let mut bytes = read_small(&disk, &path).expect("readable").unwrap_or_default();
-            // Preallocated space follows the last batch of a segment.
-            let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-            let at = usize::try_from(self.rng.below(used.max(1) as u64)).expect("small");
+            let mut bytes = contents(&disk, &path);
+            let used = used(&bytes);
+            let from = if target == Target::Tail { used.saturating_sub(TAIL_BYTES) } else { 0 };
+            let at =
+                from + usize::try_from(self.below((used - from).max(1) as u64)).expect("small");
             let bytes = match harm {
                 Harm::Deletion => None,
-                Harm::OlderVersion => read_small(&backup, &path).expect("readable"),
+                Harm::OlderVersion => read_small(&backup, &path).ok().flatten(),
                 _ if used == 0 => continue,
+                Harm::BadSector => {
+                    self.tell(|| format!("  {harm:?} in {} at byte {at}", path.display()));
+                    disk.make_unreadable(&path, at as u64);
+                    self.count(Rare::FileDamaged);
+                    continue;
+                }
                 Harm::BitFlip => {
                     bytes[at] ^= 1 << self.rng.below(8);
                     Some(bytes)
@@ -188,12 +230,14 @@ impl Sim {
                 Harm::Truncation => Some(bytes[..at].to_vec()),
             };
             self.tell(|| format!("  {harm:?} of {} at byte {at} of {used}", path.display()));
-            store(&disk, &path, bytes).expect("the disk works");
+            // A sync that was set to fail may hit this write instead.
+            let stored = store(&disk, &path, bytes);
+            assert!(stored.is_ok() || self.state.is_some(), "{stored:?}");
+            self.count(if harm == Harm::OlderVersion { Rare::OldCopy } else { Rare::FileDamaged });
             self.damaged_files += 1;
         }
-        let dir = dir_of(PartitionIndex(0));
-        if whole && harm == Harm::Deletion && disk.exists(&dir).expect("the disk works") {
-            disk.remove_dir_all(&dir).expect("the disk works");
+        if whole && harm == Harm::Deletion && disk.exists(dir).expect("the disk works") {
+            disk.remove_dir_all(dir).expect("the disk works");
             disk.sync_dir(Path::new(DATA)).expect("the disk works");
         }
     }

@@ -1,0 +1,227 @@
+//! Producers, consumers and an administrator. Each tells the model what it sent and was told.
+
+use super::port::{Place, Route, World};
+use super::process::Server;
+use super::rare::Rare;
+use super::records::{encode, fetch, seen};
+use super::reference::{Reach, View, Write};
+use super::swarm::Feature;
+use bytes::Bytes;
+use purlin::partition::Acks;
+use purlin::types::{Offset, ProducerEpoch, ProducerId, Sequence};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+pub const RETRY_MS: u64 = 40;
+
+/// Draws one to three writes, and reports them as sent.
+pub fn draw_writes(world: &World, place: Place, transaction: Option<u64>) -> Vec<Write> {
+    let draw = |_| {
+        // Low keys are rewritten often. High ones seldom, so their tombstones get to expire.
+        let key = world.below(1 + world.below(world.swarm.keys * 2));
+        let (id, sent) = (world.fresh_id(), world.now());
+        let write =
+            Write { id, key, tombstone: world.chance(30), transaction, sent, timestamp: sent };
+        world.model.borrow_mut().sent(&world.named(place), write);
+        write
+    };
+    (0..=world.below(3)).map(draw).collect()
+}
+
+pub fn acknowledge(world: &World, writes: &[Write], base: Offset) {
+    world.count(Rare::Acknowledged);
+    for (offset, write) in (base.0..).zip(writes) {
+        world.model.borrow_mut().acknowledged(write.id, offset, world.now());
+    }
+}
+
+pub fn label(what: &str, place: Place, writes: &[Write]) -> String {
+    let describe = |write: &Write| {
+        format!(" {}:k{}{}", write.id, write.key, if write.tombstone { "=null" } else { "" })
+    };
+    format!("{what} {place:?}{}", writes.iter().map(describe).collect::<String>())
+}
+
+/// How a Produce with `acks=all` ended.
+pub enum Produced {
+    At(Offset),
+    /// Nothing was appended.
+    Rejected,
+    Unknown,
+}
+
+async fn produce(world: &World, place: Place, writes: &[Write], batch: Bytes) -> Produced {
+    let handle = async move |server: Server| {
+        let Some(partition) = server.partition(place) else { return Produced::Rejected };
+        match partition.append(batch, Acks::All) {
+            Ok(appended) => server.committed(&partition, appended).await,
+            // A failed write may have left the batch in the file.
+            Err(purlin::partition::Error::Storage(_)) => Produced::Unknown,
+            Err(_) => Produced::Rejected,
+        }
+    };
+    let response = world.ask(Route::Leader(place), label("produce", place, writes), handle).await;
+    response.unwrap_or(Produced::Unknown)
+}
+
+/// An idempotent producer, which retries each batch until it is acknowledged.
+pub async fn idempotent_writer(world: Rc<World>) {
+    let id = ProducerId(world.fresh_id() as i64);
+    let mut sequences = BTreeMap::new();
+    while !world.is_calm.get() {
+        let place = world.any_place();
+        let writes = draw_writes(&world, place, None);
+        let sequence: &mut i32 = sequences.entry(place).or_default();
+        let batch = encode(&writes, Some((id, ProducerEpoch(0), Sequence(*sequence))));
+        *sequence += writes.len() as i32;
+        while world.exists(place) {
+            if let Produced::At(base) = produce(&world, place, &writes, batch.clone()).await {
+                acknowledge(&world, &writes, base);
+                break;
+            }
+            world.sleep(RETRY_MS).await;
+        }
+        world.pause(1).await;
+    }
+}
+
+/// One attempt without a producer id. Returns whether it was acknowledged.
+async fn write_once(world: &World, place: Place) -> bool {
+    let writes = draw_writes(world, place, None);
+    match produce(world, place, &writes, encode(&writes, None)).await {
+        Produced::At(base) => {
+            acknowledge(world, &writes, base);
+            return true;
+        }
+        Produced::Rejected => {
+            world.count(Rare::Rejected);
+            writes.iter().for_each(|write| world.model.borrow_mut().rejected(write.id));
+        }
+        Produced::Unknown => {}
+    }
+    false
+}
+
+/// A producer that never retries.
+pub async fn plain_writer(world: Rc<World>) {
+    while !world.is_calm.get() {
+        write_once(&world, world.any_place()).await;
+        world.pause(2).await;
+    }
+}
+
+/// Sends batches with `acks=0`, a few milliseconds apart, which leaves uncommitted tails.
+pub async fn burst(world: Rc<World>, place: Place, batches: u64) {
+    for _ in 0..batches {
+        let writes = draw_writes(&world, place, None);
+        let batch = encode(&writes, None);
+        world.send(Route::Leader(place), label("burst", place, &writes), async move |server| {
+            drop(server.partition(place).map(|partition| partition.append(batch, Acks::None)));
+        });
+        world.sleep(world.below(8)).await;
+    }
+}
+
+pub async fn burst_writer(world: Rc<World>) {
+    while !world.is_calm.get() {
+        burst(Rc::clone(&world), world.any_place(), 2 + world.below(3)).await;
+        world.pause(4).await;
+    }
+}
+
+/// Ends once every partition has acknowledged a write.
+pub async fn probe(world: Rc<World>) {
+    for at in 0..world.data_places().len() {
+        while !write_once(&world, world.data_places()[at]).await {
+            world.sleep(200).await;
+        }
+    }
+}
+
+/// Deletes a part of the committed records now and then, also while writers are idle.
+pub async fn deleter(world: Rc<World>) {
+    while !world.is_calm.get() {
+        world.sleep(100 + world.below(900)).await;
+        let place = world.any_place();
+        if !world.swarm.topics[place.topic].takes_deletions {
+            continue;
+        }
+        let route = Route::Leader(place);
+        let list = async move |server: Server| server.partition(place)?.offsets().ok();
+        let Some(Some(offsets)) = world.ask(route, "offsets".to_owned(), list).await else {
+            continue;
+        };
+        let held = offsets.high_watermark.0 - offsets.log_start.0;
+        let upto = offsets.log_start.0 + world.below(held.max(0) as u64 + 1) as i64;
+        world.model.borrow_mut().deletion_sent(&world.named(place), upto, world.now());
+        let delete = async move |server: Server| server.delete_records(place, Offset(upto)).await;
+        if let Some(Some(start)) =
+            world.ask(route, format!("delete {place:?} below {upto}"), delete).await
+        {
+            world.count(Rare::RecordsDeleted);
+            world.model.borrow_mut().start_reported(&world.named(place), start.0, world.now());
+        }
+    }
+}
+
+/// Reads whole partitions in small fetches, each from one leader, while compaction goes on.
+pub async fn scanner(world: Rc<World>) {
+    while !world.is_calm.get() {
+        world.sleep(200 + world.below(800)).await;
+        if let Some(view) = scan(&world, world.any_place()).await {
+            world.count(Rare::Scan);
+            world.observe(view);
+        }
+    }
+}
+
+async fn scan(world: &World, place: Place) -> Option<View> {
+    let began = world.now();
+    let list = async move |server: Server| {
+        let partition = server.partition(place).filter(|partition| partition.is_leader())?;
+        Some((server.node, partition.offsets().ok()?))
+    };
+    let (node, offsets) = world.ask(Route::Leader(place), "offsets".to_owned(), list).await??;
+    let (mut next, mut records) = (offsets.log_start.0, Vec::new());
+    while next < offsets.last_stable.0 {
+        let read = async move |server: Server| {
+            let partition = server.partition(place)?;
+            partition.leadership().filter(|(epoch, _)| *epoch == offsets.leader_epoch)?;
+            fetch(&partition, next, 400).await.ok()
+        };
+        let fetched =
+            world.ask(Route::Node(node), format!("fetch {place:?} at {next}"), read).await??;
+        records.extend(fetched.records.iter().map(seen));
+        next = Some(fetched.next).filter(|after| *after > next)?;
+    }
+    Some(View {
+        observer: format!("a consumer of node {node}"),
+        partition: world.named(place),
+        began,
+        ended: world.now(),
+        start: offsets.log_start.0,
+        end: next,
+        reach: Reach::Lagging,
+        snapshot: false,
+        records,
+    })
+}
+
+/// The clients of a run, other than those of [`super::coordinated`].
+pub fn of_run(world: &Rc<World>) -> Vec<super::Client> {
+    let (swarm, own) = (&world.swarm, || Rc::clone(world));
+    let mut all: Vec<super::Client> = vec![Box::pin(idempotent_writer(own()))];
+    if swarm.writers > 1 {
+        all.push(Box::pin(plain_writer(own())));
+    }
+    if swarm.has(Feature::Bursts) {
+        all.push(Box::pin(burst_writer(own())));
+    }
+    if swarm.has(Feature::DeleteRecords) {
+        all.push(Box::pin(deleter(own())));
+    }
+    if swarm.inspect_percent > 0 {
+        all.push(Box::pin(scanner(own())));
+    }
+    all
+}

@@ -1,0 +1,208 @@
+//! A client's connection to the simulation. Clients are futures that the event queue resumes.
+
+use super::process::Server;
+use super::rare::{Counts, Rare};
+use super::reference::{self, Anomaly, Model};
+use super::swarm::Swarm;
+use futures::FutureExt as _;
+use futures::future::LocalBoxFuture;
+use purlin::env::rng::Seeded;
+use purlin::metadata::state::bounds::AdvanceBounds;
+use purlin::types::{NodeId, PartitionIndex, TopicId};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::task::Poll;
+
+/// What a request does on the node that it reaches.
+pub type Handler = Box<dyn FnOnce(Server) -> LocalBoxFuture<'static, ()>>;
+
+/// A partition of one incarnation of a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Place {
+    /// Its index in [`Swarm::topics`].
+    pub topic: usize,
+    pub incarnation: u8,
+    pub index: PartitionIndex,
+}
+
+impl Place {
+    pub fn id(self) -> TopicId {
+        let mut bytes = [7; 16];
+        (bytes[0], bytes[1]) = (self.topic as u8, self.incarnation);
+        TopicId(bytes)
+    }
+
+    pub fn of(id: TopicId, index: PartitionIndex) -> Self {
+        Self { topic: usize::from(id.0[0]), incarnation: id.0[1], index }
+    }
+}
+
+/// Where a request goes.
+#[derive(Debug, Clone, Copy)]
+pub enum Route {
+    /// The leader, according to the metadata of a random node.
+    Leader(Place),
+    Node(NodeId),
+}
+
+/// What a client asks of the simulation.
+pub enum Want {
+    Sleep(i64),
+    /// `delivered` is set if the response arrives in time. Without it, the client does not wait.
+    Call {
+        route: Route,
+        label: String,
+        handler: Handler,
+        delivered: Option<Rc<Cell<bool>>>,
+    },
+}
+
+/// What all clients share with the simulation.
+pub struct World {
+    pub swarm: Swarm,
+    pub now_ms: Cell<i64>,
+    /// Faults are over: each client completes one more operation, and ends.
+    pub is_calm: Cell<bool>,
+    pub model: RefCell<Model>,
+    pub anomalies: RefCell<Vec<Anomaly>>,
+    pub counts: RefCell<Counts>,
+    /// The current incarnation of each topic.
+    pub incarnations: RefCell<Vec<u8>>,
+    pub wants: RefCell<Vec<Want>>,
+    /// The log starts that the running process proposes.
+    pub advances: RefCell<Vec<AdvanceBounds>>,
+    rng: RefCell<Seeded>,
+    last_id: Cell<u64>,
+}
+
+impl World {
+    pub fn new(swarm: Swarm, seed: u64) -> Self {
+        Self {
+            incarnations: RefCell::new(vec![0; swarm.topics.len()]),
+            swarm,
+            now_ms: Cell::new(0),
+            is_calm: Cell::new(false),
+            model: RefCell::default(),
+            anomalies: RefCell::default(),
+            counts: RefCell::default(),
+            wants: RefCell::default(),
+            advances: RefCell::default(),
+            rng: RefCell::new(Seeded::new(seed ^ 0xc11e)),
+            last_id: Cell::new(0),
+        }
+    }
+
+    pub fn now(&self) -> i64 {
+        self.now_ms.get()
+    }
+
+    pub fn below(&self, bound: u64) -> u64 {
+        self.rng.borrow_mut().below(bound)
+    }
+
+    pub fn chance(&self, percent: u64) -> bool {
+        self.below(100) < percent
+    }
+
+    /// Unique among writes, transactions, commits and producers.
+    pub fn fresh_id(&self) -> u64 {
+        self.last_id.set(self.last_id.get() + 1);
+        self.last_id.get()
+    }
+
+    pub fn count(&self, rare: Rare) {
+        *self.counts.borrow_mut().entry(rare).or_default() += 1;
+    }
+
+    /// The current partitions of one topic.
+    pub fn places_of(&self, topic: usize) -> impl Iterator<Item = Place> + use<> {
+        let incarnation = self.incarnations.borrow()[topic];
+        let indexes = (0..self.swarm.topics[topic].partitions).map(PartitionIndex);
+        indexes.map(move |index| Place { topic, incarnation, index })
+    }
+
+    pub fn data_places(&self) -> Vec<Place> {
+        (0..self.swarm.data_topics()).flat_map(|topic| self.places_of(topic)).collect()
+    }
+
+    pub fn any_place(&self) -> Place {
+        let places = self.data_places();
+        places[self.below(places.len() as u64) as usize]
+    }
+
+    /// The only partition of an internal topic.
+    pub fn internal(&self, name: &str) -> Place {
+        let topic = self.swarm.topics.iter().position(|topic| topic.name == name);
+        Place {
+            topic: topic.expect("a topic of the run"),
+            incarnation: 0,
+            index: PartitionIndex(0),
+        }
+    }
+
+    pub fn exists(&self, place: Place) -> bool {
+        self.incarnations.borrow()[place.topic] == place.incarnation
+    }
+
+    /// The model's name for a partition.
+    pub fn named(&self, place: Place) -> reference::Partition {
+        reference::Partition {
+            topic: self.swarm.topics[place.topic].name.to_owned(),
+            incarnation: u64::from(place.incarnation),
+            index: place.index.0,
+        }
+    }
+
+    pub fn observe(&self, view: reference::View) {
+        let anomalies = self.model.borrow_mut().observe(view);
+        self.anomalies.borrow_mut().extend(anomalies);
+    }
+
+    pub async fn sleep(&self, span_ms: u64) {
+        self.wants.borrow_mut().push(Want::Sleep(span_ms as i64));
+        suspend().await;
+    }
+
+    /// The pause between two operations, which lasts through the run's idle period.
+    pub async fn pause(&self, factor: u64) {
+        self.sleep(1 + self.below(self.swarm.pause_ms * factor)).await;
+        while self.swarm.idle_ms.contains(&self.now()) && !self.is_calm.get() {
+            self.sleep(100).await;
+        }
+    }
+
+    /// Sends a request, and waits for its response. After `None`, the outcome is indeterminate.
+    pub async fn ask<T: 'static>(
+        &self,
+        route: Route,
+        label: String,
+        handle: impl AsyncFnOnce(Server) -> T + 'static,
+    ) -> Option<T> {
+        let (response, delivered) = (Rc::new(Cell::new(None)), Rc::new(Cell::new(false)));
+        let slot = Rc::clone(&response);
+        let handler: Handler = Box::new(move |server| {
+            async move { slot.set(Some(handle(server).await)) }.boxed_local()
+        });
+        let call = Want::Call { route, label, handler, delivered: Some(Rc::clone(&delivered)) };
+        self.wants.borrow_mut().push(call);
+        suspend().await;
+        response.take().filter(|_| delivered.get())
+    }
+
+    /// Sends a request without waiting for a response.
+    pub fn send(&self, route: Route, label: String, handle: impl AsyncFnOnce(Server) + 'static) {
+        let handler: Handler =
+            Box::new(move |server| async move { handle(server).await }.boxed_local());
+        self.wants.borrow_mut().push(Want::Call { route, label, handler, delivered: None });
+    }
+}
+
+/// Returns at the client's next poll, which follows the event that it waits for.
+async fn suspend() {
+    let mut is_resumed = false;
+    let poll = |_: &mut std::task::Context<'_>| match std::mem::replace(&mut is_resumed, true) {
+        true => Poll::Ready(()),
+        false => Poll::Pending,
+    };
+    std::future::poll_fn(poll).await;
+}

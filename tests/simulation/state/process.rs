@@ -1,0 +1,140 @@
+//! The asynchronous half of a node: its coordinators, and the requests that it is serving.
+//!
+//! Each process has a tokio runtime with a paused clock, which runs only when the event queue says
+//! so. A crash drops the runtime, and with it every task.
+
+use super::clients::Produced;
+use super::port::{Handler, Place, World};
+use super::rare::Rare;
+use futures::future::LocalBoxFuture;
+use purlin::metadata::state::State;
+use purlin::node::simulated::{Host, Services};
+use purlin::partition::{Appended, Partition, Table};
+use purlin::types::{NodeId, Offset};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Waker};
+use std::time::Duration;
+use tokio::runtime::Runtime;
+use tokio::time::{Instant, sleep};
+
+/// How long a node works on a request whose client may have left.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Turns of the runtime in one step. Work that is left over continues in the next.
+const TURNS: usize = 2;
+
+/// What a request can use of the node.
+#[derive(Clone)]
+pub struct Server {
+    pub node: NodeId,
+    pub services: Services,
+    table: Arc<Table>,
+    metadata: Rc<RefCell<State>>,
+    world: Rc<World>,
+}
+
+impl Server {
+    pub fn partition(&self, place: Place) -> Option<Arc<Partition>> {
+        self.table.by_id(place.id(), place.index)
+    }
+
+    pub async fn committed(&self, partition: &Partition, appended: Appended) -> Produced {
+        if appended.duplicate {
+            self.world.count(Rare::Deduplicated);
+        }
+        match partition.committed(&appended, Instant::now() + REQUEST_TIMEOUT).await {
+            Ok(()) => Produced::At(appended.base_offset),
+            Err(_) => Produced::Unknown,
+        }
+    }
+
+    /// DeleteRecords: responds once every live replica has the new log start.
+    pub async fn delete_records(&self, place: Place, upto: Offset) -> Option<Offset> {
+        let partition = self.partition(place)?;
+        let (wanted, commands) = self.services.delete_records(&partition, upto).await.ok()?;
+        self.world.advances.borrow_mut().extend(commands);
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        while Instant::now() < deadline {
+            let (alive, replicas) = self.live_replicas(place)?;
+            let low_watermark = partition.low_watermark(&alive).ok()?;
+            if low_watermark >= wanted {
+                if alive.len() < replicas {
+                    self.world.count(Rare::DeletedWhileDown);
+                }
+                return Some(low_watermark);
+            }
+            sleep(Duration::from_millis(5)).await;
+        }
+        None
+    }
+
+    /// The replicas that are alive, and the number of all.
+    fn live_replicas(&self, place: Place) -> Option<(Vec<NodeId>, usize)> {
+        let state = self.metadata.borrow();
+        let decided = state.topic_by_id(place.id())?.partition(place.index)?;
+        let alive = decided.replicas.iter().copied().filter(|id| {
+            state.broker(*id).is_some_and(|broker| !broker.fenced) && !decided.offline.contains(id)
+        });
+        Some((alive.collect(), decided.replicas.len()))
+    }
+}
+
+/// One running process.
+pub struct Process {
+    serving: Vec<(u64, LocalBoxFuture<'static, ()>)>,
+    pub server: Server,
+    has_coordinators: bool,
+    now_ms: i64,
+    pub runtime: Runtime,
+}
+
+impl Process {
+    pub fn start(node: NodeId, host: &Host, table: Arc<Table>, world: &Rc<World>) -> Self {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
+        let (services, metadata) = (Services::start(host), Rc::default());
+        Self {
+            serving: Vec::new(),
+            server: Server { node, services, table, metadata, world: Rc::clone(world) },
+            has_coordinators: world.swarm.topics.iter().any(|topic| topic.is_internal()),
+            now_ms: world.now(),
+            runtime,
+        }
+    }
+
+    /// Follows the metadata that the host has applied.
+    pub fn follow(&self, host: &Host, state: &State) {
+        self.server.metadata.replace(state.clone());
+        let _inside = self.runtime.enter();
+        self.server.services.follow(host);
+    }
+
+    pub fn accept(&mut self, call: u64, handler: Handler) {
+        self.serving.push((call, handler(self.server.clone())));
+    }
+
+    /// Runs tasks and requests up to `now_ms`. Returns the calls that have a response.
+    pub fn run(&mut self, now_ms: i64, has_lease: bool) -> Vec<u64> {
+        let mut finished = Vec::new();
+        if self.serving.is_empty() && !self.has_coordinators {
+            return finished;
+        }
+        self.server.services.set_lease(has_lease);
+        let elapsed = Duration::from_millis((now_ms - self.now_ms).unsigned_abs());
+        self.now_ms = now_ms;
+        let serving = &mut self.serving;
+        self.runtime.block_on(async {
+            tokio::time::advance(elapsed).await;
+            for _ in 0..TURNS {
+                serving.retain_mut(|(call, future)| {
+                    let poll = future.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+                    finished.extend(poll.is_ready().then_some(*call));
+                    poll.is_pending()
+                });
+                tokio::task::yield_now().await;
+            }
+        });
+        finished
+    }
+}

@@ -1,0 +1,90 @@
+//! Runs of the `State` mode: fixed seeds, or with `PURLIN_SIMULATION_SECONDS` a soak of fresh ones.
+//!
+//! `PURLIN_SIMULATION_WITH` and `PURLIN_SIMULATION_WITHOUT` list features that every run has, or
+//! lacks. `PURLIN_SIMULATION_THREADS` limits the cores that are used.
+
+use crate::simulation::plan::Mode;
+use crate::simulation::state::rare::Rare;
+use crate::simulation::state::swarm::{Features, Focus};
+use crate::{fail, number, replay, seed, wrong};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+const TEST: &str = "every_replica_shows_one_history";
+const SEEDS: u64 = 30;
+
+/// What the runs so far have reached and found.
+#[derive(Default)]
+struct Tally {
+    runs: u64,
+    simulated_ms: i64,
+    /// For each state, how often it was reached, and in how many runs.
+    reached: BTreeMap<Rare, (u64, u64)>,
+    failures: BTreeMap<u64, String>,
+}
+
+impl Tally {
+    fn print(&self, first: u64, took: Duration) {
+        let (runs, failed, simulated) = (self.runs, self.failures.len(), self.simulated_ms / 1_000);
+        println!(
+            "{runs} seeds from {first} in {took:.0?}: {simulated} s simulated, {failed} failed"
+        );
+        println!("| State | Times | Runs |\n|---|---|---|");
+        for (rare, text) in Rare::ALL {
+            let (times, runs) = self.reached.get(rare).copied().unwrap_or_default();
+            println!("| {text} | {times} | {runs} |");
+        }
+    }
+}
+
+#[test]
+fn every_replica_shows_one_history() {
+    let features = |name| Features::parse(&std::env::var(name).unwrap_or_default());
+    let (with, without) =
+        (features("PURLIN_SIMULATION_WITH"), features("PURLIN_SIMULATION_WITHOUT"));
+    let mode = Mode::State(Focus { with, without });
+    if replay(mode) {
+        return;
+    }
+    let soak = number("PURLIN_SIMULATION_SECONDS").map(Duration::from_secs);
+    let fresh = || u64::from(purlin::env::rng::positive_i32().unsigned_abs()) * 1_000;
+    let first = seed::get(if soak.is_some() { fresh() } else { 1 });
+    let count =
+        number("PURLIN_SIMULATION_SEEDS").unwrap_or(if soak.is_some() { u64::MAX } else { SEEDS });
+    let cores = std::thread::available_parallelism().map_or(2, |cores| cores.get() as u64);
+    let (began, next, tally) = (Instant::now(), AtomicU64::new(0), Mutex::new(Tally::default()));
+    let work = || {
+        while soak.is_none_or(|span| began.elapsed() < span) {
+            let Some(at) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|at| *at < count)
+            else {
+                break;
+            };
+            let (what, outcome) = wrong(first + at, mode, &BTreeSet::new());
+            let mut tally = tally.lock().expect("no panic under it");
+            tally.runs += 1;
+            if let Some(what) = what {
+                println!("seed {}: {what}", first + at);
+                tally.failures.insert(first + at, what);
+            }
+            let Some(outcome) = outcome else { continue };
+            tally.simulated_ms += outcome.simulated_ms;
+            for (rare, times) in outcome.counts {
+                let reached = tally.reached.entry(rare).or_default();
+                *reached = (reached.0 + times, reached.1 + 1);
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..number("PURLIN_SIMULATION_THREADS").unwrap_or(cores) {
+            scope.spawn(work);
+        }
+    });
+    let tally = tally.into_inner().expect("no panic under it");
+    tally.print(first, began.elapsed());
+    if let Some((seed, what)) = tally.failures.first_key_value() {
+        fail(TEST, *seed, mode, what);
+    }
+    assert!(tally.reached.contains_key(&Rare::Acknowledged), "no run wrote anything");
+}
