@@ -3,6 +3,7 @@
 use super::chunk::{ChunkReader, ChunkWriter};
 use super::copy::select;
 use super::format::{self, Group, GroupOffset, Index, Partition, Snapshot, Topic};
+use super::gaps::{Gaps, Origin};
 use super::rewrite::Rewriter;
 use super::take::inherit;
 use super::{Error, Meter, Store, verify};
@@ -327,4 +328,37 @@ fn a_manifest_of_format_1_is_readable() {
         store_on(&new_disk()).chunk_path(topic.id, index, &partition.chunks[0]),
         Path::new("/b/records/BwcHBwcHBwcHBwcHBwcHBw/0-00000000000000000004-000000ff.log")
     );
+}
+
+#[test]
+fn a_gap_is_harmless_only_if_no_tombstone_can_have_expired_in_it() {
+    let harmless = |origin, age_ms, horizon: Option<i64>| {
+        let (first, last) = (Offset(10), Offset(20));
+        let gaps = Gaps { first, last, records_before_last: 0, age_ms, origin };
+        gaps.are_harmless(1_000, horizon.map(Offset))
+    };
+    assert!(harmless(Origin::EarlierCopy, 999, None));
+    assert!(harmless(Origin::EarlierCopy, 999, Some(10)));
+    assert!(!harmless(Origin::EarlierCopy, 0, Some(11)), "a wrong clock expired it early");
+    assert!(!harmless(Origin::EarlierCopy, 1_000, Some(0)), "it expired before an upgrade");
+    assert!(harmless(Origin::SameLeader, 499, Some(99)));
+    assert!(harmless(Origin::SameLeader, 9_999, Some(10)));
+    assert!(!harmless(Origin::SameLeader, 500, None));
+    assert!(!harmless(Origin::SameLeader, 500, Some(11)));
+    assert!(harmless(Origin::OtherLeader, 9_999, Some(10)));
+    assert!(!harmless(Origin::OtherLeader, 0, None));
+}
+
+#[test]
+fn a_compacted_topic_of_an_earlier_release_verifies_with_a_warning() {
+    let warnings = |caught_up, policy: &str| {
+        let mut saved = snapshot(1, range(0, 10));
+        saved.caught_up = caught_up;
+        saved.topics[0].configs.insert("cleanup.policy".to_owned(), policy.to_owned());
+        let meter = Meter::new(&|_| {});
+        super::verify::warn_unless_caught_up(&saved, &meter);
+        meter.warnings().len()
+    };
+    assert_eq!(warnings(false, "compact,delete"), 1);
+    assert_eq!((warnings(true, "compact"), warnings(false, "delete")), (0, 0));
 }

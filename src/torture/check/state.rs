@@ -236,3 +236,73 @@ pub(crate) fn rare_states(ops: &[Op]) -> String {
     let lines = counts.iter().map(|(name, count)| format!("{count:>7}  {name}\n"));
     std::iter::once("rare states reached:\n".to_owned()).chain(lines).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::torture::check::{self, Bounds};
+    use crate::torture::history::{self, Fault, Process};
+
+    fn place(index: i32) -> Place {
+        Place { topic: "t".to_owned(), incarnation: u64::MAX, index }
+    }
+
+    /// Write `id` of key 7, acknowledged at `offset` of the partition.
+    fn written(id: u64, at: (i32, i64), tombstone: bool, transaction: Option<u64>) -> [Event; 2] {
+        let sent = Event::Sent { place: place(at.0), id, key: 7, tombstone, transaction };
+        [sent, Event::Acknowledged { id, offset: at.1 }]
+    }
+
+    fn reading(source: Source, index: i32, end: i64, records: &[Row]) -> Reading {
+        let (observer, place, records) = ("reader".to_owned(), place(index), records.to_vec());
+        Reading { observer, source, place, began: 9_000, ended: 9_000, start: 0, end, records }
+    }
+
+    /// The findings in a history that was saved and loaded.
+    fn findings(events: &[Event]) -> Vec<String> {
+        let op = |(index, event): (u64, &Event)| {
+            let what = serde_json::to_string(event).unwrap();
+            let action = Action::Fault(Fault { name: STATE.to_owned(), what, begins: true });
+            let (process, kind) = (Process::Nemesis, history::Kind::Info);
+            Op { index, time_ns: index * 1_000_000, process, kind, action, error: None }
+        };
+        let mut saved = Vec::new();
+        history::write_json(&(0..).zip(events).map(op).collect::<Vec<_>>(), &mut saved).unwrap();
+        let verdict = check::check(&history::parse(&saved[..]).unwrap(), Bounds::default());
+        assert_eq!((verdict.totals.faults, verdict.doubts), (0, Vec::new()));
+        verdict.findings.into_iter().map(|finding| finding.what).collect()
+    }
+
+    #[test]
+    fn a_deleted_key_on_a_follower_is_reported_once() {
+        let history = |records: &[Row]| {
+            let (delete_retention_ms, retention_ms) = (Some(100), None);
+            let mut events =
+                vec![Event::Created { place: place(0), delete_retention_ms, retention_ms }];
+            events.extend(written(1, (0, 0), false, None));
+            events.extend(written(2, (0, 1), true, None));
+            events.extend(vec![Event::Read(reading(Source::Follower, 0, 2, records)); 2]);
+            findings(&events)
+        };
+        assert!(history(&[]).is_empty());
+        let found = history(&[(0, 1, 7, false)]);
+        assert!(found.len() == 1 && found[0].starts_with("Resurrected"), "{found:?}");
+    }
+
+    #[test]
+    fn an_atomic_snapshot_holds_whole_transactions() {
+        let history = |atomic, later: &[u64]| {
+            let mut events = written(1, (0, 0), false, Some(9)).to_vec();
+            events.extend(written(2, (1, 0), false, Some(9)));
+            let readings = vec![
+                reading(Source::Backup, 0, 2, &[(0, 1, 7, false)]),
+                reading(Source::Backup, 1, 0, &[]),
+            ];
+            events.push(Event::Committed(9));
+            events.push(Event::Restored { atomic, readings, later: later.to_vec() });
+            findings(&events)
+        };
+        assert!(history(true, &[2]).is_empty() && history(false, &[]).is_empty());
+        assert!(history(true, &[])[0].starts_with("TornTransaction"));
+    }
+}
