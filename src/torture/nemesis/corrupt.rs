@@ -12,6 +12,9 @@ use std::path::{Path, PathBuf};
 /// Files that are damaged at once.
 const FILES: u64 = 3;
 
+/// About three small batches.
+const TAIL_BYTES: u64 = 250;
+
 /// Size and alignment of a zeroed block.
 const BLOCK_BYTES: u64 = 4096;
 
@@ -21,7 +24,7 @@ const SPARED: [&str; 4] = ["lock", "meta.properties", "node.toml", "trust/ca.jso
 #[derive(Debug, Clone, Copy)]
 enum Damage {
     BitFlip,
-    /// A flipped bit in the last record.
+    /// A flipped bit in the last few batches.
     TailFlip,
     ZeroedBlock,
     Truncation,
@@ -81,13 +84,13 @@ pub(super) fn flip_oldest(data: &Path, chance: &mut Seeded) -> io::Result<String
     Ok(format!("BitFlip in the first segment of {} partitions", oldest.len()))
 }
 
-/// Flips a bit in the last batch of each of the run's partitions.
+/// Flips a bit in the last batches of each of the run's partitions.
 pub(super) fn flip_tails(data: &Path, chance: &mut Seeded) -> io::Result<String> {
     let mut newest = segments(data)?;
     newest.reverse();
     newest.dedup_by(|earlier, later| earlier.parent() == later.parent());
     newest.iter().try_for_each(|file| apply(Damage::TailFlip, &data.join(file), chance))?;
-    Ok(format!("BitFlip in the last batch of {} partitions", newest.len()))
+    Ok(format!("BitFlip in the last batches of {} partitions", newest.len()))
 }
 
 /// Picks a few files of partitions, and drops their cached pages, so that reads reach the disk.
@@ -162,7 +165,7 @@ fn try_apply(damage: Damage, path: &Path, chance: &mut Seeded) -> io::Result<()>
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let used = used(&file)?;
     let at = match damage {
-        Damage::TailFlip => used - 1,
+        Damage::TailFlip => used - 1 - chance.below(used.min(TAIL_BYTES)),
         _ => chance.below(used),
     };
     match damage {

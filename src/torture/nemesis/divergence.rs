@@ -8,7 +8,7 @@ use crate::client::admin::{ConfigChange, Resource};
 use crate::torture::check::{REACHED, UNHEALTHY};
 use crate::torture::disk::{Fault, On};
 use crate::torture::site::Error;
-use crate::torture::workload::{self, state::Run};
+use crate::torture::workload::state::Run;
 use crate::types::NodeId;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -20,7 +20,7 @@ const WRONG_SETTINGS: [&str; 3] =
 /// Keeps a node from compacting new segments.
 const COMPACTION_LAG: &str = "log.cleaner.min.compaction.lag.ms";
 
-/// How long health may take to name a wrong clock or setting.
+/// How long the cluster may take to notice a crash, a wrong clock or a wrong setting.
 const NOTICE_MAX: Duration = Duration::from_secs(30);
 
 /// Findings for which the documented remedy is a restart.
@@ -41,7 +41,7 @@ impl Nemesis {
     pub(super) async fn corrupt_compacted(&mut self) -> Result<String, Error> {
         let (victim, data) = self.victim();
         self.delay_peer_compaction(true).await;
-        sleep(self.expiry()).await;
+        sleep(self.state().expiry()).await;
         Ok(format!("node {victim}: {}", corrupt::flip_oldest(&data, &mut self.chance)?))
     }
 
@@ -88,7 +88,7 @@ impl Nemesis {
         if !self.in_sync().await {
             return Ok(None);
         }
-        sleep(self.expiry()).await;
+        sleep(self.state().expiry()).await;
         self.look_for_the_fallen().await?;
         self.site.kill(&[victim]).await?;
         rollback::replace(&data, &self.site.copy_folder(victim))?;
@@ -98,10 +98,14 @@ impl Nemesis {
     /// Leaves the victim with records that no other node has, and flips a bit in them.
     pub(super) async fn damage_tail(&mut self) -> Result<String, Error> {
         let (victim, data) = self.victim();
+        let run = self.state();
         // The victim has to lead first.
         sleep(Duration::from_secs(1)).await;
+        let producer = run.connected_producer().await;
         self.crash(&self.peers()).await?;
-        workload::write_all(&self.world, Duration::from_millis(500)).await;
+        if let Some(producer) = &producer {
+            run.write_blindly(producer).await;
+        }
         self.strike(FaultKind::Stop, &[victim]).await?;
         if let Some(node) = self.site.node(victim) {
             node.wait().await?;
@@ -112,12 +116,17 @@ impl Nemesis {
     /// Deletes records while the victim is down, and then crashes the others.
     pub(super) async fn delete_during_outage(&mut self) -> Result<String, Error> {
         let (victim, _) = self.victim();
+        let run = self.state();
+        // With new records, the longer logs would win the election.
+        run.pause_writers(60_000);
+        sleep(Duration::from_secs(3)).await;
         self.crash(&[victim]).await?;
-        workload::write_all(&self.world, SYNC_MAX).await;
-        if let Some(run) = Run::of(&self.world) {
-            run.delete_records(&mut self.chance).await;
+        let until = Instant::now() + NOTICE_MAX;
+        while !run.delete_records(&mut self.chance).await && Instant::now() < until {
+            sleep(Duration::from_millis(200)).await;
         }
         self.crash(&self.peers()).await?;
+        run.pause_writers(0);
         Ok(format!("node {victim} first, then all"))
     }
 
@@ -191,7 +200,7 @@ impl Nemesis {
         self.site.numbers().into_iter().filter(|node| *node != victim).collect()
     }
 
-    fn expiry(&self) -> Duration {
-        Run::of(&self.world).map_or(self.plan.interval, |run| run.expiry())
+    fn state(&self) -> Run {
+        Run::of(&self.world).expect("invariant: these faults need the workload `state`")
     }
 }

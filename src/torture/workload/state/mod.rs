@@ -89,6 +89,8 @@ struct Known {
     /// Acknowledged tombstones that no reader has missed yet, by id.
     tombstones: BTreeMap<u64, writers::Tombstone>,
     has_written: bool,
+    /// Writers wait until this time of the history.
+    paused_until: i64,
 }
 
 impl State {

@@ -35,11 +35,13 @@ impl Run {
     }
 
     /// Deletes up to half of the first partition of two topics. The others keep their history.
-    pub(in crate::torture) async fn delete_records(&self, chance: &mut Seeded) {
+    /// True if both deletions were acknowledged.
+    pub(in crate::torture) async fn delete_records(&self, chance: &mut Seeded) -> bool {
+        let mut are_deleted = true;
         for topic in [Role::Log, Role::Mixed].into_iter().filter_map(|role| self.topic(role)) {
-            // A request without a response is in the history.
-            let _ = self.delete_from(&topic, chance).await;
+            are_deleted &= self.delete_from(&topic, chance).await.is_ok();
         }
+        are_deleted
     }
 
     async fn delete_from(&self, topic: &Topic, chance: &mut Seeded) -> Result<(), Error> {

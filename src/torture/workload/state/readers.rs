@@ -7,6 +7,7 @@ use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
 use crate::client::{Admin, Cluster, Error};
 use crate::protocol::ErrorCode;
 use crate::torture::check::{CORRUPT_READ, Event, Place, Reading, Source};
+use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -35,9 +36,7 @@ impl Run {
     /// Reads until the run is over. Replicas that do not respond are left for the next round.
     pub(super) async fn read_replicas(self) {
         while self.rest(ROUND_MS).await {
-            for topic in self.lasting_topics() {
-                let _ = self.read_topic(&topic, false).await;
-            }
+            let _ = self.read_all_replicas(Duration::ZERO).await;
             let (mut current, suffix) = (self.groups(), self.group_suffix());
             current.retain(|group| group.ends_with(&suffix));
             let _ = self.read_groups(&current).await;
@@ -70,27 +69,28 @@ impl Run {
         is_final: bool,
         until: Instant,
     ) -> Result<(), String> {
-        let mut result = Ok(());
+        let mut reads = Vec::new();
         for topic in topics {
-            while let Err(error) = self.read_topic(&topic, is_final).await {
-                if Instant::now() >= until {
-                    result = result.and(Err(error));
-                    break;
+            reads.push(async move {
+                loop {
+                    match self.read_topic(&topic, is_final).await {
+                        Err(_) if Instant::now() < until => tokio::time::sleep(10 * REST).await,
+                        result => return result,
+                    }
                 }
-                tokio::time::sleep(10 * REST).await;
-            }
+            });
         }
-        result
+        join_all(reads).await.into_iter().collect()
     }
 
     /// Reads as many replicas as it can, and returns the first error.
     pub(super) async fn read_topic(&self, topic: &Topic, is_final: bool) -> Result<(), String> {
         let cluster = self.world.cluster("torture-state").await.map_err(|it| it.to_string())?;
-        let mut result = Ok(());
+        let mut reads = Vec::new();
         for index in 0..PARTITIONS {
-            result = result.and(self.read_partition(&cluster, topic, index, is_final).await);
+            reads.push(self.read_partition(&cluster, topic, index, is_final));
         }
-        result
+        join_all(reads).await.into_iter().collect()
     }
 
     async fn read_partition(
@@ -113,12 +113,20 @@ impl Run {
             let end = offset(cluster, &place, OffsetQuery::Latest, Isolation::ReadUncommitted);
             bounds.end = end.await.map_err(text)?;
         }
-        let mut result = Ok(());
+        let mut scans = Vec::new();
         for node in info.replicas.clone() {
-            let scan = match Replica::on(cluster, node, topic, index).await {
-                Ok(replica) => replica.scan(&bounds).await,
-                Err(error) => Err(error),
-            };
+            let bounds = bounds.clone();
+            scans.push(async move {
+                let scan = match Replica::on(cluster, node, topic, index).await {
+                    Ok(replica) => replica.scan(&bounds).await,
+                    Err(error) => Err(error),
+                };
+                (node, scan, self.now())
+            });
+        }
+        let mut result = Ok(());
+        let scans = join_all(scans).await;
+        for (node, scan, ended) in scans {
             let scan = match scan {
                 Ok(scan) => scan,
                 Err(error) => {
@@ -144,8 +152,13 @@ impl Run {
                 Source::Follower
             };
             self.count_rare_states(topic, &place, &scan);
-            let Scan { start, end, records, .. } = scan;
-            let (observer, place, ended) = (format!("node {node}"), place.clone(), self.now());
+            let Scan { start, mut end, mut records, .. } = scan;
+            if source == Source::Leader {
+                // A later fetch may end anywhere after the last stable offset that was current.
+                end = bounds.end.max(start);
+                records.retain(|row| row.0 < end);
+            }
+            let (observer, place) = (format!("node {node}"), place.clone());
             let reading = Reading { observer, source, place, began, ended, start, end, records };
             self.note(&Event::Read(reading));
         }

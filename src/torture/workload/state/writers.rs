@@ -124,8 +124,45 @@ impl Run {
         offsets.into_iter().collect()
     }
 
-    fn period_ms(&self) -> u64 {
-        (1_000_000 / BURSTS_PER_THOUSAND / self.world.load.rate.max(1)).min(1_000)
+    /// Waits for so many periods, and for the end of a pause. False once the run is over.
+    async fn pace(&self, periods: u64) -> bool {
+        let period_ms = (1_000_000 / BURSTS_PER_THOUSAND / self.world.load.rate.max(1)).min(1_000);
+        while self.rest(periods * period_ms).await {
+            if self.now() >= self.known().paused_until {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Keeps the writers quiet for so long, from now on.
+    pub(in crate::torture) fn pause_writers(&self, ms: i64) {
+        self.known().paused_until = self.now() + ms;
+    }
+
+    /// A producer that is connected to every leader.
+    pub(in crate::torture) async fn connected_producer(&self) -> Option<Producer> {
+        let producer = self.producer(DELIVERY_MS_MAX).await.ok()?;
+        let mut chance = self.chance();
+        for topic in self.lasting_topics() {
+            self.burst(&producer, &topic, (0..PARTITIONS).collect(), &mut chance).await?;
+        }
+        Some(producer)
+    }
+
+    /// Sends several batches to every partition, and waits for no response.
+    pub(in crate::torture) async fn write_blindly(&self, producer: &Producer) {
+        let mut chance = self.chance();
+        for _ in 0..4 {
+            for topic in self.lasting_topics() {
+                for index in 0..PARTITIONS {
+                    let (_, record) = self.draw(&topic, index, None, &mut chance);
+                    // The write stays indeterminate either way.
+                    let _ = producer.send(record).await;
+                }
+            }
+            tokio::time::sleep(REST).await;
+        }
     }
 
     /// Writes to one topic until the run is over.
@@ -140,7 +177,7 @@ impl Run {
             let Some(topic) = self.topic(role) else { continue };
             let Ok(producer) = self.producer(DELIVERY_MS_MAX).await else { continue };
             let Ok(admin) = self.admin().await else { continue };
-            while self.rest(self.period_ms()).await {
+            while self.pace(1).await {
                 let partitions = (0..=chance.below(6)).map(|_| partition(&mut chance)).collect();
                 let Some(offsets) = self.burst(&producer, &topic, partitions, &mut chance).await
                 else {
@@ -220,7 +257,7 @@ impl Run {
                 tokio::time::sleep(REST).await;
                 continue;
             };
-            while self.rest(2 * self.period_ms()).await {
+            while self.pace(2).await {
                 if self.transaction(&mut producer, slot, &mut chance).await.is_none() {
                     break;
                 }
