@@ -154,3 +154,11 @@ fn an_isolated_minority_misleads_and_strands_no_client() {
     let (code, said) = three_nodes("--faults isolated-minority --workload queue --time 3");
     assert!(code == 0 && said.contains("faults: isolated-minority"), "{said}");
 }
+
+#[test]
+fn every_replica_shows_one_history_after_an_old_copy_returns() {
+    let (code, said) =
+        three_nodes("--workload state --faults live-rollback --time 20 --interval 2");
+    assert!(code == 0 && said.contains("faults: live-rollback"), "{said}");
+    assert!(said.contains("rare states reached:") && !said.contains(" 0  audit passed"), "{said}");
+}
