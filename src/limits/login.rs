@@ -6,6 +6,9 @@ pub(crate) const LISTENERS_MAX: usize = 16;
 /// Bytes of a PEM file, a secret or a JWKS document. A system CA bundle has about 200 KiB.
 pub(crate) const SECURITY_FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
+/// Intermediate certificates of a peer that are searched for an issuer.
+pub(crate) const CHAIN_CERTIFICATES_MAX: usize = 8;
+
 /// Time between two checks of certificate files for changes.
 pub(crate) const CERTIFICATE_CHECK_MS: u64 = 2_000;
 
@@ -40,6 +43,22 @@ pub(crate) const LOGIN_FAILURES_BURST: u32 = 20;
 /// After the burst, an address gets one attempt in this time.
 pub(crate) const LOGIN_FAILURE_INTERVAL_MS: u64 = 200;
 
+/// Refusals that a listener delays for one address, until the steady rate has room for them. This
+/// many clients can retry an outdated password without delaying a valid login.
+pub(crate) const LOGIN_REFUSALS_DELAYED_MAX: u32 = 80;
+
+/// Further failures that an address is allowed, for names without a recent one.
+pub(crate) const LOGIN_FAILURES_RESERVED: u32 = 20;
+
+/// How long a failed login counts against its name, at its address.
+pub(crate) const LOGIN_FAILURE_MEMORY_MS: u64 = 60_000;
+
+/// How long a successful login exempts the name's next one, from the same address.
+pub(crate) const LOGIN_SUCCESS_MEMORY_MS: u64 = 3_600_000;
+
+/// Pairs of address and name whose last login is remembered.
+pub(crate) const LOGIN_NAMES_MAX: usize = 65_536;
+
 /// Time that a login of a throttled address waits for its turn.
 pub(crate) const LOGIN_THROTTLE_MS_MAX: u64 = 5_000;
 
@@ -59,4 +78,6 @@ pub(crate) const OAUTH_REQUEST_MS_MAX: u64 = 5_000;
 pub(crate) const JWKS_REFRESH_MS_MIN: u64 = 5_000;
 
 const _: () = assert!(LOGIN_THROTTLE_MS_MAX < LOGIN_MS_MAX && OAUTH_REQUEST_MS_MAX < LOGIN_MS_MAX);
+// Clients wait 30 s for a login.
+const _: () = assert!(LOGIN_REFUSALS_DELAYED_MAX as u64 * LOGIN_FAILURE_INTERVAL_MS < 20_000);
 const _: () = assert!(3 * CREDENTIAL_BYTES_MAX < LOGIN_FRAME_BYTES_MAX_DEFAULT);

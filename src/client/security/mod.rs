@@ -114,7 +114,7 @@ impl Security {
         self.0.tls.as_ref()
     }
 
-    pub(super) fn credentials(&self) -> Option<&Credentials> {
+    pub(crate) fn credentials(&self) -> Option<&Credentials> {
         self.0.credentials.as_ref()
     }
 }
@@ -170,8 +170,8 @@ fn checks_name(settings: &Settings) -> Result<bool, String> {
 fn tls_config(settings: &Settings) -> Result<Arc<ClientConfig>, String> {
     let text = |error: tls::Error| error.to_string();
     let roots = match pem(settings, "ca")? {
-        Some((pem, source)) => tls::roots(&pem, &source).map_err(text)?,
-        None => tls::system_roots(),
+        Some((pem, source)) => tls::trust_store(&pem, &source).map_err(text)?,
+        None => tls::system_trust(),
     };
     let identity = match (pem(settings, "certificate")?, pem(settings, "key")?) {
         (Some((chain, source)), key) => {

@@ -1,13 +1,16 @@
 //! The server side of TLS, from files that may change while the node runs.
 
+use super::client_verifier::ClientVerifier;
 use super::pem::{self, Error};
 use super::provider;
+use super::trust_store::{check_name, has_common_name};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::metrics;
 use aws_lc_rs::digest;
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +32,7 @@ pub(crate) struct ServerFiles {
     pub(crate) certificate: PathBuf,
     /// May be the same file.
     pub(crate) key: PathBuf,
-    /// The CAs of client certificates.
+    /// The CAs of client certificates, or those certificates themselves.
     pub(crate) ca: Option<PathBuf>,
     pub(crate) client_auth: ClientAuth,
 }
@@ -74,10 +77,8 @@ impl Acceptor {
     /// Whether a client that connects to `host` would accept the certificate's names.
     pub(crate) fn is_valid_for(&self, host: &str) -> bool {
         let leaf = self.lock().leaf.clone();
-        ParsedCertificate::try_from(&leaf).is_ok_and(|leaf| {
-            ServerName::try_from(host)
-                .is_ok_and(|name| rustls::client::verify_server_name(&leaf, &name).is_ok())
-        })
+        ServerName::try_from(host)
+            .is_ok_and(|name| check_name(&leaf, &name).is_ok() || has_common_name(&leaf, &name))
     }
 
     /// Adopts changed files. Files that cannot be used leave the configuration as it is. Blocks.
@@ -148,15 +149,10 @@ impl ServerFiles {
             source = format!("{source} with {}", self.key.display());
         }
         let pair = pem::key_pair(&content.chain, &content.key, &source)?;
-        let verifier = match (&content.ca, &self.ca) {
+        let verifier: Arc<dyn ClientCertVerifier> = match (&content.ca, &self.ca) {
             (Some(pem), Some(path)) => {
-                let roots = pem::roots(pem, &path.display().to_string())?;
-                let mut builder =
-                    WebPkiClientVerifier::builder_with_provider(roots.into(), provider());
-                if self.client_auth == ClientAuth::Requested {
-                    builder = builder.allow_unauthenticated();
-                }
-                builder.build().map_err(|error| Error::new(path.display(), error))?
+                let store = pem::trust_store(pem, &path.display().to_string())?;
+                Arc::new(ClientVerifier::new(store, self.client_auth == ClientAuth::Required))
             }
             _ if self.client_auth == ClientAuth::None => WebPkiClientVerifier::no_client_auth(),
             _ => return Err(Error::new(source, "client certificates need a CA file")),

@@ -1,6 +1,5 @@
 //! Why a TLS handshake failed, for people and for metrics.
 
-use super::pem::V1_ADVICE;
 use rustls::{AlertDescription as Alert, CertificateError as Bad};
 use std::io;
 
@@ -85,9 +84,12 @@ fn of_certificate(error: &Bad) -> Failure {
             "has the wrong extendedKeyUsage; clients need clientAuth, and servers serverAuth"
                 .to_owned(),
         ),
-        _ if is("UnsupportedCertVersion") => {
-            ("x509_v1", format!("is X.509 version 1; {V1_ADVICE}"))
-        }
+        _ if is("UnsupportedCertVersion") => (
+            "x509_v1",
+            "is not X.509 version 3; reissue it with an extension: with `openssl x509 -req`, pass \
+             -extfile with a subjectAltName line"
+                .to_owned(),
+        ),
         _ if is("CaUsedAsEndEntity") => (
             "bad_certificate",
             "is a CA certificate; issue one with basicConstraints=CA:FALSE".to_owned(),

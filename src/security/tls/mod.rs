@@ -1,22 +1,28 @@
 //! TLS configurations from PEM files, and streams that may be encrypted.
 
 mod acceptor;
+mod client_verifier;
 mod connector;
 mod failure;
 mod pem;
 mod secret;
+mod signature;
 mod socket;
 mod stream;
 mod subject;
+mod trust_store;
 mod verifier;
 
 pub(crate) use acceptor::{Acceptor, ClientAuth, ServerFiles};
 pub(crate) use connector::client_config;
 pub(crate) use failure::Failure;
-pub(crate) use pem::{Error, certificates, key_pair, not_after, read_file, roots, system_roots};
+pub(crate) use pem::{
+    Error, certificates, key_pair, not_after, read_file, roots, system_trust, trust_store,
+};
 pub(crate) use secret::Secret;
 pub(crate) use stream::{ReadHalf, Stream, WriteHalf, is_tls};
 pub(crate) use subject::{MappingRules, subject};
+pub(crate) use trust_store::TrustStore;
 pub(crate) use verifier::{Anchor, verifier};
 
 use rustls::CipherSuite;

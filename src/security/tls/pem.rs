@@ -1,5 +1,6 @@
 //! Certificates and keys from PEM text, with errors that explain the common mistakes.
 
+use super::TrustStore;
 use crate::limits::login::SECURITY_FILE_BYTES_MAX;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
@@ -9,12 +10,7 @@ use std::fmt;
 use std::io::Read as _;
 use std::path::Path;
 use std::sync::Arc;
-use x509_parser::x509::X509Version;
 use zeroize::Zeroizing;
-
-/// How to get a certificate that rustls accepts.
-pub(super) const V1_ADVICE: &str = "reissue it as version 3 by adding an extension: with \
-     `openssl x509 -req`, pass -extfile with a subjectAltName line";
 
 /// A file or setting that cannot be used. The text never quotes its content.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -90,9 +86,6 @@ pub(crate) fn key_pair(
     let chain = certificates(chain_pem, source)?;
     let (_, leaf) = x509_parser::parse_x509_certificate(&chain[0])
         .map_err(|_| invalid("the first certificate is not valid X.509"))?;
-    if leaf.version() != X509Version::V3 {
-        return Err(invalid(&format!("the certificate is X.509 version 1; {V1_ADVICE}")));
-    }
     if contains(key_pem, "ENCRYPTED PRIVATE KEY") || contains(key_pem, "Proc-Type: 4,ENCRYPTED") {
         return Err(invalid(
             "the private key is encrypted; decrypt it with `openssl pkey -in FILE`, and protect \
@@ -103,16 +96,17 @@ pub(crate) fn key_pair(
         let reason = missing(key_pem, "PRIVATE KEY");
         invalid(&format!("{reason}; a key in a separate file goes in ssl.key.location"))
     })?;
-    match CertifiedKey::from_der(chain, key, &super::provider()) {
-        Ok(pair) => Ok(Arc::new(pair)),
-        Err(rustls::Error::InconsistentKeys(_)) => Err(invalid(
+    let key = super::provider().key_provider.load_private_key(key).map_err(|error| {
+        invalid(&format!("{error}; keys must be RSA of at least 2048 bits, ECDSA or Ed25519"))
+    })?;
+    // rustls makes this comparison only for X.509 version 3.
+    if key.public_key().is_some_and(|public| public.as_ref() != leaf.public_key().raw) {
+        return Err(invalid(
             "the private key does not match the first certificate; the chain must begin with the \
              key's own certificate",
-        )),
-        Err(error) => Err(invalid(&format!(
-            "{error}; keys must be RSA of at least 2048 bits, ECDSA or Ed25519"
-        ))),
+        ));
     }
+    Ok(Arc::new(CertifiedKey::new(chain, key)))
 }
 
 /// The certificates in `pem`, as trust anchors.
@@ -124,11 +118,18 @@ pub(crate) fn roots(pem: &[u8], source: &str) -> Result<RootCertStore, Error> {
     }
 }
 
-/// The operating system's trust anchors, or those of `SSL_CERT_FILE`. There may be none.
-pub(crate) fn system_roots() -> RootCertStore {
-    let mut store = RootCertStore::empty();
-    store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    store
+/// The certificates in `pem`, as a trust store.
+pub(crate) fn trust_store(pem: &[u8], source: &str) -> Result<TrustStore, Error> {
+    let store = TrustStore::new(certificates(pem, source)?);
+    if store.is_empty() {
+        return Err(Error::new(source, "none of its certificates is valid X.509"));
+    }
+    Ok(store)
+}
+
+/// The operating system's trusted certificates, or those of `SSL_CERT_FILE`. There may be none.
+pub(crate) fn system_trust() -> TrustStore {
+    TrustStore::new(rustls_native_certs::load_native_certs().certs)
 }
 
 /// When a certificate expires, in seconds since 1970.

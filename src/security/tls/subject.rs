@@ -3,7 +3,7 @@
 use regex_lite::Regex;
 use rustls::pki_types::CertificateDer;
 use std::fmt::Write as _;
-use x509_parser::asn1_rs::ToDer as _;
+use x509_parser::asn1_rs::{Any, Tag, ToDer as _};
 use x509_parser::x509::AttributeTypeAndValue;
 
 /// The attributes that RFC 2253 names. Java prints any other by number, with its value in hex.
@@ -34,22 +34,43 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let oid = attribute.attr_type().to_id_string();
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
     let mut text = format!("{}=", keyword.unwrap_or(&oid));
-    let Some(value) = keyword.and(attribute.as_str().ok()) else {
+    let Some(value) = keyword.and(string(attribute.attr_value())) else {
         text.push('#');
         for byte in attribute.attr_value().to_der_vec().ok()? {
             let _ = write!(text, "{byte:02x}");
         }
         return Some(text);
     };
+    let blank = [' ', '\r'];
     let inner =
-        value.len() - value.trim_start_matches(' ').len()..value.trim_end_matches(' ').len();
+        value.len() - value.trim_start_matches(blank).len()..value.trim_end_matches(blank).len();
     for (at, character) in value.char_indices() {
+        if character == '\0' {
+            text.push_str("\\00");
+            continue;
+        }
         if ",=+<>#;\"\\".contains(character) || !inner.contains(&at) {
             text.push('\\');
         }
         text.push(character);
     }
     Some(text)
+}
+
+/// The text of the types that Java prints as text. It prints the others in hex.
+fn string(value: &Any<'_>) -> Option<String> {
+    match value.tag() {
+        Tag::Utf8String => Some(String::from_utf8_lossy(value.data).into_owned()),
+        Tag::PrintableString | Tag::Ia5String | Tag::TeletexString | Tag::GeneralString => {
+            Some(value.data.iter().copied().map(char::from).collect())
+        }
+        Tag::BmpString => {
+            let pairs = value.data.as_chunks::<2>().0.iter();
+            let units: Vec<u16> = pairs.copied().map(u16::from_be_bytes).collect();
+            Some(String::from_utf16_lossy(&units))
+        }
+        _ => None,
+    }
 }
 
 /// Rules of the form `RULE:pattern/replacement/[LU]` or `DEFAULT`. The first that matches applies.
@@ -59,7 +80,7 @@ pub(crate) struct MappingRules(Vec<Rule>);
 #[derive(Debug, Clone)]
 enum Rule {
     Default,
-    Replace { pattern: Regex, replacement: Vec<Piece>, case: Option<char> },
+    Replace { whole: Regex, pattern: Regex, replacement: Vec<Piece>, case: Option<char> },
 }
 
 #[derive(Debug, Clone)]
@@ -84,13 +105,13 @@ impl MappingRules {
                 let case = after.chars().next().filter(|case| matches!(case, 'L' | 'U'));
                 rest = &after[usize::from(case.is_some())..];
                 // Checked alone first: `a)|(b` would escape the anchors.
-                let pattern = Regex::new(pattern)
-                    .and_then(|_| Regex::new(&format!("^(?:{pattern})$")))
+                let (pattern, whole) = Regex::new(pattern)
+                    .and_then(|alone| Ok((alone, Regex::new(&format!("^(?:{pattern})$"))?)))
                     .map_err(|error| {
                         format!("rule {} has a bad pattern: {error}", rules.len() + 1)
                     })?;
-                let replacement = pieces(replacement, pattern.captures_len());
-                rules.push(Rule::Replace { pattern, replacement, case });
+                let replacement = pieces(replacement, &pattern);
+                rules.push(Rule::Replace { whole, pattern, replacement, case });
             }
             rest = rest.trim_start();
             if !rest.is_empty() {
@@ -103,17 +124,11 @@ impl MappingRules {
     /// The user name for a subject, unless no rule gives one.
     pub(crate) fn apply(&self, subject: &str) -> Option<String> {
         let name = self.0.iter().find_map(|rule| {
-            let Rule::Replace { pattern, replacement, case } = rule else {
+            let Rule::Replace { whole, pattern, replacement, case } = rule else {
                 return Some(subject.to_owned());
             };
-            let groups = pattern.captures(subject)?;
-            let mut name = String::new();
-            for piece in replacement {
-                match piece {
-                    Piece::Character(character) => name.push(*character),
-                    Piece::Group(index) => name.extend(groups.get(*index).map(|one| one.as_str())),
-                }
-            }
+            let name =
+                whole.is_match(subject).then(|| replace_all(pattern, replacement, subject))?;
             Some(match case {
                 Some('L') => name.to_lowercase(),
                 Some(_) => name.to_uppercase(),
@@ -122,6 +137,28 @@ impl MappingRules {
         });
         name.filter(|name| !name.is_empty())
     }
+}
+
+/// Java's `String.replaceAll`, which Kafka calls once the whole subject has matched. It searches
+/// again without anchors, and also finds an empty match right after another.
+fn replace_all(pattern: &Regex, replacement: &[Piece], subject: &str) -> String {
+    let (mut name, mut copied, mut from) = (String::new(), 0, 0);
+    while from <= subject.len()
+        && let Some(groups) = pattern.captures_at(subject, from)
+        && let Some(found) = groups.get(0)
+    {
+        name.push_str(&subject[copied..found.start()]);
+        for piece in replacement {
+            match piece {
+                Piece::Character(character) => name.push(*character),
+                Piece::Group(index) => name.extend(groups.get(*index).map(|one| one.as_str())),
+            }
+        }
+        copied = found.end();
+        let next = subject[copied..].chars().next().map_or(1, char::len_utf8);
+        from = if found.is_empty() { copied + next } else { copied };
+    }
+    name + &subject[copied..]
 }
 
 /// Splits at the first slash that is not escaped.
@@ -136,15 +173,23 @@ fn field(text: &str) -> Option<(&str, &str)> {
 }
 
 /// As in Kafka, a reference to a group that does not exist is literal text.
-fn pieces(replacement: &str, groups: usize) -> Vec<Piece> {
+fn pieces(replacement: &str, pattern: &Regex) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let mut characters = replacement.chars().peekable();
     while let Some(character) = characters.next() {
+        if character == '$' && characters.peek() == Some(&'{') {
+            let name: String = characters.clone().skip(1).take_while(|next| *next != '}').collect();
+            if let Some(group) = pattern.capture_names().position(|one| one == Some(&name)) {
+                characters.nth(name.chars().count() + 1);
+                pieces.push(Piece::Group(group));
+                continue;
+            }
+        }
         let mut group = None;
         while character == '$'
             && let Some(digit) = characters.peek().and_then(|next| next.to_digit(10))
             && let longer = group.unwrap_or(0) * 10 + digit as usize
-            && longer < groups
+            && longer < pattern.captures_len()
         {
             group = Some(longer);
             characters.next();

@@ -1,10 +1,11 @@
 //! Verifies servers by other rules than the Web PKI's. Handshake signatures are always verified.
 
-use super::provider;
+use super::trust_store::{Role, TrustStore};
+use super::{provider, signature};
 use aws_lc_rs::digest::{SHA256, digest};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
@@ -13,7 +14,10 @@ use std::sync::Arc;
 /// What a server's certificate must chain to.
 #[derive(Debug)]
 pub(crate) enum Anchor {
+    /// By the rules of the Web PKI.
     Roots(Arc<RootCertStore>),
+    /// By the rules of OpenSSL and Java.
+    Trusted(TrustStore),
     /// The CA with this SHA-256 fingerprint, which the server sends in its chain.
     Pinned([u8; 32]),
     /// Accepts any certificate, for any name.
@@ -45,6 +49,20 @@ impl ServerCertVerifier for Verifier {
         let roots = match &self.anchor {
             Anchor::Any => return Ok(ServerCertVerified::assertion()),
             Anchor::Roots(roots) => &**roots,
+            Anchor::Trusted(store) => {
+                if store.is_outside_web_pki(certificate) {
+                    store.verify(certificate, chain, Role::Server, now)?;
+                } else {
+                    let (parsed, roots) =
+                        (ParsedCertificate::try_from(certificate)?, store.roots());
+                    let all = self.algorithms.all;
+                    verify_server_cert_signed_by_trust_anchor(&parsed, roots, chain, now, all)?;
+                }
+                if self.checks_name {
+                    store.verify_name(certificate, chain, name, now)?;
+                }
+                return Ok(ServerCertVerified::assertion());
+            }
             Anchor::Pinned(pin) => {
                 let found =
                     chain.iter().find(|candidate| digest(&SHA256, candidate).as_ref() == pin);
@@ -66,7 +84,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        signature::tls12(message, certificate, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -75,7 +93,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        signature::tls13(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -49,7 +49,6 @@ fn listener_mistakes_are_explained() {
         (tls(&good) + "\nssl.client.auth=required", "ssl.truststore.location"),
         (tls(&good) + "\nssl.key.location=" + &other, "does not match"),
         (tls(&ca.file), "PRIVATE KEY"),
-        (tls(&file("old.pem", super::tls::VERSION_1)), "X.509 version 1"),
         (tls("/nonexistent.pem"), "No such file"),
     ];
     let check =

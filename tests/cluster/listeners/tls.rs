@@ -11,7 +11,7 @@ use std::io::Read as _;
 use std::sync::Arc;
 
 /// As `openssl x509 -req` issues it without extensions.
-pub const VERSION_1: &str = include_str!("version1.pem");
+const VERSION_1: &str = include_str!("version1.pem");
 
 fn settings(ca: &str, certificate: &str) -> [String; 3] {
     [
@@ -72,8 +72,7 @@ pub fn each_failure_has_a_message_and_a_metric(site: &Site) {
     trusting.push(&foreign_ca);
     fails(&describe(&by_name, &trusting), 1, "is not signed by a trusted CA");
 
-    site.counted(&failures("x509_v1"), || present(site, VERSION_1, &good));
-    site.logs("is X.509 version 1; reissue it");
+    site.counted(&failures("unknown_ca"), || present(site, VERSION_1, &good));
     let unmapped = site.ca.issue("user1");
     let pem = std::fs::read_to_string(&unmapped).expect("written");
     site.counted(&failures("no_principal"), || present(site, &pem, &unmapped));

@@ -1,0 +1,82 @@
+//! Verifies the client certificates of a listener.
+
+use super::trust_store::{Role, TrustStore};
+use super::{provider, signature};
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
+use std::sync::Arc;
+
+#[derive(Debug)]
+pub(super) struct ClientVerifier {
+    store: TrustStore,
+    /// Absent if the store has no CA.
+    web_pki: Option<Arc<dyn ClientCertVerifier>>,
+    /// Java clients offer only a certificate whose issuer is among these.
+    issuers: Vec<DistinguishedName>,
+    is_mandatory: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ClientVerifier {
+    pub(super) fn new(store: TrustStore, is_mandatory: bool) -> Self {
+        let builder =
+            WebPkiClientVerifier::builder_with_provider(store.authorities().into(), provider());
+        Self {
+            web_pki: builder.build().ok(),
+            issuers: store.roots().subjects(),
+            store,
+            is_mandatory,
+            algorithms: provider().signature_verification_algorithms,
+        }
+    }
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_mandatory
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.issuers
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        if self.store.is_outside_web_pki(certificate) {
+            self.store.verify(certificate, chain, Role::Client, now)?;
+            return Ok(ClientCertVerified::assertion());
+        }
+        let web_pki = self.web_pki.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+        web_pki.verify_client_cert(certificate, chain, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        signature::tls12(message, certificate, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        signature::tls13(message, certificate, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

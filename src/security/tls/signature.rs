@@ -1,0 +1,76 @@
+//! Verifies signatures with the key of any certificate, including those that webpki does not parse.
+
+use super::trust_store::parse;
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{self, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer};
+use rustls::{CertificateError, DigitallySignedStruct};
+use x509_parser::asn1_rs::{Any, FromDer as _};
+use x509_parser::certificate::X509Certificate;
+
+/// The content of the field at `index` of a DER sequence.
+fn field(sequence: &[u8], index: usize) -> Option<&[u8]> {
+    let mut rest = Any::from_der(sequence).ok()?.1.data;
+    for _ in 0..index {
+        rest = Any::from_der(rest).ok()?.0;
+    }
+    Some(Any::from_der(rest).ok()?.1.data)
+}
+
+fn verifies(
+    signer: &X509Certificate<'_>,
+    algorithm: &dyn SignatureVerificationAlgorithm,
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
+    let key = signer.public_key();
+    field(key.raw, 0) == Some(algorithm.public_key_alg_id().as_ref())
+        && algorithm.verify_signature(&key.subject_public_key.data, message, signature).is_ok()
+}
+
+pub(super) fn is_signed_by(
+    child: &X509Certificate<'_>,
+    issuer: &X509Certificate<'_>,
+    algorithms: &[&dyn SignatureVerificationAlgorithm],
+) -> bool {
+    let (signed, signature) = (child.tbs_certificate.as_ref(), &child.signature_value.data);
+    algorithms.iter().any(|algorithm| {
+        field(child.as_raw(), 1) == Some(algorithm.signature_alg_id().as_ref())
+            && verifies(issuer, *algorithm, signed, signature)
+    })
+}
+
+/// Verifies the signature of a TLS 1.2 handshake.
+pub(super) fn tls12(
+    message: &[u8],
+    certificate: &CertificateDer<'_>,
+    signed: &DigitallySignedStruct,
+    supported: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, rustls::Error> {
+    if rustls::server::ParsedCertificate::try_from(certificate).is_ok() {
+        return crypto::verify_tls12_signature(message, certificate, signed, supported);
+    }
+    let signer = parse(certificate)?;
+    let of_scheme = supported.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+    let mut algorithms = of_scheme.flat_map(|(_, algorithms)| algorithms.iter());
+    if algorithms.any(|algorithm| verifies(&signer, *algorithm, message, signed.signature())) {
+        Ok(HandshakeSignatureValid::assertion())
+    } else {
+        Err(CertificateError::BadSignature.into())
+    }
+}
+
+/// Verifies the signature of a TLS 1.3 handshake.
+pub(super) fn tls13(
+    message: &[u8],
+    certificate: &CertificateDer<'_>,
+    signed: &DigitallySignedStruct,
+    supported: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, rustls::Error> {
+    if rustls::server::ParsedCertificate::try_from(certificate).is_ok() {
+        return crypto::verify_tls13_signature(message, certificate, signed, supported);
+    }
+    let signer = parse(certificate)?;
+    let key = SubjectPublicKeyInfoDer::from(signer.public_key().raw);
+    crypto::verify_tls13_signature_with_raw_key(message, &key, signed, supported)
+}
