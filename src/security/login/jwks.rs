@@ -1,12 +1,10 @@
 //! Verifies JSON Web Tokens with an identity provider's published keys (KIP-768).
 
+use super::signing_key::{Key, decode_base64};
 use super::{Location, Login, Rejection};
 use crate::env::spawn;
 use crate::limits::login::{CREDENTIAL_BYTES_MAX, JWKS_REFRESH_MS_MIN};
 use crate::security::tls::Secret;
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{AlgorithmFamily, DecodingKey, Validation};
 use serde_json::Value;
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -27,9 +25,6 @@ pub(crate) struct TokenSettings {
     pub(crate) user_claim: String,
     pub(crate) clock_skew_s: u64,
 }
-
-/// A public key and its id.
-pub(super) type Key = (Option<String>, DecodingKey);
 
 /// Checks tokens, and keeps the keys current. While the provider is down, the last keys stay in use.
 pub(crate) struct TokenValidator {
@@ -58,8 +53,8 @@ impl TokenValidator {
 
     /// Fetches the keys if the token names an unknown one, which the provider may just have added.
     pub(crate) async fn learn_key_of(self: &Arc<Self>, token: &Secret) {
-        let Ok(header) = jsonwebtoken::decode_header(token.expose()) else { return };
-        if !self.keys().iter().any(|(id, _)| header.kid.is_none() || *id == header.kid) {
+        let Some(token) = Token::parse(token.expose()) else { return };
+        if !self.keys().iter().any(|key| token.names(key)) {
             self.fetch_if_older(0).await;
         }
     }
@@ -85,6 +80,12 @@ impl TokenValidator {
             let TokenSettings { jwks, ca, .. } = &this.settings;
             match jwks.get(ca.as_deref()).and_then(|document| parse_keys(&document)) {
                 Ok(keys) => {
+                    if keys.is_empty() {
+                        tracing::warn!(
+                            "{jwks} has no RSA, EC or Ed25519 signing key, so every OAUTHBEARER \
+                             login fails"
+                        );
+                    }
                     *this.keys.write().unwrap_or_else(PoisonError::into_inner) = keys.into()
                 }
                 Err(error) => tracing::warn!(
@@ -98,23 +99,39 @@ impl TokenValidator {
     }
 }
 
-/// The signing keys of a JWKS document. A symmetric key is skipped: anyone could sign with it.
+/// The signing keys of a JWKS document. A provider revokes its keys by publishing none.
 pub(super) fn parse_keys(document: &[u8]) -> Result<Vec<Key>, String> {
+    let document = document.strip_prefix("\u{feff}".as_bytes()).unwrap_or(document);
     let document: Value = serde_json::from_slice(document).map_err(|_| "it is not JSON")?;
-    let key = |entry: &Value| {
-        if entry.get("use").is_some_and(|purpose| purpose != "sig") {
-            return None;
-        }
-        let jwk: Jwk = serde_json::from_value(entry.clone()).ok()?;
-        let key = DecodingKey::from_jwk(&jwk).ok()?;
-        (key.family() != AlgorithmFamily::Hmac).then_some((jwk.common.key_id, key))
-    };
-    let entries = document.get("keys").and_then(Value::as_array).into_iter().flatten();
-    let keys: Vec<Key> = entries.filter_map(key).collect();
-    if keys.is_empty() {
-        return Err("it has no RSA, EC or Ed25519 signing key".to_owned());
+    let entries = document["keys"].as_array().ok_or("it has no list `keys`")?;
+    Ok(entries.iter().filter_map(Key::parse).collect())
+}
+
+/// A JWS in compact form, not yet verified.
+struct Token<'a> {
+    header: Value,
+    /// The encoded header and claims.
+    signed: &'a str,
+    claims: &'a str,
+    signature: Vec<u8>,
+}
+
+fn decode_object(text: &str) -> Option<Value> {
+    serde_json::from_slice(&decode_base64(text)?).ok().filter(Value::is_object)
+}
+
+impl<'a> Token<'a> {
+    fn parse(text: &'a str) -> Option<Self> {
+        let (signed, signature) = text.rsplit_once('.')?;
+        let (header, claims) = signed.split_once('.')?;
+        let signature = decode_base64(signature).filter(|bytes| !bytes.is_empty())?;
+        Some(Self { header: decode_object(header)?, signed, claims, signature })
     }
-    Ok(keys)
+
+    /// Whether the token has this key's id, or none.
+    fn names(&self, key: &Key) -> bool {
+        self.header["kid"].as_str().is_none_or(|id| key.id.as_deref() == Some(id))
+    }
 }
 
 pub(super) fn validate(
@@ -123,74 +140,78 @@ pub(super) fn validate(
     token: &str,
     now_ms: i64,
 ) -> Result<Login, Rejection> {
-    let claims = verified_claims(settings, keys, token)?;
+    let claims = verified_claims(keys, token)?;
     let name = &settings.user_claim;
-    let user = claims.get(name).and_then(Value::as_str);
-    let Some(user) = user.filter(|user| (1..=CREDENTIAL_BYTES_MAX).contains(&user.trim().len()))
-    else {
+    // Kafka trims the name as Java does, and ACLs must match the same principal.
+    let user = claims[name].as_str().map(|user| user.trim_matches(|character| character <= ' '));
+    let Some(user) = user.filter(|user| (1..=CREDENTIAL_BYTES_MAX).contains(&user.len())) else {
         return Err(invalid(format!("the token has no claim '{name}' with a user name")));
     };
-    let time_ms = |claim: &str| Some((claims.get(claim)?.as_f64()? * 1000.0) as i64);
-    let skew_ms = settings.clock_skew_s.cast_signed().saturating_mul(1000);
-    if time_ms("nbf").is_some_and(|start| start > now_ms.saturating_add(skew_ms)) {
-        return Err(invalid("the token is not valid yet; check the clocks").of(user));
-    }
-    let end = time_ms("exp").ok_or_else(|| invalid("the token has no expiry").of(user))?;
-    let left_ms = end.saturating_sub(now_ms);
-    let left_ms = if left_ms > 0 { left_ms } else { left_ms.saturating_add(skew_ms) };
-    if left_ms <= 0 {
-        return Err(Rejection::new("expired", "the token has expired; get a new one").of(user));
-    }
-    Ok(Login { user: user.to_owned(), valid_ms: Some(left_ms.unsigned_abs()) })
+    let left_ms = check_parties(settings, &claims)
+        .and_then(|()| time_left_ms(settings, &claims, now_ms))
+        .map_err(|rejection| rejection.of(user))?;
+    Ok(Login { user: user.to_owned(), valid_ms: Some(left_ms) })
 }
 
 fn invalid(message: impl Into<String>) -> Rejection {
     Rejection::new("invalid_token", message)
 }
 
-/// Checks signature, issuer and audience.
-fn verified_claims(
-    settings: &TokenSettings,
-    keys: &[Key],
-    token: &str,
-) -> Result<Value, Rejection> {
-    let header =
-        jsonwebtoken::decode_header(token).map_err(|_| invalid("the token is not a signed JWT"))?;
+fn malformed(claim: &str) -> Rejection {
+    invalid(format!("the token's claim '{claim}' is missing or malformed"))
+}
+
+fn verified_claims(keys: &[Key], token: &str) -> Result<Value, Rejection> {
+    let not_a_token = || invalid("the token is not a signed JWT");
+    let token = Token::parse(token).ok_or_else(not_a_token)?;
     if keys.is_empty() {
-        let message = "the broker could not load the identity provider's keys; see its log";
+        let message = "the broker has no keys of the identity provider; see its log";
         return Err(Rejection::new("no_keys", message));
     }
-    let mut validation = Validation::new(header.alg);
-    validation.validate_exp = false;
-    if let Some(issuer) = &settings.issuer {
-        validation.set_issuer(&[issuer]);
-        validation.required_spec_claims.insert("iss".to_owned());
+    if !token.header["crit"].is_null() {
+        return Err(invalid("the token has a critical header, and none is supported"));
     }
-    if !settings.audiences.is_empty() {
-        validation.set_audience(&settings.audiences);
-        validation.required_spec_claims.insert("aud".to_owned());
+    let algorithm = token.header["alg"].as_str().ok_or_else(not_a_token)?;
+    let mut named = keys.iter().filter(|key| token.names(key));
+    if !named.any(|key| key.verifies(algorithm, token.signed.as_bytes(), &token.signature)) {
+        return Err(invalid("the token is not signed by a key of the identity provider"));
     }
-    let candidates = keys.iter().filter(|(id, key)| {
-        (header.kid.is_none() || *id == header.kid)
-            && key.family().algorithms().contains(&header.alg)
-    });
-    for (_, key) in candidates {
-        let error = match jsonwebtoken::decode::<Value>(token, key, &validation) {
-            Ok(data) => return Ok(data.claims),
-            Err(error) => error,
-        };
-        return Err(invalid(match error.kind() {
-            ErrorKind::InvalidIssuer => {
-                "the token's issuer is not sasl.oauthbearer.expected.issuer".to_owned()
-            }
-            ErrorKind::InvalidAudience => {
-                "the token's audience is not in sasl.oauthbearer.expected.audience".to_owned()
-            }
-            ErrorKind::MissingRequiredClaim(claim) | ErrorKind::InvalidClaimFormat(claim) => {
-                format!("the token's claim '{claim}' is missing or malformed")
-            }
-            _ => continue,
-        }));
+    decode_object(token.claims).ok_or_else(not_a_token)
+}
+
+/// Checks issuer and audience.
+fn check_parties(settings: &TokenSettings, claims: &Value) -> Result<(), Rejection> {
+    if let Some(expected) = &settings.issuer
+        && claims["iss"].as_str().ok_or_else(|| malformed("iss"))? != expected
+    {
+        return Err(invalid("the token's issuer is not sasl.oauthbearer.expected.issuer"));
     }
-    Err(invalid("the token is not signed by a key of the identity provider"))
+    let audiences: Vec<&str> = match &claims["aud"] {
+        Value::Null if settings.audiences.is_empty() => return Ok(()),
+        Value::Array(list) => list.iter().map(Value::as_str).collect(),
+        other => other.as_str().map(|one| vec![one]),
+    }
+    .ok_or_else(|| malformed("aud"))?;
+    if !settings.audiences.iter().any(|expected| audiences.contains(&expected.as_str())) {
+        return Err(invalid("the token's audience is not in sasl.oauthbearer.expected.audience"));
+    }
+    Ok(())
+}
+
+fn time_left_ms(settings: &TokenSettings, claims: &Value, now_ms: i64) -> Result<u64, Rejection> {
+    let time_ms = |claim: &str| match &claims[claim] {
+        Value::Null => Ok(None),
+        value => value.as_f64().map(|s| Some((s * 1000.0) as i64)).ok_or_else(|| malformed(claim)),
+    };
+    time_ms("iat")?;
+    let skew_ms = settings.clock_skew_s.cast_signed().saturating_mul(1000);
+    if time_ms("nbf")?.is_some_and(|start| start > now_ms.saturating_add(skew_ms)) {
+        return Err(invalid("the token is not valid yet; check the clocks"));
+    }
+    let left_ms = time_ms("exp")?.ok_or_else(|| malformed("exp"))?.saturating_sub(now_ms);
+    let left_ms = if left_ms > 0 { left_ms } else { left_ms.saturating_add(skew_ms) };
+    if left_ms <= 0 {
+        return Err(Rejection::new("expired", "the token has expired; get a new one"));
+    }
+    Ok(left_ms.unsigned_abs())
 }

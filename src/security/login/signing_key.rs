@@ -1,0 +1,134 @@
+//! The public keys of a JWKS document (RFC 7517), and JWS signatures (RFC 7518).
+//!
+//! Providers deviate from the RFCs in ways that Kafka's library accepts: padded or standard base64,
+//! and numbers with extra or missing leading zeros.
+
+use aws_lc_rs::signature::{self as lc, RsaPublicKeyComponents, UnparsedPublicKey};
+use base64::Engine as _;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use serde_json::Value;
+
+/// A key that may sign tokens.
+#[derive(Debug)]
+pub(super) struct Key {
+    pub(super) id: Option<String>,
+    material: Material,
+}
+
+#[derive(Debug)]
+enum Material {
+    Rsa {
+        modulus: Vec<u8>,
+        exponent: Vec<u8>,
+    },
+    /// The key of a curve, which allows one algorithm.
+    Point {
+        curve: &'static Curve,
+        bytes: Vec<u8>,
+    },
+}
+
+#[derive(Debug)]
+struct Curve {
+    name: &'static str,
+    algorithms: &'static [&'static str],
+    coordinate_bytes: usize,
+    verifier: &'static dyn lc::VerificationAlgorithm,
+}
+
+static CURVES: [Curve; 4] = [
+    Curve {
+        name: "P-256",
+        algorithms: &["ES256"],
+        coordinate_bytes: 32,
+        verifier: &lc::ECDSA_P256_SHA256_FIXED,
+    },
+    Curve {
+        name: "P-384",
+        algorithms: &["ES384"],
+        coordinate_bytes: 48,
+        verifier: &lc::ECDSA_P384_SHA384_FIXED,
+    },
+    Curve {
+        name: "P-521",
+        algorithms: &["ES512"],
+        coordinate_bytes: 66,
+        verifier: &lc::ECDSA_P521_SHA512_FIXED,
+    },
+    Curve {
+        name: "Ed25519",
+        algorithms: &["EdDSA", "Ed25519"],
+        coordinate_bytes: 32,
+        verifier: &lc::ED25519,
+    },
+];
+
+/// Decodes base64 in either alphabet, with or without padding and line breaks.
+pub(super) fn decode_base64(text: &str) -> Option<Vec<u8>> {
+    const ENGINE: GeneralPurpose = GeneralPurpose::new(
+        &base64::alphabet::URL_SAFE,
+        GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+    );
+    ENGINE.decode(text.replace('+', "-").replace('/', "_").replace(['\r', '\n'], "")).ok()
+}
+
+/// A big-endian number without leading zeros.
+fn number(entry: &Value, field: &str) -> Option<Vec<u8>> {
+    let bytes = decode_base64(entry[field].as_str()?)?;
+    Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect())
+}
+
+impl Key {
+    /// `None` for a key that is malformed or not for signatures, and for a symmetric one, with
+    /// which anyone could sign.
+    pub(super) fn parse(entry: &Value) -> Option<Self> {
+        if entry["use"].as_str().is_some_and(|purpose| purpose != "sig") {
+            return None;
+        }
+        let curve = CURVES.iter().find(|curve| entry["crv"] == curve.name);
+        let material = match (entry["kty"].as_str()?, curve) {
+            ("RSA", _) => {
+                Material::Rsa { modulus: number(entry, "n")?, exponent: number(entry, "e")? }
+            }
+            ("EC", Some(curve)) => {
+                // An uncompressed point.
+                let mut bytes = vec![4];
+                for coordinate in [number(entry, "x")?, number(entry, "y")?] {
+                    let padding = curve.coordinate_bytes.checked_sub(coordinate.len())?;
+                    bytes.extend(std::iter::repeat_n(0, padding).chain(coordinate));
+                }
+                Material::Point { curve, bytes }
+            }
+            ("OKP", Some(curve)) => {
+                Material::Point { curve, bytes: decode_base64(entry["x"].as_str()?)? }
+            }
+            _ => return None,
+        };
+        Some(Self { id: entry["kid"].as_str().map(str::to_owned), material })
+    }
+
+    /// Whether this key signed `message` with the JWS algorithm of that name.
+    pub(super) fn verifies(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> bool {
+        match &self.material {
+            Material::Point { curve, bytes } => {
+                curve.algorithms.contains(&algorithm)
+                    && UnparsedPublicKey::new(curve.verifier, bytes)
+                        .verify(message, signature)
+                        .is_ok()
+            }
+            Material::Rsa { modulus, exponent } => {
+                let parameters = match algorithm {
+                    "RS256" => &lc::RSA_PKCS1_2048_8192_SHA256,
+                    "RS384" => &lc::RSA_PKCS1_2048_8192_SHA384,
+                    "RS512" => &lc::RSA_PKCS1_2048_8192_SHA512,
+                    "PS256" => &lc::RSA_PSS_2048_8192_SHA256,
+                    "PS384" => &lc::RSA_PSS_2048_8192_SHA384,
+                    "PS512" => &lc::RSA_PSS_2048_8192_SHA512,
+                    _ => return false,
+                };
+                let key = RsaPublicKeyComponents { n: modulus, e: exponent };
+                key.verify(parameters, message, signature).is_ok()
+            }
+        }
+    }
+}
