@@ -2,6 +2,7 @@
 
 use super::output::printable;
 use crate::client::Error;
+use crate::client::connection::LOGIN;
 use crate::protocol::ErrorCode;
 use crate::{config, node};
 use std::io::{self, Write as _};
@@ -128,7 +129,10 @@ fn next_step(error: &Error) -> Option<String> {
     let text = match error {
         Error::Unreachable { attempts, .. } => {
             let foreign = attempts.iter().any(|one| one.cause.contains("not a Kafka broker"));
-            if foreign {
+            if attempts.iter().any(|one| one.cause.starts_with(LOGIN)) {
+                "check the sasl.* settings, or raise --connect-timeout to 30: a node delays logins \
+                 from an address with many wrong passwords, and its log names the cause"
+            } else if foreign {
                 "check the port: another program listens there; brokers listen on 9092 by default, and --bootstrap (or PURLIN_BOOTSTRAP) names another address"
             } else {
                 "purlin node init --data-dir ./data, if no node runs yet; \

@@ -30,6 +30,9 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
+/// Names the step in the errors of a login that got no verdict.
+pub(crate) const LOGIN: &str = "the login";
+
 /// Settings of a connection.
 #[derive(Debug, Clone)]
 pub struct ConnectionOptions {
@@ -126,6 +129,7 @@ impl Connection {
         security: &Security,
     ) -> Result<Self, Error> {
         let limit = Duration::from_millis(options.connect_timeout_ms);
+        let mut what = "the connection";
         let opening = async {
             let disconnected =
                 |error| Error::Disconnected { address: address.clone(), cause: words(&error) };
@@ -142,14 +146,21 @@ impl Connection {
             let connection = Self::start(stream, address, options);
             connection.negotiate().await?;
             if let Some(credentials) = security.credentials() {
-                connection.log_in(credentials).await?;
+                what = LOGIN;
+                connection.log_in(credentials).await.map_err(|error| match error {
+                    Error::Disconnected { address, cause } => {
+                        Error::Disconnected { address, cause: format!("{LOGIN} ended: {cause}") }
+                    }
+                    other => other,
+                })?;
             }
             Ok(connection)
         };
-        tokio::time::timeout(limit, opening).await.unwrap_or_else(|_| {
+        let opened = tokio::time::timeout(limit, opening).await;
+        opened.unwrap_or_else(|_| {
             Err(Error::Timeout {
                 address: address.clone(),
-                what: "the connection",
+                what,
                 waited_ms: options.connect_timeout_ms,
             })
         })

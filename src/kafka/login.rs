@@ -8,10 +8,12 @@ use super::dispatch::{Broker, Requests};
 use super::sasl::Gate;
 use crate::config::SaslSettings;
 use crate::env::shutdown::Shutdown;
-use crate::limits::login::{LOGIN_CHECKS_MAX, LOGIN_MS_MAX, LOGINS_PENDING_MAX};
+use crate::limits::login::{
+    LOGIN_CHECKS_MAX, LOGIN_MS_MAX, LOGIN_REFUSALS_DELAYED_MAX, LOGINS_PENDING_MAX,
+};
 use crate::metrics;
 use crate::security::access::{Principal, audit};
-use crate::security::login::{PendingLogins, Throttle, TokenValidator};
+use crate::security::login::{Guesses, PendingLogins, TokenValidator};
 use crate::security::tls::{self, Acceptor, Failure, MappingRules, Stream};
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -43,7 +45,7 @@ pub(crate) struct Sasl {
 /// What the connections of all listeners share.
 #[derive(Debug)]
 pub(super) struct Port {
-    pub(super) throttle: Throttle,
+    pub(super) guesses: Guesses,
     /// Keeps password hashing from taking every core.
     pub(super) checks: Arc<Semaphore>,
     pending: Arc<PendingLogins>,
@@ -54,7 +56,7 @@ pub(super) struct Port {
 impl Port {
     pub(super) fn new(options: ConnectionOptions, shutdown: Shutdown) -> Self {
         Self {
-            throttle: Throttle::default(),
+            guesses: Guesses::new(LOGIN_REFUSALS_DELAYED_MAX),
             checks: Arc::new(Semaphore::new(LOGIN_CHECKS_MAX)),
             pending: PendingLogins::new(LOGINS_PENDING_MAX),
             options,
@@ -76,6 +78,7 @@ impl Port {
         let needs_login = listener.tls.is_some() || listener.sasl.is_some();
         let pending = needs_login.then(|| self.pending.add(peer.ip()));
         let eviction = pending.as_ref().map(|pending| Box::pin(overdue(pending.eviction())));
+        let late_eviction = pending.as_ref().map(|pending| Box::pin(pending.eviction()));
         let mut overdue = pin!(async {
             match eviction {
                 Some(eviction) => eviction.await,
@@ -118,10 +121,20 @@ impl Port {
         }
         let pending = pending.filter(|_| listener.sasl.is_some());
         let gate = Gate::new(requests, &self, &broker.context, &listener, peer.ip(), pending);
+        let expiry = async {
+            let why = overdue.await;
+            // A delayed refusal may take longer than a login, but can still be evicted.
+            match late_eviction.filter(|_| !gate.penalty().is_zero()) {
+                Some(eviction) => {
+                    _ = Box::pin(tokio::time::timeout(gate.penalty(), eviction)).await
+                }
+                None => give_up(why),
+            }
+        };
         tokio::select! {
             biased;
             () = connection::run(stream, peer, &self.options, &gate, self.shutdown.clone()) => {}
-            why = overdue => give_up(why),
+            () = expiry => {}
         }
     }
 }

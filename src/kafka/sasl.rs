@@ -52,6 +52,8 @@ struct State {
     session: Option<Session>,
     /// Set after a response that must be the last.
     closing: Option<String>,
+    /// How long the refusal of a wrong password waits.
+    penalty: Duration,
 }
 
 /// A login in progress.
@@ -141,6 +143,11 @@ impl<'a> Gate<'a> {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The time for which a refusal is being delayed, if one is.
+    pub(super) fn penalty(&self) -> Duration {
+        self.state().penalty
     }
 
     /// Whether this is an ordinary request of a connection that may send one.
@@ -301,19 +308,24 @@ impl<'a> Gate<'a> {
         let decoy_key = image.state().access().decoy_key().unwrap_or_default();
         let credential =
             |user: &str, scram| image.state().access().credential(user, scram).cloned();
-        let is_proof = matches!(exchange, Exchange::Challenged(_));
+        let proving = exchange.proving_user().map(str::to_owned);
+        let is_proof = proving.is_some();
         let step = exchange.step(message, credential, &decoy_key.0);
         if let (Step::CheckToken { token, .. }, Some(tokens)) = (&step, &sasl.tokens) {
             tokens.learn_key_of(token).await;
         }
-        if !is_proof && !matches!(step, Step::CheckPassword { .. } | Step::CheckToken { .. }) {
-            return Some(step);
-        }
+        let guessed = match &step {
+            Step::CheckPassword { user, .. } => Some(user.clone()),
+            // A signature cannot be guessed, so tokens are not throttled.
+            Step::CheckToken { .. } => None,
+            _ if is_proof => proving,
+            _ => return Some(step),
+        };
         // A right and a wrong guess wait alike. The permit keeps parallel guesses from all passing
         // before the first is counted.
         let permit = loop {
             let permit = Arc::clone(&port.checks).acquire_owned().await.ok()?;
-            if port.throttle.admit(peer) {
+            if guessed.as_ref().is_none_or(|user| port.guesses.admit(peer, user)) {
                 break permit;
             }
             drop(permit);
@@ -332,13 +344,19 @@ impl<'a> Gate<'a> {
                 }
                 (step, _) => step,
             };
-            if !matches!(step, Step::Accept(..)) {
-                port.throttle.failed(peer);
+            let mut penalty = Duration::ZERO;
+            match (&guessed, &step) {
+                (Some(user), Step::Accept(..)) => port.guesses.succeeded(peer, user),
+                (Some(user), _) => penalty = port.guesses.failed(peer, user),
+                (None, _) => {}
             }
             drop(permit);
-            step
+            (step, penalty)
         };
-        if is_proof { Some(check()) } else { spawn::blocking("login", check).await }
+        let (step, penalty) =
+            if is_proof { check() } else { spawn::blocking("login", check).await? };
+        self.state().penalty = penalty;
+        Some(step)
     }
 
     /// Begins a session, and returns its lifetime; 0 if it does not end.
@@ -378,7 +396,8 @@ impl<'a> Gate<'a> {
     async fn end(&self) {
         self.state().closing = Some("login failed".to_owned());
         let delay_ms = self.listener.sasl.as_ref().map_or(0, |sasl| sasl.settings.failure_delay_ms);
-        sleep(Duration::from_millis(delay_ms)).await;
+        let penalty = self.state().penalty;
+        sleep(Duration::from_millis(delay_ms).max(penalty)).await;
     }
 
     /// Reports a failure that gets no response.

@@ -1,7 +1,7 @@
 //! Finding a broker that answers.
 
 use super::{Backoff, Cluster};
-use crate::client::connection::Connection;
+use crate::client::connection::{Connection, LOGIN};
 use crate::client::error::Attempt;
 use crate::client::{Address, Error};
 use crate::limits;
@@ -204,6 +204,9 @@ fn is_refusal(error: &Error) -> bool {
 fn note(attempts: &mut Vec<Attempt>, address: Address, error: &Error) {
     let cause = match error {
         Error::Disconnected { cause, .. } => cause.clone(),
+        Error::Timeout { what: LOGIN, waited_ms, .. } => {
+            format!("{LOGIN} got no response within {waited_ms} ms")
+        }
         Error::Timeout { waited_ms, .. } => format!("no response within {waited_ms} ms"),
         Error::Protocol { cause, .. } => format!("not a Kafka broker ({cause})"),
         other => other.to_string(),

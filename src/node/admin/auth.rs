@@ -11,7 +11,7 @@ use crate::metrics;
 use crate::security::access::{
     Operation, Principal, Resource, Rules, ScramMechanism, Session, audit,
 };
-use crate::security::login::{Throttle, verify_password};
+use crate::security::login::{Guesses, verify_password};
 use crate::security::random;
 use crate::security::tls::Secret;
 use crate::security::trust::{AdminCaller, AdminLogin, mac};
@@ -36,7 +36,7 @@ const NEED_DESCRIBE: [&str; 2] = ["/metrics", "/healthz"];
 pub(super) struct Logins {
     probes: Arc<Probes>,
     is_required: bool,
-    throttle: Throttle,
+    guesses: Guesses,
     checks: Arc<Semaphore>,
     /// Lazy, because seeding the generator slows the start of a node that has no logins.
     cache_key: LazyLock<[u8; 32]>,
@@ -100,7 +100,7 @@ impl Logins {
         Arc::new(Self {
             probes,
             is_required,
-            throttle: Throttle::default(),
+            guesses: Guesses::new(0),
             checks: Arc::new(Semaphore::new(ADMIN_LOGINS_MAX)),
             cache_key: LazyLock::new(random),
             verified: Mutex::default(),
@@ -118,14 +118,16 @@ impl Logins {
         // Until a restarted node has replayed its log, it may know a deleted user.
         let vitals = self.probes.vitals.get().filter(|it| !it.metadata.has_outdated_access());
         let vitals = vitals.ok_or(Rejection::Unavailable("the node is starting\n"))?;
-        // Before the cache, which would otherwise confirm guesses at any rate.
-        self.admit(ip)?;
         let login = Some(value).filter(|value| value.len() <= ADMIN_AUTHORIZATION_BYTES_MAX);
-        let Some(login) = login.and_then(AdminLogin::parse) else {
+        let login = login.and_then(AdminLogin::parse);
+        // Before the cache, which would otherwise confirm guesses at any rate.
+        self.admit(ip, login.as_ref().map_or("", |login| &login.user))?;
+        let Some(login) = login else {
             return Err(self.fail(ip, None, "malformed"));
         };
         let rules = vitals.metadata.image().state().access().clone();
         self.verify(ip, &rules, &login).await?;
+        self.guesses.succeeded(ip, &login.user);
         if NEED_DESCRIBE.contains(&path) {
             let session = Session {
                 principal: Principal::user(&login.user),
@@ -140,8 +142,8 @@ impl Logins {
         Ok(login)
     }
 
-    fn admit(&self, ip: IpAddr) -> Result<(), Rejection> {
-        if self.throttle.admit(ip) {
+    fn admit(&self, ip: IpAddr, user: &str) -> Result<(), Rejection> {
+        if self.guesses.admit(ip, user) {
             return Ok(());
         }
         metrics::authentication_failed(MECHANISM, "throttled");
@@ -149,7 +151,7 @@ impl Logins {
     }
 
     fn fail(&self, ip: IpAddr, user: Option<&str>, reason: &'static str) -> Rejection {
-        self.throttle.failed(ip);
+        self.guesses.failed(ip, user.unwrap_or_default());
         metrics::authentication_failed(MECHANISM, reason);
         audit::login_failed(ip, LISTENER, MECHANISM, user, reason);
         Rejection::Unauthenticated
@@ -175,7 +177,7 @@ impl Logins {
         let permit = timeout(wait, Arc::clone(&self.checks).acquire_owned()).await;
         let permit = permit.ok().and_then(Result::ok).ok_or_else(busy)?;
         // Others from this address may have failed meanwhile.
-        self.admit(ip)?;
+        self.admit(ip, &login.user)?;
         let (rules, AdminLogin { user, password }) = (rules.clone(), login.clone());
         let checking = spawn::blocking("admin login", move || {
             let _permit = permit;

@@ -77,6 +77,14 @@ pub(crate) enum Step {
 }
 
 impl Exchange {
+    /// The name whose SCRAM proof comes next.
+    pub(crate) fn proving_user(&self) -> Option<&str> {
+        match self {
+            Self::Challenged(challenge) => Some(&challenge.user),
+            _ => None,
+        }
+    }
+
     /// Handles a message. `decoy_key` gives unknown users stable salts, and is unknown to
     /// unauthenticated clients.
     pub(crate) fn step(

@@ -3,6 +3,7 @@
 mod client;
 mod exchange;
 pub(crate) mod fuzz;
+mod guesses;
 mod http;
 mod jwks;
 mod oauth;
@@ -10,6 +11,7 @@ mod pending;
 mod plain;
 mod protocol;
 mod scram;
+mod signing_key;
 #[cfg(test)]
 mod tests;
 mod throttle;
@@ -17,6 +19,7 @@ mod token;
 
 pub(crate) use client::{ClientExchange, Credentials};
 pub(crate) use exchange::{Exchange, Login, Rejection, Step};
+pub(crate) use guesses::Guesses;
 pub(crate) use http::Location;
 pub(crate) use jwks::{TokenSettings, TokenValidator};
 pub(crate) use pending::{PendingLogin, PendingLogins};

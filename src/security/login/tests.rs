@@ -1,8 +1,10 @@
 //! Tests of the SASL mechanisms and their bounds.
 
 use super::scram::{Client, ClientFirst};
-use super::{PendingLogins, Throttle};
-use crate::limits::login::{LOGIN_FAILURE_INTERVAL_MS, LOGIN_FAILURES_BURST};
+use super::{Guesses, PendingLogins, Throttle};
+use crate::limits::login::{
+    LOGIN_FAILURE_INTERVAL_MS, LOGIN_FAILURES_BURST, LOGIN_FAILURES_RESERVED,
+};
 use crate::security::access::{ScramCredential, ScramMechanism::Sha256};
 use crate::security::tls::{MappingRules, Secret};
 use base64::Engine as _;
@@ -46,6 +48,19 @@ async fn an_address_gets_a_burst_of_failures_and_then_a_steady_rate() {
     assert!(!throttle.admit(address("2001:db8::2")) && throttle.admit(address("192.0.2.1")));
     tokio::time::advance(Duration::from_millis(3 * LOGIN_FAILURE_INTERVAL_MS)).await;
     assert_eq!(guesses(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guesser_who_ignores_the_delays_is_stopped_before_other_users_are() {
+    let (guesses, shared) = (Guesses::new(10), address("192.0.2.1"));
+    let guess = |user: &str| guesses.admit(shared, user).then(|| guesses.failed(shared, user));
+    guesses.succeeded(shared, "regular");
+    let delays: Vec<Duration> = (0..1000).map_while(|_| guess("alice")).collect();
+    assert_eq!(delays.len(), LOGIN_FAILURES_BURST as usize + 10);
+    assert_eq!(delays.last(), Some(&Duration::from_millis(10 * LOGIN_FAILURE_INTERVAL_MS)));
+    let names = (0..1000).map_while(|name| guess(&name.to_string()));
+    assert_eq!(names.count(), LOGIN_FAILURES_RESERVED as usize);
+    assert!(guess("regular").is_some() && guess("regular").is_none());
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-const INTERVAL: Duration = Duration::from_millis(LOGIN_FAILURE_INTERVAL_MS);
+pub(super) const INTERVAL: Duration = Duration::from_millis(LOGIN_FAILURE_INTERVAL_MS);
 
 /// A leaky bucket per address, stored as the time when it will be empty. Addresses that do not fit
 /// into the table share the bucket `None`.
@@ -44,13 +44,15 @@ impl Buckets {
 impl Throttle {
     /// Whether the address may have a credential checked now.
     pub(crate) fn admit(&self, address: IpAddr) -> bool {
+        self.backlog(address) <= INTERVAL * (LOGIN_FAILURES_BURST - 1)
+    }
+
+    /// The time until the address's bucket is empty.
+    pub(super) fn backlog(&self, address: IpAddr) -> Duration {
         let mut buckets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         let key = buckets.key(address, now);
-        buckets
-            .empty_at
-            .get(&key)
-            .is_none_or(|at| *at <= now + INTERVAL * (LOGIN_FAILURES_BURST - 1))
+        buckets.empty_at.get(&key).map_or(Duration::ZERO, |at| at.saturating_duration_since(now))
     }
 
     pub(crate) fn failed(&self, address: IpAddr) {

@@ -1,9 +1,12 @@
 //! Several listeners, TLS and SASL, on one node that all cases share.
 
+mod certificates;
 mod raw;
 mod sasl;
 mod settings;
+mod throttle;
 mod tls;
+mod tokens;
 
 use crate::common::commands::{finish, purlin_at, well_text};
 use crate::common::pki::{Authority, TokenIssuer, replace};

@@ -1,0 +1,97 @@
+//! Limits password guesses without locking out the other users of an address.
+//!
+//! A valid password cannot be told from a lucky guess, so once an address is over its limit, both
+//! must wait. Two rules keep clients with an outdated password from getting it there. Their refusals
+//! are delayed, so that clients that wait for one retry no faster than the limit. And names that
+//! failed recently cannot use up the last part of the address's allowance.
+
+use super::throttle::{INTERVAL, Throttle, origin};
+use crate::limits::login::{
+    LOGIN_FAILURE_MEMORY_MS, LOGIN_FAILURES_BURST, LOGIN_FAILURES_RESERVED, LOGIN_NAMES_MAX,
+    LOGIN_SUCCESS_MEMORY_MS,
+};
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+const FAILURE_MEMORY: Duration = Duration::from_millis(LOGIN_FAILURE_MEMORY_MS);
+
+/// The failed logins of one port.
+#[derive(Debug)]
+pub(crate) struct Guesses {
+    addresses: Throttle,
+    /// Refusals of one address that can be delayed at a time.
+    delayed_max: u32,
+    hasher: RandomState,
+    names: Mutex<Names>,
+}
+
+/// The last login of each address and name, by their hash.
+#[derive(Debug, Default)]
+struct Names {
+    last: HashMap<u64, LastLogin>,
+    swept: Option<Instant>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct LastLogin {
+    succeeded: bool,
+    forgotten: Instant,
+}
+
+impl Guesses {
+    pub(crate) fn new(delayed_max: u32) -> Self {
+        let (addresses, hasher, names) = Default::default();
+        Self { addresses, delayed_max, hasher, names }
+    }
+
+    /// Whether the password of `user` may be checked now.
+    pub(crate) fn admit(&self, address: IpAddr, user: &str) -> bool {
+        let last = self.names().last.get(&self.key(address, user)).copied();
+        let allowed = LOGIN_FAILURES_BURST + self.delayed_max;
+        let allowed = match last.filter(|last| last.forgotten > Instant::now()) {
+            // A guesser gains one attempt for each login of the real user.
+            Some(LastLogin { succeeded: true, .. }) => return true,
+            Some(_) => allowed,
+            None => allowed + LOGIN_FAILURES_RESERVED,
+        };
+        self.addresses.backlog(address) <= INTERVAL * (allowed - 1)
+    }
+
+    pub(crate) fn succeeded(&self, address: IpAddr, user: &str) {
+        let forgotten = Instant::now() + Duration::from_millis(LOGIN_SUCCESS_MEMORY_MS);
+        self.note(address, user, LastLogin { succeeded: true, forgotten });
+    }
+
+    /// Counts a failure, and returns how long to delay its refusal.
+    pub(crate) fn failed(&self, address: IpAddr, user: &str) -> Duration {
+        let forgotten = Instant::now() + FAILURE_MEMORY;
+        self.note(address, user, LastLogin { succeeded: false, forgotten });
+        self.addresses.failed(address);
+        let delay = self.addresses.backlog(address).saturating_sub(INTERVAL * LOGIN_FAILURES_BURST);
+        delay.min(INTERVAL * self.delayed_max)
+    }
+
+    fn note(&self, address: IpAddr, user: &str, login: LastLogin) {
+        let (key, now) = (self.key(address, user), Instant::now());
+        let mut names = self.names();
+        if names.swept.is_none_or(|at| now > at + FAILURE_MEMORY) {
+            names.last.retain(|_, last| last.forgotten > now);
+            names.swept = Some(now);
+        }
+        if names.last.len() < LOGIN_NAMES_MAX || names.last.contains_key(&key) {
+            names.last.insert(key, login);
+        }
+    }
+
+    fn key(&self, address: IpAddr, user: &str) -> u64 {
+        self.hasher.hash_one((origin(address), user))
+    }
+
+    fn names(&self) -> MutexGuard<'_, Names> {
+        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
