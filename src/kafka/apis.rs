@@ -83,7 +83,7 @@ pub(super) fn route<'a>(
             produce::ProduceRequest;
             fetch::FetchRequest;
         }
-        api_versions::ApiVersionsRequest: rules::anyone;
+        api_versions::ApiVersionsRequestV5: rules::anyone;
         metadata::MetadataRequest: rules::per_topic_in_handler;
         describe_topic_partitions::DescribeTopicPartitionsRequest: rules::per_topic_in_handler;
         list_offsets::ListOffsetsRequest: topics::list_offsets;
@@ -106,7 +106,7 @@ pub(super) fn route<'a>(
         consumer_group_describe::ConsumerGroupDescribeRequest: groups::consumer_group_describe;
         describe_groups::DescribeGroupsRequest: groups::describe_groups;
         list_groups::ListGroupsRequest: groups::list_groups;
-        delete_groups::DeleteGroupsRequest: groups::delete_groups, audited;
+        delete_groups::DeleteGroupsRequestV3: groups::delete_groups, audited;
         offset_commit::OffsetCommitRequest: offsets::commit;
         offset_fetch::OffsetFetchRequest: offsets::fetch;
         offset_delete::OffsetDeleteRequest: offsets::delete, audited;

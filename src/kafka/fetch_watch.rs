@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::fetch_session::PartitionKey;
 use crate::limits;
 use crate::partition::{ChangeCount, ChangeGuard, Isolation, Partition, Watcher};
+use crate::types::TopicName;
 
 /// The inputs of a fetch that apply to all its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +37,8 @@ pub(super) enum Due {
 pub(super) struct Watch {
     changes: Arc<Changes>,
     guards: Mutex<HashMap<PartitionKey, ChangeGuard>>,
+    /// The names that topic ids had when the client added them. They outlive a deletion.
+    names: Mutex<HashMap<PartitionKey, TopicName>>,
     /// The basis and time of the last read of all partitions.
     scan: Mutex<Option<(Basis, Instant)>>,
 }
@@ -98,9 +101,18 @@ impl Watch {
         true
     }
 
+    pub(super) fn note_name(&self, key: PartitionKey, name: &TopicName) {
+        lock(&self.names).entry(key).or_insert_with(|| name.clone());
+    }
+
+    pub(super) fn name_of(&self, key: &PartitionKey) -> Option<TopicName> {
+        lock(&self.names).get(key).cloned()
+    }
+
     /// Stops watching a partition that left the session.
     pub(super) fn forget(&self, key: &PartitionKey) {
         lock(&self.guards).remove(key);
+        lock(&self.names).remove(key);
         lock(&self.changes.keys).remove(key);
     }
 

@@ -75,7 +75,7 @@ fn headers(client: &mut Client, topic: &Topic, offset: i64) -> Vec<BatchHeader> 
     BatchIter::new(&records).map(|batch| batch.expect("a whole batch").0).collect()
 }
 
-fn await_coordinator(client: &mut Client, group: &str) {
+pub(crate) fn await_coordinator(client: &mut Client, group: &str) {
     let find = FindCoordinatorRequest { key: Str::from(group), ..Default::default() };
     let describe = DescribeGroupsRequest { groups: vec![Str::from(group)], ..Default::default() };
     eventually(|| (client.call(&find, 3).error_code == ErrorCode::None).then_some(()));

@@ -12,6 +12,7 @@ mod fetch_backlog;
 mod fuzz;
 mod harness;
 mod hostile;
+mod parity;
 #[path = "../property/protocol/main.rs"]
 mod protocol;
 #[path = "../common/seed.rs"]

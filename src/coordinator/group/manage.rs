@@ -4,7 +4,7 @@ use super::api::Response;
 use super::classic::ClassicGroup;
 use super::record::Record;
 use super::step::Step;
-use super::{Group, Groups, no_group};
+use super::{Group, Groups};
 use crate::protocol::messages::delete_groups::DeletedGroup;
 use crate::protocol::messages::list_groups::{ListGroupsRequest, ListedGroup};
 use crate::protocol::{ErrorCode, Str};
@@ -34,7 +34,7 @@ impl Groups {
         let is_empty = match self.groups.get(name) {
             Some(Group::Classic(group)) => group.is_empty(),
             Some(Group::Consumer(group)) => group.is_empty(),
-            None => return Err(no_group(name)),
+            None => return Err(ErrorCode::GroupIdNotFound),
         };
         if !is_empty {
             return Err(ErrorCode::NonEmptyGroup);

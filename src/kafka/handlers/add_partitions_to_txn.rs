@@ -17,6 +17,11 @@ const FENCED_SINCE: i16 = 2;
 pub(in crate::kafka) const BATCHED_SINCE: i16 = 4;
 const ABORTABLE_SINCE: i16 = 5;
 
+/// Whether clients are barred from adding this topic, whatever their rights.
+pub(in crate::kafka) fn is_barred(version: i16, topic: &str) -> bool {
+    version < BATCHED_SINCE && common::is_internal(topic)
+}
+
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
@@ -52,7 +57,8 @@ async fn add(
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let image = broker.context.metadata.image();
     let known = |topic: &AddPartitionsToTxnTopic, index| {
-        common::topic_partition(&topic.name, index).filter(|name| image.partition(name).is_some())
+        common::topic_partition(&topic.name, index)
+            .filter(|name| image.partition(name).is_some() && !is_barred(version, &topic.name))
     };
     let rows = asked
         .topics
@@ -65,6 +71,7 @@ async fn add(
     let result = |topic: &AddPartitionsToTxnTopic| {
         let rows = topic.partitions.iter().map(|index| {
             let error = match (known(topic, *index), &outcome) {
+                _ if is_barred(version, &topic.name) => ErrorCode::TopicAuthorizationFailed,
                 (None, _) => ErrorCode::UnknownTopicOrPartition,
                 (_, Err(error)) => transactions::fenced_as(*error, version >= FENCED_SINCE),
                 (Some(name), Ok(missing)) if missing.contains(&name) => {

@@ -1,12 +1,14 @@
-//! ApiVersions: what is served, in which versions (KIP-35, KIP-511, KIP-584).
+//! ApiVersions: what is served, in which versions (KIP-35, KIP-511, KIP-584, KIP-1242).
 
 use crate::kafka::connection::Answer;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::protocol::messages::api_versions::{
-    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
+    ApiVersion, ApiVersionsRequest, ApiVersionsRequestV5, ApiVersionsResponse, FinalizedFeatureKey,
+    SupportedFeatureKey,
 };
 use crate::protocol::messages::{ServedApi, all_served};
 use crate::protocol::{ApiKey, ErrorCode, Str};
+use crate::types::NodeId;
 use crate::types::version::{FEATURE_NAME, Feature, MetadataVersion};
 
 /// Clients since this version can read a supported feature whose lowest level is 0; older Java
@@ -16,6 +18,9 @@ const FEATURES_FROM_ZERO_SINCE: i16 = 4;
 /// The feature from which clients learn that they may use KIP-890. It is not stored: it follows
 /// the metadata version.
 pub(super) const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
+
+/// The feature that stands for KIP-848 groups, which are always served.
+pub(super) const GROUP_VERSION: (&str, i16) = ("group.version", 1);
 
 /// Characters of a client's software name or version that may stand at neither end.
 const INNER_CHARACTERS: [char; 2] = ['-', '.'];
@@ -37,29 +42,29 @@ pub(in crate::kafka) fn refuse_version(call: &Call) -> Answer {
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,
-    request: ApiVersionsRequest,
+    request: ApiVersionsRequestV5,
 ) -> ApiVersionsResponse {
-    if call.version >= 3
-        && !(is_software_name(&request.client_software_name)
-            && is_software_name(&request.client_software_version))
-    {
-        let error_code = ErrorCode::InvalidRequest;
-        return ApiVersionsResponse { error_code, ..Default::default() };
+    let refusal = |error_code| ApiVersionsResponse { error_code, ..Default::default() };
+    let names_software = is_software_name(&request.client_software_name)
+        && is_software_name(&request.client_software_version);
+    let names_node = request.node_id != NodeId::NONE;
+    if (call.version >= 3 && !names_software) || request.cluster_id.is_some() != names_node {
+        return refusal(ErrorCode::InvalidRequest);
     }
     let image = broker.context.metadata.image();
-    // Nothing finalized means that no epoch is known either: clients then ignore the list.
+    if let Some(cluster) = &request.cluster_id
+        && (cluster.as_str() != image.cluster_id().to_string()
+            || request.node_id != broker.context.node_id)
+    {
+        return refusal(ErrorCode::RebootstrapRequired);
+    }
     let has_transactions = image.state().metadata_version().supports(Feature::Transactions);
     let features = image.state().features().chain(has_transactions.then_some(TRANSACTION_VERSION));
-    let finalized: Vec<_> = features.map(finalized_feature).collect();
-    let epoch = if finalized.is_empty() {
-        -1
-    } else {
-        i64::try_from(image.applied_count()).unwrap_or(i64::MAX)
-    };
+    let finalized: Vec<_> = features.chain([GROUP_VERSION]).map(finalized_feature).collect();
     ApiVersionsResponse {
         api_keys: all_served().map(row).collect(),
         supported_features: supported_features(call.version),
-        finalized_features_epoch: epoch,
+        finalized_features_epoch: i64::try_from(image.applied_count()).unwrap_or(i64::MAX),
         finalized_features: finalized,
         ..Default::default()
     }
@@ -86,9 +91,10 @@ fn finalized_feature((name, level): (&str, i16)) -> FinalizedFeatureKey {
 /// Features of which this binary knows levels.
 fn supported_features(version: i16) -> Vec<SupportedFeatureKey> {
     // Name, lowest and highest level.
-    const FEATURES: [(&str, i16, i16); 2] = [
+    const FEATURES: [(&str, i16, i16); 3] = [
         (FEATURE_NAME, MetadataVersion::INITIAL.level(), MetadataVersion::LATEST.level()),
         (TRANSACTION_VERSION.0, 0, TRANSACTION_VERSION.1),
+        (GROUP_VERSION.0, 0, GROUP_VERSION.1),
     ];
     FEATURES
         .iter()
@@ -202,7 +208,7 @@ mod tests {
         assert_eq!(header.correlation_id, 7);
         assert_eq!(response.error_code, ErrorCode::UnsupportedVersion);
         let [row] = &response.api_keys[..] else { panic!("one row: {response:?}") };
-        assert_eq!((row.api_key, row.min_version, row.max_version), (18, 0, 4));
+        assert_eq!((row.api_key, row.min_version, row.max_version), (18, 0, 5));
     }
 
     #[test]

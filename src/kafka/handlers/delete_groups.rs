@@ -4,23 +4,20 @@ use super::groups;
 use crate::coordinator::{Request, Response};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::protocol::messages::delete_groups::{
-    DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup,
+    DeleteGroupsRequestV3, DeleteGroupsResponseV3, DeletedGroupV3,
 };
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,
-    request: DeleteGroupsRequest,
-) -> DeleteGroupsResponse {
+    request: DeleteGroupsRequestV3,
+) -> DeleteGroupsResponseV3 {
     let open = |response| match response {
-        Response::DeleteGroup(group) => Some(group),
+        Response::DeleteGroup(group) => Some(DeletedGroupV3::new(group.group_id, group.error_code)),
         _ => None,
     };
-    let missing =
-        |group_id, error_code| DeletedGroup { group_id, error_code, ..Default::default() };
-    let results =
-        groups::ask_each(broker, call, request.groups_names, Request::DeleteGroup, open, missing)
-            .await;
-    DeleteGroupsResponse { results, ..Default::default() }
+    let (names, missing) = (request.groups_names, DeletedGroupV3::new);
+    let results = groups::ask_each(broker, call, names, Request::DeleteGroup, open, missing).await;
+    DeleteGroupsResponseV3 { results, ..Default::default() }
 }

@@ -62,6 +62,9 @@ pub(in crate::kafka) async fn handle(
             return Outcome::Answer(call.answer::<FetchRequest>(&response));
         }
     };
+    if call.version >= TOPIC_IDS_SINCE && plan.has_session() {
+        note_names(broker, &request, &plan);
+    }
     let (rows, lease) = if is_replica(call.version, &request) {
         (refuse_replica(broker, &mut plan), None)
     } else {
@@ -69,6 +72,23 @@ pub(in crate::kafka) async fn handle(
     };
     let response = respond(broker, call, plan, rows);
     Outcome::Answer(call.paid_answer::<FetchRequest>(&response, lease))
+}
+
+/// Lets the session tell a deleted topic from one that it never knew, as Kafka's does.
+fn note_names(broker: &Broker, request: &FetchRequest, plan: &Plan) {
+    let image = broker.context.metadata.image();
+    for topic in &request.topics {
+        let Some(known) = image.topic_by_id(topic.topic_id) else { continue };
+        for partition in &topic.partitions {
+            plan.watch.note_name((TopicRef::Id(topic.topic_id), partition.partition), &known.name);
+        }
+    }
+    // A request may add and forget the same partition.
+    for topic in &request.forgotten_topics_data {
+        for index in &topic.partitions {
+            plan.watch.forget(&(TopicRef::Id(topic.topic_id), *index));
+        }
+    }
 }
 
 /// One partition of an answer.
@@ -200,7 +220,8 @@ async fn fetch(
     let deadline = Instant::now() + Duration::from_millis(u64::from(wait_ms));
     let isolation = Isolation::from_wire(request.isolation_level);
     let rack = &*request.rack_id;
-    let reader = Reader { broker, call, version: call.version, isolation, rack };
+    let watch = Arc::clone(&plan.watch);
+    let reader = Reader { broker, call, version: call.version, isolation, rack, watch: &watch };
     let memory_deadline = deadline.max(Instant::now() + MEMORY_WAIT_MIN);
     let limits = Limits { bytes_max, is_over_quota: quota_bytes == 0, memory_deadline };
 

@@ -13,8 +13,11 @@ use crate::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
-use crate::types::PartitionIndex;
 use crate::types::bounds::HORIZON_TAG;
+use crate::types::{NodeId, PartitionIndex};
+
+/// The replica id of tools that compare replicas. Any replica responds, from its whole log.
+const DEBUGGING_REPLICA: NodeId = NodeId(-2);
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -24,7 +27,8 @@ pub(in crate::kafka) async fn handle(
 ) -> ListOffsetsResponse {
     read_only::settle_session(broker).await;
     let image = broker.context.metadata.image();
-    let isolation = Isolation::from_wire(request.isolation_level);
+    let isolation = (request.replica_id != DEBUGGING_REPLICA)
+        .then(|| Isolation::from_wire(request.isolation_level));
     let mut times_asked: HashMap<(&str, PartitionIndex), usize> = HashMap::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
@@ -80,19 +84,24 @@ fn row(
     }
 }
 
+/// Without an isolation level, the request is for this replica's own log.
 async fn look_up(
     broker: &Broker,
     call: &Call,
     image: &Image,
     name: &str,
     asked: &ListOffsetsPartition,
-    isolation: Isolation,
+    isolation: Option<Isolation>,
 ) -> Result<ListedOffset, ErrorCode> {
     let version = call.version;
     let spec = OffsetSpec::from_wire(asked.timestamp)
         .filter(|spec| version >= first_version(*spec))
         .ok_or(ErrorCode::UnsupportedVersion)?;
     let partition = common::hosted_by_name(&broker.context, image, name, asked.partition_index)?;
+    let Some(isolation) = isolation else {
+        let listed = partition.list_local_offset(spec, asked.current_leader_epoch).await;
+        return listed.map_err(|error| errors::list_offsets_code(&error, version));
+    };
     if let Some(mode) = Mode::of(broker, call).filter(|mode| mode.covers(&partition)) {
         mode.check_epoch(image, &partition, asked.current_leader_epoch)?;
         return partition.list_known_offset(spec, isolation).await.map_err(|error| {

@@ -101,9 +101,14 @@ fn append(
     let name = TopicPartition::new(name.clone(), data.index);
     let partition = common::hosted(&broker.context, &image, &name)?;
     let batches = data.records.as_deref().unwrap_or_default();
-    let appended = partition
-        .restore(batches)
-        .map_err(|error| errors::produce_failure(&error, call.version))?;
+    let appended = partition.restore(batches).map_err(|error| {
+        match errors::produce_failure(&error, call.version) {
+            ProduceFailure { code: code @ ErrorCode::RecordListTooLarge, .. } => {
+                failure(code, "the request would create too many segments; split it".to_owned())
+            }
+            other => other,
+        }
+    })?;
     Metrics::add(&broker.context.metrics.produce_bytes, batches.len() as u64);
     common::count_produced(&name.topic, &appended, batches.len() as u64);
     Ok((partition, appended))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::api_versions::TRANSACTION_VERSION;
+use super::api_versions::{GROUP_VERSION, TRANSACTION_VERSION};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::metadata::Image;
@@ -75,12 +75,19 @@ fn check(image: &Image, asked: &FeatureUpdateKey, version: i16) -> Outcome {
         return refuse(ErrorCode::InvalidRequest, format!("there is no kind of upgrade {kind}"));
     }
     let (name, wanted) = (&*asked.feature, asked.max_version_level);
+    if name == GROUP_VERSION.0 {
+        if wanted == GROUP_VERSION.1 {
+            return Ok(());
+        }
+        let message = format!("feature '{name}' is always at {}", GROUP_VERSION.1);
+        return refuse(ErrorCode::InvalidUpdateVersion, message);
+    }
     if name == TRANSACTION_VERSION.0 {
         let message = format!("feature '{name}' cannot be set; it follows {FEATURE_NAME}");
         return refuse(ErrorCode::InvalidUpdateVersion, message);
     }
     if name != FEATURE_NAME {
-        let message = format!("feature '{name}' is not supported; the only one is {FEATURE_NAME}");
+        let message = format!("feature '{name}' is not supported; only {FEATURE_NAME} can be set");
         return refuse(ErrorCode::InvalidUpdateVersion, message);
     }
     let now = image.state().metadata_version().level();
@@ -98,7 +105,8 @@ fn check(image: &Image, asked: &FeatureUpdateKey, version: i16) -> Outcome {
 
 async fn propose(broker: &Broker, request: &UpdateFeaturesRequest) -> Outcome {
     let level = |row: &FeatureUpdateKey| (row.feature.as_str().to_owned(), row.max_version_level);
-    let levels = request.feature_updates.iter().map(level).collect();
+    let stored = request.feature_updates.iter().filter(|row| row.feature != GROUP_VERSION.0);
+    let levels = stored.map(level).collect();
     let update = UpdateFeatures { levels, validate_only: request.validate_only };
     match broker.context.metadata.propose(Command::UpdateFeatures(update)).await {
         Ok(Response::UpdateFeatures(results)) => results.into_iter().try_for_each(|result| {

@@ -12,7 +12,7 @@ use crate::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
 use crate::protocol::messages::delete_groups::{
-    DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup,
+    DeleteGroupsRequestV3, DeleteGroupsResponseV3, DeletedGroupV3,
 };
 use crate::protocol::messages::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
@@ -171,14 +171,10 @@ pub(in crate::kafka) fn list_groups(
 
 pub(in crate::kafka) fn delete_groups(
     call: &Call,
-    request: &mut DeleteGroupsRequest,
-) -> Verdict<DeleteGroupsResponse> {
+    request: &mut DeleteGroupsRequestV3,
+) -> Verdict<DeleteGroupsResponseV3> {
     let refused = take_refused(&mut request.groups_names, |group| {
-        denies(call, Operation::Delete, group).then(|| DeletedGroup {
-            group_id: group.clone(),
-            error_code: DENIED,
-            ..Default::default()
-        })
+        denies(call, Operation::Delete, group).then(|| DeletedGroupV3::new(group.clone(), DENIED))
     });
-    Verdict::then(|response: &mut DeleteGroupsResponse| response.results.extend(refused))
+    Verdict::then(|response: &mut DeleteGroupsResponseV3| response.results.extend(refused))
 }

@@ -58,6 +58,9 @@ pub(in crate::kafka) fn offset_for_leader_epoch(
     call: &Call,
     request: &mut OffsetForLeaderEpochRequest,
 ) -> Verdict<OffsetForLeaderEpochResponse> {
+    if call.access.allows(Operation::ClusterAction, Resource::CLUSTER) {
+        return Verdict::Allow;
+    }
     let refused = take_refused(&mut request.topics, |topic| {
         let rows = topic.partitions.iter().map(|asked| EpochEndOffset {
             partition: asked.partition,

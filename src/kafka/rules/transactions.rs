@@ -2,7 +2,7 @@
 
 use super::{Verdict, groups, require, take_refused};
 use crate::kafka::dispatch::Call;
-use crate::kafka::handlers::add_partitions_to_txn::BATCHED_SINCE;
+use crate::kafka::handlers::add_partitions_to_txn::{BATCHED_SINCE, is_barred};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::add_offsets_to_txn::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
@@ -78,7 +78,9 @@ pub(in crate::kafka) fn add_partitions(
     let rows = request.v3_and_below_topics.iter().map(|topic| {
         let partition_error_code = if !owns_id {
             DENIED
-        } else if call.access.may(Operation::Write, Resource::topic(&topic.name)) {
+        } else if !is_barred(call.version, &topic.name)
+            && call.access.may(Operation::Write, Resource::topic(&topic.name))
+        {
             ErrorCode::OperationNotAttempted
         } else {
             is_denied = true;

@@ -158,7 +158,7 @@ every_api! {
 #[test]
 fn trap_1_versions_half_supported_ranges() {
     // Every version that is served is covered above, but for those that the witness does not know;
-    // for these, see `golden`.
+    // for these, see `golden`, and `parity` in the wire tests.
     let covered = covered();
     let mut without_witness = Vec::new();
     for api in ours::all_served() {
@@ -171,7 +171,9 @@ fn trap_1_versions_half_supported_ranges() {
         (ApiKey::ListOffsets, 11),
         (ApiKey::OffsetCommit, 10),
         (ApiKey::OffsetFetch, 10),
+        (ApiKey::ApiVersions, 5),
         (ApiKey::DescribeLogDirs, 5),
+        (ApiKey::DeleteGroups, 3),
         (ApiKey::WriteTxnMarkers, 2),
         (ApiKey::TxnOffsetCommit, 6),
     ];

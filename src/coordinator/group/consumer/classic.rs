@@ -25,6 +25,7 @@ use crate::protocol::messages::leave_group::{
 use crate::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use crate::protocol::{ErrorCode, Str};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 
 /// From this version on several members leave at once.
 const MANY_LEAVE_FROM: i16 = 3;
@@ -110,6 +111,9 @@ impl Groups {
         let Some(Group::Consumer(group)) = self.groups.get(&name) else {
             return Err(fail(ErrorCode::UnknownMemberId));
         };
+        if !self.config.may_upgrade && !self.config.may_downgrade {
+            return Err(fail(ErrorCode::InconsistentGroupProtocol));
+        }
         let is_new = request.member_id.is_empty();
         let id = match is_new {
             true => {
@@ -263,19 +267,21 @@ impl Groups {
             vec![LeavingMember { member_id: request.member_id, ..Default::default() }]
         };
         let mut members = Vec::with_capacity(leaving.len());
-        let mut has_left = false;
+        let mut left = BTreeSet::new();
         for LeavingMember { member_id, group_instance_id, .. } in leaving {
             let known = self.leaving_member(&name, &member_id, group_instance_id.as_ref());
-            if let Ok(id) = &known {
-                self.forget_member(step, &name, id);
-                has_left = true;
-            }
+            left.extend(known.clone());
             let error_code = known.err().unwrap_or(ErrorCode::None);
             let row = LeftMember { member_id, group_instance_id, error_code, ..Default::default() };
             members.push(row);
         }
-        if has_left {
-            self.after_members_left(step, &name);
+        // A member of the new protocol goes last, so that the group can then become classic.
+        let is_new = |id: &&Str| self.consumer_member(&name, id).is_some_and(|it| !it.is_classic());
+        if let Some(last) = left.iter().find(is_new).or(left.first()).cloned() {
+            for id in left.iter().filter(|id| **id != last) {
+                self.forget_member(step, &name, id);
+            }
+            self.fence_member(step, &name, &last);
         }
         let first = members.first().map_or(ErrorCode::None, |member| member.error_code);
         Response::LeaveGroup(LeaveGroupResponse {
@@ -285,7 +291,8 @@ impl Groups {
         })
     }
 
-    /// Who leaves: an operator may name a static member without its id.
+    /// Who leaves: an operator may remove a member of either protocol, and name a static one
+    /// without its id.
     fn leaving_member(
         &self,
         name: &Str,
@@ -297,7 +304,7 @@ impl Groups {
         };
         let holder = instance.and_then(|instance| group.statics.get(instance));
         let id = if id.is_empty() { holder.unwrap_or(id) } else { id };
-        self.classic_member(name, id, instance.map(|it| &**it)).map(|_| id.detach())
+        group.check_member(id, instance.map(|it| &**it)).map(|()| id.detach())
     }
 
     /// A member that speaks the classic protocol, with its group's epoch.

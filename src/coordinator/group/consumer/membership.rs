@@ -10,6 +10,8 @@ use crate::coordinator::group::step::Step;
 use crate::coordinator::group::timers::Timer;
 use crate::coordinator::group::{Group, Groups};
 use crate::protocol::Str;
+use crate::types::TopicId;
+use std::collections::BTreeSet;
 
 impl Groups {
     /// The group, if the broker assigns in it.
@@ -38,12 +40,14 @@ impl Groups {
         wish: Option<MemberValue>,
         owned: Option<&Partitions>,
     ) -> bool {
+        let mut is_resubscribed = false;
         if let Some(wish) = wish {
             let old = self.consumer_member(group, id).filter(|member| member.is_known);
             let had_pattern = old.is_some_and(|old| old.wish.pattern.is_some());
             let is_other_pattern = old.is_none_or(|old| old.wish.pattern != wish.pattern);
             let is_other = is_other_pattern || old.is_none_or(|old| old.wish.topics != wish.topics);
             let has_pattern = wish.pattern.is_some();
+            is_resubscribed = is_other;
             let assignor = self.assignor_of(group);
             let (name, member) = (group.clone(), id.clone());
             self.write(step, &Record::Member { group: name, member, value: Some(wish) });
@@ -61,7 +65,30 @@ impl Groups {
         self.note_viewer(step, group, id);
         self.refresh_topics(step, group);
         self.refresh_target(step, group);
-        self.reconcile_member(step, group, id, owned).unwrap_or(false)
+        let is_reassigned = self.reconcile_member(step, group, id, owned).unwrap_or(false);
+        let has_lost = is_resubscribed && self.revoke_unsubscribed(step, group, id).is_some();
+        is_reassigned || has_lost
+    }
+
+    /// A member that is giving up partitions gets no new assignment until it is done, but loses the
+    /// topics that it no longer subscribes to at once. `None` if that changes nothing.
+    fn revoke_unsubscribed(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) -> Option<()> {
+        let Some(Group::Consumer(group)) = self.groups.get(name) else { return None };
+        let member = group.members.get(id).filter(|member| member.is_revoking())?;
+        let pattern = member.wish.pattern.as_ref().and_then(|pattern| group.patterns.get(pattern));
+        let names = member.wish.topics.iter().chain(pattern.into_iter().flat_map(|it| &it.topics));
+        let subscribed: BTreeSet<TopicId> =
+            names.filter_map(|name| Some(step.topics.by_name(name)?.id)).collect();
+        let mut current = member.current.clone()?;
+        let (kept, lost): (Partitions, Partitions) =
+            current.assigned.iter().copied().partition(|(topic, _)| subscribed.contains(topic));
+        if lost.is_empty() {
+            return None;
+        }
+        current.assigned = kept;
+        current.revoking.extend(lost);
+        self.write_current(step, name, id, &current);
+        Some(())
     }
 
     fn assignor_of(&self, group: &str) -> Option<String> {
@@ -84,7 +111,7 @@ impl Groups {
         let nothing = Partitions::new();
         let target = member.target.as_ref().unwrap_or(&nothing);
         let before = member.current.clone().unwrap_or_default();
-        let is_held = |partition: &_| group.is_held(partition);
+        let is_held = |partition: &_| group.is_held_by_other(partition, &before);
         let next = reconcile(&before, group.target_epoch, target, owned, is_held);
         let next = next.filter(|next| Some(next) != member.current.as_ref())?;
         let is_classic = member.is_classic();

@@ -54,6 +54,9 @@ impl Groups {
                     "the group is classic, and group.consumer.migration.policy keeps it so",
                 );
             }
+            if group.members().values().any(has_user_data) {
+                return refuse("the group's assignor keeps its own data, which would be lost");
+            }
             let Some(found) = migrants_of(group, step.topics) else {
                 return refuse("the group's members sent metadata that this broker cannot decode");
             };
@@ -161,6 +164,12 @@ impl Groups {
         self.write(step, &Record::ConsumerGroup { group: name.clone(), value: None });
         self.timers.clear(&Timer::Patterns { group: name.clone() });
     }
+}
+
+/// Only a custom assignor, such as that of Kafka Streams, puts data into an assignment.
+fn has_user_data(member: &ClassicMember) -> bool {
+    let assignment = Assignment::parse(&member.assignment);
+    assignment.is_some_and(|(_, it)| it.user_data.is_some_and(|data| !data.is_empty()))
 }
 
 /// The members of a classic group as the consumer group will have them; nothing if one of them says

@@ -9,7 +9,7 @@ use crate::types::mutant::Mutant;
 /// What a member has after it was heard of.
 ///
 /// `owned` is what it says to have in its hands; nothing means that this has not changed since it
-/// said so last, and so that it has given up nothing. `is_held` says whether any member may have a
+/// said so last, and so that it has given up nothing. `is_held` says whether another member may have a
 /// partition. Gives nothing when a newer release left the member in a state that we do not know: it
 /// has to come back with empty hands.
 pub(super) fn reconcile(
@@ -24,10 +24,8 @@ pub(super) fn reconcile(
     };
     let epoch = match current.state {
         State::Stable if current.epoch == target_epoch => return Some(current.clone()),
-        State::Stable | State::Waiting => current.epoch,
         State::Revoking if still_has(&current.revoking) => return Some(current.clone()),
-        // What it had to give up for its old epoch is given up.
-        State::Revoking => current.epoch.saturating_add(1),
+        State::Stable | State::Waiting | State::Revoking => current.epoch,
         State::Unknown if owned.is_some_and(Partitions::is_empty) => target_epoch,
         State::Unknown => return None,
     };

@@ -112,9 +112,9 @@ impl ConsumerGroup {
         member.check_epoch(epoch)
     }
 
-    /// Whether a member may commit offsets in a transaction. A producer learns of new member epochs
-    /// late, so an older one is valid for partitions that the member has held since (KIP-1251).
-    pub(in crate::coordinator::group) fn check_txn_commit(
+    /// Whether a member may commit these offsets. A commit can race with a new member epoch,
+    /// so an older one is valid for partitions that the member has held since (KIP-1251).
+    pub(in crate::coordinator::group) fn check_commit_of(
         &self,
         id: &str,
         epoch: i32,
@@ -182,6 +182,12 @@ impl ConsumerGroup {
     /// Whether any member may have this partition.
     pub(super) fn is_held(&self, partition: &Partition) -> bool {
         self.holders.contains_key(partition)
+    }
+
+    /// Whether a member other than this one may have the partition.
+    pub(super) fn is_held_by_other(&self, partition: &Partition, own: &Current) -> bool {
+        let is_own = own.assigned.contains(partition) || own.revoking.contains(partition);
+        self.holders.get(partition).is_some_and(|holders| *holders > u32::from(is_own))
     }
 
     /// Names of the topics that members name, without those of patterns.

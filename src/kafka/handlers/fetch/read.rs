@@ -11,7 +11,7 @@ use crate::kafka::budget::Lease;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::kafka::fetch_session::{PartitionKey, TopicRef, Wanted};
-use crate::kafka::fetch_watch::Basis;
+use crate::kafka::fetch_watch::{Basis, Watch};
 use crate::kafka::read_only::{self, Mode};
 use crate::kafka::view::{LeaderHint, View};
 use crate::limits;
@@ -55,6 +55,7 @@ pub(super) struct Reader<'a> {
     pub(super) isolation: Isolation,
     /// Where the client is; empty if it does not say.
     pub(super) rack: &'a str,
+    pub(super) watch: &'a Watch,
 }
 
 impl Reader<'_> {
@@ -146,7 +147,7 @@ impl Reader<'_> {
         let name = match resolve(image, key) {
             Ok(name) if self.call.access.may_read(&name.topic) => name,
             Ok(_) => return Row::failed(key, ErrorCode::TopicAuthorizationFailed),
-            Err(code) => return Row::failed(key, code),
+            Err(code) => return Row::failed(key, self.deleted(image, key).unwrap_or(code)),
         };
         let limit = usize::try_from(wanted.bytes_max).unwrap_or(0);
         let request = ReadRequest {
@@ -178,6 +179,16 @@ impl Reader<'_> {
             }
             Err(code) => self.failed(image, key, &name, code),
         }
+    }
+
+    /// The error for a topic that was deleted after the session added it.
+    fn deleted(&self, image: &Image, key: &PartitionKey) -> Option<ErrorCode> {
+        let name = TopicPartition::new(self.watch.name_of(key)?, key.1);
+        Some(match image.partition(&name) {
+            _ if !self.call.access.may_read(&name.topic) => ErrorCode::TopicAuthorizationFailed,
+            Some(_) => ErrorCode::InconsistentTopicId,
+            None => ErrorCode::UnknownTopicOrPartition,
+        })
     }
 
     /// Reads in read-only mode.
