@@ -7,6 +7,10 @@ from pair import Difference
 
 #: By name, and by id.
 UNKNOWN_TOPIC = {3, 100}
+#: For a topic, a group, the cluster, and a transactional id.
+DENIED = {29, 30, 31, 53}
+#: The number of the operation.
+DESCRIBE = 8
 
 
 def codes(one: Difference, api: str, kafka: set[int], purlin: set[int]) -> bool:
@@ -18,9 +22,18 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
         one.path.endswith("ErrorCode") and one.kafka == -1 and one.purlin != 0
     ),
     "Several faults in one request": lambda one: (
-        codes(one, "Produce", UNKNOWN_TOPIC, {21})
+        codes(one, "Produce", UNKNOWN_TOPIC | DENIED, {21})
         or codes(one, "TxnOffsetCommit", UNKNOWN_TOPIC, {47, 48, 90, 120})
         or codes(one, "IncrementalAlterConfigs", {40}, {42})
+        or (one.api.endswith(("AlterConfigs", "Topics", "Partitions")) and codes(one, one.api, {42}, DENIED))
+        or (one.path.endswith("+]") and one.kafka is None and one.purlin.get("ErrorCode") in DENIED)
+    ),
+    "DeleteTopics of a missing topic, with Describe but not Delete": lambda one: codes(one, "DeleteTopics", {3}, {29}),
+    "A caller's own rights on the cluster, without Describe": lambda one: (
+        one.path == ".ClusterAuthorizedOperations" and one.kafka == 0 and not one.purlin & 1 << DESCRIBE
+    ),
+    "Classic members after another member leaves a KIP-848 group": lambda one: (
+        one.request.get("GroupId", "").startswith("Mixed") and codes(one, "Heartbeat", {0}, {27})
     ),
     "Aborted transactions in a Fetch response": lambda one: (
         ".AbortedTransactions[" in one.path

@@ -15,10 +15,13 @@ IGNORED = {
     *("Port", "ClusterId", "LastTimestamp", "TransactionStartTimeMs"),
 }
 #: Fields whose values each broker draws for itself, by the kind of id.
-IDS = {"TopicId": "topic", "ProducerId": "producer", "MemberId": "member", "Leader": "member"}
-GROUP_EPOCHS = {"MemberEpoch", "GroupEpoch", "AssignmentEpoch", "GenerationIdOrMemberEpoch"}
+IDS = {"TopicId": "topic", "ProducerId": "producer", "MemberId": "member", "Leader": "member", "SessionId": "session"}
+GROUP_EPOCHS = {"MemberEpoch", "GroupEpoch", "AssignmentEpoch", "GenerationIdOrMemberEpoch", "GenerationId"}
 #: Lists have no order. These fields identify an entry.
-KEYS = ("Name", "Topic", "ResourceType", "ResourceName", "GroupId", "TransactionalId", "PartitionIndex", "Partition")
+KEYS = (
+    *("Name", "Topic", "ResourceType", "ResourceName", "GroupId", "TransactionalId", "PartitionIndex", "Partition"),
+    *("ClientId", "Key", "PatternType", "Principal", "Host", "Operation", "PermissionType"),
+)
 #: Requests that change nothing, and so can be repeated until both brokers have caught up.
 READS = ("Describe", "List", "Fetch", "Metadata", "OffsetFetch", "OffsetForLeaderEpoch")
 #: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR.
@@ -38,6 +41,26 @@ class Difference:
     def __str__(self) -> str:
         values = f"Kafka {self.kafka!r:.300}, Purlin {self.purlin!r:.300}"
         return f"{self.api} v{self.version} {self.path}: {values}\n    request: {self.request!r:.700}"
+
+
+#: A connection to Kafka, and one to Purlin.
+Clients = tuple[Client, Client]
+
+
+@dataclasses.dataclass(frozen=True)
+class Sent:
+    """A request whose responses have not been read."""
+
+    clients: Clients
+    api: str
+    version: int
+    request: Message
+
+    def receive(self) -> list[Message]:
+        try:
+            return [merge_topics(client.receive(self.api, self.version)) for client in self.clients]
+        except TimeoutError as error:
+            raise Diverged(f"no response to {self.api} v{self.version} {self.request}") from error
 
 
 class Diverged(Exception):
@@ -66,16 +89,31 @@ def succeeded(response: Message) -> bool:
     return not any(values(response, "ErrorCode")) and "Closed" not in response
 
 
+def merge_topics(response: Message) -> Message:
+    """A Fetch response lists a topic again if its session serves other partitions in between."""
+    if "SessionId" not in response:
+        return response
+    topics: dict[Any, Message] = {}
+    for topic in response["Responses"]:
+        merged = topics.setdefault(topic.get("Topic") or topic.get("TopicId"), topic | {"Partitions": []})
+        merged["Partitions"] += topic["Partitions"]
+    return response | {"Responses": list(topics.values())}
+
+
 class Pair:
     """Requests and responses use Kafka's ids; they are translated for Purlin."""
 
-    def __init__(self, kafka: Client, purlin: Client, explain: Callable[[Difference], str | None]) -> None:
-        self.clients, self.explain = (kafka, purlin), explain
+    def __init__(self, admin: Clients, user: Clients, explain: Callable[[Difference], str | None]) -> None:
+        #: Of a super user, and of a user whom ACLs restrict.
+        self.clients, self.user = admin, user
+        #: The connections that requests use by default.
+        self.current = admin
+        self.explain = explain
         self.ids: dict[tuple[str, Any], Any] = {}
         self.random = random.Random()
         self.barriers = itertools.count(time.time_ns() // 1000)
-        #: Kafka's consumer groups start counting epochs at 1, and Purlin's at 0.
-        self.epoch_lead = 0
+        #: Kafka's consumer groups start counting epochs at 1, and Purlin's at 0. None adopts the next lead.
+        self.epoch_lead: int | None = 0
         self.requests = 0
         self.known: set[str] = set()
         self.log: list[str] = []
@@ -89,7 +127,7 @@ class Pair:
         if isinstance(message, list):
             return [self.translate(item) for item in message]
         if name in GROUP_EPOCHS and message > 0:
-            return message - self.epoch_lead
+            return max(message - (self.epoch_lead or 0), 1)
         return self.ids.get((IDS[name], message), message) if name in IDS else message
 
     def compare(self, kafka: Any, purlin: Any, path: str) -> Iterator[tuple[str, Any, Any]]:
@@ -105,7 +143,9 @@ class Pair:
             ours, theirs = self.keyed(purlin, lambda item: item), self.keyed(kafka, self.translate)
             for key in sorted(ours.keys() | theirs.keys()):
                 yield from self.compare(theirs.get(key), ours.get(key), f"{path}[{key}]")
-        elif name in IDS and {kafka, purlin}.isdisjoint({None, -1, "", NO_ID}):
+        elif name in GROUP_EPOCHS and self.epoch_lead is None and min(kafka, purlin) > 0:
+            self.epoch_lead = kafka - purlin
+        elif name in IDS and {kafka, purlin}.isdisjoint({None, 0 if name == "SessionId" else -1, "", NO_ID}):
             if self.ids.setdefault((IDS[name], kafka), purlin) != purlin:
                 yield path, kafka, purlin
         elif self.translate(kafka, name) != purlin and not (name == "LogAppendTimeMs" and min(kafka, purlin) > 0):
@@ -124,24 +164,45 @@ class Pair:
             entries[key] = item
         return entries
 
-    def call(self, api: str, request: Message, oldest: int = 0, newest: int = 99) -> Message:
-        """Uses a random version that both serve, and returns Kafka's response."""
+    def version(self, api: str, oldest: int = 0, newest: int = 99) -> int:
+        """A random version that both serve."""
         served = self.versions[self.clients[0].schemas[api + "Request"]["apiKey"]]
-        version = self.random.choice(sorted(one for one in served if oldest <= one <= newest))
+        return self.random.choice(sorted(one for one in served if oldest <= one <= newest))
+
+    def connect(self, client_id: str) -> Clients:
+        """New connections, for requests that block."""
+        kafka, purlin = (Client(one.address, one.schemas, client_id, one.login) for one in self.current)
+        return kafka, purlin
+
+    def send(self, clients: Clients, api: str, version: int, request: Message) -> Sent:
         self.requests += 1
-        for pause in (0, 0.02, 0.1, 0.5) if api.startswith(READS) else (0,):
-            time.sleep(pause)
-            kafka = self.clients[0].call(api, version, request)
-            purlin = self.clients[1].call(api, version, self.translate(request))
-            found = [Difference(api, version, request, *one) for one in self.compare(kafka, purlin, "")]
-            unexplained = [one for one in found if not self.explain(one)]
-            if not unexplained:
-                break
-        self.log.append(f"{api} v{version} {request!r:.400} -> {list(values(kafka, 'ErrorCode'))}")
+        clients[0].send(api, version, request)
+        clients[1].send(api, version, self.translate(request))
+        return Sent(clients, api, version, request)
+
+    def differences(self, sent: Sent, kafka: Message, purlin: Message) -> list[Difference]:
+        return [Difference(sent.api, sent.version, sent.request, *one) for one in self.compare(kafka, purlin, "")]
+
+    def judge(self, sent: Sent, kafka: Message, purlin: Message) -> Message:
+        """Fails on a difference that is not documented, and returns Kafka's response."""
+        found = self.differences(sent, kafka, purlin)
+        outcome = [*values(kafka, "ErrorCode"), *values(kafka, "GenerationId"), *values(kafka, "MemberEpoch")]
+        self.log.append(f"{sent.clients[0].client_id}: {sent.api} v{sent.version} {sent.request!r:.400} -> {outcome}")
         self.known.update(filter(None, map(self.explain, found)))
-        if unexplained:
+        if unexplained := [one for one in found if not self.explain(one)]:
             raise Diverged("\n  ".join(map(str, unexplained[:4])))
         return kafka
+
+    def call(self, api: str, request: Message, oldest: int = 0, newest: int = 99, on: Clients | None = None) -> Message:
+        """Uses a random version that both serve, and returns Kafka's response."""
+        version = self.version(api, oldest, newest)
+        for pause in (0, 0.02, 0.1, 0.5) if api.startswith(READS) and "SessionId" not in request else (0,):
+            time.sleep(pause)
+            sent = self.send(on or self.current, api, version, request)
+            responses = sent.receive()
+            if all(map(self.explain, self.differences(sent, *responses))):
+                break
+        return self.judge(sent, *responses)
 
     def settle_metadata(self) -> None:
         """Kafka responds before its broker has applied a change. Once a second, later change is

@@ -58,6 +58,9 @@ class Sequence:
     def steps(self) -> list[Callable[[], Any]]:
         raise NotImplementedError
 
+    def close(self) -> None:
+        """Releases what would outlive the sequence."""
+
     def pick(self, *choices: Any) -> Any:
         return self.random.choice(choices)
 
@@ -92,7 +95,8 @@ class Sequence:
     def list_offsets(self, timestamp: int, oldest: int) -> None:
         topic, _, partition = self.place()
         topics = [{"Name": topic, "Partitions": [{"PartitionIndex": partition, "Timestamp": timestamp}]}]
-        self.call("ListOffsets", {"ReplicaId": -1, "IsolationLevel": self.pick(0, 1), "Topics": topics}, oldest)
+        request = {"ReplicaId": self.mostly(-1, -2), "IsolationLevel": self.pick(0, 1), "Topics": topics}
+        self.call("ListOffsets", request, oldest)
 
     def offsets(self) -> list[Message]:
         topic, topic_id, partition = self.place()
@@ -299,7 +303,7 @@ class Groups(Sequence):
         topics = [{"Name": topic, "Partitions": [{"PartitionIndex": partition}]}]
         self.call("OffsetDelete", {"GroupId": self.mostly(self.name, "missing", ""), "Topics": topics})
         if self.pick(False, False, True):
-            self.call("DeleteGroups", {"GroupsNames": [self.mostly(self.name, "missing")]})
+            self.call("DeleteGroups", {"GroupsNames": [self.mostly(self.name, "missing", "")]})
 
 
 class ClassicGroups(Groups):
@@ -402,7 +406,8 @@ class Transactions(Sequence):
                 break
 
     def add_partition(self, place: tuple[str, bytes, int]) -> None:
-        request = self.identity() | {"Topics": [{"Name": place[0], "Partitions": [place[2]]}]}
+        internal = self.mostly([], [{"Name": "__consumer_offsets", "Partitions": [0]}])
+        request = self.identity() | {"Topics": [{"Name": place[0], "Partitions": [place[2]]}, *internal]}
         self.call("AddPartitionsToTxn", {"V3AndBelow" + key: value for key, value in request.items()}, 0, 3)
 
     def add_offsets(self) -> None:
@@ -449,6 +454,3 @@ class TransactionsV2(Transactions):
 
     def add_offsets(self) -> None:
         pass
-
-
-KINDS = [Topics, Configs, Records, ClassicGroups, ConsumerGroups, Transactions, TransactionsV2]

@@ -3,6 +3,7 @@
 import gzip
 import json
 import re
+import select
 import socket
 import struct
 import zipfile
@@ -179,29 +180,52 @@ def load_schemas(jar: str) -> dict[str, Message]:
 
 
 class Client:
-    """One connection, opened again after the broker closes it."""
+    """One connection, opened again after the broker closes it. `login` is a user and a password."""
 
-    def __init__(self, address: str, schemas: dict[str, Message]) -> None:
-        host, _, port = address.rpartition(":")
-        self.address, self.schemas = (host, int(port)), schemas
+    def __init__(
+        self, address: str, schemas: dict[str, Message], client_id: str = "test", login: tuple[str, str] | None = None
+    ) -> None:
+        self.address, self.schemas, self.client_id, self.login = address, schemas, client_id, login
         self.socket: socket.socket | None = None
 
-    def call(self, api: str, version: int, request: Message) -> Message:
+    def connect(self) -> socket.socket:
+        if not self.socket:
+            host, _, port = self.address.rpartition(":")
+            self.socket = socket.create_connection((host, int(port)), timeout=60)
+            if self.login:
+                self.call("SaslHandshake", 1, {"Mechanism": "PLAIN"})
+                response = self.call("SaslAuthenticate", 1, {"AuthBytes": "\0".join(["", *self.login])})
+                assert response.get("ErrorCode") == 0, response
+        return self.socket
+
+    def close(self) -> None:
+        if self.socket:
+            self.socket.close()
+        self.socket = None
+
+    def send(self, api: str, version: int, request: Message) -> None:
         schema = self.schemas[api + "Request"]
         codec = Codec(schema, version)
-        frame = struct.pack(">hhih", schema["apiKey"], version, 0, 4) + b"test" + (b"\0" if codec.flexible else b"")
-        frame += codec.write_struct(schema["fields"], request)
-        self.socket = self.socket or socket.create_connection(self.address, timeout=60)
-        self.socket.sendall(struct.pack(">i", len(frame)) + frame)
-        with self.socket.makefile("rb") as stream:
+        frame = struct.pack(">hhih", schema["apiKey"], version, 0, len(self.client_id)) + self.client_id.encode()
+        frame += (b"\0" if codec.flexible else b"") + codec.write_struct(schema["fields"], request)
+        self.connect().sendall(struct.pack(">i", len(frame)) + frame)
+
+    def has_response(self) -> bool:
+        return bool(select.select([self.connect()], [], [], 0)[0])
+
+    def receive(self, api: str, version: int) -> Message:
+        with self.connect().makefile("rb") as stream:
             size = stream.read(4)
             data = stream.read(int.from_bytes(size, "big"))
         if not size:
-            self.socket.close()
-            self.socket = None
+            self.close()
             return {"Closed": True}
         schema = self.schemas[api + "Response"]
         codec = Codec(schema, version, data[4:])
         if api != "ApiVersions":
             codec.read_tags([])
         return codec.read_struct(schema["fields"])
+
+    def call(self, api: str, version: int, request: Message) -> Message:
+        self.send(api, version, request)
+        return self.receive(api, version)
