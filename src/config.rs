@@ -25,6 +25,7 @@ mod properties;
 mod released;
 mod saved;
 mod sources;
+pub(crate) mod units;
 
 pub use broker::BrokerConfig;
 pub(crate) use client_file::read_client_file;

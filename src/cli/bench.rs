@@ -7,6 +7,7 @@ use super::output::Output;
 use super::progress::note;
 use super::sending::{AcksName, Codec};
 use super::topic::pair;
+use super::units;
 use crate::bench::{self, Options};
 use crate::client::partitioner::Partitioner;
 use crate::client::producer::Acks;
@@ -55,7 +56,7 @@ pub(super) struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     consumers: u32,
     /// Bytes of a record
-    #[arg(short = 's', long, value_name = "BYTES", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(24..=32_000_000))]
+    #[arg(short = 's', long, value_name = "BYTES", default_value_t = 1024, value_parser = units::bytes::<u32>(24..=32_000_000))]
     size: u32,
     /// Records to send each second, to the partitions in turn [default: as many as the brokers take]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -64,13 +65,13 @@ pub(super) struct BenchArgs {
     #[arg(long)]
     spread: bool,
     /// Seconds to measure
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = units::seconds::<u64>(1..=u64::MAX))]
     time: u64,
     /// Seconds before that, which do not count; none with --backlog
-    #[arg(long, value_name = "SECONDS", default_value_t = 5)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = units::seconds::<u64>(units::ANY))]
     warm_up: u64,
     /// Bytes to write before anybody reads; the run ends when they are read, or after --time
-    #[arg(long, value_name = "BYTES", default_value_t = 0)]
+    #[arg(long, value_name = "BYTES", default_value_t = 0, value_parser = units::bytes::<u64>(units::ANY))]
     backlog: u64,
     /// A broker's directory on this machine, to leave the page cache before the backlog is read; may be repeated.
     /// What a broker keeps in its own memory stays there, so take a backlog of some GB
@@ -83,13 +84,13 @@ pub(super) struct BenchArgs {
     #[arg(short = 'z', long, value_enum, default_value_t = Codec::None, value_name = "CODEC")]
     compression: Codec,
     /// Milliseconds that a batch waits to be filled
-    #[arg(long, value_name = "MS", default_value_t = 5)]
+    #[arg(long, value_name = "MS", default_value_t = 5, value_parser = units::milliseconds)]
     linger: u64,
     /// Bytes of a full batch
-    #[arg(long, value_name = "BYTES", default_value_t = 64 * 1024)]
+    #[arg(long, value_name = "BYTES", default_value_t = 64 * 1024, value_parser = units::bytes::<usize>(units::ANY))]
     batch_bytes: usize,
     /// Timeout in seconds for unacknowledged records and for consumers' requests
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = units::seconds::<u64>(1..=86_400))]
     timeout: u64,
     /// Processes of brokers on this machine, to see what they take
     #[arg(long, value_name = "PID,…", value_delimiter = ',')]

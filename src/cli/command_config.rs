@@ -132,9 +132,12 @@ impl ClientSettings {
 
     pub(super) fn request_timeout_ms(&self) -> Result<Option<u64>, Failure> {
         let parse = |text: &str| {
-            text.parse().ok().filter(|ms| (1..=86_400_000).contains(ms)).ok_or_else(|| {
-                Failure::Usage(format!("{REQUEST_TIMEOUT} must be a number from 1 to 86400000"))
-            })
+            super::units::milliseconds(text)
+                .ok()
+                .filter(|ms| (1..=86_400_000).contains(ms))
+                .ok_or_else(|| {
+                    Failure::Usage(format!("{REQUEST_TIMEOUT} must be a number from 1 to 86400000"))
+                })
         };
         self.last(&[REQUEST_TIMEOUT]).map(parse).transpose()
     }

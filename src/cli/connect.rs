@@ -20,7 +20,7 @@ pub(super) struct Connect {
     )]
     bootstrap: Option<String>,
     /// Seconds to wait for a broker to respond
-    #[arg(long, value_name = "SECONDS", default_value_t = 3.0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 3.0, value_parser = super::units::fractional_seconds)]
     connect_timeout: f64,
     #[command(flatten)]
     config: CommandConfig,

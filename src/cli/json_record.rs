@@ -128,11 +128,15 @@ type Fields<'a> = BTreeMap<&'static str, &'a str>;
 
 #[derive(Deserialize)]
 struct ReadHeader {
-    key: String,
+    key: Option<String>,
     key_encoding: Option<String>,
     value: Option<String>,
     value_encoding: Option<String>,
+    #[serde(flatten)]
+    unknown: BTreeMap<String, IgnoredAny>,
 }
+
+const HEADER_FIELDS: [&str; 4] = ["key", "key_encoding", "value", "value_encoding"];
 
 /// Reads one record.
 ///
@@ -233,9 +237,16 @@ fn headers(text: &str) -> Result<Vec<Header>, String> {
         r#"'headers' is not a list of objects such as {"key":"name","value":"text"}"#.to_owned()
     })?;
     let header = |header: ReadHeader| {
+        if let Some(field) = header.unknown.keys().next() {
+            let hint =
+                super::failure::did_you_mean(&field.to_lowercase(), HEADER_FIELDS.into_iter());
+            let hint = if hint.is_empty() { "; a header has 'key' and 'value'" } else { &hint };
+            return Err(format!("unknown field '{}' in a header{hint}", excerpt(field)));
+        }
+        let key = header.key.ok_or("a header has no 'key'")?;
         let value =
             header.value.map(|text| decode(text, "value", header.value_encoding.as_deref()));
-        let key = decode(header.key, "key", header.key_encoding.as_deref())?;
+        let key = decode(key, "key", header.key_encoding.as_deref())?;
         Ok(Header { key, value: value.transpose()? })
     };
     list.into_iter().map(header).collect()

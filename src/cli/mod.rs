@@ -41,6 +41,7 @@ mod text;
 mod topic;
 mod torture;
 mod txn;
+mod units;
 mod user;
 
 use clap::{Parser, Subcommand};

@@ -99,23 +99,13 @@ fn key(text: &str) -> Result<QuotaKind, String> {
 fn assignment(text: &str) -> Result<(QuotaKind, Rate), String> {
     let (name, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     let kind = key(name)?;
-    let digits = value.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let is_bytes = matches!(kind, QuotaKind::Produce | QuotaKind::Fetch);
-    let unit = match value[digits.len()..].to_ascii_uppercase().as_str() {
-        "" => Some(1.0),
-        _ if !is_bytes => None,
-        "K" | "KB" => Some(1e3),
-        "M" | "MB" => Some(1e6),
-        "G" | "GB" => Some(1e9),
-        "KIB" => Some(1024.0),
-        "MIB" => Some(1024.0 * 1024.0),
-        "GIB" => Some(1024.0 * 1024.0 * 1024.0),
-        _ => None,
+    let number = if matches!(kind, QuotaKind::Produce | QuotaKind::Fetch) {
+        let bytes = crate::config::units::bytes(value).map(|bytes| bytes as f64);
+        bytes.map_err(|_| "expected bytes per second, such as 500K or 10MiB")?
+    } else {
+        value.parse().map_err(|_| "expected a number")?
     };
-    let expected = if is_bytes { "bytes per second, such as 500K or 10MiB" } else { "a number" };
-    let number = digits.parse::<f64>().ok().zip(unit).map(|(number, unit)| number * unit);
-    let number = number.ok_or_else(|| format!("expected {expected}"))?;
-    Ok((kind, kind.rate(if is_bytes { number.round() } else { number })?))
+    Ok((kind, kind.rate(number)?))
 }
 
 impl EntityFlags {

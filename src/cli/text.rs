@@ -121,18 +121,7 @@ pub(super) fn unit_mistaken_for_ms(number: i64) -> Option<(&'static str, i64)> {
 }
 
 pub(super) fn span_ms(text: &str) -> Option<i64> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let number: i64 = digits.parse().ok().filter(|number| *number >= 0)?;
-    let unit_ms = match &text[digits.len()..] {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        "w" => 604_800_000,
-        _ => return None,
-    };
-    number.checked_mul(unit_ms)
+    crate::config::units::duration_ms(text)?.try_into().ok()
 }
 
 /// An ISO 8601 date, with an optional time and offset. The default is midnight UTC.

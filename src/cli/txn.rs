@@ -44,7 +44,7 @@ pub(super) struct ListArgs {
     #[arg(long, value_name = "STATE,…", value_delimiter = ',', value_parser = STATES, ignore_case = true)]
     state: Vec<String>,
     /// Only ids whose latest transaction began more than this long ago
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", value_parser = super::units::seconds::<u64>(super::units::ANY))]
     older_than: Option<u64>,
     /// List transactions that are open in a partition but unknown to their coordinator; they block
     /// read_committed consumers until they are aborted

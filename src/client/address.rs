@@ -1,5 +1,6 @@
 //! Host and port of a broker, as people write them.
 
+use crate::security::login::Protocol;
 use std::fmt;
 
 /// Where a broker listens. The host is a name or an IP address; it is resolved at each connect.
@@ -29,13 +30,14 @@ impl Address {
         Self { host: host.into(), port }
     }
 
-    /// Reads `host`, `host:port`, `[v6]` or `[v6]:port`.
+    /// Reads `host`, `host:port`, `[v6]` or `[v6]:port`. As in Kafka, a listener's name such as
+    /// `PLAINTEXT://` may come first, and does not choose the protocol.
     ///
     /// # Errors
     /// Says what is wrong with the text.
     pub fn parse(text: &str) -> Result<Self, AddressError> {
         let bad = |why| AddressError { text: text.to_owned(), why };
-        let text = text.trim();
+        let text = without_listener_name(text.trim());
         let (host, port) = if let Some(rest) = text.strip_prefix('[') {
             let (host, after) = rest.split_once(']').ok_or_else(|| bad("']' is missing"))?;
             match after.strip_prefix(':') {
@@ -79,6 +81,15 @@ impl Address {
         }
         Ok(list)
     }
+}
+
+/// Other schemes in lower case, such as `http`, are more likely a mistake.
+fn without_listener_name(text: &str) -> &str {
+    let is_name = |name: &str| {
+        let is_upper = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || "_-".contains(c);
+        Protocol::from_name(name).is_some() || (!name.is_empty() && name.chars().all(is_upper))
+    };
+    text.split_once("://").filter(|(name, _)| is_name(name)).map_or(text, |(_, address)| address)
 }
 
 impl fmt::Display for Address {

@@ -1,4 +1,4 @@
-//! Settings from `PURLIN_*` variables.
+//! Settings from `PURLIN_*` variables, and warnings about those of Kafka's container images.
 
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, misspelled, nearest};
 use super::listener_security::listener_key_of_variable;
@@ -6,6 +6,9 @@ use super::{Error, kafka_names, suggestion_text};
 use std::collections::BTreeMap;
 
 const PREFIX: &str = "PURLIN_";
+
+/// Of Bitnami's image, and of Apache's and Confluent's.
+const KAFKA_PREFIXES: [&str; 2] = ["KAFKA_CFG_", "KAFKA_"];
 
 /// Variables of other commands under our prefix.
 const OTHER_VARIABLES: &[&str] = &[
@@ -54,7 +57,15 @@ pub(super) fn read(
     let security = || SECURITY_VARIABLES.iter().filter_map(|name| name.strip_prefix(PREFIX));
     let variables = || keys.keys().map(String::as_str).chain(security().map(|name| name as &str));
     let mut layer = Layer::new();
+    let mut of_kafka = Vec::new();
     for (name, value) in environment {
+        if let Some(short) = KAFKA_PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix)) {
+            let key = keys.get(short).filter(|key| key.contains('.')).map(|key| (*key).to_owned());
+            let renamed = || kafka_names::own_key(&short.to_lowercase().replace('_', "."));
+            let key = key.or_else(|| renamed().map(str::to_owned));
+            of_kafka.extend(key.or_else(|| listener_key_of_variable(short)).map(|key| (key, name)));
+            continue;
+        }
         let Some(short) = name.strip_prefix(PREFIX).filter(|_| !is_foreign(&name)) else {
             continue;
         };
@@ -82,6 +93,13 @@ pub(super) fn read(
                 .warnings
                 .push(format!("ignoring variable {name}, which is not a setting{hint}"));
         }
+    }
+    // They may be meant for a Kafka broker that shares the environment, so they are not applied.
+    for (key, name) in of_kafka.into_iter().filter(|(key, _)| !layer.contains_key(key)) {
+        let (name, own) = (excerpt(&name), excerpt(&variable_of(&key)));
+        problems
+            .warnings
+            .push(format!("ignoring variable {name}; to apply it, name it {PREFIX}{own}"));
     }
     layer
 }

@@ -144,7 +144,8 @@ fn flatten(prefix: &str, table: &toml::Table, entries: &mut Entries) -> Result<(
                     .iter()
                     .map(|item| item.as_str().map_or_else(|| item.to_string(), str::to_owned))
                     .collect();
-                texts.join(",")
+                // Certificate subjects contain commas, so Kafka separates these with semicolons.
+                texts.join(if key == "super.users" { ";" } else { "," })
             }
             toml::Value::Datetime(_) => {
                 return Err(format!("'{}' is a date, which no setting takes", excerpt(&key)));

@@ -4,7 +4,7 @@ use super::file::{self, Dialect};
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, is_known, unknown};
 use super::listeners::{ADVERTISED, LISTENERS};
 use super::{BrokerConfig, Error, HostPort, KEPT_SETTINGS_FILE, NodeConfig, StartMode};
-use super::{environment, kafka_names, saved, split_listener_key};
+use super::{environment, kafka_names, saved, split_listener_key, units};
 use crate::types::NodeId;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -102,7 +102,13 @@ impl Sources {
         add_below(&mut overrides, environment::read(variables, &names, &mut problems));
         let variable = overrides.remove("config").map(|setting| PathBuf::from(setting.value));
         let file = flags.config.clone().or(variable).map(|path| {
-            let layer = layer_of_file(&path, &overrides, &names, &mut problems);
+            let mut layer = layer_of_file(&path, &overrides, &names, &mut problems);
+            // The file's values are saved, and older releases know no units.
+            for (key, setting) in &mut layer {
+                if let Ok(plain) = units::plain_value(key, &setting.value) {
+                    setting.value = plain;
+                }
+            }
             (path, layer)
         });
         Self { overrides, file, problems }
@@ -425,7 +431,9 @@ fn apply(
         }
         _ => {
             let name = split_listener_key(key).map_or(key, |(_, plain)| plain);
-            (known.check)(name, value).map_err(|reason| {
+            let plain = units::plain_value(name, value);
+            let checked = plain.and_then(|plain| (known.check)(name, &plain).map(|()| plain));
+            let value = &checked.map_err(|reason| {
                 // The check repeats the value, which may be long.
                 let reason = reason.replace(&format!("{name} cannot be '{value}': "), "");
                 if value.contains('#') {

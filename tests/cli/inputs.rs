@@ -54,6 +54,20 @@ fn keyed_lines_are_read_as_text_and_unkeyed_lines_as_bytes() {
     produce(&broker, "crlf", KEYED, crlf).expect(0, "anna=first;bert=second;bert=NULL;", "");
     produce(&broker, "mixed", KEYED, b"a,1\nb,2\r\n").expect(0, "a=1;b=2\r;", "line 2: a carriage");
     produce(&broker, "bom", KEYED, b"\xef\xbb\xbfanna,first").expect(0, "anna=first;", "");
+    let joined = "\u{feff}anna,first\n\u{feff}bert,second\r\n".as_bytes();
+    produce(&broker, "joined", KEYED, joined).expect(0, "anna=first;bert=second;", "");
+    produce(&broker, "glued", KEYED, "a,1\u{feff}b,2".as_bytes()).expect(
+        0,
+        "a=1\u{feff}b,2;",
+        "line 1: a byte order mark",
+    );
+    produce(&broker, "colon", &["-H", "trace:abc"], b"a").expect(0, "NULL=a;", "and no value");
+    let misspelled = br#"{"value":"a","headers":[{"key":"h","vaule":"x"}]}"#;
+    produce(&broker, "header", JSONL, misspelled).expect(
+        1,
+        "",
+        "unknown field 'vaule' in a header; did you mean 'value'?",
+    );
     produce(&broker, "utf16", KEYED, &utf16("anna,first\r\nbert,second\r\n"))
         .expect(1, "", "UTF-16");
     produce(&broker, "delimiter", KEYED, b"anna,first\nbert;second\n").expect(

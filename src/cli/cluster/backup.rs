@@ -62,10 +62,10 @@ pub(super) fn local_directory() -> impl TypedValueParser<Value = PathBuf> {
 #[derive(Debug, clap::Args)]
 pub(super) struct TransferArgs {
     /// Limit the transfer to this many bytes per second
-    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(1024..))]
+    #[arg(long, value_name = "BYTES", value_parser = crate::cli::units::bytes::<u64>(1024..=u64::MAX))]
     max_rate: Option<u64>,
     /// Seconds to retry a failing request, for example during a failover
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = crate::cli::units::seconds::<u32>(crate::cli::units::ANY))]
     retry_timeout: u32,
     /// Leave out users, ACLs and quotas
     #[arg(long)]

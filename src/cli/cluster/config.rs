@@ -73,12 +73,12 @@ struct ChangeArgs {
     cluster: ClusterArgs,
 }
 
-fn assignment(text: &str) -> Result<ConfigChange, &'static str> {
+fn assignment(text: &str) -> Result<ConfigChange, String> {
     match text.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {
         Some((key, value)) if !key.is_empty() => {
-            Ok(ConfigChange::Set(key.to_owned(), value.to_owned()))
+            Ok(ConfigChange::Set(key.to_owned(), crate::cli::units::config_value(key, value)?))
         }
-        _ => Err("write KEY=VALUE"),
+        _ => Err("write KEY=VALUE".to_owned()),
     }
 }
 

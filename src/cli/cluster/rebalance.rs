@@ -56,23 +56,10 @@ enum Switch {
 }
 
 fn rate(text: &str) -> Result<u64, String> {
-    let text = text.trim().trim_end_matches("/s");
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let scale: f64 = match unit.to_ascii_lowercase().trim_end_matches('b') {
-        "" => 1.0,
-        "k" => 1e3,
-        "m" => 1e6,
-        "g" => 1e9,
-        "ki" => 1024.0,
-        "mi" => 1_048_576.0,
-        "gi" => 1_073_741_824.0,
-        _ => f64::NAN,
-    };
-    let bytes = number.trim().parse::<f64>().map_or(f64::NAN, |number| number * scale);
-    if (1.0..=1e15).contains(&bytes) {
-        return Ok(bytes as u64);
-    }
-    Err("expected bytes per second above zero, such as 500kB, 50MB or 1GiB".to_owned())
+    let bytes = crate::config::units::bytes(text).ok().filter(|bytes| *bytes > 0);
+    bytes.ok_or_else(|| {
+        "expected bytes per second above zero, such as 500kB, 50MB or 1GiB".to_owned()
+    })
 }
 
 pub(super) async fn run(args: RebalanceArgs) -> Result<(), Failure> {

@@ -33,7 +33,9 @@ pub(in crate::cli) struct RestoreArgs {
 fn topic_config(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((RESTORE_CONFIG, _)) => Err(format!("{RESTORE_CONFIG} is set by the restore itself")),
-        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        Some((key, value)) if !key.is_empty() => {
+            Ok((key.to_owned(), crate::cli::units::config_value(key, value)?))
+        }
         _ => Err("expected KEY=VALUE".to_owned()),
     }
 }

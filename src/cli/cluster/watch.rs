@@ -67,7 +67,7 @@ async fn check(args: &HealthArgs, kept: &mut Option<Admin>) -> Result<Health, Fa
 
 /// Parses `--interval`.
 pub(super) fn interval(text: &str) -> Result<Duration, &'static str> {
-    let seconds = text.trim().trim_end_matches('s').parse::<f64>().ok();
+    let seconds = crate::cli::units::fractional_seconds(text).ok();
     let seconds = seconds.filter(|seconds| (0.1..=86_400.0).contains(seconds));
     seconds.map(Duration::from_secs_f64).ok_or("write seconds, from 0.1 to 86400")
 }

@@ -4,13 +4,14 @@ mod input;
 mod transactional;
 
 use super::connect::{Connect, block_on};
-use super::failure::Failure;
+use super::failure::{Failure, warn};
 use super::framing::FramingArgs;
 use super::interrupt::Interrupts;
 use super::output::Output;
 use super::progress::Progress;
 use super::sending::{AcksName, Codec};
 use super::text::{timestamp, unescape};
+use super::units;
 use crate::client::partitioner::Partitioner;
 use crate::client::producer::Acks;
 use crate::client::{Producer, ProducerOptions};
@@ -79,16 +80,16 @@ pub(super) struct ProduceArgs {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     idempotence: Option<bool>,
     /// Milliseconds that a batch waits to be filled
-    #[arg(long, value_name = "MS", default_value_t = 20)]
+    #[arg(long, value_name = "MS", default_value_t = 20, value_parser = units::milliseconds)]
     linger: u64,
     /// Bytes of a full batch
-    #[arg(long, value_name = "BYTES", default_value_t = 256 * 1024)]
+    #[arg(long, value_name = "BYTES", default_value_t = 256 * 1024, value_parser = units::bytes::<usize>(units::ANY))]
     batch_bytes: usize,
     /// Requests that may be open per broker
     #[arg(long, value_name = "N", default_value_t = 5)]
     max_in_flight: usize,
     /// Seconds until a record that is not acknowledged is given up
-    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = units::seconds::<u64>(units::ANY))]
     timeout: u64,
     #[command(flatten)]
     transaction: transactional::TransactionArgs,
@@ -173,6 +174,16 @@ impl ProduceArgs {
             let (key, value) = text.split_once('=').unwrap_or((text, ""));
             if key.is_empty() {
                 return Err(Failure::Usage(format!("--header '{text}' has no key")));
+            }
+            if key.contains(": ") || (key == text && key.contains([':', ' '])) {
+                let value = if key == text {
+                    "no value".to_owned()
+                } else {
+                    format!("the value '{value}'")
+                };
+                warn(&format!(
+                    "--header '{text}' has the key '{key}' and {value}; write KEY=VALUE"
+                ));
             }
             let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
             // Without '=' the header is null, as kcat has it.

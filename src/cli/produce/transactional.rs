@@ -24,7 +24,7 @@ pub(super) struct TransactionArgs {
     #[arg(long, value_name = "N", requires = "transactional_id", value_parser = clap::value_parser!(u64).range(1..))]
     commit_every: Option<u64>,
     /// Seconds until the cluster aborts an open transaction
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, requires = "transactional_id", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, requires = "transactional_id", value_parser = crate::cli::units::seconds::<u64>(1..=u64::MAX))]
     transaction_timeout: u64,
 }
 

@@ -108,7 +108,9 @@ pub(super) fn tell(text: &str) {
 /// The two halves of a flag's `KEY=VALUE`.
 pub(super) fn pair(flag: &str, text: &str) -> Result<(String, String), Failure> {
     match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        Some((key, value)) if !key.is_empty() => {
+            Ok((key.to_owned(), super::units::config_value(key, value).map_err(Failure::Usage)?))
+        }
         _ => Err(Failure::Usage(format!("--{flag} '{text}' is not of the form KEY=VALUE"))),
     }
 }

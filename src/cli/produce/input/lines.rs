@@ -16,9 +16,10 @@ const UTF_8_BOM: &[u8] = b"\xef\xbb\xbf";
 pub(super) struct Lines<'a> {
     shape: &'a Shape,
     name: Arc<str>,
-    /// Whether the first line ended in CRLF.
+    /// Whether the file's first line ended in CRLF.
     crlf: bool,
     warned_of_cr: bool,
+    warned_of_mark: bool,
     warned_of_timestamp: bool,
     without_key: usize,
 }
@@ -26,7 +27,15 @@ pub(super) struct Lines<'a> {
 impl<'a> Lines<'a> {
     pub(super) fn new(shape: &'a Shape, name: Arc<str>) -> Self {
         let warned_of_timestamp = shape.timestamp_ms.is_some();
-        Self { shape, name, crlf: false, warned_of_cr: false, warned_of_timestamp, without_key: 0 }
+        Self {
+            shape,
+            name,
+            crlf: false,
+            warned_of_cr: false,
+            warned_of_mark: false,
+            warned_of_timestamp,
+            without_key: 0,
+        }
     }
 
     /// Line `number` without its byte order mark and carriage return.
@@ -47,12 +56,24 @@ impl<'a> Lines<'a> {
         if !keyed && !self.shape.json {
             return Ok(line);
         }
-        // Concatenated JSON files have a mark on later lines too.
-        if (number == 1 || self.shape.json) && line.starts_with(UTF_8_BOM) {
+        // Concatenated files have a mark on later lines too, and each has its own line ends.
+        if line.starts_with(UTF_8_BOM) {
             line = line.slice(UTF_8_BOM.len()..);
+            self.crlf = line.ends_with(b"\r");
         }
         if !keyed {
             return Ok(line);
+        }
+        if !self.warned_of_mark
+            && line.contains(&UTF_8_BOM[0])
+            && line.windows(UTF_8_BOM.len()).any(|window| window == UTF_8_BOM)
+        {
+            self.warned_of_mark = true;
+            warn(&format!(
+                "{}, line {number}: a byte order mark is kept in the record; if files were joined, \
+                 the first lacks its final newline",
+                self.name
+            ));
         }
         if self.crlf && line.ends_with(b"\r") {
             line.truncate(line.len() - 1);
