@@ -285,6 +285,47 @@ fn a_pre_shared_secret_forms_a_cluster_that_rotates_its_ca() {
 }
 
 #[test]
+fn the_documented_steps_lock_out_a_lost_disk() {
+    let dirs = scratch("secure-");
+    let dir = |name: &str| dirs.path().join(name);
+    let mut first = start(&dir("1"), &["init", "--secure"]);
+    let (admin, seed) = (Client::admin_of(&first), first.ready().rpc.clone());
+    std::fs::write(dir("password"), admin.password()).unwrap();
+    let (token, password) = (admin.run("node token"), dir("password"));
+    let join = [
+        "join",
+        "--seed",
+        &seed,
+        "--token",
+        token.trim(),
+        "--admin-password-file",
+        text(&password),
+    ];
+    let mut second = start(&dir("2"), &join);
+    std::fs::copy(dir("2/admin.properties"), dir("lost.properties")).unwrap();
+    let lost = Client(dir("lost.properties"));
+
+    admin.run("node remove 2");
+    until("the removed node ends", || !second.runs());
+    assert!(!dir("2/admin.properties").exists());
+    let late_token = lost.run(&format!("node token -b {}", first.bootstrap()));
+
+    first.terminate();
+    let first = start(&dir("1"), &["start", "--reset-admin"]);
+    admin.run("node ca rotate");
+    admin.run("node ca rotate --finish");
+
+    let ask = format!(
+        "node token -b {} -X ssl.ca.location={}",
+        first.bootstrap(),
+        text(&dir("1/tls/ca.pem"))
+    );
+    assert_fails(&finish(&mut lost.command(&ask)), 1, "wrong user name or password");
+    let join = ["join", "--seed", &first.ready().rpc, "--token", late_token.trim()];
+    assert_fails(&attempt(&dir("3"), &join), 2, "is not the one that the token pins");
+}
+
+#[test]
 fn the_administrator_cannot_be_locked_out() {
     let dirs = scratch("lockout-");
     let mut node = start(&dirs.path().join("1"), &["init", "--secure"]);

@@ -5,7 +5,7 @@ use crate::cli::connect::Connect;
 use crate::cli::failure::Failure;
 use crate::cli::layout::{LOOK_EVERY, carry_out, layout};
 use crate::cli::output::Output;
-use crate::cli::progress::StatusLine;
+use crate::cli::progress::{StatusLine, note};
 use crate::cli::text::counted;
 use crate::client::Admin;
 use crate::metadata::state::plan::plan_removal;
@@ -76,6 +76,12 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
         "node {node} is removed: if its process still runs, it ends by itself; its data directory \
          can be deleted, and its id is not given out again"
     );
+    if args.connect.security()?.credentials().is_some() {
+        note(
+            "a running secure node deletes its keys and its admin.properties; if others may get its \
+             disk, follow \"Locking out a lost disk\" in docs/SECURITY.md",
+        );
+    }
     args.output.done(&result, &text)
 }
 

@@ -101,7 +101,9 @@ fn describe(found: &Authorities) -> Result<String, Failure> {
         Stage::Announced => {
             "\nA rotation is in progress. Give every client both CAs, and then finish it:\n  \
              purlin node ca show --pem > ca.pem\n  \
-             purlin node ca rotate --finish\n"
+             purlin node ca rotate --finish\n\
+             A rotation does not change passwords. After a leak, follow \"Locking out a lost disk\" \
+             in docs/SECURITY.md.\n"
         }
         Stage::Switched => "\nThe old CA is still trusted; run: purlin node ca rotate --finish\n",
     };

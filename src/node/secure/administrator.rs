@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 
 pub(super) const NAME: &str = "admin";
 
-const FILE: &str = "admin.properties";
+const FILE: &str = store::ADMIN_FILE;
 const BOOTSTRAP: &str = "bootstrap.servers=";
 /// Marks the line that each start updates.
 const FOLLOWS: &str =

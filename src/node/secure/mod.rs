@@ -21,7 +21,7 @@ use crate::security::trust::{
 use crate::types::NodeId;
 use crate::types::version::Feature;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 /// The security flags of one start.
@@ -53,7 +53,7 @@ fn bad_files(error: trust::Error) -> Error {
 }
 
 impl Options {
-    fn asks_for_security(&self) -> bool {
+    pub(super) fn asks_for_security(&self) -> bool {
         self.is_secure
             || self.creates_ca
             || self.resets_admin
@@ -227,6 +227,18 @@ impl Security {
     pub(super) fn admin_guard(&self) -> Result<super::admin::Guard, Error> {
         super::admin::Guard::new(Arc::clone(&self.trust), self.options.allows_plaintext)
             .map_err(unusable)
+    }
+}
+
+/// Deletes `admin.properties` if the node ended because it was removed. It may know that only from
+/// a peer, whose word is not enough to delete the CA's key.
+pub(super) fn forget_password_if_removed(dir: &Path, end: &Error) {
+    // [`Error`] cannot gain a variant for this.
+    if matches!(end, Error::NotAMember(reason) if reason.contains("was removed from"))
+        && store::is_secure(dir)
+        && let Err(error) = store::erase_password(dir)
+    {
+        tracing::error!(%error, "the administrator's password remains; delete the data directory");
     }
 }
 

@@ -7,6 +7,7 @@
 //! DIR/trust/removed      or the mark of a removed node, which has deleted its keys
 //! DIR/tls/ca.pem         the trusted CAs, for clients
 //! DIR/tls/node.pem       the built-in certificate and its key, for the Kafka listeners
+//! DIR/admin.properties   the administrator's client settings
 //! ```
 
 use super::{Error, Keyring, Source};
@@ -23,6 +24,7 @@ const FILES: &str = "trust/files.json";
 const REMOVED: &str = "trust/removed";
 pub(crate) const CA_FILE: &str = "tls/ca.pem";
 pub(crate) const NODE_FILE: &str = "tls/node.pem";
+pub(crate) const ADMIN_FILE: &str = "admin.properties";
 
 pub(crate) const PRIVATE: u32 = 0o600;
 pub(super) const PUBLIC: u32 = 0o644;
@@ -79,10 +81,18 @@ pub(crate) fn save(dir: &Path, source: &Source) -> Result<(), Error> {
     }
 }
 
-/// Deletes the keys of a node that was removed from its cluster.
+/// Deletes the keys and the password of a node that was removed from its cluster.
 pub(super) fn erase(dir: &Path) -> Result<(), Error> {
     replace(&dir.join(REMOVED), b"", PUBLIC)?;
-    remove(&dir.join(KEYRING)).and(remove(&dir.join(NODE_FILE)))
+    // An interrupted `replace` leaves a copy. One failure must not spare the other files.
+    let files = [KEYRING, NODE_FILE, ADMIN_FILE].map(|name| dir.join(name));
+    let outcomes = files.map(|file| remove(&file).and(remove(&file.with_extension("tmp"))));
+    outcomes.into_iter().collect()
+}
+
+/// Deletes the administrator's password.
+pub(crate) fn erase_password(dir: &Path) -> Result<(), Error> {
+    remove(&dir.join(ADMIN_FILE))
 }
 
 /// Whether the node in `dir` has deleted its keys.
