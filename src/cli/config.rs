@@ -15,6 +15,16 @@ use std::path::PathBuf;
 /// More errors than this mean that it is the wrong file.
 const ERRORS_SHOWN_MAX: usize = 20;
 
+/// Each of these makes a node secure.
+const SECURING_VARIABLES: [&str; 6] = [
+    "PURLIN_SECURE",
+    "PURLIN_TOKEN",
+    "PURLIN_TOKEN_FILE",
+    "PURLIN_CLUSTER_SECRET",
+    "PURLIN_CLUSTER_SECRET_FILE",
+    "PURLIN_PEER_CERT",
+];
+
 /// Commands about a node's settings.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum ConfigCommand {
@@ -34,6 +44,9 @@ pub(super) struct Inputs {
     file: Option<PathBuf>,
     #[command(flatten)]
     node: NodeFlags,
+    /// Assume the defaults of a secure node; implied by a secure --data-dir, or by its variables
+    #[arg(long)]
+    secure: bool,
     #[command(flatten)]
     output: Output,
 }
@@ -76,7 +89,10 @@ pub(super) fn run(command: ConfigCommand) -> Result<(), Failure> {
 impl Inputs {
     fn resolve(&self) -> Resolved {
         let config = self.file.clone().or_else(|| self.node.config.clone());
-        let resolved = settings::inspect(&NodeFlags { config, ..self.node.clone() });
+        let is_set =
+            |name| std::env::var(name).is_ok_and(|value| !["", "0", "false"].contains(&&*value));
+        let is_secure = self.secure || SECURING_VARIABLES.into_iter().any(is_set);
+        let resolved = settings::inspect(&NodeFlags { config, ..self.node.clone() }, is_secure);
         resolved.problems.warnings.iter().for_each(|warning| warn(warning));
         resolved
     }

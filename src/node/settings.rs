@@ -1,5 +1,7 @@
 //! The settings of a node process: loading them, saving them, and reloading them on SIGHUP.
 
+mod ineffective;
+
 use super::reconcile::Reconciler;
 use super::{DERIVED, Error, secure};
 use crate::config::{
@@ -10,6 +12,7 @@ use crate::env::spawn;
 use crate::log::replace_small;
 use crate::metadata;
 use crate::metadata::state::configs::{BROKER_CONFIGS, ConfigDef, DISK_TIMEOUT, TOPIC_CONFIGS};
+use crate::security::trust::store;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -64,23 +67,18 @@ fn read(flags: &NodeFlags) -> Sources {
 }
 
 /// The settings that `node start` would use. Changes nothing, and needs no data directory.
-pub(crate) fn inspect(flags: &NodeFlags) -> Resolved {
-    warn_of_shadowed(with_known_keys(|known| read(flags).merge(StartMode::Start, known)))
+pub(crate) fn inspect(flags: &NodeFlags, is_secure: bool) -> Resolved {
+    warn_of_ineffective(
+        with_known_keys(|known| read(flags).merge(StartMode::Start, known)),
+        is_secure,
+    )
 }
 
-/// As in Kafka, `log.retention.ms` overrides `log.retention.hours` from any source.
-fn warn_of_shadowed(mut resolved: Resolved) -> Resolved {
-    for definition in TOPIC_CONFIGS {
-        let synonyms = definition.synonyms.iter();
-        let mut given = synonyms.filter_map(|one| resolved.settings.get_key_value(one.name));
-        let Some((winner, used)) = given.next() else { continue };
-        for (key, unused) in given.filter(|(key, _)| *key != "log.flush.scheduler.interval.ms") {
-            resolved.problems.warnings.push(format!(
-                "{key} in {} has no effect, because {winner}={} in {} takes precedence",
-                unused.source_name, used.value, used.source_name
-            ));
-        }
-    }
+fn warn_of_ineffective(mut resolved: Resolved, is_secure: bool) -> Resolved {
+    let dir = &resolved.config.data_dir;
+    let is_secure = is_secure || (!dir.as_os_str().is_empty() && store::is_secure(dir));
+    let warnings = ineffective::warnings(&resolved, is_secure);
+    resolved.problems.warnings.extend(warnings);
     resolved
 }
 
@@ -99,10 +97,13 @@ pub(crate) fn serve(
         Some(dir) if or_start && super::holds_node(&dir)? => StartMode::Start,
         _ => mode,
     };
-    let Resolved { config, to_save, problems, .. } =
-        warn_of_shadowed(with_known_keys(|known| sources.resolve(mode, known)));
+    let Resolved { config, to_save, problems, .. } = warn_of_ineffective(
+        with_known_keys(|known| sources.resolve(mode, known)),
+        security.asks_for_security(),
+    );
     problems.log()?;
     let (data_dir, running) = (config.data_dir.clone(), config.values());
+    let root = data_dir.clone();
     super::run_with(config, security, move |parts| {
         // A new node has just saved all its settings.
         save(&data_dir, to_save.filter(|_| mode == StartMode::Start));
@@ -110,6 +111,7 @@ pub(crate) fn serve(
         let reloader = Reloader { flags, file, data_dir, running, reconciler, metadata };
         spawn::spawn("reload", reloader.run(hangups));
     })
+    .inspect_err(|end| secure::forget_password_if_removed(&root, end))
 }
 
 /// Installs the handler before the node has a runtime, so that a SIGHUP during a long recovery is
@@ -165,7 +167,7 @@ impl Reloader {
         if !path.is_file() {
             return Err(format!("{} is missing, or is not a regular file", path.display()));
         }
-        let Resolved { config, to_save, problems, .. } = inspect(&self.flags);
+        let Resolved { config, to_save, problems, .. } = inspect(&self.flags, false);
         problems.log().map_err(|error: config::Error| error.to_string())?;
         if config.data_dir != self.data_dir {
             return Err("data-dir changed, which needs a restart".to_owned());

@@ -12,6 +12,7 @@ mod records;
 mod reference;
 mod settings;
 mod streams;
+mod units;
 
 use crate::common::broker::Broker;
 use crate::common::commands::{finish, purlin, purlin_at, well, well_text};

@@ -1,0 +1,299 @@
+//! Finds valid settings that can never have their intended effect.
+
+use super::definitions;
+use crate::config::{ListenerConfig, NodeConfig, Resolved, split_listener_key};
+use crate::limits;
+use crate::metadata::state::configs::TOPIC_CONFIGS;
+use crate::security::login::Protocol;
+use crate::security::tls::ClientAuth;
+
+/// Accepted for the sake of Kafka's tools and templates.
+const UNUSED: [&str; 28] = [
+    "compression.lz4.level",
+    "controlled.shutdown.enable",
+    "leader.imbalance.per.broker.percentage",
+    "leader.replication.throttled.rate",
+    "log.cleaner.threads",
+    "log.flush.interval.messages",
+    "log.flush.interval.ms",
+    "log.flush.scheduler.interval.ms",
+    "log.local.retention.bytes",
+    "log.local.retention.ms",
+    "log.preallocate",
+    "log.remote.copy.lag.bytes",
+    "log.remote.copy.lag.ms",
+    "log.roll.jitter.hours",
+    "log.roll.jitter.ms",
+    "log.segment.delete.delay.ms",
+    "max.incremental.fetch.session.cache.slots",
+    "num.io.threads",
+    "num.network.threads",
+    "num.recovery.threads.per.data.dir",
+    "num.replica.fetchers",
+    "queued.max.requests",
+    "replica.fetch.max.bytes",
+    "socket.receive.buffer.bytes",
+    "socket.send.buffer.bytes",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+    "transaction.remove.expired.transaction.cleanup.interval.ms",
+    "transaction.two.phase.commit.enable",
+];
+
+/// The first setting must not exceed the second; the third text says what happens if it does.
+const ORDERED: [(&str, &str, &str); 10] = [
+    (
+        "broker.heartbeat.interval.ms",
+        "broker.session.timeout.ms",
+        "the node is fenced between heartbeats",
+    ),
+    (
+        "group.consumer.heartbeat.interval.ms",
+        "group.consumer.session.timeout.ms",
+        "members expire between heartbeats",
+    ),
+    (
+        "group.consumer.min.heartbeat.interval.ms",
+        "group.consumer.max.heartbeat.interval.ms",
+        "no group can set its own interval",
+    ),
+    (
+        "group.consumer.min.session.timeout.ms",
+        "group.consumer.max.session.timeout.ms",
+        "no group can set its own timeout",
+    ),
+    ("group.min.session.timeout.ms", "group.max.session.timeout.ms", "no classic member can join"),
+    (
+        "log.cleaner.min.compaction.lag.ms",
+        "log.cleaner.max.compaction.lag.ms",
+        "compaction cannot keep the maximum",
+    ),
+    ("max.connections.per.ip", "max.connections", "no address can reach it"),
+    ("message.max.bytes", "log.segment.bytes", "a batch of that size is refused"),
+    ("message.max.bytes", "socket.request.max.bytes", "a batch of that size is refused"),
+    (
+        "transaction.state.log.min.isr",
+        "transaction.state.log.replication.factor",
+        "that many replicas are never in sync",
+    ),
+];
+
+/// A switch, and the prefix of the settings that need it to be on.
+const SWITCHED: [(&str, &str); 2] = [
+    ("log.cleaner.enable", "log.cleaner."),
+    ("auto.leader.rebalance.enable", "leader.imbalance.check."),
+];
+
+/// One warning for each such setting. A secure node has an authoriser and SASL_SSL by default.
+pub(super) fn warnings(resolved: &Resolved, is_secure: bool) -> Vec<String> {
+    let mut check = Check { resolved, warnings: Vec::new() };
+    let mut config = resolved.config.clone();
+    if is_secure && config.broker.get("purlin.security.protocol").is_none() {
+        config.broker.set("purlin.security.protocol", "SASL_SSL");
+    }
+    check.unused();
+    check.shadowed();
+    check.numbers(&config);
+    // Listeners that do not fit together are an error, which is reported elsewhere.
+    if let Ok(listeners) = config.listeners() {
+        check.listeners(&listeners, is_secure);
+        check.authorization(&listeners, is_secure);
+    }
+    check.warnings
+}
+
+struct Check<'a> {
+    resolved: &'a Resolved,
+    warnings: Vec<String>,
+}
+
+impl<'a> Check<'a> {
+    fn given(&self, key: &str) -> Option<&'a str> {
+        self.resolved.config.broker.get(key).filter(|value| !value.is_empty())
+    }
+
+    fn keys(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+        let given = self.resolved.config.broker.given().iter();
+        given.filter(|(_, value)| !value.is_empty()).map(|(key, _)| key.as_str())
+    }
+
+    /// Warns if `key` is given.
+    fn warn(&mut self, key: &str, problem: &str) {
+        if let Some(setting) = self.given(key).and(self.resolved.settings.get(key)) {
+            self.warnings.push(format!("{key} in {} {problem}", setting.source_name));
+        }
+    }
+
+    fn no_effect(&mut self, key: &str, cause: &str) {
+        self.warn(key, &format!("has no effect, because {cause}"));
+    }
+
+    fn unused(&mut self) {
+        let keys: Vec<&str> = self.keys().filter(|key| UNUSED.contains(key)).collect();
+        if !keys.is_empty() {
+            let keys = keys.join(", ");
+            self.warnings
+                .push(format!("these Kafka settings are accepted, but have no effect: {keys}"));
+        }
+        for (switch, prefix) in SWITCHED {
+            if self.given(switch).is_some_and(|value| value.eq_ignore_ascii_case("false")) {
+                for key in self.keys().filter(|key| key.starts_with(prefix) && *key != switch) {
+                    self.no_effect(key, &format!("{switch} is false"));
+                }
+            }
+        }
+    }
+
+    /// As in Kafka, `log.retention.ms` overrides `log.retention.hours` from any source.
+    fn shadowed(&mut self) {
+        let settings = &self.resolved.settings;
+        for definition in TOPIC_CONFIGS {
+            let mut given =
+                definition.synonyms.iter().filter_map(|one| settings.get_key_value(one.name));
+            let Some((winner, used)) = given.next() else { continue };
+            let cause = format!("{winner}={} in {} takes precedence", used.value, used.source_name);
+            for (key, _) in given.filter(|(key, _)| !UNUSED.contains(&key.as_str())) {
+                self.no_effect(key, &cause);
+            }
+        }
+        let rack = self.resolved.config.rack.as_deref();
+        if self.given("broker.rack").is_some_and(|given| Some(given) != rack) {
+            self.no_effect("broker.rack", "`rack` takes precedence");
+        }
+    }
+
+    fn numbers(&mut self, config: &NodeConfig) {
+        let given = |key| config.broker.get(key)?.parse::<i64>().ok();
+        let default = |key| definitions().find(|it| it.name == key)?.default?.parse::<i64>().ok();
+        for (small, large, effect) in ORDERED {
+            // A default that exceeds the other setting is only a limit that is never reached.
+            let is_limit =
+                ["max.connections.per.ip", "message.max.bytes", "transaction.state.log.min.isr"]
+                    .contains(&small);
+            let low = given(small).or_else(|| default(small).filter(|_| !is_limit));
+            let Some((low, high)) = low.zip(given(large).or_else(|| default(large))) else {
+                continue;
+            };
+            if low > high
+                || (low == high
+                    && large.ends_with("session.timeout.ms")
+                    && small.contains("heartbeat"))
+            {
+                let key = if given(small).is_some() { small } else { large };
+                self.warn(
+                    key,
+                    &format!("cannot work: {small} is {low} and {large} is {high}, so {effect}"),
+                );
+            }
+        }
+        for (key, used) in [
+            ("socket.request.max.bytes", limits::REQUEST_BYTES_MAX as u64),
+            ("fetch.max.bytes", limits::FETCH_BYTES_MAX as u64),
+            ("group.max.size", limits::GROUP_MEMBERS_MAX as u64),
+            ("group.consumer.max.size", limits::GROUP_MEMBERS_MAX as u64),
+            ("purlin.metadata.heartbeat.interval.ms", config.broker.metadata_heartbeat_ms()),
+        ] {
+            // Kafka writes "no limit" as the largest integer.
+            if given(key)
+                .is_some_and(|value| value > used.cast_signed() && value != i64::from(i32::MAX))
+            {
+                self.warn(key, &format!("is above its limit, so {used} is used"));
+            }
+        }
+    }
+
+    fn listeners(&mut self, listeners: &[ListenerConfig], is_secure: bool) {
+        if self.given("listeners").is_some() {
+            self.no_effect("purlin.security.protocol", "`listeners` names the protocols");
+        }
+        for key in self.keys() {
+            let (name, plain) =
+                split_listener_key(key).map_or((None, key), |(name, plain)| (Some(name), plain));
+            // `admin.properties` names it as the CA of the listener's certificate.
+            if is_secure && key == "ssl.truststore.location" {
+                continue;
+            }
+            let Some((need, has)) = need_of(plain) else { continue };
+            let is_named =
+                |it: &&ListenerConfig| name.is_none_or(|name| name.eq_ignore_ascii_case(&it.name));
+            let is_default = plain == "ssl.client.auth" && self.given(key) == Some("none");
+            if !is_default && !listeners.iter().filter(is_named).any(has) {
+                let which =
+                    name.map_or(String::new(), |name| format!(" named {}", name.to_uppercase()));
+                self.no_effect(key, &format!("no listener{which} {need}"));
+            }
+        }
+    }
+
+    fn authorization(&mut self, listeners: &[ListenerConfig], is_secure: bool) {
+        const SUPER_USERS: &str = "super.users";
+        if !is_secure && self.given("authorizer.class.name").is_none() {
+            for key in [SUPER_USERS, "allow.everyone.if.no.acl.found"] {
+                self.no_effect(
+                    key,
+                    "everything is allowed without authorizer.class.name or --secure",
+                );
+            }
+        }
+        let identifies =
+            listeners.iter().any(|it| it.protocol.has_sasl() || asks_for_certificates(it));
+        let entries = self.given(SUPER_USERS).unwrap_or_default().split(';').map(str::trim);
+        for entry in entries.filter(|entry| !entry.is_empty()) {
+            let cause = match entry.strip_prefix("User:") {
+                None => "write each entry as User:NAME",
+                Some(name) if name.contains("User:") => "separate the entries with semicolons",
+                Some("*") => "super users have no wildcard",
+                Some(name) if name.is_empty() || name.starts_with(' ') => {
+                    "the name must follow the colon"
+                }
+                Some(name) if name.contains('=') && name.replace("\\,", "").contains(", ") => {
+                    "a certificate's subject has no space after its commas"
+                }
+                Some(name)
+                    if name != "ANONYMOUS"
+                        && !identifies
+                        && self.given("authorizer.class.name").is_some() =>
+                {
+                    "no listener has SASL or client certificates, so every client is User:ANONYMOUS"
+                }
+                Some(_) => continue,
+            };
+            self.warn(SUPER_USERS, &format!("has {entry:?}, which matches no client: {cause}"));
+        }
+    }
+}
+
+fn asks_for_certificates(listener: &ListenerConfig) -> bool {
+    listener.security.tls.as_ref().is_some_and(|tls| tls.files.client_auth != ClientAuth::None)
+}
+
+type Need = (&'static str, fn(&ListenerConfig) -> bool);
+
+/// What a listener must do for this setting to apply.
+fn need_of(key: &str) -> Option<Need> {
+    Some(match key {
+        "ssl.keystore.location" | "ssl.key.location" => ("uses TLS", |it| it.protocol.has_tls()),
+        "ssl.client.auth" => (
+            "applies it: it is for SSL listeners, and SASL_SSL needs listener.name.NAME.ssl.client.auth",
+            asks_for_certificates,
+        ),
+        "ssl.truststore.location" => {
+            ("asks for certificates with ssl.client.auth", asks_for_certificates)
+        }
+        "ssl.principal.mapping.rules" => ("takes its principals from client certificates", |it| {
+            asks_for_certificates(it) && !it.protocol.has_sasl()
+        }),
+        "purlin.sasl.plain.without.tls.enable" => {
+            ("uses SASL_PLAINTEXT", |it| it.protocol == Protocol::SaslPlaintext)
+        }
+        _ if key.starts_with("sasl.oauthbearer.") => ("offers OAUTHBEARER", |it| {
+            it.security.sasl.as_ref().is_some_and(|sasl| sasl.tokens.is_some())
+        }),
+        _ if key.starts_with("sasl.")
+            || ["connections.max.reauth.ms", "connection.failed.authentication.delay.ms"]
+                .contains(&key) =>
+        {
+            ("uses SASL", |it| it.protocol.has_sasl())
+        }
+        _ => return None,
+    })
+}
