@@ -104,7 +104,7 @@ pub(super) struct TortureArgs {
     #[command(subcommand)]
     command: Option<TortureCommand>,
     /// Seconds under load and faults
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = super::units::seconds::<u64>(super::units::ANY))]
     time: u64,
     /// How many nodes to start
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=9))]
@@ -133,7 +133,7 @@ pub(super) struct TortureArgs {
     #[arg(long)]
     unprivileged: bool,
     /// Seconds that a fault lasts, about
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = super::units::seconds::<u64>(1..=u64::MAX))]
     interval: u64,
     /// Records that `queue` sends each second; `txn` attempts a tenth as many transactions,
     /// `state` writes about a quarter as many records, and other workloads have their own pace
