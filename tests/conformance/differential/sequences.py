@@ -292,7 +292,10 @@ class Groups(Sequence):
         return {"GroupId": self.name, "MemberId": self.mostly(self.member, "", "stranger"), generation_field: generation}
 
     def commit(self) -> None:
-        self.call("OffsetCommit", self.identity("GenerationIdOrMemberEpoch") | {"Topics": self.offsets()})
+        identity = self.identity("GenerationIdOrMemberEpoch")
+        # Only Kafka accepts an older member epoch, which would leave different offsets.
+        if not (self.pair.epoch_lead and 0 < identity["GenerationIdOrMemberEpoch"] < self.generation):
+            self.call("OffsetCommit", identity | {"Topics": self.offsets()})
 
     def describe(self) -> None:
         self.call("DescribeGroups", {"Groups": [self.mostly(self.name, "missing")]})

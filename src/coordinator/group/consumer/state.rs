@@ -112,9 +112,9 @@ impl ConsumerGroup {
         member.check_epoch(epoch)
     }
 
-    /// Whether a member may commit these offsets. A commit can race with a new member epoch,
-    /// so an older one is valid for partitions that the member has held since (KIP-1251).
-    pub(in crate::coordinator::group) fn check_commit_of(
+    /// Whether a member may commit offsets in a transaction. A producer learns of new member epochs
+    /// late, so an older one is valid for partitions that the member has held since (KIP-1251).
+    pub(in crate::coordinator::group) fn check_txn_commit(
         &self,
         id: &str,
         epoch: i32,

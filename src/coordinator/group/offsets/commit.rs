@@ -12,7 +12,7 @@ use crate::protocol::messages::offset_commit::{
     OffsetCommitTopic, OffsetCommitTopicResult,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::{PartitionIndex, ProducerId, TimestampMs, TopicId};
+use crate::types::{ProducerId, TimestampMs};
 
 /// The first version whose topics are named by id.
 const BY_ID_FROM: i16 = 10;
@@ -22,18 +22,6 @@ const GROUP_NOT_FOUND_FROM: i16 = 9;
 
 /// The first version of TxnOffsetCommit with topic ids and the error codes of KIP-848.
 const TXN_BY_ID_FROM: i16 = 6;
-
-/// The partitions of a request that exist.
-fn partitions(
-    request: &OffsetCommitRequest,
-    topics: &[Option<Topic>],
-) -> impl Iterator<Item = (TopicId, PartitionIndex)> {
-    let known = request.topics.iter().zip(topics);
-    known.filter_map(|(asked, topic)| Some((asked, topic.as_ref()?))).flat_map(|(asked, topic)| {
-        let indexes = asked.partitions.iter().map(|row| row.partition_index);
-        indexes.filter(move |index| topic.has(*index)).map(move |index| (topic.id, index))
-    })
-}
 
 impl Groups {
     /// Answers OffsetCommit or, for a transaction, TxnOffsetCommit.
@@ -61,7 +49,7 @@ impl Groups {
             true if transaction.is_some() => {
                 self.check_txn_commit(version, &request, &topics).err()
             }
-            true => self.check_commit(step, version, &request, &topics).err(),
+            true => self.check_commit(step, version, &request).err(),
             false => None,
         };
         let expire_time = match request.retention_time_ms {
@@ -99,7 +87,6 @@ impl Groups {
         step: &Step<'_>,
         version: i16,
         request: &OffsetCommitRequest,
-        topics: &[Option<Topic>],
     ) -> Result<(), ErrorCode> {
         let OffsetCommitRequest { member_id, generation_id_or_member_epoch: epoch, .. } = request;
         let instance = request.group_instance_id.as_deref();
@@ -112,12 +99,7 @@ impl Groups {
                 Ok(())
             }
             Some(Group::Consumer(group)) => {
-                match group.check_commit(version, member_id, instance, *epoch) {
-                    Err(ErrorCode::StaleMemberEpoch | ErrorCode::IllegalGeneration) => {
-                        group.check_commit_of(member_id, *epoch, partitions(request, topics))
-                    }
-                    checked => checked,
-                }
+                group.check_commit(version, member_id, instance, *epoch)
             }
             // A consumer outside of any group's protocol: its commit makes the group.
             None if *epoch < 0 && has_room => Ok(()),
@@ -143,7 +125,12 @@ impl Groups {
             Some(_) if is_anonymous => Ok(()),
             Some(Group::Classic(group)) => group.check_commit(member, instance, epoch),
             Some(Group::Consumer(group)) => {
-                group.check_commit_of(member, epoch, partitions(request, topics))
+                let known = request.topics.iter().zip(topics);
+                let known = known.filter_map(|(asked, topic)| Some((asked, topic.as_ref()?.id)));
+                let partitions = known.flat_map(|(asked, id)| {
+                    asked.partitions.iter().map(move |row| (id, row.partition_index))
+                });
+                group.check_txn_commit(member, epoch, partitions)
             }
             None if epoch < 0 && has_room => Ok(()),
             None if epoch < 0 => Err(ErrorCode::InvalidCommitOffsetSize),
