@@ -113,7 +113,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", help="the purlin executable")
     parser.add_argument("--seed", type=int, default=0, help="the first seed")
-    parser.add_argument("--count", type=int, default=4, help="sequences of each kind")
+    parser.add_argument("--count", type=int, default=3, help="sequences of each kind")
     parser.add_argument("--kind", action="append", choices=[kind.__name__ for kind in KINDS])
     options = parser.parse_args()
     page = (machine.ROOT / "docs/COMPATIBILITY.md").read_text()

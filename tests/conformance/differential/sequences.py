@@ -457,3 +457,10 @@ class TransactionsV2(Transactions):
 
     def add_offsets(self) -> None:
         pass
+
+    def offsets(self) -> list[Message]:
+        """Only Purlin would begin a transaction for offsets of an unknown partition."""
+        while True:
+            offsets = super().offsets()
+            if offsets[0]["Name"] == self.name and offsets[0]["Partitions"][0]["PartitionIndex"] < 2:
+                return offsets
