@@ -54,6 +54,11 @@ pub(crate) trait SourceConnector: Send + Sync {
         committed: watch::Receiver<Positions>,
     ) -> Reply<'a, Box<dyn Source>>;
 
+    /// Work that lasts as long as the instance, also while no source is open.
+    fn watch(&self) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+
     /// Names the state that this connector keeps in the other system, if any.
     fn external_state(&self, _context: &Context) -> Option<String> {
         None
@@ -110,8 +115,14 @@ pub(crate) trait SinkConnector: Send + Sync {
     fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()>;
 }
 
+/// The ids of topics, with their names if those are stored.
+pub(crate) type StoredTopics = BTreeMap<TopicId, Option<String>>;
+
 /// An open sink.
 pub(crate) trait Sink: Send {
+    /// The topics for which it has offsets.
+    fn topics(&mut self) -> Reply<'_, StoredTopics>;
+
     /// The stored offset of the next record. Called whenever this instance gains the partition.
     fn offset<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Offset>>;
 

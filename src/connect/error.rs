@@ -27,6 +27,27 @@ pub(crate) enum Error {
     Fenced,
 }
 
+impl Error {
+    /// The text for the state topic, whose readers may have no access to the records.
+    pub(super) fn without_values(&self) -> String {
+        match self {
+            Self::Record { origin, .. } => format!("{BAD_RECORD}{origin}{CAUSE_OMITTED}"),
+            error => error.to_string(),
+        }
+    }
+}
+
+const BAD_RECORD: &str = "bad record in ";
+const CAUSE_OMITTED: &str = ": the instance's output has the cause";
+
+/// Removes the cause of a bad record from an error that release 1691147 stored.
+pub(super) fn without_values(stored: String) -> String {
+    match stored.split_once(": ") {
+        Some((start, _)) if start.starts_with(BAD_RECORD) => format!("{start}{CAUSE_OMITTED}"),
+        _ => stored,
+    }
+}
+
 impl From<client::Error> for Error {
     fn from(error: client::Error) -> Self {
         let may_pass = error.is_retriable()

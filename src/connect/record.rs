@@ -67,6 +67,14 @@ pub(crate) enum Origin {
 }
 
 impl Origin {
+    /// The topic and the partition, if it is from one.
+    pub(super) fn partition(&self) -> Option<(&Arc<str>, i32)> {
+        match self {
+            Self::Topic { topic, partition, .. } => Some((topic, *partition)),
+            Self::File { .. } | Self::Table { .. } => None,
+        }
+    }
+
     /// The file's path, the topic or the table.
     pub(super) fn name(&self) -> &str {
         match self {

@@ -105,6 +105,7 @@ impl Status {
 pub(crate) struct Report {
     status: Mutex<Status>,
     help: Mutex<BTreeMap<&'static str, &'static str>>,
+    unfinished: Mutex<Vec<String>>,
 }
 
 impl Report {
@@ -119,6 +120,21 @@ impl Report {
         self.update(|status| {
             status.gauges.insert(name.to_owned(), value);
         });
+    }
+
+    /// Adds to a gauge, which starts at 0.
+    pub(crate) fn raise_gauge(&self, name: &'static str, help: &'static str, by: u64) {
+        lock(&self.help).insert(name, help);
+        self.update(|status| *status.gauges.entry(name.to_owned()).or_default() += by);
+    }
+
+    /// Warnings about input that a source holds back, for when the instance ends.
+    pub(crate) fn set_unfinished(&self, warnings: Vec<String>) {
+        *lock(&self.unfinished) = warnings;
+    }
+
+    pub(super) fn unfinished(&self) -> Vec<String> {
+        lock(&self.unfinished).clone()
     }
 
     /// The status now.

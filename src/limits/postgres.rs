@@ -50,5 +50,14 @@ pub(crate) const SLOT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Bytes of replication messages that are handed to the decoder at once.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
+/// Bytes of one replication message.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+/// Statements that a sink sends before it waits for their results. `join_all` polls so many in order.
+pub(crate) const PIPELINED_STATEMENTS_MAX: usize = 30;
+
+/// Bad records that a sink isolates in one attempt. Each costs several statements.
+pub(crate) const REJECTED_MAX: usize = 50;
+
 /// Prepared statements of a sink: one for each table and set of columns.
 pub(crate) const STATEMENTS_MAX: usize = 256;

@@ -128,6 +128,8 @@ fn a_bad_record_stops_every_kind_of_pipeline(site: &Site) {
         assert_eq!(described["state"], "failed");
         assert!(described["last_error"].as_str().unwrap().contains(position));
     }
+    // Those who may read the state topic need not be allowed to read the records.
+    assert!(!String::from_utf8(site.consume("_purlin_connect", "%s\\n")).unwrap().contains("five"));
     expect_all("1\n2\n3\n");
     write_all(&format!("{jq}[dead_letter]\ntopic = 'stop-bad'"));
     positions.iter().for_each(|(name, _)| site.drain(name));

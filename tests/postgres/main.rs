@@ -1,9 +1,11 @@
 //! The PostgreSQL source and sink, with a real server.
 
 mod divergence;
+mod generated;
 mod mirror;
 mod pipeline;
 mod relay;
+mod schemas;
 mod security;
 mod server;
 mod sink;

@@ -1,11 +1,15 @@
 //! TLS to the database, and passwords from the environment or a file.
 
-use super::assert_mentions;
 use super::pipeline::{Pipeline, Topic};
 use super::server::Postgres;
+use super::{LIMIT, assert_mentions};
 use crate::common::broker::Broker;
-use crate::common::commands::{finish, purlin, well_text};
+use crate::common::commands::{finish, purlin, well, well_text};
+use crate::common::scratch;
+use crate::common::shell::run_well;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use std::path::Path;
+use std::process::Command;
 
 const PASSWORD: &str = "s3cr3t &'@%20é";
 
@@ -89,4 +93,81 @@ fn connections_use_verified_tls_and_the_password_stays_secret() {
     }
     assert_mentions(&shown, "password authentication failed");
     assert!(!shown.contains("s3cr3t") && !shown.contains("%73%33"), "{shown}");
+}
+
+/// Makes `server.crt` and `server.key` with one of the recipes in PostgreSQL's manual, and
+/// `root.crt` to verify it by.
+fn openssl(script: &str) -> tempfile::TempDir {
+    let folder = scratch("openssl-");
+    let mut shell = Command::new("bash");
+    run_well(shell.args(["-euc", script]).current_dir(folder.path()), LIMIT).unwrap();
+    folder
+}
+
+#[test]
+fn certificates_from_plain_openssl_work_wherever_psql_connects() {
+    const REQUEST: &str =
+        "openssl req -new -nodes -out server.csr -keyout server.key -subj /CN=localhost";
+    const SELF_SIGNED: &str = "
+        openssl req -new -x509 -days 365 -nodes -out server.crt -keyout server.key -subj /CN=localhost
+        cp server.crt root.crt";
+    let version_1 = format!(
+        "{REQUEST}; openssl x509 -req -in server.csr -signkey server.key -out server.crt
+         cp server.crt root.crt"
+    );
+    // The hash of the signature, not that of the key, decides the channel binding.
+    let from_company_ca = format!(
+        "openssl req -new -x509 -nodes -out root.crt -keyout root.key -subj /CN=company; {REQUEST}
+         openssl x509 -req -sha384 -in server.csr -CA root.crt -CAkey root.key -out server.crt"
+    );
+    let (broker, mut server) = (Broker::start(), Postgres::start());
+    server.sql(
+        "shop",
+        "CREATE TABLE items (id int PRIMARY KEY); CREATE ROLE app LOGIN SUPERUSER PASSWORD 'pw'",
+    );
+    let rules =
+        "host all postgres 127.0.0.1/32 trust\nhostssl all app 127.0.0.1/32 scram-sha-256\n";
+    server.write_file("pg_hba.conf", rules);
+    let topic = Topic::create(broker.bootstrap(), "t", &["-p", "1"]);
+    let other = openssl(SELF_SIGNED);
+    let stranger = other.path().join("root.crt");
+    let mut rows = 0;
+    for recipe in [SELF_SIGNED, &version_1, &from_company_ca] {
+        let folder = openssl(recipe);
+        for name in ["server.crt", "server.key"] {
+            server.write_file(name, &std::fs::read_to_string(folder.path().join(name)).unwrap());
+        }
+        server.configure("ssl = on");
+        let root = folder.path().join("root.crt");
+        let verified = |mode, root: &Path| format!("sslmode={mode}&sslrootcert={}", root.display());
+        for (host, query, connects) in [
+            ("127.0.0.1", "channel_binding=require".to_owned(), true),
+            ("127.0.0.1", verified("verify-ca", &root), true),
+            ("localhost", verified("verify-full", &root) + "&channel_binding=require", true),
+            ("127.0.0.1", verified("verify-full", &root), false),
+            ("localhost", verified("verify-ca", &stranger), false),
+        ] {
+            let url = format!("postgres://app:pw@{host}:{}/shop?{query}", server.port());
+            let mut psql = Command::new(Postgres::programs().join("psql"));
+            assert_eq!(finish(psql.args(["-Xc", "SELECT", &url])).success, connects, "psql {url}");
+            let source = Pipeline::source(broker.bootstrap(), &url, "t", "table = 'items'");
+            if connects {
+                rows += 1;
+                server.sql("shop", &format!("INSERT INTO items VALUES ({rows})"));
+                source.catch_up();
+            } else {
+                assert_mentions(&source.failure("run"), "invalid peer certificate");
+            }
+        }
+        // `SSL_CERT_FILE` stands in for the system's store.
+        let url = format!("postgres://app:pw@localhost:{}/shop?sslmode=verify-full", server.port());
+        let source = Pipeline::source(broker.bootstrap(), &url, "t", "table = 'items'");
+        well(source.command("run").arg("--exit-at-end").env("SSL_CERT_FILE", &root));
+    }
+    assert_eq!(topic.count(), rows);
+
+    // A login without a password has no channel to bind. That is not retried.
+    let url = format!("{}?channel_binding=require", server.url("shop"));
+    let source = Pipeline::source(broker.bootstrap(), &url, "t", "table = 'items'");
+    assert_mentions(&source.failure("run"), "channel binding");
 }

@@ -6,13 +6,13 @@
 use super::position::{FileId, Mark};
 use super::{blocking, directory_of, failure};
 use crate::connect::connector::{
-    Advance, Context, Partition, Reply, Sink, SinkConnector, WriteError,
+    Advance, Context, Partition, Reply, Sink, SinkConnector, StoredTopics, WriteError,
 };
 use crate::connect::error::Error;
 use crate::connect::record::Record;
 use crate::connect::report::lock;
 use crate::connect::settings::Settings;
-use crate::types::Offset;
+use crate::types::{Offset, TopicId};
 use futures::future::BoxFuture;
 use rustix::fs::{Access, FlockOperation};
 use serde::{Deserialize, Serialize};
@@ -294,6 +294,12 @@ fn key_of(partition: &Partition) -> String {
 struct Appender(Arc<Mutex<Output>>);
 
 impl Sink for Appender {
+    fn topics(&mut self) -> Reply<'_, StoredTopics> {
+        let topic = |key: &String| Some((TopicId::parse(key.split_once('/')?.0)?, None));
+        let topics = lock(&self.0).state.offsets.keys().filter_map(topic).collect();
+        Box::pin(std::future::ready(Ok(topics)))
+    }
+
     fn offset<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Offset>> {
         let stored = lock(&self.0).state.offsets.get(&key_of(partition)).copied();
         Box::pin(std::future::ready(Ok(stored.map(Offset))))

@@ -83,7 +83,11 @@ impl Process {
         } else if said.contains("panicked") {
             format!("crashed on it: {}", said.trim())
         } else {
-            return Ended::Otherwise(format!("{status} {}", said.trim()).trim().to_owned());
+            // The error is stored in the cluster, and this may quote a record.
+            if !said.trim().is_empty() {
+                tracing::warn!("the jq process said: {:?}", said.trim());
+            }
+            return Ended::Otherwise(status.to_string());
         };
         Ended::ByFilter(format!("the jq filter {cause}"))
     }

@@ -1,14 +1,15 @@
 //! The address of a database, connections to it, and the meaning of its errors.
 
-use super::tls::{self, Mode};
+use super::tls::Mode;
+use super::transport::{Endpoint, Established, Transport};
 use crate::connect::error::Error;
 use crate::connect::settings::Settings;
 use crate::env;
 use crate::limits::postgres as limits;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::ops::Deref;
 use tokio::task::AbortHandle;
-use tokio_postgres::config::{ChannelBinding, Host, SslMode};
+use tokio_postgres::config::Host;
 use tokio_postgres::{Client, Config};
 
 /// Fixes the text form of values and the timeouts, whatever the defaults of server and role.
@@ -23,12 +24,9 @@ const URL_EXAMPLE: &str = "postgres://user@host:5432/database";
 #[derive(Clone)]
 pub(super) struct Database {
     config: Config,
-    host: String,
-    port: u16,
+    endpoint: Endpoint,
     user: String,
     name: String,
-    mode: Mode,
-    root_file: Option<String>,
 }
 
 impl Database {
@@ -92,27 +90,13 @@ impl Database {
         };
         let host = host.clone();
         let user = config.get_user().filter(|user| !user.is_empty()).ok_or_else(form)?.to_owned();
-        config
-            .ssl_mode(match mode {
-                Mode::Disable => SslMode::Disable,
-                Mode::Prefer => SslMode::Prefer,
-                _ => SslMode::Require,
-            })
-            .tcp_user_timeout(limits::TCP_TIMEOUT)
-            .keepalives_idle(limits::TCP_KEEPALIVE)
-            .keepalives_interval(limits::TCP_KEEPALIVE);
         if config.get_application_name().is_none() {
             config.application_name("purlin");
         }
-        Ok(Self {
-            host,
-            port: config.get_ports().first().copied().unwrap_or(5432),
-            name: config.get_dbname().unwrap_or(&user).to_owned(),
-            user,
-            mode,
-            root_file: root_file.filter(|path| path != "system"),
-            config,
-        })
+        let port = config.get_ports().first().copied().unwrap_or(5432);
+        let root_file = root_file.filter(|path| path != "system");
+        let name = config.get_dbname().unwrap_or(&user).to_owned();
+        Ok(Self { endpoint: Endpoint { host, port, mode, root_file }, name, user, config })
     }
 
     /// The database's name.
@@ -122,13 +106,13 @@ impl Database {
 
     /// Opens a SQL connection.
     pub(super) async fn connect(&self) -> Result<Connection, Error> {
-        let tls = tls::connector(self.mode, self.root_file.as_deref())?;
         let action = format!("connect to {self} as {}", self.user);
-        let (client, driver) =
-            tokio::time::timeout(limits::CONNECT_TIMEOUT, self.config.connect(tls))
-                .await
-                .map_err(|_| Error::Outage(format!("cannot {action}: timed out")))?
-                .or_cannot(&action)?;
+        let log_in = async {
+            let (transport, config) =
+                Transport::open(&self.endpoint, &self.config, &action).await?;
+            config.connect_raw(transport, Established).await.or_cannot(&action)
+        };
+        let (client, driver) = in_time(&action, log_in).await?;
         // The client's calls report the driver's failure.
         let driver = Task::spawn("postgres connection", async move { drop(driver.await) });
         let version = client.query_one("SELECT current_setting('server_version_num')::int", &[]);
@@ -144,34 +128,17 @@ impl Database {
         Ok(Connection { client, _driver: driver })
     }
 
-    /// The URL for `pg_walstream`. It holds the password.
-    pub(super) fn replication_url(&self) -> zeroize::Zeroizing<String> {
-        let mut url = zeroize::Zeroizing::new(format!(
-            "postgresql:///?replication=database&port={}&sslmode={}&connect_timeout={}\
-             &keepalives_idle={}&tcp_user_timeout={}",
-            self.port,
-            self.mode.name(),
-            limits::CONNECT_TIMEOUT.as_secs(),
-            limits::TCP_KEEPALIVE.as_secs(),
-            limits::TCP_TIMEOUT.as_millis(),
-        ));
-        let must_bind = self.config.get_channel_binding() == ChannelBinding::Require;
-        for (name, value) in [
-            ("host", Some(self.host.as_bytes())),
-            ("user", Some(self.user.as_bytes())),
-            ("dbname", Some(self.name.as_bytes())),
-            ("password", self.config.get_password()),
-            ("sslrootcert", self.root_file.as_deref().map(str::as_bytes)),
-            ("channel_binding", must_bind.then_some(b"require".as_slice())),
-        ] {
-            if let Some(value) = value {
-                let _ = write!(url, "&{name}=");
-                for byte in value {
-                    let _ = write!(url, "%{byte:02X}");
-                }
-            }
-        }
-        url
+    /// Logs in for logical replication, exactly as for SQL. An error starts with "cannot `action`".
+    pub(super) async fn connect_for_replication(&self, action: &str) -> Result<Transport, Error> {
+        let log_in = async {
+            let (mut transport, config) =
+                Transport::open(&self.endpoint, &self.config, action).await?;
+            transport.ask_for_replication();
+            // The server now waits for a command, so nothing is left in the driver's buffer.
+            drop(config.connect_raw(&mut transport, Established).await.or_cannot(action)?);
+            Ok(transport)
+        };
+        in_time(action, log_in).await
     }
 
     /// A finding for `check`: the server's version, and the protection of the connection.
@@ -179,7 +146,7 @@ impl Database {
         let query = "SELECT current_setting('server_version'), \
                      coalesce((SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()), false)";
         let row = client.query_one(query, &[]).await.or_cannot("read the server's version")?;
-        let protection = match (row.get(1), self.mode >= Mode::VerifyCa) {
+        let protection = match (row.get(1), self.endpoint.mode >= Mode::VerifyCa) {
             (false, _) => "not encrypted",
             (true, false) => "TLS, server not verified",
             (true, true) => "TLS, server verified",
@@ -190,8 +157,16 @@ impl Database {
 
 impl fmt::Display for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}/{}", self.host, self.port, self.name)
+        write!(f, "{}:{}/{}", self.endpoint.host, self.endpoint.port, self.name)
     }
+}
+
+async fn in_time<T>(
+    action: &str,
+    step: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    let timed_out = |_| Error::Outage(format!("cannot {action}: timed out"));
+    tokio::time::timeout(limits::CONNECT_TIMEOUT, step).await.map_err(timed_out)?
 }
 
 fn percent_decode(text: &str) -> Option<String> {
@@ -238,7 +213,7 @@ impl Drop for Task {
     }
 }
 
-/// Turns the errors of the two PostgreSQL clients into outages or fatal errors.
+/// Turns the errors of the PostgreSQL client into outages or fatal errors.
 pub(super) trait OrCannot<T> {
     /// The message starts with "cannot `action`".
     fn or_cannot(self, action: &str) -> Result<T, Error>;
@@ -247,10 +222,16 @@ pub(super) trait OrCannot<T> {
 impl<T> OrCannot<T> for Result<T, tokio_postgres::Error> {
     fn or_cannot(self, action: &str) -> Result<T, Error> {
         self.map_err(|error| {
-            if let Some(refusal) = error.as_db_error() {
-                let hint = refusal.hint().map(|hint| format!("; {hint}")).unwrap_or_default();
-                let text = format!("cannot {action}: {}{hint}", refusal.message());
-                return classified(sqlstate_may_pass(refusal.code().code()), text);
+            if let Some(error) = error.as_db_error() {
+                let (code, message) = (error.code().code(), error.message());
+                // Errors are stored in the cluster. One about data, or from a trigger, may quote a row.
+                let is_about_data = matches!(code.get(..2), Some("22" | "23" | "P0"));
+                if is_about_data || error.where_().is_some() {
+                    tracing::warn!("the database said: {message:?}");
+                    let summary = format!("SQLSTATE {code}; the instance's output has the message");
+                    return refusal(action, code, &summary, None);
+                }
+                return refusal(action, code, message, error.hint());
             }
             let Some(cause) = std::error::Error::source(&error) else {
                 return Error::Outage(format!("cannot {action}: {error}"));
@@ -263,18 +244,10 @@ impl<T> OrCannot<T> for Result<T, tokio_postgres::Error> {
     }
 }
 
-impl<T> OrCannot<T> for Result<T, pg_walstream::ReplicationError> {
-    fn or_cannot(self, action: &str) -> Result<T, Error> {
-        self.map_err(|error| {
-            let text = error.to_string().replace('\n', "; ");
-            // The crate reports network errors during a query as protocol errors, and gives the
-            // SQLSTATE only as text.
-            let sqlstate = text.split_once(": [").and_then(|(_, rest)| rest.get(..5));
-            let is_oversized = text.contains("exceeds maximum");
-            let may_pass = sqlstate.map_or(!is_oversized, sqlstate_may_pass);
-            classified(may_pass && !error.is_permanent(), format!("cannot {action}: {text}"))
-        })
-    }
+/// The error for a server's refusal with this SQLSTATE.
+pub(super) fn refusal(action: &str, code: &str, message: &str, hint: Option<&str>) -> Error {
+    let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+    classified(sqlstate_may_pass(code), format!("cannot {action}: {message}{hint}"))
 }
 
 fn classified(may_pass: bool, text: String) -> Error {
@@ -296,7 +269,9 @@ mod tests {
 
     #[test]
     fn a_root_certificate_turns_verification_on() {
-        let mode = |query: &str| Database::at(&format!("postgres://u@h/d{query}")).map(|d| d.mode);
+        let mode = |query: &str| {
+            Database::at(&format!("postgres://u@h/d{query}")).map(|d| d.endpoint.mode)
+        };
         assert_eq!(mode(""), Ok(Mode::Prefer));
         assert_eq!(mode("?sslmode=require"), Ok(Mode::Require));
         assert_eq!(mode("?sslrootcert=ca.pem"), Ok(Mode::VerifyFull));

@@ -1,10 +1,10 @@
-//! TLS for SQL connections, with the meanings that libpq gives to `sslmode`.
+//! TLS to the database, with the meanings that libpq gives to `sslmode`.
 
 use crate::connect::error::Error;
-use crate::security::tls::{self, Anchor};
+use crate::security::tls::{self, Anchor, TrustStore};
+use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
 use std::sync::Arc;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -26,8 +26,7 @@ impl Mode {
             .find(|mode| mode.name() == name)
     }
 
-    /// Its name in a URL.
-    pub(super) fn name(self) -> &'static str {
+    fn name(self) -> &'static str {
         match self {
             Self::Disable => "disable",
             Self::Prefer => "prefer",
@@ -39,28 +38,34 @@ impl Mode {
 }
 
 /// Trusts the certificates in `root_file`, or else the system's.
-pub(super) fn connector(mode: Mode, root_file: Option<&str>) -> Result<MakeRustlsConnect, Error> {
+pub(super) fn connector(
+    mode: Mode,
+    root_file: Option<&str>,
+    is_direct: bool,
+) -> Result<MakeRustlsConnect, Error> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let anchor =
-        if mode >= Mode::VerifyCa { Anchor::Roots(roots(root_file)?.into()) } else { Anchor::Any };
-    let config = ClientConfig::builder_with_provider(provider)
+        if mode >= Mode::VerifyCa { Anchor::Trusted(roots(root_file)?) } else { Anchor::Any };
+    let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::Fatal(format!("cannot set up TLS: {error}")))?
         .dangerous()
         .with_custom_certificate_verifier(tls::verifier(anchor, mode == Mode::VerifyFull))
         .with_no_client_auth();
+    if is_direct {
+        config.alpn_protocols = vec![b"postgresql".to_vec()];
+    }
     Ok(MakeRustlsConnect::new(config))
 }
 
-fn roots(file: Option<&str>) -> Result<RootCertStore, Error> {
+fn roots(file: Option<&str>) -> Result<TrustStore, Error> {
     let certificates = match file {
         Some(path) => CertificateDer::pem_file_iter(path)
             .and_then(Iterator::collect)
             .map_err(|error| Error::Fatal(format!("cannot read sslrootcert {path}: {error}")))?,
         None => rustls_native_certs::load_native_certs().certs,
     };
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates);
+    let roots = TrustStore::new(certificates);
     if roots.is_empty() {
         return Err(Error::Fatal(format!(
             "no certificate in {}; set sslrootcert in the URL to the PEM file of the server's CA",

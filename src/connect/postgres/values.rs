@@ -37,6 +37,8 @@ pub(super) enum Documents {
     Quoted,
     /// As any JSON value, like a plain row.
     Inline,
+    /// As in the event that a transform made the row from, unless it is no string of JSON text.
+    Either,
 }
 
 impl Format {
@@ -75,6 +77,13 @@ impl Format {
         json: &RawValue,
         documents: Documents,
     ) -> Result<Option<Cow<'_, str>>, String> {
+        let documents = match documents {
+            Documents::Either if self.kind == Kind::Json && self.has_quoted_documents(json) => {
+                Documents::Quoted
+            }
+            Documents::Either => Documents::Inline,
+            documents => documents,
+        };
         if !self.is_array {
             self.kind.scalar_text(json, documents)
         } else if json.get().starts_with('[') {
@@ -84,6 +93,20 @@ impl Format {
         } else {
             Kind::Text.scalar_text(json, documents)
         }
+    }
+
+    fn has_quoted_documents(self, json: &RawValue) -> bool {
+        fn is_quoted(value: &serde_json::Value, is_array: bool) -> bool {
+            match value {
+                serde_json::Value::String(text) => serde_json::from_str::<&RawValue>(text).is_ok(),
+                serde_json::Value::Array(items) if is_array => {
+                    items.iter().all(|item| item.is_null() || is_quoted(item, true))
+                }
+                _ => false,
+            }
+        }
+        json.get().starts_with(['"', '['])
+            && serde_json::from_str(json.get()).is_ok_and(|value| is_quoted(&value, self.is_array))
     }
 }
 

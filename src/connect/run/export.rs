@@ -2,6 +2,7 @@
 //!
 //! Dead letters are committed before the sink is, so a crash between the two repeats them.
 
+use super::lineage::{Forebear, Lineage};
 use super::reader::{self, Mode, Offsets, Reader};
 use super::writer::Writer;
 use super::{Attempt, stop_at_fault};
@@ -20,15 +21,24 @@ pub(super) async fn run(
     source: &TopicSource,
     connector: &dyn SinkConnector,
 ) -> Result<(), Error> {
-    let sink = connector.open(&attempt.runner.context).await?;
+    let mut sink = connector.open(&attempt.runner.context).await?;
     let dead_letters = match attempt.runner.pipeline.dead_letter {
         Some(_) => Some(Writer::open(&attempt, attempt.client_id()).await?),
         None => None,
     };
     let mode = if connector.is_shared() { Mode::Shared } else { Mode::Alone };
     let reader = Reader::open(&attempt, source, mode).await?;
+    let lineage = Lineage::load(attempt.cluster, &mut *sink, &reader.topic_ids()).await;
+    let lineage = match lineage {
+        Ok(lineage) => lineage,
+        Err(error) => {
+            let result = Err(error);
+            reader.close(&result).await;
+            return result;
+        }
+    };
     let claims = BTreeMap::new();
-    let mut export = Export { attempt, reader, sink, dead_letters, claims, epoch: None };
+    let mut export = Export { attempt, reader, sink, lineage, dead_letters, claims, epoch: None };
     let result = export.pump().await;
     if let Some(writer) = export.dead_letters {
         writer.close().await;
@@ -44,12 +54,14 @@ struct Claim {
     stored: Option<Offset>,
     /// The offset of the next record to write.
     next: Offset,
+    forebears: Vec<Forebear>,
 }
 
 struct Export<'a> {
     attempt: Attempt<'a>,
     reader: Reader,
     sink: Box<dyn Sink>,
+    lineage: Lineage,
     dead_letters: Option<Writer>,
     claims: BTreeMap<(String, i32), Claim>,
     /// The group's epoch when the claims were made.
@@ -101,12 +113,14 @@ impl Export<'_> {
         for place in self.reader.positions().into_keys() {
             let partition = self.reader.partition(&place);
             let stored = self.sink.offset(&partition).await?;
-            let next = match stored {
+            let (next, forebears) =
+                self.lineage.resume(&mut *self.sink, &partition, stored).await?;
+            let next = match next {
                 Some(offset) => offset,
                 None => reader::find_start(self.attempt.cluster, &partition).await?,
             };
             self.reader.seek(&place, next);
-            self.claims.insert(place, Claim { partition, stored, next });
+            self.claims.insert(place, Claim { partition, stored, next, forebears });
         }
         // Without a membership there are no positions, so none was corrected.
         if self.epoch.is_some() && self.reader.epoch() == self.epoch {
@@ -172,7 +186,11 @@ impl Export<'_> {
         };
         for Advance { partition, to, .. } in advances {
             let place = (partition.topic.to_string(), partition.index);
-            self.claims.insert(place, Claim { partition, stored: Some(to), next: to });
+            let claim = self.claims.get_mut(&place).filter(|claim| claim.partition == partition);
+            if let Some(claim) = claim {
+                (claim.stored, claim.next) = (Some(to), to);
+                claim.forebears.iter_mut().for_each(|forebear| forebear.advanced(to));
+            }
         }
         counts.read = input_before.saturating_sub(input.len()) as u64;
         counts.written = output.len() as u64;
@@ -183,11 +201,18 @@ impl Export<'_> {
 
     fn advances(&self, positions: &Offsets, unwritten: &VecDeque<Record>) -> Vec<Advance> {
         let unwritten = reader::first_offsets(unwritten);
-        let advance = |(place, claim): (&(String, i32), &Claim)| {
-            let to = *unwritten.get(place).or(positions.get(place))?;
-            let partition = claim.partition.clone();
-            (to > claim.next).then_some(Advance { partition, from: claim.stored, to })
-        };
-        self.claims.iter().filter_map(advance).collect()
+        let mut advances = Vec::new();
+        for (place, claim) in &self.claims {
+            let to = unwritten.get(place).or(positions.get(place));
+            if let Some(&to) = to.filter(|to| **to > claim.next) {
+                advances.push(Advance {
+                    partition: claim.partition.clone(),
+                    from: claim.stored,
+                    to,
+                });
+                advances.extend(claim.forebears.iter().filter_map(|forebear| forebear.advance(to)));
+            }
+        }
+        advances
     }
 }

@@ -9,6 +9,7 @@ mod copy;
 mod export;
 mod import;
 mod instance;
+mod lineage;
 mod reader;
 mod status;
 pub(super) mod writer;
@@ -98,13 +99,23 @@ impl Runner {
     /// Runs until shutdown, the end of the source, or an error that a retry cannot cure.
     pub(crate) async fn run(self) -> Result<(), Error> {
         let mut reporter = None;
+        let _watch = match &self.pipeline.route {
+            Route::Import(source, _) => {
+                source.watch().map(|work| Task::start("connect-watch", work))
+            }
+            Route::Copy(..) | Route::Export(..) => None,
+        };
         let result = tokio::select! {
             result = self.retry(&mut reporter) => result,
             result = self.abandon() => result,
         };
+        let report = &self.context.report;
         match &result {
-            Ok(()) => self.context.report.update(|status| status.state = State::Stopped),
-            Err(error) => self.context.report.failed(State::Failed, &error.to_string()),
+            Ok(()) => {
+                report.unfinished().iter().for_each(|warning| tracing::warn!("{warning}"));
+                report.update(|status| status.state = State::Stopped);
+            }
+            Err(error) => report.failed(State::Failed, &error.without_values()),
         }
         if let Some(reporter) = reporter {
             reporter.finish(result == Err(Error::Fenced)).await;

@@ -167,6 +167,10 @@ impl Reader {
         }
     }
 
+    pub(super) fn topic_ids(&self) -> BTreeMap<String, TopicId> {
+        self.topics.iter().map(|(name, (id, _))| (name.clone(), *id)).collect()
+    }
+
     pub(super) fn partition(&self, (topic, index): &(String, i32)) -> Partition {
         let topic_id = self.topics.get(topic).map_or(TopicId::ZERO, |(id, _)| *id);
         Partition { topic: Arc::from(topic.as_str()), topic_id, index: *index }

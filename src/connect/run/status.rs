@@ -3,7 +3,7 @@
 use super::{Task, best_effort};
 use crate::client::{Cluster, Producer, ProducerOptions, ProducerRecord};
 use crate::connect::connector::Context;
-use crate::connect::error::Error;
+use crate::connect::error::{self, Error};
 use crate::connect::inspect::{partition_lags, total_lag};
 use crate::connect::report::State;
 use crate::connect::store::{self, Entry, View};
@@ -93,7 +93,7 @@ impl Shared {
                 report.update(|status| {
                     if status.last_error.is_none() {
                         (status.last_error, status.last_error_ms) =
-                            (old.last_error, old.last_error_ms);
+                            (old.last_error.map(error::without_values), old.last_error_ms);
                     }
                 });
             } else if old.updated_ms < own.updated_ms - limits::STATUS_KEPT_MS {

@@ -2,9 +2,10 @@
 //!
 //! Names in a record only select among the configured tables and their columns.
 
+use super::stand_in::{self, StandIns};
 use crate::connect::postgres::TABLE_HEADER;
 use crate::connect::postgres::catalog::{Table, list};
-use crate::connect::postgres::values::{self, Documents, Text, UNCHANGED};
+use crate::connect::postgres::values::{self, Documents, Text};
 use crate::connect::record::{Origin, Record};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
@@ -46,6 +47,10 @@ pub(super) enum Action {
     Upsert,
     Delete,
     Truncate,
+    /// Of a table without a key: removes one row that equals `before`, and adds `cells`, if any.
+    Replace,
+    /// Gives the row with the key in `before` the key in `cells`.
+    Move,
 }
 
 /// An event's place in the stream of Purlin's source.
@@ -67,7 +72,47 @@ pub(super) struct Change<'a> {
     pub(super) action: Action,
     /// One for each column. An upsert or delete has text in all key columns.
     pub(super) cells: Vec<Cell<'a>>,
+    /// The same for the old row, or empty.
+    pub(super) before: Vec<Cell<'a>>,
     pub(super) place: Option<Place<'a>>,
+    /// Whether a database has made this change, with its own triggers and foreign keys.
+    pub(super) is_replicated: bool,
+    /// Whether it was an update there.
+    pub(super) is_update: bool,
+    /// Whether it lacks unchanged values.
+    pub(super) is_partial: bool,
+    /// Whether it is bad unless its row exists.
+    pub(super) needs_row: bool,
+    /// Whether it removes rows that later events bring back: with a new key, or in a new snapshot.
+    pub(super) is_followed_by_rows: bool,
+}
+
+/// Turns the deletion and the insertion that make up a change of key into an update, where a
+/// deletion would lose values or set off a foreign key. Both must come from one partition, in order.
+pub(super) fn join_key_changes(
+    changes: &mut [Change<'_>],
+    tables: &[Table],
+    records: &[Record],
+    sets_off_keys: impl Fn(&Change<'_>) -> bool,
+) {
+    for index in 0..changes.len() {
+        let [old, later @ ..] = &mut changes[index..] else { return };
+        if old.action != Action::Delete || old.place.is_none() {
+            continue;
+        }
+        // A tombstone may come between the two.
+        let is_second_half = |new: &&Change<'_>| {
+            (new.action, new.table, &new.place) == (Action::Upsert, old.table, &old.place)
+                && records[new.record].origin.partition() == records[old.record].origin.partition()
+        };
+        if let Some(new) = later.iter().take(2).find(is_second_half)
+            && (new.is_partial || sets_off_keys(old))
+            && !tables[old.table].key_columns().any(|column| column.is_identity)
+        {
+            old.before = std::mem::replace(&mut old.cells, new.cells.clone());
+            (old.action, old.is_followed_by_rows) = (Action::Move, false);
+        }
+    }
 }
 
 /// The sink's tables and rules.
@@ -89,8 +134,8 @@ impl Decoder {
     ) -> Result<Option<Change<'a>>, String> {
         let value = record.value.as_deref().map(Object::parse).transpose();
         let value = value.map_err(|error| format!("the value is not a JSON object: {error}"))?;
-        let event = value.as_ref().map(Event::of).transpose()?.flatten();
-        let mut action = match (&value, &event) {
+        let mut event = value.as_ref().map(Event::of).transpose()?.flatten();
+        let action = match (&value, &event) {
             (None, _) => Action::Delete,
             (_, Some(event)) if matches!(event.action, Action::Delete | Action::Truncate) => {
                 event.action
@@ -138,30 +183,88 @@ impl Decoder {
             }
             _ => {}
         }
+        let has_header = Name::in_header(record).is_some();
+        let mut change = Change {
+            record: index,
+            table: target,
+            action,
+            cells: vec![Cell::Absent; table.columns.len()],
+            before: Vec::new(),
+            place: event.as_mut().and_then(|event| event.place.take()),
+            is_replicated: self.mode == Mode::Upsert && (event.is_some() || has_header),
+            is_update: event.as_ref().is_some_and(|event| event.op == "u"),
+            is_partial: false,
+            needs_row: false,
+            is_followed_by_rows: event.as_ref().is_some_and(Event::is_followed_by_rows),
+        };
+        let has_key = matches!(action, Action::Upsert | Action::Delete);
+        let keyless_event = event.as_ref().filter(|event| {
+            has_key && (event.is_keyless() || (table.key.is_empty() && record.key.is_none()))
+        });
         let has_source_key = event.is_some() || (value.is_none() && name.is_some());
-        if has_source_key && matches!(action, Action::Upsert | Action::Delete) {
+        if has_key && has_source_key && keyless_event.is_none() && !table.key.is_empty() {
             check_key(table, record.key.as_deref())?;
         }
-        let mut cells = vec![Cell::Absent; table.columns.len()];
         let is_deletion = action == Action::Delete;
-        match (&event, &value) {
-            (Some(event), _) => {
-                let fields = event.row.0.iter().filter(|(name, json)| !event.omits(name, json));
-                fill(table, fields, Documents::Quoted, is_deletion, &mut cells)?;
+        let (row, documents, stand_ins) = match &event {
+            Some(event) => (Some(&event.row), Documents::Quoted, &event.stand_ins),
+            None if has_header => (value.as_ref(), Documents::Either, &StandIns::of_row(record)),
+            None => (value.as_ref(), Documents::Inline, &StandIns::of_row(record)),
+        };
+        let mut fields = Vec::with_capacity(table.columns.len());
+        for field @ (name, json) in row.iter().flat_map(|row| &row.0) {
+            if !stand_ins.omits(name, json, self.mode == Mode::Insert)? {
+                fields.push(field);
+            } else if self.mode == Mode::Insert || keyless_event.is_some() {
+                return Err(format!(
+                    "column {name} lacks its unchanged value; {}",
+                    stand_in::REMEDY
+                ));
+            } else {
+                change.is_partial = true;
             }
-            (None, Some(row)) => fill(table, row.0.iter(), Documents::Inline, false, &mut cells)?,
-            (None, None) => {}
         }
-        let keyless = |cells: &[Cell<'_>]| {
+        let key_only = is_deletion && keyless_event.is_none();
+        fill(table, fields.into_iter(), documents, key_only, &mut change.cells)?;
+        // After a change of key, Purlin's source omits values only if a later event removes the row.
+        change.needs_row = change.is_partial && (change.is_update || change.place.is_none());
+        let lacking = |cells: &[Cell<'_>]| {
             table.key.iter().copied().find(|&column| cells[column].text().is_none())
         };
-        if matches!(action, Action::Upsert | Action::Delete) && keyless(&cells).is_some() {
-            fill_from_key(table, record.key.as_deref(), &mut cells)?;
-            match keyless(&cells).map(|column| &table.columns[column]) {
+        if let Some(event) = keyless_event {
+            change.action =
+                if is_deletion || change.is_update { Action::Replace } else { Action::Insert };
+            if is_deletion {
+                change.before = std::mem::take(&mut change.cells);
+            } else if change.is_update {
+                let before =
+                    event.before.and_then(|json| Object::parse(json.get().as_bytes()).ok());
+                change.before = vec![Cell::Absent; table.columns.len()];
+                fill(
+                    table,
+                    before.unwrap_or_default().0.iter(),
+                    documents,
+                    false,
+                    &mut change.before,
+                )?;
+            }
+            if change.action == Action::Replace
+                && change.before.iter().all(|it| *it == Cell::Absent)
+            {
+                return Err("the event has neither a key nor a `before` row".to_owned());
+            }
+        } else if has_key && lacking(&change.cells).is_some() {
+            fill_from_key(table, record.key.as_deref(), &mut change.cells)?;
+            match lacking(&change.cells).map(|column| &table.columns[column]) {
                 None => {}
                 // The server draws the key, as for a serial column.
-                Some(column) if event.is_none() && !is_deletion && !column.is_required => {
-                    action = Action::Insert;
+                Some(column)
+                    if event.is_none()
+                        && !is_deletion
+                        && !column.is_required
+                        && !change.is_partial =>
+                {
+                    change.action = Action::Insert;
                 }
                 Some(column) => return Err(format!("key column {} has no value", column.name)),
             }
@@ -169,8 +272,7 @@ impl Decoder {
         if let Some(name) = name.filter(|_| value.is_some()) {
             sources[target].get_or_insert_with(|| name.to_string());
         }
-        let place = event.and_then(|event| event.place);
-        Ok(Some(Change { record: index, table: target, action, cells, place }))
+        Ok(Some(change))
     }
 
     /// Keeps a single table from becoming the copy of another that precedes its namesake in a batch.
@@ -316,13 +418,14 @@ fn fill_from_key<'a>(
 
 /// A change event in Debezium's envelope.
 struct Event<'a> {
+    op: Cow<'a, str>,
     action: Action,
+    before: Option<&'a RawValue>,
     /// `before` for a delete, and otherwise `after`.
     row: Object<'a>,
     source: Object<'a>,
     place: Option<Place<'a>>,
-    /// The unchanged columns, if the source lists them.
-    unchanged: Option<Vec<Text<'a>>>,
+    stand_ins: StandIns<'a>,
 }
 
 impl<'a> Event<'a> {
@@ -351,14 +454,21 @@ impl<'a> Event<'a> {
             let list = source.get("unchanged");
             list.and_then(|list| serde_json::from_str(list.get()).ok()).unwrap_or_default()
         });
-        Ok(Some(Self { action, row, source, place, unchanged }))
+        let stand_ins = unchanged.map_or(StandIns::Unlisted, StandIns::Listed);
+        Ok(Some(Self { op, action, before: value.get("before"), row, source, place, stand_ins }))
     }
 
-    /// Whether the field stands in for a value that the update did not change.
-    fn omits(&self, name: &str, json: &RawValue) -> bool {
-        let text = json.get().strip_prefix('"').and_then(|text| text.strip_suffix('"'));
-        text == Some(UNCHANGED)
-            && self.unchanged.as_ref().is_none_or(|names| names.iter().any(|other| other.0 == name))
+    fn is_keyless(&self) -> bool {
+        self.source.get("keyless").is_some_and(|flag| flag.get() == "true")
+    }
+
+    /// See [`Change::is_followed_by_rows`].
+    fn is_followed_by_rows(&self) -> bool {
+        match self.action {
+            Action::Delete => self.source.get("rekeyed").is_some_and(|flag| flag.get() == "true"),
+            Action::Truncate => self.source.string("snapshot").is_some_and(|flag| flag == "true"),
+            _ => false,
+        }
     }
 }
 
@@ -437,8 +547,8 @@ mod tests {
             let origin = Origin::Topic { topic: "t".into(), partition: 0, offset: 0 };
             let record = Record::new(None, Some(value.into()), origin);
             let change = decoder.decode(0, &record, &mut [None]).ok().flatten()?;
-            let has_key = change.cells[0].text().is_some();
-            assert!(has_key || change.action == Action::Truncate, "{record:?}");
+            let needs_key = matches!(change.action, Action::Upsert | Action::Delete);
+            assert!(!needs_key || change.cells[0].text().is_some(), "{record:?}");
             Some(change.action)
         };
         let samples = [
@@ -446,9 +556,13 @@ mod tests {
             r#"{"op":"u","after":{"id":"\u0031","b":"__debezium_unavailable_value"},"source":
                 {"table":"t","generation":"g","sequence":"[\"1\",\"2\"]","unchanged":["b"]}}"#,
             r#"{"op":"d","before":{"id":1},"source":{"schema":"public","table":"t"}}"#,
+            r#"{"op":"u","before":{"id":1},"after":{"id":2},"source":{"table":"t","keyless":true}}"#,
         ];
         let actions = samples.map(|sample| check(sample.into()));
-        assert_eq!(actions, [Action::Upsert, Action::Upsert, Action::Delete].map(Some));
+        assert_eq!(
+            actions,
+            [Action::Upsert, Action::Upsert, Action::Delete, Action::Replace].map(Some)
+        );
         assert!(mutations::of(&samples, 20_000).filter_map(check).count() > 100);
     }
 }

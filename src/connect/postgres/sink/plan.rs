@@ -2,6 +2,9 @@
 //!
 //! Changes to one key are merged. Then come truncations, deletes and writes, each as one statement
 //! for each table and set of columns. Every parameter is a text array with one element for each row.
+//!
+//! Where foreign keys change rows, that order would give another outcome. Only neighbouring changes
+//! of one kind to one table are then merged.
 
 use super::changes::{Action, Cell, Change};
 use crate::connect::postgres::catalog::{Table, list, quote};
@@ -12,76 +15,156 @@ use std::collections::HashMap;
 pub(super) struct Step<'a> {
     pub(super) sql: String,
     pub(super) parameters: Vec<Vec<Option<&'a str>>>,
+    /// Whether each of its rows must exist in the table.
+    needs_rows: bool,
+}
+
+impl Step<'_> {
+    /// Whether a row was missing, given how many the statement affected.
+    pub(super) fn has_missed(&self, affected: u64) -> bool {
+        self.needs_rows && self.parameters.first().is_some_and(|rows| affected < rows.len() as u64)
+    }
+}
+
+/// What a statement does with its rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Verb {
+    Insert,
+    Upsert,
+    /// Like `Upsert`, for rows that must exist.
+    Update,
+    Delete,
+    /// Deletes one equal row for each given one, which must exist.
+    Remove,
 }
 
 /// The net effect on one row.
 struct Effect<'a> {
     table: usize,
-    /// The change that deletes the existing row first.
-    deleted_by: Option<&'a Change<'a>>,
-    written: Option<(Action, Vec<&'a Cell<'a>>)>,
+    /// Deletes the existing row first.
+    deleted: Option<(Verb, &'a [Cell<'a>])>,
+    written: Option<(Verb, Vec<&'a Cell<'a>>)>,
 }
 
+/// A table's index, and the texts of a key or a row.
+type Identity<'a> = (usize, Vec<Option<&'a str>>);
+
 /// The statements for `changes`.
-pub(super) fn steps<'a>(tables: &[Table], changes: &'a [Change<'a>]) -> Vec<Step<'a>> {
+pub(super) fn steps<'a>(
+    tables: &[Table],
+    changes: &'a [Change<'a>],
+    keeps_order: bool,
+) -> Vec<Step<'a>> {
+    let are_alike = |a: &Change<'_>, b: &Change<'_>| {
+        a.action == b.action && (a.table == b.table || a.action == Action::Truncate)
+    };
+    let may_merge = |a: &Change<'_>, b: &Change<'_>| {
+        a.action != Action::Move && b.action != Action::Move && (!keeps_order || are_alike(a, b))
+    };
+    changes.chunk_by(may_merge).flat_map(|run| merged_steps(tables, run)).collect()
+}
+
+fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>]) -> Vec<Step<'a>> {
+    let mut groups = Groups { tables, indexes: HashMap::new(), steps: Vec::new() };
     let mut truncated = Vec::new();
     let mut effects: Vec<Effect<'a>> = Vec::new();
-    let mut by_key: HashMap<(usize, Vec<Option<&str>>), usize> = HashMap::new();
+    let mut by_key: HashMap<Identity<'a>, usize> = HashMap::new();
+    // The inserted rows that a later change may remove again.
+    let mut by_row: HashMap<Identity<'a>, Vec<usize>> = HashMap::new();
+    let has_removals = changes.iter().any(|change| change.action == Action::Replace);
     for change in changes {
         let (table, cells) = (change.table, &change.cells);
-        let untouched = Effect { table, deleted_by: None, written: None };
+        let untouched = || Effect { table, deleted: None, written: None };
+        let row = |cells: &'a [Cell<'a>]| (table, Vec::from_iter(cells.iter().map(Cell::text)));
         match change.action {
+            Action::Move => groups.steps.push(move_step(&tables[table], change)),
             Action::Truncate => {
                 for effect in effects.iter_mut().filter(|effect| effect.table == table) {
-                    (effect.deleted_by, effect.written) = (None, None);
+                    (effect.deleted, effect.written) = (None, None);
                 }
+                by_row.retain(|(other, _), _| *other != table);
                 truncated.push(table);
             }
-            Action::Insert => {
-                let written = Some((Action::Insert, cells.iter().collect()));
-                effects.push(Effect { written, ..untouched });
+            Action::Insert | Action::Replace => {
+                if change.action == Action::Replace {
+                    match by_row.get_mut(&row(&change.before)).and_then(Vec::pop) {
+                        Some(inserted) => effects[inserted].written = None,
+                        None => {
+                            let deleted = Some((Verb::Remove, &change.before[..]));
+                            effects.push(Effect { deleted, ..untouched() });
+                        }
+                    }
+                }
+                if change.action == Action::Insert || !cells.is_empty() {
+                    if has_removals {
+                        by_row.entry(row(cells)).or_default().push(effects.len());
+                    }
+                    let written = Some((Verb::Insert, cells.iter().collect()));
+                    effects.push(Effect { written, ..untouched() });
+                }
             }
             Action::Upsert | Action::Delete => {
                 let key = tables[table].key.iter().map(|&column| cells[column].text()).collect();
                 let index = *by_key.entry((table, key)).or_insert_with(|| {
-                    effects.push(untouched);
+                    effects.push(untouched());
                     effects.len() - 1
                 });
                 let effect = &mut effects[index];
                 if change.action == Action::Delete {
-                    (effect.deleted_by, effect.written) = (Some(change), None);
+                    (effect.deleted, effect.written) = (Some((Verb::Delete, &cells[..])), None);
                 } else if let Some((_, row)) = &mut effect.written {
                     let given = row.iter_mut().zip(cells).filter(|(_, new)| **new != Cell::Absent);
                     given.for_each(|(old, new)| *old = new);
                 } else {
-                    effect.written = Some((Action::Upsert, cells.iter().collect()));
+                    let verb = if change.needs_row { Verb::Update } else { Verb::Upsert };
+                    effect.written = Some((verb, cells.iter().collect()));
                 }
             }
         }
     }
     truncated.sort_unstable();
     truncated.dedup();
-    let mut groups = Groups { tables, indexes: HashMap::new(), steps: Vec::new() };
-    for table in truncated {
-        groups.add(table, Action::Truncate, Vec::new(), |_| None);
-    }
-    for change in effects.iter().filter_map(|effect| effect.deleted_by) {
-        let key = tables[change.table].key.clone();
-        groups.add(change.table, Action::Delete, key, |column| change.cells[column].text());
+    groups.steps.extend(truncate_step(tables, &truncated));
+    for effect in &effects {
+        if let Some((verb, row)) = effect.deleted {
+            let columns = match verb {
+                Verb::Remove => (0..row.len()).filter(|&it| row[it] != Cell::Absent).collect(),
+                _ => tables[effect.table].key.clone(),
+            };
+            groups.add(effect.table, verb, columns, |column| row[column].text());
+        }
     }
     for effect in &effects {
-        if let Some((action, row)) = &effect.written {
+        if let Some((verb, row)) = &effect.written {
             let given = (0..row.len()).filter(|&column| *row[column] != Cell::Absent).collect();
-            groups.add(effect.table, *action, given, |column| row[column].text());
+            groups.add(effect.table, *verb, given, |column| row[column].text());
         }
     }
     groups.steps
 }
 
+/// One statement, at whose end foreign keys are checked. TRUNCATE would need another privilege, and
+/// would hide the rows from older snapshots.
+fn truncate_step<'a>(tables: &[Table], truncated: &[usize]) -> Option<Step<'a>> {
+    let delete = |table: &usize| format!("t{table} AS (DELETE FROM {})", tables[*table].only_sql());
+    let sql = format!("WITH {} SELECT", list(truncated.iter().map(delete)));
+    (!truncated.is_empty()).then_some(Step { sql, parameters: Vec::new(), needs_rows: false })
+}
+
+fn move_step<'a>(table: &Table, change: &'a Change<'a>) -> Step<'a> {
+    let key = |cells: &'a [Cell<'a>]| table.key.iter().map(|&it| cells[it].text()).collect();
+    let given =
+        |parameter: usize| table.key_from(|part| format!("(${parameter}::text[])[{}]", part + 1));
+    let (only, columns) = (table.only_sql(), table.key_sql());
+    let sql =
+        format!("UPDATE {only} SET ({columns}) = ROW{} WHERE ({columns}) = {}", given(1), given(2));
+    Step { sql, parameters: vec![key(&change.cells), key(&change.before)], needs_rows: false }
+}
+
 /// Collects rows by statement, in the order of their first row.
 struct Groups<'a, 't> {
     tables: &'t [Table],
-    indexes: HashMap<(usize, Action, Vec<usize>), usize>,
+    indexes: HashMap<(usize, Verb, Vec<usize>), usize>,
     steps: Vec<Step<'a>>,
 }
 
@@ -89,16 +172,19 @@ impl<'a> Groups<'a, '_> {
     fn add(
         &mut self,
         table: usize,
-        action: Action,
+        verb: Verb,
         columns: Vec<usize>,
         value: impl Fn(usize) -> Option<&'a str>,
     ) {
-        let group = (table, action, columns);
+        let group = (table, verb, columns);
         // A statement without parameters handles one row.
         let known = self.indexes.get(&group).copied().filter(|_| !group.2.is_empty());
         let index = known.unwrap_or_else(|| {
-            let sql = statement(&self.tables[table], action, &group.2);
-            self.steps.push(Step { sql, parameters: vec![Vec::new(); group.2.len()] });
+            self.steps.push(Step {
+                sql: statement(&self.tables[table], verb, &group.2),
+                parameters: vec![Vec::new(); group.2.len()],
+                needs_rows: matches!(verb, Verb::Update | Verb::Remove),
+            });
             self.indexes.insert(group.clone(), self.steps.len() - 1);
             self.steps.len() - 1
         });
@@ -108,7 +194,7 @@ impl<'a> Groups<'a, '_> {
     }
 }
 
-fn statement(table: &Table, action: Action, columns: &[usize]) -> String {
+fn statement(table: &Table, verb: Verb, columns: &[usize]) -> String {
     let name = |column: &usize| quote(&table.columns[*column].name);
     let given = list(columns.iter().zip(1..).map(|(&column, parameter)| {
         let value = table.columns[column].cast(&format!("unnest(${parameter}::text[])"));
@@ -129,15 +215,32 @@ fn statement(table: &Table, action: Action, columns: &[usize]) -> String {
         .collect();
     let is_complete = (table.columns.iter().enumerate())
         .all(|(index, column)| !column.is_required || columns.contains(&index));
-    match action {
-        // TRUNCATE would need another privilege, and would hide the rows from older snapshots.
-        Action::Truncate => format!("DELETE FROM {only}"),
-        Action::Delete => {
+    let set = list(updated.iter().map(|column| format!("{} = given.c{column}", name(column))));
+    match verb {
+        Verb::Delete => {
             format!("DELETE FROM {only} AS target USING (SELECT {given}) given WHERE {matches}")
         }
-        Action::Insert if columns.is_empty() => format!("INSERT INTO {target} DEFAULT VALUES"),
-        Action::Insert => format!("{insert} SELECT {given}"),
-        Action::Upsert if is_complete => {
+        // Rows compare as text: not every type has `=`, and equal values may be spelled differently.
+        Verb::Remove => format!(
+            "WITH wanted AS (SELECT ROW(given.*)::text AS image, count(*) AS copies \
+                FROM (SELECT {given}) given GROUP BY 1), \
+             found AS (SELECT target.tableoid AS part, target.ctid AS place, wanted.copies, \
+                    row_number() OVER (PARTITION BY wanted.image) AS copy \
+                FROM {only} AS target JOIN wanted ON ROW({})::text = wanted.image) \
+             DELETE FROM {only} AS target USING found \
+             WHERE target.tableoid = found.part AND target.ctid = found.place \
+                AND found.copy <= found.copies",
+            list(columns.iter().map(|column| format!("target.{}", name(column))))
+        ),
+        Verb::Insert if columns.is_empty() => format!("INSERT INTO {target} DEFAULT VALUES"),
+        Verb::Insert => format!("{insert} SELECT {given}"),
+        Verb::Update if set.is_empty() => {
+            format!("SELECT FROM {only} AS target, (SELECT {given}) given WHERE {matches}")
+        }
+        Verb::Update => {
+            format!("UPDATE {only} AS target SET {set} FROM (SELECT {given}) given WHERE {matches}")
+        }
+        Verb::Upsert if is_complete => {
             let set =
                 list(updated.iter().map(|column| format!("{0} = excluded.{0}", name(column))));
             let resolution =
@@ -145,9 +248,7 @@ fn statement(table: &Table, action: Action, columns: &[usize]) -> String {
             format!("{insert} SELECT {given} ON CONFLICT ({}) DO {resolution}", table.key_sql())
         }
         // ON CONFLICT would reject the omitted NOT NULL column even if the row exists.
-        Action::Upsert => {
-            let set =
-                list(updated.iter().map(|column| format!("{} = given.c{column}", name(column))));
+        Verb::Upsert => {
             let update = if set.is_empty() {
                 String::new()
             } else {

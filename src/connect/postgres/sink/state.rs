@@ -5,11 +5,11 @@
 //! then on, earlier events and the other copies are obsolete.
 
 use super::changes::{Action, Change};
-use crate::connect::connector::{Advance, Partition};
+use crate::connect::connector::{Advance, Partition, StoredTopics};
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::Table;
 use crate::connect::postgres::database::OrCannot;
-use crate::types::Offset;
+use crate::types::{Offset, TopicId};
 use std::collections::HashMap;
 use tokio_postgres::types::{PgLsn, ToSql};
 use tokio_postgres::{Client, Statement};
@@ -104,6 +104,14 @@ impl State {
             statements.or_cannot("use table purlin_offsets")?;
         let pipeline = pipeline.to_owned();
         Ok(Self { pipeline, insert_offset, update_offset, share_truncations, read_truncations })
+    }
+
+    /// The topics that have stored offsets.
+    pub(super) async fn topics(&self, client: &Client) -> Result<StoredTopics, Error> {
+        let query = "SELECT DISTINCT topic_id, topic FROM purlin_offsets WHERE pipeline = $1";
+        let rows = client.query(query, &[&self.pipeline]).await;
+        let rows = rows.or_cannot("read the stored offsets")?;
+        Ok(rows.iter().filter_map(|row| Some((TopicId::parse(row.get(0))?, row.get(1)))).collect())
     }
 
     /// The stored offset of the next record.

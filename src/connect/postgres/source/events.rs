@@ -1,8 +1,8 @@
 //! Change events in Debezium's JSON envelope, without schemas.
 
 use super::position::Sequence;
-use crate::connect::postgres::TABLE_HEADER;
 use crate::connect::postgres::values::{self, Format, UNCHANGED};
+use crate::connect::postgres::{TABLE_HEADER, UNCHANGED_HEADER};
 use crate::connect::record::{Origin, Record};
 use crate::protocol::records::Header;
 use bytes::Bytes;
@@ -25,6 +25,7 @@ pub(super) struct Layout {
     /// `"source":{` and its constant fields.
     source: String,
     fields: Vec<Field>,
+    has_key: bool,
 }
 
 /// A column of a [`Layout`].
@@ -45,7 +46,7 @@ impl Field {
 impl Layout {
     /// The layout of `schema.table`.
     pub(super) fn new(identity: &Identity, schema: &str, table: &str, fields: Vec<Field>) -> Self {
-        let source = format!(
+        let mut source = format!(
             r#""source":{{"version":"{}","connector":"postgresql","name":{},"generation":{},"db":{},"schema":{},"table":{}"#,
             env!("CARGO_PKG_VERSION"),
             json(&identity.pipeline),
@@ -54,14 +55,23 @@ impl Layout {
             json(schema),
             json(table),
         );
+        let has_key = fields.iter().any(|field| field.is_key);
+        if !has_key {
+            source.push_str(r#","keyless":true"#);
+        }
         let label = format!("{schema}.{table}");
         let header = Header { key: TABLE_HEADER.into(), value: Some(label.clone().into()) };
-        Self { label: label.into(), header, source, fields }
+        Self { label: label.into(), header, source, fields, has_key }
     }
 
     /// The number of columns.
     pub(super) fn width(&self) -> usize {
         self.fields.len()
+    }
+
+    /// Whether its rows have a key.
+    pub(super) fn has_key(&self) -> bool {
+        self.has_key
     }
 
     /// Whether two rows have the same key.
@@ -115,8 +125,16 @@ pub(super) struct Stamp {
 pub(super) enum Change<'a> {
     Read(&'a [ColumnData]),
     Create(&'a [ColumnData]),
-    Update { before: Option<&'a [ColumnData]>, after: &'a [ColumnData] },
-    Delete(&'a [ColumnData]),
+    Update {
+        before: Option<&'a [ColumnData]>,
+        after: &'a [ColumnData],
+    },
+    /// With `key_only`, the other columns are unknown. With `is_rekeyed`, a `Create` follows.
+    Delete {
+        row: &'a [ColumnData],
+        key_only: bool,
+        is_rekeyed: bool,
+    },
     Truncate,
 }
 
@@ -128,10 +146,11 @@ pub(super) struct Events {
 }
 
 struct Span {
-    key: Range<usize>,
+    key: Option<Range<usize>>,
     value: Option<Range<usize>>,
     origin: Origin,
     header: Header,
+    unchanged: Option<Bytes>,
     is_truncate: bool,
     is_withdrawn: bool,
 }
@@ -158,23 +177,27 @@ impl Events {
             Change::Read(row) => ('r', None, Some(row)),
             Change::Create(row) => ('c', None, Some(row)),
             Change::Update { before, after } => ('u', before, Some(after)),
-            Change::Delete(row) => ('d', Some(row), None),
+            Change::Delete { row, .. } => ('d', Some(row), None),
             Change::Truncate => ('t', None, None),
         };
         let out = &mut self.buffer;
         let key_start = out.len();
         match after.or(before) {
+            Some(_) if !layout.has_key => {}
             Some(row) => layout.write_row(Some(row), true, out),
             // A compacted topic accepts no record without a key.
             None => drop(write!(out, r#"{{"truncate":{}}}"#, json(&layout.label))),
         }
         let value_start = out.len();
         out.extend_from_slice(br#"{"before":"#);
-        layout.write_row(before, false, out);
+        layout.write_row(before, matches!(change, Change::Delete { key_only: true, .. }), out);
         out.extend_from_slice(br#","after":"#);
         layout.write_row(after, false, out);
         out.push(b',');
         out.extend_from_slice(layout.source.as_bytes());
+        if matches!(change, Change::Delete { is_rekeyed: true, .. }) {
+            out.extend_from_slice(br#","rekeyed":true"#);
+        }
         let Stamp { sequence: Sequence { commit, change }, lsn, xid, time_ms } = *stamp;
         let _ = write!(
             out,
@@ -194,8 +217,11 @@ impl Events {
             let _ = write!(out, r#","unchanged":[{}]"#, unchanged.join(","));
         }
         let _ = write!(out, r#"}},"transaction":null,"op":"{op}","ts_ms":{}}}"#, self.now_ms);
+        let has_stand_in = !unchanged.is_empty()
+            || after.unwrap_or_default().iter().any(|cell| cell.as_bytes() == UNCHANGED.as_bytes());
         self.spans.push(Span {
-            key: key_start..value_start,
+            unchanged: has_stand_in.then(|| format!("[{}]", unchanged.join(",")).into()),
+            key: Some(key_start..value_start).filter(|key| !key.is_empty()),
             value: Some(value_start..out.len()),
             origin: Origin::Table { table: layout.label.clone(), lsn: commit.0 },
             header: layout.header.clone(),
@@ -208,7 +234,7 @@ impl Events {
     pub(super) fn push_tombstone(&mut self) {
         let last = self.spans.last().expect("invariant: a tombstone follows its delete event");
         let (key, origin, header) = (last.key.clone(), last.origin.clone(), last.header.clone());
-        self.spans.push(Span { key, value: None, origin, header, ..*last });
+        self.spans.push(Span { key, value: None, origin, header, unchanged: None, ..*last });
     }
 
     /// Leaves these records out of the batch.
@@ -221,8 +247,11 @@ impl Events {
         let buffer = Bytes::from(self.buffer.into_boxed_slice());
         let record = |span: Span| {
             let value = span.value.map(|value| buffer.slice(value));
-            let mut record = Record::new(Some(buffer.slice(span.key)), value, span.origin);
+            let mut record = Record::new(span.key.map(|key| buffer.slice(key)), value, span.origin);
             record.headers = vec![span.header];
+            if span.unchanged.is_some() {
+                record.headers.push(Header { key: UNCHANGED_HEADER.into(), value: span.unchanged });
+            }
             record.broadcast = span.is_truncate;
             record
         };

@@ -4,13 +4,17 @@
 //! then takes a newer one, streams the changes to the rows already published up to that snapshot's
 //! LSN, and copies the remaining rows from it. Each row and each change is thus published once.
 //! A table that is added later takes the same path, and so does one that has to be copied again.
+//! A table without a key has no order to resume in, so its interrupted snapshot is replaced.
 
 mod events;
+mod partitions;
 mod position;
 mod replication;
+mod seal;
 mod server;
 mod snapshot;
 mod stream;
+mod walsender;
 
 use super::catalog::{self, Table, quote};
 use super::database::{Connection, Database, OrCannot, Task};
@@ -25,6 +29,7 @@ use events::{Events, Identity};
 use pg_walstream::ColumnData;
 use position::{Known, Lsn, Position};
 use replication::Feed;
+use seal::Seal;
 use server::{Publication, Slot};
 use snapshot::Snapshot;
 use std::collections::HashMap;
@@ -33,6 +38,9 @@ use std::time::Duration;
 use stream::{Scope, Stream};
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+/// Milliseconds from 1970 to 2000, where PostgreSQL's timestamps start.
+const POSTGRES_EPOCH_MS: i64 = 946_684_800_000;
 
 /// The source's settings.
 #[derive(Clone)]
@@ -73,7 +81,7 @@ impl Connector {
     async fn inspect(&self, context: &Context) -> Result<Inspection, Error> {
         let connection = self.database.connect().await?;
         let free_slots = server::check_settings(&connection).await?;
-        replication::probe(&self.database).await?;
+        let system_identifier = replication::probe(&self.database).await?;
         let tables = Table::named(&connection, &self.tables).await?;
         for table in &tables {
             server::check_table(&connection, table, &tables).await?;
@@ -99,16 +107,19 @@ impl Connector {
                 )));
             }
         }
-        Ok(Inspection { connection, free_slots, tables, published })
+        Ok(Inspection { connection, system_identifier, free_slots, tables, published })
     }
 
     async fn findings(&self, context: &Context) -> Result<Vec<String>, Error> {
-        let Inspection { connection, free_slots, tables, published } =
+        let Inspection { connection, free_slots, tables, published, .. } =
             self.inspect(context).await?;
         let mut findings = vec![self.database.describe(&connection).await?];
         findings.push("wal_level is logical, and the role may replicate".to_owned());
         for table in &tables {
-            findings.push(format!("table {} has the key ({})", table.label(), table.key_sql()));
+            findings.push(match table.key.is_empty() {
+                true => format!("table {} has no key, and a full replica identity", table.label()),
+                false => format!("table {} has the key ({})", table.label(), table.key_sql()),
+            });
         }
         let state = if published.is_some() { "exists" } else { "will be created" };
         findings.push(format!("publication {} {state}", self.publication(context)));
@@ -140,7 +151,8 @@ impl Connector {
         committed: watch::Receiver<Positions>,
     ) -> Result<Reader, Error> {
         let stored = Position::stored(&committed.borrow())?;
-        let Inspection { connection, tables, published, .. } = self.inspect(context).await?;
+        let Inspection { connection, system_identifier, tables, published, .. } =
+            self.inspect(context).await?;
         let name = self.slot(context);
         let slot = Slot::load(&connection, &name).await?;
         let mut position = match stored {
@@ -161,6 +173,12 @@ impl Connector {
         let is_wanted = |oid: u32| tables.iter().any(|table| table.oid == oid);
         position.copied.retain(|oid| is_wanted(*oid));
         position.copying.take_if(|copying| !is_wanted(copying.table));
+        let seal = Seal::new(&system_identifier, &position.generation);
+        if let Some(copying) = &mut position.copying
+            && !copying.restore_key(&seal)
+        {
+            position.copying = None;
+        }
         if position.known.len() > limits::KNOWN_TABLES_MAX {
             position.known.retain(|label, _| tables.iter().any(|table| table.label() == *label));
         }
@@ -214,6 +232,7 @@ impl Connector {
             scope: Scope { connection, identity, tables, tombstones: self.tombstones },
             committed,
             position,
+            seal,
             returned: None,
             returned_at: Instant::now(),
             is_prepared: false,
@@ -242,6 +261,7 @@ impl Connector {
 
 struct Inspection {
     connection: Connection,
+    system_identifier: String,
     free_slots: i64,
     tables: Vec<Table>,
     /// The publication's tables, if it exists.
@@ -286,6 +306,7 @@ struct Reader {
     scope: Scope,
     committed: watch::Receiver<Positions>,
     position: Position,
+    seal: Seal,
     /// The last position that was handed to the runner, and when.
     returned: Option<Position>,
     returned_at: Instant,
@@ -370,6 +391,9 @@ impl Reader {
     }
 
     fn batch(&mut self, records: Vec<Record>) -> Batch {
+        if let Some(copying) = &mut self.position.copying {
+            copying.sealed_key.get_or_insert_with(|| self.seal.close(&copying.key));
+        }
         self.returned = Some(self.position.clone());
         self.returned_at = Instant::now();
         Batch { records, positions: self.position.changes(), ..Batch::default() }
@@ -379,7 +403,9 @@ impl Reader {
     async fn prepare(&mut self) -> Result<(), Error> {
         let (position, Scope { connection, tables, .. }) = (&mut self.position, &self.scope);
         let database = &self.settings.database;
-        let is_stored = |stored: &Positions| Position::stored(stored) == Ok(self.returned.clone());
+        let changes = position.changes();
+        let is_stored =
+            |stored: &Positions| changes.iter().all(|(key, json)| stored.get(key) == json.as_ref());
         if self.committed.wait_for(is_stored).await.is_err() {
             return Err(Error::Outage("the position was not committed".to_owned()));
         }

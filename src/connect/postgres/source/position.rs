@@ -3,6 +3,7 @@
 //! Invariant: the topic holds exactly the rows that `copied` and `copying` name, as they were at
 //! `lsn` and after the changes that `transaction` counts.
 
+use super::seal::Seal;
 use crate::connect::connector::{PositionChanges, Positions};
 use crate::connect::error::Error;
 use serde::{Deserialize, Serialize};
@@ -83,8 +84,22 @@ pub(super) struct Copying {
     pub(super) table: u32,
     /// The numbers of the key's columns.
     pub(super) columns: Vec<i16>,
-    /// The key of the last row.
+    /// The key of the last row. Release 1691147 stored it.
+    #[serde(default, skip_serializing)]
     pub(super) key: Vec<String>,
+    /// That key as it is stored.
+    #[serde(default)]
+    pub(super) sealed_key: Option<String>,
+}
+
+impl Copying {
+    /// Returns false if there is no key to resume at.
+    pub(super) fn restore_key(&mut self, seal: &Seal) -> bool {
+        if let Some(sealed) = &self.sealed_key {
+            self.key = seal.open(sealed).unwrap_or_default();
+        }
+        !self.key.is_empty()
+    }
 }
 
 impl Position {

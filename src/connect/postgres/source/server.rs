@@ -43,18 +43,30 @@ pub(super) async fn check_table(
                 (SELECT part.relid::text
                  FROM pg_partition_tree(c.oid) part JOIN pg_class leaf ON leaf.oid = part.relid
                  WHERE part.isleaf AND part.level > 0 AND leaf.relreplident <> 'f'
-                    AND (leaf.relreplident, c.relreplident) <> ('d', 'd') LIMIT 1)
-            END
+                    AND (leaf.relreplident, c.relreplident) <> ('d', 'd')
+                    AND NOT ($3 AND (leaf.relreplident, c.relreplident) = ('d', 'f')) LIMIT 1)
+            END,
+            c.relreplident = 'f'
         FROM pg_class c WHERE c.oid = $1";
     let refuse = |why: &str| Err(Error::Fatal(format!("table {} {why}", table.label())));
-    if table.key.is_empty() || table.key_columns().any(|column| column.is_generated) {
+    let has_key = !table.key.is_empty();
+    let oids: Vec<u32> = all.iter().map(|table| table.oid).collect();
+    let row = client
+        .query_one(QUERY, &[&table.oid, &oids, &has_key])
+        .await
+        .or_cannot("read the catalog")?;
+    if table.key_columns().any(|column| column.is_generated) {
         return refuse(
-            "has no usable primary key; add one that is neither deferrable nor computed, or set \
-             REPLICA IDENTITY USING INDEX",
+            "has no usable primary key; add one that is not computed, or set REPLICA IDENTITY USING INDEX",
         );
     }
-    let oids: Vec<u32> = all.iter().map(|table| table.oid).collect();
-    let row = client.query_one(QUERY, &[&table.oid, &oids]).await.or_cannot("read the catalog")?;
+    if !has_key && !row.get::<_, bool>(4) {
+        return refuse(&format!(
+            "has no usable primary key; add one that is not deferrable, or run: ALTER TABLE {} \
+             REPLICA IDENTITY FULL",
+            table.sql()
+        ));
+    }
     if row.get(0) {
         return refuse(&format!("is not in the WAL; run: ALTER TABLE {} SET LOGGED", table.sql()));
     }

@@ -53,6 +53,8 @@ impl Snapshot {
             list(tables.iter().map(|table| table.only_sql()))
         );
         connection.batch_execute(&begin).await.or_cannot(action)?;
+        let lsn = export.lsn;
+        export.connection.close().await;
         // A table that was rewritten between snapshot and lock would look empty.
         let changed = || Error::Outage(format!("cannot {action}: a table was altered meanwhile"));
         let oids: Vec<u32> = tables.iter().map(|table| table.oid).collect();
@@ -64,10 +66,10 @@ impl Snapshot {
                 return Err(changed());
             }
         }
-        let sequence = Sequence { commit: export.lsn, change: 0 };
+        let sequence = Sequence { commit: lsn, change: 0 };
         Ok(Self {
             connection,
-            stamp: Stamp { sequence, lsn: export.lsn.0, xid: None, time_ms: now_ms },
+            stamp: Stamp { sequence, lsn: lsn.0, xid: None, time_ms: now_ms },
             tables: tables.iter().map(|&table| table.clone()).collect(),
             scan: None,
         })
@@ -128,6 +130,7 @@ impl Snapshot {
             table: table.oid,
             columns: table.key_columns().map(|column| column.number).collect(),
             key: super::texts(&row, &scan.key),
+            sealed_key: None,
         });
         Ok(())
     }
@@ -155,8 +158,9 @@ impl Scan {
             .key_columns()
             .filter_map(|part| columns.iter().position(|column| column.number == part.number))
             .collect();
+        let order = if key.is_empty() { "" } else { "ORDER BY" };
         let statement = format!(
-            "COPY (SELECT {} FROM {} {filter} ORDER BY {}) TO STDOUT",
+            "COPY (SELECT {} FROM {} {filter} {order} {}) TO STDOUT",
             list(columns.iter().map(|column| quote(&column.name))),
             table.only_sql(),
             table.key_sql(),

@@ -3,7 +3,9 @@
 //! Only changes to rows that the topic already holds become events. The snapshot that follows has
 //! the other rows in their newer state.
 
+use super::POSTGRES_EPOCH_MS;
 use super::events::{Change, Events, Field, Identity, Layout, Stamp};
+use super::partitions::{Identities, Partition};
 use super::position::{Lsn, Position, Sequence};
 use super::replication::Feed;
 use crate::connect::error::Error;
@@ -17,9 +19,6 @@ use pg_walstream::{
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
-
-/// Milliseconds from 1970 to 2000, where PostgreSQL's timestamps start.
-const POSTGRES_EPOCH_MS: i64 = 946_684_800_000;
 
 /// What the stream needs of its source.
 pub(super) struct Scope {
@@ -35,6 +34,8 @@ pub(super) struct Stream {
     messages: std::vec::IntoIter<Bytes>,
     parser: LogicalReplicationParser,
     relations: HashMap<u32, Relation>,
+    /// The table that was described since the last change, and the other table described after it.
+    described: Option<(u32, Option<Partition>)>,
     /// The last change of the open transaction.
     transaction: Option<Stamp>,
     /// The LSN at which the stream ends, if a snapshot continues from there.
@@ -49,6 +50,8 @@ struct Relation {
     table: Table,
     /// The places of that table's key columns in a row, if it has them all.
     key: Option<Vec<usize>>,
+    has_full_identity: bool,
+    partitions: Identities,
 }
 
 /// The batch in progress.
@@ -68,6 +71,7 @@ impl Stream {
             messages: Vec::new().into_iter(),
             parser: LogicalReplicationParser::with_protocol_version(1),
             relations: HashMap::new(),
+            described: None,
             transaction: None,
             end,
         }
@@ -121,7 +125,15 @@ impl Stream {
         }
         frame.advance(16);
         let parsed = self.parser.parse_wal_message_bytes(frame);
-        match parsed.map_err(|error| malformed(&error.to_string()))?.message {
+        let message = parsed.map_err(|error| malformed(&error.to_string()))?.message;
+        if !matches!(message, Message::Relation { .. } | Message::Type { .. })
+            && let Some((table, Some(partition))) = self.described.take()
+            && !matches!(message, Message::Truncate { .. })
+            && let Some(relation) = self.relations.get_mut(&table)
+        {
+            relation.describe_partition(&partition)?;
+        }
+        match message {
             Message::Begin { final_lsn, timestamp, xid } => {
                 output.position.advance(self.clamp(final_lsn));
                 self.transaction = Some(Stamp {
@@ -140,7 +152,27 @@ impl Stream {
             {
                 let is_full = replica_identity == b'f';
                 let relation = Relation::new(output.scope, relation_id, is_full, &columns);
-                self.relations.insert(relation_id, relation.await?);
+                let mut relation = relation.await?;
+                if let Some(former) = self.relations.remove(&relation_id) {
+                    relation.partitions = former.partitions;
+                }
+                self.described = relation.table.is_partitioned.then_some((relation_id, None));
+                self.relations.insert(relation_id, relation);
+            }
+            Message::Relation {
+                relation_id,
+                namespace,
+                relation_name,
+                replica_identity,
+                columns,
+            } => {
+                if let Some((_, partition @ None)) = &mut self.described {
+                    *partition = Some(Partition {
+                        oid: relation_id,
+                        sql: format!("{}.{}", quote(&namespace), quote(&relation_name)),
+                        identity: Partition::identity_of(replica_identity == b'f', &columns),
+                    });
+                }
             }
             Message::Insert { relation_id, tuple } => {
                 if let Some(stamp) = self.count(lsn, output)?
@@ -162,7 +194,13 @@ impl Stream {
                 if let Some(stamp) = self.count(lsn, output)?
                     && let Some(relation) = self.relation(relation_id, output)?
                 {
-                    output.push(relation, &stamp, Change::Delete(&old_tuple.columns))?;
+                    let row = &old_tuple.columns;
+                    let key_only = relation.is_partial(row)?;
+                    output.push(
+                        relation,
+                        &stamp,
+                        Change::Delete { row, key_only, is_rekeyed: false },
+                    )?;
                 }
             }
             Message::Truncate { relation_ids, .. } => {
@@ -234,7 +272,9 @@ impl Relation {
             true => key.as_ref().is_some_and(|key| key.contains(&place)),
             false => columns[place].is_key(),
         };
-        if !(0..columns.len()).any(is_key) {
+        // Without a key, whole rows stand for themselves. A key that the rows lack does not.
+        let is_keyless = has_full_identity && table.key.is_empty();
+        if !is_keyless && !(0..columns.len()).any(is_key) {
             return Err(Error::Fatal(format!(
                 "table {schema}.{name} was changed while it had no primary key; remove it from \
                  the pipeline, and add it again once it has one"
@@ -250,7 +290,44 @@ impl Relation {
             names: columns.iter().map(|column| column.name.clone()).collect(),
             table,
             key,
+            has_full_identity,
+            partitions: Identities::default(),
         })
+    }
+
+    fn describe_partition(&mut self, partition: &Partition) -> Result<(), Error> {
+        let is_new = self.partitions.describe(partition);
+        let (Some(identity), sql) = (&partition.identity, &partition.sql) else { return Ok(()) };
+        let mut key = self.key.iter().flatten().map(|&place| &self.names[place]);
+        if !identity.is_empty() && !key.all(|name| identity.contains(name)) {
+            return Err(self.identity_error());
+        }
+        if is_new && self.has_full_identity {
+            tracing::warn!(
+                "a partition of {} has no full replica identity, so its events lack the old \
+                 values; run: ALTER TABLE {sql} REPLICA IDENTITY FULL",
+                self.table.label()
+            );
+        }
+        Ok(())
+    }
+
+    /// Whether an old row may have only its key, although the table's identity is full.
+    fn is_partial(&self, old: &[ColumnData]) -> Result<bool, Error> {
+        let is_partial = self.has_full_identity && self.partitions.may_be_partial(&self.names, old);
+        if is_partial && !self.layout.has_key() {
+            return Err(self.identity_error());
+        }
+        Ok(is_partial)
+    }
+
+    fn identity_error(&self) -> Error {
+        Error::Fatal(format!(
+            "a partition of table {} was changed while its replica identity did not identify the \
+             row; give every partition REPLICA IDENTITY FULL, remove the table from the pipeline, \
+             and add it again",
+            self.table.label()
+        ))
     }
 
     /// Reads the values that the WAL omits from a row whose key changed: under its new key, no
@@ -313,7 +390,7 @@ impl Output<'_> {
         change: Change<'_>,
     ) -> Result<(), Error> {
         let row = match change {
-            Change::Read(row) | Change::Create(row) | Change::Delete(row) => Some(row),
+            Change::Read(row) | Change::Create(row) | Change::Delete { row, .. } => Some(row),
             Change::Update { after, .. } => Some(after),
             Change::Truncate => None,
         };
@@ -322,7 +399,10 @@ impl Output<'_> {
         }
         let first = self.events.count();
         self.events.push(&relation.layout, stamp, change);
-        if self.scope.tombstones && matches!(change, Change::Delete(_)) {
+        if self.scope.tombstones
+            && relation.layout.has_key()
+            && matches!(change, Change::Delete { .. })
+        {
             self.events.push_tombstone();
         }
         if let (Some(row), Some(copying)) = (row, self.position.copying(relation.table.oid)) {
@@ -343,6 +423,9 @@ impl Output<'_> {
         new: &mut [ColumnData],
     ) -> Result<(), Error> {
         let Some(old) = old else {
+            if !relation.layout.has_key() {
+                return Err(relation.identity_error());
+            }
             return self.push(relation, stamp, Change::Update { before: None, after: new });
         };
         if old.len() != relation.layout.width() || new.len() != old.len() {
@@ -353,12 +436,13 @@ impl Output<'_> {
                 *new = old.clone();
             }
         }
+        let key_only = relation.is_partial(old)?;
         if relation.layout.same_key(old, new) {
-            let before = is_whole.then_some(old);
+            let before = (is_whole && !key_only).then_some(old);
             return self.push(relation, stamp, Change::Update { before, after: new });
         }
         relation.read_unchanged(&self.scope.connection, old, new).await?;
-        self.push(relation, stamp, Change::Delete(old))?;
+        self.push(relation, stamp, Change::Delete { row: old, key_only, is_rekeyed: true })?;
         self.push(relation, stamp, Change::Create(new))
     }
 

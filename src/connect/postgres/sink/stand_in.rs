@@ -1,0 +1,64 @@
+//! Tells the stand-in for an unchanged large value from a real value, also after a transform.
+
+use crate::connect::postgres::UNCHANGED_HEADER;
+use crate::connect::postgres::values::{Text, UNCHANGED};
+use crate::connect::record::Record;
+use serde_json::value::RawValue;
+
+/// Debezium's stand-in in a `bytea` column, and in an array of strings.
+const OTHER_FORMS: [&str; 2] =
+    ["\"X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==\"", "[\"__debezium_unavailable_value\"]"];
+
+/// The next step after any refusal here.
+pub(super) const REMEDY: &str =
+    "give the source table REPLICA IDENTITY FULL, or leave that column out";
+
+/// What a record says about its stand-ins.
+pub(super) enum StandIns<'a> {
+    /// These columns of the event had one.
+    Listed(Vec<Text<'a>>),
+    /// An event of Debezium, which has no list.
+    Unlisted,
+    /// A plain row without a list.
+    Unknown,
+}
+
+impl<'a> StandIns<'a> {
+    /// Of a record that is not an event.
+    pub(super) fn of_row(record: &'a Record) -> Self {
+        let header = record.headers.iter().find(|header| header.key == UNCHANGED_HEADER);
+        let list = header.and_then(|header| serde_json::from_slice(header.value.as_deref()?).ok());
+        list.map_or(Self::Unknown, Self::Listed)
+    }
+
+    /// Whether a field stands for the column's present value. An error if its meaning is in doubt.
+    /// A row that is only added may keep an event as a document, with its stand-ins.
+    pub(super) fn omits(
+        &self,
+        name: &str,
+        json: &RawValue,
+        is_added: bool,
+    ) -> Result<bool, String> {
+        let json = json.get();
+        let is_stand_in =
+            json.strip_prefix('"').and_then(|it| it.strip_suffix('"')) == Some(UNCHANGED);
+        let doubt = match self {
+            Self::Unlisted => return Ok(is_stand_in || OTHER_FORMS.contains(&json)),
+            Self::Listed(names) if names.is_empty() => return Ok(false),
+            Self::Listed(names) if names.iter().any(|listed| listed.0 == name) => {
+                if is_stand_in || is_added {
+                    return Ok(is_stand_in);
+                }
+                "the event lacked its unchanged value, but the transform has given it one"
+            }
+            Self::Listed(_) if is_stand_in || (!is_added && json.contains(UNCHANGED)) => {
+                "it has the stand-in for another column's unchanged value"
+            }
+            Self::Unknown if is_stand_in => {
+                "it has the stand-in for an unchanged value, and no header purlin.unchanged says so"
+            }
+            Self::Listed(_) | Self::Unknown => return Ok(false),
+        };
+        Err(format!("column {name}: {doubt}; {REMEDY}"))
+    }
+}

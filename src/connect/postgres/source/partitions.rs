@@ -1,0 +1,55 @@
+//! The replica identities of a table's partitions.
+//!
+//! The server describes a change by the identity of the partitioned table, but logs the old row by
+//! that of the partition. A new partition does not inherit `REPLICA IDENTITY FULL`, so its old rows
+//! claim to be whole, and have NULL in every column but the key. A change does not name its
+//! partition; the server only describes each one, right after the table, before its first change.
+
+use pg_walstream::{ColumnData, ColumnInfo};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// A table that is not captured, as the stream described it.
+pub(super) struct Partition {
+    pub(super) oid: u32,
+    /// Its quoted name.
+    pub(super) sql: String,
+    /// The columns that its old rows have; `None` if they have all.
+    pub(super) identity: Option<Vec<Arc<str>>>,
+}
+
+impl Partition {
+    pub(super) fn identity_of(is_full: bool, columns: &[ColumnInfo]) -> Option<Vec<Arc<str>>> {
+        let key = columns.iter().filter(|column| column.is_key());
+        (!is_full).then(|| key.map(|column| column.name.clone()).collect())
+    }
+}
+
+/// The partitions of one table whose identity is not full, by the columns of that identity.
+#[derive(Default)]
+pub(super) struct Identities(BTreeMap<Vec<Arc<str>>, BTreeSet<u32>>);
+
+impl Identities {
+    /// Returns whether the partition is new among them.
+    pub(super) fn describe(&mut self, partition: &Partition) -> bool {
+        let mut was_known = false;
+        self.0.retain(|_, partitions| {
+            was_known |= partitions.remove(&partition.oid);
+            !partitions.is_empty()
+        });
+        let Some(identity) = &partition.identity else { return false };
+        self.0.entry(identity.clone()).or_default().insert(partition.oid);
+        !was_known
+    }
+
+    /// Whether the NULLs of an old row may stand for values that were not logged.
+    pub(super) fn may_be_partial(&self, names: &[Arc<str>], old: &[ColumnData]) -> bool {
+        // A partition without any identity allows no updates or deletes.
+        self.0.keys().filter(|identity| !identity.is_empty() && identity.len() < old.len()).any(
+            |identity| {
+                std::iter::zip(names, old)
+                    .all(|(name, cell)| cell.is_null() != identity.contains(name))
+            },
+        )
+    }
+}

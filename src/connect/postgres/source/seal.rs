@@ -1,0 +1,45 @@
+//! Encrypts the key at which a snapshot resumes. It is a row's data, and positions are stored where
+//! users without access to that data can read them.
+//!
+//! The secret is the server's system identifier, which takes a database login to learn.
+
+use crate::env::rng;
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::pbkdf2;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use std::num::NonZeroU32;
+
+/// The identifier is a time in microseconds and a process id, so a guess must be costly.
+const ITERATIONS: NonZeroU32 = NonZeroU32::new(50_000).expect("invariant: it is not zero");
+
+pub(super) struct Seal(LessSafeKey);
+
+impl Seal {
+    pub(super) fn new(system_identifier: &str, generation: &str) -> Self {
+        let (mut key, salt, secret) =
+            ([0; 32], generation.as_bytes(), system_identifier.as_bytes());
+        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, salt, secret, &mut key);
+        let key = UnboundKey::new(&AES_256_GCM, &key).expect("invariant: the key has 32 bytes");
+        Self(LessSafeKey::new(key))
+    }
+
+    /// A random nonce and the ciphertext, in base64.
+    pub(super) fn close(&self, key: &[String]) -> String {
+        let mut data = serde_json::to_vec(key).expect("invariant: strings are JSON");
+        let random = rng::id_bytes();
+        let nonce: [u8; NONCE_LEN] = std::array::from_fn(|index| random[index]);
+        self.0
+            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut data)
+            .expect("invariant: a key is shorter than the cipher's limit");
+        BASE64.encode([&nonce[..], &data].concat())
+    }
+
+    /// `None` if it was sealed for another server.
+    pub(super) fn open(&self, sealed: &str) -> Option<Vec<String>> {
+        let mut data = BASE64.decode(sealed).ok()?;
+        let (nonce, data) = data.split_first_chunk_mut::<NONCE_LEN>()?;
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        serde_json::from_slice(self.0.open_in_place(nonce, Aad::empty(), data).ok()?).ok()
+    }
+}
