@@ -93,6 +93,18 @@ pub(crate) const ROTATE_WAIT_MS_DEFAULT: u64 = 10_000;
 /// How long the position of a file that has disappeared is kept, in case it returns.
 pub(crate) const FILE_REMEMBERED_MS: u64 = 600_000;
 
+/// How long a record of several lines waits for more, unless `multiline_wait` is set.
+pub(crate) const MULTILINE_WAIT_MS_DEFAULT: u64 = 1_000;
+
+/// Bytes at the start of a line that a multi-line pattern sees.
+pub(crate) const MULTILINE_MATCH_BYTES: usize = 1024;
+
+/// Bytes of one unpacked archive.
+pub(crate) const ARCHIVE_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
+
+/// Time before an archive that could not be unpacked is tried again.
+pub(crate) const ARCHIVE_RETRY_MS: u64 = 60_000;
+
 /// A file is recognised by a checksum of this many bytes at its start, and before its position.
 pub(crate) const FINGERPRINT_BYTES: usize = 1024;
 

@@ -9,7 +9,8 @@ use rustix::process::Signal;
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -113,8 +114,11 @@ impl Site {
 
     /// Starts `purlin connect run ARGUMENTS`, without waiting for it.
     pub fn spawn(&self, arguments: &str) -> Running {
+        self.spawn_command(&mut self.command(&format!("connect run {arguments}")))
+    }
+
+    pub fn spawn_command(&self, command: &mut Command) -> Running {
         let log = format!("run-{}.txt", self.runs.fetch_add(1, Ordering::Relaxed));
-        let mut command = self.command(&format!("connect run {arguments}"));
         let child = command.stdout(self.open(&log)).stderr(self.open(&log)).spawn().unwrap();
         Running { process: Guard(child), log: self.path(&log) }
     }
@@ -230,6 +234,20 @@ impl Running {
         let is_over = || self.process.0.try_wait().unwrap().is_some() || self.log().contains(text);
         until(is_over, |is_over| *is_over);
         assert!(self.log().contains(text), "no `{text}` in: {}", self.log());
+    }
+
+    /// Whether the process has this file open.
+    pub fn has_open(&self, path: &Path) -> bool {
+        let id = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+        let wanted = id(path);
+        let open = fs::read_dir(format!("/proc/{}/fd", self.process.0.id())).unwrap();
+        wanted.is_some() && open.flatten().any(|descriptor| id(&descriptor.path()) == wanted)
+    }
+
+    #[track_caller]
+    pub fn wait_until_open(&mut self, path: &Path) {
+        assert!(until(|| self.has_open(path), |is_open| *is_open), "{path:?} is not open");
+        self.assert_alive();
     }
 
     pub fn signal(&self, signal: Signal) {

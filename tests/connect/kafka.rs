@@ -1,4 +1,4 @@
-//! Pipelines against Apache Kafka.
+//! Pipelines against Apache Kafka, and with the real logrotate.
 
 #[path = "commands.rs"]
 mod commands;
@@ -6,6 +6,10 @@ mod commands;
 mod exactly_once;
 #[path = "harness.rs"]
 mod harness;
+#[path = "kubelet.rs"]
+mod kubelet;
+#[path = "rotation.rs"]
+mod rotation;
 #[path = "topics.rs"]
 mod topics;
 

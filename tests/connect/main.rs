@@ -5,8 +5,11 @@ mod exactly_once;
 mod examples;
 mod files;
 mod harness;
+mod kubelet;
+mod logs;
 mod pipeline_file;
 mod records;
+mod restore;
 mod secure;
 mod topics;
 
@@ -30,6 +33,20 @@ fn every_line_arrives_once_and_in_order_through_rotation_and_20_kills() {
 #[test]
 fn files_are_followed() {
     scenarios(node().bootstrap(), files::SCENARIOS);
+}
+
+#[test]
+fn real_log_directories_are_followed() {
+    scenarios(node().bootstrap(), logs::SCENARIOS);
+}
+
+#[test]
+fn a_linked_log_loses_nothing_through_rotation_in_a_broker_outage() {
+    let mut node = node();
+    let site = Site::new(node.bootstrap());
+    logs::a_linked_log_rotates_during_an_outage(&site, |is_up| {
+        if is_up { node.restart() } else { node.kill_nine() }
+    });
 }
 
 #[test]

@@ -36,6 +36,8 @@ fn mistakes_are_named_with_their_line() {
         ("[\"logs/*.log\"]", "[]", "one or more strings"),
         ("logs/*.log", "logs/[.log", "invalid pattern"),
         ("logs/*.log", "~/app.log", "not expanded"),
+        ("[transform]", "multiline_start = '('\n[transform]", "is not a regular expression"),
+        ("[transform]", "multiline_wait = '1s'\n[transform]", "needs `multiline_start`"),
         ("logs/*.log", "-", "standard input"),
         (
             "select(",

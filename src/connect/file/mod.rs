@@ -1,6 +1,10 @@
 //! Files: a source that follows lines through rotation, and a sink that appends lines.
 
+mod archive;
 mod follower;
+mod found;
+mod keeper;
+mod multiline;
 mod names;
 mod position;
 mod sink;

@@ -1,12 +1,16 @@
 //! Finds the files that match a source's patterns, and their rotated predecessors.
 //!
 //! `app.log.1` and `app.log-20260101` are predecessors of `app.log`. They are followed although
-//! `*.log` does not match them: a file may be created and rotated between two scans.
+//! `*.log` does not match them: a file may be created and rotated between two scans. The
+//! predecessors of a symbolic link lie beside its target.
 
 use crate::connect::error::Error;
 use crate::limits::connect as limits;
 use glob::{MatchOptions, Pattern};
 use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// As in a shell, `*` does not match a leading dot.
@@ -17,6 +21,9 @@ const OPTIONS: MatchOptions = MatchOptions {
 };
 
 const COMPRESSED: [&str; 6] = ["gz", "zst", "bz2", "xz", "lz4", "zip"];
+
+/// Symbolic links in a chain. Opening a longer one fails or follows the rest.
+const LINKS_MAX: usize = 8;
 
 /// One entry of `paths`.
 #[derive(Debug, Clone)]
@@ -49,9 +56,69 @@ impl Glob {
     }
 }
 
-/// The paths to follow, and for each whether a pattern matches it. Compressed files are left out.
-pub(super) fn list(globs: &[Glob]) -> Result<BTreeMap<PathBuf, bool>, Error> {
-    let mut found = BTreeMap::new();
+/// A listed file.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Entry {
+    /// Its name for records and for rotation. The predecessors of a link are named after the link,
+    /// and an archive after its original.
+    pub(super) path: PathBuf,
+    /// Where it is, if not at `path`.
+    pub(super) target: Option<PathBuf>,
+    /// Whether a pattern matches `path`.
+    pub(super) is_match: bool,
+}
+
+impl Entry {
+    pub(super) fn location(&self) -> &Path {
+        self.target.as_deref().unwrap_or(&self.path)
+    }
+}
+
+/// What the patterns lead to.
+#[derive(Default)]
+pub(super) struct Listing {
+    pub(super) files: Vec<Entry>,
+    /// Files that gzip has compressed. Other compressed files are left out.
+    pub(super) archives: Vec<Entry>,
+    /// Directories that cannot be listed, with the causes.
+    pub(super) unreadable: BTreeMap<PathBuf, String>,
+}
+
+impl Listing {
+    fn fail(&mut self, path: &Path, error: &io::Error) {
+        if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) {
+            self.unreadable.insert(path.to_owned(), error.to_string());
+        }
+    }
+
+    /// Adds the files that were rotated beside the target of `link`.
+    fn add_predecessors(&mut self, link: &Path, target: &Path, names: &[String]) {
+        let own = target.file_name().unwrap_or_default().to_string_lossy();
+        let later = &names[names.partition_point(|name| **name <= *own)..];
+        for (name, rest) in later.iter().map_while(|name| Some((name, name.strip_prefix(&*own)?))) {
+            let suffix = rest.strip_suffix(".gz").unwrap_or(rest);
+            if base_of(Path::new(&format!("x{suffix}"))).is_some_and(|base| base == Path::new("x"))
+            {
+                let mut path = link.as_os_str().to_owned();
+                path.push(suffix);
+                let target = Some(target.with_file_name(name));
+                let entry = Entry { path: path.into(), target, is_match: false };
+                if suffix == rest { self.files.push(entry) } else { self.archives.push(entry) }
+            }
+        }
+    }
+}
+
+/// Lists the files to follow.
+pub(super) fn list(globs: &[Glob]) -> Result<Listing, Error> {
+    let mut listing = Listing::default();
+    let mut found: BTreeMap<PathBuf, bool> = BTreeMap::new();
+    let too_many = || {
+        let limit = limits::FILES_MAX;
+        Error::Fatal(format!(
+            "more than {limit} files match; narrow `paths`, or split the pipeline"
+        ))
+    };
     for glob in globs {
         let paths = glob::glob_with(
             &glob.widened,
@@ -60,23 +127,63 @@ pub(super) fn list(globs: &[Glob]) -> Result<BTreeMap<PathBuf, bool>, Error> {
         for path in paths.map_err(|error| Error::Fatal(format!("{}: {error}", glob.text)))? {
             let path = match path {
                 Ok(path) => path,
-                Err(error) if error.error().kind() == std::io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(super::failure("list", error.path(), error.error())),
+                Err(error) => {
+                    listing.fail(error.path(), error.error());
+                    continue;
+                }
             };
-            let is_match = glob.matches(&path);
-            let is_wanted = is_match || base_of(&path).is_some_and(|base| glob.matches(&base));
-            if is_wanted && !is_compressed(&path) {
+            let is_archive = path.extension().is_some_and(|extension| extension == "gz");
+            let plain = if is_archive { path.with_extension("") } else { path.clone() };
+            let is_match = glob.matches(&plain);
+            let is_wanted = is_match || base_of(&plain).is_some_and(|base| glob.matches(&base));
+            if !is_wanted || is_compressed(&plain) {
+                continue;
+            }
+            if is_archive {
+                listing.archives.push(Entry { path: plain, target: Some(path), is_match });
+            } else {
                 *found.entry(path).or_default() |= is_match;
             }
             if found.len() > limits::FILES_MAX {
-                return Err(Error::Fatal(format!(
-                    "more than {} files match; narrow `paths`, or split the pipeline",
-                    limits::FILES_MAX
-                )));
+                return Err(too_many());
             }
         }
     }
-    Ok(found)
+    let mut directories: BTreeMap<PathBuf, Vec<String>> = BTreeMap::new();
+    for (path, is_match) in found {
+        let target = resolve(&path);
+        if let Some(target) = target.as_deref().filter(|_| is_match) {
+            let directory = super::directory_of(target);
+            let names = directories.entry(directory.to_owned()).or_insert_with(|| {
+                sorted_names(directory).unwrap_or_else(|error| {
+                    listing.fail(directory, &error);
+                    Vec::new()
+                })
+            });
+            listing.add_predecessors(&path, target, names);
+        }
+        listing.files.push(Entry { path, target, is_match });
+    }
+    Ok(listing)
+}
+
+/// The end of a chain of symbolic links, which need not exist. `None` if `path` is not a link.
+fn resolve(path: &Path) -> Option<PathBuf> {
+    let follow = |link: &Path| Some(link.parent()?.join(fs::read_link(link).ok()?));
+    let mut target = follow(path)?;
+    for _ in 0..LINKS_MAX {
+        let Some(next) = follow(&target) else { break };
+        target = next;
+    }
+    Some(target)
+}
+
+fn sorted_names(directory: &Path) -> io::Result<Vec<String>> {
+    let entries = fs::read_dir(directory)?.flatten();
+    let mut names: Vec<String> =
+        entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+    names.sort_unstable();
+    Ok(names)
 }
 
 pub(super) fn is_compressed(path: &Path) -> bool {
@@ -86,11 +193,30 @@ pub(super) fn is_compressed(path: &Path) -> bool {
 /// `path` without its rotation suffix, if it has one: a number or date after `.`, `-` or `_`.
 pub(super) fn base_of(path: &Path) -> Option<PathBuf> {
     let name = path.file_name()?.to_str()?;
-    let is_separator = |character| matches!(character, '.' | '-' | '_');
     let stem = name.trim_end_matches(|last: char| last.is_ascii_digit() || is_separator(last));
     let end = stem.len() + name[stem.len()..].find(is_separator)?;
     (end > 0 && name.ends_with(|last: char| last.is_ascii_digit()))
         .then(|| path.with_file_name(&name[..end]))
+}
+
+/// The path of the log that `path` is a part of.
+pub(super) fn log_of(path: &Path) -> PathBuf {
+    base_of(path).unwrap_or_else(|| path.to_owned())
+}
+
+/// The name of the file that `path` may be a copy of: `app.log` for `app.log.1` and `app-1.log`.
+pub(super) fn original_name(path: &Path) -> Option<OsString> {
+    if let Some(base) = base_of(path) {
+        return Some(base.file_name()?.to_owned());
+    }
+    let mut name = base_of(Path::new(path.file_stem()?))?.into_os_string();
+    name.push(".");
+    name.push(path.extension()?);
+    Some(name)
+}
+
+fn is_separator(character: char) -> bool {
+    matches!(character, '.' | '-' | '_')
 }
 
 #[cfg(test)]

@@ -3,11 +3,14 @@
 //! Device and inode are not enough: inodes are reused, and a truncated file keeps its own. A position
 //! also has the file's birth time, and checksums of the first and the last bytes that were read.
 
+use super::names::Entry;
 use crate::limits::connect::FINGERPRINT_BYTES;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 /// Device and inode.
@@ -101,6 +104,9 @@ impl Mark {
 pub(super) struct Position {
     /// Where the file was last seen.
     pub(super) path: String,
+    /// See [`Entry::target`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) target: Option<String>,
     #[serde(flatten)]
     pub(super) mark: Mark,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -108,9 +114,41 @@ pub(super) struct Position {
     /// The offset is inside a line that was rejected for its length.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) in_long_line: bool,
+    /// The file's modification time when it was last read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) modified_ns: Option<i64>,
+    /// The file was longer than the offset.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_unread: bool,
+    /// The file was moved away, and read to its end.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_closed: bool,
 }
 
 impl Position {
+    /// Returns whether that changed it.
+    pub(super) fn set_name(&mut self, entry: &Entry) -> bool {
+        let path = entry.path.to_string_lossy();
+        let target = entry.target.as_deref().map(Path::to_string_lossy);
+        let is_changed = self.path != path || self.target.as_deref() != target.as_deref();
+        if is_changed {
+            (self.path, self.target) = (path.into_owned(), target.map(Into::into));
+        }
+        is_changed
+    }
+
+    /// The name under which the file was last listed.
+    pub(super) fn entry(&self) -> Entry {
+        let target = self.target.as_ref().map(PathBuf::from);
+        Entry { path: PathBuf::from(&self.path), target, is_match: true }
+    }
+
+    /// Whether the file is one of `paths`, or in a directory among them.
+    pub(super) fn is_below(&self, paths: &BTreeSet<PathBuf>) -> bool {
+        let names = [Some(&self.path), self.target.as_ref()].into_iter().flatten();
+        names.flat_map(|name| Path::new(name).ancestors()).any(|path| paths.contains(path))
+    }
+
     pub(super) fn to_json(&self) -> serde_json::Value {
         serde_json::to_value(self).expect("invariant: a position is plain data")
     }

@@ -1,22 +1,28 @@
-//! The file source: one record for each line.
+//! The file source: one record for each line, or for each group of lines.
 
-use super::follower::{Follower, OpenFiles};
+use super::follower::{Follower, Options};
+use super::found::open_regular;
+use super::keeper::{self, OpenFiles};
+use super::multiline::Multiline;
 use super::names::{self, Glob};
+use super::tail::Framing;
 use super::{blocking, failure};
 use crate::connect::connector::{Batch, Context, Positions, Reply, Source, SourceConnector};
 use crate::connect::error::Error;
 use crate::connect::report::lock;
 use crate::connect::settings::Settings;
 use crate::limits::connect as limits;
+use futures::future::BoxFuture;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 struct FileSource {
-    globs: Vec<Glob>,
+    globs: Arc<[Glob]>,
     rotate_wait: Duration,
-    open_files: OpenFiles,
+    multiline: Option<Multiline>,
+    open_files: Arc<Mutex<OpenFiles>>,
 }
 
 /// Parses `[source]` with `type = "file"`.
@@ -25,6 +31,7 @@ pub(in crate::connect) fn parse(
 ) -> Result<Box<dyn SourceConnector>, Error> {
     let paths = settings.strings("paths")?;
     let rotate_wait = settings.duration("rotate_wait")?;
+    let multiline = Multiline::parse(settings)?;
     let mut globs = Vec::new();
     for path in paths.ok_or_else(|| settings.missing("paths", "paths = [\"logs/*.log\"]"))? {
         settings.check_path("paths", &path)?;
@@ -39,7 +46,12 @@ pub(in crate::connect) fn parse(
         globs.push(Glob::parse(&path).map_err(|cause| settings.invalid("paths", cause))?);
     }
     let rotate_wait = rotate_wait.unwrap_or(Duration::from_millis(limits::ROTATE_WAIT_MS_DEFAULT));
-    Ok(Box::new(FileSource { globs, rotate_wait, open_files: OpenFiles::default() }))
+    Ok(Box::new(FileSource {
+        globs: globs.into(),
+        rotate_wait,
+        multiline,
+        open_files: Arc::default(),
+    }))
 }
 
 impl SourceConnector for FileSource {
@@ -58,47 +70,59 @@ impl SourceConnector for FileSource {
         context: &'a Context,
         committed: watch::Receiver<Positions>,
     ) -> Reply<'a, Box<dyn Source>> {
-        let (globs, context) = (self.globs.clone(), context.clone());
-        let (rotate_wait, open_files) = (self.rotate_wait, self.open_files.clone());
+        let (bytes_max, multiline) = (context.record_bytes_max, self.multiline.clone());
+        let options = Options {
+            globs: self.globs.clone(),
+            rotate_wait: self.rotate_wait,
+            framing: Framing { bytes_max, multiline },
+        };
+        let (report, open_files) = (context.report.clone(), self.open_files.clone());
         Box::pin(blocking(move || {
-            crate::env::descriptors::raise_limit();
-            for glob in &globs {
-                if count_files(glob)? == 0 {
+            for glob in options.globs.iter() {
+                if !list_one(glob)?.files.iter().any(is_matching_file) {
                     tracing::warn!("{} matches no file yet", glob.text);
                 }
             }
-            let follower = Follower::open(globs, rotate_wait, context, committed, open_files)?;
+            let follower = Follower::open(options, report, committed, open_files)?;
             let source = Lines { follower: Arc::new(Mutex::new(follower)), idle_until: None };
             Ok(Box::new(source) as Box<dyn Source>)
         }))
     }
+
+    fn watch(&self) -> Option<BoxFuture<'static, ()>> {
+        crate::env::descriptors::raise_limit();
+        Some(Box::pin(keeper::keep(self.globs.clone(), self.open_files.clone())))
+    }
 }
 
 fn check_glob(glob: &Glob) -> Result<String, Error> {
-    Ok(match count_files(glob)? {
+    let listing = list_one(glob)?;
+    if let Some((path, cause)) = listing.unreadable.first_key_value() {
+        return Err(Error::Fatal(format!("cannot list {}: {cause}", path.display())));
+    }
+    let mut count = 0;
+    for entry in listing.files.iter().filter(|entry| is_matching_file(entry)) {
+        let opened = open_regular(entry.location());
+        count +=
+            usize::from(opened.map_err(|error| failure("open", &entry.path, &error))?.is_some());
+    }
+    Ok(match count {
         0 => format!("{} matches no file yet", glob.text),
         1 => format!("{} matches 1 readable file", glob.text),
         count => format!("{} matches {count} readable files", glob.text),
     })
 }
 
-fn count_files(glob: &Glob) -> Result<usize, Error> {
-    let named = Path::new(&glob.text);
-    if named.metadata().is_ok_and(|metadata| !metadata.is_file()) {
+fn list_one(glob: &Glob) -> Result<names::Listing, Error> {
+    if Path::new(&glob.text).metadata().is_ok_and(|metadata| !metadata.is_file()) {
         let cause = format!("{} is not a regular file; for a directory, add /*.log", glob.text);
         return Err(Error::Fatal(cause));
     }
-    let mut count = 0;
-    for (path, is_match) in names::list(std::slice::from_ref(glob))? {
-        match (is_match && path.is_file()).then(|| std::fs::File::open(&path)) {
-            Some(Ok(_)) => count += 1,
-            Some(Err(error)) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(failure("open", &path, &error));
-            }
-            _ => {}
-        }
-    }
-    Ok(count)
+    names::list(std::slice::from_ref(glob))
+}
+
+fn is_matching_file(entry: &names::Entry) -> bool {
+    entry.is_match && entry.location().is_file()
 }
 
 struct Lines {

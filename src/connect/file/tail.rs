@@ -1,5 +1,7 @@
-//! One open file, read line by line. Its position moves only to the end of a line.
+//! One open file, read record by record. Its position moves only to the end of a record.
 
+use super::found::Found;
+use super::multiline::Multiline;
 use super::position::{self, FileId, Mark, Position};
 use crate::connect::connector::{Batch, PositionChanges};
 use crate::connect::record::{Origin, Record};
@@ -7,6 +9,7 @@ use crate::limits::connect as limits;
 use bytes::Bytes;
 use std::fs::{File, Metadata};
 use std::io::{self, BufRead as _};
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,10 +30,16 @@ impl Stamp {
     }
 }
 
+/// How bytes become records.
+pub(super) struct Framing {
+    pub(super) bytes_max: usize,
+    pub(super) multiline: Option<Multiline>,
+}
+
 /// The result of [`Tail::read`].
 pub(super) enum Read {
     Batch(Batch),
-    /// Nothing is left, or only the start of a line.
+    /// Nothing is left, or only the start of a record.
     End,
     /// The content before the position has changed.
     Truncated,
@@ -44,37 +53,51 @@ pub(super) struct Tail {
     /// The first bytes, as seen before the last listing. They reveal a truncation at offset 0.
     pub(super) peeked: Mark,
     pub(super) stamp: Stamp,
+    /// When a change was last noticed.
     pub(super) changed_at: Instant,
+    /// The same, but from before the file was opened if it has not changed since.
+    pub(super) written_at: Instant,
     /// Whether the last scan found it.
     pub(super) is_listed: bool,
+    pub(super) is_deleted: bool,
     /// Since when it has been rotated, moved away or deleted.
     pub(super) retired_at: Option<Instant>,
-    /// Whether it was read up to an unfinished line, and has not changed since.
+    /// Whether it was read up to an unfinished record, and has not changed since.
     pub(super) is_waiting: bool,
     /// Whether its content must be compared with the position again.
     pub(super) is_suspect: bool,
+    /// Such a file is not read: its newlines are not single bytes.
+    pub(super) is_utf16: bool,
+    /// See [`Found::archive`].
+    pub(super) archive: Option<String>,
+    pub(super) is_unpacked: bool,
 }
 
 impl Tail {
-    pub(super) fn new(
-        file: Arc<File>,
-        metadata: &Metadata,
-        path: PathBuf,
-        position: Position,
-        peeked: Mark,
-    ) -> Self {
+    pub(super) fn new(found: Found, position: Position) -> Self {
+        let Found { handle, metadata, peeked, archive, is_unpacked } = found;
+        let now = Instant::now();
+        let age = metadata.modified().ok().and_then(|modified| modified.elapsed().ok());
+        let born_ns = position::born_ns(&metadata);
+        let mut position = Position { born_ns, is_closed: false, ..position };
+        position.set_name(&handle.entry);
         Self {
-            id: FileId::of(metadata),
-            file,
-            path,
+            id: FileId::of(&metadata),
+            file: handle.file,
+            path: handle.entry.path,
             position,
             peeked,
-            stamp: Stamp::of(metadata),
-            changed_at: Instant::now(),
-            is_listed: false,
+            stamp: Stamp::of(&metadata),
+            changed_at: now,
+            written_at: age.and_then(|age| now.checked_sub(age)).unwrap_or(now),
+            is_listed: true,
+            is_deleted: metadata.nlink() == 0,
             retired_at: None,
             is_waiting: false,
             is_suspect: true,
+            is_utf16: false,
+            archive,
+            is_unpacked,
         }
     }
 
@@ -82,11 +105,20 @@ impl Tail {
         self.stamp.size.saturating_sub(self.position.mark.offset)
     }
 
+    /// The change that stores the position.
+    pub(super) fn store(&mut self) -> (String, Option<serde_json::Value>) {
+        self.position.has_unread = self.unread_bytes() > 0;
+        (self.id.key(), Some(self.position.to_json()))
+    }
+
     /// Takes note of growth and other changes.
     pub(super) fn refresh(&mut self) -> io::Result<()> {
-        let stamp = Stamp::of(&self.file.metadata()?);
+        let metadata = self.file.metadata()?;
+        let stamp = Stamp::of(&metadata);
+        self.is_deleted = metadata.nlink() == 0;
         if stamp != self.stamp {
-            (self.stamp, self.changed_at) = (stamp, Instant::now());
+            let now = Instant::now();
+            (self.stamp, self.changed_at, self.written_at) = (stamp, now, now);
             (self.is_waiting, self.is_suspect) = (false, true);
         }
         Ok(())
@@ -111,78 +143,138 @@ impl Tail {
         Ok(is_truncated)
     }
 
-    /// Reads the next lines. In a complete file, the last line needs no newline.
-    pub(super) fn read(&mut self, line_bytes_max: usize, is_complete: bool) -> io::Result<Read> {
-        let mark = self.position.mark;
-        if mark.offset == 0 && self.peeked.offset == 0 {
-            // It was empty before the listing, and may have been copied and truncated since.
-            self.is_suspect = true;
-            return Ok(Read::End);
-        }
-        let (window, unread) =
-            (mark.window(), self.unread_bytes().try_into().unwrap_or(usize::MAX));
-        // One read covers the checksummed bytes and the new ones, so no truncation fits in between.
-        let fetch = |count: usize| {
-            position::read(&self.file, mark.offset - window as u64, window + count.min(unread))
-        };
-        let mut buffer = fetch(limits::BATCH_BYTES)?;
-        let is_cut = unread > limits::BATCH_BYTES && line_bytes_max >= limits::BATCH_BYTES;
-        if is_cut && buffer.get(window..).is_some_and(|new| !new.contains(&b'\n')) {
-            buffer = fetch(line_bytes_max + 1)?;
-        }
-        if !mark.is_continued_by(&buffer) || !self.is_intact()? {
-            self.is_suspect = true;
-            return Ok(Read::Truncated);
-        }
-        let buffer = Bytes::from(buffer);
-        let is_last = is_complete && buffer.len() - window == unread;
-        let before = self.position.clone();
-        let (records, count) = self.split(&buffer.slice(window..), line_bytes_max, is_last);
-        if count == 0 {
-            self.is_waiting = true;
-            return Ok(Read::End);
-        }
-        self.position.mark = mark.after(&buffer, count);
-        let key = self.id.key();
-        let positions = PositionChanges::from([(key.clone(), Some(self.position.to_json()))]);
-        let positions_before = move |record: &Record| {
-            let Origin::File { byte, .. } = record.origin else { return PositionChanges::new() };
-            let mark = mark.after(&buffer, (byte - mark.offset) as usize);
-            let position = Position { mark, in_long_line: false, ..before.clone() };
-            PositionChanges::from([(key.clone(), Some(position.to_json()))])
-        };
-        Ok(Read::Batch(Batch {
-            records,
-            positions,
-            positions_before: Some(Box::new(positions_before)),
-        }))
+    /// Whether it was empty before the listing. It may have been copied and truncated since.
+    fn is_unseen(&self) -> bool {
+        self.position.mark.offset == 0 && self.peeked.offset == 0
     }
 
-    /// Returns the lines of `new`, and how many bytes they take.
-    fn split(&mut self, new: &Bytes, line_bytes_max: usize, is_last: bool) -> (Vec<Record>, usize) {
-        let path: Arc<str> = Arc::from(self.position.path.as_str());
+    /// The checksummed bytes before the position, and up to `count` new ones. `None` if the file
+    /// may have been truncated.
+    pub(super) fn fetch(&self, count: usize) -> io::Result<Option<Bytes>> {
+        let mark = self.position.mark;
+        let count = self.unread_bytes().min(count as u64) as usize;
+        // One read covers both, so no truncation fits in between.
+        let start = mark.offset - mark.window() as u64;
+        let buffer = position::read(&self.file, start, mark.window() + count)?;
+        let is_valid = !self.is_unseen() && mark.is_continued_by(&buffer) && self.is_intact()?;
+        Ok(is_valid.then(|| buffer.into()))
+    }
+
+    /// Moves the position past `count` new bytes of a fetched buffer.
+    pub(super) fn advance(&mut self, buffer: &[u8], count: usize) {
+        self.position.mark = self.position.mark.after(buffer, count);
+        self.position.modified_ns = self.stamp.modified_ns.try_into().ok();
+    }
+
+    /// Where the next record starts.
+    pub(super) fn origin(&self) -> Origin {
+        let path = Arc::from(self.position.path.as_str());
+        Origin::File { path, byte: self.position.mark.offset }
+    }
+
+    /// Reads the next records. In a complete file, the last line needs no newline. The last record
+    /// of several lines is left for [`Multiline::join`].
+    pub(super) fn read(&mut self, framing: &Framing, is_complete: bool) -> io::Result<Read> {
+        if self.is_unseen() {
+            self.is_suspect = true;
+            return Ok(Read::End);
+        }
+        let (before, unread) = (self.position.clone(), self.unread_bytes());
+        let (mark, window) = (before.mark, before.mark.window());
+        // The second size holds the largest record, and the line that ends it.
+        for size in [limits::BATCH_BYTES, 2 * (framing.bytes_max + 1)] {
+            let Some(buffer) = self.fetch(size)? else {
+                self.is_suspect = true;
+                return Ok(Read::Truncated);
+            };
+            self.is_utf16 = mark.offset == 0 && is_utf16(&buffer);
+            if self.is_utf16 {
+                break;
+            }
+            let has_all = (buffer.len() - window) as u64 == unread;
+            let (records, count) =
+                self.split(&buffer.slice(window..), framing, is_complete && has_all);
+            if count == 0 && has_all {
+                break;
+            }
+            if count == 0 {
+                continue;
+            }
+            self.advance(&buffer, count);
+            self.is_waiting = false;
+            let key = self.id.key();
+            let positions_before = move |record: &Record| {
+                let Origin::File { byte, .. } = record.origin else {
+                    return PositionChanges::new();
+                };
+                let mark = mark.after(&buffer, (byte - mark.offset) as usize);
+                let position =
+                    Position { mark, in_long_line: false, has_unread: true, ..before.clone() };
+                PositionChanges::from([(key.clone(), Some(position.to_json()))])
+            };
+            return Ok(Read::Batch(Batch {
+                records,
+                positions: PositionChanges::from([self.store()]),
+                positions_before: Some(Box::new(positions_before)),
+            }));
+        }
+        self.is_waiting = true;
+        Ok(Read::End)
+    }
+
+    /// Returns the records of `new`, and how many bytes they take.
+    fn split(&mut self, new: &Bytes, framing: &Framing, is_last: bool) -> (Vec<Record>, usize) {
+        let Framing { bytes_max, multiline } = framing;
+        let (path, offset) = (Arc::<str>::from(&*self.position.path), self.position.mark.offset);
+        let record = |bytes: Range<usize>| {
+            let origin = Origin::File { path: path.clone(), byte: offset + bytes.start as u64 };
+            Record::new(None, Some(new.slice(bytes)), origin)
+        };
         let (mut records, mut start) = (Vec::new(), 0);
+        // The lines of a record that the next line may continue.
+        let mut open: Option<Range<usize>> = None;
         while start < new.len() && records.len() < limits::BATCH_RECORDS_MAX {
             let mut rest = &new[start..];
             let length = rest.skip_until(b'\n').expect("invariant: a slice can be read");
             let has_newline = new[start + length - 1] == b'\n';
-            let line_bytes = length - usize::from(has_newline);
+            let end = start + length - usize::from(has_newline);
             if !self.position.in_long_line {
-                if !has_newline && !is_last && line_bytes <= line_bytes_max {
+                let is_too_long = end - start > *bytes_max;
+                if !has_newline && !is_last && !is_too_long {
                     break;
                 }
-                // One byte more than the limit makes the runner reject it.
-                let line = new.slice(start..start + line_bytes.min(line_bytes_max + 1));
-                let byte = self.position.mark.offset + start as u64;
-                records.push(Record::new(
-                    None,
-                    Some(line),
-                    Origin::File { path: path.clone(), byte },
-                ));
+                match (multiline, &mut open) {
+                    (Some(rule), Some(lines))
+                        if end - lines.start <= *bytes_max && rule.continues(&new[start..end]) =>
+                    {
+                        lines.end = end;
+                    }
+                    (Some(_), _) if !is_too_long => {
+                        records.extend(open.replace(start..end).map(record));
+                    }
+                    _ => {
+                        if let Some(lines) = open.take() {
+                            records.push(record(lines));
+                        }
+                        // One byte more than the limit makes the runner reject it.
+                        records.push(record(start..end.min(start + bytes_max + 1)));
+                    }
+                }
             }
             self.position.in_long_line = !has_newline && !is_last;
             start += length;
         }
-        (records, start)
+        (records, open.map_or(start, |lines| lines.start))
+    }
+}
+
+/// Whether a file starts with a byte order mark of UTF-16, or with ASCII in that encoding.
+fn is_utf16(start: &[u8]) -> bool {
+    match &start[..start.len().min(limits::FINGERPRINT_BYTES)] {
+        [0xff, 0xfe, rest @ ..] | [0xfe, 0xff, rest @ ..] => rest.contains(&0),
+        [a, 0, b, 0, c, 0, d, 0, ..] | [0, a, 0, b, 0, c, 0, d, ..] => {
+            [a, b, c, d].iter().all(|byte| byte.is_ascii_graphic() || **byte == b' ')
+        }
+        _ => false,
     }
 }

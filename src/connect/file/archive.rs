@@ -1,0 +1,85 @@
+//! Rotated files that gzip has compressed.
+//!
+//! An archive usually has the content of a file that is still open, and is then not read. Otherwise
+//! it is unpacked to a temporary file, which is followed like any other. Its key is stored once that
+//! content is committed.
+
+use super::found::{Found, Handle, open_regular};
+use super::names::Entry;
+use super::position;
+use super::tail::Stamp;
+use crate::limits::connect as limits;
+use flate2::read::MultiGzDecoder;
+use rustix::fs::{Mode, OFlags};
+use std::fs::{File, Metadata};
+use std::io::{self, Read as _, Seek as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+
+/// The start of an archive's key among the stored positions.
+pub(super) const KEY_PREFIX: &str = "gzip:";
+
+/// Identifies an archive through renames. It has no device number, which can change with a reboot.
+pub(super) fn key(metadata: &Metadata) -> String {
+    let Stamp { size, modified_ns } = Stamp::of(metadata);
+    format!("{KEY_PREFIX}{}:{size}:{modified_ns}", metadata.ino())
+}
+
+/// An open archive.
+#[derive(Clone)]
+pub(super) struct Archive {
+    pub(super) entry: Entry,
+    pub(super) metadata: Metadata,
+    file: Arc<File>,
+    /// The first bytes of its content.
+    head: Vec<u8>,
+    /// The content's size, modulo 2^32.
+    size: u32,
+}
+
+impl Archive {
+    /// `None` if it is gone, or if its original exists: then it may be incomplete.
+    pub(super) fn open(entry: &Entry) -> io::Result<Option<Self>> {
+        if entry.location().with_extension("").exists() {
+            return Ok(None);
+        }
+        let Some((file, metadata)) = open_regular(entry.location())? else { return Ok(None) };
+        let mut head = Vec::new();
+        MultiGzDecoder::new(&file).take(limits::FINGERPRINT_BYTES as u64).read_to_end(&mut head)?;
+        let trailer = position::read(&file, metadata.len().saturating_sub(4), 4)?;
+        let size = trailer.try_into().map_or(0, u32::from_le_bytes);
+        Ok(Some(Self { entry: entry.clone(), metadata, file: Arc::new(file), head, size }))
+    }
+
+    pub(super) fn key(&self) -> String {
+        key(&self.metadata)
+    }
+
+    /// Whether `file` has the size and the first bytes of the content.
+    pub(super) fn resembles(&self, file: &File) -> bool {
+        file.metadata().is_ok_and(|metadata| metadata.len() as u32 == self.size)
+            && position::read(file, 0, self.head.len()).is_ok_and(|head| head == self.head)
+    }
+
+    /// Writes the content to a temporary file without a name.
+    pub(super) fn unpack(&self) -> io::Result<Found> {
+        let directory = std::env::temp_dir();
+        let name = format!("purlin-{}", crate::types::TopicId(crate::env::rng::id_bytes()));
+        let path = directory.join(name);
+        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let created = rustix::fs::open(&path, flags, Mode::RUSR | Mode::WUSR).map_err(|error| {
+            io::Error::other(format!("cannot unpack it in {}: {error}", directory.display()))
+        });
+        let mut file = File::from(created?);
+        std::fs::remove_file(&path)?;
+        (&*self.file).rewind()?;
+        let mut content = MultiGzDecoder::new(&*self.file).take(limits::ARCHIVE_BYTES_MAX + 1);
+        if io::copy(&mut content, &mut file)? > limits::ARCHIVE_BYTES_MAX {
+            let cause = format!("it unpacks to more than {} bytes", limits::ARCHIVE_BYTES_MAX);
+            return Err(io::Error::other(cause));
+        }
+        file.set_modified(self.metadata.modified()?)?;
+        let handle = Handle { file: Arc::new(file), entry: self.entry.clone(), was_match: false };
+        Ok(Found { archive: Some(self.key()), is_unpacked: true, ..Found::new(handle)? })
+    }
+}

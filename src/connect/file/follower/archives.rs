@@ -1,0 +1,139 @@
+//! Decides for each new archive which of its lines are unread.
+
+use super::discover::Scan;
+use super::{Follower, History};
+use crate::connect::file::archive::{self, Archive};
+use crate::connect::file::found::Found;
+use crate::connect::file::names::Entry;
+use crate::connect::file::position::{Mark, Position};
+use crate::connect::file::tail::Stamp;
+use crate::connect::report::lock;
+use crate::limits::connect as limits;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+impl Follower {
+    /// Follows the archives of files that have a position, and adds unknown ones to `scan.new`.
+    pub(super) fn open_archives(&mut self, scan: &mut Scan) {
+        let retry = Duration::from_millis(limits::ARCHIVE_RETRY_MS);
+        self.broken_archives.retain(|_, (failed_at, _)| failed_at.elapsed() < retry);
+        for entry in std::mem::take(&mut scan.archives) {
+            if let Err(cause) = self.hold_archive(&entry) {
+                scan.unreadable.insert(entry.location().to_owned(), cause);
+            }
+        }
+        let mut unknown: Vec<(String, Archive)> = {
+            let (committed, mut open) = (self.committed.borrow(), lock(&self.open_files));
+            open.archives.retain(|key, _| !committed.contains_key(key));
+            let attached: BTreeSet<&String> =
+                self.tails.values().filter_map(|tail| tail.archive.as_ref()).collect();
+            let unknown = open.archives.iter().filter(|(key, _)| {
+                !self.archives.contains_key(*key)
+                    && !self.broken_archives.contains_key(*key)
+                    && !attached.contains(key)
+            });
+            unknown.map(|(key, archive)| (key.clone(), archive.clone())).collect()
+        };
+        unknown.sort_by_key(|(_, archive)| Stamp::of(&archive.metadata).modified_ns);
+        let mut resumed = Vec::new();
+        for (key, archive) in unknown {
+            match self.read_archive(&archive, &mut scan.new) {
+                Ok(found) => resumed.extend(found),
+                Err(error) => {
+                    scan.unreadable.insert(archive.entry.location().to_owned(), error.to_string());
+                    self.broken_archives.insert(key, (Instant::now(), error.to_string()));
+                }
+            }
+        }
+        // Last, because a temporary file may have the inode of a position that is still needed.
+        for (found, position) in resumed {
+            self.follow(found, position);
+        }
+    }
+
+    /// Opens a listed archive, unless it needs no reading. An error says why it cannot be read.
+    fn hold_archive(&mut self, entry: &Entry) -> Result<(), String> {
+        let Ok(metadata) = entry.location().metadata() else { return Ok(()) };
+        let key = archive::key(&metadata);
+        let is_open = lock(&self.open_files).archives.contains_key(&key);
+        if let Some(listed_at) = self.archives.get_mut(&key) {
+            *listed_at = Instant::now();
+        } else if self.history != History::None {
+            self.skip_archive(key, entry.location());
+        } else if let Some((_, cause)) = self.broken_archives.get(&key) {
+            return Err(cause.clone());
+        } else if !is_open
+            && let Some(archive) = Archive::open(entry).map_err(|error| error.to_string())?
+        {
+            lock(&self.open_files).archives.entry(archive.key()).or_insert(archive);
+        }
+        Ok(())
+    }
+
+    /// Returns the unpacked content if part of it has been read, with that position.
+    fn read_archive(
+        &mut self,
+        archive: &Archive,
+        new: &mut Vec<Found>,
+    ) -> io::Result<Option<(Found, Position)>> {
+        let (key, location) = (archive.key(), archive.entry.location());
+        if self.attach(&key, new, &|file| archive.resembles(file)) {
+            return Ok(None);
+        }
+        if self.history != History::None {
+            self.skip_archive(key, location);
+            return Ok(None);
+        }
+        let found = archive.unpack()?;
+        let end = Mark::at(found.file(), found.metadata.len())?.unwrap_or_default();
+        // A writer may have appended to the original after its compression.
+        if end.offset > 0 && self.attach(&key, new, &|file| end.fits(file).unwrap_or(false)) {
+            return Ok(None);
+        }
+        let read = self.absent.iter().map(|(id, (position, _))| (position.mark, *id));
+        let read = read.filter(|(mark, _)| mark.offset > 0);
+        let original = read
+            .filter(|(mark, _)| mark.fits(found.file()).unwrap_or(false))
+            .max_by_key(|(mark, _)| mark.offset);
+        let position = original.and_then(|(_, id)| {
+            self.changes.insert(id.key(), None);
+            self.absent.remove(&id)
+        });
+        match position {
+            Some((position, _)) if position.mark != end => return Ok(Some((found, position))),
+            None if end.offset > 0 => new.push(found),
+            _ => self.skip_archive(key, location),
+        }
+        Ok(None)
+    }
+
+    /// Gives an archive to its original, if that is open.
+    fn attach(
+        &mut self,
+        key: &str,
+        new: &mut [Found],
+        has_content: &dyn Fn(&File) -> bool,
+    ) -> bool {
+        let followed = self.tails.values_mut().map(|tail| (&tail.file, &mut tail.archive));
+        let found = new.iter_mut().map(|found| (&found.handle.file, &mut found.archive));
+        let is_deleted = |file: &File| file.metadata().is_ok_and(|at| at.nlink() == 0);
+        for (file, archive) in followed.chain(found) {
+            if archive.is_none() && is_deleted(file) && has_content(file) {
+                *archive = Some(key.to_owned());
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Stores that an archive has nothing to read.
+    pub(super) fn skip_archive(&mut self, key: String, path: &Path) {
+        let position = serde_json::json!({ "path": path.display().to_string() });
+        self.changes.insert(key.clone(), Some(position));
+        self.archives.insert(key, Instant::now());
+    }
+}

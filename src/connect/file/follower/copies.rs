@@ -1,0 +1,166 @@
+//! Truncation, and the copies that `copytruncate` and `renamecopy` make of followed files.
+
+use super::{Follower, History, at_end};
+use crate::connect::error::Error;
+use crate::connect::file::failure;
+use crate::connect::file::found::Found;
+use crate::connect::file::names::{self, Entry};
+use crate::connect::file::position::{self, FileId, Mark};
+use crate::connect::file::tail::Stamp;
+use crate::connect::report::lock;
+use std::collections::BTreeMap;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::Instant;
+
+impl Follower {
+    /// Reads a truncated file from its start. After `copytruncate`, the copy inherits the position.
+    pub(super) fn restart(&mut self, id: FileId, new: &mut Vec<Found>) -> Result<(), Error> {
+        let Some(tail) = self.tails.get_mut(&id) else { return Ok(()) };
+        let (old, path) = (tail.position.clone(), tail.path.clone());
+        (tail.position.mark, tail.position.in_long_line) = (Mark::default(), false);
+        (tail.is_waiting, tail.is_utf16) = (false, false);
+        self.changes.extend([tail.store()]);
+        self.round.clear();
+        self.report.raise_gauge("file_truncations", "Truncations since the instance started", 1);
+        // The truncated file may have been renamed since.
+        let log = names::log_of(&path);
+        let is_copy = |found: &Found| may_be_copy(found, &path) || may_be_copy(found, &log);
+        let fits = |found: &Found| is_copy(found) && old.mark.fits(found.file()).unwrap_or(false);
+        // A copy that was made before the last lines were read has nothing new.
+        let is_behind = |found: &Found| {
+            let Stamp { size, modified_ns } = Stamp::of(&found.metadata);
+            // Its start tells only if it is long enough.
+            let is_early = old.modified_ns.is_none_or(|read| modified_ns <= i128::from(read));
+            is_copy(found)
+                && size < old.mark.offset
+                && (size >= old.mark.window() as u64 || is_early)
+                && old.mark.may_start_as(found.file())
+        };
+        if let Some(index) = new.iter().position(fits) {
+            self.follow(new.remove(index), old);
+        } else if let Some(index) = new.iter().position(is_behind) {
+            let copy = new.remove(index);
+            let end = at_end(&copy)?;
+            self.follow(copy, end);
+        } else {
+            let event =
+                format!("{} was truncated or overwritten, and is read from the start", old.path);
+            self.report_loss(&event, old.mark);
+        }
+        Ok(())
+    }
+
+    /// Leaves out the files that are being moved by copying, as `renamecopy` does. Once the original
+    /// is deleted, the copy takes its place.
+    pub(super) fn without_moved(
+        &mut self,
+        new: Vec<Found>,
+        listed: &BTreeMap<FileId, Entry>,
+    ) -> Vec<Found> {
+        let is_rotated = |found: &Found| {
+            !found.is_unpacked
+                && names::original_name(found.path()).is_some()
+                && self.history != History::All
+        };
+        let (rotated, mut kept): (Vec<Found>, Vec<Found>) = new.into_iter().partition(is_rotated);
+        for found in rotated {
+            let Ok(Some(end)) = Mark::at(found.file(), found.metadata.len()) else {
+                kept.push(found);
+                continue;
+            };
+            let open = self.tails.values().map(|tail| (tail.id, &*tail.path, &*tail.file));
+            let original = open
+                .chain(kept.iter().map(|other| (other.id(), other.path(), other.file())))
+                .filter(|(id, path, _)| !listed.contains_key(id) && may_be_copy(&found, path))
+                .filter(|(.., file)| end.fits(file).unwrap_or(false))
+                .filter_map(|(id, _, file)| Some((id, file.metadata().ok()?)))
+                .find(|(_, original)| original.nlink() > 0 || original.len() == end.offset);
+            let is_gone_original = |position: &position::Position| {
+                position.mark.offset > 0
+                    && may_be_copy(&found, Path::new(&position.path))
+                    && position.mark.fits(found.file()).unwrap_or(false)
+            };
+            let (id, position) = match original {
+                Some((_, original)) if original.nlink() > 0 => continue,
+                Some((id, _)) => (Some(id), self.tails.remove(&id).map(|tail| tail.position)),
+                None => {
+                    let gone = self.absent.iter().find(|(_, (at, _))| is_gone_original(at));
+                    let id = gone.map(|(id, _)| *id);
+                    (id, id.and_then(|id| self.absent.remove(&id)).map(|(position, _)| position))
+                }
+            };
+            kept.retain(|other| Some(other.id()) != id);
+            match id.zip(position) {
+                Some((id, position)) => {
+                    lock(&self.open_files).followed.remove(&id);
+                    self.changes.insert(id.key(), None);
+                    self.follow(found, position);
+                }
+                None => kept.push(found),
+            }
+        }
+        kept
+    }
+
+    /// Leaves out the files that look like the first step of `copytruncate`: they wait for the second.
+    pub(super) fn without_copies(&mut self, new: Vec<Found>) -> Result<Vec<Found>, Error> {
+        self.copies.retain(|id, _| new.iter().any(|found| found.id() == *id));
+        let mut accepted = Vec::new();
+        for found in new {
+            let is_copy = self.is_pending_copy(&found);
+            if !is_copy.map_err(|error| failure("read", found.path(), &error))? {
+                accepted.push(found);
+            }
+        }
+        Ok(accepted)
+    }
+
+    fn is_pending_copy(&mut self, found: &Found) -> io::Result<bool> {
+        let Some(name) = names::original_name(found.path()) else { return Ok(false) };
+        let stamp = Stamp::of(&found.metadata);
+        let end = Mark::at(found.file(), stamp.size)?.unwrap_or_default();
+        let began_ns = position::born_ns(&found.metadata).map_or(i128::MAX, i128::from);
+        let mut is_alike = false;
+        for live in self.tails.values_mut() {
+            // A file that is older than the live one was renamed, not copied.
+            if !live.is_listed
+                || live.path.file_name() != Some(name.as_os_str())
+                || !may_be_copy(found, &live.path)
+                || live
+                    .position
+                    .born_ns
+                    .is_some_and(|born_ns| began_ns.min(stamp.modified_ns) < i128::from(born_ns))
+            {
+                continue;
+            }
+            is_alike |= end.fits(&live.file)?;
+            if !live.is_intact()? {
+                live.is_suspect = true;
+                return Ok(true);
+            }
+        }
+        if !is_alike || self.history == History::All {
+            return Ok(false);
+        }
+        // Compression follows the truncation, so none is to come.
+        if let Some(key) = found.archive.clone() {
+            self.skip_archive(key, found.path());
+            return Ok(true);
+        }
+        let seen = self.copies.entry(found.id()).or_insert((stamp, Instant::now()));
+        if seen.0 != stamp {
+            *seen = (stamp, Instant::now());
+        }
+        // A copy that no pattern matches is of interest only after a truncation.
+        Ok(!found.handle.entry.is_match || seen.1.elapsed() < self.options.rotate_wait)
+    }
+}
+
+/// Whether `found` has a rotated name of `live`: beside it, or in a directory that a pattern names.
+fn may_be_copy(found: &Found, live: &Path) -> bool {
+    let path = found.path();
+    names::original_name(path).is_some_and(|name| live.file_name() == Some(name.as_os_str()))
+        && (path.parent() == live.parent() || found.handle.entry.is_match)
+}

@@ -1,0 +1,188 @@
+//! Finds the files to follow, and gives each its stored position.
+
+use super::{Follower, LISTINGS_MAX};
+use crate::connect::error::Error;
+use crate::connect::file::found::{Found, Handle};
+use crate::connect::file::names::{self, Entry};
+use crate::connect::file::position::{FileId, Position};
+use crate::connect::file::{directory_of, failure};
+use crate::connect::report::lock;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io;
+use std::os::unix::fs::DirEntryExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+/// The result of a listing.
+#[derive(Default)]
+pub(super) struct Scan {
+    /// The open files that have no position.
+    pub(super) new: Vec<Found>,
+    pub(super) listed: BTreeMap<FileId, Entry>,
+    pub(super) archives: Vec<Entry>,
+    /// Paths with the causes.
+    pub(super) unreadable: BTreeMap<PathBuf, String>,
+}
+
+impl Follower {
+    /// Reopens the files of the last attempt, and those that were renamed while no instance ran.
+    pub(super) fn resume(&mut self) -> Result<(), Error> {
+        {
+            let mut open = lock(&self.open_files);
+            let mut followed = std::mem::take(&mut open.followed);
+            open.waiting.append(&mut followed);
+        }
+        for found in self.take_waiting()? {
+            match self.recall(&found) {
+                Some(position) => self.follow(found, position),
+                None => self.carried.push(found),
+            }
+        }
+        let stored: BTreeMap<u64, Entry> =
+            self.absent.iter().map(|(id, (position, _))| (id.inode, position.entry())).collect();
+        let directories: BTreeSet<&Path> =
+            stored.values().map(|entry| directory_of(entry.location())).collect();
+        let files = directories.into_iter().flat_map(fs::read_dir).flatten().flatten();
+        let renamed = files.filter_map(|file| {
+            let old = stored.get(&file.ino()).filter(|_| !names::is_compressed(&file.path()))?;
+            Some(match old.target {
+                Some(_) => Entry { target: Some(file.path()), ..old.clone() },
+                None => Entry { path: file.path(), ..old.clone() },
+            })
+        });
+        let unmoved = stored.values().map(|entry| (entry.clone(), true));
+        for (entry, is_unmoved) in unmoved.chain(renamed.map(|entry| (entry, false))) {
+            // Without a birth time, only the content tells a renamed file from a stranger.
+            if let Ok(Some(found)) = Found::open(&entry)
+                && let Some((old, _)) = self.absent.get(&found.id())
+                && (is_unmoved || old.mark.fits(found.file()).unwrap_or(false))
+                && let Some(position) = self.recall(&found)
+            {
+                self.follow(found, position);
+            }
+        }
+        Ok(())
+    }
+
+    /// The files that were opened for this follower.
+    fn take_waiting(&mut self) -> Result<Vec<Found>, Error> {
+        let waiting = std::mem::take(&mut lock(&self.open_files).waiting);
+        let inspect = |handle: Handle| {
+            let path = handle.entry.path.clone();
+            Found::new(handle).map_err(|error| failure("read", &path, &error))
+        };
+        waiting.into_values().map(inspect).collect()
+    }
+
+    /// Lists the files, follows those that have a position, and returns the others.
+    pub(super) fn discover(&mut self) -> Result<Scan, Error> {
+        let waiting = self.take_waiting()?.into_iter();
+        let mut new: BTreeMap<FileId, Found> =
+            waiting.chain(self.carried.drain(..)).map(|found| (found.id(), found)).collect();
+        let mut scan = Scan::default();
+        for _ in 0..LISTINGS_MAX {
+            let names::Listing { files, archives, unreadable } = names::list(&self.options.globs)?;
+            scan = Scan { archives, unreadable, ..Scan::default() };
+            let mut has_news = false;
+            for entry in files {
+                match self.look_at(&entry, &mut scan.listed, &mut new) {
+                    Ok(is_news) => has_news |= is_news,
+                    Err(error) => {
+                        scan.unreadable.insert(entry.location().to_owned(), error.to_string());
+                    }
+                }
+            }
+            if !has_news {
+                break;
+            }
+        }
+        for (id, mut found) in new {
+            if self.tails.contains_key(&id) {
+                continue;
+            }
+            if let Some(entry) = scan.listed.get(&id) {
+                found.handle.entry = entry.clone();
+            }
+            match self.recall(&found) {
+                Some(position) => self.follow(found, position),
+                None => scan.new.push(found),
+            }
+        }
+        Ok(scan)
+    }
+
+    /// Opens a listed file unless it is open. Returns whether its directory may be changing.
+    fn look_at(
+        &self,
+        entry: &Entry,
+        listed: &mut BTreeMap<FileId, Entry>,
+        new: &mut BTreeMap<FileId, Found>,
+    ) -> io::Result<bool> {
+        let id = match fs::metadata(entry.location()) {
+            Ok(metadata) if metadata.is_file() => FileId::of(&metadata),
+            Ok(_) => return Ok(false),
+            // A link may dangle for long; any other file has just been renamed or compressed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(entry.target.is_none() || !entry.is_match);
+            }
+            Err(error) => return Err(error),
+        };
+        let is_new = !self.tails.contains_key(&id) && !new.contains_key(&id);
+        if is_new && let Some(found) = Found::open(entry)? {
+            new.entry(found.id()).or_insert(found);
+        }
+        // Links give a file several names, but it has one reader.
+        if listed.get(&id).is_none_or(|other| entry.is_match && !other.is_match) {
+            listed.insert(id, entry.clone());
+        }
+        Ok(is_new)
+    }
+
+    /// Takes note of renames, and of which files are rotated.
+    pub(super) fn update_names(&mut self, listed: &BTreeMap<FileId, Entry>) {
+        let paths: BTreeSet<&Path> = listed.values().map(|entry| entry.path.as_path()).collect();
+        for tail in self.tails.values_mut() {
+            let entry = listed.get(&tail.id);
+            if entry.is_none() && !tail.is_deleted && tail.position.is_below(&self.unreadable) {
+                continue;
+            }
+            tail.is_listed = entry.is_some();
+            let is_live = entry.is_some_and(|Entry { path, is_match, .. }| {
+                *is_match
+                    && !names::base_of(path).is_some_and(|base| paths.contains(base.as_path()))
+            });
+            tail.retired_at = (!is_live).then(|| tail.retired_at.unwrap_or_else(Instant::now));
+            if let Some(entry) = entry
+                && tail.position.set_name(entry)
+            {
+                tail.path.clone_from(&entry.path);
+                self.changes.extend([tail.store()]);
+                if let Some(handle) = lock(&self.open_files).followed.get_mut(&tail.id) {
+                    handle.entry = entry.clone();
+                }
+            }
+        }
+    }
+
+    /// Takes the stored position of a file, if it has one.
+    fn recall(&mut self, found: &Found) -> Option<Position> {
+        let id = found.id();
+        // Device numbers can change with a reboot or a new mount.
+        let moved = |(old, (stored, _)): (&FileId, &(Position, Instant))| {
+            (old.inode == id.inode
+                && stored.mark.offset > 0
+                && stored.mark.fits(found.file()).ok()?)
+            .then_some(*old)
+        };
+        let old =
+            if self.absent.contains_key(&id) { id } else { self.absent.iter().find_map(moved)? };
+        if !self.absent.get(&old)?.0.is_born_with(&found.metadata) {
+            return None;
+        }
+        if old != id {
+            self.changes.insert(old.key(), None);
+        }
+        self.absent.remove(&old).map(|(position, _)| position)
+    }
+}

@@ -1,0 +1,75 @@
+//! A file that is open, and not followed yet.
+
+use super::names::Entry;
+use super::position::{FileId, Mark};
+use rustix::fs::OFlags;
+use std::fs::{File, Metadata};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+/// An open file, and the name under which it was last listed.
+#[derive(Clone)]
+pub(super) struct Handle {
+    pub(super) file: Arc<File>,
+    pub(super) entry: Entry,
+    /// Whether a pattern has matched it under any of its names.
+    pub(super) was_match: bool,
+}
+
+impl Handle {
+    /// `None` unless the entry is a regular file by now.
+    pub(super) fn open(entry: &Entry) -> io::Result<Option<(FileId, Self)>> {
+        let Some((file, metadata)) = open_regular(entry.location())? else { return Ok(None) };
+        let handle = Self { file: Arc::new(file), entry: entry.clone(), was_match: entry.is_match };
+        Ok(Some((FileId::of(&metadata), handle)))
+    }
+}
+
+/// A [`Handle`] with the file's state at the time of a scan.
+pub(super) struct Found {
+    pub(super) handle: Handle,
+    pub(super) metadata: Metadata,
+    pub(super) peeked: Mark,
+    /// The key of the archive that has the same content.
+    pub(super) archive: Option<String>,
+    /// Whether it is a temporary file with that archive's content.
+    pub(super) is_unpacked: bool,
+}
+
+impl Found {
+    pub(super) fn new(handle: Handle) -> io::Result<Self> {
+        let (metadata, peeked) = (handle.file.metadata()?, Mark::peek(&handle.file)?);
+        Ok(Self { handle, metadata, peeked, archive: None, is_unpacked: false })
+    }
+
+    /// `None` unless the entry is a regular file by now.
+    pub(super) fn open(entry: &Entry) -> io::Result<Option<Self>> {
+        Handle::open(entry)?.map(|(_, handle)| Self::new(handle)).transpose()
+    }
+
+    pub(super) fn id(&self) -> FileId {
+        FileId::of(&self.metadata)
+    }
+
+    pub(super) fn file(&self) -> &File {
+        &self.handle.file
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.handle.entry.path
+    }
+}
+
+/// `None` unless `path` is a regular file.
+pub(super) fn open_regular(path: &Path) -> io::Result<Option<(File, Metadata)>> {
+    // Opening a pipe would wait for its writer.
+    let opened = File::options().read(true).custom_flags(OFlags::NONBLOCK.bits() as i32).open(path);
+    let file = match opened {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        opened => opened?,
+    };
+    let metadata = file.metadata()?;
+    Ok(metadata.is_file().then_some((file, metadata)))
+}

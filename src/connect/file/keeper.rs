@@ -1,0 +1,84 @@
+//! Keeps files open while the follower cannot read: during an outage, or under back pressure.
+//!
+//! An open file can be read after it is deleted, so rotation loses nothing meanwhile.
+
+use super::archive::{self, Archive};
+use super::found::Handle;
+use super::names::{self, Glob};
+use super::position::FileId;
+use crate::connect::error::Error;
+use crate::connect::report::lock;
+use crate::limits::connect as limits;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+/// The open files. They outlive a follower, which ends with every outage.
+#[derive(Default)]
+pub(super) struct OpenFiles {
+    pub(super) followed: BTreeMap<FileId, Handle>,
+    /// Opened by the keeper, for the follower's next scan.
+    pub(super) waiting: BTreeMap<FileId, Handle>,
+    /// Archives by key, until that is committed.
+    pub(super) archives: BTreeMap<String, Archive>,
+    /// The keys of the archives in the keeper's last listing, which it need not open again.
+    seen_archives: BTreeSet<String>,
+    /// When the follower is to scan again.
+    pub(super) scan_due: Option<Instant>,
+}
+
+/// When a scan that began at `started` is to be repeated. With many files, scans take at most a
+/// tenth of the time.
+pub(super) fn next_scan(started: Instant) -> Instant {
+    Instant::now() + Duration::from_millis(limits::POLL_MS).max(10 * started.elapsed())
+}
+
+/// Scans whenever the follower is late, until it is dropped.
+pub(super) async fn keep(globs: Arc<[Glob]>, open_files: Arc<Mutex<OpenFiles>>) {
+    let grace = Duration::from_millis(limits::POLL_MS);
+    loop {
+        let started = Instant::now();
+        let late_at = lock(&open_files).scan_due.map(|due| due + grace);
+        if let Some(late_at) = late_at.filter(|late_at| *late_at > started) {
+            tokio::time::sleep_until(late_at.into()).await;
+            continue;
+        }
+        let (globs, open_files) = (globs.clone(), open_files.clone());
+        // The follower meets the same errors, and reports them.
+        let _ = super::blocking(move || open_new(&globs, &open_files)).await;
+        tokio::time::sleep_until(next_scan(started).into()).await;
+    }
+}
+
+fn open_new(globs: &[Glob], open_files: &Mutex<OpenFiles>) -> Result<(), Error> {
+    let listing = names::list(globs)?;
+    for entry in listing.files {
+        let is_wanted = |id: FileId| {
+            let open = lock(open_files);
+            !open.followed.contains_key(&id)
+                && !open.waiting.contains_key(&id)
+                && open.waiting.len() < limits::FILES_MAX
+        };
+        if entry.location().metadata().is_ok_and(|at| at.is_file() && is_wanted(FileId::of(&at)))
+            && let Ok(Some((id, handle))) = Handle::open(&entry)
+        {
+            lock(open_files).waiting.entry(id).or_insert(handle);
+        }
+    }
+    let mut seen = BTreeSet::new();
+    for entry in listing.archives {
+        let Ok(metadata) = entry.location().metadata() else { continue };
+        let mut key = archive::key(&metadata);
+        if !lock(open_files).seen_archives.contains(&key) {
+            let Ok(Some(archive)) = Archive::open(&entry) else { continue };
+            key = archive.key();
+            let mut open = lock(open_files);
+            if open.archives.len() < limits::FILES_MAX {
+                open.archives.entry(key.clone()).or_insert(archive);
+            }
+        }
+        seen.insert(key);
+    }
+    lock(open_files).seen_archives = seen;
+    Ok(())
+}
