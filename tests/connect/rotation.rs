@@ -53,7 +53,7 @@ impl Log {
             pick(&["noolddir", "noolddir", "olddir old"]),
         ];
         let mut paths = pick(&["'logs/*.log'", "['logs/*.log', 'logs/old/*']"]);
-        let is_kubelet = seed % 4 == 0;
+        let is_kubelet = seed.is_multiple_of(4);
         if is_kubelet {
             kubelet::create(&site);
             (options, paths) = (Vec::new(), pick(&["'logs/*.log'", "'pods/*/*/*.log'"]));
