@@ -9,6 +9,7 @@ use purlin::protocol::messages::describe_producers::{DescribeProducersRequest, T
 use purlin::protocol::records::{BatchHeader, BatchIter};
 use purlin::protocol::{ErrorCode, Str};
 use purlin::types::PartitionIndex;
+use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -24,14 +25,40 @@ const SETTINGS: [&str; 5] = [
     "offsets.topic.num.partitions=3",
 ];
 
-/// Starts one node per entry, with those settings. The last one also gets `environment`.
-fn start(dir: &Path, settings: &[&[&str]], environment: &[String]) -> Cluster {
+/// A wall clock for nodes, which the test can move.
+struct ShiftedClock {
+    file: File,
+    /// The words that start a program with this clock.
+    within: Vec<String>,
+}
+
+impl ShiftedClock {
+    fn new(dir: &Path) -> Self {
+        let (library, path) = (dir.join("shifted_clock.so"), dir.join("shift"));
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/audit/shifted_clock.c");
+        run_well(Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library), LIMIT)
+            .unwrap_or_else(|error| panic!("this test needs a C compiler, `cc`: {error}"));
+        let within = vec![
+            "env".to_owned(),
+            format!("LD_PRELOAD={}", library.display()),
+            format!("CLOCK_SHIFT_FILE={}", path.display()),
+        ];
+        Self { file: File::create(&path).expect("a file"), within }
+    }
+
+    /// Sets its difference from the machine's clock.
+    fn shift(&self, ms: i64) {
+        self.file.write_all_at(format!("{:16}", ms / 1000).as_bytes(), 0).expect("written");
+    }
+}
+
+/// Starts one node per entry, with those settings. `shifted` gives some nodes another clock.
+fn start(dir: &Path, settings: &[&[&str]], shifted: Option<(&ShiftedClock, &[usize])>) -> Cluster {
     let mut nodes: Vec<Node> = Vec::new();
     for (index, own) in settings.iter().enumerate() {
         let mut place = Place::loopback(&dir.join(index.to_string()));
-        place.within.push("env".to_owned());
-        if index + 1 == settings.len() {
-            place.within.extend_from_slice(environment);
+        if let Some((clock, _)) = shifted.filter(|(_, nodes)| nodes.contains(&(index + 1))) {
+            place.within.clone_from(&clock.within);
         }
         let flags = SETTINGS.iter().chain(own.iter()).map(|one| format!("--set={one}")).collect();
         let seed = nodes.first().map(|first| first.ready().rpc.clone());
@@ -77,7 +104,7 @@ fn await_retention(cluster: &mut Cluster, node: i32, configs: &str) {
 #[test]
 fn a_node_that_joins_with_a_shorter_default_retention_deletes_nothing() {
     let dir = scratch("defaults-");
-    let mut cluster = start(dir.path(), &[&[KEEP], &[KEEP], &[KEEP], &[]], &[]);
+    let mut cluster = start(dir.path(), &[&[KEEP], &[KEEP], &[KEEP], &[]], None);
     create_old(&mut cluster, "orders", &[1, 2, 3], "");
     cluster.output("partition reassign orders --to 4,1,2");
     cluster.elect_preferred(LIMIT);
@@ -98,7 +125,7 @@ fn a_node_that_joins_with_a_shorter_default_retention_deletes_nothing() {
 fn the_default_that_keeps_more_applies_while_its_node_is_down_and_after_a_start() {
     let dir = scratch("defaults-");
     let small = "log.retention.bytes=1";
-    let mut cluster = start(dir.path(), &[&[small], &[small], &[KEEP]], &[]);
+    let mut cluster = start(dir.path(), &[&[small], &[small], &[KEEP]], None);
     create_old(&mut cluster, "by-time", &[2], "retention.bytes=-1");
     create_old(&mut cluster, "by-size", &[2], "retention.ms=-1");
     cluster.node(3).kill_nine();
@@ -135,28 +162,45 @@ fn producer_count(cluster: &Cluster, topic: &str) -> usize {
     described.topics[0].partitions[0].active_producers.len()
 }
 
+/// Gives node 3 the topic `recent` with a producer, and the returned group with an offset.
+fn use_node_3(cluster: &mut Cluster) -> String {
+    create(cluster, "recent", &[3], "");
+    cluster.produce("recent", "record\n");
+    let mut groups = (0..100).map(|number| format!("group-{number}"));
+    let group = groups.find(|group| coordinator_of(cluster, 0, group) == 3).expect("on node 3");
+    cluster.output(&format!("group seek {group} --topic recent --to latest"));
+    group
+}
+
+fn has_offset(cluster: &Cluster, group: &str) -> bool {
+    cluster.command(&["group", "describe", group]).is_ok_and(|text| text.contains("recent"))
+}
+
+#[test]
+fn offsets_and_producers_expire_only_after_the_longest_default() {
+    let dir = scratch("defaults-");
+    let clock = ShiftedClock::new(dir.path());
+    let short = ["offsets.retention.minutes=1", "producer.id.expiration.ms=60000"];
+    let mut cluster = start(dir.path(), &[&[], &[], &short], Some((&clock, &[1, 2, 3][..])));
+    let group = use_node_3(&mut cluster);
+
+    clock.shift(600_000);
+    await_retention(&mut cluster, 3, "retention.ms=1000");
+    assert!(has_offset(&cluster, &group));
+    assert_eq!(producer_count(&cluster, "recent"), 1);
+
+    clock.shift(MONTH_MS);
+    eventually("the offset's expiry", || (!has_offset(&cluster, &group)).then_some(()));
+    eventually("the producer's expiry", || (producer_count(&cluster, "recent") == 0).then_some(()));
+}
+
 #[test]
 fn a_node_with_a_wrong_clock_expires_nothing_and_says_so() {
     let dir = scratch("clock-");
-    let (library, shift_path) = (dir.path().join("shifted_clock.so"), dir.path().join("shift"));
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/audit/shifted_clock.c");
-    run_well(Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library), LIMIT)
-        .unwrap_or_else(|error| panic!("this test needs a C compiler, `cc`: {error}"));
-    let shift_file = std::fs::File::create(&shift_path).expect("a file");
-    let shift = |ms: i64| {
-        shift_file.write_all_at(format!("{:16}", ms / 1000).as_bytes(), 0).expect("written");
-    };
-    let environment = [
-        format!("LD_PRELOAD={}", library.display()),
-        format!("CLOCK_SHIFT_FILE={}", shift_path.display()),
-    ];
-    let mut cluster = start(dir.path(), &[&[], &[], &[]], &environment);
+    let clock = ShiftedClock::new(dir.path());
+    let mut cluster = start(dir.path(), &[&[], &[], &[]], Some((&clock, &[3][..])));
 
-    create(&mut cluster, "recent", &[3], "");
-    cluster.produce("recent", "record\n");
-    let mut groups = (0..100).map(|number| format!("group-{number}"));
-    let group = groups.find(|group| coordinator_of(&cluster, 0, group) == 3).expect("on node 3");
-    cluster.output(&format!("group seek {group} --topic recent --to latest"));
+    let group = use_node_3(&mut cluster);
     let compacted = "cleanup.policy=compact segment.bytes=100 min.cleanable.dirty.ratio=0";
     create(&mut cluster, "keys", &[3], compacted);
     write(&cluster, "keys", "deleted", None);
@@ -166,27 +210,27 @@ fn a_node_with_a_wrong_clock_expires_nothing_and_says_so() {
     };
     eventually("the tombstone's delete horizon", || has_tombstone(&cluster).then_some(()));
 
-    shift(MONTH_MS);
+    clock.shift(MONTH_MS);
     write(&cluster, "keys", "other", Some("2"));
     await_retention(&mut cluster, 3, "retention.bytes=1");
     assert!(!has_deleted(&cluster, "recent"));
     assert_eq!(producer_count(&cluster, "recent"), 1);
     assert!(has_tombstone(&cluster));
-    assert!(cluster.output(&format!("group describe {group}")).contains("recent"));
+    assert!(has_offset(&cluster, &group));
     cluster.expect_finding(3, "clock_wrong", true);
     cluster.wait_for_output(&["cluster", "health"], "node 3: its clock is 2592000 s ahead");
     let finding = "purlin_health_finding{code=\"clock_wrong\"}";
     assert_eq!(metric(&cluster.node(1).ready().admin, finding), None);
 
     // What a slow clock stamped would look old to the next leader.
-    shift(-MONTH_MS);
+    clock.shift(-MONTH_MS);
     create(&mut cluster, "stamped", &[3], "message.timestamp.type=LogAppendTime");
     let before_ms = now_ms();
     write(&cluster, "stamped", "key", Some("value"));
     assert!(batches(&cluster, "stamped")[0].max_timestamp.0 > before_ms - 10_000);
     cluster.wait_for_output(&["cluster", "health"], "node 3: its clock is 2592000 s behind");
 
-    shift(0);
+    clock.shift(0);
     cluster.wait_healthy();
     await_retention(&mut cluster, 3, "retention.ms=1000");
 }

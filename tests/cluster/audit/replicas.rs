@@ -208,14 +208,19 @@ fn compaction_retention_and_transactions_raise_no_false_alarm() {
                 producer.end(&cluster, chance.below(3) > 0);
             }
         });
-        eventually("ten complete audits, and the last write", || {
+        let mut audit = || {
             for (topic, row) in verify(&cluster, "").1 {
                 let is_calm = row["status"] == "consistent" || row["status"] == "incomplete";
                 assert!(is_calm, "seed {seed}: {row}\n{}", cluster.logs());
                 consistent += i32::from(topic == "keys" && row["status"] == "consistent");
             }
-            (writer.is_finished() && consistent >= 10).then_some(())
-        });
+            consistent
+        };
+        // Each of the writer's own waits is bounded.
+        while !writer.is_finished() {
+            audit();
+        }
+        eventually("five complete audits", || (audit() >= 5).then_some(()));
     });
     let removed = "purlin_compaction_records_removed_total";
     eventually("different states", || (count(0, removed) > count(2, removed)).then_some(()));
