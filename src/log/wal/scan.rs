@@ -94,7 +94,7 @@ impl Contents {
         let tolerant = bad.around(Arc::clone(file));
         let (found, synced) = entries(&tolerant, length, id.salt)?;
         let unreadable = bad.ranges();
-        if unreadable.iter().any(|bytes| *bytes == (0..length)) {
+        if unreadable.contains(&(0..length)) {
             // More likely an outage than bad blocks, and the file may hold the only copies.
             bad.check()?;
         }

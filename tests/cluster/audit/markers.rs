@@ -31,7 +31,7 @@ impl Relay {
     fn to(target: String) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
-        let (is_armed, (hold, held)) = (Arc::new(AtomicBool::new(false)), mpsc::channel());
+        let (is_armed, (hold, held)) = (Arc::new(AtomicBool::new(false)), mpsc::sync_channel(16));
         let armed = Arc::clone(&is_armed);
         std::thread::spawn(move || {
             for caller in listener.incoming().flatten() {
@@ -48,9 +48,9 @@ fn forward(
     mut caller: TcpStream,
     mut node: TcpStream,
     is_armed: &AtomicBool,
-    hold: &mpsc::Sender<Held>,
+    hold: &mpsc::SyncSender<Held>,
 ) {
-    let (responded, responses) = mpsc::channel();
+    let (responded, responses) = mpsc::sync_channel(1);
     let [mut from, mut to] = [&node, &caller].map(|stream| {
         stream.set_nodelay(true).expect("a socket");
         stream.try_clone().expect("a descriptor")
@@ -59,7 +59,7 @@ fn forward(
         let mut piece = [0; 1 << 16];
         while let Ok(length @ 1..) = from.read(&mut piece) {
             // Either receiver may be gone.
-            let _ = (to.write_all(&piece[..length]), responded.send(()));
+            let _ = (to.write_all(&piece[..length]), responded.try_send(()));
         }
         let _ = to.shutdown(Shutdown::Both);
     });
