@@ -272,8 +272,11 @@ impl Inner {
             tell_cut(log, to, unclean);
         }
         let saved = at_risk.map_or(Ok(()), |(from, reason)| log.quarantine_from(from, reason));
-        let cut =
-            saved.and_then(|()| if is_reset { log.reset_to(to) } else { log.truncate_to(to) });
+        let diverges = !matches!(order, Order::CopyAfresh { .. }) && to < log.log_end_offset();
+        let cut = saved
+            .and_then(|()| if is_reset { log.reset_to(to) } else { log.truncate_to(to) })
+            // A tail that was lost after divergent records was divergent too.
+            .and_then(|()| if diverges { log.forget_missing_tail() } else { Ok(()) });
         if let Err(error) = cut {
             return self.stop_or_retry(&error);
         }

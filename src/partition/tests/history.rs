@@ -140,6 +140,20 @@ fn a_log_that_ends_below_the_horizon_is_copied_afresh_from_each_leader() {
 }
 
 #[test]
+fn a_tail_that_was_lost_after_divergent_records_is_no_loss() {
+    let fixture = Fixture::current(MemoryDisk::new());
+    fixture.follow(2, 5);
+    fixture.copy(5, &[stamped(0, 3), stamped(1, 3)], 1);
+    fixture.partition.lock().log.as_mut().expect("open").note_missing(Offset(9));
+    fixture.follow(3, 6);
+    let answer =
+        LeaderAnswer::Diverging { epoch: LeaderEpoch(3), end: Offset(1), log_start: Offset::ZERO };
+    fixture.partition.append_from_leader(LeaderEpoch(6), Offset(2), answer).expect("taken");
+    fixture.lead(7);
+    assert_eq!(fixture.offsets().log_end, Offset(1));
+}
+
+#[test]
 fn an_unclean_leader_assigns_no_offset_below_the_horizon() {
     let fixture = Fixture::current(MemoryDisk::new());
     fixture.bound(0, 40);
