@@ -123,8 +123,8 @@ impl Partition {
             let progress =
                 inner.replica.leader().and_then(|leader| leader.progress(follower).copied());
             match known {
-                // Nothing is known of its log in this epoch: the rules would not count it.
-                Ok(()) if progress.is_none_or(|progress| progress.end.is_none()) => {
+                // The rules would not count it, and an idle follower has nothing more to report.
+                Ok(()) if progress.is_none_or(|progress| !progress.accepts_reports()) => {
                     (Err(ReplicaError::NameAgain), Aftermath::default())
                 }
                 Ok(()) => (Ok(()), inner.step(input)),

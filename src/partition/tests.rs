@@ -5,6 +5,7 @@ mod compacted;
 mod history;
 mod nearby;
 mod rejections;
+mod reports;
 mod transactions;
 
 use super::*;

@@ -127,6 +127,11 @@ impl Progress {
         }
     }
 
+    /// Whether a flush report would count. Otherwise the follower must repeat it in a fetch.
+    pub(crate) fn accepts_reports(&self) -> bool {
+        self.end.is_some() && !self.fell_back
+    }
+
     /// A follower that fetches but does not flush holds the high watermark back, so it lags too.
     pub(super) fn check_flush(&mut self, now_ms: i64, settings: &Settings) {
         let awaited = self.flushed < self.end && !settings.write_caching;
@@ -250,7 +255,7 @@ pub(super) fn heard(
     }
     // A report may have been sent before the follower cut what this log does not have; a fetch
     // in this epoch has shown that it is past that.
-    let early = !report.fetch && (progress.end.is_none() || progress.fell_back);
+    let early = !report.fetch && !progress.accepts_reports();
     if early && !Mutant::ReportBeforeFetchCounted.is_active() {
         return;
     }

@@ -1,0 +1,53 @@
+//! Flush reports of followers.
+
+use super::*;
+use crate::replica::FetchClaim;
+use crate::rpc::replica::{ReplicaError, ReportPartition};
+
+#[test]
+fn a_report_that_overtakes_the_fetch_after_a_truncation_has_to_be_repeated() {
+    let (follower, broker_epoch, leader_epoch) = (NodeId(2), BrokerEpoch(2), LeaderEpoch(3));
+    let fixture = Fixture::idle();
+    let assignment = Assignment {
+        leader: ME,
+        leader_epoch,
+        partition_epoch: PartitionEpoch(3),
+        replicas: vec![(ME, Some(BrokerEpoch(1))), (follower, Some(broker_epoch))],
+        isr: BTreeSet::from([ME]),
+        elr: BTreeSet::new(),
+    };
+    fixture.partition.assign(ME, assignment);
+    fixture.append(Acks::All, &["a", "b"]).expect("appended");
+    let fetch = |end: i64| {
+        let last_epoch = if end > 0 { leader_epoch } else { LeaderEpoch::NONE };
+        let fetch = ReplicaFetch {
+            claim: FetchClaim {
+                follower,
+                broker_epoch,
+                leader_epoch,
+                end: Offset(end),
+                last_epoch,
+            },
+            flushed: Offset::ZERO,
+            log_start: Offset::ZERO,
+            bytes_max: 1 << 20,
+            at_least_one: true,
+            fresh: true,
+        };
+        fixture.partition.fetch_as_replica(&fetch).expect("served");
+    };
+    let flushed = ReportPartition {
+        topic_id: fixture.partition.topic_id(),
+        partition: PartitionIndex(0),
+        leader_epoch,
+        end: Offset(2),
+        flushed: Offset(2),
+    };
+    let report = || fixture.partition.report_from_replica(follower, broker_epoch, &flushed);
+
+    fetch(2);
+    fetch(0);
+    assert_eq!(report(), Err(ReplicaError::NameAgain));
+    fetch(2);
+    assert_eq!(report(), Ok(()));
+}
