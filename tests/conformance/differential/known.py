@@ -32,6 +32,11 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
     "A caller's own rights on the cluster, without Describe": lambda one: (
         one.path == ".ClusterAuthorizedOperations" and one.kafka == 0 and not one.purlin & 1 << DESCRIBE
     ),
+    "A member that has given up partitions, and must give up more": lambda one: (
+        one.request.get("GroupId", "").startswith(("ConsumerMembers", "MixedMembers"))
+        and one.path in (".MemberEpoch", ".GenerationId")
+        and one.purlin == one.kafka - one.epoch_lead + 1
+    ),
     "Classic members after another member leaves a KIP-848 group": lambda one: (
         one.request.get("GroupId", "").startswith("Mixed") and codes(one, "Heartbeat", {0}, {27})
     ),

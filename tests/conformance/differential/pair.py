@@ -37,6 +37,7 @@ class Difference:
     path: str
     kafka: Any
     purlin: Any
+    epoch_lead: int
 
     def __str__(self) -> str:
         values = f"Kafka {self.kafka!r:.300}, Purlin {self.purlin!r:.300}"
@@ -65,6 +66,10 @@ class Sent:
 
 class Diverged(Exception):
     """The brokers differ in a way that is not documented, so their states may differ too."""
+
+
+class Parted(Exception):
+    """A documented difference has left the brokers in different states, which ends the sequence."""
 
 
 def until(what: str, is_done: Callable[[], bool]) -> None:
@@ -181,7 +186,8 @@ class Pair:
         return Sent(clients, api, version, request)
 
     def differences(self, sent: Sent, kafka: Message, purlin: Message) -> list[Difference]:
-        return [Difference(sent.api, sent.version, sent.request, *one) for one in self.compare(kafka, purlin, "")]
+        found = list(self.compare(kafka, purlin, ""))
+        return [Difference(sent.api, sent.version, sent.request, *one, self.epoch_lead or 0) for one in found]
 
     def judge(self, sent: Sent, kafka: Message, purlin: Message) -> Message:
         """Fails on a difference that is not documented, and returns Kafka's response."""
@@ -191,6 +197,8 @@ class Pair:
         self.known.update(filter(None, map(self.explain, found)))
         if unexplained := [one for one in found if not self.explain(one)]:
             raise Diverged("\n  ".join(map(str, unexplained[:4])))
+        if any(one.path[1:] in GROUP_EPOCHS for one in found):
+            raise Parted
         return kafka
 
     def call(self, api: str, request: Message, oldest: int = 0, newest: int = 99, on: Clients | None = None) -> Message:

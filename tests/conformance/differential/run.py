@@ -19,7 +19,7 @@ import sequences  # noqa: E402
 import sessions  # noqa: E402
 from brokers import kafka, purlin  # noqa: E402
 from cluster import free_ports  # noqa: E402
-from pair import Diverged, Pair  # noqa: E402
+from pair import Diverged, Pair, Parted  # noqa: E402
 from sequences import Sequence  # noqa: E402
 from wire import Client, load_schemas  # noqa: E402
 
@@ -85,6 +85,8 @@ def run_sequence(pair: Pair, kind: type[Sequence], seed: int) -> str | None:
             steps = sequence.steps()
             for _ in range(STEPS):
                 pair.random.choice(steps)()
+    except Parted:
+        pass
     except Diverged as difference:
         return "\n".join([f"{kind.__name__}, seed {seed}:", *(f"  | {line}" for line in pair.log), f"  {difference}"])
     return None

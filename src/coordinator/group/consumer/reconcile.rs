@@ -24,8 +24,10 @@ pub(super) fn reconcile(
     };
     let epoch = match current.state {
         State::Stable if current.epoch == target_epoch => return Some(current.clone()),
+        State::Stable | State::Waiting => current.epoch,
         State::Revoking if still_has(&current.revoking) => return Some(current.clone()),
-        State::Stable | State::Waiting | State::Revoking => current.epoch,
+        // The new epoch refuses a late commit of the partitions that it has given up.
+        State::Revoking => current.epoch.saturating_add(1),
         State::Unknown if owned.is_some_and(Partitions::is_empty) => target_epoch,
         State::Unknown => return None,
     };
