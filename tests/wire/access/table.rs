@@ -70,7 +70,9 @@ impl Table {
             let denied = &denied[..if covers { 2 } else { 1 }];
             let alternatives: &[Right<'_>] = match R::KEY {
                 ApiKey::InitProducerId => &[(WRITE, TOPIC, "*")],
-                ApiKey::WriteTxnMarkers => &[on_cluster(CLUSTER_ACTION)],
+                ApiKey::WriteTxnMarkers | ApiKey::OffsetForLeaderEpoch => {
+                    &[on_cluster(CLUSTER_ACTION)]
+                }
                 _ => &[],
             };
             let allowed = EVERYTHING.map(|right| self.user.acl(ALLOW, right));
