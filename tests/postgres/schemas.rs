@@ -106,6 +106,21 @@ fn cascades_give_an_equal_copy_with_and_without_the_privilege() {
 }
 
 #[test]
+fn row_level_security_that_would_swallow_deletes_stops_the_sink() {
+    let mirror = Mirror::new(SHOP, SHOP_ROWS, &["customers", "orders", "items"]);
+    let policies = "ALTER TABLE items ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY reads ON items FOR SELECT USING (true);
+        CREATE POLICY inserts ON items FOR INSERT WITH CHECK (true);
+        CREATE POLICY updates ON items FOR UPDATE USING (true)";
+    mirror.server.sql("copy", policies);
+    mirror.change("DELETE FROM items WHERE id = 100");
+    let sink = mirror.sink("writer", "");
+    assert_mentions(&sink.failure("run"), "add a DELETE policy");
+    mirror.server.sql("copy", "CREATE POLICY deletes ON items FOR DELETE TO writer USING (true)");
+    mirror.follow(&sink, "");
+}
+
+#[test]
 fn deferred_and_self_referencing_keys_give_an_equal_copy() {
     const SCHEMA: &str = "
         CREATE TABLE teams (id int PRIMARY KEY, rank int UNIQUE DEFERRABLE);
@@ -155,6 +170,17 @@ fn triggers_fire_for_plain_rows_but_not_for_change_events() {
     mirror.change("INSERT INTO notes VALUES (4)");
     mirror.sink("writer", "triggers = true").catch_up();
     assert!(stamp("copy", 4) > stamp("shop", 4));
+}
+
+#[test]
+fn the_documented_filter_keeps_deletes_and_truncations() {
+    let mirror = Mirror::new(SHOP, SHOP_ROWS, &["customers", "orders", "items"]);
+    let filter = r#"jq = 'if .op == "d" or .op == "t" then . else .after end'"#;
+    assert!(include_str!("../../docs/POSTGRES.md").contains(filter));
+    let sink = mirror.sink("postgres", &format!("[transform]\n{filter}"));
+    for script in ["", "DELETE FROM items WHERE id = 100", "TRUNCATE items"] {
+        mirror.follow(&sink, script);
+    }
 }
 
 #[test]

@@ -175,6 +175,24 @@ impl Table {
         format!("({})", list(parts))
     }
 
+    /// Fails if row-level security hides every row from DELETE, which then succeeds without effect.
+    pub(super) async fn require_delete_policy(&self, client: &Client) -> Result<(), Error> {
+        const QUERY: &str = "
+            SELECT row_security_active($1::oid) AND NOT EXISTS (
+                SELECT FROM pg_policy, unnest(polroles) role
+                WHERE polrelid = $1::oid AND polpermissive AND polcmd IN ('*', 'd')
+                    AND CASE role WHEN 0 THEN true ELSE pg_has_role(role, 'USAGE') END)";
+        let row = client.query_one(QUERY, &[&self.oid]).await.or_cannot("read the policies")?;
+        if row.get(0) {
+            return Err(Error::Fatal(format!(
+                "row-level security on table {} lets the role delete no row; add a DELETE policy, \
+                 give the role BYPASSRLS, or set deletes = false",
+                self.label()
+            )));
+        }
+        Ok(())
+    }
+
     /// Fails unless the role has each of the table privileges.
     pub(super) async fn require(&self, client: &Client, privileges: &[&str]) -> Result<(), Error> {
         let query = "SELECT string_agg(name, ', '), quote_ident(current_user) \

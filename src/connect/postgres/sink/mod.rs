@@ -59,6 +59,9 @@ impl Connector {
         };
         for table in &tables {
             table.require(client, privileges).await?;
+            if privileges.contains(&"DELETE") {
+                table.require_delete_policy(client).await?;
+            }
         }
         Ok(Decoder { tables, mode: self.mode, deletes: self.deletes })
     }
