@@ -12,6 +12,9 @@ use std::time::UNIX_EPOCH;
 pub const SCENARIOS: &[Scenario] = &[
     ("linked", a_linked_log_is_rotated_and_compressed_while_nothing_runs),
     ("compressed copies", compressed_and_moved_copies_repeat_nothing),
+    ("plain copy", a_copy_is_not_read_after_its_original_is_renamed),
+    ("suffixes", rotated_names_may_have_times_and_numbered_bases),
+    ("empty", an_empty_log_that_is_compressed_is_no_loss),
     ("loss", a_loss_is_reported),
     ("unreadable", unreadable_paths_do_not_stop_the_others),
     ("traces", a_stack_trace_is_one_record),
@@ -96,6 +99,56 @@ fn compressed_and_moved_copies_repeat_nothing(site: &Site) {
     site.write("logs/app.log", lines(50..60));
     drain(site, "copies");
     site.expect("copies", lines(0..60));
+}
+
+fn a_copy_is_not_read_after_its_original_is_renamed(site: &Site) {
+    site.file_pipeline("plain", "", "");
+    site.write("logs/app.log", lines(0..5));
+    let running = site.start("plain");
+    site.expect("plain", lines(0..5));
+    // File times advance in ticks.
+    let tick = || std::thread::sleep(std::time::Duration::from_millis(50));
+    tick();
+    fs::copy(site.path("logs/app.log"), site.path("logs/app.log.20261226")).unwrap();
+    tick();
+    site.append("logs/app.log", lines(5..10));
+    site.rename("logs/app.log", "logs/app.log.1");
+    site.write("logs/app.log", lines(10..15));
+    site.expect("plain", lines(0..15));
+    running.stop();
+    site.append("logs/app.log", lines(15..20));
+    drain(site, "plain");
+    site.expect("plain", lines(0..20));
+}
+
+fn rotated_names_may_have_times_and_numbered_bases(site: &Site) {
+    let source = "[source]\ntype = 'file'\npaths = 'logs/worker-1'\n";
+    site.pipeline("suffixes", &format!("{source}{}", topic("sink", "suffixes")));
+    site.write("logs/worker-1", lines(0..5));
+    drain(site, "suffixes");
+    for (round, suffix) in (1..).zip([".3", ".2", "-2026-12-26T131301Z"]) {
+        site.rename("logs/worker-1", &format!("logs/worker-1{suffix}"));
+        std::thread::sleep(std::time::Duration::from_millis(20));
+        site.write("logs/worker-1", lines(round * 5..round * 5 + 5));
+    }
+    drain(site, "suffixes");
+    site.expect("suffixes", lines(0..20));
+}
+
+fn an_empty_log_that_is_compressed_is_no_loss(site: &Site) {
+    site.file_pipeline("empty", "", "");
+    site.write("logs/app.log", "");
+    drain(site, "empty");
+    site.append("logs/app.log", lines(0..5));
+    site.rename("logs/app.log", "logs/app.log.1");
+    site.write("logs/app.log", lines(5..10));
+    kubelet::compress(site, "logs/app.log.1");
+    let output = drain(site, "empty");
+    assert!(!output.contains("are lost"), "{output}");
+    site.expect("empty", lines(0..10));
+    fs::remove_file(site.path("logs/app.log")).unwrap();
+    assert!(drain(site, "empty").contains("are lost"));
+    assert!(!drain(site, "empty").contains("are lost"), "it is said once");
 }
 
 fn a_loss_is_reported(site: &Site) {

@@ -8,7 +8,7 @@ use crate::connect::error::Error;
 use crate::limits::connect as limits;
 use glob::{MatchOptions, Pattern};
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -97,8 +97,7 @@ impl Listing {
         let later = &names[names.partition_point(|name| **name <= *own)..];
         for (name, rest) in later.iter().map_while(|name| Some((name, name.strip_prefix(&*own)?))) {
             let suffix = rest.strip_suffix(".gz").unwrap_or(rest);
-            if base_of(Path::new(&format!("x{suffix}"))).is_some_and(|base| base == Path::new("x"))
-            {
+            if is_suffix(suffix) {
                 let mut path = link.as_os_str().to_owned();
                 path.push(suffix);
                 let target = Some(target.with_file_name(name));
@@ -135,7 +134,7 @@ pub(super) fn list(globs: &[Glob]) -> Result<Listing, Error> {
             let is_archive = path.extension().is_some_and(|extension| extension == "gz");
             let plain = if is_archive { path.with_extension("") } else { path.clone() };
             let is_match = glob.matches(&plain);
-            let is_wanted = is_match || base_of(&plain).is_some_and(|base| glob.matches(&base));
+            let is_wanted = is_match || bases_of(&plain).any(|base| glob.matches(&base));
             if !is_wanted || is_compressed(&plain) {
                 continue;
             }
@@ -190,13 +189,43 @@ pub(super) fn is_compressed(path: &Path) -> bool {
     path.extension().is_some_and(|found| COMPRESSED.iter().any(|known| found == *known))
 }
 
-/// `path` without its rotation suffix, if it has one: a number or date after `.`, `-` or `_`.
+/// Whether rotation may have appended `suffix`: a number, date or time after `.`, `-` or `_`.
+fn is_suffix(suffix: &str) -> bool {
+    let is_number = |part: &str| {
+        part.ends_with(|last: char| last.is_ascii_digit())
+            && part.chars().all(|one| one.is_ascii_digit() || is_separator(one))
+    };
+    suffix.starts_with(is_separator)
+        && suffix.strip_suffix('Z').unwrap_or(suffix).splitn(2, 'T').all(is_number)
+}
+
+/// Each path that rotation may have made `path` from, shortest first: `db-1.2` has two.
+fn bases_of(path: &Path) -> impl Iterator<Item = PathBuf> {
+    let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
+    let ends = name.match_indices(is_separator).map(|(end, _)| end);
+    ends.filter(|end| *end > 0 && is_suffix(&name[*end..]))
+        .map(|end| path.with_file_name(&name[..end]))
+}
+
+/// `path` without its longest rotation suffix, if it has one.
 pub(super) fn base_of(path: &Path) -> Option<PathBuf> {
-    let name = path.file_name()?.to_str()?;
-    let stem = name.trim_end_matches(|last: char| last.is_ascii_digit() || is_separator(last));
-    let end = stem.len() + name[stem.len()..].find(is_separator)?;
-    (end > 0 && name.ends_with(|last: char| last.is_ascii_digit()))
-        .then(|| path.with_file_name(&name[..end]))
+    bases_of(path).next()
+}
+
+/// Whether the name of `path` is a rotated form of that of `live`.
+pub(super) fn is_rotated_name(path: &Path, live: &Path) -> bool {
+    bases_of(path).any(|base| base.file_name() == live.file_name())
+        || original_name(path).is_some_and(|name| live.file_name() == Some(name.as_os_str()))
+}
+
+/// Whether release 1691147 took `path` for a rotated file. It knew only the longest suffix, and no
+/// letters in it.
+pub(super) fn was_followed(globs: &[Glob], path: &Path) -> bool {
+    base_of(path).is_some_and(|base| {
+        let [name, kept] = [path, &base].map(|it| it.file_name().unwrap_or_default());
+        let suffix = &name.as_encoded_bytes()[kept.len()..];
+        !suffix.iter().any(u8::is_ascii_alphabetic) && globs.iter().any(|glob| glob.matches(&base))
+    })
 }
 
 /// The path of the log that `path` is a part of.
@@ -229,6 +258,8 @@ mod tests {
             ("d/app.log.1", Some("d/app.log")),
             ("app.log-20260101", Some("app.log")),
             ("app.log.2026-01-01_12", Some("app.log")),
+            ("app.log-2026-12-26T131301Z", Some("app.log")),
+            ("app-T1", None),
             ("node1.2", Some("node1")),
             ("app.log", None),
             ("app.log1", None),

@@ -4,7 +4,7 @@ use super::discover::Scan;
 use super::{Follower, History};
 use crate::connect::file::archive::{self, Archive};
 use crate::connect::file::found::Found;
-use crate::connect::file::names::Entry;
+use crate::connect::file::names::{self, Entry};
 use crate::connect::file::position::{Mark, Position};
 use crate::connect::file::tail::Stamp;
 use crate::connect::report::lock;
@@ -99,6 +99,15 @@ impl Follower {
         let original = read
             .filter(|(mark, _)| mark.fits(found.file()).unwrap_or(false))
             .max_by_key(|(mark, _)| mark.offset);
+        // A file that was empty when last seen has no content to be recognised by.
+        let log = names::log_of(found.path());
+        let was_empty = self.absent.iter().find(|(_, (position, _))| {
+            position.mark.offset == 0 && names::log_of(Path::new(&position.path)) == log
+        });
+        if let Some(id) = was_empty.map(|(id, _)| *id).filter(|_| original.is_none()) {
+            self.changes.insert(id.key(), None);
+            self.absent.remove(&id);
+        }
         let position = original.and_then(|(_, id)| {
             self.changes.insert(id.key(), None);
             self.absent.remove(&id)

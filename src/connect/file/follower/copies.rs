@@ -109,16 +109,42 @@ impl Follower {
         self.copies.retain(|id, _| new.iter().any(|found| found.id() == *id));
         let mut accepted = Vec::new();
         for found in new {
-            let is_copy = self.is_pending_copy(&found);
-            if !is_copy.map_err(|error| failure("read", found.path(), &error))? {
+            let failed = |error| failure("read", found.path(), &error);
+            if self.is_copy_of_rotated(&found).map_err(failed)? {
+                let end = at_end(&found)?;
+                self.follow(found, end);
+            } else if !self.is_pending_copy(&found).map_err(failed)? {
                 accepted.push(found);
             }
         }
         Ok(accepted)
     }
 
+    /// Whether `found` was copied from a file that has been renamed since, and is read under that
+    /// name. A successor may start with the same lines, but is not older than its predecessor's last.
+    fn is_copy_of_rotated(&self, found: &Found) -> io::Result<bool> {
+        let size = found.metadata.len();
+        let mut originals = self.tails.values().filter(|tail| {
+            let is_older = |born_ns| {
+                tail.position.born_ns < Some(born_ns)
+                    && i128::from(born_ns) < tail.stamp.modified_ns
+            };
+            tail.retired_at.is_some()
+                && names::log_of(&tail.path) == names::log_of(found.path())
+                && (self.copies.contains_key(&found.id())
+                    || position::born_ns(&found.metadata).is_some_and(is_older))
+        });
+        if size == 0 || found.handle.was_match || found.handle.entry.is_match || found.is_unpacked {
+            return Ok(false);
+        }
+        let Some(end) = Mark::at(found.file(), size)? else { return Ok(false) };
+        Ok(originals.any(|tail| end.fits(&tail.file).unwrap_or(false)))
+    }
+
     fn is_pending_copy(&mut self, found: &Found) -> io::Result<bool> {
-        let Some(name) = names::original_name(found.path()) else { return Ok(false) };
+        if names::original_name(found.path()).is_none() {
+            return Ok(false);
+        }
         let stamp = Stamp::of(&found.metadata);
         let end = Mark::at(found.file(), stamp.size)?.unwrap_or_default();
         let began_ns = position::born_ns(&found.metadata).map_or(i128::MAX, i128::from);
@@ -126,7 +152,6 @@ impl Follower {
         for live in self.tails.values_mut() {
             // A file that is older than the live one was renamed, not copied.
             if !live.is_listed
-                || live.path.file_name() != Some(name.as_os_str())
                 || !may_be_copy(found, &live.path)
                 || live
                     .position
@@ -161,6 +186,6 @@ impl Follower {
 /// Whether `found` has a rotated name of `live`: beside it, or in a directory that a pattern names.
 fn may_be_copy(found: &Found, live: &Path) -> bool {
     let path = found.path();
-    names::original_name(path).is_some_and(|name| live.file_name() == Some(name.as_os_str()))
+    names::is_rotated_name(path, live)
         && (path.parent() == live.parent() || found.handle.entry.is_match)
 }

@@ -299,7 +299,8 @@ impl Follower {
                 let born_ns = super::position::born_ns(&found.metadata);
                 born_ns.zip(last_ns).is_none_or(|(born_ns, last_ns)| born_ns < last_ns)
             }
-            History::Unlisted | History::None => false,
+            History::Unlisted => !is_match && !names::was_followed(&self.options.globs, path),
+            History::None => false,
         }
     }
 
@@ -395,20 +396,25 @@ impl Follower {
         self.report.set_gauge("unreadable_files", help, count as u64);
     }
 
-    /// Warns of the files that disappeared while no instance had them open.
-    fn report_gone(&self) {
-        let absent = || self.absent.values().map(|(position, _)| position);
-        let paths = absent().map(|position| Path::new(&position.path));
+    /// Warns once of each file that disappeared while no instance had it open.
+    fn report_gone(&mut self) {
+        let paths = self.absent.values().map(|(position, _)| Path::new(&position.path));
         let live = paths.filter(|path| names::base_of(path).is_none());
         let open = self.tails.values().map(|tail| tail.path.as_path());
         let logs: BTreeSet<PathBuf> = live.chain(open).map(names::log_of).collect();
-        for position in absent() {
+        let mut reported = Vec::new();
+        for (id, (position, _)) in &self.absent {
             // Rotated files are deleted routinely, and a later file of their log tells of any loss.
             let is_routine = !position.has_unread
                 && names::base_of(Path::new(&position.path)).is_some_and(|log| logs.contains(&log));
             if !is_routine && !position.is_closed && !position.is_below(&self.unreadable) {
                 self.report_loss(&format!("the former {} is gone", position.path), position.mark);
+                reported.push(*id);
             }
+        }
+        for (id, (position, _)) in self.absent.iter_mut().filter(|(id, _)| reported.contains(id)) {
+            position.is_closed = true;
+            self.changes.insert(id.key(), Some(position.to_json()));
         }
     }
 
