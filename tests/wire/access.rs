@@ -9,6 +9,7 @@ macro_rules! msg {
 
 mod admin;
 mod leaks;
+mod newest;
 mod quotas;
 mod table;
 

@@ -230,6 +230,7 @@ impl Table {
         self.check(&request, &[on_group(DESCRIBE)]);
         let request = msg!(delete_groups::DeleteGroupsRequest { groups_names: vec![group_id()] });
         self.check(&request, &[on_group(DELETE)]);
+        self.check(&newest::delete_groups_v3(&group_id()), &[on_group(DELETE)]);
         self.check(&purlin::protocol::messages::list_groups::ListGroupsRequest::default(), &[]);
     }
 
@@ -326,6 +327,7 @@ impl Table {
     fn cluster(&mut self) {
         let (describe, alter) = ([on_cluster(DESCRIBE)], [on_cluster(ALTER)]);
         self.check(&msg!(api_versions::ApiVersionsRequest {}), &[]);
+        self.check(&newest::api_versions_v5(), &[]);
         self.check(&msg!(describe_cluster::DescribeClusterRequest {}), &[]);
         let health = msg!(describe_cluster::DescribeClusterRequest {
             unknown_tagged_fields: tagged(10_000, "")
