@@ -17,7 +17,7 @@ class Broker(Cluster):
     @classmethod
     def version(cls):
         said = subprocess.run([cls.binary, "--version"], capture_output=True, text=True, check=True).stdout
-        return said.split()[-1]
+        return said.split(maxsplit=1)[1].strip()
 
     def prepare(self):
         self.rpc = free_ports(self.count)
