@@ -54,6 +54,8 @@ pub enum Feature {
     SharedHistory,
     /// Replicas compare digests of their contents, and nodes their defaults and clocks.
     ReplicaAudit,
+    /// Dead nodes are replaced, and leadership avoids broken links.
+    SelfHealing,
 }
 
 impl Feature {
@@ -71,7 +73,7 @@ impl Feature {
             Self::Transactions | Self::KafkaConfigs => 5,
             Self::Security => 6,
             Self::WriteAheadLog => 7,
-            Self::SharedHistory | Self::ReplicaAudit => 8,
+            Self::SharedHistory | Self::ReplicaAudit | Self::SelfHealing => 8,
         })
     }
 }
