@@ -34,6 +34,14 @@ pub(crate) fn descriptors() -> Option<(u64, u64)> {
     Some((open, limit))
 }
 
+/// The used and the available bytes of the file system at `path`, as `df` counts them: blocks that
+/// are reserved for root are in neither.
+pub(crate) fn disk(path: &std::path::Path) -> Option<(u64, u64)> {
+    let stat = rustix::fs::statvfs(path).ok()?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+    Some((bytes(stat.f_blocks.saturating_sub(stat.f_bfree)), bytes(stat.f_bavail)))
+}
+
 /// User and system time. The name of the program, in brackets, may hold anything.
 fn cpu_ms(stat: &str) -> Option<u64> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(11);
