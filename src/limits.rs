@@ -10,6 +10,7 @@ pub(crate) mod backup;
 pub(crate) mod connect;
 pub(crate) mod console;
 pub(crate) mod health;
+pub(crate) mod links;
 pub(crate) mod login;
 pub(crate) mod metrics;
 pub(crate) mod postgres;
@@ -555,7 +556,7 @@ pub const CLIENT_IN_FLIGHT_MAX: usize = 64;
 pub const CLIENT_RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// Milliseconds without an answer after which the client asks other brokers whether the cluster still
-/// counts on the one that it waits for; and again after as long.
+/// counts on the one that it waits for. It then asks again, more often at first.
 pub const CLIENT_DOUBT_MS: u64 = 1_000;
 
 /// Read buffer of one connection of the client.

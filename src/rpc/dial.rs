@@ -3,6 +3,7 @@
 use super::handshake::{
     self, Class, Hello, Identity, NoAnswer, Reason, Refusal, VERSIONS, Welcome,
 };
+use super::relay::{Order, Relay};
 use super::tls::{self, Socket};
 use super::{Error, Own};
 use crate::limits::{RPC_CONNECT_MS_MAX, RPC_PROBE_MS};
@@ -67,7 +68,21 @@ pub(super) async fn dial(
     hello: &Hello,
     trust: Option<&Trust>,
 ) -> Result<(Socket, Welcome), Error> {
-    match greet_in_time(address, class, hello, trust).await? {
+    dial_by(address, class, hello, trust, None).await
+}
+
+/// The relay to connect through; `None` to connect directly.
+type Detour<'a> = Option<(&'a Relay, Order)>;
+
+/// As [`dial`]. A detour gets twice the time.
+pub(super) async fn dial_by(
+    address: &str,
+    class: Class,
+    hello: &Hello,
+    trust: Option<&Trust>,
+    detour: Detour<'_>,
+) -> Result<(Socket, Welcome), Error> {
+    match greet_in_time(address, class, hello, trust, detour).await? {
         (socket, Ok(welcome)) => check(address, hello, welcome).map(|welcome| (socket, welcome)),
         (_, Err(refusal)) => Err(refused(address, hello, refusal)),
     }
@@ -89,11 +104,13 @@ async fn greet_in_time(
     class: Class,
     hello: &Hello,
     trust: Option<&Trust>,
+    detour: Detour<'_>,
 ) -> Result<Greeted, Error> {
-    let until = Instant::now() + Duration::from_millis(RPC_CONNECT_MS_MAX);
-    let reason = match timeout_at(until, greet(address, class, hello, trust, until)).await {
+    let limit_ms = RPC_CONNECT_MS_MAX * if detour.is_some() { 2 } else { 1 };
+    let until = Instant::now() + Duration::from_millis(limit_ms);
+    let reason = match timeout_at(until, greet(address, class, hello, trust, detour, until)).await {
         Ok(Ok(greeted)) => return Ok(greeted),
-        Err(_) => format!("no response within {RPC_CONNECT_MS_MAX} ms"),
+        Err(_) => format!("no response within {limit_ms} ms"),
         Ok(Err(Unanswered::Connect(error))) => plain(&error),
         Ok(Err(Unanswered::Untrusted(reason))) => reason,
         Ok(Err(Unanswered::Closed(error))) => format!(
@@ -127,17 +144,24 @@ async fn greet(
     class: Class,
     hello: &Hello,
     trust: Option<&Trust>,
+    detour: Detour<'_>,
     until: Instant,
 ) -> Result<Greeted, Unanswered> {
     let bytes = handshake::hello_bytes(class, hello);
+    let open = || async {
+        match detour {
+            Some((relay, order)) => relay.connect(order, until).await,
+            None => connect(address, until).await,
+        }
+    };
     if let Some(trust) = trust {
-        let socket = connect(address, until).await.map_err(Unanswered::Connect)?;
+        let socket = open().await.map_err(Unanswered::Connect)?;
         match greet_over_tls(socket, &bytes, &hello.rpc, trust).await {
             Err(Unanswered::Closed(_)) if trust.allows_plaintext() => {}
             outcome => return outcome,
         }
     }
-    let mut socket = connect(address, until).await.map_err(Unanswered::Connect)?;
+    let mut socket = open().await.map_err(Unanswered::Connect)?;
     socket.write_all(&bytes).await.map_err(Unanswered::Connect)?;
     let answer = handshake::read_answer(&mut socket).await.map_err(Unanswered::Answer)?;
     Ok((Box::new(socket), answer))
@@ -274,7 +298,7 @@ pub async fn identify(address: &str) -> Result<Identity, Error> {
 /// As [`identify`]. With `trust` the answer is authenticated.
 pub(crate) async fn identify_with(address: &str, trust: Option<&Trust>) -> Result<Identity, Error> {
     let hello = hello_of_nobody(IncarnationId::ZERO, "");
-    match greet_in_time(address, Class::Probe, &hello, trust).await {
+    match greet_in_time(address, Class::Probe, &hello, trust, None).await {
         Ok((_, Ok(welcome))) => Ok(check(address, &hello, welcome)?.identity),
         Ok((_, Err(refusal))) if refusal.requires_tls() => Ok(refusal.identity),
         Ok((_, Err(refusal))) => Err(refused(address, &hello, refusal)),
@@ -305,7 +329,7 @@ async fn probe_now(address: &str, trust: Option<&Trust>, until: Instant) -> Aliv
     let hello = hello_of_nobody(IncarnationId::ZERO, "");
     // A process that dies resets what waited to be accepted, and only the next attempt is refused.
     for _ in 0..3 {
-        match greet(address, Class::Probe, &hello, trust, until).await {
+        match greet(address, Class::Probe, &hello, trust, None, until).await {
             Ok((_, answer)) => return Alive::Answers(identity_in(&answer).clone()),
             Err(Unanswered::Connect(error)) => match error.kind() {
                 io::ErrorKind::ConnectionRefused => return Alive::Refused,

@@ -90,6 +90,14 @@ pub trait ControlHandler: Send + Sync + 'static {
         std::future::ready(Err(Declined("this node audits no replicas".to_owned())))
     }
 
+    /// Another node checks its link to this one. Declined by default.
+    ///
+    /// # Errors
+    /// Why there is no response.
+    fn ping(&self, _caller: Caller, _request: Payload) -> Result<Payload, Declined> {
+        Err(Declined("this node monitors no links".to_owned()))
+    }
+
     /// The time that other nodes compare their clocks with. By default there is none.
     fn wall_clock(&self) -> Option<TimestampMs> {
         None

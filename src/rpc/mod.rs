@@ -32,6 +32,7 @@ pub mod handshake;
 mod live;
 mod peer;
 mod pool;
+mod relay;
 pub mod replica;
 mod server;
 mod service;
@@ -51,6 +52,7 @@ pub use live::Disconnected;
 pub use peer::{BulkPeer, ControlPeer, RaftPeer};
 pub(crate) use pool::admit_with;
 pub use pool::{Own, Pool, admit};
+pub(crate) use relay::{Hop, is_relayed, preface, read_preface};
 pub use server::Server;
 pub(crate) use tls::FROM_PREFIX;
 

@@ -1,8 +1,10 @@
 //! Calls to one node over one connection, which is made again when it is lost.
 
-use super::dial::{dial, hello_of, probe};
+use super::dial::{dial_by, hello_of, probe};
 use super::handshake::{Class, Identity};
 use super::live::{Live, OURS, Place};
+use super::pool::Origin;
+use super::relay::{self, Order, Relay};
 use super::service::{
     Answer, Call, ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest,
     ReplicaResponse, Ticket, WireRequest, WireResponse, context_until,
@@ -40,9 +42,12 @@ pub(super) struct Slot<Req, Resp> {
     class: Class,
     own: Arc<Own>,
     live: Arc<Live>,
+    relay: Option<Arc<Relay>>,
     state: Mutex<State<Req, Resp>>,
     /// Wakes calls that wait for the next attempt to connect.
     sooner: Notify,
+    /// Ends an attempt to connect by an outdated route.
+    rerouted: Notify,
 }
 
 #[derive(Debug)]
@@ -71,18 +76,19 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         node: NodeId,
         address: &str,
         class: Class,
-        own: Arc<Own>,
-        live: Arc<Live>,
+        (own, live, relay): Origin<'_>,
     ) -> Arc<Self> {
         let state = State { phase: Phase::Idle, failures: 0, not_before: Instant::now() };
         Arc::new(Self {
             node,
             address: address.to_owned(),
             class,
-            own,
-            live,
+            own: Arc::clone(own),
+            live: Arc::clone(live),
+            relay: relay.cloned(),
             state: Mutex::new(state),
             sooner: Notify::new(),
+            rerouted: Notify::new(),
         })
     }
 
@@ -104,6 +110,23 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         state.not_before = Instant::now();
         drop(state);
         self.sooner.notify_waiters();
+    }
+
+    /// The route has changed: the next call connects again, at once.
+    pub(super) fn reroute(&self) {
+        let mut state = self.state();
+        if let Phase::Open(link) = &state.phase {
+            link.end.set(OURS.to_owned());
+            state.phase = Phase::Idle;
+        }
+        drop(state);
+        self.rerouted.notify_waiters();
+        self.encourage();
+    }
+
+    /// The node that a new connection would go through, if any.
+    fn via(&self) -> Option<NodeId> {
+        self.relay.as_ref()?.via(self.node)
     }
 
     /// The open connection, or a new one.
@@ -156,8 +179,18 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         // A task of its own, so that the attempt goes on when the call that began it gives up.
         let slot = Arc::clone(self);
         spawn::spawn("rpc connect", async move {
-            let dialled = slot.open().await;
+            let (via, dialled) = loop {
+                let rerouted = slot.rerouted.notified();
+                let via = slot.via();
+                tokio::select! {
+                    dialled = slot.open(via.is_some()) => break (via, dialled),
+                    () = rerouted => {}
+                }
+            };
             slot.settle(&dialled);
+            if slot.via() != via {
+                slot.reroute();
+            }
             sender.send_replace(Some(dialled));
         });
         Step::Await(outcome)
@@ -175,10 +208,12 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         }
     }
 
-    async fn open(&self) -> Dialled<Req, Resp> {
+    async fn open(&self, is_relayed: bool) -> Dialled<Req, Resp> {
         let hello = hello_of(&self.own, Some(self.node));
         let trust = self.live.trust.as_deref();
-        let (socket, welcome) = dial(&self.address, self.class, &hello, trust).await?;
+        let relay = self.relay.as_deref().filter(|_| is_relayed);
+        let detour = relay.map(|relay| (relay, Order::new(self.node, self.class)));
+        let (socket, welcome) = dial_by(&self.address, self.class, &hello, trust, detour).await?;
         let end = End::default();
         let incarnation = welcome.identity.incarnation;
         let place =
@@ -441,6 +476,25 @@ impl ControlPeer {
     pub(crate) async fn clock(&self, deadline: Duration) -> Result<TimestampMs, Error> {
         let nothing = Payload::encode(&());
         call!(self.0, nothing, deadline, ClusterRequest, ClusterResponse, Clock)?.decode()
+    }
+
+    /// Checks the link, and exchanges routes.
+    pub(crate) async fn ping(
+        &self,
+        request: Payload,
+        deadline: Duration,
+    ) -> Result<Payload, Error> {
+        call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Ping)
+    }
+
+    /// Gets a ticket for one relayed connection.
+    pub(super) async fn ticket(
+        &self,
+        order: Order,
+        deadline: Duration,
+    ) -> Result<relay::Ticket, Error> {
+        let order = Payload::encode(&order);
+        call!(self.0, order, deadline, ClusterRequest, ClusterResponse, Ticket)?.decode()
     }
 
     /// Makes a call of a replica audit.

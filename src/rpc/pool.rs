@@ -4,6 +4,7 @@ use super::dial::{self, Alive, dial, hello_of_nobody, name_the_port};
 use super::handshake::{Class, Identity};
 use super::live::{Disconnected, Live};
 use super::peer::{BulkPeer, ControlPeer, RaftPeer, Slot, call_over, fits, start};
+use super::relay::{Hop, Relay};
 use super::service::{
     ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest, ReplicaResponse,
     WireRequest, WireResponse,
@@ -36,6 +37,7 @@ pub struct Own {
 pub struct Pool {
     own: Arc<Own>,
     pub(super) live: Arc<Live>,
+    pub(super) relay: Arc<Relay>,
     slots: Arc<Slots>,
 }
 
@@ -47,7 +49,7 @@ struct Slots {
 }
 
 #[derive(Debug)]
-struct SlotsOf<Req, Resp>(Mutex<BTreeMap<NodeId, Arc<Slot<Req, Resp>>>>);
+pub(super) struct SlotsOf<Req, Resp>(Mutex<BTreeMap<NodeId, Arc<Slot<Req, Resp>>>>);
 
 impl<Req, Resp> Default for SlotsOf<Req, Resp> {
     fn default() -> Self {
@@ -55,10 +57,19 @@ impl<Req, Resp> Default for SlotsOf<Req, Resp> {
     }
 }
 
+/// Who connects, and by which routes; without any, always directly.
+pub(super) type Origin<'a> = (&'a Arc<Own>, &'a Arc<Live>, Option<&'a Arc<Relay>>);
+
 impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
     /// The node's slot. One for another address takes the place of the old one, whose connection is
     /// closed.
-    fn of(&self, node: NodeId, address: &str, class: Class, pool: &Pool) -> Arc<Slot<Req, Resp>> {
+    pub(super) fn of(
+        &self,
+        node: NodeId,
+        address: &str,
+        class: Class,
+        origin: Origin<'_>,
+    ) -> Arc<Slot<Req, Resp>> {
         let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(slot) = slots.get(&node) {
             if slot.address == address {
@@ -66,8 +77,7 @@ impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
             }
             slot.close();
         }
-        let (own, live) = (Arc::clone(&pool.own), Arc::clone(&pool.live));
-        let slot = Slot::new(node, address, class, own, live);
+        let slot = Slot::new(node, address, class, origin);
         slots.insert(node, Arc::clone(&slot));
         slot
     }
@@ -76,6 +86,13 @@ impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
         let slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(slot) = slots.get(&node) {
             slot.encourage();
+        }
+    }
+
+    fn reroute(&self, node: NodeId) {
+        let slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(slot) = slots.get(&node) {
+            slot.reroute();
         }
     }
 
@@ -96,7 +113,27 @@ impl Pool {
 
     /// With `trust`, the pool and its [`Server`](super::Server) use mutual TLS.
     pub(crate) fn with_trust(own: Own, trust: Option<Arc<Trust>>) -> Self {
-        Self { own: Arc::new(own), live: Live::new(trust), slots: Arc::default() }
+        let (own, live) = (Arc::new(own), Live::new(trust));
+        let relay = Relay::new(Arc::clone(&own), Arc::clone(&live));
+        Self { own, live, relay, slots: Arc::default() }
+    }
+
+    fn origin(&self) -> Origin<'_> {
+        (&self.own, &self.live, Some(&self.relay))
+    }
+
+    /// Sets the next hop to each peer. Calls in flight to a peer whose hop changes fail.
+    pub(crate) fn set_routes(&self, routes: BTreeMap<NodeId, Hop>) {
+        for node in self.relay.set_routes(routes) {
+            self.slots.raft.reroute(node);
+            self.slots.control.reroute(node);
+            self.slots.bulk.reroute(node);
+        }
+    }
+
+    /// Control calls to `node` on a connection of their own, which is never relayed.
+    pub(crate) fn direct(&self, node: NodeId, address: &str) -> ControlPeer {
+        self.relay.direct(node, address)
     }
 
     /// Who is at `address`; authenticated on a secure node.
@@ -130,20 +167,20 @@ impl Pool {
     /// the first call; a lost connection is made again by the next one.
     #[must_use]
     pub fn raft(&self, node: NodeId, address: &str) -> RaftPeer {
-        RaftPeer(self.slots.raft.of(node, address, Class::Raft, self))
+        RaftPeer(self.slots.raft.of(node, address, Class::Raft, self.origin()))
     }
 
     /// Control calls to `node`, as [`Pool::raft`].
     #[must_use]
     pub fn control(&self, node: NodeId, address: &str) -> ControlPeer {
-        ControlPeer(self.slots.control.of(node, address, Class::Control, self))
+        ControlPeer(self.slots.control.of(node, address, Class::Control, self.origin()))
     }
 
     /// Replica calls to `node`, as [`Pool::raft`]. The connection's work is done on the runtime that
     /// its first call is made on.
     #[must_use]
     pub fn bulk(&self, node: NodeId, address: &str) -> BulkPeer {
-        BulkPeer(self.slots.bulk.of(node, address, Class::Bulk, self))
+        BulkPeer(self.slots.bulk.of(node, address, Class::Bulk, self.origin()))
     }
 
     /// News of connections that ended. A reader that falls behind loses the oldest news.
@@ -162,6 +199,7 @@ impl Pool {
         self.slots.raft.forget(node);
         self.slots.control.forget(node);
         self.slots.bulk.forget(node);
+        self.relay.direct.forget(node);
         self.live.evict(node, None);
     }
 
@@ -175,6 +213,7 @@ impl Pool {
         self.slots.raft.encourage(node);
         self.slots.control.encourage(node);
         self.slots.bulk.encourage(node);
+        self.relay.direct.encourage(node);
     }
 }
 

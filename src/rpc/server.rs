@@ -8,11 +8,12 @@ use super::handshake::{
 };
 use super::live::{OURS, Place};
 use super::peer::{calls_max, claim};
+use super::relay;
 use super::service::{
     Calls, Cluster as _, ClusterRequest, ClusterResponse, Raft as _, RaftRequest, RaftResponse,
     Replica as _, ReplicaRequest, ReplicaResponse,
 };
-use super::tls::{self, Socket};
+use super::tls::{self, Io as _, Socket};
 use super::transport::{End, Transport};
 use super::{
     Caller, ControlHandler, Handlers, Identity, Pool, RaftHandler, ReplicaHandler, frame_bytes_max,
@@ -34,7 +35,7 @@ use tarpc::server::{BaseChannel, Channel as _};
 use tarpc::{ClientMessage, Response};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 /// Answers other nodes on the rpc port.
 #[derive(Debug)]
@@ -124,7 +125,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
         match Seat::take(&inner, from.ip().to_canonical()) {
             Ok(seat) => {
                 let shutdown = shutdown.clone();
-                spawn::spawn("rpc handshake", inner.greet(socket, from, seat, shutdown));
+                spawn::spawn("rpc handshake", inner.receive(socket, from, seat, shutdown));
             }
             Err(reason) => {
                 inner.warn(from, reason);
@@ -248,10 +249,10 @@ macro_rules! run {
 }
 
 impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
-    /// Shakes hands, and serves whoever passes.
-    async fn greet(
+    /// Relays a connection that is meant for another node, and greets any other.
+    async fn receive(
         self: Arc<Self>,
-        socket: TcpStream,
+        mut socket: TcpStream,
         from: SocketAddr,
         mut seat: Seat<R, C, P>,
         mut shutdown: Shutdown,
@@ -259,9 +260,51 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         if let Err(error) = socket.set_nodelay(true) {
             tracing::debug!(%error, "TCP_NODELAY was refused");
         }
-        let patience = Duration::from_millis(RPC_HANDSHAKE_MS_MAX);
+        let until = Instant::now() + Duration::from_millis(RPC_HANDSHAKE_MS_MAX);
+        let accepting = timeout_at(until, async {
+            let mut first = [0];
+            match socket.peek(&mut first).await {
+                Ok(1..) if relay::is_relayed(first[0]) => {
+                    self.pool.relay.accept(&mut socket, until).await
+                }
+                _ => Ok(None),
+            }
+        });
+        let accepted = tokio::select! {
+            () = shutdown.wait() => return,
+            accepted = accepting => accepted,
+        };
+        let (mut onward, order) = match accepted {
+            Ok(Ok(Some(relayed))) => relayed,
+            Ok(Ok(None)) => return self.greet(socket, from, until, seat, shutdown).await,
+            Ok(Err(error)) => return self.warn(from, &dial::plain(&error)),
+            Err(_) => return tracing::debug!(%from, "a connection timed out in the handshake"),
+        };
+        seat.named();
+        let _inside = self.bulk.as_ref().filter(|_| order.is_bulk).map(runtime::Handle::enter);
+        if let Err(error) = socket.move_here().and_then(|()| onward.move_here()) {
+            return tracing::warn!(%from, %error, "a relayed connection was lost");
+        }
+        spawn::spawn("rpc relay", async move {
+            tokio::select! {
+                () = shutdown.wait() => {}
+                () = relay::splice(socket, onward) => {}
+            }
+            drop(seat);
+        });
+    }
+
+    /// Shakes hands, and serves whoever passes.
+    async fn greet(
+        self: Arc<Self>,
+        socket: TcpStream,
+        from: SocketAddr,
+        until: Instant,
+        mut seat: Seat<R, C, P>,
+        mut shutdown: Shutdown,
+    ) {
         let end = End::default();
-        let shaking = timeout(patience, async {
+        let shaking = timeout_at(until, async {
             let passed: Option<Passed> = match &self.pool.live.trust {
                 Some(trust) => {
                     let members = &*self.handlers.control;
@@ -427,21 +470,21 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         mut shutdown: Shutdown,
     ) {
         let Handlers { raft, control, replica } = self.handlers.clone();
-        let own = Arc::clone(&self.identity);
+        let (own, relay) = (Arc::clone(&self.identity), Arc::clone(&self.pool.relay));
         // Nothing else would close it when its certificate is no longer trusted.
         let is_temporary = caller.node.is_none() && self.pool.live.trust.is_some();
         let serving = async {
             match class {
                 Class::Raft => {
-                    let calls = Calls { handler: raft, caller, own };
+                    let calls = Calls { handler: raft, caller, own, relay };
                     run!(socket, class, &end, calls.serve(), RaftRequest, RaftResponse);
                 }
                 Class::Control => {
-                    let calls = Calls { handler: control, caller, own };
+                    let calls = Calls { handler: control, caller, own, relay };
                     run!(socket, class, &end, calls.serve(), ClusterRequest, ClusterResponse);
                 }
                 Class::Bulk => {
-                    let calls = Calls { handler: replica, caller, own };
+                    let calls = Calls { handler: replica, caller, own, relay };
                     run!(socket, class, &end, calls.serve(), ReplicaRequest, ReplicaResponse);
                 }
                 Class::Probe => {}

@@ -6,6 +6,7 @@
 
 use super::frame::{Frame, FrameError, Kind};
 use super::handlers::Declined;
+use super::relay::Relay;
 use super::{Caller, ControlHandler, Identity, Payload, RaftHandler, ReplicaHandler, replica};
 use crate::limits::RPC_DEADLINE_MS_MAX;
 use bytes::Bytes;
@@ -60,6 +61,10 @@ pub(super) trait Cluster {
     async fn clock(call: Call) -> Answer;
     /// A step of a replica audit.
     async fn audit(call: Call) -> Answer;
+    /// A check of the link, and an exchange of routes.
+    async fn ping(call: Call) -> Answer;
+    /// A ticket for one relayed connection.
+    async fn ticket(call: Call) -> Answer;
 }
 
 /// Between members of the Raft group.
@@ -121,6 +126,7 @@ macro_rules! numbered {
 
 numbered!(ClusterRequest, ClusterResponse, {
     1 => Identify, 2 => Control, 3 => Admit, 4 => Transaction, 5 => Clock, 6 => Audit,
+    7 => Ping, 8 => Ticket,
 });
 numbered!(RaftRequest, RaftResponse, { 1 => AppendEntries, 2 => Vote, 3 => InstallSnapshot, });
 numbered!(ReplicaRequest, ReplicaResponse, { 1 => Fetch, 2 => Report, 3 => ReadRange, });
@@ -241,6 +247,7 @@ pub(super) struct Calls<H> {
     pub(super) handler: Arc<H>,
     pub(super) caller: Caller,
     pub(super) own: Arc<Identity>,
+    pub(super) relay: Arc<Relay>,
 }
 
 impl<H> Clone for Calls<H> {
@@ -249,6 +256,7 @@ impl<H> Clone for Calls<H> {
             handler: Arc::clone(&self.handler),
             caller: self.caller.clone(),
             own: Arc::clone(&self.own),
+            relay: Arc::clone(&self.relay),
         }
     }
 }
@@ -288,6 +296,16 @@ impl<C: ControlHandler> Cluster for Calls<C> {
     async fn audit(self, _: Context, call: Call) -> Answer {
         self.check_member()?;
         self.handler.audit(self.caller, call.payload).await
+    }
+
+    async fn ping(self, _: Context, call: Call) -> Answer {
+        self.check_member()?;
+        self.handler.ping(self.caller, call.payload)
+    }
+
+    async fn ticket(self, _: Context, call: Call) -> Answer {
+        self.check_member()?;
+        Ok(Payload::encode(&self.relay.issue(call.payload.decode()?)?))
     }
 }
 

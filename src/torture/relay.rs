@@ -13,8 +13,8 @@
 
 use crate::env::rng;
 use crate::env::spawn;
-use crate::rpc::FROM_PREFIX;
 use crate::rpc::handshake::{hello_bytes, read_hello};
+use crate::rpc::{FROM_PREFIX, is_relayed, preface, read_preface};
 use crate::security::tls::is_tls;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -235,7 +235,11 @@ impl Relay {
         caller.set_nodelay(true)?;
         let (from, first) = match self.port {
             Port::Kafka => (CLIENTS, Vec::new()),
-            Port::Rpc if speaks_tls(&caller).await? => {
+            Port::Rpc if begins(&caller, is_relayed).await? => {
+                let (ticket, rpc) = read_preface(&mut caller).await?;
+                (self.caller(&rpc), preface(&ticket, &rpc))
+            }
+            Port::Rpc if begins(&caller, is_tls).await? => {
                 let (rpc, first) = read_client_hello(&mut caller).await?;
                 (self.caller(&rpc), first)
             }
@@ -265,9 +269,9 @@ impl Relay {
     }
 }
 
-async fn speaks_tls(caller: &TcpStream) -> io::Result<bool> {
+async fn begins(caller: &TcpStream, is_wanted: fn(u8) -> bool) -> io::Result<bool> {
     let mut first = [0];
-    Ok(caller.peek(&mut first).await? > 0 && is_tls(first[0]))
+    Ok(caller.peek(&mut first).await? > 0 && is_wanted(first[0]))
 }
 
 /// The rpc address that a caller names in its TLS ClientHello, and the bytes that were read.

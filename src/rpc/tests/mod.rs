@@ -5,6 +5,7 @@ mod bad_input;
 mod calls;
 mod handshakes;
 mod incarnations;
+mod relays;
 mod secure;
 mod wire;
 
