@@ -2,6 +2,7 @@
 
 mod access;
 mod bounds;
+mod links;
 mod serve;
 mod start;
 

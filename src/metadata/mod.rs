@@ -38,6 +38,7 @@ pub use publisher::Subscription;
 pub use raft::dump::{describe_entry, describe_file};
 pub(crate) use raft::repair::repair_log;
 pub(crate) use raft::survivor::{Compared, Survivor};
+pub(crate) use state::links::Links;
 pub use state::{Command, Delta, Response};
 
 use crate::env::clock::Clock;

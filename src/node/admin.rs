@@ -58,6 +58,7 @@ pub(super) struct Vitals {
     pub(super) coordinators: Arc<Coordinators>,
     pub(super) auditor: Arc<Auditor>,
     pub(super) clock: Arc<CheckedClock>,
+    pub(super) links: Arc<super::links::Monitor>,
     /// How far groups are behind.
     pub(super) lags: Arc<Lags>,
     pub(super) conditions: Conditions,
@@ -67,12 +68,12 @@ pub(super) struct Vitals {
 impl Vitals {
     pub(super) fn new(
         started: Instant,
-        kafka: Arc<kafka::Metrics>,
         reconciler: Arc<Reconciler>,
         broker: Arc<Broker>,
         coordinators: Arc<Coordinators>,
         auditor: Arc<Auditor>,
         clock: Arc<CheckedClock>,
+        links: Arc<super::links::Monitor>,
     ) -> Self {
         let metadata = broker.metadata.clone();
         let phase = AtomicU8::new(Phase::Starting as u8);
@@ -80,13 +81,14 @@ impl Vitals {
         Self {
             phase,
             started,
-            kafka,
+            kafka: Arc::default(),
             reconciler,
             metadata,
             broker,
             coordinators,
             auditor,
             clock,
+            links,
             lags,
             conditions: Conditions::default(),
             outage: outage::State::default(),

@@ -30,6 +30,7 @@ mod history;
 mod join;
 mod lag;
 mod lifecycle;
+mod links;
 mod listeners;
 mod maintenance;
 mod metrics;

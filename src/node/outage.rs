@@ -6,6 +6,7 @@ use super::reconcile::Watermarks;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::kafka::{Outage, ReadOnly};
+use crate::limits::links::LEASELESS_WAIT_MS_MAX;
 use crate::limits::read_only::{
     CHECK_MS, PROBE_INTERVAL_MS, WATERMARKS_MS_MIN, WATERMARKS_PAUSE_FACTOR,
 };
@@ -47,6 +48,12 @@ impl Vitals {
         self.outage.silent_ms.load(Ordering::Relaxed) >= session_ms / 10 * 3
     }
 
+    /// Whether this node has lost its lease because others cannot connect to it. It gets responses,
+    /// but no metadata, so its clients must be sent elsewhere as if it had no quorum.
+    pub(super) fn is_locked_out(&self) -> bool {
+        self.metadata.may_be_fenced() && !self.metadata.links().locked_out.is_empty()
+    }
+
     /// Whether this node has lost its quorum, or has not found it since it started.
     pub(super) fn is_without_quorum(&self) -> bool {
         self.is_controller_silent() && self.metadata.is_isolated()
@@ -82,6 +89,7 @@ pub(super) async fn monitor(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
         () = measure_silence(&vitals) => {}
         () = probe(&vitals) => {}
         () = switch(&vitals) => {}
+        () = release_waiting(&vitals) => {}
     }
 }
 
@@ -89,7 +97,8 @@ async fn measure_silence(vitals: &Vitals) {
     let mut responses = vitals.broker.responses();
     loop {
         sleep(Duration::from_millis(CHECK_MS)).await;
-        if std::mem::replace(&mut responses, vitals.broker.responses()) == responses {
+        let is_silent = std::mem::replace(&mut responses, vitals.broker.responses()) == responses;
+        if is_silent || vitals.is_locked_out() {
             vitals.outage.silent_ms.fetch_add(CHECK_MS, Ordering::Relaxed);
         } else {
             vitals.outage.silent_ms.store(0, Ordering::Relaxed);
@@ -145,6 +154,23 @@ async fn switch(vitals: &Vitals) {
         state.read_only.set(outage(vitals), !is_lost && vitals.is_controller_late());
         if opens {
             state.accepts_clients.send_replace(true);
+        }
+    }
+}
+
+/// Without a lease this node may have been replaced, and would not hear of it. Requests that wait
+/// for its followers would then last until their own timeout.
+async fn release_waiting(vitals: &Vitals) {
+    loop {
+        sleep(Duration::from_millis(CHECK_MS)).await;
+        if vitals.metadata.may_be_fenced() && vitals.metadata.has_caught_up() {
+            let (table, began) = (Arc::clone(&vitals.reconciler.table), Instant::now());
+            let release = move || {
+                table.all().iter().for_each(|one| one.release_stalled(LEASELESS_WAIT_MS_MAX));
+            };
+            spawn::blocking("lease", release).await;
+            // Bounds the cost with many partitions.
+            sleep((began.elapsed() * 20).min(Duration::from_secs(1))).await;
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::audit::Auditor;
 use super::clock::CheckedClock;
+use super::links;
 use crate::coordinator::Coordinators;
 use crate::metadata::{self, RaftCall};
 use crate::partition::serve::ReplicaServer;
@@ -41,6 +42,7 @@ impl RaftHandler for RaftService {
 pub(super) struct ControlService {
     pub(super) coordinators: Arc<Coordinators>,
     pub(super) clock: Arc<CheckedClock>,
+    pub(super) links: Arc<links::Monitor>,
     /// Set once the node has partitions.
     pub(super) auditor: OnceLock<Arc<Auditor>>,
     pub(super) metadata: metadata::Handle,
@@ -62,6 +64,10 @@ impl ControlHandler for ControlService {
     async fn audit(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         let starting = || Declined("this node is starting".to_owned());
         self.auditor.get().ok_or_else(starting)?.serve_peer(&request).await
+    }
+
+    fn ping(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.links.respond(caller.node.unwrap_or(NodeId::NONE), &request)
     }
 
     fn wall_clock(&self) -> Option<TimestampMs> {

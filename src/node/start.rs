@@ -250,6 +250,7 @@ impl Startup {
             metadata: membership.metadata.clone(),
             coordinators: Arc::clone(&coordinators),
             clock: Arc::clone(&self.checked_clock),
+            links: Arc::new(super::links::Monitor::new(membership.broker.node_id())),
             auditor: OnceLock::new(),
         });
         tasks.extend(self.serve_nodes(
@@ -282,12 +283,12 @@ impl Startup {
 
         let vitals = Vitals::new(
             self.started,
-            Arc::default(),
             Arc::clone(&reconciler),
             Arc::clone(&broker),
             coordinators,
             auditor,
             Arc::clone(&self.checked_clock),
+            Arc::clone(&control.links),
         );
         let vitals = Arc::clone(probes.vitals.get_or_init(|| Arc::new(vitals)));
         let monitoring = outage::monitor(Arc::clone(&vitals), stop_background.clone());
@@ -484,7 +485,10 @@ impl Startup {
             .within_descriptors(Shares::current().rpc);
         let (broker, seeds) = (Arc::clone(&membership.broker), self.config.seeds.clone());
         let replenishing = replenish::run(broker.node_id(), metadata.clone(), stop.clone());
+        let pinging =
+            Arc::clone(&control.links).run(metadata.clone(), membership.pool.clone(), stop.clone());
         vec![
+            spawn::spawn("links", pinging),
             spawn::spawn("rpc port", server.serve(listener, stop.clone())),
             spawn::spawn("discovery", discovery::run(broker, seeds, stop.clone())),
             spawn::spawn("replenish", replenishing),

@@ -134,6 +134,8 @@ impl Partition {
             is_flush_postponed: false,
             is_failure_unreported: false,
             tail_verified_in: None,
+            mark: None,
+            clock: Arc::clone(&options.clock),
         };
         let partition = Arc::new_cyclic(|myself| Self {
             name: options.name,

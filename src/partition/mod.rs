@@ -28,6 +28,7 @@ mod history;
 pub(crate) mod inspect;
 mod lifecycle;
 mod offsets;
+mod progress;
 mod read;
 mod rejected;
 mod repair;
@@ -144,6 +145,8 @@ struct Inner {
     is_failure_unreported: bool,
     /// The leader epoch in which the records above the high watermark were last verified.
     tail_verified_in: Option<LeaderEpoch>,
+    mark: Option<progress::Mark>,
+    clock: Arc<dyn Clock>,
 }
 
 /// What is left to do once the lock is released.
@@ -340,6 +343,7 @@ impl Partition {
 impl Inner {
     fn step(&mut self, input: Input) -> Aftermath {
         let effects = replica::step(&mut self.replica, input);
+        self.mark_progress();
         match self.check_step(&effects) {
             Ok(()) => self.apply(effects),
             Err(what) => self.halt(&format!("assertion failed: {what}")),

@@ -64,6 +64,9 @@ pub(crate) struct Report {
     /// Absent from older releases.
     #[serde(default)]
     pub(crate) activity: Option<Activity>,
+    /// The partitions led by the node whose writes wait. Absent from older releases.
+    #[serde(default)]
+    pub(crate) stalled: Vec<String>,
 }
 
 /// A node's recent load, for the console's charts.

@@ -48,8 +48,8 @@ pub(crate) struct Health {
     /// Partitions with fewer living replicas in sync than `min.insync.replicas`: `acks=all` is not
     /// answered with success.
     pub(crate) below_min_isr: Vec<String>,
-    /// Partitions that wait with `acks=all` for a replica in sync that is down, while nobody can take
-    /// it out of the ISR.
+    /// Partitions whose writes with `acks=all` wait: their leader says so, or a replica in sync is
+    /// down while nobody can take it out of the ISR.
     pub(crate) stalled: Vec<String>,
     /// Partitions with an in-sync replica on a hung or full disk: `acks=all` fails.
     pub(crate) disk_blocked: Vec<String>,
@@ -279,6 +279,8 @@ pub(crate) fn judge(facts: &Facts) -> Health {
         works: Vec::new(),
     };
     let elects = metadata_works(&health);
+    let mut waiting = BTreeSet::new();
+    waiting.extend(reports.values().flat_map(|report| &report.stalled));
     for topic in topics.topics.values() {
         let minimum = min_isr.get(&topic.name).copied();
         for (number, one) in topic.partitions.iter().enumerate() {
@@ -294,8 +296,8 @@ pub(crate) fn judge(facts: &Facts) -> Health {
                 Access::All if one.isr.iter().any(|id| unwritable.contains(id)) => {
                     health.disk_blocked.push(name());
                 }
-                Access::All => {}
-                Access::Stalled => health.stalled.push(name()),
+                Access::All if waiting.is_empty() || !waiting.contains(&name()) => {}
+                Access::All | Access::Stalled => health.stalled.push(name()),
                 Access::BelowMinIsr => health.below_min_isr.push(name()),
                 Access::LeaderUnreachable => health.leader_unreachable.push(name()),
                 Access::ReadOnly => health.read_only.push(name()),
@@ -417,8 +419,13 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<Reason> {
     count(
         Cause::Stalled,
         &health.stalled,
-        "wait for a replica in sync that is down, and no controller takes it out of the ISR (reads \
-         work, acks=all does not)",
+        match metadata_works(health) {
+            true => "have writes that do not commit (reads work, acks=all waits)",
+            false => {
+                "wait for a replica in sync that is down, and no controller takes it out of the ISR \
+                 (reads work, acks=all does not)"
+            }
+        },
     );
     count(
         Cause::DiskBlocked,

@@ -138,9 +138,12 @@ fn explain(cause: &Cause, message: String) -> Reason {
              of durability.",
             Some("purlin topic describe TOPIC"),
         ),
-        Cause::Stalled => {
-            ("stalled", "impaired", "Restore the quorum, or start the missing replica.", None)
-        }
+        Cause::Stalled => (
+            "stalled",
+            "impaired",
+            "Check the nodes that the writes wait for, and the quorum.",
+            None,
+        ),
         Cause::DiskBlocked => {
             ("disk_blocked", "impaired", "Free space on that disk, or stop its node.", NODES)
         }

@@ -126,7 +126,7 @@ impl Asker {
                 Err(_) => return Err(Miss::Unclear(timeout(patience))),
             }
         } else {
-            self.ask_other(target, call, patience).await?
+            self.ask_other(target, call, patience, repeatable).await?
         };
         match answer {
             ControlAnswer::Failed(failure) => Err(self.judge(target.node, failure)),
@@ -139,6 +139,7 @@ impl Asker {
         target: &Target,
         call: &ControlCall,
         patience: Duration,
+        repeatable: bool,
     ) -> Result<ControlAnswer, Miss> {
         let unreached = || Miss::Unreached(self.proposer.not_controller());
         let node = target.node;
@@ -158,7 +159,14 @@ impl Asker {
             return Err(unreached());
         }
         let payload = wire::pack(call);
-        match self.peers.control(node, &address, payload, patience).await {
+        let response = tokio::select! {
+            response = self.peers.control(node, &address, payload, patience) => response,
+            // A paused controller would hold the call until its deadline.
+            () = self.another_than(node), if repeatable => {
+                return Err(Miss::Again(self.proposer.not_controller(), None));
+            }
+        };
+        match response {
             Ok(answer) => wire::unpack(&answer).map_err(|error| Miss::Unclear(unknown(&error))),
             Err(error) if error.is_certainly_not_done() => {
                 tracing::debug!(%node, %error, "the controller can't be reached");

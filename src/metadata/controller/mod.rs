@@ -9,6 +9,7 @@
 //! knowing it decides nothing; what it keeps in memory (sessions, contacts) may be lost with it.
 
 mod ask;
+mod links;
 mod membership;
 mod messages;
 mod quorum;

@@ -53,6 +53,7 @@ impl Service {
         let task = Shell {
             proposer: Arc::clone(&proposer),
             rebalancer: Arc::clone(&rebalancer),
+            contacts: Arc::clone(&contacts),
             peers,
             options,
             messages,

@@ -14,12 +14,15 @@ use super::super::liveness::{
 };
 use super::super::peers::Peers;
 use super::super::proposer::Proposer;
+use super::super::raft::Contacts;
 use super::super::state::plan::{plan_grown_leaders, plan_preferred_leaders};
+use super::super::state::proposal::Extension;
 use super::super::state::{
     Broker, ChangeFencing, Command, ElectLeaders, ElectionKind, FencingChange, Refusal,
     RefusalKind, RegisterBroker, Response,
 };
 use super::super::{ControllerOptions, Delta, Error, Image};
+use super::links::LinkWatch;
 use super::membership;
 use super::messages::{Heartbeat, HeartbeatAnswer};
 use super::rebalancer::Rebalancer;
@@ -60,6 +63,7 @@ pub(super) enum Message {
 pub(super) struct Shell {
     pub(super) proposer: Arc<Proposer>,
     pub(super) rebalancer: Arc<Rebalancer>,
+    pub(super) contacts: Arc<Contacts>,
     pub(super) peers: Arc<dyn Peers>,
     pub(super) options: ControllerOptions,
     pub(super) messages: mpsc::Receiver<Message>,
@@ -166,6 +170,7 @@ impl Shell {
                     }
                     if hears {
                         work.step(Input::Tick);
+                        work.follow_links();
                     }
                 }
                 _ = rebalance.tick(), if self.options.auto_leader_rebalance => work.rebalance(),
@@ -217,6 +222,7 @@ struct Work {
     began: Instant,
     liveness: Liveness,
     fitness: Fitness,
+    links: LinkWatch,
     image: Arc<Image>,
     /// What is to be proposed next, and whether a proposal is under way.
     fencing: BTreeMap<NodeId, FencingChange>,
@@ -251,6 +257,7 @@ impl Work {
             began: Instant::now(),
             liveness: Liveness::new(config),
             fitness: Fitness::default(),
+            links: LinkWatch::new(Arc::clone(&shell.contacts)),
             image: Arc::clone(image),
             fencing: BTreeMap::new(),
             proposing: false,
@@ -278,6 +285,8 @@ impl Work {
                 Output::Fence { node_id, broker_epoch, reason } => {
                     if self.fitness.is_stalled(node_id) {
                         tracing::warn!(node = %node_id, "fencing a broker that stopped applying metadata");
+                    } else if self.links.is_unreachable(node_id) {
+                        tracing::warn!(node = %node_id, "fencing a broker that cannot be reached");
                     } else {
                         tracing::info!(node = %node_id, ?reason, "fencing a broker");
                     }
@@ -346,11 +355,13 @@ impl Work {
     fn probe(&mut self, node_id: NodeId, broker_epoch: BrokerEpoch) {
         let Some(broker) = self.image.broker(node_id) else { return };
         let probing = self.peers.probe(&broker.rpc);
+        // A firewall may refuse the direct link of a node that lives.
+        let is_relayed = self.links.current().is_cut(self.proposer.node_id, node_id);
         self.beside.push(Box::pin(async move {
             let outcome = match probing.await {
                 Alive::Answers(found) => ProbeOutcome::Alive(found.incarnation),
-                Alive::Refused => ProbeOutcome::Refused,
-                Alive::Unknown => ProbeOutcome::Unknown,
+                Alive::Refused if !is_relayed => ProbeOutcome::Refused,
+                Alive::Refused | Alive::Unknown => ProbeOutcome::Unknown,
             };
             Done::Probed { node_id, broker_epoch, outcome }
         }));
@@ -428,8 +439,9 @@ impl Work {
         };
         let applied_index = self.proposer.publisher.image().applied_count().saturating_sub(1);
         self.fitness.observe(self.now_ms(), &beat, applied_index);
-        // A stalled broker's session is left to expire, and it stays fenced until it moves.
-        let stalled = self.fitness.is_stalled(node);
+        // A stalled broker's session is left to expire, and it stays fenced until it moves. One
+        // that accepts no connections will stall, and its followers cannot fetch.
+        let stalled = self.fitness.is_stalled(node) || self.links.is_unreachable(node);
         if !stalled || broker.fenced {
             beat.ready &= !stalled;
             self.step(Input::Heartbeat(beat));
@@ -483,7 +495,25 @@ impl Work {
         self.elect_preferred(partitions);
     }
 
-    fn elect_preferred(&mut self, partitions: Vec<(String, PartitionIndex)>) {
+    /// Moves leaders that would need a relay to commit.
+    fn follow_links(&mut self) {
+        let moves = self.links.tick(self.now_ms(), &self.image);
+        if moves.is_empty() || self.beside.len() >= CONTROLLER_QUEUE_MAX {
+            return;
+        }
+        tracing::info!(partitions = moves.len(), "moving leaders away from broken links");
+        let proposer = Arc::clone(&self.proposer);
+        self.beside.push(Box::pin(async move {
+            let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
+            if let Err(error) = proposer.write(Extension::MoveLeaders(moves), within).await {
+                tracing::info!(%error, "leaders were not moved; trying again");
+            }
+            Done::Other
+        }));
+    }
+
+    fn elect_preferred(&mut self, mut partitions: Vec<(String, PartitionIndex)>) {
+        partitions.retain(|(topic, index)| self.links.may_prefer(&self.image, topic, *index));
         if partitions.is_empty() || self.beside.len() >= CONTROLLER_QUEUE_MAX {
             return;
         }

@@ -7,9 +7,8 @@
 //!
 //! Must never: let openraft see that a member has lost entries, or count that member's vote.
 
-use super::super::RaftTiming;
 use super::super::peers::{Peers, RaftCall};
-use super::super::wire;
+use super::super::{Links, RaftTiming, wire};
 use super::log_store::LogView;
 use super::room::Room;
 use super::types::{Peer, TypeConfig, Vote, node_id};
@@ -72,6 +71,7 @@ pub(in crate::metadata) struct Contacts {
     /// leader that lost its followers to new addresses finds them so: it can't commit those
     /// without them.
     ways: Mutex<BTreeMap<u64, Way>>,
+    links: Mutex<Arc<Links>>,
 }
 
 /// Where a member says that it is reached.
@@ -104,6 +104,14 @@ impl Contacts {
     /// When this member was last heard of.
     pub(in crate::metadata) fn of(&self, member: u64) -> Option<Contact> {
         self.heard.lock().unwrap_or_else(PoisonError::into_inner).get(&member).copied()
+    }
+
+    pub(in crate::metadata) fn links(&self) -> Arc<Links> {
+        Arc::clone(&self.links.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(in crate::metadata) fn set_links(&self, links: Links) {
+        *self.links.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(links);
     }
 
     /// A member called, and says that it is reached there.
@@ -152,6 +160,8 @@ pub(super) struct Network {
 pub(super) struct Switches {
     /// Send no appends, so that the others elect a new leader.
     pub(super) muted: AtomicBool,
+    /// Most voters cannot connect to this member.
+    pub(super) cut_off: AtomicBool,
     /// Count the votes of rolled-back members: the election has no better candidate.
     pub(super) count_rolled_back: AtomicBool,
 }
@@ -230,7 +240,7 @@ impl RaftNetwork<TypeConfig> for Connection {
     ) -> Result<Appended, CallError> {
         let Network { log, timing, switches, .. } = &self.network;
         if switches.muted.load(Ordering::Relaxed) {
-            return Err(self.withheld("this node's metadata writes are stalled"));
+            return Err(self.withheld("this node cannot work as the controller"));
         }
         let last = rpc.entries.last().map(|entry| entry.log_id);
         if last.is_none() && log.unreadable() == Some(rpc.prev_log_id.next_index()) {

@@ -1,4 +1,4 @@
-//! Periodic reactions to the state of this member's storage.
+//! Periodic reactions to the state of this member's storage and links.
 
 use super::voter::Voter;
 use crate::limits::METADATA_QUORUM_LOOK_MS;
@@ -11,10 +11,14 @@ impl Voter {
         loop {
             let stalled = self.log().is_stalled();
             // openraft cannot step down. A leader that falls silent is replaced.
-            let mute = stalled && self.membership().voter_ids().count() > 1;
+            let cut_off = self.network.switches.cut_off.load(Ordering::Relaxed);
+            let mute = (stalled || cut_off) && self.membership().voter_ids().count() > 1;
             match (self.network.switches.muted.swap(mute, Ordering::Relaxed), mute) {
-                (false, true) => tracing::error!("metadata writes are stalled; leaving the quorum"),
-                (true, false) => tracing::info!("metadata writes resumed; rejoining the quorum"),
+                (false, true) if stalled => {
+                    tracing::error!("metadata writes are stalled; leaving the quorum");
+                }
+                (false, true) => tracing::error!("most voters cannot connect; leaving the quorum"),
+                (true, false) => tracing::info!("rejoining the quorum"),
                 _ => {}
             }
             if !stalled {

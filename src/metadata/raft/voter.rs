@@ -8,6 +8,7 @@ use super::types::{LogId, Membership, Raft, Vote, node_id};
 use crate::env::spawn;
 use crate::limits::quorum::{RESTART_LEASES, SURVEY_PAUSE_MS};
 use crate::types::NodeId;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -94,6 +95,11 @@ impl Voter {
         }
     }
 
+    /// Whether most voters cannot connect to this member, so that it must not lead.
+    pub(in crate::metadata) fn set_cut_off(&self, is_cut_off: bool) {
+        self.network.switches.cut_off.store(is_cut_off, Ordering::Relaxed);
+    }
+
     pub(super) fn leads(&self) -> bool {
         let vote = self.log().vote();
         vote.committed && vote.leader_id.node_id == self.id
@@ -103,6 +109,9 @@ impl Voter {
         let lease = self.timing().lease();
         if !self.leads() {
             return self.heard().at.elapsed() <= lease;
+        }
+        if self.network.switches.cut_off.load(Ordering::Relaxed) {
+            return false;
         }
         // openraft sends no heartbeats while it waits for a sync.
         let silent_ms = self.raft.data_metrics().borrow().millis_since_quorum_ack;

@@ -23,6 +23,7 @@ mod elections;
 pub(crate) mod features;
 pub(crate) mod forced;
 mod isr;
+pub(crate) mod links;
 mod model;
 mod nodes;
 mod partitions;

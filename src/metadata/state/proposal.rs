@@ -5,6 +5,7 @@
 
 use super::bounds::{self, AdvanceBounds};
 use super::configs::named::{self, NamedUpdate};
+use super::links::{self, LeaderMove};
 use super::rebalance;
 use super::recovery::{self, ElectRecovered};
 use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate, WithPins, unpinned};
@@ -39,6 +40,7 @@ pub(crate) enum Extension {
     Rebalance(rebalance::Change),
     AlterAccess(Vec<Change>),
     AdvanceBounds(AdvanceBounds),
+    MoveLeaders(Vec<LeaderMove>),
 }
 
 impl Proposal {
@@ -56,6 +58,7 @@ impl Proposal {
             | Extension::Rebalance(_) => Feature::Rebalance,
             Extension::AlterAccess(_) => Feature::Security,
             Extension::AdvanceBounds(_) => Feature::SharedHistory,
+            Extension::MoveLeaders(_) => Feature::SelfHealing,
         })
     }
 
@@ -82,6 +85,10 @@ impl Proposal {
             Extension::SetNamedConfigs(updates) => named::set(state, updates),
             Extension::AdvanceBounds(command) => {
                 bounds::advance(state, command, delta);
+                Vec::new()
+            }
+            Extension::MoveLeaders(moves) => {
+                links::move_leaders(state, &moves, delta);
                 Vec::new()
             }
             Extension::ElectRecovered(command) => {

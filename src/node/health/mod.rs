@@ -5,6 +5,7 @@ mod audit;
 pub(super) mod disk_monitor;
 mod disk_state;
 pub(super) mod expiry;
+mod links;
 pub(super) mod metadata_check;
 pub(super) mod partitions;
 mod transactions;
@@ -102,7 +103,7 @@ pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
     if let Some(reason) = vitals.metadata.status().failure {
         let message = format!("the metadata quorum member failed: {reason}; restart the node");
         add("metadata_failed", Impact::Unready, &message);
-    } else if vitals.is_without_quorum() {
+    } else if vitals.is_without_quorum() && !vitals.is_locked_out() {
         add(NO_CONTROLLER, Impact::Unready, &no_quorum(vitals));
     } else if !is_registered {
         // `not_serving` has the reason.
@@ -162,32 +163,43 @@ pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
 
 /// All findings, including those about single partitions.
 pub(super) async fn findings(vitals: &Arc<Vitals>) -> Vec<Finding> {
-    let mut all = node_findings(vitals);
+    assess(vitals).await.0
+}
+
+/// All findings, and the partitions whose writes wait.
+async fn assess(vitals: &Arc<Vitals>) -> (Vec<Finding>, Vec<String>) {
+    let (mut all, mut stalled) = (node_findings(vitals), Vec::new());
+    all.extend(links::findings(vitals));
     if vitals.is_serving() {
         all.extend(expiry::findings(&*vitals.reconciler, &vitals.metadata.image(), &vitals.clock));
         all.extend(audit::findings(vitals));
     }
     if vitals.conditions.is_disk_hung() {
-        return all;
+        return (all, stalled);
     }
     let scan = async {
         let turn = Arc::clone(&vitals.conditions.scan).lock_owned().await;
         let vitals = Arc::clone(vitals);
         let scan = move || {
             let _turn = turn;
-            [partitions::findings(&vitals), transactions::findings(&vitals)].concat()
+            let (waiting, names) = partitions::stalls(&vitals);
+            let found = [partitions::findings(&vitals), transactions::findings(&vitals), waiting];
+            (found.concat(), names)
         };
         spawn::blocking("health", scan).await
     };
     match tokio::time::timeout(Duration::from_millis(PARTITION_SCAN_MS_MAX), scan).await {
-        Ok(Some(found)) => all.extend(found),
+        Ok(Some((found, names))) => {
+            all.extend(found);
+            stalled = names;
+        }
         _ => all.push(finding(
             "partitions_blocked",
             Impact::Degraded,
             "its partitions could not be inspected in time; check disk latency",
         )),
     }
-    all
+    (all, stalled)
 }
 
 impl Reporter for Vitals {
@@ -202,7 +214,7 @@ impl Reporter for Vitals {
 
 /// The report for `cluster health`, `node list` and `cluster upgrade`.
 async fn report(vitals: Arc<Vitals>) -> Report {
-    let findings = findings(&vitals).await;
+    let (findings, stalled) = assess(&vitals).await;
     let image = vitals.metadata.image();
     let state = image.state();
     let versions = state.nodes().filter(|node| !node.removed).map(|node| {
@@ -215,5 +227,6 @@ async fn report(vitals: Arc<Vitals>) -> Report {
         finalized: state.metadata_version(),
         versions: versions.collect(),
         activity: Some(activity::current(&vitals)),
+        stalled,
     }
 }

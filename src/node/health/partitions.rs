@@ -4,6 +4,7 @@ use super::super::admin::Vitals;
 use super::super::reconcile::{Fetchers, Reconciler};
 use super::finding;
 use crate::limits::health::FINDING_ITEMS_MAX;
+use crate::limits::links::WRITE_WAIT_MS_MAX;
 use crate::log::{DamageKind, Reason, WAL_DIR};
 use crate::metadata::Image;
 use crate::types::health::Impact::{self, Degraded, Impaired, Notice};
@@ -21,6 +22,23 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
         all.extend(elections(&image, node, vitals.reconciler.clock.now()).into_iter().flatten());
     }
     all
+}
+
+/// The partitions led here whose writes do not commit: as a finding, and by name.
+pub(super) fn stalls(vitals: &Vitals) -> (Vec<Finding>, Vec<String>) {
+    let (mut items, mut names) = (Vec::new(), Vec::new());
+    // An isolated node may have been replaced as their leader.
+    let all = vitals.reconciler.table.all().into_iter();
+    for partition in all.take_while(|_| !vitals.metadata.is_isolated()) {
+        let Some(stall) = partition.stall(WRITE_WAIT_MS_MAX) else { continue };
+        let name = partition.topic_partition();
+        let nodes: Vec<String> = stall.awaited.iter().map(|id| format!("node {id}")).collect();
+        items.push(format!("{name} ({} s, for {})", stall.waited_ms / 1000, nodes.join(" and ")));
+        names.push(name.to_string());
+    }
+    let next = "check the disk, load and network of the nodes that they wait for";
+    let finding = listing("writes_stalled", Impaired, "writes are waiting", items, next);
+    (finding.into_iter().collect(), names)
 }
 
 pub(in crate::node) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {

@@ -137,10 +137,17 @@ impl Core {
     /// Again with the same: the ISR has changed, and with it what may be asked for.
     pub fn add(&mut self, partition: Arc<Partition>, leader_epoch: LeaderEpoch) {
         let key = key_of(&partition);
-        if let Some(slot) = self.slots.get(&key)
+        // New metadata may end the cause of a back-off, such as this node being fenced.
+        (self.rest_until_ms, self.backoff_ms) = (0, 0);
+        if let Some(slot) = self.slots.get_mut(&key)
             && slot.leader_epoch >= leader_epoch
             && Arc::ptr_eq(&slot.partition, &partition)
         {
+            if std::mem::take(&mut slot.backoff_ms) > 0 {
+                self.resting.remove(&(slot.rest_until_ms, key));
+                slot.rest_until_ms = i64::MIN;
+                self.changed.insert(key);
+            }
             // Damaged, and only now the leader can do without this replica: it is told.
             let falls_back = |asked: &FetchPartition| {
                 partition.fetch_position().is_some_and(|position| position.end < asked.end)

@@ -119,6 +119,25 @@ fn a_session_names_everything_once_and_then_only_what_changed() {
     assert_eq!(fourth.request.forgotten, [(TOPIC, PartitionIndex(0))]);
 }
 
+/// A restarted node is refused for as long as it is fenced.
+#[test]
+fn new_metadata_ends_a_back_off() {
+    let (mut core, partition, mut now_ms) = (core(0), follower(0), 0);
+    core.add(Arc::clone(&partition), EPOCH);
+    for _ in 0..8 {
+        now_ms = core.wakes_at_ms().unwrap_or(now_ms);
+        let sent = core.next_request(now_ms).expect("asks");
+        core.on_response(
+            now_ms,
+            sent.id,
+            answer(&sent, vec![(0, Err(ReplicaError::StaleBrokerEpoch))]),
+        );
+    }
+    assert_eq!(core.next_request(now_ms + 500), None);
+    core.add(partition, EPOCH);
+    assert_eq!(named(&core.next_request(now_ms + 500).expect("asks at once")), [0]);
+}
+
 /// An answer that waited for the disk comes after the partition was named anew, by a request whose
 /// answer was quicker. What it says is about the older position: here, where to begin.
 #[test]

@@ -66,6 +66,7 @@ pub(crate) fn with_finding(isr: &[i32], impact: Impact, message: &str) -> Health
         finalized: MetadataVersion::INITIAL,
         versions: Vec::new(),
         activity: None,
+        stalled: Vec::new(),
     };
     judge(&Facts { reports: BTreeMap::from([(NodeId(2), report)]), ..facts(&[], isr, 2) })
 }

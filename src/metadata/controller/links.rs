@@ -1,0 +1,67 @@
+//! What the controller concludes from the state of the links, during one term.
+
+use super::super::raft::{Contacts, raft_id};
+use super::super::state::links::LeaderMove;
+use super::super::{Image, Links};
+use crate::limits::links::SETTLE_MS;
+use crate::types::{NodeId, PartitionIndex, TimestampMs};
+use std::sync::Arc;
+
+pub(super) struct LinkWatch {
+    contacts: Arc<Contacts>,
+    links: Arc<Links>,
+    /// When the moves may next be planned.
+    due_ms: u64,
+    /// The applied count at which no move was needed for these links.
+    settled_at: Option<u64>,
+    /// The nodes that miss pings, each with its last Raft response by then.
+    silent: Vec<(NodeId, Option<TimestampMs>)>,
+}
+
+impl LinkWatch {
+    pub(super) fn new(contacts: Arc<Contacts>) -> Self {
+        Self { contacts, links: Arc::default(), due_ms: 0, settled_at: None, silent: Vec::new() }
+    }
+
+    pub(super) fn current(&self) -> &Links {
+        &self.links
+    }
+
+    fn last_response(&self, node: NodeId) -> (NodeId, Option<TimestampMs>) {
+        (node, self.contacts.of(raft_id(node)).map(|contact| contact.answered))
+    }
+
+    /// Whether a node responds neither to pings nor to Raft. Pings alone can fail on a full port.
+    pub(super) fn is_unreachable(&self, node: NodeId) -> bool {
+        !self.silent.is_empty() && self.silent.contains(&self.last_response(node))
+    }
+
+    /// Returns the leaders to move. Nodes report one fault at different times, so this waits until
+    /// the links stop changing.
+    pub(super) fn tick(&mut self, now_ms: u64, image: &Image) -> Vec<LeaderMove> {
+        let links = self.contacts.links();
+        if links != self.links {
+            let known = |node: &NodeId| self.silent.iter().find(|(id, _)| id == node).copied();
+            let since = |node: &NodeId| known(node).unwrap_or_else(|| self.last_response(*node));
+            self.silent = links.unreachable.iter().map(since).collect();
+            (self.links, self.due_ms, self.settled_at) = (links, now_ms + SETTLE_MS, None);
+        }
+        if now_ms < self.due_ms || self.settled_at == Some(image.applied_count()) {
+            return Vec::new();
+        }
+        let moves = self.links.leader_moves(image.state());
+        self.due_ms = now_ms + SETTLE_MS;
+        self.settled_at = moves.is_empty().then(|| image.applied_count());
+        moves
+    }
+
+    /// Whether the preferred replica could lead without being moved away again.
+    pub(super) fn may_prefer(&self, image: &Image, topic: &str, index: PartitionIndex) -> bool {
+        let better = || {
+            let topic = image.state().topic_by_name(topic)?;
+            let partition = topic.partition(index)?;
+            self.links.better_leader(image.state(), topic, partition, *partition.replicas.first()?)
+        };
+        better().is_none()
+    }
+}

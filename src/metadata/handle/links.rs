@@ -1,0 +1,26 @@
+//! Takes the state of the links from the node's monitor.
+
+use super::Handle;
+use crate::metadata::Links;
+use crate::metadata::raft::node_id;
+use std::sync::Arc;
+
+impl Handle {
+    /// The controller moves leaders and fences nodes by this. It resigns if most voters cannot
+    /// connect to it: its own appends still reach them, so they would never elect another.
+    pub(crate) fn set_links(&self, links: Links) {
+        let image = self.image();
+        let is_lost =
+            |id: &u64| links.locked_out.contains(&node_id(*id)) && !image.is_alive(node_id(*id));
+        let membership =
+            Arc::clone(&self.0.proposer.raft.server_metrics().borrow().membership_config);
+        let (lost, all) = (membership.voter_ids().filter(is_lost), membership.voter_ids());
+        self.0.voter.set_cut_off(2 * lost.count() > all.count());
+        self.0.contacts.set_links(links);
+    }
+
+    /// The links, as they were last set.
+    pub(crate) fn links(&self) -> Arc<Links> {
+        self.0.contacts.links()
+    }
+}

@@ -1,0 +1,151 @@
+//! Moves leadership away from broken links. Links are the controller's knowledge, and not stored;
+//! only the moves are logged, so the order of their fields is a format.
+
+use super::delta::Delta;
+use super::election::Standings;
+use super::model::{Partition, State, Topic};
+use super::sweep;
+use crate::limits::recovery::BATCH_PARTITIONS_MAX;
+use crate::types::{NodeId, PartitionEpoch, PartitionIndex, TopicId};
+use serde::{Deserialize, Serialize};
+
+/// The state of the links between nodes, as one node knows it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Links {
+    /// Pairs that talk through a relay: sorted, the lower id first.
+    relayed: Vec<(NodeId, NodeId)>,
+    /// The nodes that this one cannot reach in any way.
+    pub(crate) unreachable: Vec<NodeId>,
+    /// The nodes that respond to this one, but cannot connect to it in any way.
+    pub(crate) locked_out: Vec<NodeId>,
+}
+
+/// Makes an in-sync replica the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LeaderMove {
+    topic_id: TopicId,
+    partition: PartitionIndex,
+    /// The partition state that the choice was based on.
+    partition_epoch: PartitionEpoch,
+    leader: NodeId,
+}
+
+impl Links {
+    pub(crate) fn cut(&mut self, one: NodeId, other: NodeId) {
+        let pair = (one.min(other), one.max(other));
+        if let Err(at) = self.relayed.binary_search(&pair) {
+            self.relayed.insert(at, pair);
+        }
+    }
+
+    /// Whether the link is broken in either direction.
+    pub(crate) fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
+        self.relayed.binary_search(&(one.min(other), one.max(other))).is_ok()
+    }
+
+    /// The in-sync replicas that `node` reaches directly, itself included.
+    fn reach(&self, node: NodeId, partition: &Partition) -> usize {
+        partition.isr.iter().filter(|other| !self.is_cut(node, **other)).count()
+    }
+
+    /// The in-sync replica that should lead in place of `leader`: one that could commit without a
+    /// relay, if `leader` could not. It is then never moved from in turn.
+    pub(crate) fn better_leader(
+        &self,
+        state: &State,
+        topic: &Topic,
+        partition: &Partition,
+        leader: NodeId,
+    ) -> Option<NodeId> {
+        let reach = self.reach(leader, partition);
+        if reach == partition.isr.len() {
+            return None;
+        }
+        let needed = state.insync_replicas_min(&topic.name, partition).max(2);
+        let may_lead = |node: &NodeId| state.is_active(*node) && !state.is_draining(*node);
+        let able = partition.isr.iter().copied().filter(may_lead);
+        let able = able.filter(|node| reach < needed && self.reach(*node, partition) >= needed);
+        // The first of the best, which spreads the leaders as the replica order does.
+        able.min_by_key(|node| std::cmp::Reverse(self.reach(*node, partition)))
+    }
+
+    /// The moves that are due, as many as fit into one entry.
+    pub(crate) fn leader_moves(&self, state: &State) -> Vec<LeaderMove> {
+        let mut moves = Vec::new();
+        for topic in state.topics().take_while(|_| !self.relayed.is_empty()) {
+            for (index, partition) in topic.partitions() {
+                let better = |leader| self.better_leader(state, topic, partition, leader);
+                moves.extend(partition.leader.and_then(better).map(|leader| LeaderMove {
+                    topic_id: topic.id,
+                    partition: index,
+                    partition_epoch: partition.partition_epoch,
+                    leader,
+                }));
+            }
+        }
+        moves.truncate(BATCH_PARTITIONS_MAX);
+        moves
+    }
+}
+
+/// Applies the moves. Those whose partition has changed since are skipped.
+pub(super) fn move_leaders(state: &mut State, moves: &[LeaderMove], delta: &mut Delta) {
+    let standings = Standings::of(state);
+    for one in moves {
+        let Ok((topic, before)) = sweep::by_id(state, one.topic_id, one.partition) else {
+            continue;
+        };
+        let is_current = before.partition_epoch == one.partition_epoch;
+        if !is_current || !before.isr.contains(&one.leader) || !standings.is_active(one.leader) {
+            continue;
+        }
+        let mut next = Partition { leader: Some(one.leader), ..before.clone() };
+        let config = sweep::shared_config(state, &topic.name);
+        if sweep::election(&config, &standings).settle(&mut next, &before, &[]) {
+            sweep::put(state, delta, &topic, vec![(one.partition, next)]);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::state::tests::Script;
+
+    fn settle(script: &mut Script, cuts: &[(i32, i32)]) -> Vec<LeaderMove> {
+        let mut links = Links::default();
+        cuts.iter().for_each(|(one, other)| links.cut(NodeId(*one), NodeId(*other)));
+        let moves = links.leader_moves(&script.state);
+        move_leaders(&mut script.state, &moves, &mut Delta::default());
+        assert_eq!(links.leader_moves(&script.state), [], "one move settles it");
+        moves
+    }
+
+    #[test]
+    fn only_a_leader_that_cannot_commit_directly_yields_and_only_once() {
+        let leader_after = |cuts: &[(i32, i32)], min_isr: &str| {
+            let mut script = Script::with_brokers(4);
+            script.by_hand("t", &[&[1, 2, 3]], &[("min.insync.replicas", min_isr)]);
+            settle(&mut script, cuts);
+            assert_eq!(script.partition("t", 0).isr.len(), 3);
+            script.partition("t", 0).leader.map(|leader| leader.0)
+        };
+        assert_eq!(leader_after(&[(1, 2)], "2"), Some(1));
+        assert_eq!(leader_after(&[(1, 2)], "3"), Some(3));
+        assert_eq!(leader_after(&[(2, 1), (1, 3)], "2"), Some(2));
+        assert_eq!(leader_after(&[(1, 2), (1, 3)], "1"), Some(2));
+        assert_eq!(leader_after(&[(1, 2), (1, 3), (2, 3)], "2"), Some(1), "nobody is better");
+    }
+
+    #[test]
+    fn an_outdated_move_changes_nothing() {
+        let mut script = Script::with_brokers(4);
+        script.by_hand("t", &[&[1, 2, 3]], &[]);
+        let moves = settle(&mut script, &[(1, 2), (1, 3)]);
+        settle(&mut script, &[(1, 2), (2, 3)]);
+        let before = script.state.clone();
+        move_leaders(&mut script.state, &moves, &mut Delta::default());
+        assert_eq!(script.state, before);
+        assert_eq!(script.partition("t", 0).leader_epoch.0, 2);
+    }
+}

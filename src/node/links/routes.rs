@@ -1,0 +1,207 @@
+//! Decides which links are broken, and which peer relays around each. Pure: ticks and responses in.
+//!
+//! A node asks its peers about the nodes that it misses. A peer offers only what it has just heard
+//! from itself, so routes to a dead node vanish instead of growing.
+
+use crate::limits::links::{
+    BROKEN_PINGS, DOUBTED_PINGS, RELAY_TRIAL_PINGS, RELAYS_MAX, RETURN_PINGS, STEADY_PINGS,
+    UNREACHABLE_PINGS,
+};
+use crate::metadata::Links;
+use crate::types::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The order of fields is the wire format, as for [`Pong`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Ping {
+    /// The nodes that the sender does not reach directly.
+    missed: Vec<NodeId>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Pong {
+    /// The missed nodes that the responder reaches, and through how many relays.
+    offers: Vec<(NodeId, u8)>,
+    /// The nodes that the responder reaches through a relay.
+    relayed: Vec<NodeId>,
+    reaches_sender: bool,
+}
+
+/// What one node knows of the way to each other node.
+#[derive(Debug)]
+pub(super) struct Routes {
+    own: NodeId,
+    peers: BTreeMap<NodeId, Peer>,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    /// Ticks since the last direct response.
+    silent: u32,
+    /// Direct responses since the last doubt.
+    steady: u32,
+    /// Ticks since the last response of either kind.
+    unheard: u32,
+    relay: Option<Relay>,
+    /// From its last response.
+    relayed: Vec<NodeId>,
+    /// Responses in a row which said that it cannot reach this node.
+    complaints: u32,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Relay {
+    via: NodeId,
+    /// Nodes on the way, `via` included.
+    length: u8,
+    /// Ticks since it was chosen, or since the last response through it.
+    silent: u32,
+    is_confirmed: bool,
+}
+
+impl Peer {
+    fn working_relay(&self) -> Option<Relay> {
+        self.relay.filter(|relay| relay.is_confirmed && relay.silent < UNREACHABLE_PINGS)
+    }
+
+    /// The relays between this node and the peer, if others may rely on the way.
+    fn offer(&self) -> Option<u8> {
+        match self.relay {
+            None => (self.steady >= STEADY_PINGS).then_some(0),
+            Some(Relay { is_confirmed, silent, length, .. }) => {
+                (is_confirmed && silent < DOUBTED_PINGS && length < RELAYS_MAX).then_some(length)
+            }
+        }
+    }
+
+    fn note(&mut self, pong: &Pong) {
+        self.unheard = 0;
+        self.relayed.clone_from(&pong.relayed);
+        self.complaints = if pong.reaches_sender { 0 } else { self.complaints.saturating_add(1) };
+    }
+}
+
+impl Routes {
+    pub(super) fn new(own: NodeId) -> Self {
+        Self { own, peers: BTreeMap::new() }
+    }
+
+    /// Begins to watch a peer, or begins again because it has restarted or moved.
+    pub(super) fn watch(&mut self, node: NodeId) {
+        let peer = self.peers.entry(node).or_default();
+        *peer = Peer { relay: peer.relay, silent: peer.silent, ..Peer::default() };
+    }
+
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.peers.remove(&node);
+    }
+
+    /// One ping interval has passed. Returns the next ping.
+    pub(super) fn tick(&mut self) -> Ping {
+        let mut broken = Vec::new();
+        for (node, peer) in &mut self.peers {
+            peer.silent = peer.silent.saturating_add(1);
+            peer.unheard = peer.unheard.saturating_add(1);
+            if peer.silent >= DOUBTED_PINGS {
+                peer.steady = 0;
+            }
+            if peer.silent >= BROKEN_PINGS {
+                broken.push(*node);
+            }
+        }
+        let mut missed = Vec::new();
+        for (node, peer) in &mut self.peers {
+            peer.relay.take_if(|relay| {
+                relay.silent += 1;
+                let has_failed = relay.silent >= RELAY_TRIAL_PINGS || broken.contains(&relay.via);
+                has_failed || peer.steady >= RETURN_PINGS
+            });
+            if peer.relay.is_some() || peer.silent >= BROKEN_PINGS {
+                missed.push(*node);
+            }
+        }
+        Ping { missed }
+    }
+
+    /// The response to a ping of `sender`.
+    pub(super) fn respond(&self, sender: NodeId, ping: &Ping) -> Pong {
+        let mut pong = Pong { offers: Vec::new(), relayed: Vec::new(), reaches_sender: true };
+        for (node, peer) in &self.peers {
+            let leads_back = peer.relay.is_some_and(|relay| relay.via == sender);
+            if !leads_back && ping.missed.contains(node) {
+                pong.offers.extend(peer.offer().map(|length| (*node, length)));
+            }
+            pong.relayed.extend(peer.working_relay().map(|_| *node));
+            pong.reaches_sender &= *node != sender || peer.unheard < UNREACHABLE_PINGS;
+        }
+        pong
+    }
+
+    /// Takes a response that came over the link to `from`.
+    pub(super) fn heard_directly(&mut self, from: NodeId, pong: &Pong) {
+        let Some(peer) = self.peers.get_mut(&from) else { return };
+        peer.note(pong);
+        (peer.silent, peer.steady) = (0, peer.steady.saturating_add(1));
+        // The wait before a return only protects a relay that works.
+        peer.relay.take_if(|relay| !relay.is_confirmed || relay.silent >= DOUBTED_PINGS);
+        for (node, peer) in self.peers.iter_mut().filter(|(node, _)| **node != from) {
+            let offer = pong.offers.iter().find(|(offered, _)| offered == node);
+            let length = offer.map(|(_, length)| length.saturating_add(1));
+            match (&mut peer.relay, length) {
+                (Some(relay), Some(length)) if relay.via == from => relay.length = length,
+                (Some(relay), None) if relay.via == from && relay.silent >= DOUBTED_PINGS => {
+                    peer.relay = None;
+                }
+                (relay, Some(length))
+                    if peer.silent >= BROKEN_PINGS
+                        && relay.is_none_or(|current| length < current.length) =>
+                {
+                    *relay = Some(Relay { via: from, length, silent: 0, is_confirmed: false });
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Takes a response that came from `from` through `via`.
+    pub(super) fn heard_through(&mut self, from: NodeId, via: NodeId, pong: &Pong) {
+        let Some(peer) = self.peers.get_mut(&from) else { return };
+        peer.note(pong);
+        if let Some(relay) = peer.relay.as_mut().filter(|relay| relay.via == via) {
+            (relay.silent, relay.is_confirmed) = (0, true);
+        }
+    }
+
+    /// The node that connections to `node` go through, if any.
+    pub(super) fn via(&self, node: NodeId) -> Option<NodeId> {
+        Some(self.peers.get(&node)?.relay?.via)
+    }
+
+    /// The peers whose link is silent now, each with the relay that works instead.
+    pub(super) fn detours(&self) -> Vec<(NodeId, NodeId)> {
+        let broken = self.peers.iter().filter(|(_, peer)| peer.silent >= BROKEN_PINGS);
+        broken.filter_map(|(node, peer)| Some((*node, peer.working_relay()?.via))).collect()
+    }
+
+    /// The state of all links, as far as this node has been told.
+    pub(super) fn links(&self) -> Links {
+        let mut links = Links::default();
+        for (node, peer) in &self.peers {
+            if peer.unheard >= UNREACHABLE_PINGS {
+                links.unreachable.push(*node);
+                continue;
+            }
+            if peer.complaints >= STEADY_PINGS {
+                links.locked_out.push(*node);
+            }
+            let own = peer.working_relay().map(|_| self.own);
+            peer.relayed.iter().copied().chain(own).for_each(|other| links.cut(*node, other));
+        }
+        links
+    }
+}
+
+#[cfg(test)]
+#[path = "routes_tests.rs"]
+mod tests;
