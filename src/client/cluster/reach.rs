@@ -15,6 +15,9 @@ use tokio::time::Instant;
 /// connections and never responds, and must not use up the whole timeout.
 const HEAD_START: Duration = Duration::from_millis(500);
 
+/// Checks for a silent broker that follow the first in quick succession.
+const QUICK_CHECKS: usize = 10;
+
 impl Cluster {
     /// Some connection that works: the last one that did, or the first broker that answers, of
     /// those that are known and of the bootstrap list, over and over until `reach_timeout_ms`.
@@ -98,8 +101,10 @@ impl Cluster {
                 return std::future::pending().await;
             }
             let doubt = Duration::from_millis(limits::CLIENT_DOUBT_MS);
+            // Fencing usually comes just after the first check.
+            let mut pauses = [doubt].into_iter().chain([doubt / 8; QUICK_CHECKS]);
             loop {
-                tokio::time::sleep(doubt).await;
+                tokio::time::sleep(pauses.next().unwrap_or(doubt)).await;
                 if self.is_gone(connection.address(), topics()).await {
                     return;
                 }
