@@ -119,6 +119,9 @@ pub fn be_a_member(orders: &str) {
     let words: Vec<&str> = orders.split(' ').collect();
     let consumer = consumer(&words).expect("librdkafka takes the settings");
     let stopped = stopped();
+    // Without the topic's metadata, a KIP-848 member of librdkafka 2.12 reports its first assignment
+    // as released, and then consumes it all the same. The node may be down, so errors are fine.
+    let _ = consumer.fetch_metadata(Some(words[2]), Duration::from_secs(5));
     consumer.subscribe(&[words[2]]).expect("subscribed");
     let mut committed = Instant::now();
     while !stopped.load(Ordering::SeqCst) {
