@@ -22,6 +22,7 @@ mod lifecycle;
 mod listeners;
 mod nodes;
 mod operations;
+mod progress;
 mod quorum_faults;
 mod read_only;
 mod rebalance;

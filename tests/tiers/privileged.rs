@@ -4,6 +4,8 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod full_disk;
+#[path = "../cluster/links.rs"]
+mod links;
 #[cfg(feature = "librdkafka")]
 #[path = "../cluster/namespaces.rs"]
 mod namespaces;

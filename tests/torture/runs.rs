@@ -156,6 +156,12 @@ fn an_isolated_minority_misleads_and_strands_no_client() {
 }
 
 #[test]
+fn a_secure_cluster_relays_around_broken_links() {
+    let (code, said) = three_nodes("--faults links --secure --workload txn --time 20 --interval 1");
+    assert!(code == 0 && said.contains("keys writable after"), "{said}");
+}
+
+#[test]
 fn every_replica_shows_one_history_after_an_old_copy_returns() {
     let (code, said) =
         three_nodes("--workload state --faults live-rollback --time 20 --interval 2");

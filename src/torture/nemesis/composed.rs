@@ -7,7 +7,7 @@
 //! - Stored data is lost only if every replica was in sync when the outage began.
 
 use super::minority::Isolated;
-use super::{FaultKind, NO_ROOM, Nemesis, SYNC_MAX, Scenario, corrupt, rollback};
+use super::{FaultKind, NO_ROOM, Nemesis, SYNC_MAX, Scenario, corrupt, links, rollback};
 use crate::client::Admin;
 use crate::torture::check::{SERVING, STALL_MAX, UNHEALTHY};
 use crate::torture::disk::{Cut, PowerDisk};
@@ -35,8 +35,8 @@ impl Nemesis {
             tell(&format!("{name}: left out: {reason}"));
             return Ok(());
         }
-        let mut isolated = None;
-        let Some(what) = self.inject(scenario, &mut isolated).await? else {
+        let (mut isolated, mut cut) = (None, None);
+        let Some(what) = self.inject(scenario, &mut isolated, &mut cut).await? else {
             tell(&format!("{name}: left out: replicas are missing"));
             return Ok(());
         };
@@ -53,6 +53,11 @@ impl Nemesis {
                 self.boot(crashes).await?;
             }
             Scenario::OutageDelete => self.boot(0).await?,
+            Scenario::Links => {
+                if let Some(cut) = cut {
+                    tell(&format!("{name}: {}", self.watch_links(cut, &fault).await));
+                }
+            }
             Scenario::TailCorrupt => {
                 self.launch(&self.site.numbers()).await?;
                 self.site.all_ready().await?;
@@ -119,6 +124,7 @@ impl Nemesis {
         &mut self,
         scenario: Scenario,
         isolated: &mut Option<Isolated>,
+        cut: &mut Option<links::Cut>,
     ) -> Result<Option<String>, Error> {
         let (victim, data) = self.victim();
         if let Ok(cluster) = self.world.cluster("torture-nemesis").await {
@@ -154,6 +160,11 @@ impl Nemesis {
             Scenario::NodeLoss => self.lose_node().await?,
             Scenario::IsolatedMinority => {
                 format!("nodes {:?}", isolated.insert(self.isolate_minority().await?).nodes)
+            }
+            Scenario::Links => {
+                let (what, pattern) = self.cut_links().await?;
+                *cut = Some(pattern);
+                what
             }
             Scenario::Latency => {
                 let round_trip = Duration::from_millis(70 + self.chance.below(131));

@@ -64,7 +64,7 @@ impl Nemesis {
     }
 
     /// The numbers of the nodes that vote; empty if nobody says.
-    async fn voters(&self) -> Vec<usize> {
+    pub(super) async fn voters(&self) -> Vec<usize> {
         let Ok(cluster) = self.world.cluster("torture-nemesis").await else { return Vec::new() };
         let quorum = crate::client::Admin::new(cluster).describe_quorum().await;
         let voters = quorum.map(|quorum| quorum.voters).unwrap_or_default();

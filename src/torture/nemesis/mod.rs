@@ -17,6 +17,7 @@ mod corrupt;
 mod divergence;
 mod health;
 mod kinds;
+mod links;
 mod minority;
 mod network;
 mod rollback;
@@ -73,6 +74,8 @@ pub(super) struct Nemesis {
     plan: Plan,
     /// Nodes that are to be given leaderships again.
     drained: Vec<usize>,
+    /// Patterns of broken links that were not drawn yet.
+    patterns: Vec<links::Pattern>,
 }
 
 /// What may go wrong.
@@ -117,7 +120,16 @@ pub(super) fn victim_index(seed: u64, nodes: usize) -> usize {
 impl Nemesis {
     pub(super) fn new(site: Site, world: Arc<World>, seed: u64, plan: Plan) -> Self {
         let recorder = Arc::clone(&world.recorder);
-        Self { site, world, recorder, seed, chance: Seeded::new(seed), plan, drained: Vec::new() }
+        Self {
+            site,
+            world,
+            recorder,
+            seed,
+            chance: Seeded::new(seed),
+            plan,
+            drained: Vec::new(),
+            patterns: Vec::new(),
+        }
     }
 
     pub(super) fn has_faults(&self) -> bool {

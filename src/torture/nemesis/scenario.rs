@@ -22,6 +22,8 @@ pub(crate) enum Scenario {
     NodeLoss,
     /// A minority is isolated; it serves only committed records, and its clients must find the majority
     IsolatedMinority,
+    /// Links are cut in one pattern after another; a connected majority must accept writes
+    Links,
     /// Round trips between nodes take 70 to 200 ms; writes must continue
     Latency,
     /// Files of one running node are corrupted, truncated or deleted; writes must continue
@@ -54,6 +56,7 @@ impl Scenario {
             Self::DiskFill => "disk-fill",
             Self::NodeLoss => "node-loss",
             Self::IsolatedMinority => "isolated-minority",
+            Self::Links => "links",
             Self::Latency => "latency",
             Self::LiveCorrupt => "live-corrupt",
             Self::CompactedCorrupt => "compacted-corrupt",

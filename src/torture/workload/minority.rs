@@ -58,7 +58,10 @@ impl Goal {
 
 /// The keys whose partitions keep their minimum ISR without the isolated nodes. With five nodes, the
 /// minority can hold two of three replicas, and no client can then write anywhere.
-async fn writable_keys(world: &World, isolated: &[NodeId]) -> Result<Vec<Key>, Error> {
+pub(in crate::torture) async fn writable_keys(
+    world: &World,
+    isolated: &[NodeId],
+) -> Result<Vec<Key>, Error> {
     let cluster = world.cluster("torture-minority").await?;
     let mut keys = Vec::new();
     for (number, topic) in (0..).zip(world.topics()) {

@@ -40,7 +40,7 @@ mod zombie;
 
 pub(super) use end::{last_values, read_all, write_all};
 pub(super) use metadata::ask_settled;
-pub(super) use probe::probe;
+pub(super) use probe::{probe, unwritable};
 pub(super) use recorder::Recorder;
 
 use super::history::{Key, Process, Value};

@@ -1,0 +1,199 @@
+//! Cuts one pattern of links after another, and checks what each leaves writable.
+
+use super::{Nemesis, take};
+use crate::client::Admin;
+use crate::env::rng::Seeded;
+use crate::torture::check::{STALL_MAX, UNHEALTHY};
+use crate::torture::site::Error;
+use crate::torture::workload::{self, minority::writable_keys};
+use crate::types::NodeId;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// The time after the first writes in which leaders may still move to better links.
+const SETTLE: Duration = Duration::from_millis(1_500);
+
+/// Leader changes that one pattern may cause: to a peer, to nobody, back, and to a better link.
+const CHANGES_MAX: i32 = 4;
+
+/// Pairs of node numbers: no packet of the first reaches the second.
+pub(super) type Pattern = Vec<(usize, usize)>;
+
+/// Every pattern among three nodes. Among four or five, every shape, with random nodes and
+/// directions. Among more, a random one.
+fn patterns(count: usize, chance: &mut Seeded) -> Vec<Pattern> {
+    let mut links = Vec::new();
+    for one in 0..count {
+        links.extend((0..count).filter(|other| count <= 3 || one < *other).map(|to| (one, to)));
+    }
+    links.retain(|(one, other)| one != other);
+    let subset = |bits: u32| -> Pattern {
+        links.iter().zip(0..).filter(|(_, at)| bits >> at & 1 == 1).map(|(link, _)| *link).collect()
+    };
+    let mut all = match count {
+        ..=3 => (1..1 << links.len()).map(subset).collect(),
+        4 | 5 => shapes(count, (1..1 << links.len()).map(subset).collect()),
+        _ => vec![links.iter().copied().filter(|_| chance.chance(40)).collect()],
+    };
+    for pattern in &mut all {
+        let mut numbers: Vec<usize> = (1..=count).collect();
+        if count > 3 {
+            numbers = (0..count).map(|_| take(&mut numbers, chance)).collect();
+        }
+        for (one, other) in std::mem::take(pattern) {
+            let (one, other) = (numbers[one], numbers[other]);
+            let direction = if count > 3 { chance.below(3) } else { 0 };
+            pattern.extend((direction != 1).then_some((one, other)));
+            pattern.extend((direction != 0).then_some((other, one)));
+        }
+    }
+    all
+}
+
+/// Keeps one of the graphs that differ only in the numbering of their nodes.
+fn shapes(count: usize, mut graphs: Vec<Pattern>) -> Vec<Pattern> {
+    let mut seen = Vec::new();
+    graphs.retain(|graph| {
+        // Up to five nodes, the degrees at the ends of the links tell all shapes apart.
+        let degree = |node| graph.iter().filter(|(a, b)| *a == node || *b == node).count();
+        let mut shape = vec![0; count * count];
+        for (one, other) in graph {
+            let (a, b) = (degree(*one), degree(*other));
+            shape[a.min(b) * count + a.max(b)] += 1;
+        }
+        let is_new = !seen.contains(&shape);
+        seen.extend(is_new.then_some(shape));
+        is_new
+    });
+    graphs
+}
+
+/// The nodes that are connected, directly or not, with a majority of the voters. TCP needs both
+/// directions of a link.
+fn majority(count: usize, voters: &[usize], cut: &Pattern) -> Vec<usize> {
+    for first in voters {
+        let (mut group, mut at) = (vec![*first], 0);
+        while let Some(&node) = group.get(at) {
+            for other in 1..=count {
+                let is_cut = cut.contains(&(node, other)) || cut.contains(&(other, node));
+                if !is_cut && !group.contains(&other) {
+                    group.push(other);
+                }
+            }
+            at += 1;
+        }
+        if 2 * voters.iter().filter(|voter| group.contains(voter)).count() > voters.len() {
+            return group;
+        }
+    }
+    Vec::new()
+}
+
+/// A pattern in force.
+pub(super) struct Cut {
+    pattern: Pattern,
+    majority: Vec<usize>,
+    keys: Vec<crate::torture::history::Key>,
+    epochs: BTreeMap<String, i32>,
+}
+
+impl Nemesis {
+    /// Cuts the next pattern. Each is drawn once before any is repeated.
+    pub(super) async fn cut_links(&mut self) -> Result<(String, Cut), Error> {
+        let count = self.site.nodes.len();
+        if self.patterns.is_empty() {
+            self.patterns = patterns(count, &mut self.chance);
+        }
+        let pattern = take(&mut self.patterns, &mut self.chance);
+        let majority = majority(count, &self.voters().await, &pattern);
+        let lost = self.site.nodes.iter().filter(|node| !majority.contains(&node.number));
+        let lost: Vec<NodeId> = lost.map(|node| NodeId(node.id)).collect();
+        let keys = writable_keys(&self.world, &lost).await.unwrap_or_default();
+        let epochs = self.leader_epochs().await;
+        pattern.iter().try_for_each(|(from, to)| self.site.links.drop_packets(*from, *to))?;
+        let names: Vec<String> = pattern.iter().map(|(from, to)| format!("{from}>{to}")).collect();
+        let what = format!("{}; {} patterns to go", names.join(" "), self.patterns.len());
+        Ok((what, Cut { pattern, majority, keys, epochs }))
+    }
+
+    /// Checks that writes resume, that leaders then stay, and that health names a broken link.
+    /// Returns what it saw.
+    pub(super) async fn watch_links(&self, cut: Cut, fault: &str) -> String {
+        let violated =
+            |what: String| self.recorder.fault(UNHEALTHY, format!("{what} during {fault}"), true);
+        if cut.majority.is_empty() {
+            sleep(self.plan.interval).await;
+            return "no majority is connected".to_owned();
+        }
+        let began = Instant::now();
+        let unwritten = workload::unwritable(&self.world, &cut.keys, STALL_MAX).await;
+        let resumed = began.elapsed();
+        sleep(SETTLE).await;
+        let settled = self.leader_epochs().await;
+        sleep(self.plan.interval).await;
+        let later = workload::unwritable(&self.world, &cut.keys, STALL_MAX).await;
+        if let Some(key) = unwritten.first().or(later.first()) {
+            violated(format!("key {key} accepted no writes for {STALL_MAX:?}"));
+        }
+        let mut changes_max = 0;
+        for (name, epoch) in self.leader_epochs().await {
+            let since = |then: &BTreeMap<String, i32>| then.get(&name).map_or(0, |was| epoch - was);
+            let (changes, late) = (since(&cut.epochs), since(&settled));
+            changes_max = changes_max.max(changes);
+            // One late change may be the periodic election of preferred leaders.
+            if changes > CHANGES_MAX || late > 1 {
+                violated(format!(
+                    "the leader of {name} changed {changes} times, {late} of them late,"
+                ));
+            }
+        }
+        let is_inside =
+            |(a, b): &(usize, usize)| cut.majority.contains(a) && cut.majority.contains(b);
+        if cut.pattern.iter().any(is_inside)
+            && !self.findings().await.contains(&"link_broken".into())
+        {
+            violated("cluster health named no broken link".to_owned());
+        }
+        let (keys, resumed_ms) = (cut.keys.len(), resumed.as_millis());
+        format!("{keys} keys writable after {resumed_ms} ms; at most {changes_max} leader changes")
+    }
+
+    /// Empty if no node responds.
+    async fn leader_epochs(&self) -> BTreeMap<String, i32> {
+        let mut epochs = BTreeMap::new();
+        let Ok(cluster) = self.world.cluster("torture-nemesis").await else { return epochs };
+        let Ok(topics) = Admin::new(cluster).all_topics().await else { return epochs };
+        for (name, topic) in
+            topics.topics.iter().filter(|(name, _)| self.world.key(name, 0).is_some())
+        {
+            // A node without a quorum shows old epochs.
+            for (index, one) in
+                topic.partitions.iter().enumerate().filter(|(_, p)| !p.is_read_only())
+            {
+                epochs.insert(format!("{name}-{index}"), one.leader_epoch.0);
+            }
+        }
+        epochs.retain(|_, epoch| *epoch >= 0);
+        epochs
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_pattern_or_shape_is_drawn() {
+        let counts = [3, 4, 5].map(|nodes| patterns(nodes, &mut Seeded::new(1)).len());
+        // Subsets of six directed links; unlabelled graphs. Each without the empty one.
+        assert_eq!(counts, [63, 10, 33]);
+    }
+
+    #[test]
+    fn a_majority_may_be_connected_through_other_nodes() {
+        assert_eq!(majority(3, &[1, 2, 3], &vec![(1, 2)]), [1, 3, 2]);
+        assert_eq!(majority(3, &[1, 2, 3], &vec![(1, 2), (3, 1)]), [2, 3]);
+        assert!(majority(3, &[1, 2, 3], &vec![(1, 2), (3, 1), (2, 3)]).is_empty());
+    }
+}

@@ -1,0 +1,79 @@
+//! Writes that wait are reported, and pauses and restarts interrupt them only briefly.
+
+use crate::common::cluster::Cluster;
+use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
+use rustix::process::Signal;
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn connect(cluster: &mut Cluster, id: i32) -> Direct {
+    Direct::connect(cluster.node(id).bootstrap(), PATIENCE).unwrap()
+}
+
+#[test]
+fn health_reports_writes_that_wait_for_a_replica_in_sync() {
+    let mut cluster = Cluster::start_with(3, &["--set", "broker.session.timeout.ms=60000"]);
+    cluster.create_topic("t", 3, 3, &[]);
+    let controller = cluster.controller().unwrap();
+    let view = cluster.view().unwrap();
+    let ((_, index), _) = view.iter().find(|(_, one)| one.leader == Some(controller)).unwrap();
+    let (paused, mut writer) = (controller % 3 + 1, connect(&mut cluster, controller));
+    cluster.node(paused).signal(Signal::STOP);
+    writer.send(&produce("t", *index, "waits", 60_000), PRODUCE_VERSION).unwrap();
+
+    let (began, bootstrap) = (Instant::now(), cluster.node(controller).bootstrap().to_owned());
+    let health = || {
+        let mut command = crate::common::purlin();
+        command.args(["cluster", "health", "-o", "json", "-b", &bootstrap]);
+        let said = crate::common::shell::run(&mut command, PATIENCE).unwrap().stdout;
+        serde_json::from_slice::<serde_json::Value>(&said).unwrap()
+    };
+    let report = std::iter::repeat_with(health)
+        .find(|report| report["stalled"][0].is_string() || began.elapsed() > PATIENCE / 3)
+        .unwrap();
+    assert_eq!(report["stalled"], serde_json::json!([format!("t-{index}")]), "{report:#}");
+    assert!(
+        report["reasons"].to_string().contains(&format!(" s, for node {paused})")),
+        "{report:#}"
+    );
+    assert_eq!(report["works"][1], "writes with acks=all: 1 of 3 partitions");
+
+    cluster.node(paused).signal(Signal::CONT);
+    assert_eq!(writer.receive_produced().unwrap(), Ok(0));
+    assert_eq!(health()["stalled"], serde_json::json!([]));
+}
+
+/// Prints the gaps; run it alone with a release binary to measure them.
+#[test]
+fn writes_resume_after_a_pause_and_a_restarted_node_rejoins() {
+    let mut cluster = Cluster::start(3);
+    cluster.create_topic("t", 3, 3, &[]);
+    for is_controller in
+        [false, true].repeat(crate::common::setting("PURLIN_GAP_ROUNDS", 1) as usize)
+    {
+        cluster.elect_preferred(PATIENCE);
+        let controller = cluster.controller().unwrap();
+        let node = if is_controller { controller } else { controller % 3 + 1 };
+        let view = cluster.view().unwrap();
+        let ((_, index), _) = view.iter().find(|(_, one)| one.leader == Some(node)).unwrap();
+        let mut writers = [node % 3 + 1, (node + 1) % 3 + 1].map(|id| connect(&mut cluster, id));
+        let mut write = || {
+            writers.iter_mut().any(|writer| {
+                writer.send(&produce("t", *index, "after", 10_000), PRODUCE_VERSION).unwrap();
+                writer.receive_produced().unwrap().is_ok()
+            })
+        };
+        cluster.node(node).signal(Signal::STOP);
+        let began = Instant::now();
+        while !write() {
+            assert!(began.elapsed() < PATIENCE, "{}", cluster.logs());
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        let gap = began.elapsed();
+        cluster.node(node).kill_nine();
+        cluster.restart(node);
+        let rejoined = cluster.wait_in_sync(PATIENCE);
+        println!("controller: {is_controller}; gap {gap:?}; in sync {rejoined:?} after ready");
+    }
+}
