@@ -1,11 +1,13 @@
 //! Verifies JSON Web Tokens with an identity provider's published keys (KIP-768).
 
-use super::signing_key::{Key, decode_base64};
+use super::signing_key::{Key, decode_base64, is_supported};
 use super::{Location, Login, Rejection};
 use crate::env::spawn;
 use crate::limits::login::{CREDENTIAL_BYTES_MAX, JWKS_REFRESH_MS_MIN};
 use crate::security::tls::Secret;
 use serde_json::Value;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -116,8 +118,13 @@ struct Token<'a> {
     signature: Vec<u8>,
 }
 
+/// A field that Java reads and Rust cannot, such as a display name that was cut inside a surrogate
+/// pair, becomes `false`. It is then malformed only to a check that reads it.
 fn decode_object(text: &str) -> Option<Value> {
-    serde_json::from_slice(&decode_base64(text)?).ok().filter(Value::is_object)
+    let json = decode_base64(text)?;
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&json).ok()?;
+    let read = |raw: &RawValue| serde_json::from_str(raw.get()).unwrap_or(Value::Bool(false));
+    Some(Value::Object(fields.into_iter().map(|(name, raw)| (name, read(raw))).collect()))
 }
 
 impl<'a> Token<'a> {
@@ -130,7 +137,8 @@ impl<'a> Token<'a> {
 
     /// Whether the token has this key's id, or none.
     fn names(&self, key: &Key) -> bool {
-        self.header["kid"].as_str().is_none_or(|id| key.id.as_deref() == Some(id))
+        let id = &self.header["kid"];
+        id.is_null() || key.id.as_deref().is_some_and(|own| id == own)
     }
 }
 
@@ -174,7 +182,15 @@ fn verified_claims(keys: &[Key], token: &str) -> Result<Value, Rejection> {
     let algorithm = token.header["alg"].as_str().ok_or_else(not_a_token)?;
     let mut named = keys.iter().filter(|key| token.names(key));
     if !named.any(|key| key.verifies(algorithm, token.signed.as_bytes(), &token.signature)) {
-        return Err(invalid("the token is not signed by a key of the identity provider"));
+        let hint = if !is_supported(algorithm) {
+            "; its algorithm must be one of RS*, PS*, ES256, ES384, ES512 and EdDSA with Ed25519"
+        } else if !keys.iter().any(|key| token.names(key)) {
+            "; its key id names no RSA, EC or Ed25519 signing key in the JWKS"
+        } else {
+            ""
+        };
+        let message = format!("the token is not signed by a key of the identity provider{hint}");
+        return Err(invalid(message));
     }
     decode_object(token.claims).ok_or_else(not_a_token)
 }

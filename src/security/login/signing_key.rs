@@ -63,13 +63,45 @@ static CURVES: [Curve; 4] = [
     },
 ];
 
-/// Decodes base64 in either alphabet, with or without padding and line breaks.
+/// Decodes base64 in either alphabet, with any padding and white space.
 pub(super) fn decode_base64(text: &str) -> Option<Vec<u8>> {
     const ENGINE: GeneralPurpose = GeneralPurpose::new(
         &base64::alphabet::URL_SAFE,
-        GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+        GeneralPurposeConfig::new()
+            .with_decode_padding_mode(DecodePaddingMode::RequireNone)
+            .with_decode_allow_trailing_bits(true),
     );
-    ENGINE.decode(text.replace('+', "-").replace('/', "_").replace(['\r', '\n'], "")).ok()
+    let text = text.replace('+', "-").replace('/', "_").replace([' ', '\t', '\r', '\n'], "");
+    ENGINE.decode(text.trim_end_matches('=')).ok()
+}
+
+/// Whether any key could verify the JWS algorithm of that name.
+pub(super) fn is_supported(algorithm: &str) -> bool {
+    rsa_parameters(algorithm).is_some()
+        || CURVES.iter().any(|curve| curve.algorithms.contains(&algorithm))
+}
+
+fn rsa_parameters(algorithm: &str) -> Option<&'static lc::RsaParameters> {
+    Some(match algorithm {
+        "RS256" => &lc::RSA_PKCS1_2048_8192_SHA256,
+        "RS384" => &lc::RSA_PKCS1_2048_8192_SHA384,
+        "RS512" => &lc::RSA_PKCS1_2048_8192_SHA512,
+        "PS256" => &lc::RSA_PSS_2048_8192_SHA256,
+        "PS384" => &lc::RSA_PSS_2048_8192_SHA384,
+        "PS512" => &lc::RSA_PSS_2048_8192_SHA512,
+        _ => return None,
+    })
+}
+
+/// Whether `use` and `key_ops` allow verification. Some serialisers write an unset list as empty.
+fn may_verify(entry: &Value) -> bool {
+    let has_operation = match &entry["key_ops"] {
+        Value::Array(operations) => {
+            operations.is_empty() || operations.iter().any(|operation| operation == "verify")
+        }
+        other => other.is_null(),
+    };
+    has_operation && (entry["use"].is_null() || entry["use"] == "sig")
 }
 
 /// A big-endian number without leading zeros.
@@ -82,7 +114,7 @@ impl Key {
     /// `None` for a key that is malformed or not for signatures, and for a symmetric one, with
     /// which anyone could sign.
     pub(super) fn parse(entry: &Value) -> Option<Self> {
-        if entry["use"].as_str().is_some_and(|purpose| purpose != "sig") {
+        if !may_verify(entry) {
             return None;
         }
         let curve = CURVES.iter().find(|curve| entry["crv"] == curve.name);
@@ -117,15 +149,7 @@ impl Key {
                         .is_ok()
             }
             Material::Rsa { modulus, exponent } => {
-                let parameters = match algorithm {
-                    "RS256" => &lc::RSA_PKCS1_2048_8192_SHA256,
-                    "RS384" => &lc::RSA_PKCS1_2048_8192_SHA384,
-                    "RS512" => &lc::RSA_PKCS1_2048_8192_SHA512,
-                    "PS256" => &lc::RSA_PSS_2048_8192_SHA256,
-                    "PS384" => &lc::RSA_PSS_2048_8192_SHA384,
-                    "PS512" => &lc::RSA_PSS_2048_8192_SHA512,
-                    _ => return false,
-                };
+                let Some(parameters) = rsa_parameters(algorithm) else { return false };
                 let key = RsaPublicKeyComponents { n: modulus, e: exponent };
                 key.verify(parameters, message, signature).is_ok()
             }

@@ -10,10 +10,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use purlin::protocol::ErrorCode;
 use serde_json::{Value, json};
+use std::fmt::Display;
 
 type Sign<'a> = &'a dyn Fn(&[u8]) -> Vec<u8>;
 
-fn token(header: &Value, claims: &Value, sign: Sign<'_>) -> String {
+fn token(header: &dyn Display, claims: &dyn Display, sign: Sign<'_>) -> String {
     let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
     format!("{signed}.{}", URL_SAFE_NO_PAD.encode(sign(signed.as_bytes())))
 }
@@ -56,6 +57,9 @@ fn keys_and_claims_are_read_as_by_kafka() {
         {"kty": "EC", "kid": "ec", "alg": "ES512", "crv": "P-521", "x": short(x), "y": signed(y)},
         {"kty": "RSA", "kid": "rsa", "use": "sig", "x5c": null, "n": modulus, "e": "AQAB"},
         {"kty": "RSA", "kid": "enc", "use": "enc", "n": modulus, "e": "AQAB"},
+        {"kty": "RSA", "kid": "wrap", "key_ops": ["wrapKey"], "n": modulus, "e": "AQAB"},
+        {"kty": "RSA", "kid": "ops", "key_ops": ["verify"], "n": modulus, "e": "AQAB"},
+        {"kty": "RSA", "kid": "loose", "key_ops": [], "n": format!(" {modulus}\t"), "e": "AQAB="},
         {"kty": "OKP", "kid": "ed", "crv": "Ed25519", "x": STANDARD.encode(ed.public_key())},
     ]});
     let folder = scratch("tokens-");
@@ -82,8 +86,12 @@ fn keys_and_claims_are_read_as_by_kafka() {
         (json!({"alg": "PS384"}), ps384, None),
         (json!({"alg": "EdDSA", "kid": "ed"}), eddsa, None),
         (json!({"alg": "ES256", "kid": "ec"}), es512, unsigned),
-        (json!({"alg": "HS256", "kid": "rsa"}), rs256, unsigned),
-        (json!({"alg": "RS256", "kid": "enc"}), rs256, unsigned),
+        (json!({"alg": "RS256", "kid": "ops"}), rs256, None),
+        (json!({"alg": "RS256", "kid": "loose"}), rs256, None),
+        (json!({"alg": "HS256", "kid": "rsa"}), rs256, Some("its algorithm must be")),
+        (json!({"alg": "RS256", "kid": "enc"}), rs256, Some("its key id names no")),
+        (json!({"alg": "RS256", "kid": "wrap"}), rs256, unsigned),
+        (json!({"alg": "RS256", "kid": 7}), rs256, unsigned),
         (json!({"alg": "RS256", "crit": ["other"]}), rs256, Some("critical header")),
     ] {
         expect(&token(&header, &claims, sign), cause);
@@ -103,6 +111,10 @@ fn keys_and_claims_are_read_as_by_kafka() {
         claims[claim] = value;
         expect(&token(&header, &claims, rs256), cause);
     }
+    // Half a surrogate pair matters only in a claim that is read.
+    let cut = |claim: &str| claims.to_string().replace('}', &format!(r#","{claim}":"\ud83d"}}"#));
+    expect(&token(&header, &cut("name"), rs256), None);
+    expect(&token(&header, &cut("nbf"), rs256), Some("'nbf'"));
 
     publish(&json!({"keys": []}));
     let token = token(&header, &claims, rs256);
