@@ -50,12 +50,14 @@ impl ClientCertVerifier for ClientVerifier {
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        if self.store.is_outside_web_pki(certificate) {
-            self.store.verify(certificate, chain, Role::Client, now)?;
-            return Ok(ClientCertVerified::assertion());
-        }
-        let web_pki = self.web_pki.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-        web_pki.verify_client_cert(certificate, chain, now)
+        let verified = if self.store.is_outside_web_pki(certificate) {
+            let verified = self.store.verify(certificate, chain, Role::Client, now);
+            verified.map(|()| ClientCertVerified::assertion()).map_err(rustls::Error::from)
+        } else {
+            let web_pki = self.web_pki.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+            web_pki.verify_client_cert(certificate, chain, now)
+        };
+        verified.map_err(|error| signature::explain(error, certificate, chain))
     }
 
     fn verify_tls12_signature(

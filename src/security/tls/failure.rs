@@ -1,5 +1,6 @@
 //! Why a TLS handshake failed, for people and for metrics.
 
+use super::signature::Unsupported;
 use rustls::{AlertDescription as Alert, CertificateError as Bad};
 use std::io;
 
@@ -56,7 +57,16 @@ pub(super) fn date(unix_seconds: impl TryInto<i64>) -> String {
 fn of_certificate(error: &Bad) -> Failure {
     // rustls passes these on from webpki, whose error type it does not export.
     let is = |name: &str| matches!(error, Bad::Other(other) if format!("{other:?}").contains(name));
+    let unsupported = || {
+        let problem = "or an intermediate one has an unsupported signature; reissue it with SHA-256, \
+                       SHA-384 or SHA-512. RSA-PSS needs an ordinary RSA key, and a salt as long as \
+                       the digest (-sigopt rsa_pss_saltlen:digest)";
+        ("bad_certificate", problem.to_owned())
+    };
     let (reason, problem) = match error {
+        Bad::UnsupportedSignatureAlgorithmContext { .. }
+        | Bad::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => unsupported(),
+        Bad::Other(other) if other.0.is::<Unsupported>() => unsupported(),
         Bad::ExpiredContext { not_after, .. } => {
             ("expired", format!("expired at {}; renew it", date(not_after.as_secs())))
         }
@@ -115,7 +125,9 @@ fn of_alert(alert: Alert) -> Failure {
         ),
         Alert::BadCertificate | Alert::CertificateUnknown | Alert::UnsupportedCertificate => (
             "bad_certificate",
-            "the peer rejected our certificate; check its CA, host names and dates".to_owned(),
+            "the peer rejected our certificate; check its CA, host names, dates and signature \
+             algorithm"
+                .to_owned(),
         ),
         other => ("protocol", format!("the peer ended the TLS session with the alert {other:?}")),
     };

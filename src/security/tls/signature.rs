@@ -1,10 +1,13 @@
 //! Verifies signatures with the key of any certificate, including those that webpki does not parse.
 
+use super::provider;
 use super::trust_store::parse;
+use crate::limits::login::CHAIN_CERTIFICATES_MAX;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer};
-use rustls::{CertificateError, DigitallySignedStruct};
+use rustls::{CertificateError, DigitallySignedStruct, OtherError};
+use std::sync::Arc;
 use x509_parser::asn1_rs::{Any, FromDer as _};
 use x509_parser::certificate::X509Certificate;
 
@@ -38,6 +41,37 @@ pub(super) fn is_signed_by(
         field(child.as_raw(), 1) == Some(algorithm.signature_alg_id().as_ref())
             && verifies(issuer, *algorithm, signed, signature)
     })
+}
+
+/// A chain that has a signature by an algorithm, or by a kind of key, that cannot be verified.
+#[derive(Debug, thiserror::Error)]
+#[error("unsupported signature algorithm")]
+pub(super) struct Unsupported;
+
+/// Tells an unsupported signature from an untrusted one, for which rustls sends the same alert.
+pub(super) fn explain(
+    error: rustls::Error,
+    leaf: &CertificateDer<'_>,
+    chain: &[CertificateDer<'_>],
+) -> rustls::Error {
+    let supported = provider().signature_verification_algorithms.all;
+    // The signature of a root is never verified.
+    let is_unsupported = |certificate: X509Certificate<'_>| {
+        let id = field(certificate.as_raw(), 1);
+        certificate.subject().as_raw() != certificate.issuer().as_raw()
+            && !supported.iter().any(|known| id == Some(known.signature_alg_id().as_ref()))
+    };
+    let rustls::Error::InvalidCertificate(cause) = &error else { return error };
+    let is_cause = match cause {
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => true,
+        CertificateError::UnknownIssuer => {
+            let sent = std::iter::once(leaf).chain(chain).take(CHAIN_CERTIFICATES_MAX);
+            sent.flat_map(parse).any(is_unsupported)
+        }
+        _ => false,
+    };
+    if is_cause { CertificateError::Other(OtherError(Arc::new(Unsupported))).into() } else { error }
 }
 
 /// Verifies the signature of a TLS 1.2 handshake.

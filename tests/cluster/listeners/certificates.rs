@@ -10,6 +10,9 @@ use rcgen::{KeyPair, PublicKeyData as _, SigningKey as _};
 
 const UTF8: u8 = 12;
 const CN: &[u8] = &[0x55, 4, 3];
+/// The last numbers of the ECDSA signature algorithms.
+const SHA224: u8 = 1;
+const SHA256: u8 = 2;
 
 fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
@@ -49,9 +52,14 @@ impl Identity {
 
     /// Self-signed without an issuer. rcgen writes neither version 1 nor arbitrary names.
     fn new(subject: Vec<u8>, kind: Kind, issuer: Option<&Self>) -> Self {
+        Self::with_digest(subject, kind, issuer, SHA256)
+    }
+
+    /// The signature is valid only with [`SHA256`].
+    fn with_digest(subject: Vec<u8>, kind: Kind, issuer: Option<&Self>, digest: u8) -> Self {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let (by, signer) = issuer.map_or((&subject, &key), |it| (&it.subject, &it.key));
-        let ecdsa_sha256 = der(0x30, &[&der(6, &[&[0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2]])]);
+        let ecdsa = der(0x30, &[&der(6, &[&[0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, digest]])]);
         let end = if kind == Kind::Expired { b"010101000000Z" } else { b"490101000000Z" };
         let is_ca: &[u8] = if kind == Kind::Ca { &[1, 1, 0xff] } else { &[] };
         let constraints =
@@ -64,11 +72,11 @@ impl Identity {
         let public = key.subject_public_key_info();
         let signed = der(
             0x30,
-            &[&version, &[2, 1, 1], &ecdsa_sha256, by, &validity, &subject, &public, &extensions],
+            &[&version, &[2, 1, 1], &ecdsa, by, &validity, &subject, &public, &extensions],
         );
         let signature = der(3, &[&[0], &signer.sign(&signed).expect("signed")]);
         let text = base64::engine::general_purpose::STANDARD
-            .encode(der(0x30, &[&signed, &ecdsa_sha256, &signature]));
+            .encode(der(0x30, &[&signed, &ecdsa, &signature]));
         let issuers = issuer.map_or("", |it| &it.chain);
         let chain =
             format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n{issuers}");
@@ -133,6 +141,14 @@ fn certificates_are_trusted_and_named_as_by_kafka() {
             let output = present(&orders(kind, issuer));
             assert!(output.code == 1 && output.all().contains("certificate"), "{}", output.all());
         }
+    }
+
+    for kind in [Kind::Version1, Kind::Leaf] {
+        let logged = || node.log().matches("has an unsupported signature").count();
+        let before = logged();
+        let weak = Identity::with_digest(name(CN, UTF8, b"orders"), kind, Some(&ca), SHA224);
+        fails(&present(&weak), 1, "signature algorithm");
+        eventually("the cause in the log", || (logged() > before).then_some(()));
     }
 
     // The principals are those of Java 25's X500Principal, and of Kafka's SslPrincipalMapper.
