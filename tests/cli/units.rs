@@ -99,6 +99,7 @@ fn kafkas_variables_are_named_with_their_own_form() {
 #[test]
 fn a_setting_that_cannot_take_effect_is_reported() {
     const SECURE: &[&str] = &["--secure"];
+    const KEYS: &str = "sasl.oauthbearer.jwks.endpoint.url = 'file:/keys.json'\n";
     for (text, flags, cause) in [
         ("super.users = 'User:a'", &[][..], "without authorizer.class.name"),
         ("super.users = 'User:a,User:b'", SECURE, "semicolons"),
@@ -124,6 +125,26 @@ fn a_setting_that_cannot_take_effect_is_reported() {
             &[],
             "log.cleaner.enable is false",
         ),
+        ("log.cleaner.enable = false\nlog.cleanup.policy = 'compact'", &[], "grow forever"),
+        ("log.cleaner.enable = false\nlog.cleanup.policy = 'delete,compact'", &[], "nothing"),
+        ("log.cleanup.policy = 'compact'\nlog.retention.hours = 1", &[], "policy=delete"),
+        ("log.cleanup.policy = ''\nlog.retention.hours = 1", &[], "policy=delete"),
+        ("log.cleaner.min.cleanable.ratio = 1", &[], "no compaction starts"),
+        ("log.retention.bytes = '100M'", &[], "only whole segments"),
+        ("compression.zstd.level = 9\ncompression.type = 'lz4'", &[], "compression.type=zstd"),
+        (
+            "log.message.timestamp.type = 'LogAppendTime'\nlog.message.timestamp.after.max.ms = 1",
+            &[],
+            "message.timestamp.type=CreateTime",
+        ),
+        ("purlin.audit.bytes.per.second = 0\npurlin.audit.interval.ms = 1", &[], "second is 0"),
+        ("purlin.console.remote.records.enable = true", SECURE, "by the user's ACLs"),
+        ("authorizer.class.name = 'standard'", &[], "nobody can add the first ACL"),
+        ("num.partitions = 1000000", &[], "a topic has at most"),
+        ("message.max.bytes = 10", &[], "every batch is refused"),
+        ("connections.max.idle.ms = 0", &[], "closed at once"),
+        (&format!("{KEYS}sasl.oauthbearer.jwks.ca.location = '/a.pem'"), SECURE, "over HTTPS"),
+        (&format!("{KEYS}sasl.oauthbearer.jwks.endpoint.refresh.ms = 9"), SECURE, "5000 is used"),
         ("log.flush.interval.messages = 1", &[], "have no effect: log.flush.interval.messages"),
     ] {
         let said = warnings(text, flags, &[]);
@@ -132,6 +153,9 @@ fn a_setting_that_cannot_take_effect_is_reported() {
     let sound =
         "super.users = ['User:a', 'User:b']\nconnections.max.reauth.ms = '1h'\nmax.connections = 5";
     assert_eq!(warnings(sound, SECURE, &[]), [""; 0]);
+    let sound = "log.cleanup.policy = 'compact,delete'\nlog.retention.bytes = '10G'\n\
+                 compression.type = 'gzip'\ncompression.gzip.level = 9";
+    assert_eq!(warnings(sound, &[], &[]), [""; 0]);
 
     let node = Node::init(&["--set", "super.users=User:a"]);
     assert!(node.log().contains("super.users in --set has no effect"), "{}", node.log());

@@ -3,9 +3,11 @@
 use super::definitions;
 use crate::config::{ListenerConfig, NodeConfig, Resolved, split_listener_key};
 use crate::limits;
+use crate::limits::login::JWKS_REFRESH_MS_MIN;
 use crate::metadata::state::configs::TOPIC_CONFIGS;
-use crate::security::login::Protocol;
+use crate::security::login::{Location, Protocol};
 use crate::security::tls::ClientAuth;
+use crate::types::audit;
 
 /// Accepted for the sake of Kafka's tools and templates.
 const UNUSED: [&str; 28] = [
@@ -77,11 +79,31 @@ const ORDERED: [(&str, &str, &str); 10] = [
     ),
 ];
 
-/// A switch, and the prefix of the settings that need it to be on.
-const SWITCHED: [(&str, &str); 2] = [
-    ("log.cleaner.enable", "log.cleaner."),
-    ("auto.leader.rebalance.enable", "leader.imbalance.check."),
+/// A switch, the value that turns it off, and the prefix of the settings that need it to be on.
+const SWITCHED: [(&str, &str, &str); 3] = [
+    ("log.cleaner.enable", "false", "log.cleaner."),
+    ("auto.leader.rebalance.enable", "false", "leader.imbalance.check."),
+    (audit::RATE_CONFIG, "0", audit::INTERVAL_CONFIG),
 ];
+
+/// Values below these are accepted, as by Kafka; the text says what they do.
+const MINIMA: [(&str, i64, &str); 8] = [
+    ("connections.max.idle.ms", 1, "connections are closed at once"),
+    ("max.connections", 1, "1 is used"),
+    ("max.connections.per.ip", 1, "1 is used"),
+    ("message.max.bytes", BATCH_BYTES_MIN, "every batch is refused"),
+    ("log.segment.bytes", BATCH_BYTES_MIN, "every batch is refused"),
+    ("offsets.topic.segment.bytes", BATCH_BYTES_MIN, "groups cannot store their state"),
+    (
+        "transaction.state.log.segment.bytes",
+        BATCH_BYTES_MIN,
+        "transactions cannot store their state",
+    ),
+    ("socket.request.max.bytes", BATCH_BYTES_MIN, "every batch is refused"),
+];
+
+/// A batch header and one empty record.
+const BATCH_BYTES_MIN: i64 = 68;
 
 /// One warning for each such setting. A secure node has an authoriser and SASL_SSL by default.
 pub(super) fn warnings(resolved: &Resolved, is_secure: bool) -> Vec<String> {
@@ -92,7 +114,12 @@ pub(super) fn warnings(resolved: &Resolved, is_secure: bool) -> Vec<String> {
     }
     check.unused();
     check.shadowed();
+    check.topic_defaults();
     check.numbers(&config);
+    if is_secure {
+        let cause = "the console of a secure node shows records by the user's ACLs";
+        check.no_effect("purlin.console.remote.records.enable", cause);
+    }
     // Listeners that do not fit together are an error, which is reported elsewhere.
     if let Ok(listeners) = config.listeners() {
         check.listeners(&listeners, is_secure);
@@ -116,6 +143,12 @@ impl<'a> Check<'a> {
         given.filter(|(_, value)| !value.is_empty()).map(|(key, _)| key.as_str())
     }
 
+    /// Whether `key` is given as `value`, or as a list with it.
+    fn has(&self, key: &str, value: &str) -> bool {
+        let mut items = self.given(key).unwrap_or_default().split(',');
+        items.any(|item| item.trim().eq_ignore_ascii_case(value))
+    }
+
     /// Warns if `key` is given.
     fn warn(&mut self, key: &str, problem: &str) {
         if let Some(setting) = self.given(key).and(self.resolved.settings.get(key)) {
@@ -134,12 +167,55 @@ impl<'a> Check<'a> {
             self.warnings
                 .push(format!("these Kafka settings are accepted, but have no effect: {keys}"));
         }
-        for (switch, prefix) in SWITCHED {
-            if self.given(switch).is_some_and(|value| value.eq_ignore_ascii_case("false")) {
+        for (switch, off, prefix) in SWITCHED {
+            if self.has(switch, off) {
                 for key in self.keys().filter(|key| key.starts_with(prefix) && *key != switch) {
-                    self.no_effect(key, &format!("{switch} is false"));
+                    self.no_effect(key, &format!("{switch} is {off}"));
                 }
             }
+        }
+    }
+
+    /// Defaults of topic configs that another default overrules.
+    fn topic_defaults(&mut self) {
+        const POLICY: &str = "log.cleanup.policy";
+        if self.has(POLICY, "compact") && self.has("log.cleaner.enable", "false") {
+            let effect = if self.has(POLICY, "delete") { "" } else { ", and topics grow forever" };
+            self.warn(POLICY, &format!("compacts nothing: log.cleaner.enable is false{effect}"));
+        }
+        let deletes =
+            self.resolved.config.broker.get(POLICY).is_none() || self.has(POLICY, "delete");
+        let stamps = self.has("log.message.timestamp.type", "LogAppendTime");
+        for key in self.keys() {
+            let (default, needed) = match key {
+                "log.retention.check.interval.ms" => continue,
+                _ if key.starts_with("log.retention.") && !deletes => {
+                    (POLICY, "cleanup.policy=delete")
+                }
+                "log.message.timestamp.before.max.ms" | "log.message.timestamp.after.max.ms"
+                    if stamps =>
+                {
+                    ("log.message.timestamp.type", "message.timestamp.type=CreateTime")
+                }
+                "compression.gzip.level" if !self.has("compression.type", "gzip") => {
+                    ("compression.type", "compression.type=gzip")
+                }
+                "compression.zstd.level" if !self.has("compression.type", "zstd") => {
+                    ("compression.type", "compression.type=zstd")
+                }
+                _ => continue,
+            };
+            // No limit, or the codec's own level, is what the other topics get too.
+            if self.given(key) != Some("-1") {
+                let problem = format!("applies only to topics that set {needed}; see {default}");
+                self.warn(key, &problem);
+            }
+        }
+        let ratio = "log.cleaner.min.cleanable.ratio";
+        if self.given(ratio).is_some_and(|value| value.parse().is_ok_and(|it: f64| it >= 1.0))
+            && self.given("log.cleaner.max.compaction.lag.ms").is_none()
+        {
+            self.warn(ratio, "is never exceeded, so no compaction starts; use a ratio below 1");
         }
     }
 
@@ -185,6 +261,26 @@ impl<'a> Check<'a> {
                 );
             }
         }
+        for (key, least, effect) in MINIMA {
+            if given(key).is_some_and(|value| (0..least).contains(&value)) {
+                self.warn(key, &format!("is below {least}, so {effect}"));
+            }
+        }
+        let segment = given("log.segment.bytes").or_else(|| default("log.segment.bytes"));
+        if let Some((kept, segment)) = given("log.retention.bytes").zip(segment)
+            && (1..segment).contains(&kept)
+        {
+            let problem = format!(
+                "is below log.segment.bytes, and only whole segments are deleted, so a partition \
+                 can grow beyond {segment} bytes"
+            );
+            self.warn("log.retention.bytes", &problem);
+        }
+        let partitions_max = limits::PARTITIONS_PER_TOPIC_MAX;
+        if given("num.partitions").is_some_and(|count| count > partitions_max as i64) {
+            let problem = format!("cannot work: a topic has at most {partitions_max} partitions");
+            self.warn("num.partitions", &problem);
+        }
         for (key, used) in [
             ("socket.request.max.bytes", limits::REQUEST_BYTES_MAX as u64),
             ("fetch.max.bytes", limits::FETCH_BYTES_MAX as u64),
@@ -205,6 +301,7 @@ impl<'a> Check<'a> {
         if self.given("listeners").is_some() {
             self.no_effect("purlin.security.protocol", "`listeners` names the protocols");
         }
+        let is_too_often = |ms: u64| ms < JWKS_REFRESH_MS_MIN;
         for key in self.keys() {
             let (name, plain) =
                 split_listener_key(key).map_or((None, key), |(name, plain)| (Some(name), plain));
@@ -220,6 +317,10 @@ impl<'a> Check<'a> {
                 let which =
                     name.map_or(String::new(), |name| format!(" named {}", name.to_uppercase()));
                 self.no_effect(key, &format!("no listener{which} {need}"));
+            } else if plain == "sasl.oauthbearer.jwks.endpoint.refresh.ms"
+                && self.given(key).and_then(|ms| ms.parse().ok()).is_some_and(is_too_often)
+            {
+                self.warn(key, &format!("is below its limit, so {JWKS_REFRESH_MS_MIN} is used"));
             }
         }
     }
@@ -236,6 +337,14 @@ impl<'a> Check<'a> {
         }
         let identifies =
             listeners.iter().any(|it| it.protocol.has_sasl() || asks_for_certificates(it));
+        if !is_secure
+            && self.given(SUPER_USERS).is_none()
+            && !self.has("allow.everyone.if.no.acl.found", "true")
+        {
+            let problem = "has no super.users, so a new cluster denies every request, and nobody \
+                           can add the first ACL";
+            self.warn("authorizer.class.name", problem);
+        }
         let entries = self.given(SUPER_USERS).unwrap_or_default().split(';').map(str::trim);
         for entry in entries.filter(|entry| !entry.is_empty()) {
             let cause = match entry.strip_prefix("User:") {
@@ -285,6 +394,12 @@ fn need_of(key: &str) -> Option<Need> {
         "purlin.sasl.plain.without.tls.enable" => {
             ("uses SASL_PLAINTEXT", |it| it.protocol == Protocol::SaslPlaintext)
         }
+        "sasl.oauthbearer.jwks.ca.location" => ("fetches its keys over HTTPS", |it| {
+            let tokens = it.security.sasl.as_ref().and_then(|sasl| sasl.tokens.as_ref());
+            tokens.is_some_and(|tokens| {
+                matches!(&tokens.jwks, Location::Url(url) if url.scheme_str() == Some("https"))
+            })
+        }),
         _ if key.starts_with("sasl.oauthbearer.") => ("offers OAUTHBEARER", |it| {
             it.security.sasl.as_ref().is_some_and(|sasl| sasl.tokens.is_some())
         }),
