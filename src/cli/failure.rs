@@ -199,6 +199,8 @@ fn next_step_for(code: ErrorCode) -> Option<&'static str> {
         | ErrorCode::NotEnoughReplicas
         | ErrorCode::NotEnoughReplicasAfterAppend
         | ErrorCode::LeaderNotAvailable
+        | ErrorCode::NotLeaderOrFollower
+        | ErrorCode::OffsetNotAvailable
         | ErrorCode::BrokerNotAvailable
         | ErrorCode::KafkaStorageError => "purlin cluster health",
         _ => return None,

@@ -93,6 +93,8 @@ fn a_survivor_of_three_serves_what_it_holds_and_says_so() {
         assert_eq!(node.direct().write(topic, "x"), Err(ErrorCode::NotLeaderOrFollower));
     }
     assert_eq!(established.write("led", "x"), Err(ErrorCode::NotLeaderOrFollower));
+    let refusal = run(node, "topic delete-records all --before 1").all();
+    assert!(refusal.contains("no records were deleted: that needs a controller"), "{refusal}");
     consume(node, "all --offset -1", "three\n");
     consume(node, "all --offset 1 --isolation-level read_uncommitted", "two\nthree\n");
     consume(node, "all --offset @0", RECORDS);

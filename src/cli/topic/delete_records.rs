@@ -5,10 +5,11 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::selection::{self, Selection};
 use crate::cli::text::start_at;
-use crate::client::Admin;
+use crate::client::{Admin, Error};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use serde::Serialize;
+use std::sync::Arc;
 
 /// Flags of `topic delete-records`.
 #[derive(Debug, clap::Args)]
@@ -47,12 +48,22 @@ struct Row {
 pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
     let before = start_at(&args.before, SystemClock.now())
         .map_err(|why| Failure::Usage(format!("--before: {why}")))?;
-    let admin = Admin::new(args.connect.cluster().await?);
+    let cluster = args.connect.cluster().await?;
+    let admin = Admin::new(Arc::clone(&cluster));
     // Every position is resolved first, so that a mistake in one deletes nothing.
     let mut plan = Vec::new();
     for (topic, partitions) in selection::resolve(&admin, &args.topics).await? {
-        let offsets = admin.find_offsets(&topic, &partitions, before).await?;
-        plan.push((admin.offsets(&topic).await?, offsets, topic));
+        if partitions.iter().any(|partition| cluster.is_read_only(&topic, *partition)) {
+            return Err(no_quorum());
+        }
+        let found = async {
+            let offsets = admin.find_offsets(&topic, &partitions, before).await?;
+            Ok((admin.offsets(&topic).await?, offsets))
+        };
+        match found.await {
+            Ok((ranges, offsets)) => plan.push((ranges, offsets, topic)),
+            Err(error) => return Err(lookup_failure(&admin, error).await),
+        }
     }
     let (mut rows, mut failure) = (Vec::new(), None);
     for (ranges, offsets, topic) in plan {
@@ -81,4 +92,23 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
     }
     args.output.rows(&["topic", "partition", "from", "to", "deleted"], &rows)?;
     failure.map_or(Ok(()), Err)
+}
+
+fn no_quorum() -> Failure {
+    Failure::new(
+        "no records were deleted: that needs a controller, and no majority of the metadata voters \
+         is reachable",
+        "purlin cluster health, to see which nodes to start or reconnect; then run this again",
+    )
+}
+
+/// A lost quorum shows in a lookup only as a leader that is unreachable or has no offset.
+async fn lookup_failure(admin: &Admin, error: Error) -> Failure {
+    if !error.is_retriable() {
+        return error.into();
+    }
+    if admin.health().await.is_ok_and(|health| health.controller.is_none()) {
+        return no_quorum();
+    }
+    Failure::new(format!("no records were deleted: {error}"), "purlin cluster health")
 }
