@@ -109,3 +109,19 @@ fn a_record_that_is_too_large_for_its_topic_says_which_setting_to_raise() {
     let back = finish(&mut purlin(&broker, &["consume", "small", "-e"])).stdout;
     assert!(back == b"twenty bytes of text\n".repeat(400), "{} bytes", back.len());
 }
+
+#[test]
+fn a_remote_location_never_becomes_a_backup_directory() {
+    let folder = scratch("errors-");
+    let verify = |place: &str| {
+        let mut command = purlin_at("127.0.0.1:1", &["cluster", "backup", "--verify", place]);
+        finish(command.current_dir(folder.path())).all()
+    };
+    for place in ["ops@host:/backups", "s3:bucket/prod", "sftp:ops@host:backups"] {
+        assert!(verify(place).contains("is a URL"), "{place}");
+    }
+    std::fs::create_dir(folder.path().join("s3:old")).expect("a directory");
+    for place in ["s3:old", "prod@12:30/a"] {
+        assert!(verify(place).contains("there is no backup"), "{place}");
+    }
+}

@@ -42,6 +42,7 @@ pub(in crate::cli) struct BackupArgs {
 
 /// Refuses a URL, which would otherwise become a directory such as `s3:/bucket`.
 pub(super) fn local_directory() -> impl TypedValueParser<Value = PathBuf> {
+    const STORES: [&str; 7] = ["s3", "gs", "b2", "azure", "swift", "sftp", "rclone"];
     PathBufValueParser::new().try_map(|path| {
         let text = path.to_string_lossy().into_owned();
         // `s3:/bucket` is what remains of a URL after a tool has normalised it as a path.
@@ -50,11 +51,16 @@ pub(super) fn local_directory() -> impl TypedValueParser<Value = PathBuf> {
             scheme.starts_with(|letter: char| letter.is_ascii_alphabetic())
                 && scheme.chars().all(|it| it.is_ascii_alphanumeric() || "+-.:".contains(it))
         };
-        match scheme.filter(is_scheme) {
-            Some(_) => Err("this is a URL, and a backup is a local directory; mount the store or \
-                            copy the directory, or begin a local path with ./"),
-            None => Ok(path),
+        // The forms of scp and restic. Earlier releases made such a directory, which still opens.
+        let first = text.trim_start().split('/').next().and_then(|first| first.split_once(':'));
+        let is_remote = first.is_some_and(|(place, _)| {
+            STORES.contains(&place) || (place.contains('@') && scheme == Some(place))
+        });
+        if scheme.filter(is_scheme).is_some() || (is_remote && !path.exists()) {
+            return Err("this is a URL, and a backup is a local directory; mount the store or \
+                        copy the directory, or begin a local path with ./");
         }
+        Ok(path)
     })
 }
 
