@@ -114,7 +114,13 @@ fn a_fetch_session_tells_a_deleted_topic_from_a_recreated_one() {
     let mut client = Client::shared();
     let topic = client.create("session", 1, &[]);
     let full = FetchRequest { session_epoch: 0, ..fetch_request(&topic, 0) };
-    let session_id = client.call(&full, 13).session_id;
+    let ignored = vec![purlin::protocol::messages::fetch::ForgottenTopic {
+        topic_id: full.topics[0].topic_id,
+        partitions: vec![PartitionIndex(0)],
+        ..Default::default()
+    }];
+    let opening = FetchRequest { forgotten_topics_data: ignored, ..full.clone() };
+    let session_id = client.call(&opening, 13).session_id;
     let next = |session_epoch| FetchRequest {
         session_id,
         session_epoch,

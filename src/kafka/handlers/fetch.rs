@@ -83,8 +83,8 @@ fn note_names(broker: &Broker, request: &FetchRequest, plan: &Plan) {
             plan.watch.note_name((TopicRef::Id(topic.topic_id), partition.partition), &known.name);
         }
     }
-    // A request may add and forget the same partition.
-    for topic in &request.forgotten_topics_data {
+    // An incremental request may add and forget the same partition. A full one forgets nothing.
+    for topic in request.forgotten_topics_data.iter().filter(|_| request.session_epoch > 0) {
         for index in &topic.partitions {
             plan.watch.forget(&(TopicRef::Id(topic.topic_id), *index));
         }
