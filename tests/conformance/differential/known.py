@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable
 
-from pair import Difference
+from pair import Difference, values
 
 #: By name, and by id.
 UNKNOWN_TOPIC = {3, 100}
@@ -24,6 +24,7 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
     "Several faults in one request": lambda one: (
         codes(one, "Produce", UNKNOWN_TOPIC | DENIED, {21})
         or codes(one, "TxnOffsetCommit", UNKNOWN_TOPIC, {47, 48, 90, 120})
+        or codes(one, "OffsetCommit", {12}, {22, 113})
         or codes(one, "IncrementalAlterConfigs", {40}, {42})
         or (one.api.endswith(("AlterConfigs", "Topics", "Partitions")) and codes(one, one.api, {42}, DENIED))
         or (one.path.endswith("+]") and one.kafka is None and one.purlin.get("ErrorCode") in DENIED)
@@ -40,11 +41,19 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
     "Classic members after another member leaves a KIP-848 group": lambda one: (
         one.request.get("GroupId", "").startswith("Mixed") and codes(one, "Heartbeat", {0}, {27})
     ),
+    "Assignments of a group that has just become classic": lambda one: (
+        one.path.startswith(".Groups[Mixed")
+        and one.path.endswith(".MemberAssignment")
+        and "PreparingRebalance" in values(one.response, "GroupState")
+    ),
     "Aborted transactions in a Fetch response": lambda one: (
         ".AbortedTransactions[" in one.path
         and one.purlin is None
         and one.kafka["FirstOffset"] > 0
         and "'PartitionMaxBytes': 1}" in str(one.request)
+    ),
+    "ListOffsets by time meets a record above `max.decompressed.message.bytes`": lambda one: (
+        codes(one, "ListOffsets", {87}, {0}) and next(values(one.request, "Timestamp")) not in (-1, -2, -4, -5)
     ),
     "Timestamp in the response to a duplicate batch": lambda one: (
         one.path.endswith("LogAppendTimeMs") and one.purlin == -1 and "ProducerId" in str(one.request)

@@ -38,6 +38,8 @@ class Difference:
     kafka: Any
     purlin: Any
     epoch_lead: int
+    #: All of Kafka's response.
+    response: Message
 
     def __str__(self) -> str:
         values = f"Kafka {self.kafka!r:.300}, Purlin {self.purlin!r:.300}"
@@ -187,7 +189,7 @@ class Pair:
 
     def differences(self, sent: Sent, kafka: Message, purlin: Message) -> list[Difference]:
         found = list(self.compare(kafka, purlin, ""))
-        return [Difference(sent.api, sent.version, sent.request, *one, self.epoch_lead or 0) for one in found]
+        return [Difference(sent.api, sent.version, sent.request, *one, self.epoch_lead or 0, kafka) for one in found]
 
     def judge(self, sent: Sent, kafka: Message, purlin: Message) -> Message:
         """Fails on a difference that is not documented, and returns Kafka's response."""

@@ -98,10 +98,16 @@ class Sequence:
         request = {"ReplicaId": self.mostly(-1, -2), "IsolationLevel": self.pick(0, 1), "Topics": topics}
         self.call("ListOffsets", request, oldest)
 
+    def has_group(self) -> bool:
+        return self.name in values(self.pair.clients[1].call("ListGroups", 4, {}), "GroupId")
+
     def offsets(self) -> list[Message]:
         topic, topic_id, partition = self.place()
         offset = {"PartitionIndex": partition, "CommittedOffset": self.random.randrange(100)}
         offset["CommittedMetadata"] = self.mostly("note", None, "x" * 4097)
+        # In Kafka, a first commit that fails for its size still creates the group.
+        if offset["CommittedMetadata"] not in ("note", None) and not self.has_group():
+            offset["CommittedMetadata"] = "x" * 4096
         return [{"Name": topic, "TopicId": topic_id, "Partitions": [offset]}]
 
     def fetch_offsets(self) -> None:
@@ -375,6 +381,7 @@ class Transactions(Sequence):
     """The protocol in which the client adds partitions."""
 
     produce_versions, end_versions, commit_versions = (3, 11), (0, 4), (0, 4)
+    ends_epoch = False
 
     def steps(self) -> list[Callable[[], Any]]:
         self.create(self.name, 2, {})
@@ -398,8 +405,12 @@ class Transactions(Sequence):
         request = {"TransactionalId": self.name, "TransactionTimeoutMs": self.mostly(600_000, 0, 10**8)}
         if self.producer >= 0 and self.pick(False, True):
             request |= self.identity()
+            described = self.call("DescribeTransactions", {"TransactionalIds": [self.name]}, on=self.pair.clients)
+            [state] = values(described, "TransactionState")
+            # Only Kafka takes the previous epoch for a retry after a transaction in the current one.
+            is_late = request["ProducerEpoch"] < self.epoch and state != "Empty" and not self.ends_epoch
             # With a wrong epoch, only Kafka aborts the open transaction.
-            if "Ongoing" in values(self.call("DescribeTransactions", {"TransactionalIds": [self.name]}), "State"):
+            if is_late or state == "Ongoing":
                 request["ProducerEpoch"] = self.epoch
         for _ in range(2):
             response = self.call("InitProducerId", request, 3 if "ProducerId" in request else 0)
@@ -422,7 +433,9 @@ class Transactions(Sequence):
             self.add_partition(place)
         key = place[2], identity["ProducerEpoch"]
         batch = {"Rows": [(self.now, b"key", b"value")], "Attributes": TRANSACTIONAL}
-        batch |= {"ProducerId": self.producer, "ProducerEpoch": key[1], "Sequence": self.sequences.get(key, 0)}
+        # Kafka remembers the sequence of a batch with a wrong epoch, and then refuses higher ones.
+        sequence = self.sequences.get(key, 0) if key[1] == self.epoch else 1000
+        batch |= {"ProducerId": self.producer, "ProducerEpoch": key[1], "Sequence": sequence}
         if succeeded(self.send(batch, place, *self.produce_versions, TransactionalId=self.name)):
             self.sequences[key] = batch["Sequence"] + 1
 
@@ -451,6 +464,7 @@ class TransactionsV2(Transactions):
     """KIP-890: the broker adds partitions, and every end raises the epoch."""
 
     produce_versions, end_versions, commit_versions = (12, 99), (5, 99), (5, 99)
+    ends_epoch = True
 
     def add_partition(self, place: tuple[str, bytes, int]) -> None:
         pass
