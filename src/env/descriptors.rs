@@ -25,7 +25,7 @@ pub fn raise_limit() -> Option<u64> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Shares {
     limit: usize,
-    /// Cached files of sealed segments.
+    /// Cached files of sealed segments. Clients always leave this many descriptors to the logs.
     pub(crate) sealed_segments: usize,
     /// Connections from other nodes. As many again are set aside for connections to them.
     pub(crate) rpc: usize,
@@ -49,11 +49,15 @@ impl Shares {
         }
     }
 
-    /// Client connections: the rest, after one active segment for each partition. A few always
-    /// remain, so that an operator can still delete topics.
-    pub(crate) fn clients(self, partitions: usize) -> usize {
+    /// What log files and client connections share. Files use what the connections leave.
+    pub(crate) fn files_and_clients(self) -> usize {
+        self.sealed_segments + self.clients()
+    }
+
+    /// Client connections: the rest, however many partitions there are.
+    pub(crate) fn clients(self) -> usize {
         let working = (self.limit / 6).min(WORKING_DESCRIPTORS_MAX);
-        let others = self.sealed_segments + 2 * self.rpc + self.admin + working + partitions;
+        let others = self.sealed_segments + 2 * self.rpc + self.admin + working;
         self.limit.saturating_sub(others).max(self.limit / 32)
     }
 }
@@ -64,9 +68,9 @@ mod tests {
 
     #[test]
     fn clients_get_what_the_other_uses_leave() {
-        let clients = [0, 100, 900].map(|partitions| Shares::of(1_024).clients(partitions));
-        assert_eq!(clients, [582, 482, 32]);
-        assert!(Shares::of(20_000).clients(4_000) > crate::limits::CLIENT_CONNECTIONS_MAX_DEFAULT);
+        let shares = Shares::of(1_024);
+        assert_eq!((shares.clients(), shares.files_and_clients()), (582, 710));
+        assert!(Shares::of(20_000).clients() > crate::limits::CLIENT_CONNECTIONS_MAX_DEFAULT);
     }
 
     #[test]

@@ -22,6 +22,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::SystemTime;
 
 /// How [`Disk::open`] treats what is there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +55,15 @@ pub struct DiskSpace {
     pub total_bytes: u64,
     /// What an unprivileged process may still use.
     pub available_bytes: u64,
+}
+
+/// Tells a file from another one that takes its name later.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FileIdentity {
+    device: u64,
+    inode: u64,
+    /// File systems reuse the inode numbers of removed files.
+    created: Option<SystemTime>,
 }
 
 /// A file system.
@@ -166,6 +176,14 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// # Errors
     /// Those of the file system.
     fn has_name(&self) -> io::Result<bool>;
+
+    /// What tells this file from all others; `None` where the disk does not know.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    fn identity(&self) -> io::Result<Option<FileIdentity>> {
+        Ok(None)
+    }
 
     /// Cuts or grows (with zeros) the file to `length` bytes.
     ///
@@ -341,6 +359,15 @@ impl DiskFile for RealFile {
 
     fn has_name(&self) -> io::Result<bool> {
         Ok(self.0.metadata()?.nlink() > 0)
+    }
+
+    fn identity(&self) -> io::Result<Option<FileIdentity>> {
+        let file = self.0.metadata()?;
+        Ok(Some(FileIdentity {
+            device: file.dev(),
+            inode: file.ino(),
+            created: file.created().ok(),
+        }))
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {

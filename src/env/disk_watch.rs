@@ -1,6 +1,6 @@
 //! A disk wrapper that shows how long operations take, including those that never return.
 
-use super::disk::{DirEntry, Disk, DiskFile, DiskSpace, OpenMode};
+use super::disk::{DirEntry, Disk, DiskFile, DiskSpace, FileIdentity, OpenMode};
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -162,6 +162,10 @@ impl DiskFile for Watched<dyn DiskFile> {
 
     fn has_name(&self) -> io::Result<bool> {
         self.inner.has_name()
+    }
+
+    fn identity(&self) -> io::Result<Option<FileIdentity>> {
+        self.inner.identity()
     }
 
     fn set_aside(&self, bytes: Range<u64>) {

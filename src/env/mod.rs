@@ -16,6 +16,7 @@ pub mod descriptors;
 pub mod disk;
 pub mod disk_memory;
 pub(crate) mod disk_watch;
+pub(crate) mod file_cache;
 pub mod lock;
 pub(crate) mod loggers;
 pub mod memory;

@@ -1,4 +1,4 @@
-//! Bounds of log recovery, quarantine, scrubbing and repair.
+//! Bounds of a node's logs: their number, open files, recovery, quarantine, scrubbing and repair.
 
 /// Bytes in a node's quarantine. The first bytes of a larger range are kept.
 pub(crate) const QUARANTINE_BYTES_MAX: u64 = 256 * 1024 * 1024;
@@ -50,3 +50,21 @@ pub(crate) const READ_ERROR_LOGS_MAX: usize = 1024;
 
 /// Bytes above the high watermark that a replica verifies before it reports for an election.
 pub(crate) const ELECTION_VERIFY_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// Replicas on one node. Applying a reassignment checks it, so a change needs a metadata version.
+pub(crate) const NODE_PARTITIONS_MAX: usize = 100_000;
+
+/// Files that are closed at once when the descriptors are used up.
+pub(crate) const CLOSE_BATCH_FILES_MAX: usize = 128;
+
+/// Threads that sync the files of such a batch.
+pub(crate) const CLOSE_THREADS: usize = 8;
+
+/// How long a new connection waits for files to be closed.
+pub(crate) const DESCRIPTOR_WAIT_MS: u64 = 1_000;
+
+/// Partitions that a periodic task looks at in its usual interval. More stretch the interval.
+pub(crate) const SWEEP_PARTITIONS: u64 = 2_000;
+
+/// The factor by which such an interval grows at most.
+pub(crate) const SWEEP_STRETCH_MAX: u64 = 10;

@@ -91,6 +91,10 @@ impl<E: Entry> Column<E> {
         }
     }
 
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     /// The last waiting entry that fits.
     pub(super) fn last_waiting(&self, fits: impl Fn(E) -> bool) -> Option<E> {
         self.waiting.iter().copied().rfind(|entry| fits(*entry))

@@ -65,7 +65,7 @@ pub(super) fn is_shortage(error: &io::Error) -> bool {
         .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
-/// Whether a file could not be opened for lack of descriptors. No write or sync fails that way.
+/// Whether a file could not be opened for lack of descriptors. The operation has done nothing.
 pub(super) fn is_descriptor_shortage(error: &io::Error) -> bool {
     use rustix::io::Errno;
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))

@@ -152,11 +152,11 @@ impl Log {
     ///
     /// # Errors
     /// [`Error::Failed`] when the sync failed: the log then takes no more writes, for good.
-    /// [`Error::Io`] when there was no file descriptor to sync the directory with: flush again.
+    /// [`Error::Io`] when there was no file descriptor for a sync: flush again.
     pub fn finish_flush(&mut self, job: FlushJob, result: io::Result<()>) -> Result<Offset, Error> {
         let limit = self.flush_limit.take().unwrap_or(Offset::ZERO);
         if result.as_ref().is_err_and(is_descriptor_shortage) {
-            // The files were open already, and are synced.
+            self.unsynced_files.extend(job.files);
             self.names_changed = true;
             return result.map(|()| self.flushed).map_err(Error::io(&self.dir));
         }

@@ -57,7 +57,11 @@ impl Log {
     /// Those of the disk.
     pub fn start_checkpoint(&mut self) -> Result<Option<CheckpointJob>, Error> {
         self.check_failure()?;
-        self.active().write_waiting();
+        let active = self.active();
+        // An idle log opens no file.
+        if active.positions.has_waiting() || active.times.has_waiting() {
+            active.write_waiting();
+        }
         self.settle_damage()?;
         self.repair_indexes()?;
         self.update_txn_checksums();

@@ -46,6 +46,7 @@ mod placeholder;
 mod producers;
 mod quarantine;
 mod read;
+mod read_only;
 mod rebuild;
 mod records;
 mod recover;

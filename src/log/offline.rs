@@ -8,6 +8,7 @@ use super::durable::{Durable, Key, key_of};
 use super::error::Error;
 use super::files::{FileKind, copy_range, parse_name, path_of};
 use super::open::{Listing, is_set_aside};
+use super::read_only::ReadOnly;
 use super::shared::Shared;
 use super::survey::{Action, Evidence, Redundancy, Survey};
 use super::unreadable::BadBlocks;
@@ -239,7 +240,8 @@ fn inspect(
     {
         listing.bases.insert(place, base);
     }
-    let overlay = overlay.map(|one| (one.path.clone(), Arc::new(one) as Arc<dyn DiskFile>));
+    let overlay =
+        overlay.map(|one| (one.path.clone(), Arc::new(ReadOnly(one)) as Arc<dyn DiskFile>));
     let mut unreadable = Vec::new();
     let recorded_start = super::open::recorded_start(hints, durable);
     let first = listing.bases.first().copied().unwrap_or(recorded_start);

@@ -214,8 +214,21 @@ impl ReadPlan {
                     entry.offset <= self.from
                 })
             });
-            if let Some(bytes) = self.read_view(view, entry)? {
-                return Ok(bytes);
+            match self.read_view(view, entry) {
+                Ok(None) => {}
+                Ok(Some(bytes)) => return Ok(bytes),
+                Err(Error::Io { path, source })
+                    if source.kind() == io::ErrorKind::NotFound
+                        && !view.files.is_leaving.load(Ordering::Acquire) =>
+                {
+                    let offset = self.from.max(view.extent.base);
+                    return Err(Error::Corrupt {
+                        offset,
+                        path,
+                        what: "the file is missing".to_owned(),
+                    });
+                }
+                Err(error) => return Err(error),
             }
         }
         Ok(Bytes::new())
@@ -226,18 +239,7 @@ impl ReadPlan {
         let path = || view.files.path(FileKind::Log);
         let io = |source| Error::Io { path: path(), source };
         let corrupt = |offset, what| Error::Corrupt { offset, path: path(), what };
-        let file = match view.files.log() {
-            Err(error)
-                if error.kind() == io::ErrorKind::NotFound
-                    && !view.files.is_leaving.load(Ordering::Acquire) =>
-            {
-                return Err(corrupt(
-                    self.from.max(view.extent.base),
-                    "the file is missing".to_owned(),
-                ));
-            }
-            opened => opened.map_err(io)?,
-        };
+        let file = view.files.log().map_err(io)?;
         let mut window = Window::new(&*file, view.extent.size);
         let mut start = (0, view.extent.base);
         if let Some(entry) = entry {

@@ -12,7 +12,7 @@
 //! - Nobody reads beyond [`Segment::size`], so what lies in the room is never taken for a batch.
 
 use super::append::is_full;
-use super::error::Error;
+use super::error::{Error, is_descriptor_shortage};
 use super::scan::{Scanner, Step};
 use super::segment::Segment;
 use crate::env::disk::DiskFile;
@@ -37,6 +37,9 @@ impl Segment {
         let file = self.files.log_for_writing()?;
         self.set_blocks_aside(&*file, bytes.len() as u64);
         let written = file.write_all_at(bytes, self.size);
+        if written.as_ref().is_err_and(is_descriptor_shortage) {
+            return written;
+        }
         let Err(error) =
             written.and_then(|()| self.make_room(&*file, bytes.len() as u64, wants_room))
         else {

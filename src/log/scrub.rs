@@ -50,6 +50,7 @@ impl ScrubJob {
     /// Reads the segment. `pace` is told the bytes read; it may wait, or cancel by returning false.
     pub(crate) fn run(&mut self, pace: &mut dyn FnMut(u64) -> bool) -> Result<(), Error> {
         let path = self.files.path(FileKind::Log);
+        self.files.forget_if_lost();
         let file = match self.files.log() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let Extent { base, end, .. } = self.extent;

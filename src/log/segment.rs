@@ -284,6 +284,7 @@ impl Segment {
 
     /// Builds the indexes anew from the intact batches.
     pub(super) fn rebuild_indexes(&mut self, interval: u64) -> Result<(), Error> {
+        self.files.forget_cached();
         let file = self.files.log().map_err(self.io())?;
         let mut walker = self.walk(&*file, 0)?;
         let mut found = Indexed::default();

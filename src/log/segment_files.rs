@@ -206,6 +206,20 @@ impl SegmentFiles {
         self.shared.open_files.forget(self.id);
     }
 
+    /// Drops the handles if the log file was removed or replaced while it had no descriptor, so
+    /// that the next use finds what has the name now.
+    pub(super) fn forget_if_lost(&self) {
+        let found = self.log().and_then(|file| file.has_name());
+        if found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            self.close();
+        }
+    }
+
+    /// Drops the cached handles, whose files may have been removed.
+    pub(super) fn forget_cached(&self) {
+        self.shared.open_files.forget(self.id);
+    }
+
     /// Notes that the indexes contradict the log; they are rebuilt when there is time.
     pub(super) fn distrust(&self, why: &str) {
         if !self.suspect.swap(true, Ordering::Relaxed) {

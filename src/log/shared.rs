@@ -219,6 +219,11 @@ impl Shared {
         assigned: impl Fn(TopicId, PartitionIndex) -> bool,
     ) -> Result<(), Error> {
         self.durable.retain(|(topic, partition)| assigned(topic, partition))?;
+        self.sync_all_durable_offsets()
+    }
+
+    /// Syncs `durable-offsets` with all its entries.
+    pub(crate) fn sync_all_durable_offsets(&self) -> Result<(), Error> {
         self.durable.sync_if_dirty()
     }
 

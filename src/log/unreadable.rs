@@ -6,6 +6,7 @@
 //! Invariant: the error may be temporary, so an unreadable range never gets a placeholder.
 
 use super::error::is_shortage;
+use super::read_only::{ReadOnly, View};
 use crate::env::disk::DiskFile;
 use crate::limits::storage::{BAD_BLOCK_BYTES, BAD_RANGES_MAX, READ_ERROR_LOGS_MAX};
 use std::collections::BTreeSet;
@@ -54,7 +55,7 @@ impl BadBlocks {
 
     /// A read-only view of `file` that records its bad blocks here.
     pub(super) fn around(self: &Arc<Self>, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(Tolerant { file: Some(file), bad: Arc::clone(self) })
+        Arc::new(ReadOnly(Tolerant { file: Some(file), bad: Arc::clone(self) }))
     }
 
     /// As [`Self::around`]. If the device failed the open, every block is bad.
@@ -64,7 +65,7 @@ impl BadBlocks {
     ) -> io::Result<Arc<dyn DiskFile>> {
         match opened {
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => {
-                Ok(Arc::new(Tolerant { file: None, bad: Arc::clone(self) }))
+                Ok(Arc::new(ReadOnly(Tolerant { file: None, bad: Arc::clone(self) })))
             }
             opened => Ok(self.around(opened?)),
         }
@@ -140,7 +141,7 @@ impl Tolerant {
             match self.file().and_then(|file| file.read_at(block, at)) {
                 Ok(count) if count < block.len() => return Ok((at - position) as usize + count),
                 Ok(_) => {}
-                Err(error) if is_shortage(&error) => return Err(error),
+                Err(error) if !is_bad_block(&error) => return Err(error),
                 Err(_) => {
                     block.fill(0xff);
                     self.bad.add(at..upto);
@@ -152,14 +153,15 @@ impl Tolerant {
     }
 }
 
-fn read_only() -> io::Result<()> {
-    Err(io::ErrorKind::ReadOnlyFilesystem.into())
+/// A file that cannot be reopened says nothing about the device.
+fn is_bad_block(error: &io::Error) -> bool {
+    !is_shortage(error) && error.kind() != io::ErrorKind::NotFound
 }
 
-impl DiskFile for Tolerant {
+impl View for Tolerant {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         match self.file().and_then(|file| file.read_at(buffer, position)) {
-            Err(error) if !is_shortage(&error) => {
+            Err(error) if is_bad_block(&error) => {
                 self.bad.errors.note(&self.bad.path, &error);
                 self.read_blocks(buffer, position)
             }
@@ -171,25 +173,7 @@ impl DiskFile for Tolerant {
         self.file()?.len()
     }
 
-    fn has_name(&self) -> io::Result<bool> {
-        self.file.as_ref().map_or(Ok(true), |file| file.has_name())
-    }
-
-    fn release_pages(&self, bytes: Range<u64>) {
-        if let Some(file) = &self.file {
-            file.release_pages(bytes);
-        }
-    }
-
-    fn write_all_at(&self, _: &[u8], _: u64) -> io::Result<()> {
-        read_only()
-    }
-
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        read_only()
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        read_only()
+    fn stored(&self) -> Option<&dyn DiskFile> {
+        self.file.as_deref()
     }
 }

@@ -21,8 +21,8 @@ const AT_ONCE: usize = 100;
 const DESCRIPTORS_BESIDE: u64 = 1000;
 const RSS_BESIDE_BYTES: u64 = 256 << 20;
 
-/// What a partition may take: two descriptors, as 10,000 of them have to fit in 20,000, and memory
-/// for what is kept of each, debug builds included.
+/// What a partition may take: two descriptors while there are enough, and memory for what is kept
+/// of each, debug builds included.
 const DESCRIPTORS_EACH: u64 = 2;
 const RSS_EACH_BYTES: u64 = 64 << 10;
 

@@ -16,6 +16,7 @@ mod appending;
 mod compacting;
 mod deleting;
 mod derived;
+mod descriptors;
 mod faults;
 mod files;
 mod flushing;

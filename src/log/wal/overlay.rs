@@ -4,6 +4,7 @@ use super::scan::{Stored, Stream};
 use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::log::durable::Durable;
 use crate::log::error::Error;
+use crate::log::read_only::View;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,11 +38,7 @@ fn end_of(entry: &Stored) -> u64 {
     entry.in_segment().end
 }
 
-fn read_only() -> io::Result<()> {
-    Err(io::ErrorKind::ReadOnlyFilesystem.into())
-}
-
-impl DiskFile for Overlay {
+impl View for Overlay {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let end = self.len()?.clamp(position, position + buffer.len() as u64);
         let buffer = &mut buffer[..(end - position) as usize];
@@ -63,19 +60,7 @@ impl DiskFile for Overlay {
         Ok(stored.max(self.entries.last().map_or(0, end_of)))
     }
 
-    fn has_name(&self) -> io::Result<bool> {
-        self.segment.as_ref().map_or(Ok(true), |file| file.has_name())
-    }
-
-    fn write_all_at(&self, _: &[u8], _: u64) -> io::Result<()> {
-        read_only()
-    }
-
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        read_only()
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        read_only()
+    fn stored(&self) -> Option<&dyn DiskFile> {
+        self.segment.as_deref()
     }
 }

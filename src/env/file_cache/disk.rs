@@ -1,0 +1,105 @@
+//! The wrapped disk, which keeps the cache's names current through renames and removals.
+
+use super::entry::Handle;
+use super::{FileCache, lock};
+use crate::env::disk::{DirEntry, Disk, DiskFile, DiskSpace, OpenMode};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+#[derive(Debug)]
+pub(super) struct CachedDisk {
+    pub(super) inner: Arc<dyn Disk>,
+    pub(super) cache: Arc<FileCache>,
+}
+
+impl CachedDisk {
+    /// Runs `change`, which removes what is at `target`, and moves `source` there if there is one.
+    fn replace(
+        &self,
+        target: &Path,
+        source: Option<&Path>,
+        change: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let doomed: Vec<_> = self.cache.registry().named(target).collect();
+        for entry in &doomed {
+            // Its readers go on, which takes a descriptor from now on.
+            entry.set_removed(true);
+            let _ = entry.with(&self.cache, |_| Ok(()));
+        }
+        let mut entries = doomed.clone();
+        if let Some(source) = source {
+            entries.extend(self.cache.registry().named(source));
+        }
+        entries.sort_unstable_by_key(|entry| entry.id);
+        entries.dedup_by_key(|entry| entry.id);
+        let mut names: Vec<_> = entries.iter().map(|entry| (entry, lock(&entry.name))).collect();
+        if let Err(error) = change() {
+            doomed.iter().for_each(|entry| entry.set_removed(false));
+            return Err(error);
+        }
+        let mut registry = self.cache.registry();
+        for (entry, name) in &mut names {
+            let Some(old) = name.take() else { continue };
+            **name = match source.and_then(|source| old.strip_prefix(source).ok()) {
+                Some(below) => Some(Arc::from(target.iter().chain(below).collect::<PathBuf>())),
+                None if old.starts_with(target) => None,
+                // Another thread has renamed it meanwhile.
+                None => Some(Arc::clone(&old)),
+            };
+            entry.set_removed(name.is_none());
+            registry.by_name.remove(&(old, entry.id));
+            if let Some(new) = &**name {
+                registry.by_name.insert((Arc::clone(new), entry.id), Arc::clone(entry));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[warn(clippy::missing_trait_methods, reason = "a default would bypass the wrapped disk")]
+impl Disk for CachedDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(Handle::open(&self.cache, &self.inner, path, mode)?))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.replace(to, Some(from), || self.inner.rename(from, to))
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.replace(path, None, || self.inner.remove_file(path))
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.replace(path, None, || self.inner.remove_dir_all(path))
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.inner.create_dir_all(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.inner.list(path)
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        self.inner.exists(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.inner.sync_dir(path)
+    }
+
+    fn sync_file_system(&self, path: &Path) -> io::Result<bool> {
+        self.inner.sync_file_system(path)
+    }
+
+    fn watch_file_system(&self, path: &Path) -> io::Result<()> {
+        self.inner.watch_file_system(path)
+    }
+
+    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+        self.inner.space(path)
+    }
+}

@@ -1,0 +1,263 @@
+//! One file of the cache: its descriptor, its current name, and whether it needs a sync.
+
+use super::{FileCache, lock};
+use crate::env::disk::{Disk, DiskFile, FileIdentity, OpenMode};
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::{fmt, ops::Range};
+
+pub(super) struct Entry {
+    pub(super) id: u64,
+    disk: Arc<dyn Disk>,
+    /// For reopening, so it never creates or truncates.
+    mode: OpenMode,
+    /// Locked for reading during every operation, so that none is in flight when it is closed.
+    file: RwLock<State>,
+    /// `None` once it is removed. Locked while the name is opened or changed.
+    pub(super) name: Mutex<Option<Arc<Path>>>,
+    /// Set from just before a removal.
+    is_removed: AtomicBool,
+    /// Changed only under the registry's lock.
+    is_dropped: AtomicBool,
+    last_used: AtomicU64,
+    /// Completed writes, and how many of them a sync has covered.
+    writes: AtomicU64,
+    synced: AtomicU64,
+    /// The error of a sync before closing, which the owner has not seen.
+    failure: OnceLock<(io::ErrorKind, String)>,
+}
+
+enum State {
+    Open(Arc<dyn DiskFile>),
+    Closed(Option<FileIdentity>),
+}
+
+impl fmt::Debug for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Entry({})", self.id)
+    }
+}
+
+fn gone() -> io::Error {
+    io::Error::new(io::ErrorKind::NotFound, "the file was removed or replaced")
+}
+
+impl Entry {
+    pub(super) fn is_dirty(&self) -> bool {
+        self.synced.load(Ordering::Acquire) < self.writes.load(Ordering::Acquire)
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_removed(&self, is_removed: bool) {
+        self.is_removed.store(is_removed, Ordering::Relaxed);
+    }
+
+    pub(super) fn last_used(&self) -> u64 {
+        self.last_used.load(Ordering::Relaxed)
+    }
+
+    fn touch(&self, cache: &FileCache) {
+        self.last_used.store(cache.clock.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
+
+    /// Runs `operation` on the file, which is reopened if necessary.
+    pub(super) fn with<T>(
+        self: &Arc<Self>,
+        cache: &FileCache,
+        operation: impl FnOnce(&dyn DiskFile) -> io::Result<T>,
+    ) -> io::Result<T> {
+        self.touch(cache);
+        if let State::Open(file) = &*self.file.read().unwrap_or_else(PoisonError::into_inner) {
+            return operation(&**file);
+        }
+        cache.make_room();
+        let mut state = self.file.write().unwrap_or_else(PoisonError::into_inner);
+        let file = match &*state {
+            State::Open(file) => Arc::clone(file),
+            State::Closed(identity) => {
+                let file = cache.retrying(|| self.reopen(*identity))?;
+                *state = State::Open(Arc::clone(&file));
+                cache.clock.fetch_add(1, Ordering::Relaxed);
+                cache.reopens.fetch_add(1, Ordering::Relaxed);
+                self.register(cache);
+                file
+            }
+        };
+        // Still under the lock, or the file could be closed again before its first use.
+        operation(&*file)
+    }
+
+    fn reopen(&self, identity: Option<FileIdentity>) -> io::Result<Arc<dyn DiskFile>> {
+        let name = lock(&self.name);
+        let file = self.disk.open(name.as_deref().ok_or_else(gone)?, self.mode)?;
+        if file.identity()? == identity { Ok(file) } else { Err(gone()) }
+    }
+
+    fn register(self: &Arc<Self>, cache: &FileCache) {
+        self.touch(cache);
+        let mut registry = cache.registry();
+        if !self.is_dropped.load(Ordering::Relaxed) {
+            registry.open.insert(self.id, Arc::clone(self));
+        }
+    }
+
+    /// Closes a file that was taken as a victim, or else returns it to the open ones.
+    pub(super) fn close(self: &Arc<Self>, cache: &FileCache) -> bool {
+        let is_closed = self.try_close();
+        if !is_closed {
+            self.register(cache);
+        }
+        cache.registry().closing -= 1;
+        is_closed
+    }
+
+    fn try_close(&self) -> bool {
+        let Ok(mut state) = self.file.try_write() else { return false };
+        let State::Open(file) = &*state else { return true };
+        if !self.is_removed() && matches!(file.has_name(), Ok(false)) {
+            // Another program removed it. The scrub can restore it from this descriptor.
+            self.set_removed(true);
+            return false;
+        }
+        let Ok(identity) = file.identity() else { return false };
+        if self.is_dirty()
+            && let Err(error) = self.sync(&**file)
+        {
+            self.failure.get_or_init(|| (error.kind(), error.to_string()));
+        }
+        *state = State::Closed(identity);
+        true
+    }
+
+    fn sync(&self, file: &dyn DiskFile) -> io::Result<()> {
+        let writes = self.writes.load(Ordering::Acquire);
+        let result = file.sync_data();
+        self.synced.fetch_max(writes, Ordering::AcqRel);
+        result
+    }
+}
+
+/// What the owner of a cached file holds.
+#[derive(Debug)]
+pub(super) struct Handle {
+    entry: Arc<Entry>,
+    cache: Arc<FileCache>,
+}
+
+impl Handle {
+    pub(super) fn open(
+        cache: &Arc<FileCache>,
+        disk: &Arc<dyn Disk>,
+        path: &Path,
+        mode: OpenMode,
+    ) -> io::Result<Self> {
+        cache.make_room();
+        let file = cache.retrying(|| disk.open(path, mode))?;
+        let (id, name) = (cache.clock.fetch_add(1, Ordering::Relaxed), Arc::<Path>::from(path));
+        let entry = Arc::new(Entry {
+            id,
+            disk: Arc::clone(disk),
+            mode: if mode == OpenMode::Read { mode } else { OpenMode::Write },
+            file: RwLock::new(State::Open(file)),
+            name: Mutex::new(Some(Arc::clone(&name))),
+            is_removed: AtomicBool::new(false),
+            is_dropped: AtomicBool::new(false),
+            last_used: AtomicU64::new(id),
+            writes: AtomicU64::new(0),
+            synced: AtomicU64::new(0),
+            failure: OnceLock::new(),
+        });
+        let mut registry = cache.registry();
+        registry.by_name.insert((name, id), Arc::clone(&entry));
+        registry.open.insert(id, Arc::clone(&entry));
+        Ok(Self { entry, cache: Arc::clone(cache) })
+    }
+
+    fn with<T>(&self, operation: impl FnOnce(&dyn DiskFile) -> io::Result<T>) -> io::Result<T> {
+        self.entry.with(&self.cache, operation)
+    }
+
+    fn change(&self, change: impl FnOnce(&dyn DiskFile) -> io::Result<()>) -> io::Result<()> {
+        self.with(|file| {
+            let result = change(file);
+            // Afterwards, so that a sync that began during the write does not count for it.
+            self.entry.writes.fetch_add(1, Ordering::AcqRel);
+            result
+        })
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        let mut name = lock(&self.entry.name);
+        let mut registry = self.cache.registry();
+        self.entry.is_dropped.store(true, Ordering::Relaxed);
+        registry.open.remove(&self.entry.id);
+        if let Some(name) = name.take() {
+            registry.by_name.remove(&(name, self.entry.id));
+        }
+    }
+}
+
+#[warn(clippy::missing_trait_methods, reason = "a default would bypass the wrapped file")]
+impl DiskFile for Handle {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.with(|file| file.read_at(buffer, position))
+    }
+
+    fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.change(|file| file.write_all_at(bytes, position))
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.change(|file| file.set_len(length))
+    }
+
+    /// Reopens a closed file, because another handle may have written to it since.
+    fn sync_data(&self) -> io::Result<()> {
+        let synced = self.with(|file| Ok(self.entry.sync(file)));
+        if let Some((kind, why)) = self.entry.failure.get() {
+            return Err(io::Error::new(*kind, why.clone()));
+        }
+        match synced {
+            // It was synced when it was closed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            synced => synced?,
+        }
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.with(|file| file.len())
+    }
+
+    fn is_empty(&self) -> io::Result<bool> {
+        self.with(|file| file.is_empty())
+    }
+
+    fn has_name(&self) -> io::Result<bool> {
+        self.with(|file| file.has_name())
+    }
+
+    fn identity(&self) -> io::Result<Option<FileIdentity>> {
+        self.with(|file| file.identity())
+    }
+
+    fn set_aside(&self, bytes: Range<u64>) {
+        let _ = self.with(|file| {
+            file.set_aside(bytes);
+            Ok(())
+        });
+    }
+
+    fn release_pages(&self, bytes: Range<u64>) {
+        let _ = self.with(|file| {
+            file.release_pages(bytes);
+            Ok(())
+        });
+    }
+}

@@ -1,0 +1,129 @@
+//! Logs that outnumber their descriptors.
+
+use super::*;
+use crate::env::disk_memory::OpKind;
+use crate::env::file_cache::FileCache;
+use crate::types::version::{MetadataVersion, VersionGate};
+use std::io;
+
+struct Node {
+    room: Room,
+    cached: Arc<dyn Disk>,
+    shared: Arc<Shared>,
+}
+
+impl Node {
+    /// With two descriptors for all logs, and a write-ahead log.
+    fn start(room: Room, tail_bytes_max: usize) -> Self {
+        let disk: Arc<dyn Disk> = Arc::new(room.disk.clone());
+        let data = Path::new("/data");
+        let bounds = SharedBounds { tail_bytes_max, ..SharedBounds::default() };
+        let env = (Arc::clone(&disk), Arc::new(room.clock.clone()) as Arc<dyn Clock>);
+        let shared = Shared::with_bounds(Arc::clone(&disk), data, bounds)
+            .gated(VersionGate::new(MetadataVersion::LATEST))
+            .with_wal(env, (data, data), WalBounds::SIMULATED);
+        Self { room, cached: FileCache::new(Some(2)).wrap(disk), shared }
+    }
+
+    fn open(&self, index: usize) -> Log {
+        let hints = OpenHints {
+            topic_id: Some(TopicId([7; 16])),
+            shared: Some(Arc::clone(&self.shared)),
+            ..OpenHints::default()
+        };
+        let (dir, clock) = (format!("/data/t-{index}"), Arc::new(self.room.clock.clone()));
+        let (disk, config) = (Arc::clone(&self.cached), self.room.config.clone());
+        Log::open(disk, Path::new(&dir), config, clock, hints).expect("open").0
+    }
+
+    /// Closes every file of the logs.
+    fn take_descriptors(&self) {
+        let written = |number| {
+            let path = format!("/other-{number}");
+            let file = self.cached.open(Path::new(&path), OpenMode::CreateOrWrite).expect("open");
+            file.write_all_at(b"x", 0).expect("write");
+            file
+        };
+        drop((0..4).map(written).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn flushed_records_survive_a_power_loss_after_rolls_truncations_and_retention() {
+    for seed in 0..10 {
+        let node = Node::start(Room::new(), 1 << 20);
+        let mut logs: Vec<_> = (0..6).map(|index| node.open(index)).collect();
+        for round in 0..20 + seed {
+            logs.iter_mut().for_each(|log| drop(append(log, plain(3))));
+            for log in &mut logs {
+                match round {
+                    14 => drop(log.truncate_to(Offset(39)).expect("truncate")),
+                    18 => drop(log.raise_log_start(Offset(33)).expect("raise")),
+                    _ => {}
+                }
+                assert_eq!(flush(log), log.log_end_offset());
+            }
+        }
+        let expected: Vec<_> = (11..18 + seed as i64).map(|batch| 3 * batch).collect();
+        node.room.disk.crash(seed);
+        drop(logs);
+        let node = Node::start(node.room, 0);
+        for index in 0..6 {
+            let log = node.open(index);
+            assert_eq!((bases(&log), log.damage()), (expected.clone(), vec![]), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_write_back_error_of_a_closed_segment_keeps_the_write_ahead_log_and_fails_the_log() {
+    let node = Node::start(Room::new(), 1 << 20);
+    let mut log = node.open(0);
+    append(&mut log, plain(3));
+    assert_eq!(flush(&mut log), Offset(3));
+    node.room.disk.fail(OpKind::SyncData, "t-0/00000000000000000000.log", 0, io::ErrorKind::Other);
+    node.take_descriptors();
+    assert!(node.shared.checkpoint_wal().is_err());
+    assert!(log.start_flush().is_none() && log.failure().is_some());
+
+    node.room.disk.crash(1);
+    drop(log);
+    assert_eq!(bases(&Node::start(node.room, 0).open(0)), [0]);
+}
+
+#[test]
+fn a_segment_that_cannot_be_reopened_postpones_appends_and_syncs() {
+    for tail_bytes_max in [0, 1 << 20] {
+        let node = Node::start(Room::new(), tail_bytes_max);
+        let mut log = node.open(0);
+        append(&mut log, plain(3));
+        flush(&mut log);
+        append(&mut log, plain(3));
+        node.take_descriptors();
+        node.room.disk.limit_opens(Some(0));
+        let refused = log.append_as_leader(plain(1), LeaderEpoch(0), Origin::Client);
+        assert!(matches!(refused, Err(AppendError::DiskFull(_))), "{refused:?}");
+        assert!(log.flush_now().is_err_and(|error| error.is_descriptor_shortage()));
+        assert_eq!((log.flushed_offset(), log.failure()), (Offset(3), None));
+
+        node.room.disk.limit_opens(None);
+        append(&mut log, plain(3));
+        assert_eq!(flush(&mut log), Offset(9));
+        node.shared.checkpoint_wal().expect("checkpoint");
+    }
+}
+
+#[test]
+fn a_closed_segment_that_another_program_removes_is_reported_as_corrupt() {
+    let node = Node::start(Room::new(), 0);
+    let mut log = node.open(0);
+    append(&mut log, plain(3));
+    flush(&mut log);
+    node.take_descriptors();
+    node.room.disk.remove_file(&log_file(0)).expect("remove");
+    let read = log.read(Offset(0), ALL, 400, true).expect("plan").execute();
+    assert!(matches!(read, Err(Error::Corrupt { .. })), "{read:?}");
+    log.scrub_all().expect("scrub");
+    assert_eq!(log.damaged_from(), Some(Offset(0)));
+    assert_eq!(node.shared.logs_with_read_errors(), Vec::<String>::new());
+}
