@@ -1,5 +1,6 @@
 //! Adding partitions to topics.
 
+use super::capacity::Load;
 use super::command::{CreatePartitions, MorePartitions};
 use super::delta::Delta;
 use super::election::{self, Standings};
@@ -20,7 +21,7 @@ pub(super) fn create(
     delta: &mut Delta,
 ) -> Vec<TopicResult<()>> {
     let mut copy = state.clone();
-    let mut changes = Delta::default();
+    let (mut changes, mut load) = (Delta::default(), Load::default());
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     for topic in &command.topics {
         *seen.entry(topic.name.clone()).or_default() += 1;
@@ -33,7 +34,7 @@ pub(super) fn create(
             let outcome = if seen.get(&name).is_some_and(|count| *count > 1) {
                 Err(Refusal::new(RefusalKind::InvalidRequest, "Duplicate topic name."))
             } else {
-                create_one(&mut copy, more, &mut changes)
+                create_one(&mut copy, &mut load, more, &mut changes)
             };
             TopicResult { name, outcome }
         })
@@ -45,14 +46,20 @@ pub(super) fn create(
     results
 }
 
-fn create_one(state: &mut State, more: MorePartitions, delta: &mut Delta) -> Result<(), Refusal> {
+fn create_one(
+    state: &mut State,
+    load: &mut Load,
+    more: MorePartitions,
+    delta: &mut Delta,
+) -> Result<(), Refusal> {
     let Some(topic) = state.topic_by_name(&more.name).cloned() else {
         return Err(Refusal::new(
             RefusalKind::UnknownTopic,
             format!("there is no topic '{}'", more.name),
         ));
     };
-    let added = added_partitions(state, &topic, &more)?;
+    let added = added_partitions(state, load, &topic, &more)?;
+    load.add(state, &more.name, &added)?;
     append(state, &topic, added, delta);
     if more.assignments.is_some() {
         rebalance::pin_new(state, topic.id, topic.partition_count());
@@ -74,6 +81,7 @@ pub(super) fn append(state: &mut State, topic: &Topic, added: Vec<Partition>, de
 
 fn added_partitions(
     state: &State,
+    load: &mut Load,
     topic: &Topic,
     more: &MorePartitions,
 ) -> Result<Vec<Partition>, Refusal> {
@@ -103,21 +111,57 @@ fn added_partitions(
     let factor = topic.partitions.first().map_or(1, |first| first.target().len());
     match &more.assignments {
         Some(assignments) => assigned(state, assignments, additional, current, factor),
-        None => placed(state, topic.id, current, additional, factor),
+        None => {
+            let wanted = Wanted {
+                topic: &more.name,
+                id: topic.id,
+                first: current,
+                count: additional,
+                factor,
+            };
+            placed(state, load, &wanted)
+        }
     }
 }
 
-/// Partitions `first .. first + count` of a topic on replicas chosen by its id.
+/// Partitions `first .. first + count` of a topic.
+pub(super) struct Wanted<'a> {
+    pub(super) topic: &'a str,
+    pub(super) id: TopicId,
+    pub(super) first: usize,
+    pub(super) count: usize,
+    pub(super) factor: usize,
+}
+
+/// New partitions on replicas chosen by the topic's id, leaving out nodes that are too full.
 pub(super) fn placed(
     state: &State,
-    id: TopicId,
-    first: usize,
-    count: usize,
-    factor: usize,
+    load: &mut Load,
+    wanted: &Wanted<'_>,
 ) -> Result<Vec<Partition>, Refusal> {
-    let candidates = Candidate::all(state);
+    let mut candidates = Candidate::all(state);
+    loop {
+        let partitions = placed_on(state, &candidates, wanted)?;
+        let overloaded = load.overloaded(state, wanted.topic, &partitions);
+        let Some(refusal) = overloaded.values().next() else { return Ok(partitions) };
+        candidates.retain(|node| {
+            !overloaded.contains_key(&node.id)
+                && state.is_active(node.id)
+                && !state.is_draining(node.id)
+        });
+        if candidates.len() < wanted.factor {
+            return Err(refusal.clone());
+        }
+    }
+}
+
+fn placed_on(
+    state: &State,
+    candidates: &[Candidate],
+    &Wanted { id, first, count, factor, .. }: &Wanted<'_>,
+) -> Result<Vec<Partition>, Refusal> {
     let standings = Standings::of(state);
-    placement::place(&candidates, seed(id), first, count, factor)?
+    placement::place(candidates, seed(id), first, count, factor)?
         .into_iter()
         .map(|replicas| {
             election::new_partition(replicas, &standings).ok_or_else(|| {

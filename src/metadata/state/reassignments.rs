@@ -7,6 +7,7 @@
 //! Invariant: no phase leaves fewer replicas that hold what was committed than an acknowledgement
 //! needs, unless there were fewer before.
 
+use super::capacity::Load;
 use super::command::{AlterReassignments, Reassignment};
 use super::delta::Delta;
 use super::election::{self, Election, Standings};
@@ -26,6 +27,7 @@ pub(super) fn alter(
     let standings = Standings::of(state);
     let mut under_way = state.reassignments().count();
     let allow = command.allow_replication_factor_change;
+    let mut load = Load::default();
     let mut alter = |wanted: Reassignment| {
         let (topic, before) = sweep::by_name(state, &wanted.topic, wanted.partition)?;
         let config = sweep::shared_config(state, &topic.name);
@@ -38,6 +40,10 @@ pub(super) fn alter(
             }
         };
         check_enough(&election, &next, &before)?;
+        // A forced recovery's topics get their replicas back, whatever the limit.
+        if topic.replenish_to.is_none() {
+            load.check_move(state, &wanted.topic, &before, &next)?;
+        }
         let changed = election.settle(&mut next, &before, &[]);
         let moves = i8::from(next.is_reassigning()) - i8::from(before.is_reassigning());
         if moves > 0 && under_way >= REASSIGNMENTS_MAX {
@@ -48,6 +54,7 @@ pub(super) fn alter(
         }
         under_way = under_way.saturating_add_signed(moves.into());
         if changed {
+            load.moved(&before.replicas, &next.replicas);
             sweep::put(state, delta, &topic, vec![(wanted.partition, next)]);
         }
         Ok(())

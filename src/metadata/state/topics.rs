@@ -1,5 +1,6 @@
 //! Creating and deleting topics.
 
+use super::capacity::Load;
 use super::command::{ConfigChange, CreateTopics, DeleteTopics, NewTopic, TopicSelector};
 use super::configs::{self, ConfigResource};
 use super::delta::Delta;
@@ -34,7 +35,7 @@ pub(super) fn create(
         now: command.now,
     };
     let mut results = Vec::with_capacity(command.topics.len());
-    let mut created = Vec::new();
+    let (mut created, mut load) = (Vec::new(), Load::default());
     for new in command.topics {
         let name = new.name.clone();
         let outcome = if seen.get(&name).is_some_and(|count| *count > 1) {
@@ -43,7 +44,7 @@ pub(super) fn create(
                 "the topic is named more than once in one request",
             ))
         } else {
-            create_one(&mut copy, new, defaults)
+            create_one(&mut copy, &mut load, new, defaults)
         };
         let outcome = outcome.map(|(topic, configs)| {
             let answer = CreatedTopic {
@@ -78,6 +79,7 @@ struct Defaults {
 
 fn create_one(
     state: &mut State,
+    load: &mut Load,
     new: NewTopic,
     defaults: Defaults,
 ) -> Result<(Topic, ConfigMap), Refusal> {
@@ -90,7 +92,7 @@ fn create_one(
     }
     let configs = check_configs(state, &name, &new.configs)?;
     let partitions = if new.assignments.is_empty() {
-        placed_partitions(state, &new, defaults)?
+        placed_partitions(state, load, &new, defaults)?
     } else {
         assigned_partitions(state, &new)?
     };
@@ -99,6 +101,7 @@ fn create_one(
         // Ids are random and put in by us: this is a mistake of the proposer, not of a client.
         return Err(Refusal::new(RefusalKind::InvalidRequest, "the topic id is not a new one"));
     }
+    load.add(state, &new.name, &partitions)?;
     let topic = Topic {
         name: name.clone(),
         id: new.id,
@@ -182,6 +185,7 @@ fn check_configs(
 
 fn placed_partitions(
     state: &State,
+    load: &mut Load,
     new: &NewTopic,
     defaults: Defaults,
 ) -> Result<Vec<Partition>, Refusal> {
@@ -203,7 +207,8 @@ fn placed_partitions(
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     let factor = usize::try_from(factor).unwrap_or(usize::MAX);
     check_bounds(state, count)?;
-    partitions::placed(state, new.id, 0, count, factor)
+    let wanted = partitions::Wanted { topic: &new.name, id: new.id, first: 0, count, factor };
+    partitions::placed(state, load, &wanted)
 }
 
 fn assigned_partitions(state: &State, new: &NewTopic) -> Result<Vec<Partition>, Refusal> {
