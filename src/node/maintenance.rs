@@ -84,7 +84,7 @@ impl Notices for NodeNotices {
 
     fn recovery_point_lowered(&self, _: &TopicPartition) {
         if let Some(reconciler) = self.reconciler.get().and_then(Weak::upgrade) {
-            reconciler.write_checkpoints();
+            reconciler.write_checkpoints_for_truncation();
         }
     }
 }

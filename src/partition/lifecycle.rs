@@ -304,6 +304,12 @@ impl Partition {
         Some(Checkpoint { flushed, high_watermark, log_start, compacted })
     }
 
+    /// Takes note that the checkpoint files now promise only `flushed`, which is less than
+    /// [`Self::checkpoint`] returned. No other checkpoint may have begun since.
+    pub(crate) fn checkpointed_at(&self, flushed: Offset) {
+        self.lock().checkpointed = flushed;
+    }
+
     /// Writes the files of this partition that a later recovery point builds on. Waits for the
     /// disk, without the lock. Trouble is logged: recovery then takes longer.
     pub fn advance_recovery_point(&self) {

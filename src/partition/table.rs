@@ -2,7 +2,7 @@
 
 use super::Partition;
 use crate::types::{PartitionIndex, TopicId, TopicPartition};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -20,6 +20,8 @@ pub struct Table {
 struct Inner {
     by_name: BTreeMap<TopicPartition, Arc<Partition>>,
     by_id: HashMap<(TopicId, PartitionIndex), Arc<Partition>>,
+    /// The keys of `by_id`, in order.
+    ids: BTreeSet<(TopicId, PartitionIndex)>,
 }
 
 impl Default for Table {
@@ -53,6 +55,12 @@ impl Table {
         self.read().by_name.values().cloned().collect()
     }
 
+    /// The partitions of one topic that are here.
+    pub(crate) fn indexes_of(&self, topic_id: TopicId) -> Vec<PartitionIndex> {
+        let all = (topic_id, PartitionIndex(0))..=(topic_id, PartitionIndex(i32::MAX));
+        self.read().ids.range(all).map(|(_, index)| *index).collect()
+    }
+
     /// How many there are.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -73,7 +81,9 @@ impl Table {
             let replaced = inner.by_name.insert(name.clone(), Arc::clone(&partition));
             if let Some(old) = &replaced {
                 inner.by_id.remove(&(old.topic_id(), name.partition));
+                inner.ids.remove(&(old.topic_id(), name.partition));
             }
+            inner.ids.insert((partition.topic_id(), name.partition));
             inner.by_id.insert((partition.topic_id(), name.partition), partition);
             replaced
         };
@@ -85,6 +95,7 @@ impl Table {
     pub fn remove(&self, topic_id: TopicId, partition: PartitionIndex) -> Option<Arc<Partition>> {
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
         let removed = inner.by_id.remove(&(topic_id, partition))?;
+        inner.ids.remove(&(topic_id, partition));
         inner.by_name.remove(removed.topic_partition());
         Some(removed)
     }

@@ -7,6 +7,7 @@ use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::storage::{
     DURABLE_OFFSETS_SYNC_MS, REPAIR_INTERVAL_MS, SCRUB_PAUSE_FACTOR, SCRUB_PAUSE_MS_MIN,
+    SWEEP_PARTITIONS, SWEEP_STRETCH_MAX,
 };
 use crate::metadata::{self, Image};
 use crate::partition::Partition;
@@ -28,6 +29,16 @@ pub(super) async fn guard(
         resume(&reconciler, &metadata, shutdown.clone()),
         sync_evidence(&reconciler, &metadata, shutdown),
     );
+}
+
+/// How many times less often than usual a task looks at every partition, so that an idle node with
+/// many of them stays idle.
+fn stretch(reconciler: &Reconciler) -> u64 {
+    (reconciler.table.len() as u64 / SWEEP_PARTITIONS).clamp(1, SWEEP_STRETCH_MAX)
+}
+
+fn repair_interval(reconciler: &Reconciler) -> Duration {
+    Duration::from_millis(REPAIR_INTERVAL_MS * stretch(reconciler))
 }
 
 /// Verifies all logs, pass after pass, at the configured rate.
@@ -54,7 +65,7 @@ async fn scrub(reconciler: &Arc<Reconciler>, mut shutdown: Shutdown) {
 
 /// Repairs damaged replicas, one at a time.
 async fn repair(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut shutdown: Shutdown) {
-    while sleep(Duration::from_millis(REPAIR_INTERVAL_MS), &mut shutdown).await {
+    while sleep(repair_interval(reconciler), &mut shutdown).await {
         let (reconciler, metadata, stopping) =
             (Arc::clone(reconciler), metadata.clone(), shutdown.clone());
         spawn::blocking("repair", move || {
@@ -109,12 +120,13 @@ fn repair_one(reconciler: &Reconciler, image: &Image, partition: &Partition, sto
 
 /// Retries postponed flushes, and reopens replicas that stopped although their disk works.
 async fn resume(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut shutdown: Shutdown) {
-    while sleep(Duration::from_millis(REPAIR_INTERVAL_MS), &mut shutdown).await {
+    while sleep(repair_interval(reconciler), &mut shutdown).await {
         let (reconciler, metadata) = (Arc::clone(reconciler), metadata.clone());
         spawn::blocking("resume", move || {
+            let image = metadata.image();
             for partition in reconciler.table.all() {
                 partition.retry_flush();
-                if reconciler.can_reopen(&metadata.image(), &partition) {
+                if reconciler.can_reopen(&image, &partition) {
                     reconciler.reopen(&metadata.image(), &partition);
                 }
             }
@@ -128,20 +140,27 @@ async fn sync_evidence(
     metadata: &metadata::Handle,
     mut shutdown: Shutdown,
 ) {
-    loop {
+    for round in 0_u64.. {
+        let prunes = round.is_multiple_of(stretch(reconciler));
         let (reconciler, image) = (Arc::clone(reconciler), metadata.image());
         spawn::blocking("durable offsets", move || {
             let node = reconciler.node;
             let is_current =
                 image.broker(node).is_some_and(|own| own.incarnation == reconciler.incarnation);
             let assigned = |topic: TopicId, index: PartitionIndex| {
-                let decided = image.topic_by_id(topic).and_then(|topic| topic.partition(index));
+                let decided = || image.topic_by_id(topic).and_then(|topic| topic.partition(index));
                 !is_current
-                    || decided.is_some_and(|decided| decided.replicas.contains(&node))
                     || reconciler.table.by_id(topic, index).is_some()
+                    || decided().is_some_and(|decided| decided.replicas.contains(&node))
             };
             let logs = &reconciler.shared;
-            if let Err(error) = logs.refresh_quarantine().and(logs.sync_durable_offsets(assigned)) {
+            let refreshed = logs.refresh_quarantine();
+            let synced = if prunes {
+                logs.sync_durable_offsets(assigned)
+            } else {
+                logs.sync_all_durable_offsets()
+            };
+            if let Err(error) = refreshed.and(synced) {
                 tracing::warn!(%error, "storage bookkeeping failed; it will be retried");
             }
         })

@@ -9,6 +9,7 @@ use crate::partition::{Assignment, Partition};
 use crate::protocol::records::TimestampKind;
 use crate::replica::Settings;
 use crate::types::{NodeId, PartitionIndex};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The config for the speed of replicas that are far behind.
@@ -50,23 +51,35 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     pub(super) fn assign_changed(&self, image: &Image, delta: &Delta) {
+        for (topic_id, change) in &delta.topics {
+            let Some(topic) = image.topic_by_id(*topic_id) else { continue };
+            let mut configs = None;
+            for index in self.concerned(topic, change) {
+                let Some(partition) = self.table.by_id(topic.id, index) else { continue };
+                let (config, values) = configs.get_or_insert_with(|| {
+                    let values = image.topic_config(topic, self.node, &self.statics());
+                    (self.log_config(image, &values), values)
+                });
+                // The minimum of in-sync replicas follows the number of replicas.
+                partition.configure(config.clone(), self.settings(image, topic, index, values));
+                self.assign(image, topic, &partition);
+            }
+        }
+        if delta.brokers.is_empty() {
+            return;
+        }
+        // The other partitions of changed brokers learn their new registrations.
         for topic in image.topics() {
-            let change = delta.topics.get(&topic.id);
-            for index in self.ours(topic) {
-                let concerned = match change {
-                    Some(TopicChange::Changed(changed)) => changed.contains(&index),
-                    Some(_) => true,
-                    None => false,
-                };
-                if (concerned || !delta.brokers.is_empty())
+            let changed = match delta.topics.get(&topic.id) {
+                None => &BTreeSet::new(),
+                Some(TopicChange::Changed(changed)) => changed,
+                Some(_) => continue,
+            };
+            for (index, decided) in topic.partitions() {
+                if decided.replicas.iter().any(|id| delta.brokers.contains(id))
+                    && !changed.contains(&index)
                     && let Some(partition) = self.table.by_id(topic.id, index)
                 {
-                    if concerned {
-                        // The minimum of in-sync replicas follows the number of replicas.
-                        let values = image.topic_config(topic, self.node, &self.statics());
-                        let settings = self.settings(image, topic, index, &values);
-                        partition.configure(self.log_config(image, &values), settings);
-                    }
                     self.assign(image, topic, &partition);
                 }
             }

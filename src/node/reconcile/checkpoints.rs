@@ -9,7 +9,7 @@ use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, Offset, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// The state of the checkpoint writer.
 #[derive(Debug, Default)]
@@ -65,16 +65,33 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Replaces the checkpoint files by what is true now. When that fails, they stay as they are.
     pub(in crate::node) fn write_checkpoints(&self) {
+        self.write_capped(false);
+    }
+
+    /// As [`Self::write_checkpoints`], before a truncation. After a failover many logs truncate
+    /// their uncommitted records, so no log's are promised: one write then serves them all.
+    pub(in crate::node) fn write_checkpoints_for_truncation(&self) {
+        // Without `durable-offsets`, the checkpoint is the only evidence of what was flushed.
+        self.write_capped(self.shared.supports(Feature::CheckedFiles));
+    }
+
+    fn write_capped(&self, committed_only: bool) {
         let _alone = self.checkpoints.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut found = BTreeMap::new();
+        let (mut found, mut capped) = (BTreeMap::new(), Vec::new());
         for partition in self.table.all() {
             // One that was deleted meanwhile has nothing to be remembered.
-            if let Some(checkpoint) = partition.checkpoint() {
-                found.insert(partition.topic_partition().clone(), checkpoint);
+            let Some(mut checkpoint) = partition.checkpoint() else { continue };
+            if committed_only && checkpoint.high_watermark < checkpoint.flushed {
+                checkpoint.flushed = checkpoint.high_watermark;
+                capped.push((Arc::clone(&partition), checkpoint.flushed));
             }
+            found.insert(partition.topic_partition().clone(), checkpoint);
         }
-        if let Err(error) = self.save_checkpoints(&found) {
-            tracing::warn!(%error, "checkpoints not written; recovery takes longer");
+        let is_written = !self.checkpoints.is_suspended();
+        match self.save_checkpoints(&found) {
+            Ok(()) if is_written => capped.iter().for_each(|(one, at)| one.checkpointed_at(*at)),
+            Ok(()) => {}
+            Err(error) => tracing::warn!(%error, "checkpoints not written; recovery takes longer"),
         }
     }
 

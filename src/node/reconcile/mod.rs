@@ -144,7 +144,8 @@ impl<F: Fetchers> Reconciler<F> {
         let mut doomed = Vec::new();
         for (topic_id, change) in &delta.topics {
             if matches!(change, TopicChange::Deleted(_)) {
-                doomed.extend(self.take_out(*topic_id, |_| true));
+                let held = self.table.indexes_of(*topic_id);
+                doomed.extend(held.into_iter().filter_map(|index| self.take_out(*topic_id, index)));
                 self.failed().retain(|(failed, _), _| failed != topic_id);
                 self.petitions.forget(*topic_id);
             }
@@ -153,11 +154,12 @@ impl<F: Fetchers> Reconciler<F> {
         for (topic_id, change) in &delta.topics {
             let Some(topic) = image.topic_by_id(*topic_id) else { continue };
             if let TopicChange::Changed(changed) = change {
-                let left = |index| changed.contains(&index) && !self.is_ours(topic, index);
-                doomed.extend(self.take_out(*topic_id, left));
+                let left = changed.iter().filter(|index| !self.is_ours(topic, **index));
+                doomed.extend(left.filter_map(|index| self.take_out(*topic_id, *index)));
             }
             let missing = |index: &PartitionIndex| self.table.by_id(*topic_id, *index).is_none();
-            openings.extend(self.ours(topic).filter(missing).map(|index| (topic, index)));
+            let concerned = self.concerned(topic, change).into_iter();
+            openings.extend(concerned.filter(missing).map(|index| (topic, index)));
         }
         let removed: BTreeSet<_> =
             doomed.iter().map(|one| (one.topic_id(), one.topic_partition().partition)).collect();
@@ -222,22 +224,23 @@ impl<F: Fetchers> Reconciler<F> {
         topic.partition(index).is_some_and(|partition| partition.replicas.contains(&self.node))
     }
 
-    /// Takes partitions of a topic out of the table, so that nobody finds them any more.
-    fn take_out(
-        &self,
-        topic_id: TopicId,
-        goes: impl Fn(PartitionIndex) -> bool,
-    ) -> Vec<Arc<Partition>> {
-        let of_topic = |partition: &Arc<Partition>| {
-            partition.topic_id() == topic_id && goes(partition.topic_partition().partition)
-        };
-        let going: Vec<_> = self.table.all().into_iter().filter(of_topic).collect();
-        for partition in &going {
-            self.fetchers.remove(topic_id, partition.topic_partition().partition);
-            self.table.remove(topic_id, partition.topic_partition().partition);
-            self.petitions.evidence.forget((topic_id, partition.topic_partition().partition));
-            partition.retire();
+    /// The partitions with a replica here that a change of their topic concerns.
+    fn concerned(&self, topic: &Topic, change: &TopicChange) -> Vec<PartitionIndex> {
+        match change {
+            TopicChange::Changed(changed) => {
+                changed.iter().copied().filter(|index| self.is_ours(topic, *index)).collect()
+            }
+            _ => self.ours(topic).collect(),
         }
-        going
+    }
+
+    /// Takes a partition out of the table, so that nobody finds it any more.
+    fn take_out(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Arc<Partition>> {
+        let partition = self.table.by_id(topic_id, index)?;
+        self.fetchers.remove(topic_id, index);
+        self.table.remove(topic_id, index);
+        self.petitions.evidence.forget((topic_id, index));
+        partition.retire();
+        Some(partition)
     }
 }

@@ -106,7 +106,7 @@ impl<F: Fetchers> Reconciler<F> {
         for partition in self.table.all() {
             let (topic_id, index) = (partition.topic_id(), partition.topic_partition().partition);
             match image.topic_by_id(topic_id).filter(|topic| self.is_ours(topic, index)) {
-                None => drop(self.take_out(topic_id, |other| other == index)),
+                None => drop(self.take_out(topic_id, index)),
                 Some(topic) if rolled_back || evidence.is_incomplete((topic_id, index)) => {
                     evidence.forget((topic_id, index));
                     self.tell_loss(image, topic, index, moment);
@@ -194,7 +194,7 @@ impl<F: Fetchers> Reconciler<F> {
         let known = self.known(stopped, &found);
         self.failed()
             .insert((topic_id, index), Unopened { name: name.clone(), known, has_failed: true });
-        self.take_out(topic_id, |other| other == index);
+        self.take_out(topic_id, index);
         self.open(image, topic, index, known, Moment::Running);
         // It gets its role with the change that brings it back online.
     }
