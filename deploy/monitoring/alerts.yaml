@@ -174,12 +174,12 @@ groups:
           runbook: docs/MONITORING.md#purlintransactionhanging
 
       - alert: PurlinDescriptorsLow
-        expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) purlin_build_info
+        expr: (process_open_fds - (purlin_log_files_open or 0 * process_open_fds)) / process_max_fds > 0.8 and on (job, instance) purlin_build_info
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors, without those of partitions"
           runbook: docs/MONITORING.md#purlindescriptorslow
 
       - alert: PurlinCertificateExpiring

@@ -76,6 +76,11 @@ impl<'a> Job<'a> {
                 .retrying(Some(&[]), async move || session.admin.create_topic(&topic, true).await)
         }))
         .await?;
+        if survey.missing.len() > 1 {
+            let sized = |topic: &&Topic| self.new_topic(topic, brokers, Configs::new());
+            let all: Vec<_> = survey.missing.iter().map(sized).collect();
+            session.retrying(Some(&[]), async || session.admin.check_capacity(&all).await).await?;
+        }
         let releases: Vec<_> =
             survey.loading.iter().map(|(topic, _)| self.release(topic)).collect();
         session.alter(&releases, true).await?;

@@ -8,6 +8,7 @@ mod replicas;
 mod reports;
 mod transactions;
 mod trust;
+mod validate;
 mod verify;
 
 pub(crate) use access::QuotaChange;

@@ -16,6 +16,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::metrics::Metrics;
+use crate::env::file_cache::FileCache;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::quorum::{KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S};
@@ -130,10 +131,11 @@ pub(super) async fn accept_all<F, S>(
         if let Err(error) = configure(&socket) {
             tracing::debug!(%peer, %error, "a socket option was refused");
         }
+        let lease = FileCache::global().lease().await;
         let connection = serve(index, socket, peer);
         let alive = alive.clone();
         spawn::spawn("kafka connection", async move {
-            let _held = (counted, alive);
+            let _held = (counted, lease, alive);
             connection.await;
         });
     }

@@ -77,8 +77,7 @@ pub(crate) async fn serve_with(
         let (total, per_address) = configs.connection_limits();
         listener::ConnectionCaps { total, per_address }
     };
-    let partitions = Arc::clone(&context.partitions);
-    let descriptors = move || Shares::current().clients(partitions.len());
+    let descriptors = || Shares::current().clients();
     let options = connection::ConnectionOptions {
         request_budget: budget::Budget::new(limits::REQUEST_BYTES_IN_FLIGHT_MAX),
         intake: intake::Intake::new(limits::quorum::INCOMPLETE_REQUEST_BYTES_MAX),

@@ -87,6 +87,11 @@ fn process(out: &mut Page, started: Instant) {
         out.gauge("process_open_fds", "Open file descriptors.", open);
         out.gauge("process_max_fds", "The limit of open file descriptors.", limit);
     }
+    let files = crate::env::file_cache::FileCache::global();
+    let help = "Descriptors that partitions hold. They yield to client connections.";
+    out.gauge("purlin_log_files_open", help, files.open_count() as u64);
+    let help = "Files of partitions that were reopened after the descriptor limit had closed them.";
+    out.counter("purlin_log_file_reopens", help, files.reopens());
 }
 
 fn storage(out: &mut Page, vitals: &Vitals) {

@@ -29,6 +29,7 @@ use crate::env::clock::{Clock, SystemClock};
 use crate::env::descriptors::{self, Shares};
 use crate::env::disk::{Disk, RealDisk};
 use crate::env::disk_watch::Activity;
+use crate::env::file_cache::FileCache;
 use crate::env::rng;
 use crate::env::shutdown::{self, Shutdown, Trigger};
 use crate::env::spawn;
@@ -421,6 +422,8 @@ impl Startup {
         let page_window_bytes = self.config.broker.page_cache_bytes();
         let open_files_max = Shares::current().sealed_segments;
         let bounds = SharedBounds { open_files_max, page_window_bytes, ..SharedBounds::default() };
+        // The write-ahead log and the other files of the whole node always stay open.
+        let logs_disk = FileCache::global().wrap(Arc::clone(&self.disk));
         let reconciler = Arc::new(Reconciler {
             node,
             incarnation: self.incarnation,
@@ -432,10 +435,10 @@ impl Startup {
                     WalBounds::NODE,
                 ),
             logs_dir: self.dir.logs_dir(),
-            disk: Arc::clone(&self.disk),
+            disk: Arc::clone(&logs_disk),
             clock: Arc::clone(&self.clock),
             flusher,
-            removal: removal(Arc::clone(&self.disk)),
+            removal: removal(logs_disk),
             config: Arc::new(self.config.broker.clone()),
             statics: Arc::new(self.static_configs()),
             notices: Arc::<NodeNotices>::clone(&notices),

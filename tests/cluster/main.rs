@@ -27,6 +27,7 @@ mod quorum_faults;
 mod read_only;
 mod rebalance;
 mod recovery;
+mod scale;
 mod secure;
 #[path = "../common/seed.rs"]
 mod seed;

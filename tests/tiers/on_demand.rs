@@ -7,6 +7,10 @@ mod common;
 mod flink;
 #[path = "../upgrade/rolling.rs"]
 mod rolling_upgrade;
+#[path = "../cluster/scale.rs"]
+mod scale;
+#[path = "../cluster/scale_large.rs"]
+mod scale_large;
 #[path = "../common/seed.rs"]
 mod seed;
 #[path = "../torture/kafka.rs"]

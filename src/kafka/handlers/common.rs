@@ -112,28 +112,40 @@ async fn until_led(partition: &Partition, deadline: Instant) {
     }
 }
 
-/// Waits until the leaders of these topics' partitions serve them. A wait that runs out is no
-/// error: the topic is there, and clients look again.
+/// Waits until the leaders of these topics' partitions serve them, or have failed to open them. A
+/// wait that runs out is no error: the topic is there, and clients look again.
 pub(super) async fn until_served(context: &Context, names: &[String], deadline: Instant) {
     let image = context.metadata.image();
-    let mut others = BTreeSet::new();
-    for name in names {
-        let Some(topic) = image.topic_by_name(name) else { continue };
+    let applied_count = image.applied_count();
+    let (mut own, mut others) = (Vec::new(), BTreeSet::new());
+    for topic in names.iter().filter_map(|name| image.topic_by_name(name)) {
         for (index, state) in topic.partitions() {
             match state.leader {
                 Some(leader) if leader != context.node_id => drop(others.insert(leader)),
-                Some(_) => {
-                    let held = context.partitions.wait_for(topic.id, index, deadline).await;
-                    if let Some(held) = held {
-                        until_led(&held, deadline).await;
-                    }
-                }
+                Some(_) => own.push((topic.id, index)),
                 None => {}
             }
         }
     }
+    let all_led = async {
+        for (topic_id, index) in own {
+            if let Some(held) = context.partitions.wait_for(topic_id, index, deadline).await {
+                until_led(&held, deadline).await;
+            }
+        }
+    };
+    // After that, waiting does not help a partition that did not open, or was moved or deleted.
+    let all_tried = async {
+        while !context.metadata.wait_taken_up(context.node_id, applied_count, OWNER_WAIT).await {
+            tokio::time::sleep(UNWATCHED_LOOK).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = all_led => {}
+        () = all_tried => {}
+    }
     let within = deadline.saturating_duration_since(Instant::now());
-    let applied_count = image.applied_count();
     join_all(others.iter().map(|leader| {
         // A leader that does not answer will not do so sooner for its topics' being new.
         context.metadata.wait_taken_up(*leader, applied_count, within.min(OWNER_WAIT))

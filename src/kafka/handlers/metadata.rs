@@ -142,8 +142,21 @@ impl Lookup<'_> {
             }
             rows.push(self.one(topic, may_create, &mut missing));
         }
-        if !missing.is_empty() {
+        if missing.is_empty() {
+            return rows;
+        }
+        let config = &self.broker.context.config;
+        let count = usize::try_from(config.partitions_default()).unwrap_or(1);
+        let state = self.view.image.state();
+        if state.partition_limit_refusal(count, config.replication_factor_default()).is_none() {
             AutoCreations::begin(self.broker, self.call, missing);
+            return rows;
+        }
+        let refused: BTreeSet<&str> = missing.iter().map(TopicName::as_str).collect();
+        for row in &mut rows {
+            if row.name.as_deref().is_some_and(|name| refused.contains(name)) {
+                row.error_code = ErrorCode::PolicyViolation;
+            }
         }
         rows
     }

@@ -14,6 +14,7 @@
 mod access;
 pub mod bounds;
 mod brokers;
+mod capacity;
 pub mod codec;
 mod command;
 pub mod configs;

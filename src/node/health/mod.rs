@@ -132,7 +132,7 @@ pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
             format!("{} returned with older metadata and must catch up", nodes.join(", "));
         add("peer_rolled_back", Impact::Degraded, &message);
     }
-    let descriptors = Shares::current().clients(vitals.reconciler.table.len());
+    let descriptors = Shares::current().clients();
     let image = vitals.metadata.image();
     let statics = vitals.reconciler.statics();
     let configs = image.config_layers(None, vitals.reconciler.node, &statics);

@@ -36,7 +36,7 @@ fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<Str
             usize::try_from(number()?).ok()?.min(GROUP_MEMBERS_MAX).to_string()
         }
         "max.connections" => {
-            let descriptors = Shares::current().clients(context.partitions.len());
+            let descriptors = Shares::current().clients();
             layers(None).connection_limits().0.min(descriptors).to_string()
         }
         "max.connections.per.ip" => layers(None).connection_limits().1.to_string(),

@@ -2,6 +2,7 @@
 
 mod bounds;
 mod brokers;
+mod capacity;
 mod config_changes;
 mod elections;
 mod encoding;
