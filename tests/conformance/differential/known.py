@@ -23,6 +23,7 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
     ),
     "Several faults in one request": lambda one: (
         codes(one, "Produce", UNKNOWN_TOPIC | DENIED, {21})
+        or (codes(one, "Produce", {87}, {10}) and any(values(one.request, "BaseOffset")))
         or codes(one, "TxnOffsetCommit", UNKNOWN_TOPIC, {47, 48, 90, 120})
         or codes(one, "OffsetCommit", {12}, {22, 113})
         or codes(one, "IncrementalAlterConfigs", {40}, {42})
