@@ -73,3 +73,6 @@ pub(crate) const ADMIN_CONNECTIONS_MAX: usize = 64;
 
 /// Descriptors kept for the metadata, segment rolls, checkpoints and new partitions.
 pub(crate) const WORKING_DESCRIPTORS_MAX: usize = 1_024;
+
+/// Milliseconds by which the controller's own session is shorter than the others, at most.
+pub(crate) const CONTROLLER_SESSION_CUT_MS_MAX: u64 = 300;

@@ -4,6 +4,7 @@
 //! without its having heard of it. It is judged by the time at which it asked, not by that of the
 //! answer: the controller counts its session from the question at the earliest.
 
+use crate::limits::quorum::CONTROLLER_SESSION_CUT_MS_MAX;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 /// Nothing was heard yet.
@@ -15,6 +16,12 @@ pub(super) fn confirmation_age_ms_max(session_timeout_ms: u64) -> u64 {
     session_timeout_ms / 10
 }
 
+/// How much shorter the controller's own session is. Its successor can then fence it that much
+/// sooner, which makes up for part of the election.
+pub(super) fn own_session_cut_ms(session_timeout_ms: u64) -> u64 {
+    (session_timeout_ms / 10 * 3).min(CONTROLLER_SESSION_CUT_MS_MAX)
+}
+
 /// The last question that the controller answered with "you are not fenced".
 #[derive(Debug)]
 pub(super) struct Contact {
@@ -22,6 +29,7 @@ pub(super) struct Contact {
     ever: AtomicBool,
     patience_ms: i64,
     session_ms: i64,
+    own_cut_ms: i64,
 }
 
 impl Contact {
@@ -36,6 +44,7 @@ impl Contact {
             ever: AtomicBool::new(false),
             patience_ms,
             session_ms,
+            own_cut_ms: own_session_cut_ms(session_timeout_ms).cast_signed(),
         }
     }
 
@@ -47,6 +56,11 @@ impl Contact {
         } else {
             self.asked_ms.fetch_max(asked_ms, Ordering::AcqRel);
         }
+    }
+
+    /// The time from which a session counts that this node granted itself at `asked_ms`.
+    pub(super) fn own_session_start(&self, asked_ms: i64) -> i64 {
+        asked_ms - self.own_cut_ms
     }
 
     /// Whether the controller has unfenced this process at any time.
@@ -92,5 +106,7 @@ mod tests {
         assert!(contact.is_lost(8_500), "fenced");
         contact.heard(9_000, false);
         assert!(!contact.is_lost(9_000));
+        contact.heard(contact.own_session_start(10_000), false);
+        assert!(contact.may_be_over(10_000 + 1_000 - own_session_cut_ms(1_000) as i64));
     }
 }

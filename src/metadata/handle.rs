@@ -286,7 +286,13 @@ impl Handle {
                 let stale = matches!(answer, HeartbeatAnswer::Known { may_stop: true, .. })
                     && !leaving
                     && self.image().state().is_active(proposer.node_id);
-                self.0.contact.heard(asked_ms, fenced || stale);
+                // It may have become the controller during the call.
+                let is_own = asks_itself || proposer.controller() == Some(proposer.node_id);
+                let start_ms = match is_own && self.0.voter.has_rivals() {
+                    true => self.0.contact.own_session_start(asked_ms),
+                    false => asked_ms,
+                };
+                self.0.contact.heard(start_ms, fenced || stale);
                 Ok(answer)
             }
             other => Err(out_of_kind(&other)),

@@ -9,6 +9,7 @@
 //!
 //! Must never: decide by the wall clock.
 
+use super::super::contact::own_session_cut_ms;
 use super::super::liveness::{
     Beat, BrokerView, Fitness, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
 };
@@ -32,6 +33,7 @@ use crate::limits::{
     METADATA_QUORUM_LOOK_MS,
 };
 use crate::rpc::Alive;
+use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, IncarnationId, NodeId, PartitionIndex};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -265,6 +267,13 @@ impl Work {
         };
         let brokers = image.brokers().map(|broker| broker_view(broker, image)).collect();
         this.step(Input::TermStarted(brokers));
+        if let Some((predecessor, silence)) = shell.contacts.take_predecessor()
+            && image.state().metadata_version().supports(Feature::SelfHealing)
+        {
+            // A full lease from a still earlier controller has run for at least that silence.
+            let cut_ms = own_session_cut_ms(options.session_timeout_ms);
+            this.liveness.shorten(predecessor, cut_ms.min(silence.as_millis() as u64));
+        }
         // Whoever died together with the last controller has a fresh session like all others; not
         // to wait for its end, everybody is looked up once.
         let own = this.proposer.node_id;

@@ -5,8 +5,8 @@
 //! The controller's shell carries outputs out, and reports what was applied with
 //! [`Input::Registered`]. Outputs are repeated until it does, so a lost proposal costs time only.
 //!
-//! Invariants: every broker has a whole session from the start of a term, and after a stall of the
-//! controller itself; nobody is unfenced that has not seen its own registration; what a process of
+//! Invariants: every broker but the previous controller has a whole session from the start of a term,
+//! and after a stall of the controller itself; nobody is unfenced that has not seen its own registration; what a process of
 //! another registration says changes nothing.
 //!
 //! Must never: read a clock, or decide anything about safety. A wrong guess here costs

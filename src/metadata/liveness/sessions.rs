@@ -22,6 +22,8 @@ struct Session {
     view: BrokerView,
     /// When it was last heard of, or when its session began.
     heard_ms: u64,
+    /// How much shorter its session is, until its next heartbeat.
+    cut_ms: u64,
     /// Its last heartbeat under this registration.
     beat: Option<Beat>,
     /// Why it is to be fenced although its session has not ended, found by a probe. A heartbeat
@@ -35,14 +37,22 @@ struct Session {
 
 impl Session {
     fn new(view: BrokerView, now_ms: u64) -> Self {
-        Self { view, heard_ms: now_ms, beat: None, gone: None, proposed: None, probed_ms: None }
+        Self {
+            view,
+            heard_ms: now_ms,
+            cut_ms: 0,
+            beat: None,
+            gone: None,
+            proposed: None,
+            probed_ms: None,
+        }
     }
 
     /// What the broker should be changed to, if anything.
     fn due(&self, now_ms: u64, config: &LivenessConfig) -> Option<Output> {
         let BrokerView { node_id, broker_epoch, fenced, in_controlled_shutdown, index, .. } =
             self.view;
-        let expired = now_ms.saturating_sub(self.heard_ms) >= config.session_ms;
+        let expired = now_ms.saturating_sub(self.heard_ms) + self.cut_ms >= config.session_ms;
         let why = self.gone.or(expired.then_some(FenceReason::SessionExpired));
         if let Some(reason) = why {
             return (!fenced).then_some(Output::Fence { node_id, broker_epoch, reason });
@@ -97,6 +107,13 @@ impl Liveness {
         }
     }
 
+    /// Shortens the first session of the previous controller, whose lease is that much shorter.
+    pub(crate) fn shorten(&mut self, node_id: NodeId, cut_ms: u64) {
+        if let Some(session) = self.session(node_id) {
+            session.cut_ms = cut_ms;
+        }
+    }
+
     /// While this process stood still, heartbeats waited unread: that time counts for nobody.
     fn forgive_stall(&mut self, now_ms: u64) {
         // Inputs come at least with every tick; what is a little late is normal.
@@ -141,7 +158,7 @@ impl Liveness {
         if (view.broker_epoch, view.incarnation) != (beat.broker_epoch, beat.incarnation) {
             return Vec::new();
         }
-        session.heard_ms = now_ms;
+        (session.heard_ms, session.cut_ms) = (now_ms, 0);
         session.gone = None;
         session.beat = Some(beat);
         propose(session, now_ms, &config).into_iter().collect()
@@ -206,7 +223,7 @@ impl Liveness {
     pub fn next_expiry_ms(&self) -> Option<u64> {
         let sessions = self.sessions.iter().flat_map(BTreeMap::values);
         let unfenced = sessions.filter(|session| !session.view.fenced);
-        unfenced.map(|session| session.heard_ms + self.config.session_ms).min()
+        unfenced.map(|session| session.heard_ms + self.config.session_ms - session.cut_ms).min()
     }
 
     /// Milliseconds since each broker was last heard of, or since the term began; for status pages.

@@ -69,6 +69,16 @@ fn trap_11_liveness_every_broker_has_a_whole_session_in_a_new_term() {
 }
 
 #[test]
+fn the_previous_controller_has_a_shorter_session_until_it_sends_a_heartbeat() {
+    let mut liveness = term(vec![view(1, 7, false), view(2, 8, false)]);
+    liveness.shorten(NodeId(1), 300);
+    liveness.shorten(NodeId(2), 300);
+    assert_eq!(liveness.step(5_000, Input::Heartbeat(beat(1, 7))), []);
+    let silent = fence(2, 8, FenceReason::SessionExpired);
+    assert_eq!(ticks(&mut liveness, 5_000, 5_900), [(5_700, silent)]);
+}
+
+#[test]
 fn what_had_no_effect_is_asked_for_again_until_it_has() {
     let mut liveness = term(vec![view(1, 7, false)]);
     let silent = || fence(1, 7, FenceReason::SessionExpired);

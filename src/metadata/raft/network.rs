@@ -15,7 +15,7 @@ use super::types::{Peer, TypeConfig, Vote, node_id};
 use crate::env::clock::Clock;
 use crate::limits::{RAFT_APPEND_MS_MAX, RAFT_BACKOFF_MS};
 use crate::rpc::{self, Payload};
-use crate::types::TimestampMs;
+use crate::types::{NodeId, TimestampMs};
 use openraft::LogIdOptionExt as _;
 use openraft::error::{
     InstallSnapshotError, RPCError, RaftError, RemoteError, SnapshotMismatch, Unreachable,
@@ -72,6 +72,8 @@ pub(in crate::metadata) struct Contacts {
     /// without them.
     ways: Mutex<BTreeMap<u64, Way>>,
     links: Mutex<Arc<Links>>,
+    /// The last leader that this member followed, and the silence that it waits before it stands.
+    followed: Mutex<Option<(NodeId, Duration)>>,
 }
 
 /// Where a member says that it is reached.
@@ -104,6 +106,15 @@ impl Contacts {
     /// When this member was last heard of.
     pub(in crate::metadata) fn of(&self, member: u64) -> Option<Contact> {
         self.heard.lock().unwrap_or_else(PoisonError::into_inner).get(&member).copied()
+    }
+
+    pub(super) fn follow(&self, leader: NodeId, silence: Duration) {
+        *self.followed.lock().unwrap_or_else(PoisonError::into_inner) = Some((leader, silence));
+    }
+
+    /// The controller before this one, and how long it was silent at least. Given once per term.
+    pub(in crate::metadata) fn take_predecessor(&self) -> Option<(NodeId, Duration)> {
+        self.followed.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     pub(in crate::metadata) fn links(&self) -> Arc<Links> {

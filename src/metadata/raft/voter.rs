@@ -85,6 +85,10 @@ impl Voter {
     pub(super) fn hear(&self, sender: Vote) {
         if sender >= self.log().vote() {
             *self.heard() = Heard { at: Instant::now(), disconnected: false };
+            if sender.committed {
+                let leader = node_id(sender.leader_id.node_id);
+                self.network.contacts.follow(leader, self.timing().lease());
+            }
         }
     }
 
@@ -93,6 +97,11 @@ impl Voter {
         if node_id(self.log().vote().leader_id.node_id) == node {
             self.heard().disconnected = true;
         }
+    }
+
+    /// Whether another member could take over from this one.
+    pub(in crate::metadata) fn has_rivals(&self) -> bool {
+        self.membership().voter_ids().any(|id| id != self.id)
     }
 
     /// Whether most voters cannot connect to this member, so that it must not lead.
