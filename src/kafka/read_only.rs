@@ -46,10 +46,14 @@ pub(crate) struct ReadOnly {
     outage: RwLock<Option<Arc<Outage>>>,
     /// The controller is silent, but not yet for long enough to start read-only mode.
     is_impending: watch::Sender<bool>,
+    /// Whether the outage is [`Outage::NoQuorum`].
+    is_silent: watch::Sender<bool>,
 }
 
 impl ReadOnly {
     pub(crate) fn set(&self, outage: Option<Outage>, is_impending: bool) {
+        let is_silent = matches!(outage, Some(Outage::NoQuorum { .. }));
+        self.is_silent.send_if_modified(|was| std::mem::replace(was, is_silent) != is_silent);
         *self.outage.write().unwrap_or_else(PoisonError::into_inner) = outage.map(Arc::new);
         self.is_impending
             .send_if_modified(|was| std::mem::replace(was, is_impending) != is_impending);
@@ -93,6 +97,16 @@ pub(super) struct Mode<'a> {
 /// Whether this node is in read-only mode for lack of a quorum.
 pub(super) fn is_without_quorum(broker: &Broker) -> bool {
     current(broker).is_some_and(|outage| *outage != Outage::PeerDown)
+}
+
+/// Waits until this node is without a quorum. Requests that wait for long race against it, so that
+/// their clients can look for the majority.
+pub(super) async fn quorum_lost(broker: &Broker) {
+    let mut is_silent = broker.hooks.read_only.is_silent.subscribe();
+    // The sender lives as long as the broker.
+    while is_silent.wait_for(|is_silent| *is_silent).await.is_ok() && !is_without_quorum(broker) {
+        tokio::time::sleep(Duration::from_millis(CHECK_MS)).await;
+    }
 }
 
 fn current(broker: &Broker) -> Option<Arc<Outage>> {

@@ -2,6 +2,9 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
+use purlin::protocol::ErrorCode;
+use purlin::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use purlin::types::Offset;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
@@ -42,6 +45,24 @@ fn health_reports_writes_that_wait_for_a_replica_in_sync() {
     cluster.node(paused).signal(Signal::CONT);
     assert_eq!(writer.receive_produced().unwrap(), Ok(0));
     assert_eq!(health()["stalled"], serde_json::json!([]));
+}
+
+#[test]
+fn requests_that_wait_at_an_isolated_leader_end_with_its_lease() {
+    // Node 1 is the only voter. A longer session keeps a busy machine from fencing node 2 early.
+    let (mut cluster, links) =
+        Cluster::start_linked(2, &["--set", "broker.session.timeout.ms=3000"]);
+    cluster.fill("t", &[2, 1]);
+    let [mut writer, mut reader] = [2, 2].map(|id| connect(&mut cluster, id));
+    links.set_round_trip(PATIENCE * 10);
+    let began = Instant::now();
+    writer.send(&produce("t", 0, "waits", 50_000), PRODUCE_VERSION).unwrap();
+    let partitions = vec![FetchPartition { fetch_offset: Offset(3), ..Default::default() }];
+    let topics = vec![FetchTopic { topic: "t".into(), partitions, ..Default::default() }];
+    let fetch = FetchRequest { max_wait_ms: 30_000, min_bytes: 1, topics, ..Default::default() };
+    reader.call(&fetch, 12).unwrap();
+    assert_eq!(writer.receive_produced().unwrap(), Err(ErrorCode::NotLeaderOrFollower));
+    assert!(began.elapsed() < Duration::from_secs(30), "the fetch lasted until its timeout");
 }
 
 /// Prints the gaps; run it alone with a release binary to measure them.

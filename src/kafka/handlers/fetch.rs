@@ -20,6 +20,7 @@ use crate::kafka::fetch_session::{
 };
 use crate::kafka::fetch_watch::Due;
 use crate::kafka::metrics::Metrics;
+use crate::kafka::read_only;
 use crate::kafka::view::NodeAddress;
 use crate::limits;
 use crate::partition::{ChangeCount, Isolation, Partition};
@@ -228,11 +229,17 @@ async fn fetch(
     let mut pass = Pass::new(plan);
     pass.read(&reader, &limits).await;
     pass.refer_idle(&reader);
+    let is_long = u64::from(wait_ms) > limits::read_only::END_LINGER_MS;
+    let yields = is_long && !read_only::is_without_quorum(broker);
     while !pass.is_enough(bytes_min) && Instant::now() < deadline {
         let all_watched = pass.watch();
         let poll = Instant::now() + common::UNWATCHED_LOOK;
         let until = if all_watched { deadline } else { deadline.min(poll) };
-        let _ = timeout_at(until, pass.changed()).await;
+        tokio::select! {
+            biased;
+            _ = timeout_at(until, pass.changed()) => {}
+            () = read_only::quorum_lost(broker), if yields => break,
+        }
         pass.read(&reader, &limits).await;
     }
     pass.finish()

@@ -48,7 +48,11 @@ pub(super) async fn ask<T>(
     }
     let matches_patterns = matches!(request, Request::ConsumerGroupHeartbeat(_));
     let viewer = matches_patterns.then(|| call.access.viewer()).flatten();
-    let answer = broker.context.coordinators.call_as(group, caller(call), request, viewer).await;
+    let answer = tokio::select! {
+        biased;
+        answer = broker.context.coordinators.call_as(group, caller(call), request, viewer) => answer,
+        () = read_only::quorum_lost(broker) => Err(Error::NotCoordinator),
+    };
     // A response of another kind cannot be; if it were, the client had better look again.
     let response = answer.map_err(|error| errors::coordinator_code(&error))?;
     open(response).ok_or(errors::coordinator_code(&Error::NotCoordinator))
