@@ -125,7 +125,10 @@ pub(super) fn check_write(
 ) -> Result<(), ErrorCode> {
     let Some(mode) = Mode::of(broker, call).filter(Mode::is_without_quorum) else { return Ok(()) };
     let can_commit = image.partition(name).is_some_and(|state| {
-        state.leader == Some(broker.context.node_id) && state.isr.iter().all(|id| mode.reaches(*id))
+        // Clients retry NOT_ENOUGH_REPLICAS here, without looking for another leader.
+        state.leader == Some(broker.context.node_id)
+            && state.isr.len() >= image.state().insync_replicas_min(&name.topic, state)
+            && state.isr.iter().all(|id| mode.reaches(*id))
     });
     if can_commit && !mode.connection.opened_without_quorum {
         return Ok(());

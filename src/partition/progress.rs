@@ -25,8 +25,7 @@ impl Inner {
     pub(super) fn mark_progress(&mut self) {
         let (epoch, committed) = (self.replica.leader_epoch(), self.replica.high_watermark());
         let end = self.replica.log().end;
-        // Below the minimum ISR, writes are rejected instead of waiting.
-        if committed >= end || !self.replica.has_enough_replicas() {
+        if committed >= end || self.replica.leader().is_none() {
             self.mark = None;
         } else if self.mark.is_none_or(|mark| mark.epoch != epoch || mark.end <= committed) {
             self.mark = Some(Mark { epoch, end, since_ms: self.clock.monotonic_ms() });
@@ -52,9 +51,11 @@ impl Inner {
 }
 
 impl Partition {
-    /// The writes that have waited at least this long on this leader, if there are any.
+    /// The writes that have waited at least this long on this leader. None below the minimum ISR,
+    /// where new writes are rejected instead.
     pub(crate) fn stall(&self, waited_ms_min: i64) -> Option<Stall> {
-        self.lock().stall(self.node, waited_ms_min)
+        let inner = self.lock();
+        inner.stall(self.node, waited_ms_min).filter(|_| inner.replica.has_enough_replicas())
     }
 
     /// Fails the requests that have waited this long for followers, so that their clients look
