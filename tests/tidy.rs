@@ -9,6 +9,7 @@ mod scan;
 
 use scan::{Source, sources};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 /// Which rooms each room may import. A room is a directory (or file) directly under `src/`, or a
 /// listed part of one. What is not in its row is forbidden, so a new arrow is a decision made here.
@@ -252,11 +253,19 @@ fn arrows_against_the_floors(source: &Source) -> Vec<String> {
     complaints
 }
 
+/// The Rust files in `src` or `tests`, scanned once for all tests.
+fn scanned(folder: &str) -> &'static [Source] {
+    static SRC: OnceLock<Vec<Source>> = OnceLock::new();
+    static TESTS: OnceLock<Vec<Source>> = OnceLock::new();
+    let once = if folder == "src" { &SRC } else { &TESTS };
+    once.get_or_init(|| sources(&root().join(folder), &root()))
+}
+
 #[test]
 fn imports_go_down_only() {
     let mut complaints = Vec::new();
-    for source in sources(&root().join("src"), &root()) {
-        complaints.extend(arrows_against_the_floors(&source));
+    for source in scanned("src") {
+        complaints.extend(arrows_against_the_floors(source));
     }
     report(
         &complaints,
@@ -303,8 +312,8 @@ fn impurities(source: &Source) -> Vec<String> {
 #[test]
 fn pure_rooms_are_pure() {
     let mut complaints = Vec::new();
-    for source in sources(&root().join("src"), &root()) {
-        complaints.extend(impurities(&source));
+    for source in scanned("src") {
+        complaints.extend(impurities(source));
     }
     report(&complaints, "Pure rooms know no runtime, clock, chance, file, or order of a hash map.");
 }
@@ -332,8 +341,8 @@ fn doors(source: &Source) -> Vec<String> {
 #[test]
 fn the_world_is_reached_through_env_only() {
     let mut complaints = Vec::new();
-    for source in sources(&root().join("src"), &root()) {
-        complaints.extend(doors(&source));
+    for source in scanned("src") {
+        complaints.extend(doors(source));
     }
     report(&complaints, "Files, wall time, tasks and chance are reached through `env` only.");
 }
@@ -342,7 +351,7 @@ fn the_world_is_reached_through_env_only() {
 fn every_file_says_what_it_is_for() {
     let mut complaints = Vec::new();
     for folder in ["src", "tests"] {
-        for source in sources(&root().join(folder), &root()) {
+        for source in scanned(folder) {
             if !source.text.starts_with("//!") {
                 complaints.push(format!("{}:1: open with `//!`: what it is for", source.name));
             }
@@ -364,7 +373,7 @@ fn every_public_item_is_documented() {
         ".ci/run must run clippy with -D warnings, which makes missing_docs an error"
     );
     let mut complaints = Vec::new();
-    for source in sources(&root().join("src"), &root()) {
+    for source in scanned("src") {
         if !source.test_only {
             complaints.extend(source.undocumented());
         }
@@ -385,7 +394,7 @@ fn every_public_item_is_documented() {
 fn nothing_is_left_unfinished_or_skipped() {
     let mut complaints = Vec::new();
     for folder in ["src", "tests"] {
-        for source in sources(&root().join(folder), &root()) {
+        for source in scanned(folder) {
             for (ident, line) in &source.idents {
                 if matches!(ident.as_str(), "todo" | "unimplemented" | "dbg")
                     && source.is_macro_call(ident, *line)
@@ -511,7 +520,7 @@ fn no_link_in_the_papers_is_dead() {
 
 #[test]
 fn the_largest_files_and_functions_are_shown() {
-    let all = sources(&root().join("src"), &root());
+    let all = scanned("src");
     let mut files: Vec<_> =
         all.iter().map(|source| (source.text.lines().count(), &source.name)).collect();
     files.sort_unstable_by(|a, b| b.cmp(a));
