@@ -39,3 +39,47 @@ pub(crate) const LEFTOVER_CHECK_MS: u64 = 2_000;
 
 /// Milliseconds that a throttled follower waits before it checks the rate again.
 pub(crate) const THROTTLE_CHECK_MS: i64 = 1_000;
+
+/// Milliseconds that a node of a new cluster is down before it is replaced. Longer than a reboot.
+pub(crate) const NODE_TIMEOUT_MS_DEFAULT: u64 = 15 * 60 * 1_000;
+
+/// Shorter node timeouts count as this one, so that nodes that fail together are seen together.
+pub(crate) const NODE_TIMEOUT_MS_MIN: u64 = 1_000;
+
+/// The time that a node has been down is committed this often per timeout, and at most once per
+/// [`NODE_TIMEOUT_MS_MIN`]. A change of controller loses no more than that.
+pub(crate) const DOWN_CHECKPOINTS: u64 = 10;
+
+/// Milliseconds between two steps of replacing nodes and shedding replicas.
+pub(crate) const HEAL_STEP_MS: u64 = 250;
+
+/// Milliseconds for which those steps reuse the replicas' sizes, and wait after a refused move.
+pub(crate) const SIZES_AGE_MS_MAX: u64 = 5_000;
+
+/// Partitions that a status names for each obstacle.
+pub(crate) const BLOCKED_EXAMPLES_MAX: usize = 5;
+
+/// Milliseconds between two measurements of a node's disk.
+pub(crate) const DISK_MEASURE_MS: u64 = 1_000;
+
+/// A node reports its disk again once the usage has changed by one part in this many.
+pub(crate) const DISK_REPORT_PARTS: u64 = 200;
+
+/// The usage in percent at which a disk sheds replicas, unless it is configured.
+pub(crate) const DISK_THRESHOLD_PERCENT_DEFAULT: u64 = 85;
+
+/// A disk sheds until it is this many percentage points below its threshold, and optional moves
+/// fill a disk no further than that. The gap keeps replicas from moving back and forth.
+pub(crate) const DISK_MARGIN_PERCENT: u64 = 5;
+
+/// The usage in percent up to which a disk takes a dead node's replicas, if no other has space.
+pub(crate) const DISK_REBUILD_PERCENT_MAX: u64 = 95;
+
+/// Disks whose sizes differ by at most this many percent get equal shares.
+pub(crate) const DISK_SIZE_TOLERANCE_PERCENT: u64 = 10;
+
+/// Milliseconds between two rounds of shedding, in which the node deletes the moved replicas.
+pub(crate) const SHED_PAUSE_MS: u64 = 10_000;
+
+/// Milliseconds that a joining node waits for another to respond at its own advertised rpc address.
+pub(crate) const TAKEN_ADDRESS_CHECK_MS_MAX: u64 = 1_000;

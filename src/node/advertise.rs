@@ -1,10 +1,17 @@
 //! What clients are told to connect to, and whether that works from here.
 
+use super::Error;
+use super::admin::Vitals;
 use crate::config::{HostPort, NodeConfig};
 use crate::env::disk::{Disk as _, OpenMode, RealDisk};
 use crate::limits::ADVERTISED_CHECK_MS_MAX;
+use crate::limits::rebalance::TAKEN_ADDRESS_CHECK_MS_MAX;
 use crate::metadata::state::Endpoint;
+use crate::metadata::state::configs::ROUTING_PROXY;
 use crate::types::NodeId;
+use crate::types::health::{Finding, Impact};
+use crate::types::rebalance::code::ADDRESS_SHARED;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -76,6 +83,23 @@ pub(super) async fn check(advertised: HostPort) {
     );
 }
 
+/// Refuses a new node whose advertised rpc address belongs to a running one, because no peer could
+/// reach it. Call it before this node listens: whoever responds is then another.
+pub(super) async fn refuse_taken_rpc(config: &NodeConfig) -> Result<(), Error> {
+    let Some(wanted) = config.advertise_rpc.as_ref().filter(|wanted| wanted.port != 0) else {
+        return Ok(());
+    };
+    let (address, limit) = (wanted.to_string(), Duration::from_millis(TAKEN_ADDRESS_CHECK_MS_MAX));
+    let Ok(Ok(other)) = tokio::time::timeout(limit, crate::rpc::identify(&address)).await else {
+        return Ok(());
+    };
+    let reason = format!(
+        "--advertise-rpc {address} is the address of node {}; give each node one of its own",
+        other.node_id
+    );
+    Err(Error::NotAdmitted { seed: address, reason })
+}
+
 /// The ways in which another node's listeners strand the clients of ours.
 pub(super) fn conflicts(ours: &[Endpoint], other: NodeId, theirs: &[Endpoint]) -> Vec<String> {
     let conflict = |own: &Endpoint| {
@@ -89,9 +113,9 @@ pub(super) fn conflicts(ours: &[Endpoint], other: NodeId, theirs: &[Endpoint]) -
                 "listener {name} has another security protocol on node {other}, so no client can \
                  use both nodes; give every node the same listener.security.protocol.map"
             ),
-            Some(their) if (&their.host, &their.port) == (host, port) => format!(
+            Some(their) if is_same_address(own, their) => format!(
                 "node {other} also advertises {host}:{port} for listener {name}, so clients reach \
-                 the wrong node; give each node an address of its own"
+                 the wrong node unless a proxy routes them; give each node an address of its own"
             ),
             Some(_) => return None,
         })
@@ -99,10 +123,71 @@ pub(super) fn conflicts(ours: &[Endpoint], other: NodeId, theirs: &[Endpoint]) -
     ours.iter().filter_map(conflict).collect()
 }
 
+/// Compares names as DNS does. No name is resolved: a client may resolve it differently.
+fn is_same_address(one: &Endpoint, other: &Endpoint) -> bool {
+    let host = |endpoint: &Endpoint| {
+        let host = endpoint.host.trim_end_matches('.').to_ascii_lowercase();
+        match host.parse::<std::net::IpAddr>() {
+            Ok(address) => address.to_canonical().to_string(),
+            Err(_) if host == "localhost" => "127.0.0.1".to_owned(),
+            Err(_) => host,
+        }
+    };
+    one.port == other.port && host(one) == host(other)
+}
+
+/// Reports this node's addresses that another live node advertises too. A node that is down does
+/// not count, because its replacement may take over its address.
+pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
+    let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
+    let statics = vitals.reconciler.statics();
+    let has_proxy = image.config_layers(None, node, &statics).broker_flag(ROUTING_PROXY);
+    let Some(own) = image.broker(node).filter(|own| !own.fenced && has_proxy != Some(true)) else {
+        return Vec::new();
+    };
+    let finding = |endpoint: &Endpoint| {
+        let sharing = image
+            .brokers_alive()
+            .filter(|other| other.endpoints.iter().any(|theirs| is_same_address(endpoint, theirs)));
+        let ids: BTreeSet<NodeId> = sharing.map(|other| other.id).collect();
+        let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
+        (ids.len() > 1).then(|| Finding {
+            code: ADDRESS_SHARED.to_owned(),
+            impact: Impact::Impaired,
+            message: format!(
+                "nodes {} advertise the same address {}:{}, so clients reach only one of them; give \
+                 each its own --advertise, or set {ROUTING_PROXY}=true if a proxy there routes \
+                 each request to the right node",
+                ids.join(", "),
+                endpoint.host,
+                endpoint.port
+            ),
+        })
+    };
+    own.endpoints.iter().filter_map(finding).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::StartMode;
+
+    #[test]
+    fn spellings_of_one_address_are_the_same() {
+        let at = |host: &str, port| Endpoint {
+            listener: "PLAINTEXT".to_owned(),
+            host: host.to_owned(),
+            port,
+            security_protocol: 0,
+        };
+        for (one, other) in
+            [("Kafka.example.", "kafka.example"), ("localhost", "127.0.0.1"), ("::1", "0::1")]
+        {
+            assert!(is_same_address(&at(one, 9092), &at(other, 9092)), "{one}");
+            assert!(!is_same_address(&at(one, 9092), &at(other, 9093)), "{one}");
+        }
+        assert!(!is_same_address(&at("a.example", 9092), &at("b.example", 9092)));
+    }
 
     #[test]
     fn clients_are_told_an_address_that_they_can_use() {

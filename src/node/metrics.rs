@@ -57,6 +57,7 @@ pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
     groups(&mut out, vitals);
     replication(&mut out, vitals);
     metadata(&mut out, vitals);
+    super::rebalance::metrics(&mut out, vitals);
     out.finish()
 }
 

@@ -13,6 +13,37 @@ pub(crate) const PLANNED_TAG: u32 = 10_101;
 /// The broker config that turns automatic rebalancing on or off.
 pub(crate) const AUTO_CONFIG: &str = "purlin.rebalance.auto.enable";
 
+/// The broker config that says after how long a node that is down is replaced.
+pub(crate) const NODE_TIMEOUT_CONFIG: &str = "purlin.rebalance.node.timeout.ms";
+
+/// The broker config that says at which usage a disk sheds replicas.
+pub(crate) const DISK_THRESHOLD_CONFIG: &str = "purlin.rebalance.disk.threshold.percent";
+
+/// The broker config that limits the disk space on which placement counts.
+pub(crate) const DISK_CAPACITY_CONFIG: &str = "purlin.rebalance.disk.capacity.bytes";
+
+/// The broker config that drains a node, and keeps it from being replaced while it is down.
+pub(crate) const MAINTENANCE_CONFIG: &str = "purlin.maintenance";
+
+/// The codes of findings that are about the cluster, whichever node reports them.
+pub(crate) mod code {
+    pub(crate) const ADDRESS_SHARED: &str = "address_shared";
+    pub(crate) const DISK_CROWDED: &str = "disk_crowded";
+    pub(crate) const DISK_SHEDDING: &str = "disk_shedding";
+    pub(crate) const NODE_REPLACING: &str = "node_replacing";
+    pub(crate) const REPLACEMENT_BLOCKED: &str = "replacement_blocked";
+    pub(crate) const REPLACEMENT_PAUSED: &str = "replacement_paused";
+
+    pub(crate) const ALL: [&str; 6] = [
+        ADDRESS_SHARED,
+        DISK_CROWDED,
+        DISK_SHEDDING,
+        NODE_REPLACING,
+        REPLACEMENT_BLOCKED,
+        REPLACEMENT_PAUSED,
+    ];
+}
+
 /// A request that changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -107,6 +138,118 @@ pub(crate) struct Status {
     pub(crate) moving: Vec<MoveRow>,
     /// What holds it up, other than copying.
     pub(crate) waiting_for: Option<String>,
+    /// Absent from older releases.
+    #[serde(default)]
+    pub(crate) healing: HealingStatus,
+}
+
+/// What the cluster does about nodes that are down and disks that fill.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct HealingStatus {
+    /// The cluster's node timeout; absent if replacement is off.
+    pub(crate) node_timeout_ms: Option<u64>,
+    pub(crate) maintenance: Vec<NodeId>,
+    /// Only the controller knows this and `disks`.
+    pub(crate) down: Vec<DownNode>,
+    /// The disks that have passed their threshold.
+    pub(crate) disks: Vec<FullDisk>,
+}
+
+/// A node that is fenced, or demoted for its disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DownNode {
+    pub(crate) node: NodeId,
+    pub(crate) state: DownState,
+    /// While it is `waiting`: the time until it is replaced.
+    pub(crate) remaining_ms: Option<u64>,
+    /// Once it is being replaced: what is left to do.
+    #[serde(flatten)]
+    pub(crate) progress: Progress,
+}
+
+/// The stage of a node's replacement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum DownState {
+    /// Replacement is off.
+    Kept,
+    Maintenance,
+    /// The node timeout has not passed.
+    Waiting,
+    /// Too many nodes are down together.
+    Paused,
+    Replacing,
+    /// It holds no replica any more.
+    Replaced,
+}
+
+/// A disk that has passed its threshold.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FullDisk {
+    pub(crate) node: NodeId,
+    pub(crate) used_percent: u64,
+    pub(crate) threshold_percent: u64,
+    /// Whether shedding is on.
+    pub(crate) sheds: bool,
+    #[serde(flatten)]
+    pub(crate) progress: Progress,
+}
+
+/// The replicas that should leave one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    pub(crate) moving: usize,
+    pub(crate) queued: usize,
+    pub(crate) blocked: Vec<Blocked>,
+}
+
+/// The replicas that cannot move for one reason.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Blocked {
+    pub(crate) reason: Obstacle,
+    pub(crate) replicas: usize,
+    /// The first few partitions.
+    pub(crate) examples: Vec<String>,
+}
+
+/// Why a replica cannot move.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Obstacle {
+    NoLeader,
+    Pinned,
+    NoSpareNode,
+    NoSpace,
+    /// Committed records depend on it until other replicas are in sync.
+    TooFewInSync,
+}
+
+impl Progress {
+    pub(crate) fn blocked_replicas(&self) -> usize {
+        self.blocked.iter().map(|blocked| blocked.replicas).sum()
+    }
+
+    /// All replicas that have yet to leave.
+    pub(crate) fn replicas(&self) -> usize {
+        self.moving + self.queued + self.blocked_replicas()
+    }
+}
+
+impl std::fmt::Display for Blocked {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.examples.join(", "))?;
+        if self.replicas > self.examples.len() {
+            write!(f, " and {} more", self.replicas - self.examples.len())?;
+        }
+        f.write_str(match self.reason {
+            Obstacle::NoLeader => ": no leader to copy from; start a node that holds a replica",
+            Obstacle::Pinned => ": pinned; run `purlin topic alter TOPIC --unpin`",
+            Obstacle::NoSpareNode => ": no suitable node lacks a replica; add a node",
+            Obstacle::NoSpace => ": no other node has enough free space; add a node or free space",
+            Obstacle::TooFewInSync => ": too few other replicas are in sync; start their nodes",
+        })
+    }
 }
 
 /// One partition's move. The first replica is the preferred leader.
@@ -141,6 +284,9 @@ pub(crate) struct NodeRow {
     pub(crate) rack: Option<String>,
     /// False for a node that is down or drained.
     pub(crate) eligible: bool,
+    /// The size of its disk, if it has reported one.
+    #[serde(default)]
+    pub(crate) disk_bytes: Option<u64>,
     pub(crate) before: NodeLoad,
     pub(crate) after: NodeLoad,
 }

@@ -5,7 +5,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::printable;
 use crate::cli::text::counted;
 use crate::client::Admin;
-use crate::client::admin::health::Health;
+use crate::client::admin::health::{Health, sentence};
 use crate::types::health::Impact;
 use std::time::Duration;
 
@@ -57,11 +57,7 @@ pub(super) fn as_text(health: &Health) -> String {
         text.push_str(&format!("  warning: {}\n", printable(&warning.text)));
     }
     for one in health.findings.iter().filter(|one| one.finding.impact == Impact::Notice) {
-        text.push_str(&format!(
-            "  warning: node {}: {}\n",
-            one.node,
-            printable(&one.finding.message)
-        ));
+        text.push_str(&format!("  warning: {}\n", printable(&sentence(one.node, &one.finding))));
     }
     let head = if health.healthy { "" } else { "still works:\n" };
     text.push_str(head);

@@ -9,7 +9,10 @@ use crate::cli::text::{bytes_for_people, counted};
 use crate::client::Admin;
 use crate::client::admin::{ConfigChange, Resource};
 use crate::types::NodeId;
-use crate::types::rebalance::{AUTO_CONFIG, MoveRow, NodeRow, Order, Phase, Preview, Status, Work};
+use crate::types::rebalance::{
+    AUTO_CONFIG, DownState, HealingStatus, MoveRow, NodeRow, Order, Phase, Preview, Progress,
+    Status, Work,
+};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
@@ -189,10 +192,58 @@ fn status_text(status: &Status) -> Result<String, Failure> {
     }
     text +=
         &format!("automatic rebalancing is {}\n", if status.auto_enabled { "on" } else { "off" });
+    text += &healing_text(&status.healing);
     if !status.moving.is_empty() {
         text += &format!("\n{}", move_table(&status.moving)?);
     }
     Ok(text)
+}
+
+fn span(ms: u64) -> String {
+    match ms.div_ceil(1_000) {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds => format!("{} min", seconds.div_ceil(60)),
+    }
+}
+
+/// The node timeout, and a line for each node that is down or in maintenance and each full disk.
+fn healing_text(healing: &HealingStatus) -> String {
+    let mut lines = vec![match healing.node_timeout_ms {
+        Some(ms) => format!("a node that is down for {} is replaced", span(ms)),
+        None => "replacing dead nodes is off".to_owned(),
+    }];
+    let replicas = |progress: &Progress| {
+        let blocked = progress.blocked.iter().map(|blocked| format!("\n  {blocked}"));
+        format!(
+            "{} moving, {} queued, {} blocked{}",
+            counted(progress.moving, "replica"),
+            progress.queued,
+            progress.blocked_replicas(),
+            blocked.collect::<String>()
+        )
+    };
+    lines.extend(healing.maintenance.iter().map(|node| format!("node {node} is in maintenance")));
+    for one in &healing.down {
+        let outlook = match one.state {
+            DownState::Maintenance => continue,
+            DownState::Kept => "it keeps its replicas".to_owned(),
+            DownState::Waiting => {
+                format!("it is replaced in {}", span(one.remaining_ms.unwrap_or(0)))
+            }
+            DownState::Paused => "too many nodes went down together to replace it".to_owned(),
+            DownState::Replacing => replicas(&one.progress),
+            DownState::Replaced => "it has been replaced".to_owned(),
+        };
+        lines.push(format!("node {} is down: {outlook}", one.node));
+    }
+    for disk in &healing.disks {
+        let action = if disk.sheds { replicas(&disk.progress) } else { "shedding is off".into() };
+        lines.push(format!(
+            "the disk of node {} is {}% full: {action}",
+            disk.node, disk.used_percent
+        ));
+    }
+    lines.join("\n").lines().map(|line| format!("{}\n", printable(line))).collect()
 }
 
 fn preview_text(preview: &Preview) -> Result<String, Failure> {
@@ -254,18 +305,20 @@ fn node_table(nodes: &[NodeRow], with_changes: bool) -> Result<String, Failure> 
         replicas: String,
         leaders: String,
         bytes: String,
+        disk: Option<String>,
     }
     let cell = |before: String, after: String| {
         if with_changes && before != after { format!("{before} -> {after}") } else { before }
     };
-    let rows = nodes.iter().map(|NodeRow { node, rack, before, after, .. }| Row {
+    let rows = nodes.iter().map(|NodeRow { node, rack, disk_bytes, before, after, .. }| Row {
         node: *node,
         rack: rack.as_deref(),
         replicas: cell(before.replicas.to_string(), after.replicas.to_string()),
         leaders: cell(before.leaders.to_string(), after.leaders.to_string()),
         bytes: cell(bytes_for_people(before.bytes), bytes_for_people(after.bytes)),
+        disk: disk_bytes.map(bytes_for_people),
     });
-    table(&["node", "rack", "replicas", "leaders", "bytes"], &rows.collect::<Vec<_>>())
+    table(&["node", "rack", "replicas", "leaders", "bytes", "disk"], &rows.collect::<Vec<_>>())
 }
 
 #[cfg(test)]

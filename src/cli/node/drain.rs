@@ -88,7 +88,7 @@ pub(super) async fn begin(admin: &Admin, node: NodeId) -> Result<(), Failure> {
 }
 
 /// A change of the node that failed, or whose outcome is unknown.
-fn undecided(error: Error, node: NodeId) -> Failure {
+pub(super) fn undecided(error: Error, node: NodeId) -> Failure {
     Failure::of_change(error, &format!("purlin node list, for the state of node {node}"))
 }
 

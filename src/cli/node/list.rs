@@ -3,10 +3,12 @@
 use crate::cli::connect::Connect;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
+use crate::client::admin::health::is_superseded;
 use crate::client::admin::{ClusterBroker, ConfigEntry, QuorumInfo, Resource};
 use crate::client::{Admin, cluster::Snapshot};
 use crate::metadata::state::configs::{DRAIN, VERSION};
 use crate::types::health::{NO_CONTROLLER, READ_ONLY, is_ready};
+use crate::types::rebalance::{DownState, HealingStatus};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -27,7 +29,8 @@ pub(in crate::cli) struct NodeRow {
     pub(in crate::cli) node: i32,
     pub(in crate::cli) address: String,
     pub(in crate::cli) rack: Option<String>,
-    /// `active`, `draining`, `fenced`, `read-only`, `unready` or `unreachable`.
+    /// `active`, `draining`, `fenced`, `read-only`, `unready`, `unreachable`, `maintenance`,
+    /// `replacing` or `replaced`.
     pub(in crate::cli) state: &'static str,
     pub(in crate::cli) controller: bool,
     /// `voter` or `learner` of the metadata group.
@@ -65,7 +68,8 @@ pub(in crate::cli) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure>
     // First, because it moves the client from a read-only node to the majority, if there is one.
     let topics = admin.all_topics().await?;
     let cluster = admin.describe_cluster().await?;
-    let quorum = tokio::time::timeout(TELL_MAX, admin.describe_quorum()).await;
+    let quorum = tokio::time::timeout(TELL_MAX, admin.describe_quorum());
+    let (quorum, healing) = tokio::join!(quorum, admin.healing());
     let quorum = quorum.ok().and_then(Result::ok);
     // Apache Kafka names any living broker as the controller: all of them pass changes on.
     let leader = quorum.as_ref().and_then(|quorum| quorum.leader);
@@ -75,6 +79,12 @@ pub(in crate::cli) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure>
         .iter()
         .map(|broker| row(admin, broker, controller == Some(broker.id), quorum.as_ref(), &topics));
     let mut rows = futures::future::join_all(all).await;
+    for (row, broker) in rows.iter_mut().zip(&cluster.brokers) {
+        if is_superseded(broker, &cluster.brokers) {
+            row.findings.clear();
+        }
+        row.state = healing_state(&healing, broker, row.state);
+    }
     if leader.is_none()
         && rows.iter().any(|row| row.findings.iter().any(|code| code == NO_CONTROLLER))
     {
@@ -82,6 +92,21 @@ pub(in crate::cli) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure>
         rows.iter_mut().for_each(|row| row.controller = false);
     }
     Ok(rows)
+}
+
+/// Refines a node's state by what the cluster does about it.
+fn healing_state(
+    healing: &HealingStatus,
+    broker: &ClusterBroker,
+    state: &'static str,
+) -> &'static str {
+    match healing.down.iter().find(|one| one.node == broker.id).map(|one| one.state) {
+        _ if state == "read-only" => state,
+        _ if healing.maintenance.contains(&broker.id) => "maintenance",
+        Some(DownState::Replacing) => "replacing",
+        Some(DownState::Replaced) => "replaced",
+        _ => state,
+    }
 }
 
 async fn row(

@@ -2,6 +2,7 @@
 
 mod drain;
 mod list;
+mod maintenance;
 mod or_init;
 mod recover;
 mod remove;
@@ -34,6 +35,8 @@ pub(super) enum NodeCommand {
     List(list::ListArgs),
     /// Move leadership away from a node, and keep it away
     Drain(drain::DrainArgs),
+    /// Drain a node, and keep it from being replaced while it is down
+    Maintenance(maintenance::MaintenanceArgs),
     /// Take a node out of the cluster for good, its replicas moved away first
     Remove(remove::RemoveArgs),
     /// Rebuild a writable cluster from survivors after the majority is lost for good
@@ -118,6 +121,7 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
         NodeCommand::Ca(command) => block_on(trust::ca(command)),
         NodeCommand::List(args) => block_on(list::run(args)),
         NodeCommand::Drain(args) => block_on(drain::run(args)),
+        NodeCommand::Maintenance(args) => block_on(maintenance::run(args)),
         NodeCommand::Remove(args) => block_on(remove::run(args)),
         NodeCommand::Recover(args) => block_on(recover::run(args)),
     }

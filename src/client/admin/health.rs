@@ -1,7 +1,7 @@
 //! The cluster's health: what is degraded, and what still works. `purlin cluster health` and the
 //! console both show it.
 
-use super::{Admin, ClusterInfo, QuorumInfo};
+use super::{Admin, ClusterBroker, ClusterInfo, QuorumInfo};
 use crate::client::Error;
 use crate::client::cluster::{PartitionInfo, Snapshot};
 use crate::protocol::messages::describe_configs::{
@@ -10,6 +10,7 @@ use crate::protocol::messages::describe_configs::{
 use crate::protocol::{ErrorCode, Str};
 use crate::types::NodeId;
 use crate::types::health::{CLUSTER_WIDE, Finding, Impact, Report};
+use crate::types::rebalance::{DownState, HealingStatus, code};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -63,6 +64,8 @@ pub(crate) struct Health {
     pub(crate) single_replica: Vec<String>,
     /// The metadata group; none when nobody answers for it.
     pub(crate) quorum: Option<Quorum>,
+    /// Nodes that are being replaced or are in maintenance, and disks that fill.
+    pub(crate) healing: HealingStatus,
     /// What the nodes report about themselves.
     pub(crate) findings: Vec<NodeFinding>,
     /// All that is degraded, in sentences.
@@ -99,6 +102,8 @@ pub(crate) enum Cause {
     UnderReplicated,
     VoterMissing,
     SingleReplica,
+    NodeReplaced(NodeId),
+    Maintenance(NodeId),
 }
 
 /// A finding, and the node that reports it.
@@ -107,6 +112,14 @@ pub(crate) struct NodeFinding {
     pub(crate) node: NodeId,
     #[serde(flatten)]
     pub(crate) finding: Finding,
+}
+
+/// A finding as a sentence about the cluster.
+pub(crate) fn sentence(node: NodeId, finding: &Finding) -> String {
+    if code::ALL.contains(&&*finding.code) {
+        return finding.message.clone();
+    }
+    format!("node {node}: {}", finding.message)
 }
 
 /// The metadata group.
@@ -131,6 +144,7 @@ pub(crate) struct Facts {
     /// answer, as far as brokers tell.
     pub(crate) min_isr: BTreeMap<String, usize>,
     pub(crate) reports: BTreeMap<NodeId, Report>,
+    pub(crate) healing: HealingStatus,
 }
 
 impl Admin {
@@ -152,14 +166,22 @@ impl Admin {
         // First, because it moves the client from a read-only node to the majority, if there is one.
         let topics = self.all_topics().await?;
         let cluster = self.describe_cluster().await?;
-        let reports = self.reports(&cluster.brokers).await;
+        let asked = cluster.brokers.iter().filter(|one| !is_superseded(one, &cluster.brokers));
+        let reports = self.reports(&asked.cloned().collect::<Vec<_>>()).await;
         let ids = cluster.brokers.iter().map(|broker| broker.id);
         let unreachable: BTreeSet<NodeId> = ids.filter(|id| !reports.contains_key(id)).collect();
         let reports = reports.into_iter().filter_map(|(id, one)| Some((id, one?))).collect();
         let min_isr = self.min_isr(&topics, &unreachable).await;
-        let quorum = tokio::time::timeout(ANSWER_MAX, self.describe_quorum()).await;
+        let quorum = tokio::time::timeout(ANSWER_MAX, self.describe_quorum());
+        let (quorum, healing) = tokio::join!(quorum, self.healing());
         let quorum = quorum.ok().and_then(Result::ok);
-        Ok(Facts { cluster, topics, unreachable, quorum, min_isr, reports })
+        Ok(Facts { cluster, topics, unreachable, quorum, min_isr, reports, healing })
+    }
+
+    /// Empty if no broker tells in time.
+    pub(crate) async fn healing(&self) -> HealingStatus {
+        let status = tokio::time::timeout(ANSWER_MAX, self.rebalance_status()).await;
+        status.ok().and_then(Result::ok).map(|status| status.healing).unwrap_or_default()
     }
 
     /// `min.insync.replicas` of the topics where it may not be reached.
@@ -192,6 +214,11 @@ impl Admin {
         }
         found
     }
+}
+
+/// Whether a live node has taken over this fenced one's address, and would respond in its place.
+pub(crate) fn is_superseded(broker: &ClusterBroker, all: &[ClusterBroker]) -> bool {
+    broker.fenced && all.iter().any(|other| !other.fenced && other.address == broker.address)
 }
 
 /// What one partition takes now.
@@ -238,7 +265,7 @@ fn access(
 }
 
 pub(crate) fn judge(facts: &Facts) -> Health {
-    let Facts { cluster, topics, unreachable, quorum, min_isr, reports } = facts;
+    let Facts { cluster, topics, unreachable, quorum, min_isr, reports, healing } = facts;
     let mut findings = Vec::new();
     for (&node, report) in reports {
         let found = report.findings.iter().cloned();
@@ -273,6 +300,7 @@ pub(crate) fn judge(facts: &Facts) -> Health {
         leader_unreachable: Vec::new(),
         single_replica: Vec::new(),
         quorum,
+        healing: healing.clone(),
         findings,
         reasons: Vec::new(),
         warnings: Vec::new(),
@@ -307,6 +335,7 @@ pub(crate) fn judge(facts: &Facts) -> Health {
     }
     health.reasons = reasons(&health, cluster);
     health.warnings.extend(single_replicas(&health));
+    health.warnings.extend(absences(&health));
     health.works = works(&health);
     health.healthy = health.reasons.is_empty();
     let impaired = !elects || !lossy.is_empty() || written(&health) < health.partitions;
@@ -370,10 +399,15 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<Reason> {
     }
     for broker in &cluster.brokers {
         let (id, address) = (broker.id, &broker.address);
+        let outlook = match down_state(health, id) {
+            Some(DownState::Replaced) if broker.fenced => continue,
+            Some(DownState::Waiting) => "; it is replaced if it stays down",
+            _ => "",
+        };
         match (broker.fenced, health.unreachable.contains(&id.0)) {
             (true, true) => add(
                 Cause::NodeDown(id),
-                format!("node {id} is down: fenced, and no response at {address}"),
+                format!("node {id} is down: fenced, and no response at {address}{outlook}"),
             ),
             (true, false) => add(
                 Cause::NodeFenced(id),
@@ -385,14 +419,13 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<Reason> {
             (false, false) => {}
         }
     }
+    let mut stated = BTreeSet::new();
     for NodeFinding { node, finding } in &health.findings {
+        let text = sentence(*node, finding);
         let fenced = finding.code == "fenced" && health.fenced.contains(&node.0);
         let counted = CLUSTER_WIDE.contains(&&*finding.code) && !health.under_replicated.is_empty();
-        if !fenced && !counted && finding.impact != Impact::Notice {
-            add(
-                Cause::Finding(*node, finding.clone()),
-                format!("node {node}: {}", finding.message),
-            );
+        if !fenced && !counted && finding.impact != Impact::Notice && stated.insert(text.clone()) {
+            add(Cause::Finding(*node, finding.clone()), text);
         }
     }
     let mut count = |cause, names: &[String], what: &str| {
@@ -446,6 +479,31 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<Reason> {
         add(Cause::VoterMissing, text);
     }
     reasons
+}
+
+fn down_state(health: &Health, node: NodeId) -> Option<DownState> {
+    health.healing.down.iter().find(|one| one.node == node).map(|one| one.state)
+}
+
+/// Warnings about nodes that were replaced or are in maintenance.
+fn absences(health: &Health) -> Vec<Reason> {
+    let fenced = health.fenced.iter().map(|id| NodeId(*id));
+    let replaced = fenced.filter(|id| down_state(health, *id) == Some(DownState::Replaced));
+    let replaced = replaced.map(|id| Reason {
+        text: format!(
+            "node {id} is down and holds no replicas any more; it is used again if it returns, or \
+             run `purlin node remove {id}`"
+        ),
+        cause: Cause::NodeReplaced(id),
+    });
+    let maintenance = health.healing.maintenance.iter().map(|id| Reason {
+        text: format!(
+            "node {id} is in maintenance, and is not replaced while it is down; to end that, run \
+             `purlin node maintenance {id} --undo`"
+        ),
+        cause: Cause::Maintenance(*id),
+    });
+    replaced.chain(maintenance).collect()
 }
 
 fn single_replicas(health: &Health) -> Option<Reason> {

@@ -80,10 +80,14 @@ fn of_finding(node: NodeId, finding: &Finding) -> Reason {
             Impact::Impaired | Impact::Unwritable => "impaired",
         },
         node: Some(node),
-        message: format!("node {node}: {}", finding.message),
+        message: health::sentence(node, finding),
         next: None,
         command: (finding.code == "transaction_hanging").then_some("purlin txn list --hanging"),
     }
+}
+
+fn warning(code: &str, node: Option<NodeId>, message: String) -> Reason {
+    Reason { code: code.to_owned(), severity: "warning", node, message, next: None, command: None }
 }
 
 fn explain(cause: &Cause, message: String) -> Reason {
@@ -157,17 +161,9 @@ fn explain(cause: &Cause, message: String) -> Reason {
         Cause::VoterMissing => {
             ("voter_missing", "degraded", "Do not stop another voter until this one is back.", None)
         }
-        Cause::SingleReplica => {
-            let code = "single_replica".to_owned();
-            return Reason {
-                code,
-                severity: "warning",
-                node: None,
-                message,
-                next: None,
-                command: None,
-            };
-        }
+        Cause::SingleReplica => return warning("single_replica", None, message),
+        Cause::NodeReplaced(node) => return warning("node_replaced", Some(*node), message),
+        Cause::Maintenance(node) => return warning("maintenance", Some(*node), message),
     };
     let node = match cause {
         Cause::NodeDown(node) | Cause::NodeFenced(node) | Cause::NodeUnreachable(node) => {

@@ -55,6 +55,7 @@ fn node(facts: &Facts, disks: &Disks, broker: &ClusterBroker, configs: &[ConfigE
         () if findings.iter().any(|finding| finding.code == READ_ONLY) => "read-only",
         () if broker.fenced => "fenced",
         () if !is_ready(findings) => "unready",
+        () if facts.healing.maintenance.contains(&id) => "maintenance",
         () if config(DRAIN) == Some("true") => "draining",
         () => "active",
     };

@@ -4,7 +4,8 @@
 //! this node leads.
 //!
 //! Invariants: the number of voters is odd; only a member that lives and has nearly everything
-//! becomes a voter; a node that was removed for good stays neither voter nor learner.
+//! becomes a voter; a node that was removed for good stays neither voter nor learner; a dead voter
+//! loses its vote only to a successor.
 
 use super::super::proposer::Proposer;
 use super::super::raft::{Peer, raft_id};
@@ -36,6 +37,10 @@ pub(super) struct Node {
     pub(super) removed: bool,
     /// Whether its broker is registered and not fenced.
     pub(super) alive: bool,
+    /// Whether it has been down for longer than the node timeout.
+    pub(super) dead: bool,
+    pub(super) draining: bool,
+    pub(super) rack: Option<String>,
 }
 
 /// A member of the group.
@@ -108,16 +113,27 @@ pub(super) fn next_change(view: &View) -> Option<Change> {
     (!leaving.is_empty()).then_some(Change::Remove(leaving))
 }
 
-/// Those that vote now and may stay, and the first few others that can, as far as the target and
-/// an odd number allow.
+/// The live voters, then learners from the racks with the fewest votes, then the dead voters, as
+/// far as the target and an odd number allow.
 fn wanted_voters(view: &View, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     let staying = voters.iter().copied().filter(|id| !view.is_removed(*id));
-    let joining = view.members.keys().copied();
-    let joining = joining.filter(|id| !voters.contains(id) && view.is_promotable(*id));
+    let is_dead = |id: &u64| *id != view.own && view.nodes.get(id).is_some_and(|node| node.dead);
+    let (dead, mut ranked): (Vec<u64>, Vec<u64>) = staying.partition(is_dead);
     // The leader first: should there be too many, it is not the one to go.
-    let mut ranked: Vec<u64> = staying.collect();
     ranked.sort_by_key(|id| (*id != view.own, *id));
-    ranked.extend(joining);
+    let rack = |id: &u64| view.nodes.get(id).and_then(|node| node.rack.as_deref());
+    while ranked.len() < view.target {
+        let joining = view.members.keys().copied();
+        let joining = joining
+            .filter(|id| !voters.contains(id) && !ranked.contains(id) && view.is_promotable(*id));
+        let best = joining.min_by_key(|id| {
+            let mates = ranked.iter().filter(|other| rack(other) == rack(id)).count();
+            (view.nodes.get(id).is_some_and(|node| node.draining), mates)
+        });
+        let Some(best) = best else { break };
+        ranked.push(best);
+    }
+    ranked.extend(dead);
     let count = odd(ranked.len().min(view.target.max(1)));
     if count == 0 {
         // Every member was removed: there is nobody to hand the group to.
@@ -142,7 +158,15 @@ fn view(proposer: &Proposer, state: &State, target: usize) -> View {
     let nodes = state.nodes().map(|node| {
         let broker = state.broker(node.id);
         let alive = broker.is_some_and(|broker| !broker.fenced && !broker.in_controlled_shutdown);
-        (raft_id(node.id), Node { rpc: node.rpc.clone(), removed: node.removed, alive })
+        let known = Node {
+            rpc: node.rpc.clone(),
+            removed: node.removed,
+            alive,
+            dead: state.is_dead(node.id),
+            draining: state.is_draining(node.id),
+            rack: broker.and_then(|broker| broker.rack.clone()),
+        };
+        (raft_id(node.id), known)
     });
     View {
         own,
@@ -192,7 +216,14 @@ mod tests {
     /// Nodes 1 to `count`, all alive and caught up; `voters` of them vote.
     fn view(count: u64, voters: &[u64], target: usize) -> View {
         let peer = |id: u64| Peer { rpc: format!("host{id}:1") };
-        let node = |id: u64| Node { rpc: peer(id).rpc, removed: false, alive: true };
+        let node = |id: u64| Node {
+            rpc: peer(id).rpc,
+            removed: false,
+            alive: true,
+            dead: false,
+            draining: false,
+            rack: None,
+        };
         View {
             own: voters[0],
             target,
@@ -256,6 +287,36 @@ mod tests {
         let mut last = view(1, &[1], 3);
         last.nodes.get_mut(&1).expect("there").removed = true;
         assert_eq!(next_change(&last), None);
+    }
+
+    fn with_dead(mut view: View, ids: &[u64]) -> View {
+        for node in view.nodes.iter_mut().filter(|(id, _)| ids.contains(id)).map(|(_, node)| node) {
+            (node.alive, node.dead) = (false, true);
+        }
+        view
+    }
+
+    #[test]
+    fn a_dead_voter_gives_way_only_to_a_successor_and_stays_a_learner() {
+        assert_eq!(next_change(&with_dead(view(5, &[1, 2, 3], 3), &[2])), voters(&[1, 3, 4]));
+        assert_eq!(next_change(&with_dead(view(5, &[1, 2, 3], 3), &[2, 4])), voters(&[1, 3, 5]));
+        assert_eq!(next_change(&with_dead(view(5, &[1, 3, 4], 3), &[2])), None);
+        assert_eq!(next_change(&view(5, &[1, 3, 4], 3)), None, "its return changes nothing");
+        assert_eq!(next_change(&with_dead(view(3, &[1, 2, 3], 3), &[2])), None);
+        assert_eq!(next_change(&with_dead(view(5, &[1, 2, 3, 4, 5], 5), &[2])), None);
+        let two_dead = with_dead(view(6, &[1, 2, 3, 4, 5], 5), &[2, 3]);
+        assert_eq!(next_change(&two_dead), voters(&[1, 2, 4, 5, 6]));
+    }
+
+    #[test]
+    fn a_vote_goes_to_the_rack_with_the_fewest_and_last_to_a_drained_node() {
+        let mut racked = with_dead(view(6, &[1, 2, 3], 3), &[3]);
+        for (id, node) in &mut racked.nodes {
+            node.rack = Some((id % 3).to_string());
+        }
+        assert_eq!(next_change(&racked), voters(&[1, 2, 6]));
+        racked.nodes.get_mut(&6).expect("there").draining = true;
+        assert_eq!(next_change(&racked), voters(&[1, 2, 4]));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The task that carries out rebalances on the controller, and the requests of tools.
 
+mod healer;
+
 use super::super::peers::Peers;
 use super::super::proposer::{self, Proposer, Written};
 use super::super::state::configs::ConfigResource;
@@ -11,11 +13,11 @@ use super::messages::{ControlAnswer, ControlCall, ReplicaSizes};
 use crate::env::spawn;
 use crate::limits::rebalance::STEP_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
-use crate::types::rebalance::{AUTO_CONFIG, Order, Query, Reply};
+use crate::types::rebalance::{AUTO_CONFIG, HealingStatus, Order, Query, Reply};
 use crate::types::version::Feature;
 use crate::types::{NodeId, Offset, TopicPartition};
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -30,8 +32,8 @@ pub(crate) trait LocalNode: Send + Sync + fmt::Debug {
     /// Of the replica on this node, if there is one. May wait for the disk.
     fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset>;
 
-    /// A setting that the process was started with.
-    fn setting(&self, name: &str) -> Option<&str>;
+    /// A setting of the process.
+    fn setting(&self, name: &str) -> Option<String>;
 }
 
 /// Feeds a [`Driver`] and proposes what it decides.
@@ -40,15 +42,21 @@ pub(in crate::metadata) struct Rebalancer {
     proposer: Arc<Proposer>,
     peers: Arc<dyn Peers>,
     node: OnceLock<Arc<dyn LocalNode>>,
+    /// As of the latest step on this node, while it is the controller.
+    healing: Mutex<HealingStatus>,
 }
 
 impl Rebalancer {
     pub(super) fn new(proposer: Arc<Proposer>, peers: Arc<dyn Peers>) -> Arc<Self> {
-        Arc::new(Self { proposer, peers, node: OnceLock::new() })
+        Arc::new(Self { proposer, peers, node: OnceLock::new(), healing: Mutex::default() })
     }
 
     /// Runs for one term of this controller, until it is aborted.
     pub(super) async fn drive(self: Arc<Self>) {
+        tokio::join!(self.rebalance(), self.heal());
+    }
+
+    async fn rebalance(&self) {
         let (began, mut driver) = (Instant::now(), Driver::default());
         loop {
             sleep(Duration::from_millis(STEP_MS)).await;
@@ -95,7 +103,7 @@ impl Rebalancer {
     fn auto_setting(&self, state: &State) -> Option<bool> {
         let layers = [ConfigResource::Broker(self.proposer.node_id), ConfigResource::BrokerDefault];
         let dynamic = layers.iter().find_map(|layer| state.configs(layer)?.get(AUTO_CONFIG));
-        let value = dynamic.map(String::as_str).or_else(|| self.node.get()?.setting(AUTO_CONFIG));
+        let value = dynamic.cloned().or_else(|| self.node.get()?.setting(AUTO_CONFIG));
         value.map(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
@@ -124,14 +132,22 @@ impl Rebalancer {
         }
     }
 
-    /// Collects the sizes from all active nodes, then runs `work` off the async threads.
-    async fn with_sizes<T: Send + 'static>(&self, work: fn(&State, &Sizes) -> T) -> Option<T> {
+    /// The reports of all active nodes, and of demoted ones, which may hold the only copy.
+    async fn size_reports(&self) -> Vec<Option<ReplicaSizes>> {
         let image = self.proposer.publisher.image();
         let mut calls = Vec::new();
-        for broker in image.state().brokers().filter(|broker| broker.is_active()) {
-            calls.push(self.sizes_on(broker.id, &broker.rpc));
+        for broker in image.state().brokers().filter(|broker| !broker.fenced) {
+            calls.push(async move {
+                let report = self.sizes_on(broker.id, &broker.rpc).await;
+                report.or_else(|| (!broker.is_active()).then(Vec::new))
+            });
         }
-        let reports = futures::future::join_all(calls).await;
+        futures::future::join_all(calls).await
+    }
+
+    /// Collects the sizes, then runs `work` off the async threads.
+    async fn with_sizes<T: Send + 'static>(&self, work: fn(&State, &Sizes) -> T) -> Option<T> {
+        let reports = self.size_reports().await;
         let image = self.proposer.publisher.image();
         spawn::blocking("rebalance plan", move || {
             let mut sizes = Sizes::default();
@@ -194,7 +210,9 @@ impl Handle {
         let state = image.state();
         match query {
             Query::Status => {
-                Reply::Status(state.rebalance_status(self.rebalancer().auto_setting(state)))
+                let mut status = state.rebalance_status(self.rebalancer().auto_setting(state));
+                status.healing = self.healing_status();
+                Reply::Status(status)
             }
             Query::Pins { topic } => {
                 let pins = state.topic_by_name(&topic).into_iter().flat_map(|topic| topic.pinned());

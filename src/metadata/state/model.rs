@@ -6,7 +6,7 @@
 use super::command::{Endpoint, LeaderRecoveryState};
 use super::configs::ConfigResource;
 use super::configs::named::Named;
-use super::rebalance::{Pins, Rebalancing};
+use super::rebalance::{Healing, Pins, Rebalancing};
 use super::recovery::RiskyElection;
 use crate::security::access::Rules;
 use crate::types::bounds::LogBounds;
@@ -42,6 +42,7 @@ pub struct State {
     pub(super) features: RedBlackTreeMapSync<String, i16>,
     pub(super) producer_id_next: ProducerId,
     pub(super) rebalancing: Arc<Rebalancing>,
+    pub(super) healing: Arc<Healing>,
     pub(super) access: Arc<Rules>,
     /// Partitions of all topics together. Follows from `topics`.
     pub(super) partition_count: usize,
@@ -62,6 +63,7 @@ impl Default for State {
             features: RedBlackTreeMapSync::new_sync(),
             producer_id_next: ProducerId(0),
             rebalancing: Arc::default(),
+            healing: Arc::default(),
             access: Arc::default(),
             partition_count: 0,
         }
@@ -238,13 +240,20 @@ impl State {
         self.node(*self.directories.get(&directory)?).filter(|node| !node.removed)
     }
 
-    /// Whether a broker is being drained (`purlin.drain`): it leads nothing that another in-sync
-    /// replica can lead.
+    /// Whether a broker is being drained (`purlin.drain` or `purlin.maintenance`): it leads nothing
+    /// that another in-sync replica can lead.
     #[must_use]
     pub fn is_draining(&self, id: NodeId) -> bool {
-        let configs = self.configs(&ConfigResource::Broker(id));
-        let drain = configs.and_then(|configs| configs.get(super::configs::DRAIN));
-        drain.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        self.has_flag(id, super::configs::DRAIN) || self.is_in_maintenance(id)
+    }
+
+    pub(crate) fn is_in_maintenance(&self, id: NodeId) -> bool {
+        self.has_flag(id, crate::types::rebalance::MAINTENANCE_CONFIG)
+    }
+
+    fn has_flag(&self, id: NodeId, name: &str) -> bool {
+        let value = self.configs(&ConfigResource::Broker(id)).and_then(|configs| configs.get(name));
+        value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
     /// How many in-sync replicas an acknowledgement of this topic's partition needs: what the whole

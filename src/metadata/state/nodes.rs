@@ -180,6 +180,7 @@ pub(super) fn unregister(
         state.served.remove_mut(&id);
         delta.brokers.insert(id);
     }
+    super::rebalance::forget(state, id);
     let configs = ConfigResource::Broker(id);
     if state.configs.remove_mut(&configs) {
         delta.configs.insert(configs);

@@ -6,9 +6,13 @@
 //! Where the first partition starts is decided by the topic's id, which is random, so that topics
 //! with one partition do not all land on the same broker.
 //!
+//! If the disks differ in size, or one has passed its threshold, [`Weighted`] chooses instead.
+//!
 //! Pure: the same brokers, counts and seed give the same placement on every node.
 
 use super::model::{Broker, State};
+use super::rebalance::shares;
+use super::record::fingerprint;
 use super::response::{Refusal, RefusalKind};
 use crate::types::NodeId;
 use std::collections::BTreeMap;
@@ -21,6 +25,9 @@ pub(super) struct Candidate {
     pub(super) rack: Option<String>,
     pub(super) active: bool,
     pub(super) draining: bool,
+    pub(super) disk_bytes: Option<u64>,
+    /// Its disk has passed the threshold.
+    pub(super) crowded: bool,
 }
 
 impl Candidate {
@@ -30,6 +37,8 @@ impl Candidate {
             rack: broker.rack.clone(),
             active: broker.is_active(),
             draining: state.is_draining(broker.id),
+            disk_bytes: state.disk_size(broker.id),
+            crowded: state.is_crowded(broker.id),
         };
         state.brokers().map(of).collect()
     }
@@ -69,13 +78,17 @@ pub(super) fn place(
     }
     let fenced = [ring(false, false), ring(false, true)].concat();
     let offset = usize::try_from(seed % (active.len() as u64)).unwrap_or(0);
+    let mut weighted = Weighted::new(&active, seed.wrapping_add(first as u64));
     Ok((first..first + count)
         .map(|partition| {
             let start = offset + partition;
             // With every round, the followers shift by one, so that one leader's load does not
             // always fail over to the same broker.
             let shift = start / active.len();
-            let mut chosen = spread(rotation(&active, start, shift), replication_factor);
+            let mut chosen = match &mut weighted {
+                Some(weighted) => weighted.next(replication_factor),
+                None => spread(rotation(&active, start, shift), replication_factor),
+            };
             for ring in [&draining, &fenced] {
                 let missing = replication_factor - chosen.len();
                 chosen.extend(spread(rotation(ring, start, shift), missing));
@@ -83,6 +96,59 @@ pub(super) fn place(
             chosen
         })
         .collect())
+}
+
+/// Stride scheduling: each replica delays its broker's next turn in inverse proportion to the size
+/// of its disk. Racks come first, and crowded disks last.
+struct Weighted<'a>(Vec<Turn<'a>>);
+
+struct Turn<'a> {
+    candidate: &'a Candidate,
+    seed: u64,
+    stride: u64,
+    replicas: u64,
+    leaders: u64,
+}
+
+impl Turn<'_> {
+    /// Spreads topics that have few partitions, and varies which brokers share a partition.
+    fn jitter(&self) -> u64 {
+        fingerprint(&self.seed.to_le_bytes(), &self.replicas.to_le_bytes()) % self.stride
+    }
+}
+
+impl<'a> Weighted<'a> {
+    /// `None` if the brokers' disks are all alike.
+    fn new(ring: &[&'a Candidate], seed: u64) -> Option<Self> {
+        let shares = shares(ring.iter().map(|candidate| (candidate.id, candidate.disk_bytes)));
+        if shares.is_empty() && ring.windows(2).all(|pair| pair[0].crowded == pair[1].crowded) {
+            return None;
+        }
+        let turn = |candidate: &&'a Candidate| Turn {
+            candidate,
+            seed: fingerprint(&seed.to_le_bytes(), &candidate.id.0.to_le_bytes()),
+            stride: (1 << 30) / shares.get(&candidate.id).copied().unwrap_or(1),
+            replicas: 0,
+            leaders: 0,
+        };
+        Some(Self(ring.iter().map(turn).collect()))
+    }
+
+    /// Up to `count` replicas of the next partition.
+    fn next(&mut self, count: usize) -> Vec<NodeId> {
+        let due = |turn: &Turn<'_>| turn.replicas * turn.stride + turn.jitter();
+        self.0.sort_by_cached_key(|turn| (turn.candidate.crowded, due(turn)));
+        let mut chosen = spread(self.0.iter().map(|turn| turn.candidate).collect(), count);
+        let mut turns: Vec<_> =
+            self.0.iter_mut().filter(|turn| chosen.contains(&turn.candidate.id)).collect();
+        turns.iter_mut().for_each(|turn| turn.replicas += 1);
+        // Leading costs network and CPU, not disk space.
+        if let Some(leader) = turns.into_iter().min_by_key(|turn| (turn.leaders, turn.seed)) {
+            leader.leaders += 1;
+            chosen.sort_by_key(|id| *id != leader.candidate.id);
+        }
+        chosen
+    }
 }
 
 /// Up to `count` of the candidates: always the first whose rack was used least so far.
@@ -127,9 +193,15 @@ mod tests {
     use super::*;
 
     fn brokers(count: i32) -> Vec<Candidate> {
-        (0..count)
-            .map(|id| Candidate { id: NodeId(id), rack: None, active: true, draining: false })
-            .collect()
+        let broker = |id| Candidate {
+            id: NodeId(id),
+            rack: None,
+            active: true,
+            draining: false,
+            disk_bytes: None,
+            crowded: false,
+        };
+        (0..count).map(broker).collect()
     }
 
     fn count_by_broker(ids: impl Iterator<Item = NodeId>) -> Vec<usize> {
@@ -181,6 +253,43 @@ mod tests {
             assert_ne!(ids[0], NodeId(0));
             assert_eq!(ids[5], NodeId(0), "the fenced broker comes last");
         }
+    }
+
+    fn with_disks(gigabytes: &[u64]) -> Vec<Candidate> {
+        let sized = |(one, size): (_, &u64)| Candidate { disk_bytes: Some(size << 30), ..one };
+        brokers(9).into_iter().zip(gigabytes).map(sized).collect()
+    }
+
+    #[test]
+    fn larger_disks_get_more_replicas_and_similar_ones_count_as_equal() {
+        for seed in 0..20 {
+            let placed = place(&with_disks(&[200, 200, 100, 100]), seed, 0, 60, 2).unwrap();
+            let counts = count_by_broker(placed.iter().flatten().copied());
+            let near = |(count, due): (&usize, usize)| count.abs_diff(due) <= 1;
+            assert!(counts.iter().zip([40, 40, 20, 20]).all(near), "seed {seed}: {counts:?}");
+            let leaders = count_by_broker(placed.iter().map(|ids| ids[0]));
+            assert!(leaders.iter().all(|count| (11..=19).contains(count)), "{leaders:?}");
+            let similar = place(&with_disks(&[100, 105, 109]), seed, 0, 9, 2);
+            assert_eq!(similar, place(&brokers(3), seed, 0, 9, 2));
+        }
+        let single = |seed| place(&with_disks(&[300, 100]), seed, 0, 1, 1).unwrap()[0][0];
+        let counts = count_by_broker((0..1_000).map(single));
+        assert!((120..300).contains(&counts[1]), "topics of one partition: {counts:?}");
+    }
+
+    #[test]
+    fn a_crowded_disk_gets_replicas_only_if_the_factor_or_the_racks_need_it() {
+        let mut candidates = with_disks(&[100; 4]);
+        candidates[1].crowded = true;
+        let on_crowded = |candidates: &[Candidate], factor| {
+            let placed = place(candidates, 5, 0, 12, factor).unwrap();
+            placed.iter().filter(|ids| ids.contains(&NodeId(1))).count()
+        };
+        assert_eq!((on_crowded(&candidates, 3), on_crowded(&candidates, 4)), (0, 12));
+        for (candidate, rack) in candidates.iter_mut().zip(["a", "b", "c", "c"]) {
+            candidate.rack = Some(rack.to_owned());
+        }
+        assert_eq!((on_crowded(&candidates, 2), on_crowded(&candidates, 3)), (0, 12));
     }
 
     #[test]

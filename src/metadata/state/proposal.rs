@@ -53,6 +53,7 @@ impl Proposal {
             }
             Extension::ElectRecovered(_) => Feature::RecoveryElections,
             Extension::SetNamedConfigs(_) => Feature::KafkaConfigs,
+            Extension::Rebalance(rebalance::Change::Heal(_)) => Feature::SelfHealing,
             Extension::AddTopicsWithPins(_)
             | Extension::AddPartitionsWithPins(_)
             | Extension::Rebalance(_) => Feature::Rebalance,

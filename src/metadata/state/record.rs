@@ -7,6 +7,7 @@
 //! 'c' 0 name | 1 node id u32 | 2     configs of a topic, of a broker, of all brokers
 //! 'f' name                           level of a feature
 //! 'g' 0 name | 1 name                configs of a group, of a client metrics subscription
+//! 'h'                                nodes that are down, and disks, unless it is all defaults
 //! 'i'                                next producer id
 //! 'l' topic id 16, partition u32     log start and compaction horizon, unless both are zero
 //! 'm'                                rebalancing, unless it is all defaults
@@ -30,7 +31,7 @@ use super::configs::ConfigResource;
 use super::configs::named::Named;
 use super::delta::{Delta, TopicChange};
 use super::model::{Broker, ConfigMap, Node, Partition, State, Topic};
-use super::rebalance::{Pins, Rebalancing};
+use super::rebalance::{Healing, Pins, Rebalancing};
 use super::recovery::RiskyElection;
 use super::{access, topics};
 use crate::types::bounds::LogBounds;
@@ -96,6 +97,15 @@ fn stored_rebalancing(state: &State) -> Option<&Rebalancing> {
     Some(&*state.rebalancing).filter(|stored| **stored != Rebalancing::default())
 }
 
+fn healing_key() -> Vec<u8> {
+    b"h".to_vec()
+}
+
+// Empty before `Feature::SelfHealing`.
+fn stored_healing(state: &State) -> Option<&Healing> {
+    Some(&*state.healing).filter(|stored| **stored != Healing::default())
+}
+
 fn broker_key(id: NodeId) -> Vec<u8> {
     [&b"b"[..], &id.0.to_be_bytes()].concat()
 }
@@ -157,6 +167,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
     }
     for (resource, configs) in &state.named_configs {
         each(resource.key(), codec::encode(VERSION, &**configs));
+    }
+    if let Some(healing) = stored_healing(state) {
+        each(healing_key(), codec::encode(VERSION, healing));
     }
     each(producer_ids_key(), codec::encode(VERSION, &state.producer_id_next));
     if let Some(rebalancing) = stored_rebalancing(state) {
@@ -251,6 +264,9 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
             value(stored_rebalancing(before)),
             value(stored_rebalancing(after)),
         );
+    }
+    if !Arc::ptr_eq(&before.healing, &after.healing) {
+        push(healing_key(), value(stored_healing(before)), value(stored_healing(after)));
     }
     for id in &delta.nodes {
         let of = |state: &State| value(state.node(*id).map(|node| &**node));
@@ -358,6 +374,9 @@ impl Loader {
                 let resource = Named::from_key(rest).ok_or_else(unknown)?;
                 let configs: ConfigMap = codec::decode(VERSION, value).map_err(wrong)?;
                 self.state.named_configs.insert_mut(resource, Arc::new(configs));
+            }
+            b'h' if rest.is_empty() => {
+                self.state.healing = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);
             }
             b'i' if rest.is_empty() => {
                 let next: ProducerId = codec::decode(VERSION, value).map_err(wrong)?;

@@ -55,6 +55,7 @@ fn facts(fenced: &[i32], isr: &[i32], min_isr: usize) -> Facts {
         }),
         min_isr: BTreeMap::from([("orders".to_owned(), min_isr)]),
         reports: BTreeMap::new(),
+        healing: HealingStatus::default(),
     }
 }
 

@@ -45,6 +45,9 @@ impl ConfigDef {
         if name == super::DRAIN {
             return Err(format!("{name} is not a setting: use `purlin node drain`"));
         }
+        if name == crate::types::rebalance::MAINTENANCE_CONFIG {
+            return Err(format!("{name} is not a setting: use `purlin node maintenance`"));
+        }
         self.check(value)
     }
 }

@@ -35,6 +35,9 @@ pub const VERSION: &str = "purlin.version";
 /// The broker config that says when a disk counts as hung.
 pub(crate) const DISK_TIMEOUT: &str = "purlin.disk.timeout.ms";
 
+/// The broker config that allows nodes to advertise one address.
+pub(crate) const ROUTING_PROXY: &str = "purlin.advertised.proxy.enable";
+
 /// The topic config that marks a restore in progress.
 pub(crate) const RESTORE: &str = crate::types::restore::RESTORE_CONFIG;
 
@@ -58,6 +61,11 @@ pub(super) const GATED: &[(&str, Feature)] = &[
     ("remote.copy.lag.bytes", Feature::KafkaConfigs),
     ("remote.copy.lag.ms", Feature::KafkaConfigs),
     (crate::types::rebalance::AUTO_CONFIG, Feature::Rebalance),
+    (crate::types::rebalance::DISK_CAPACITY_CONFIG, Feature::SelfHealing),
+    (crate::types::rebalance::DISK_THRESHOLD_CONFIG, Feature::SelfHealing),
+    (crate::types::rebalance::MAINTENANCE_CONFIG, Feature::SelfHealing),
+    (crate::types::rebalance::NODE_TIMEOUT_CONFIG, Feature::SelfHealing),
+    (ROUTING_PROXY, Feature::SelfHealing),
 ];
 
 /// Whose configs.

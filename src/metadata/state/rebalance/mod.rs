@@ -2,14 +2,21 @@
 //!
 //! `planner` computes a layout, `plan` turns it into moves, and `driver` decides when the controller
 //! starts which. `run` and `pins` are the replicated state, so a new controller carries on.
+//! `heal` moves replicas off dead nodes and off disks that fill; `disks` knows their sizes.
 
+mod disks;
 mod driver;
+mod heal;
 mod pins;
 mod plan;
 pub(super) mod planner;
 mod run;
 
+pub(crate) use disks::Disk;
+pub(super) use disks::shares;
 pub(crate) use driver::{Action, Driver};
+pub(crate) use heal::{Heal, Healer};
+pub(super) use heal::{Healing, forget};
 pub(super) use pins::{Pins, pin_new};
 pub(crate) use plan::{Plan, Sizes};
 pub(crate) use run::Change;

@@ -2,7 +2,8 @@
 
 use super::super::plan::LayoutBroker;
 use super::super::{Partition, State, Topic};
-use super::planner::{self, Item};
+use super::disks::{self, Usage};
+use super::planner::{self, Capacity, Item};
 use super::run::Move;
 use crate::types::rebalance::{NodeLoad, NodeRow, Preview};
 use crate::types::{NodeId, PartitionIndex, TopicId};
@@ -25,8 +26,13 @@ impl Sizes {
         }
     }
 
+    /// `None` if no node has reported the partition.
+    pub(super) fn get(&self, topic: TopicId, index: PartitionIndex) -> Option<u64> {
+        self.bytes.get(&(topic, index)).copied()
+    }
+
     fn of(&self, topic: TopicId, index: PartitionIndex) -> u64 {
-        self.bytes.get(&(topic, index)).copied().unwrap_or(0)
+        self.get(topic, index).unwrap_or(0)
     }
 }
 
@@ -54,6 +60,19 @@ fn partitions(state: &State) -> impl Iterator<Item = (usize, &Topic, PartitionIn
     })
 }
 
+/// What the usable nodes' disks can take.
+fn capacity(state: &State, sizes: &Sizes) -> Capacity {
+    let (nodes, usage) = (state.usable_nodes(), Usage::of(state, sizes));
+    let disks = || nodes.iter().filter_map(|id| Some((*id, state.disk(*id)?)));
+    let spare = |id: NodeId| usage.spare_bytes(id);
+    // Nodes that share one well-filled file system must still be able to even out.
+    let all_tight = disks().all(|(id, disk)| spare(id) < Some(disk.percent_bytes(1)));
+    let free = disks()
+        .map(|(id, disk)| (id, if all_tight { Some(disk.available_bytes / 4) } else { spare(id) }));
+    let shares = disks::shares(nodes.iter().map(|id| (*id, state.disk_size(*id))));
+    Capacity { shares, free: free.collect() }
+}
+
 impl Plan {
     pub(crate) fn new(state: &State, sizes: &Sizes) -> Self {
         let item = |(number, topic, index, partition): (usize, &Topic, _, &Partition)| Item {
@@ -64,7 +83,9 @@ impl Plan {
             fixed: topic.is_pinned(index) || !is_available(partition),
         };
         let items: Vec<Item> = partitions(state).map(item).collect();
-        let layout = planner::balance(&LayoutBroker::all(state), &items, !sizes.incomplete);
+        let capacity = capacity(state, sizes);
+        let layout =
+            planner::balance(&LayoutBroker::all(state), &items, &capacity, !sizes.incomplete);
         let moves = partitions(state).zip(layout).filter_map(|((_, topic, index, now), to)| {
             let elects = preferred_leader(state, now, &to).is_some_and(|id| now.leader != Some(id));
             (is_available(now) && (elects || to != now.replicas)).then(|| Move {
@@ -103,6 +124,7 @@ impl Plan {
             node: broker.id,
             rack: broker.rack.clone(),
             eligible: state.takes_replicas(broker.id),
+            disk_bytes: state.disk_size(broker.id),
             before: before.remove(&broker.id).unwrap_or_default(),
             after: after.remove(&broker.id).unwrap_or_default(),
         });

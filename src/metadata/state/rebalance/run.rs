@@ -9,8 +9,9 @@ use super::super::{
     AlterReassignments, Delta, ElectLeaders, ElectionKind, Partition, Reassignment, State, Topic,
     elections, reassignments,
 };
+use super::heal::{self, Heal};
 use super::pins;
-use crate::types::rebalance::{MoveRow, Phase, Status, Work};
+use crate::types::rebalance::{HealingStatus, MoveRow, Phase, Status, Work};
 use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
@@ -66,6 +67,8 @@ pub(crate) enum Change {
     },
     /// Reassignments whose replicas an operator chose.
     Assign(AlterReassignments),
+    /// Needs `Feature::SelfHealing`.
+    Heal(Heal),
 }
 
 /// One step of the controller. Applying it also retires the moves that have ended.
@@ -117,7 +120,11 @@ impl Move {
         })
     }
 
-    fn reassignment(&self, state: &State, replicas: Option<&[NodeId]>) -> Option<Reassignment> {
+    pub(super) fn reassignment(
+        &self,
+        state: &State,
+        replicas: Option<&[NodeId]>,
+    ) -> Option<Reassignment> {
         let topic = self.find(state)?.0.name.to_string();
         Some(Reassignment {
             topic,
@@ -191,6 +198,7 @@ impl State {
             remaining: run.queued + run.moving.iter().map(Move::work).sum(),
             moving: run.moving.iter().filter_map(|one| one.row(self)).collect(),
             waiting_for: (run.phase == Phase::Running).then(waiting_for).flatten(),
+            healing: HealingStatus::default(),
         }
     }
 }
@@ -199,6 +207,9 @@ impl State {
 pub(in super::super) fn note_finalized(state: &mut State) {
     if state.nodes.is_empty() && state.metadata_version().supports(Feature::Rebalance) {
         Arc::make_mut(&mut state.rebalancing).auto_by_default = true;
+    }
+    if state.nodes.is_empty() && state.metadata_version().supports(Feature::SelfHealing) {
+        Arc::make_mut(&mut state.healing).on_by_default = true;
     }
 }
 
@@ -220,6 +231,9 @@ pub(in super::super) fn apply(state: &mut State, change: Change, delta: &mut Del
         }
         Change::Pin { topic, pinned } => {
             return Response::AlterReassignments(vec![pins::set(state, &topic, pinned, delta)]);
+        }
+        Change::Heal(change) => {
+            return Response::AlterReassignments(heal::apply(state, change, delta));
         }
         Change::Start { throttle, .. } if running => {
             next.run.throttle = throttle.or(next.run.throttle);

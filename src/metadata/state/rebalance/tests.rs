@@ -1,5 +1,7 @@
 //! Rebalances from start to end, through the driver and the stored form of its commands.
 
+mod healing;
+
 use super::super::configs::{ConfigResource, DRAIN};
 use super::super::plan::{Layout, plan_grown_leaders, plan_replication_factor};
 use super::super::proposal::{Extension, Proposal};
@@ -45,9 +47,13 @@ impl World {
     }
 
     fn join(&mut self, id: i32) {
+        self.join_in(id, None);
+    }
+
+    fn join_in(&mut self, id: i32, rack: Option<String>) {
         self.script.apply(Command::AdmitNode(admission(id)));
         let features = features::advertised();
-        let registration = RegisterBroker { features, ..registration(id, 1, true) };
+        let registration = RegisterBroker { features, rack, ..registration(id, 1, true) };
         self.script.apply(Command::RegisterBroker(registration));
         self.script.change(id, false, false).unwrap();
     }
@@ -115,8 +121,9 @@ impl World {
     /// Every replica on an active node joins its ISR.
     fn catch_up(&mut self) {
         let state = self.script.state.clone();
-        for (topic, index, partition) in state.reassignments() {
-            let leader = partition.leader.unwrap();
+        let all = state.topics().flat_map(|t| t.partitions().map(move |(i, p)| (t, i, p)));
+        for (topic, index, partition) in all.filter(|(.., p)| p.isr.len() < p.replicas.len()) {
+            let Some(leader) = partition.leader else { continue };
             let active = partition.replicas.iter().filter(|id| state.is_active(**id));
             let change = IsrChange {
                 topic_id: topic.id,

@@ -14,7 +14,7 @@ type Exchange = (usize, Option<usize>);
 
 impl Board<'_> {
     pub(super) fn even_bytes(&mut self) {
-        let sum: u64 = self.nodes.iter().map(|id| self.weight(*id)).sum();
+        let sum: u64 = self.nodes.iter().filter_map(|id| self.bytes.get(id)).sum();
         let mean = sum / self.nodes.len().max(1) as u64;
         let tolerance = (mean / 100 * BYTES_TOLERANCE_PERCENT).max(BYTES_TOLERANCE_MIN);
         let mut blocked = BTreeSet::new();
@@ -72,7 +72,7 @@ impl Board<'_> {
                     [returning.range(..ideal).next_back(), returning.range(ideal..).next()];
                 let nearest = nearest.into_iter().flatten().filter(|found| found.0 == group);
                 exchanges.extend(nearest.map(|found| (large, Some(found.2))));
-                if group.is_none() && self.held.total(heavy) > self.held.total(light) {
+                if group.is_none() && self.held.stays_even(None, heavy, light) {
                     exchanges.push((large, None));
                 }
             }

@@ -3,6 +3,7 @@
 //! The goals, in order: a partition's replicas are in different racks; each topic's replicas are
 //! even; all replicas are even; bytes are even; each topic's leaders are even; all leaders are even.
 //! Every change improves one goal and harms none before it, so a balanced layout is left as it is.
+//! Replicas and bytes are even when they are in proportion to the nodes' disks.
 
 mod bytes;
 mod leaders;
@@ -28,13 +29,23 @@ pub(in super::super) struct Item {
     pub(in super::super) fixed: bool,
 }
 
+/// What the nodes' disks can take.
+#[derive(Debug, Default)]
+pub(super) struct Capacity {
+    /// The usable nodes' shares of the replicas. Empty if they are equal.
+    pub(super) shares: BTreeMap<NodeId, u64>,
+    /// The bytes that a node may receive, or `None` for no replica at all. Others have no limit.
+    pub(super) free: BTreeMap<NodeId, Option<u64>>,
+}
+
 /// The replicas of each item after balancing. Nodes that are down or drained neither gain nor lose.
 pub(super) fn balance(
     brokers: &[LayoutBroker],
     items: &[Item],
+    capacity: &Capacity,
     balance_bytes: bool,
 ) -> Vec<Vec<NodeId>> {
-    let mut board = replicas::Board::new(brokers, items);
+    let mut board = replicas::Board::new(brokers, items, capacity);
     for _ in 0..ROUNDS_MAX {
         let moves = board.moves;
         board.spread_over_racks();
@@ -59,12 +70,44 @@ struct Tally {
     /// Searches rotate a queue, so that repeated ones do not scan the same items first.
     by_topic: Vec<BTreeMap<NodeId, VecDeque<usize>>>,
     totals: BTreeMap<NodeId, usize>,
+    /// Empty if all nodes should have equal numbers.
+    shares: BTreeMap<NodeId, i64>,
+    /// The sum of the shares, or 1. An [`Self::excess`] of this much is one item.
+    unit: i64,
+    /// The items that the nodes with shares have together, by topic, and under `None` in all.
+    sums: BTreeMap<Option<usize>, i64>,
 }
 
 impl Tally {
     fn new(items: &[Item]) -> Self {
         let topics = items.iter().map(|item| item.topic + 1).max().unwrap_or(0);
-        Self { by_topic: vec![BTreeMap::new(); topics], totals: BTreeMap::new() }
+        let (totals, shares, sums) = Default::default();
+        Self { by_topic: vec![BTreeMap::new(); topics], totals, shares, unit: 1, sums }
+    }
+
+    /// Call once all items are added.
+    fn divide(&mut self, shares: &BTreeMap<NodeId, u64>) {
+        self.shares = shares.iter().map(|(id, share)| (*id, share.cast_signed())).collect();
+        self.unit = self.shares.values().sum::<i64>().max(1);
+        let sum = |scope| (scope, shares.keys().map(|id| self.held(scope, *id)).sum());
+        self.sums = (0..self.by_topic.len()).map(Some).chain([None]).map(sum).collect();
+    }
+
+    fn held(&self, topic: Option<usize>, node: NodeId) -> i64 {
+        let count = topic.map_or_else(|| self.total(node), |topic| self.count(topic, node));
+        i64::try_from(count).unwrap_or(i64::MAX)
+    }
+
+    /// How far a node is above its share of a topic, or of all. Without shares, this is its count.
+    fn excess(&self, topic: Option<usize>, node: NodeId) -> i64 {
+        let due = self.shares.get(&node).zip(self.sums.get(&topic));
+        self.held(topic, node) * self.unit - due.map_or(0, |(share, sum)| share * sum)
+    }
+
+    /// Whether an item should move between nodes with these excesses: they are two items apart, or
+    /// one is a whole item off its share and the other is off in the opposite direction.
+    fn is_uneven(&self, high: i64, low: i64) -> bool {
+        high - low >= 2 * self.unit || (high > 0 && low < 0 && high.max(-low) >= self.unit)
     }
 
     fn add(&mut self, topic: usize, node: NodeId, item: usize) {
@@ -92,7 +135,12 @@ impl Tally {
 
     /// Whether moving one item of the topic keeps the topic as even as it is.
     fn can_spare(&self, topic: usize, from: NodeId, to: NodeId) -> bool {
-        self.count(topic, from) > self.count(topic, to)
+        self.stays_even(Some(topic), from, to)
+    }
+
+    fn stays_even(&self, topic: Option<usize>, from: NodeId, to: NodeId) -> bool {
+        let (high, low) = (self.excess(topic, from), self.excess(topic, to));
+        high - low >= self.unit || (high > 0 && low < 0)
     }
 
     /// Moves the first item of a queue to its end, and returns it.
@@ -131,7 +179,7 @@ trait Counted {
         moved
     }
 
-    /// The fullest node that has two more than another, and the emptiest such other.
+    /// The fullest node that is uneven with another, and the emptiest such other.
     fn most_uneven(
         &self,
         nodes: &BTreeSet<NodeId>,
@@ -139,15 +187,14 @@ trait Counted {
         blocked: &BTreeSet<(NodeId, NodeId)>,
     ) -> Option<(NodeId, NodeId)> {
         let tally = self.tally();
-        let count = |node| topic.map_or_else(|| tally.total(node), |t| tally.count(t, node));
         if topic.is_some_and(|topic| tally.by_topic[topic].values().all(|held| held.len() < 2)) {
             return None;
         }
-        let mut order: Vec<_> =
-            nodes.iter().map(|id| (count(*id), tally.total(*id), self.weight(*id), *id)).collect();
+        let rank = |id| (tally.excess(topic, id), tally.excess(None, id), self.weight(id), id);
+        let mut order: Vec<_> = nodes.iter().copied().map(rank).collect();
         order.sort_unstable();
         order.iter().rev().find_map(|&(high, .., from)| {
-            let lower = order.iter().take_while(|(low, ..)| low + 1 < high);
+            let lower = order.iter().take_while(|(low, ..)| tally.is_uneven(high, *low));
             lower.map(|&(.., to)| (from, to)).find(|pair| !blocked.contains(pair))
         })
     }

@@ -1,6 +1,6 @@
 //! Spreads replicas over racks, and evens out their counts.
 
-use super::{Counted, Item, LayoutBroker, Tally, usable};
+use super::{Capacity, Counted, Item, LayoutBroker, Tally, usable};
 use crate::limits::rebalance::{BYTES_SEARCH_MAX, CANDIDATES_MAX};
 use crate::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,12 +16,16 @@ pub(super) struct Board<'a> {
     pub(super) search_budget: usize,
     racks: BTreeMap<NodeId, &'a str>,
     replicas: Vec<Vec<NodeId>>,
-    bytes: BTreeMap<NodeId, u64>,
+    pub(super) bytes: BTreeMap<NodeId, u64>,
+    /// How many bytes fewer than the largest disk each node should hold.
+    handicaps: BTreeMap<NodeId, u64>,
+    /// What is left of [`Capacity::free`]. A replica that leaves frees nothing: it goes last.
+    free: BTreeMap<NodeId, Option<u64>>,
     next_topic: usize,
 }
 
 impl<'a> Board<'a> {
-    pub(super) fn new(brokers: &'a [LayoutBroker], items: &'a [Item]) -> Self {
+    pub(super) fn new(brokers: &'a [LayoutBroker], items: &'a [Item], capacity: &Capacity) -> Self {
         let mut held = Tally::new(items);
         let mut bytes: BTreeMap<NodeId, u64> = BTreeMap::new();
         for (at, item) in items.iter().enumerate() {
@@ -30,7 +34,14 @@ impl<'a> Board<'a> {
                 *bytes.entry(*node).or_default() += item.bytes;
             }
         }
+        held.divide(&capacity.shares);
+        let sum: u64 = capacity.shares.keys().filter_map(|id| bytes.get(id)).sum();
+        let per_share = sum / held.unit.cast_unsigned();
+        let largest = capacity.shares.values().copied().max().unwrap_or(0);
+        let handicap = |(id, share): (&NodeId, &u64)| (*id, (largest - share) * per_share);
         Self {
+            handicaps: capacity.shares.iter().map(handicap).collect(),
+            free: capacity.free.clone(),
             items,
             nodes: usable(brokers),
             held,
@@ -65,6 +76,8 @@ impl<'a> Board<'a> {
         !self.items[item].fixed
             && !self.replicas[item].contains(&to)
             && self.rack_mates(item, to, from) <= self.rack_mates(item, from, from)
+            && (self.items[item].replicas.contains(&to)
+                || self.free.get(&to).is_none_or(|free| *free >= Some(self.items[item].bytes)))
     }
 
     /// The copies that a move adds to the plan: none if the replica is moving anyway, and one fewer
@@ -80,6 +93,13 @@ impl<'a> Board<'a> {
         self.held.shift(topic, item, from, to);
         self.bytes.entry(from).and_modify(|held| *held -= bytes);
         *self.bytes.entry(to).or_default() += bytes;
+        let is_copy = |id: &NodeId| !self.items[item].replicas.contains(id);
+        if let Some(Some(free)) = self.free.get_mut(&to).filter(|_| is_copy(&to)) {
+            *free = free.saturating_sub(bytes);
+        }
+        if let Some(Some(free)) = self.free.get_mut(&from).filter(|_| is_copy(&from)) {
+            *free = free.saturating_add(bytes);
+        }
         self.moves += 1;
     }
 
@@ -98,7 +118,9 @@ impl<'a> Board<'a> {
 
     fn better_rack(&self, item: usize) -> Option<(NodeId, NodeId)> {
         let topic = self.items[item].topic;
-        let load = |id: NodeId| (self.held.count(topic, id), self.held.total(id), self.weight(id));
+        let load = |id: NodeId| {
+            (self.held.excess(Some(topic), id), self.held.excess(None, id), self.weight(id))
+        };
         let movable = self.replicas[item].iter().copied().filter(|id| self.nodes.contains(id));
         let from = movable.max_by_key(|id| (self.rack_mates(item, *id, *id), load(*id)))?;
         let mates = Some(self.rack_mates(item, from, from)).filter(|mates| *mates > 0)?;
@@ -127,7 +149,7 @@ impl Counted for Board<'_> {
     }
 
     fn weight(&self, node: NodeId) -> u64 {
-        self.bytes.get(&node).copied().unwrap_or(0)
+        self.bytes.get(&node).into_iter().chain(self.handicaps.get(&node)).sum()
     }
 
     fn transfer(&mut self, topic: Option<usize>, from: NodeId, to: NodeId) -> bool {
@@ -147,7 +169,8 @@ impl Counted for Board<'_> {
             }
         }
         // Replicas of this size close the gap in bytes together with the gap in counts.
-        let surplus = self.held.total(from).saturating_sub(self.held.total(to)).max(2) as u64;
+        let gap = self.held.excess(None, from) - self.held.excess(None, to);
+        let surplus = (gap / self.held.unit).max(2).cast_unsigned();
         let ideal = self.weight(from).saturating_sub(self.weight(to)) / surplus;
         let rank = |i: &usize| (self.cost(*i, from, to), self.items[*i].bytes.abs_diff(ideal));
         let Some(item) = found.into_iter().min_by_key(rank) else { return false };

@@ -28,6 +28,11 @@ impl Seeded {
     }
 }
 
+/// On equal disks with unlimited space.
+fn balance(brokers: &[LayoutBroker], items: &[Item], balance_bytes: bool) -> Layout {
+    super::balance(brokers, items, &Capacity::default(), balance_bytes)
+}
+
 fn brokers(count: usize) -> Vec<LayoutBroker> {
     let broker = |id| LayoutBroker { id: NodeId(id), rack: None, active: true, draining: false };
     (1..).take(count).map(broker).collect()
@@ -232,4 +237,49 @@ fn a_large_cluster_is_planned() {
     let after = applied(&items, &balance(&brokers(15), &items, true));
     assert!(spread(&sums(15, &after, holds)) <= 1);
     assert!(spread(&sums(15, &after, leads)) <= 1);
+}
+
+fn shares(shares: &[u64]) -> Capacity {
+    Capacity { shares: (1..).map(NodeId).zip(shares.iter().copied()).collect(), ..<_>::default() }
+}
+
+#[test]
+fn replicas_and_bytes_follow_the_sizes_of_the_disks_and_leaders_stay_even() {
+    let capacity = shares(&[1_000, 500, 250, 250]);
+    let one_topic = topic(0, 80, 1, 4);
+    let own_topics: Vec<Item> = (0..80).flat_map(|number| topic(number, 1, 1, 4)).collect();
+    for mut items in [one_topic, own_topics] {
+        items.iter_mut().for_each(|item| item.bytes = GB);
+        let after = applied(&items, &super::balance(&brokers(4), &items, &capacity, true));
+        assert_eq!(sums(4, &after, stores), [40 * GB, 20 * GB, 10 * GB, 10 * GB]);
+    }
+    // No node can hold more than one replica of each partition.
+    let items = topic(0, 24, 3, 4);
+    let layout = super::balance(&brokers(4), &items, &shares(&[1_000, 100, 100, 100]), true);
+    assert_eq!(sums(4, &applied(&items, &layout), holds), [24, 16, 16, 16]);
+    assert_eq!(sums(4, &applied(&items, &layout), leads), [6; 4]);
+}
+
+#[test]
+fn on_unequal_disks_a_second_plan_copies_nothing_and_no_limit_is_exceeded() {
+    for seed in crate::seed::range(0..300) {
+        let rng = &mut Seeded::new(seed);
+        let old = pick(rng, 2, 6);
+        let (nodes, items) = (old + pick(rng, 0, 3), random_items(rng, old));
+        let weights: Vec<u64> = (0..nodes).map(|_| 1_000 >> rng.below(3)).collect();
+        let mut capacity = shares(&weights);
+        let after = applied(&items, &super::balance(&brokers(nodes), &items, &capacity, true));
+        let again = super::balance(&brokers(nodes), &after, &capacity, true);
+        assert_eq!(copies(&after, &again), 0, "seed {seed}");
+
+        let limit = |rng: &mut Seeded| rng.chance(80).then(|| rng.below(10 * GB));
+        capacity.free = capacity.shares.keys().map(|id| (*id, limit(rng))).collect();
+        let layout = super::balance(&brokers(nodes), &items, &capacity, true);
+        for (id, free) in &capacity.free {
+            let copied = items.iter().zip(&layout);
+            let copied = copied.filter(|(item, to)| to.contains(id) && !item.replicas.contains(id));
+            let bytes = copied.map(|(item, _)| item.bytes).reduce(|sum, bytes| sum + bytes);
+            assert!(bytes <= *free, "seed {seed}: node {id} gets {bytes:?} of {free:?}");
+        }
+    }
 }

@@ -1,0 +1,134 @@
+//! The task that replaces dead nodes and relieves crowded disks.
+
+use super::super::super::state::Response;
+use super::super::super::state::rebalance::{Change, Disk, Heal, Healer, Sizes};
+use super::super::super::{Error, Handle};
+use super::Rebalancer;
+use crate::env::spawn;
+use crate::limits::rebalance::{HEAL_STEP_MS, SIZES_AGE_MS_MAX};
+use crate::types::NodeId;
+use crate::types::rebalance::{DownNode, DownState, HealingStatus, NODE_TIMEOUT_CONFIG};
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const SIZES_AGE_MAX: Duration = Duration::from_millis(SIZES_AGE_MS_MAX);
+
+impl Rebalancer {
+    /// Runs for one term of this controller.
+    pub(super) async fn heal(&self) {
+        *self.healing() = HealingStatus::default();
+        let (began, mut healer) = (Instant::now(), Healer::default());
+        let now_ms = || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let mut sizes: Option<(Instant, Arc<Sizes>)> = None;
+        // When the metadata was last found to need nothing, and its applied count.
+        let mut idle: Option<(Instant, u64)> = None;
+        loop {
+            sleep(Duration::from_millis(HEAL_STEP_MS)).await;
+            // The node's own settings are not known yet.
+            if self.node.get().is_none() {
+                continue;
+            }
+            let image = self.proposer.publisher.image();
+            if let Some(change) = healer.tick(now_ms(), image.state(), self.timeout_setting()) {
+                self.commit_healing(change).await;
+            }
+            let image = self.proposer.publisher.image();
+            let is_idle = idle.is_some_and(|(since, applied_count)| {
+                since.elapsed() < SIZES_AGE_MAX && applied_count == image.applied_count()
+            });
+            sizes.take_if(|(taken, _)| taken.elapsed() >= SIZES_AGE_MAX);
+            if !is_idle {
+                idle = Some((Instant::now(), image.applied_count()));
+            }
+            if !is_idle && healer.has_work(image.state()) {
+                if sizes.is_none() {
+                    sizes = self.survey().await.map(|all| (Instant::now(), Arc::new(all)));
+                }
+                let Some((_, sizes)) = sizes.clone() else { continue };
+                let (image, at_ms) = (self.proposer.publisher.image(), now_ms());
+                let plan = move || (healer.plan(at_ms, image.state(), &sizes), healer);
+                let change;
+                (change, healer) = spawn::blocking("healing plan", plan).await.unwrap_or_default();
+                if let Some(change) = change
+                    && !self.commit_healing(change).await
+                {
+                    // Its own entry must not make the same plan be proposed again at once.
+                    idle = Some((Instant::now(), self.proposer.publisher.image().applied_count()));
+                }
+            }
+            self.publish(&healer);
+        }
+    }
+
+    async fn survey(&self) -> Option<Sizes> {
+        let reports = self.size_reports().await;
+        spawn::blocking("replica sizes", move || {
+            let mut sizes = Sizes::default();
+            reports.into_iter().for_each(|report| sizes.add(report));
+            sizes
+        })
+        .await
+    }
+
+    /// Returns whether all of the change was applied.
+    async fn commit_healing(&self, change: Heal) -> bool {
+        if let Heal::Moves(moves) = &change {
+            tracing::info!(
+                partitions = moves.len(),
+                "moving replicas off dead nodes or full disks"
+            );
+        }
+        let reason = match self.propose(Change::Heal(change)).await.map(|done| done.response) {
+            Ok(Response::AlterReassignments(results)) => {
+                results.into_iter().find_map(Result::err).map(|refusal| refusal.message)
+            }
+            Ok(_) => None,
+            Err(error) => Some(error.to_string()),
+        };
+        reason.inspect(|reason| tracing::info!(reason, "a healing step will be retried")).is_none()
+    }
+
+    fn publish(&self, healer: &Healer) {
+        let image = self.proposer.publisher.image();
+        let (down, disks) = (healer.down_nodes(image.state()), healer.full_disks(image.state()));
+        let mut status = self.healing();
+        for DownNode { node, state, .. } in &down {
+            let is_known = status.down.iter().any(|old| (old.node, old.state) == (*node, *state));
+            match state {
+                _ if is_known => {}
+                DownState::Paused => tracing::warn!(%node, "mass outage; not replacing the node"),
+                DownState::Replacing => tracing::warn!(%node, "replacing a dead node"),
+                DownState::Replaced => tracing::info!(%node, "a dead node holds no replicas"),
+                DownState::Kept | DownState::Maintenance | DownState::Waiting => {}
+            }
+        }
+        (status.down, status.disks) = (down, disks);
+    }
+
+    fn timeout_setting(&self) -> Option<i64> {
+        self.node.get()?.setting(NODE_TIMEOUT_CONFIG)?.trim().parse().ok()
+    }
+
+    fn healing(&self) -> MutexGuard<'_, HealingStatus> {
+        self.healing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Handle {
+    /// Has the nodes that are down and the crowded disks only on the controller.
+    pub(crate) fn healing_status(&self) -> HealingStatus {
+        let rebalancer = self.rebalancer();
+        let known = self.image().state().healing_status(rebalancer.timeout_setting());
+        if !rebalancer.proposer.leads() {
+            return known;
+        }
+        let HealingStatus { down, disks, .. } = rebalancer.healing().clone();
+        HealingStatus { down, disks, ..known }
+    }
+
+    /// Needs `Feature::SelfHealing`.
+    pub(crate) async fn report_disk(&self, node: NodeId, disk: Disk) -> Result<(), Error> {
+        self.propose_rebalance(Change::Heal(Heal::Disk(node, disk))).await.map(drop)
+    }
+}

@@ -1,0 +1,171 @@
+//! The nodes' disks: what they report, their shares of the replicas, and their usage after moves.
+
+use super::super::State;
+use super::plan::Sizes;
+use crate::limits::rebalance::{
+    DISK_MARGIN_PERCENT, DISK_REBUILD_PERCENT_MAX, DISK_REPORT_PARTS, DISK_SIZE_TOLERANCE_PERCENT,
+    DISK_THRESHOLD_PERCENT_DEFAULT,
+};
+use crate::types::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The share of the largest disk.
+const SHARE_MAX: u64 = 1_000;
+
+/// One node's disk, as it last reported it. The order of fields is the stored format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Disk {
+    /// Zero if the file system does not tell. Such a disk sets no limit.
+    pub(super) total_bytes: u64,
+    pub(super) available_bytes: u64,
+    /// The part of the used bytes that is replicas.
+    pub(crate) log_bytes: u64,
+    pub(super) threshold_percent: u64,
+    /// Whether replicas are moved away while it is crowded.
+    pub(super) sheds: bool,
+    /// It has reached the threshold, and has not fallen to [`Self::low_bytes`] since.
+    pub(super) crowded: bool,
+}
+
+impl Disk {
+    /// A measurement of node `id`, given its threshold setting. The caller fills in `log_bytes`.
+    pub(crate) fn measured(
+        state: &State,
+        id: NodeId,
+        used_bytes: u64,
+        available_bytes: u64,
+        threshold: Option<i64>,
+    ) -> Self {
+        let percent = threshold.and_then(|percent| u64::try_from(percent).ok());
+        let mut disk = Self {
+            total_bytes: used_bytes.saturating_add(available_bytes),
+            available_bytes,
+            log_bytes: 0,
+            threshold_percent: percent.unwrap_or(DISK_THRESHOLD_PERCENT_DEFAULT),
+            sheds: threshold.map_or(state.healing.on_by_default, |percent| percent >= 0),
+            crowded: false,
+        };
+        disk.crowded = used_bytes > disk.percent_bytes(disk.threshold_percent)
+            || (state.is_crowded(id) && used_bytes > disk.low_bytes());
+        disk
+    }
+
+    /// Whether this differs enough from the node's last report to be worth a metadata entry.
+    pub(crate) fn is_news(&self, state: &State, id: NodeId) -> bool {
+        let Some(last) = state.healing.disks.get(&id) else { return true };
+        let step = self.total_bytes / DISK_REPORT_PARTS;
+        let policy = |disk: &Self| (disk.threshold_percent, disk.sheds, disk.crowded);
+        policy(self) != policy(last)
+            || self.total_bytes.abs_diff(last.total_bytes) > step
+            || self.available_bytes.abs_diff(last.available_bytes) > step
+    }
+
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.total_bytes.saturating_sub(self.available_bytes)
+    }
+
+    pub(super) fn percent_bytes(&self, percent: u64) -> u64 {
+        (self.total_bytes / 100).saturating_mul(percent)
+    }
+
+    /// The usage down to which it sheds, and up to which optional moves fill it.
+    pub(super) fn low_bytes(&self) -> u64 {
+        self.percent_bytes(self.threshold_percent.saturating_sub(DISK_MARGIN_PERCENT))
+    }
+
+    /// The usage up to which it takes a dead node's replicas.
+    fn rebuild_bytes(&self) -> u64 {
+        self.percent_bytes(self.threshold_percent.max(DISK_REBUILD_PERCENT_MAX))
+    }
+}
+
+impl State {
+    /// The node's disk, if its size is known.
+    pub(super) fn disk(&self, id: NodeId) -> Option<&Disk> {
+        self.healing.disks.get(&id).filter(|disk| disk.total_bytes > 0)
+    }
+
+    pub(in super::super) fn disk_size(&self, id: NodeId) -> Option<u64> {
+        self.disk(id).map(|disk| disk.total_bytes)
+    }
+
+    /// Whether the node's disk has passed its threshold.
+    pub(in super::super) fn is_crowded(&self, id: NodeId) -> bool {
+        self.disk(id).is_some_and(|disk| disk.crowded)
+    }
+}
+
+/// Each node's share of the replicas, in proportion to the size of its disk. Empty if all are
+/// equal. A node that has not reported counts as the median.
+pub(in super::super) fn shares(
+    sizes: impl Iterator<Item = (NodeId, Option<u64>)>,
+) -> BTreeMap<NodeId, u64> {
+    let sizes: Vec<_> = sizes.collect();
+    let mut known: Vec<u64> = sizes.iter().filter_map(|(_, size)| *size).collect();
+    known.sort_unstable();
+    let Some(median) = known.get(known.len() / 2).copied() else { return BTreeMap::new() };
+    // Each class is named by its smallest size.
+    let mut classes = known;
+    classes.dedup_by(|size, class| *size - *class <= *class / 100 * DISK_SIZE_TOLERANCE_PERCENT);
+    let [_, .., largest] = classes[..] else { return BTreeMap::new() };
+    let share = |size: u64| {
+        let class = classes.iter().rfind(|class| **class <= size).unwrap_or(&largest);
+        let share = u128::from(*class) * u128::from(SHARE_MAX) / u128::from(largest);
+        u64::try_from(share).unwrap_or(SHARE_MAX).max(1)
+    };
+    sizes.into_iter().map(|(id, size)| (id, share(size.unwrap_or(median)))).collect()
+}
+
+/// The usage of each disk once the copies in flight are complete.
+///
+/// It is the other files at the time of the report, plus the replicas' current sizes. So it holds
+/// however far the copies have got, and however old the report is.
+#[derive(Debug)]
+pub(super) struct Usage<'a> {
+    state: &'a State,
+    replica_bytes: BTreeMap<NodeId, u64>,
+}
+
+impl<'a> Usage<'a> {
+    pub(super) fn of(state: &'a State, sizes: &Sizes) -> Self {
+        let mut usage = Self { state, replica_bytes: BTreeMap::new() };
+        for topic in state.topics() {
+            for (index, partition) in topic.partitions() {
+                let bytes = sizes.get(topic.id, index).unwrap_or(0);
+                partition.replicas.iter().for_each(|id| usage.add(*id, bytes));
+            }
+        }
+        usage
+    }
+
+    pub(super) fn add(&mut self, id: NodeId, bytes: u64) {
+        let held = self.replica_bytes.entry(id).or_default();
+        *held = held.saturating_add(bytes);
+    }
+
+    /// Zero if the disk is not known.
+    pub(super) fn used_bytes(&self, id: NodeId) -> u64 {
+        let held = self.replica_bytes.get(&id).copied().unwrap_or(0);
+        let used =
+            |disk: &Disk| disk.used_bytes().saturating_add(held).saturating_sub(disk.log_bytes);
+        self.state.disk(id).map_or(0, used)
+    }
+
+    pub(super) fn used_permille(&self, id: NodeId) -> u64 {
+        let total = self.state.disk_size(id).unwrap_or(u64::MAX);
+        self.used_bytes(id) / (total / 1_000).max(1)
+    }
+
+    /// The bytes that optional moves may add. `None` if the node should get nothing at all.
+    pub(super) fn spare_bytes(&self, id: NodeId) -> Option<u64> {
+        let Some(disk) = self.state.disk(id) else { return Some(u64::MAX) };
+        disk.low_bytes().checked_sub(self.used_bytes(id)).filter(|_| !disk.crowded)
+    }
+
+    /// Whether the node can take a dead node's replica.
+    pub(super) fn can_rebuild(&self, id: NodeId, bytes: u64) -> bool {
+        let used = self.used_bytes(id).saturating_add(bytes);
+        self.state.disk(id).is_none_or(|disk| used <= disk.rebuild_bytes())
+    }
+}

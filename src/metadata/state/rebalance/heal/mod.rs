@@ -1,0 +1,229 @@
+//! Self-healing: replicas leave nodes that stay down, and disks that pass their threshold.
+//!
+//! `timers` decides which nodes are dead, and `moves` where their replicas go. A move is an ordinary
+//! reassignment, and each step is planned from the partitions as they are. So only the timers and
+//! the disks are replicated, and a new controller carries on.
+//!
+//! Invariants: a replica is dropped only by a completed reassignment, or if it was still being
+//! added and committed records do not depend on it. A partition that is pinned or has no leader is
+//! never changed.
+
+mod moves;
+mod timers;
+
+use super::super::response::{Refusal, RefusalKind};
+use super::super::validated::conflict;
+use super::super::{AlterReassignments, Delta, State, reassignments};
+use super::disks::Disk;
+use super::plan::Sizes;
+use super::run::Move;
+use crate::limits::rebalance::SHED_PAUSE_MS;
+use crate::types::NodeId;
+use crate::types::rebalance::{DownNode, DownState, FullDisk, HealingStatus, Progress};
+use moves::Planner;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use timers::Timers;
+
+/// The replicated state. The order of variants and fields here is the stored format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(in super::super) struct Healing {
+    /// The cluster was created with `Feature::SelfHealing`, not upgraded to it.
+    pub(super) on_by_default: bool,
+    absences: BTreeMap<NodeId, Absence>,
+    pub(super) disks: BTreeMap<NodeId, Disk>,
+}
+
+/// How long a node has been down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum Absence {
+    /// At least this many milliseconds, counted by the controllers' monotonic clocks.
+    Down(u64),
+    /// Longer than the timeout. It is being replaced.
+    Dead,
+}
+
+/// A command of `Feature::SelfHealing`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Heal {
+    /// A node reports its disk.
+    Disk(NodeId, Disk),
+    /// Replaces all absences.
+    Absences(BTreeMap<NodeId, Absence>),
+    /// Each `from` is the partition's target so far.
+    Moves(Vec<Move>),
+}
+
+impl State {
+    /// Whether the node's replicas and its vote go to other nodes.
+    pub(crate) fn is_dead(&self, id: NodeId) -> bool {
+        self.healing.absences.get(&id) == Some(&Absence::Dead) && self.is_missing(id)
+    }
+
+    /// Whether the node is down, and nobody announced that.
+    fn is_missing(&self, id: NodeId) -> bool {
+        self.broker(id).is_some_and(|broker| !broker.is_active()) && !self.is_in_maintenance(id)
+    }
+
+    fn sheds(&self, id: NodeId) -> bool {
+        self.disk(id).is_some_and(|disk| disk.crowded && disk.sheds)
+            && self.broker(id).is_some_and(|broker| !broker.fenced)
+            && !self.is_in_maintenance(id)
+            && !self.is_dead(id)
+    }
+
+    /// The part of the status that every node knows. `setting` is its own node timeout.
+    pub(crate) fn healing_status(&self, setting: Option<i64>) -> HealingStatus {
+        let ids = self.brokers().map(|broker| broker.id);
+        HealingStatus {
+            node_timeout_ms: timers::timeout_ms(self, None, setting),
+            maintenance: ids.filter(|id| self.is_in_maintenance(*id)).collect(),
+            ..HealingStatus::default()
+        }
+    }
+}
+
+/// Call when a node is removed.
+pub(in super::super) fn forget(state: &mut State, id: NodeId) {
+    let healing = Arc::make_mut(&mut state.healing);
+    healing.absences.remove(&id);
+    healing.disks.remove(&id);
+}
+
+pub(super) fn apply(
+    state: &mut State,
+    change: Heal,
+    delta: &mut Delta,
+) -> Vec<Result<(), Refusal>> {
+    match change {
+        Heal::Disk(id, _) if state.broker(id).is_none() => {
+            let message = format!("broker {id} is not registered");
+            return vec![Err(Refusal::new(RefusalKind::BrokerNotRegistered, message))];
+        }
+        Heal::Disk(id, disk) => {
+            Arc::make_mut(&mut state.healing).disks.insert(id, disk);
+        }
+        Heal::Absences(absences) => set_absences(state, absences),
+        Heal::Moves(moves) => return start(state, &moves, delta),
+    }
+    vec![Ok(())]
+}
+
+fn set_absences(state: &mut State, mut absences: BTreeMap<NodeId, Absence>) {
+    absences.retain(|id, _| state.is_missing(*id));
+    for (id, before) in &state.healing.absences {
+        if *before == Absence::Dead && absences.get(id) != Some(&Absence::Dead) {
+            // It has lost its replicas, so its return counts as a join.
+            Arc::make_mut(&mut state.rebalancing).nodes.remove(id);
+        }
+    }
+    Arc::make_mut(&mut state.healing).absences = absences;
+}
+
+/// Starts the moves whose partitions and nodes are still as they were planned.
+fn start(state: &mut State, moves: &[Move], delta: &mut Delta) -> Vec<Result<(), Refusal>> {
+    let is_current = |one: &&Move| {
+        let Some((topic, partition)) = one.find(state) else { return false };
+        let must_go = |id: &NodeId| {
+            state.is_missing(*id) || state.sheds(*id) || partition.offline.contains(id)
+        };
+        !topic.is_pinned(one.partition)
+            && partition.leader.is_some()
+            && partition.target() == one.from
+            && one.added().all(|id| state.takes_replicas(id))
+            && one.from.iter().all(|id| one.to.contains(id) || must_go(id))
+    };
+    let current = moves.iter().filter(is_current);
+    let partitions: Vec<_> =
+        current.filter_map(|one| one.reassignment(state, Some(&one.to))).collect();
+    let outdated = (partitions.len() < moves.len()).then(|| Err(conflict("a partition")));
+    // A move keeps the number of target replicas, but the target may be one of a larger factor.
+    let command = AlterReassignments { partitions, allow_replication_factor_change: true };
+    reassignments::alter(state, command, delta).into_iter().chain(outdated).collect()
+}
+
+/// The controller's memory of self-healing, for one term.
+#[derive(Debug, Default)]
+pub(crate) struct Healer {
+    timers: Timers,
+    /// When each crowded node was last seen with a move in flight.
+    shed_at_ms: BTreeMap<NodeId, u64>,
+    /// As of the latest plan.
+    progress: BTreeMap<NodeId, Progress>,
+}
+
+impl Healer {
+    /// Advances the timers. `setting` is the node timeout that this process was started with.
+    pub(crate) fn tick(
+        &mut self,
+        now_ms: u64,
+        state: &State,
+        setting: Option<i64>,
+    ) -> Option<Heal> {
+        self.progress.retain(|id, _| state.is_dead(*id) || state.sheds(*id));
+        self.shed_at_ms.retain(|id, _| state.broker(*id).is_some());
+        self.timers.tick(now_ms, state, setting).map(Heal::Absences)
+    }
+
+    /// Whether [`Self::plan`] may find something to do.
+    pub(crate) fn has_work(&self, state: &State) -> bool {
+        let is_emptied = |id: NodeId| {
+            let mut partitions = state.topics().flat_map(|topic| topic.partitions());
+            self.progress.get(&id).is_some_and(|progress| progress.replicas() == 0)
+                && !partitions.any(|(_, partition)| partition.replicas.contains(&id))
+        };
+        let mut ids = state.brokers().map(|broker| broker.id);
+        ids.any(|id| state.sheds(id) || (state.is_dead(id) && !is_emptied(id)))
+    }
+
+    /// The moves to start now, if any.
+    pub(crate) fn plan(&mut self, now_ms: u64, state: &State, sizes: &Sizes) -> Option<Heal> {
+        let mut planner = Planner::new(state, sizes);
+        planner.rebuild(&self.timers.overdue());
+        for id in state.brokers().map(|broker| broker.id).filter(|id| state.sheds(*id)) {
+            let last_ms = self.shed_at_ms.get(&id);
+            let is_due = last_ms.is_none_or(|at| now_ms.saturating_sub(*at) >= SHED_PAUSE_MS);
+            if planner.shed(id, is_due) {
+                self.shed_at_ms.insert(id, now_ms);
+            }
+        }
+        let moves;
+        (moves, self.progress) = planner.finish();
+        (!moves.is_empty()).then_some(Heal::Moves(moves))
+    }
+
+    pub(crate) fn down_nodes(&self, state: &State) -> Vec<DownNode> {
+        let row = |node: NodeId| {
+            let progress = self.progress.get(&node).filter(|_| state.is_dead(node));
+            let (stage, remaining_ms) = match progress {
+                _ if state.is_in_maintenance(node) => (DownState::Maintenance, None),
+                Some(progress) if progress.replicas() == 0 => (DownState::Replaced, None),
+                _ if state.is_dead(node) => (DownState::Replacing, None),
+                _ => self.timers.stage(node),
+            };
+            let progress = progress.cloned().unwrap_or_default();
+            DownNode { node, state: stage, remaining_ms, progress }
+        };
+        state.brokers().filter(|broker| !broker.is_active()).map(|broker| row(broker.id)).collect()
+    }
+
+    pub(crate) fn full_disks(&self, state: &State) -> Vec<FullDisk> {
+        let row = |node: NodeId| {
+            let disk = state.disk(node).filter(|disk| disk.crowded)?;
+            let progress = self.progress.get(&node).filter(|_| state.sheds(node));
+            Some(FullDisk {
+                node,
+                used_percent: disk.used_bytes() / disk.percent_bytes(1).max(1),
+                threshold_percent: disk.threshold_percent,
+                sheds: disk.sheds,
+                progress: progress.cloned().unwrap_or_default(),
+            })
+        };
+        state
+            .brokers()
+            .filter(|broker| !broker.fenced)
+            .filter_map(|broker| row(broker.id))
+            .collect()
+    }
+}

@@ -1,0 +1,305 @@
+//! Chooses new nodes for the replicas of dead nodes and of crowded disks.
+
+use super::super::super::{Partition, State, Topic};
+use super::super::disks::{self, Usage};
+use super::super::plan::Sizes;
+use super::super::run::Move;
+use crate::limits::rebalance::{BLOCKED_EXAMPLES_MAX, COPIES_PER_NODE_MAX, MOVES_MAX};
+use crate::types::rebalance::{Blocked, Obstacle, Progress};
+use crate::types::{NodeId, PartitionIndex, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Clone, Copy)]
+struct Place<'a> {
+    topic: &'a Topic,
+    index: PartitionIndex,
+    partition: &'a Partition,
+}
+
+impl Place<'_> {
+    fn obstacle(&self) -> Option<Obstacle> {
+        let pinned = self.topic.is_pinned(self.index).then_some(Obstacle::Pinned);
+        self.partition.leader.map_or(Some(Obstacle::NoLeader), |_| pinned)
+    }
+}
+
+fn places(state: &State) -> impl Iterator<Item = Place<'_>> {
+    state.topics().flat_map(|topic| {
+        topic.partitions().map(move |(index, partition)| Place { topic, index, partition })
+    })
+}
+
+/// Why a replica does not move in this step.
+#[derive(Debug, Clone, Copy)]
+enum Delay {
+    /// It waits for a copy slot, or for a report.
+    Queued,
+    Blocked(Obstacle),
+}
+
+/// One step, while it is being planned.
+#[derive(Debug)]
+pub(super) struct Planner<'a> {
+    state: &'a State,
+    sizes: &'a Sizes,
+    usage: Usage<'a>,
+    dead: BTreeSet<NodeId>,
+    /// The nodes that are dead or shed.
+    sources: BTreeSet<NodeId>,
+    usable: BTreeSet<NodeId>,
+    shares: BTreeMap<NodeId, u64>,
+    /// Copies in flight from `sources`. Other moves do not count, so that they cannot starve these.
+    copies: BTreeMap<NodeId, usize>,
+    /// Replicas by topic, and under `None` of all topics.
+    counts: BTreeMap<(Option<TopicId>, NodeId), u64>,
+    moves: Vec<Move>,
+    moved: BTreeSet<(TopicId, PartitionIndex)>,
+    progress: BTreeMap<NodeId, Progress>,
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn new(state: &'a State, sizes: &'a Sizes) -> Self {
+        let ids = || state.brokers().map(|broker| broker.id);
+        let dead: BTreeSet<NodeId> = ids().filter(|id| state.is_dead(*id)).collect();
+        let sources: BTreeSet<NodeId> =
+            ids().filter(|id| dead.contains(id) || state.sheds(*id)).collect();
+        let usable = state.usable_nodes();
+        let mut this = Self {
+            state,
+            sizes,
+            usage: Usage::of(state, sizes),
+            progress: sources.iter().map(|id| (*id, Progress::default())).collect(),
+            shares: disks::shares(usable.iter().map(|id| (*id, state.disk_size(*id)))),
+            dead,
+            sources,
+            usable,
+            copies: BTreeMap::new(),
+            counts: BTreeMap::new(),
+            moves: Vec::new(),
+            moved: BTreeSet::new(),
+        };
+        for Place { topic, partition, .. } in places(state) {
+            for id in partition.replicas.iter().filter(|id| !partition.removing.contains(id)) {
+                this.count(topic.id, *id);
+            }
+            for id in partition.removing.iter().filter(|id| this.sources.contains(id)) {
+                this.progress.entry(*id).or_default().moving += 1;
+            }
+            if this.is_healing(partition) {
+                for id in partition.adding.iter().filter(|id| !partition.isr.contains(id)) {
+                    *this.copies.entry(*id).or_default() += 1;
+                }
+            }
+        }
+        this
+    }
+
+    pub(super) fn finish(self) -> (Vec<Move>, BTreeMap<NodeId, Progress>) {
+        (self.moves, self.progress)
+    }
+
+    /// Replaces the replicas on dead nodes, starting with the partitions that have the fewest in
+    /// sync. A copy to an `overdue` node does not wait for that node's own timeout.
+    pub(super) fn rebuild(&mut self, overdue: &BTreeSet<NodeId>) {
+        let lost = |place: &Place<'_>| -> Vec<NodeId> {
+            let partition = place.partition;
+            let is_lost = |id: &NodeId| {
+                let is_stuck = partition.adding.contains(id)
+                    && (overdue.contains(id) || partition.offline.contains(id))
+                    && self.is_healing(partition);
+                is_stuck || (self.dead.contains(id) && !partition.removing.contains(id))
+            };
+            partition.replicas.iter().copied().filter(is_lost).collect()
+        };
+        let all = places(self.state).map(|place| (place, lost(&place)));
+        let mut due: Vec<_> = all.filter(|(_, lost)| !lost.is_empty()).collect();
+        due.sort_by_key(|(place, _)| place.partition.isr.len());
+        for (place, lost) in due {
+            let mut to = place.partition.target();
+            for id in lost {
+                let outcome = self.substitute(place, &to, id);
+                if let Ok(new) = outcome {
+                    self.replace(place, &mut to, id, new);
+                }
+                if self.dead.contains(&id) {
+                    self.note(id, place, outcome.err());
+                }
+            }
+            self.push(place, to);
+        }
+    }
+
+    /// The best node for a replica that is lost. A shared rack or a disk above its threshold is
+    /// better than a missing replica.
+    fn substitute(&self, place: Place<'_>, to: &[NodeId], lost: NodeId) -> Result<NodeId, Delay> {
+        let Place { topic, index, partition } = place;
+        if let Some(obstacle) = place.obstacle() {
+            return Err(Delay::Blocked(obstacle));
+        }
+        let spare = self.usable.iter().copied();
+        let spare: Vec<NodeId> =
+            spare.filter(|id| !to.contains(id) && !partition.offline.contains(id)).collect();
+        if spare.is_empty() {
+            return Err(Delay::Blocked(Obstacle::NoSpareNode));
+        }
+        if !self.can_drop(place, to, lost) {
+            return Err(Delay::Blocked(Obstacle::TooFewInSync));
+        }
+        let bytes = self.sizes.get(topic.id, index).ok_or(Delay::Queued)?;
+        let holds = |id: NodeId| partition.replicas.contains(&id);
+        let fitting =
+            spare.into_iter().filter(|id| holds(*id) || self.usage.can_rebuild(*id, bytes));
+        let best = fitting.min_by_key(|id| {
+            let is_tight = self.usage.spare_bytes(*id) < Some(bytes);
+            let loads = [Some(topic.id), None].map(|scope| self.load(scope, *id));
+            (self.rack_mates(to, *id, lost), is_tight, !holds(*id), loads)
+        });
+        let best = best.ok_or(Delay::Blocked(Obstacle::NoSpace))?;
+        self.has_slot(best).then_some(best).ok_or(Delay::Queued)
+    }
+
+    /// A replica that was being added goes at once, which a reassignment refuses if too few that
+    /// hold the committed records would remain.
+    fn can_drop(&self, place: Place<'_>, to: &[NodeId], lost: NodeId) -> bool {
+        let partition = place.partition;
+        let holders = || partition.isr.iter().chain(&partition.elr);
+        let goes = |id: &NodeId| partition.adding.contains(id) && (*id == lost || !to.contains(id));
+        let needed = self.state.insync_replicas_min(&place.topic.name, partition);
+        holders().filter(|id| !goes(id)).count() >= needed.min(holders().count())
+            && partition.isr.iter().any(|id| !goes(id))
+    }
+
+    /// Plans a round of moves off a crowded disk, if one `is_due` and the last has ended. Returns
+    /// whether a move is in flight.
+    pub(super) fn shed(&mut self, node: NodeId, is_due: bool) -> bool {
+        let is_moving = |this: &Self| this.progress.get(&node).is_some_and(|one| one.moving > 0);
+        let Some(disk) = self.state.disk(node).filter(|_| is_due && !is_moving(self)) else {
+            return is_moving(self);
+        };
+        // Aims a little lower, because the report of the other files may be out of date.
+        let goal = disk.low_bytes().saturating_sub(disk.percent_bytes(1));
+        let mut excess = self.usage.used_bytes(node).saturating_sub(goal);
+        let held = places(self.state).filter(|place| {
+            place.partition.replicas.contains(&node)
+                && !place.partition.is_reassigning()
+                && !self.moved.contains(&(place.topic.id, place.index))
+        });
+        let sized =
+            held.filter_map(|place| Some((self.sizes.get(place.topic.id, place.index)?, place)));
+        let mut candidates: Vec<_> = sized.filter(|(bytes, _)| *bytes > 0).collect();
+        candidates.sort_by_key(|(bytes, _)| *bytes);
+        let mut delayed = Vec::new();
+        while excess > 0 && !candidates.is_empty() {
+            // The smallest replica that is enough, or else the largest.
+            let enough = candidates.partition_point(|(bytes, _)| *bytes < excess);
+            let (bytes, place) = candidates.remove(enough.min(candidates.len() - 1));
+            match self.receiver(place, node, bytes) {
+                Ok(new) => {
+                    let mut to = place.partition.target();
+                    self.replace(place, &mut to, node, new);
+                    self.push(place, to);
+                    self.note(node, place, None);
+                }
+                Err(Delay::Queued) => self.note(node, place, Some(Delay::Queued)),
+                Err(blocked) => {
+                    delayed.push((place, blocked));
+                    continue;
+                }
+            }
+            excess = excess.saturating_sub(bytes);
+        }
+        if excess > 0 {
+            delayed.into_iter().for_each(|(place, delay)| self.note(node, place, Some(delay)));
+        }
+        is_moving(self)
+    }
+
+    /// The emptiest node that stays clear of its own threshold, and keeps the racks as spread.
+    fn receiver(&self, place: Place<'_>, from: NodeId, bytes: u64) -> Result<NodeId, Delay> {
+        if let Some(obstacle) = place.obstacle() {
+            return Err(Delay::Blocked(obstacle));
+        }
+        let replicas = &place.partition.replicas;
+        let mates = |id: NodeId| self.rack_mates(replicas, id, from);
+        let spare = self.usable.iter().copied();
+        let mut spare =
+            spare.filter(|id| !replicas.contains(id) && mates(*id) <= mates(from)).peekable();
+        spare.peek().ok_or(Delay::Blocked(Obstacle::NoSpareNode))?;
+        let fitting = spare.filter(|id| self.usage.spare_bytes(*id) >= Some(bytes));
+        let best = fitting
+            .min_by_key(|id| (mates(*id), !self.has_slot(*id), self.usage.used_permille(*id)));
+        let best = best.ok_or(Delay::Blocked(Obstacle::NoSpace))?;
+        self.has_slot(best).then_some(best).ok_or(Delay::Queued)
+    }
+
+    fn is_healing(&self, partition: &Partition) -> bool {
+        partition.removing.iter().any(|id| self.sources.contains(id))
+    }
+
+    /// A node that has just joined gets nothing until it has reported its disk.
+    fn has_slot(&self, id: NodeId) -> bool {
+        self.copies.get(&id) < Some(&COPIES_PER_NODE_MAX)
+            && self.moves.len() < MOVES_MAX
+            && self.state.healing.disks.contains_key(&id)
+    }
+
+    /// How many live `replicas` other than `except` are in the rack of `node`.
+    fn rack_mates(&self, replicas: &[NodeId], node: NodeId, except: NodeId) -> usize {
+        let rack = |id: NodeId| self.state.broker(id).and_then(|broker| broker.rack.as_deref());
+        let others = replicas.iter().filter(|id| **id != except && !self.dead.contains(id));
+        others.filter(|id| rack(**id) == rack(node)).count()
+    }
+
+    /// The node's replicas with one more, relative to its share.
+    fn load(&self, topic: Option<TopicId>, id: NodeId) -> u64 {
+        let count = self.counts.get(&(topic, id)).copied().unwrap_or(0);
+        ((2 * count + 1) << 20) / self.shares.get(&id).copied().unwrap_or(1)
+    }
+
+    fn count(&mut self, topic: TopicId, id: NodeId) {
+        for scope in [Some(topic), None] {
+            *self.counts.entry((scope, id)).or_default() += 1;
+        }
+    }
+
+    fn replace(&mut self, place: Place<'_>, to: &mut [NodeId], old: NodeId, new: NodeId) {
+        to.iter_mut().filter(|id| **id == old).for_each(|id| *id = new);
+        self.count(place.topic.id, new);
+        if !place.partition.replicas.contains(&new) {
+            *self.copies.entry(new).or_default() += 1;
+            self.usage.add(new, self.sizes.get(place.topic.id, place.index).unwrap_or(0));
+        }
+    }
+
+    fn push(&mut self, place: Place<'_>, to: Vec<NodeId>) {
+        let (topic, partition, from) = (place.topic.id, place.index, place.partition.target());
+        if to != from {
+            let bytes = self.sizes.get(topic, partition).unwrap_or(0);
+            self.moved.insert((topic, partition));
+            self.moves.push(Move { topic, partition, from, to, bytes });
+        }
+    }
+
+    fn note(&mut self, node: NodeId, place: Place<'_>, delay: Option<Delay>) {
+        let progress = self.progress.entry(node).or_default();
+        let reason = match delay {
+            None => return progress.moving += 1,
+            Some(Delay::Queued) => return progress.queued += 1,
+            Some(Delay::Blocked(reason)) => reason,
+        };
+        if progress.blocked.iter().all(|blocked| blocked.reason != reason) {
+            progress.blocked.push(Blocked { reason, replicas: 0, examples: Vec::new() });
+        }
+        let name = place.topic.name.as_str();
+        for blocked in progress.blocked.iter_mut().filter(|blocked| blocked.reason == reason) {
+            blocked.replicas += 1;
+            // Users' own topics come before the internal ones.
+            let own = blocked.examples.partition_point(|example| !example.starts_with("__"));
+            let at = if name.starts_with("__") { blocked.examples.len() } else { own };
+            if at < BLOCKED_EXAMPLES_MAX {
+                blocked.examples.insert(at, format!("{name}-{}", place.index));
+                blocked.examples.truncate(BLOCKED_EXAMPLES_MAX);
+            }
+        }
+    }
+}

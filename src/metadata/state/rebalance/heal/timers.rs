@@ -1,0 +1,121 @@
+//! Decides which nodes are dead.
+//!
+//! Time counts only while a controller runs, so an outage of the whole cluster condemns nobody.
+//! In a mass outage the timers stop at half the timeout, so that nodes which boot later than the
+//! others still have the second half.
+
+use super::super::super::State;
+use super::super::super::configs::ConfigResource;
+use super::Absence;
+use crate::limits::rebalance::{
+    DOWN_CHECKPOINTS, NODE_TIMEOUT_MS_DEFAULT, NODE_TIMEOUT_MS_MIN, SETTLE_MS_MAX,
+};
+use crate::types::NodeId;
+use crate::types::rebalance::{DownState, NODE_TIMEOUT_CONFIG};
+use crate::types::version::Feature;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The timeout of one node or of the cluster, unless replacement is off.
+pub(super) fn timeout_ms(state: &State, node: Option<NodeId>, setting: Option<i64>) -> Option<u64> {
+    if !state.metadata_version().supports(Feature::SelfHealing) {
+        return None;
+    }
+    let layers =
+        node.map(ConfigResource::Broker).into_iter().chain([ConfigResource::BrokerDefault]);
+    let mut dynamic = layers.filter_map(|layer| state.configs(&layer)?.get(NODE_TIMEOUT_CONFIG));
+    match dynamic.next().and_then(|text| text.trim().parse().ok()).or(setting) {
+        Some(ms) => u64::try_from(ms).ok().map(|ms| ms.max(NODE_TIMEOUT_MS_MIN)),
+        None => state.healing.on_by_default.then_some(NODE_TIMEOUT_MS_DEFAULT),
+    }
+}
+
+/// The nodes that are missing and not yet dead.
+#[derive(Debug, Default)]
+pub(super) struct Timers {
+    running: BTreeMap<NodeId, Timer>,
+    ticked_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Timer {
+    down_ms: u64,
+    timeout_ms: u64,
+    paused: bool,
+}
+
+impl Timers {
+    /// Returns the absences to commit, if they differ from the committed ones.
+    pub(super) fn tick(
+        &mut self,
+        now_ms: u64,
+        state: &State,
+        setting: Option<i64>,
+    ) -> Option<BTreeMap<NodeId, Absence>> {
+        let elapsed_ms = now_ms.saturating_sub(std::mem::replace(&mut self.ticked_ms, now_ms));
+        let committed = &state.healing.absences;
+        let previous = std::mem::take(&mut self.running);
+        let mut absences = BTreeMap::new();
+        for id in state.brokers().map(|broker| broker.id).filter(|id| state.is_missing(*id)) {
+            let Some(timeout_ms) = timeout_ms(state, Some(id), setting) else { continue };
+            let down_ms = match (committed.get(&id), previous.get(&id)) {
+                (Some(Absence::Dead), _) => {
+                    absences.insert(id, Absence::Dead);
+                    continue;
+                }
+                (_, Some(timer)) => timer.down_ms.saturating_add(elapsed_ms),
+                (Some(Absence::Down(ms)), None) => *ms,
+                (None, None) => 0,
+            };
+            self.running.insert(id, Timer { down_ms, timeout_ms, paused: false });
+        }
+        self.pause_mass_outage(state);
+        for (id, Timer { down_ms, timeout_ms, .. }) in &self.running {
+            let step_ms = (timeout_ms / DOWN_CHECKPOINTS).max(NODE_TIMEOUT_MS_MIN);
+            if down_ms >= timeout_ms {
+                absences.insert(*id, Absence::Dead);
+            } else if *down_ms >= step_ms {
+                absences.insert(*id, Absence::Down(down_ms - down_ms % step_ms));
+            }
+        }
+        (absences != *committed).then_some(absences)
+    }
+
+    /// Several nodes that have been down for half their timeout are a mass outage if they are a
+    /// third of the nodes that are not dead, or include all of a rack.
+    fn pause_mass_outage(&mut self, state: &State) {
+        let is_late = |timer: &Timer| timer.down_ms >= timer.timeout_ms / 2;
+        let (mut nodes, mut late) = (0, 0);
+        let mut racks: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+        for broker in state.brokers().filter(|broker| !state.is_dead(broker.id)) {
+            let is_late = usize::from(self.running.get(&broker.id).is_some_and(is_late));
+            (nodes, late) = (nodes + 1, late + is_late);
+            if let Some(rack) = &broker.rack {
+                let (members, down) = racks.entry(rack).or_default();
+                (*members, *down) = (*members + 1, *down + is_late);
+            }
+        }
+        let loses_rack = racks.values().any(|(members, down)| *down > 1 && down == members);
+        if loses_rack || (late > 1 && 3 * late >= nodes) {
+            for timer in self.running.values_mut().filter(|timer| is_late(timer)) {
+                (timer.down_ms, timer.paused) = (timer.timeout_ms / 2, true);
+            }
+        }
+    }
+
+    /// The nodes that have been down for longer than a restart takes.
+    pub(super) fn overdue(&self) -> BTreeSet<NodeId> {
+        let overdue = self.running.iter().filter(|(_, timer)| timer.down_ms >= SETTLE_MS_MAX);
+        overdue.map(|(id, _)| *id).collect()
+    }
+
+    /// The stage of a missing node that is not dead, and the time that it has left.
+    pub(super) fn stage(&self, id: NodeId) -> (DownState, Option<u64>) {
+        match self.running.get(&id) {
+            None => (DownState::Kept, None),
+            Some(timer) if timer.paused => (DownState::Paused, None),
+            Some(timer) => {
+                (DownState::Waiting, Some(timer.timeout_ms.saturating_sub(timer.down_ms)))
+            }
+        }
+    }
+}

@@ -1,0 +1,405 @@
+//! Dead nodes and crowded disks, with the healer and the rebalancer running together.
+
+use super::super::super::record::fingerprint;
+use super::super::{Disk, Heal, Healer};
+use super::*;
+use crate::limits::rebalance::{NODE_TIMEOUT_MS_DEFAULT as TIMEOUT, SHED_PAUSE_MS};
+use crate::types::rebalance::{
+    DownNode, DownState, MAINTENANCE_CONFIG, NODE_TIMEOUT_CONFIG, Obstacle, Progress,
+};
+use std::collections::BTreeSet;
+
+const GB: u64 = 1_000_000_000;
+const MINUTE: u64 = 60_000;
+
+/// Every partition has 1 GB, and every disk 1,000 GB unless `disks` says otherwise.
+#[derive(Default)]
+struct Cluster {
+    world: World,
+    healer: Healer,
+    /// The size and the other files of a node's disk, in GB.
+    disks: BTreeMap<i32, (u64, u64)>,
+    /// The node timeout and the disk threshold that the processes were started with.
+    settings: (Option<i64>, Option<i64>),
+    /// Copies that the healer has started.
+    copies: usize,
+}
+
+impl Cluster {
+    fn new(nodes: i32, partitions: i32, factor: i16) -> Self {
+        let mut world = World::founded(nodes);
+        world.topic("t", partitions, factor);
+        Self { world, ..Self::default() }
+    }
+
+    /// Node N is in rack `racks[N - 1]`.
+    fn racked(racks: &str, partitions: i32, factor: i16) -> Self {
+        let mut world = World::founded(0);
+        (1..).zip(racks.chars()).for_each(|(id, rack)| world.join_in(id, Some(rack.to_string())));
+        world.topic("t", partitions, factor);
+        Self { world, ..Self::default() }
+    }
+
+    fn state(&self) -> &State {
+        &self.world.script.state
+    }
+
+    fn partitions(&self) -> impl Iterator<Item = &Partition> {
+        self.state().topics().flat_map(Topic::partitions).map(|(_, partition)| partition)
+    }
+
+    fn held(&self, id: i32) -> usize {
+        self.partitions().filter(|one| one.replicas.contains(&NodeId(id))).count()
+    }
+
+    fn kill(&mut self, id: i32) {
+        self.world.script.change(id, true, false).unwrap();
+    }
+
+    fn revive(&mut self, id: i32) {
+        self.world.script.change(id, false, false).unwrap();
+    }
+
+    fn set(&mut self, node: Option<i32>, name: &str, value: &str) {
+        let resource =
+            node.map_or(ConfigResource::BrokerDefault, |id| ConfigResource::Broker(NodeId(id)));
+        let change = ConfigChange::Replace(vec![(name.to_owned(), Some(value.to_owned()))]);
+        let resources = vec![ConfigAlteration { resource, change }];
+        self.world
+            .validated(&Command::AlterConfigs(AlterConfigs { resources, validate_only: false }));
+    }
+
+    fn fail_over(&mut self) {
+        (self.healer, self.world.driver) = Default::default();
+    }
+
+    fn sizes(&self) -> Sizes {
+        let all = self.state().topics().flat_map(|t| t.partitions().map(|(i, _)| (t.id, i, GB)));
+        let mut sizes = Sizes::default();
+        sizes.add(Some(all.collect()));
+        sizes
+    }
+
+    fn step(&mut self, ms: u64) {
+        self.world.now_ms += ms;
+        let (now_ms, sizes) = (self.world.now_ms, self.sizes());
+        for id in self.state().usable_nodes() {
+            let (total, other) = self.disks.get(&id.0).copied().unwrap_or((1_000, 0));
+            let logs = self.held(id.0) as u64;
+            let (used, free) = ((other + logs) * GB, (total - other - logs) * GB);
+            let mut disk = Disk::measured(self.state(), id, used, free, self.settings.1);
+            disk.log_bytes = logs * GB;
+            if disk.is_news(self.state(), id) {
+                self.world.change(Change::Heal(Heal::Disk(id, disk)));
+            }
+        }
+        if let Some(change) = self.healer.tick(now_ms, &self.world.script.state, self.settings.0) {
+            self.world.change(Change::Heal(change));
+        }
+        let state = self.state().clone();
+        if self.healer.has_work(&state)
+            && let Some(Heal::Moves(moves)) = self.healer.plan(now_ms, &state, &sizes)
+        {
+            self.copies += moves.iter().map(|one| one.added().count()).sum::<usize>();
+            self.world.change(Change::Heal(Heal::Moves(moves.clone())));
+            for one in moves {
+                assert_eq!(one.find(self.state()).unwrap().1.target(), one.to, "refused: {one:?}");
+            }
+        }
+        let state = self.state().clone();
+        match self.world.driver.next(now_ms, &state, state.rebalances_on_join(self.world.setting)) {
+            Action::Wait => {}
+            Action::Plan => self.world.driver.planned(Plan::new(&state, &sizes)),
+            Action::Propose(change) => self.world.change(change),
+        }
+    }
+
+    /// Time passes while no copy finishes.
+    fn stall(&mut self, ms: u64) {
+        self.step(0);
+        (0..20).for_each(|_| self.step(ms / 20));
+    }
+
+    /// Time passes while copies finish at once.
+    fn run(&mut self, ms: u64) {
+        self.step(0);
+        for _ in 0..40 {
+            self.world.catch_up();
+            self.step(ms / 40);
+        }
+    }
+
+    fn down(&self, id: i32) -> DownNode {
+        self.healer.down_nodes(self.state()).into_iter().find(|one| one.node.0 == id).unwrap()
+    }
+
+    fn is_whole(&self, factor: usize) -> bool {
+        self.partitions().all(|one| (one.replicas.len(), one.isr.len()) == (factor, factor))
+    }
+}
+
+fn obstacles(progress: &Progress) -> Vec<(Obstacle, usize)> {
+    progress.blocked.iter().map(|blocked| (blocked.reason, blocked.replicas)).collect()
+}
+
+#[test]
+fn a_dead_node_is_replaced_after_the_timeout_and_used_again_when_it_returns() {
+    let mut cluster = Cluster::new(5, 20, 3);
+    cluster.kill(2);
+    cluster.run(TIMEOUT - MINUTE);
+    assert_eq!((cluster.held(2), cluster.down(2).remaining_ms), (12, Some(MINUTE)));
+    assert!(!cluster.state().is_dead(NodeId(2)));
+    cluster.run(2 * MINUTE);
+    assert!(cluster.state().is_dead(NodeId(2)) && cluster.is_whole(3));
+    assert_eq!((cluster.down(2).state, cluster.copies), (DownState::Replaced, 12));
+    assert!([1, 3, 4, 5].iter().all(|id| (14..=16).contains(&cluster.held(*id))));
+    cluster.revive(2);
+    cluster.run(MINUTE);
+    assert_eq!(cluster.world.load("t"), (vec![12; 5], vec![4; 5]));
+}
+
+#[test]
+fn a_return_restarts_the_timer_and_a_change_of_controller_does_not() {
+    let mut cluster = Cluster::new(4, 4, 3);
+    for _ in 0..3 {
+        cluster.kill(2);
+        cluster.run(TIMEOUT - MINUTE);
+        cluster.revive(2);
+        cluster.run(1_000);
+    }
+    assert_eq!(cluster.copies, 0);
+    let held = cluster.held(2);
+    cluster.kill(2);
+    for _ in 0..4 {
+        cluster.stall(TIMEOUT * 3 / 10);
+        cluster.fail_over();
+    }
+    cluster.stall(MINUTE);
+    assert_eq!((cluster.down(2).progress.moving, cluster.copies), (held, held), "each starts once");
+    cluster.run(MINUTE);
+    assert!(cluster.is_whole(3) && cluster.held(2) == 0);
+}
+
+#[test]
+fn an_upgraded_cluster_opts_in_and_dynamic_configs_override_settings() {
+    let mut cluster = Cluster::default();
+    (1..=4).for_each(|id| cluster.world.join(id));
+    cluster.world.script.by_hand("t", &[&[1, 2, 3]], &[]);
+    cluster.kill(3);
+    cluster.settings.0 = Some(1_000);
+    assert_eq!(cluster.healer.tick(TIMEOUT, &cluster.world.script.state, Some(0)), None);
+    assert!(!records(cluster.state()).contains_key(&b"h"[..]), "older binaries read it");
+    cluster.world.finalize();
+    for (setting, dynamic) in [(None, None), (Some(-1), None), (Some(1_000), Some("-1"))] {
+        cluster.settings.0 = setting;
+        dynamic.into_iter().for_each(|value| cluster.set(None, NODE_TIMEOUT_CONFIG, value));
+        cluster.run(2 * TIMEOUT);
+        assert_eq!((cluster.down(3).state, cluster.copies), (DownState::Kept, 0));
+    }
+    cluster.set(Some(3), NODE_TIMEOUT_CONFIG, "5000");
+    cluster.run(MINUTE);
+    assert_eq!(cluster.world.script.partition("t", 0).isr, ids(&[1, 2, 4]));
+}
+
+#[test]
+fn a_node_in_maintenance_leads_nothing_and_is_not_replaced() {
+    let mut cluster = Cluster::new(4, 8, 3);
+    cluster.set(Some(2), MAINTENANCE_CONFIG, "true");
+    assert_eq!(cluster.world.load("t").1[1], 0);
+    cluster.kill(2);
+    cluster.run(10 * TIMEOUT);
+    assert_eq!((cluster.down(2).state, cluster.held(2)), (DownState::Maintenance, 6));
+    // A drain alone does not protect it, and the timer starts with the end of the maintenance.
+    cluster.set(Some(2), DRAIN, "true");
+    cluster.run(TIMEOUT - MINUTE);
+    assert_eq!(cluster.held(2), 6);
+    cluster.run(2 * MINUTE);
+    assert_eq!(cluster.held(2), 0);
+}
+
+#[test]
+fn a_mass_outage_copies_nothing_and_late_nodes_get_half_the_timeout() {
+    for (racks, lost) in
+        [("abcde", &[1, 2][..]), ("abcdefghi", &[1, 2, 3]), ("aabbccddee", &[1, 2])]
+    {
+        let mut cluster = Cluster::racked(racks, 20, 3);
+        lost.iter().for_each(|id| cluster.kill(*id));
+        cluster.run(3 * TIMEOUT);
+        cluster.fail_over();
+        cluster.run(TIMEOUT);
+        assert_eq!((cluster.down(1).state, cluster.copies), (DownState::Paused, 0), "{racks}");
+        cluster.revive(2);
+        cluster.run(TIMEOUT / 2 - MINUTE);
+        assert_eq!((cluster.down(1).state, cluster.copies), (DownState::Waiting, 0), "{racks}");
+        cluster.run(5 * MINUTE);
+        assert!(cluster.held(1) == 0 && cluster.is_whole(3), "{racks}");
+    }
+}
+
+#[test]
+fn copies_are_limited_and_move_on_when_their_target_dies() {
+    let mut cluster = Cluster::new(5, 120, 3);
+    let held = cluster.held(1);
+    cluster.kill(1);
+    cluster.stall(TIMEOUT);
+    let incoming = |cluster: &Cluster, id| {
+        cluster.partitions().filter(|one| one.adding.contains(&NodeId(id))).count()
+    };
+    assert!((2..=5).all(|id| (1..=COPIES_PER_NODE_MAX).contains(&incoming(&cluster, id))));
+    assert!(cluster.down(1).progress.queued > 0 && cluster.down(1).progress.replicas() == held);
+    cluster.kill(2);
+    cluster.run(2 * MINUTE);
+    assert_eq!((cluster.held(1), incoming(&cluster, 2)), (0, 0), "long before node 2 times out");
+    cluster.run(TIMEOUT);
+    cluster.run(MINUTE);
+    assert!(cluster.held(2) == 0 && cluster.is_whole(3));
+}
+
+#[test]
+fn a_dead_target_of_another_reassignment_is_replaced_too() {
+    let mut cluster = Cluster::new(4, 1, 1);
+    let source = cluster.world.script.partition("t", 0).replicas[0];
+    let others: Vec<NodeId> = ids(&[1, 2, 3, 4]).into_iter().filter(|id| *id != source).collect();
+    let replicas = Some(vec![source, others[0]]);
+    let partitions =
+        vec![Reassignment { topic: "t".into(), partition: PartitionIndex(0), replicas }];
+    let raise = AlterReassignments { partitions, allow_replication_factor_change: true };
+    cluster.world.script.apply(Command::AlterReassignments(raise));
+    cluster.kill(others[0].0);
+    cluster.run(TIMEOUT + MINUTE);
+    assert_eq!(cluster.world.script.partition("t", 0).isr, [source, others[1]]);
+}
+
+#[test]
+fn what_cannot_be_replaced_is_kept_and_explained_until_the_obstacle_goes() {
+    let mut cluster = Cluster::new(3, 6, 3);
+    cluster.world.topic("single", 3, 1);
+    cluster.world.script.by_hand("pinned", &[&[1, 3]], &[("min.insync.replicas", "1")]);
+    cluster.kill(3);
+    cluster.run(2 * TIMEOUT);
+    let mut expected =
+        vec![(Obstacle::NoLeader, 1), (Obstacle::Pinned, 1), (Obstacle::NoSpareNode, 6)];
+    assert_eq!((obstacles(&cluster.down(3).progress), cluster.held(3)), (expected.clone(), 8));
+
+    cluster.world.setting = Some(false);
+    cluster.world.join(4);
+    cluster.disks.insert(4, (100, 91));
+    cluster.run(MINUTE);
+    expected[2] = (Obstacle::NoSpace, 2);
+    assert_eq!((obstacles(&cluster.down(3).progress), cluster.held(4)), (expected, 4));
+
+    cluster.disks.insert(4, (100, 0));
+    cluster.world.change(Change::Pin { topic: "pinned".to_owned(), pinned: false });
+    cluster.run(MINUTE);
+    assert_eq!(obstacles(&cluster.down(3).progress), [(Obstacle::NoLeader, 1)]);
+    cluster.revive(3);
+    assert!(cluster.partitions().all(|one| one.leader.is_some()), "the only copy was kept");
+}
+
+#[test]
+fn replicas_are_rebuilt_in_the_missing_rack_and_not_on_a_drained_node() {
+    let mut cluster = Cluster::racked("aaabbcc", 21, 3);
+    cluster.set(Some(2), DRAIN, "true");
+    let drained = cluster.held(2);
+    cluster.kill(1);
+    cluster.run(TIMEOUT + 5 * MINUTE);
+    assert_eq!((cluster.held(2), cluster.held(3)), (drained, 21 - drained));
+}
+
+#[test]
+fn a_crowded_disk_sheds_to_its_low_mark_once_and_fills_no_other() {
+    let mut cluster = Cluster::new(4, 80, 2);
+    cluster.disks = [(1, (100, 44)), (2, (100, 37)), (3, (100, 36)), (4, (100, 30))].into();
+    cluster.run(MINUTE);
+    assert_eq!(cluster.copies, 0, "84% is below the threshold");
+    cluster.disks.insert(1, (100, 50));
+    cluster.run(10 * SHED_PAUSE_MS);
+    assert_eq!((cluster.held(1), cluster.copies), (29, 11));
+    assert!((1..=4).all(|id| cluster.held(id) as u64 + cluster.disks[&id].1 <= 80));
+    assert_eq!(cluster.healer.full_disks(cluster.state()), []);
+    cluster.world.change(START);
+    cluster.run(10 * SHED_PAUSE_MS);
+    assert!(cluster.held(1) <= 30 && cluster.copies == 11, "a rebalance does not undo it");
+
+    cluster.disks.insert(1, (100, 69));
+    cluster.run(10 * SHED_PAUSE_MS);
+    assert!((2..=4).all(|id| cluster.held(id) as u64 + cluster.disks[&id].1 <= 80));
+    let disks = cluster.healer.full_disks(cluster.state());
+    assert_eq!(obstacles(&disks[0].progress), [(Obstacle::NoSpace, cluster.held(1))]);
+}
+
+#[test]
+fn shedding_can_be_off_and_keeps_racks_and_pins() {
+    let mut cluster = Cluster::racked("aabb", 20, 2);
+    (cluster.disks, cluster.settings.1) = ([(1, (100, 80))].into(), Some(-1));
+    cluster.run(MINUTE);
+    assert!(cluster.copies == 0 && !cluster.healer.full_disks(cluster.state())[0].sheds);
+    cluster.world.topic("new", 8, 2);
+    assert_eq!(cluster.world.load("new").0[0], 0, "placement avoids it all the same");
+
+    cluster.settings.1 = Some(60);
+    cluster.world.change(Change::Pin { topic: "t".to_owned(), pinned: true });
+    cluster.run(MINUTE);
+    let disks = cluster.healer.full_disks(cluster.state());
+    assert_eq!(obstacles(&disks[0].progress), [(Obstacle::Pinned, 10)]);
+    cluster.world.change(Change::Pin { topic: "t".to_owned(), pinned: false });
+    cluster.run(MINUTE);
+    assert_eq!(cluster.world.load("t").0[..2], [0, 20], "within its rack");
+}
+
+#[test]
+fn a_rebalance_fills_disks_in_proportion_and_evens_out_nodes_that_share_a_full_one() {
+    let mut cluster = Cluster::new(2, 40, 1);
+    cluster.disks.insert(3, (2_000, 0));
+    cluster.world.join(3);
+    cluster.run(MINUTE);
+    assert_eq!(cluster.world.load("t").0, [10, 10, 20]);
+
+    let mut cluster = Cluster::new(1, 12, 1);
+    cluster.disks = [(1, (10_000, 9_000)), (2, (10_000, 9_000))].into();
+    cluster.world.join(2);
+    cluster.run(MINUTE);
+    assert_eq!((cluster.world.load("t").0, cluster.copies), (vec![6, 6], 0));
+}
+
+#[test]
+fn random_deaths_returns_joins_and_failovers_end_whole_and_keep_every_holder() {
+    for seed in crate::seed::range(0..12) {
+        let mut draws = 0_u64;
+        let mut below = |bound: usize| {
+            draws += 1;
+            (fingerprint(&seed.to_le_bytes(), &draws.to_le_bytes()) % bound as u64) as usize
+        };
+        let mut cluster = Cluster::new(5, 8, 3);
+        let (mut nodes, mut down) = (5, BTreeSet::new());
+        for _ in 0..25 {
+            let id = 1 + below(nodes as usize) as i32;
+            let has_other = |one: &Partition| one.isr.iter().any(|other| other.0 != id);
+            match below(8) {
+                0..=2 if cluster.partitions().all(has_other) && down.insert(id) => cluster.kill(id),
+                3 if down.remove(&id) => cluster.revive(id),
+                4 if nodes < 9 => {
+                    nodes += 1;
+                    cluster.world.join(nodes);
+                }
+                5 => cluster.fail_over(),
+                6 => cluster.world.catch_up(),
+                _ => {}
+            }
+            cluster.stall([MINUTE, TIMEOUT][below(2)]);
+            for one in cluster.partitions() {
+                assert!(one.leader.is_some() && one.target().len() == 3, "seed {seed}: {one:?}");
+                assert!(one.isr.len() + one.elr.len() >= 2, "seed {seed}: {one:?}");
+            }
+        }
+        // Enough new nodes that those which are down are no mass outage.
+        (0..=2 * down.len() as i32).for_each(|more| cluster.world.join(nodes + 1 + more));
+        cluster.run(TIMEOUT + MINUTE);
+        cluster.run(10 * MINUTE);
+        assert!(
+            cluster.is_whole(3),
+            "seed {seed}: {:?}",
+            cluster.healer.down_nodes(cluster.state())
+        );
+    }
+}

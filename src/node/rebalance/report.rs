@@ -1,0 +1,92 @@
+//! The controller's findings and metrics about dead nodes and crowded disks.
+
+use super::super::admin::Vitals;
+use crate::metrics::Page;
+use crate::types::health::{Finding, Impact};
+use crate::types::rebalance::{DownNode, DownState, FullDisk, HealingStatus, Progress, code};
+
+pub(in crate::node) fn findings(vitals: &Vitals) -> Vec<Finding> {
+    let HealingStatus { down, disks, .. } = vitals.metadata.healing_status();
+    let mut all = Vec::new();
+    let mut add = |code: &str, impact, message| {
+        all.push(Finding { code: code.to_owned(), impact, message });
+    };
+    let paused = down.iter().filter(|one| one.state == DownState::Paused);
+    let paused: Vec<String> = paused.map(|one| one.node.to_string()).collect();
+    if !paused.is_empty() {
+        let message = format!(
+            "nodes {} went down together, so none is replaced; start them, or run `purlin node \
+             remove` for those that are lost",
+            paused.join(", ")
+        );
+        add(code::REPLACEMENT_PAUSED, Impact::Degraded, message);
+    }
+    for DownNode { node, progress, .. } in &down {
+        let Progress { moving, queued, blocked } = progress;
+        if moving + queued > 0 {
+            let message = format!(
+                "node {node} is being replaced: {moving} replicas are being copied, {queued} wait"
+            );
+            add(code::NODE_REPLACING, Impact::Degraded, message);
+        }
+        for blocked in blocked {
+            let message = format!("node {node} cannot be replaced in {blocked}");
+            add(code::REPLACEMENT_BLOCKED, Impact::Degraded, message);
+        }
+    }
+    for FullDisk { node, threshold_percent, sheds, progress, .. } in &disks {
+        let disk = format!("the disk of node {node} has passed {threshold_percent}%");
+        if !sheds {
+            let message = format!(
+                "{disk}; free space, or set purlin.rebalance.disk.threshold.percent to move \
+                 replicas away"
+            );
+            add(code::DISK_CROWDED, Impact::Notice, message);
+        } else if progress.moving > 0 {
+            let message = format!("{disk}: {} replicas are moving away", progress.moving);
+            add(code::DISK_SHEDDING, Impact::Notice, message);
+        } else if progress.blocked.is_empty() {
+            add(code::DISK_CROWDED, Impact::Notice, format!("{disk}; new replicas avoid it"));
+        } else {
+            for blocked in &progress.blocked {
+                add(
+                    code::DISK_CROWDED,
+                    Impact::Notice,
+                    format!("{disk} and cannot shed {blocked}"),
+                );
+            }
+        }
+    }
+    all
+}
+
+pub(in crate::node) fn metrics(out: &mut Page, vitals: &Vitals) {
+    let HealingStatus { maintenance, down, disks, .. } = vitals.metadata.healing_status();
+    let help = "Brokers of the cluster that are marked for maintenance.";
+    out.gauge("purlin_brokers_maintenance", help, maintenance.len());
+    let states = [
+        ("waiting", DownState::Waiting),
+        ("paused", DownState::Paused),
+        ("replacing", DownState::Replacing),
+        ("replaced", DownState::Replaced),
+    ];
+    let count = |state| down.iter().filter(|one| one.state == state).count();
+    let rows = states.map(|(name, state)| ([name.to_owned()], count(state)));
+    let help = "Brokers that are down, by the stage of their replacement; on the controller.";
+    out.gauges("purlin_replacement_brokers", help, ["state"], rows);
+    let sum =
+        |part: fn(&Progress) -> usize| down.iter().map(|one| part(&one.progress)).sum::<usize>();
+    let rows = [
+        ("moving", sum(|progress| progress.moving)),
+        ("queued", sum(|progress| progress.queued)),
+        ("blocked", sum(Progress::blocked_replicas)),
+    ];
+    let help = "Replicas on dead brokers that are not rebuilt yet; on the controller.";
+    let rows = rows.map(|(name, count)| ([name.to_owned()], count));
+    out.gauges("purlin_replacement_replicas", help, ["state"], rows);
+    let help = "Disks that have passed their threshold; on the controller.";
+    out.gauge("purlin_disks_crowded", help, disks.len());
+    let moving: usize = disks.iter().map(|disk| disk.progress.moving).sum();
+    let help = "Replicas that are moving off such disks; on the controller.";
+    out.gauge("purlin_replicas_shedding", help, moving);
+}
