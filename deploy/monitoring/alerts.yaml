@@ -32,6 +32,42 @@ groups:
           summary: "{{ $value }} registered nodes of {{ $labels.job }} are fenced or unreachable"
           runbook: docs/MONITORING.md#purlinbrokermissing
 
+      - alert: PurlinReplacementBlocked
+        expr: max by (job) (purlin_replacement_replicas{state="blocked"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} replicas of dead nodes in {{ $labels.job }} cannot be rebuilt"
+          runbook: docs/MONITORING.md#purlinreplacementblocked
+
+      - alert: PurlinReplacementPaused
+        expr: max by (job) (purlin_replacement_brokers{state="paused"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} nodes of {{ $labels.job }} went down together, and are not replaced"
+          runbook: docs/MONITORING.md#purlinreplacementpaused
+
+      - alert: PurlinDiskCrowded
+        expr: max by (job) (purlin_disks_crowded) > 0 and max by (job) (purlin_replicas_shedding) == 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} disks of {{ $labels.job }} are above their threshold, and shed nothing"
+          runbook: docs/MONITORING.md#purlindiskcrowded
+
+      - alert: PurlinAddressShared
+        expr: purlin_health_finding{code="address_shared"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} advertises the address of another node"
+          runbook: docs/MONITORING.md#purlinaddressshared
+
       - alert: PurlinQuorumLost
         expr: max by (job) (purlin_metadata_has_quorum) == 0
         for: 30s
@@ -200,7 +236,7 @@ groups:
           runbook: docs/MONITORING.md#purlinpanic
 
       - alert: PurlinNodeUnhealthy
-        expr: purlin_health_finding{code!~"under_replicated|below_min_isr|offline|possible_loss|disk_.*|records_.*|committed_truncated|replica_failed|replica_diverged|replicas_disagree|clock_.*|transaction_hanging"} == 1
+        expr: purlin_health_finding{code!~"under_replicated|below_min_isr|offline|possible_loss|disk_.*|records_.*|committed_truncated|replica_failed|replica_diverged|replicas_disagree|clock_.*|transaction_hanging|node_replacing|replacement_.*|address_shared"} == 1
         for: 10m
         labels:
           severity: warning

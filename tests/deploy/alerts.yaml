@@ -51,3 +51,29 @@ tests:
             exp_annotations:
               summary: 3 does not trust its clock, and expires nothing (clock_wrong)
               runbook: docs/MONITORING.md#purlinexpirysuspended
+
+  - name: a rebuild that is blocked raises its own alert, and a disk that sheds raises none
+    interval: 1m
+    input_series:
+      - { series: 'purlin_replacement_replicas{job="purlin", instance="1", state="blocked"}', values: 4x90 }
+      - { series: 'purlin_replacement_replicas{job="purlin", instance="2", state="blocked"}', values: 0x90 }
+      - { series: 'purlin_health_finding{job="purlin", instance="1", code="replacement_blocked"}', values: 1x90 }
+      - { series: 'purlin_disks_crowded{job="purlin", instance="1"}', values: 1x150 }
+      - { series: 'purlin_replicas_shedding{job="purlin", instance="1"}', values: 2x70 0x80 }
+    alert_rule_test:
+      - { eval_time: 20m, alertname: PurlinNodeUnhealthy }
+      - eval_time: 20m
+        alertname: PurlinReplacementBlocked
+        exp_alerts:
+          - exp_labels: { job: purlin, severity: critical }
+            exp_annotations:
+              summary: 4 replicas of dead nodes in purlin cannot be rebuilt
+              runbook: docs/MONITORING.md#purlinreplacementblocked
+      - { eval_time: 70m, alertname: PurlinDiskCrowded }
+      - eval_time: 140m
+        alertname: PurlinDiskCrowded
+        exp_alerts:
+          - exp_labels: { job: purlin, severity: warning }
+            exp_annotations:
+              summary: 1 disks of purlin are above their threshold, and shed nothing
+              runbook: docs/MONITORING.md#purlindiskcrowded
