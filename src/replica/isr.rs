@@ -13,7 +13,8 @@ pub(super) struct Isr {
     pub(super) elr: BTreeSet<NodeId>,
     pub(super) proposed: Option<BTreeSet<NodeId>>,
     pub(super) partition_epoch: PartitionEpoch,
-    /// Whether a proposal was refused since the last tick: the same one would be refused again.
+    /// Whether a proposal was refused since the last tick or change of a follower's registration:
+    /// the same one would be refused again.
     pub(super) refused: bool,
 }
 

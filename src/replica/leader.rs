@@ -204,6 +204,11 @@ pub(super) fn lead(
                 (*node, kept(node, *broker_epoch).unwrap_or_else(unknown))
             })
             .collect();
+        // A proposal is refused while a follower stops. That says nothing of its next start.
+        let was_registered = |(node, now): (&NodeId, &Progress)| {
+            leader.followers.get(node).is_some_and(|was| was.broker_epoch == now.broker_epoch)
+        };
+        leader.isr.refused &= followers.iter().all(was_registered);
         leader.followers = followers;
         leader.isr.decide(isr.decided, isr.elr, isr.partition_epoch);
     } else {

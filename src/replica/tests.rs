@@ -208,6 +208,27 @@ fn a_refused_proposal_leaves_the_decided_isr() {
 }
 
 #[test]
+fn a_follower_that_was_refused_while_it_stopped_joins_right_after_its_restart() {
+    let mut script = Script::new(0);
+    script.lead(1, 4, &[ME, TWO], &[ME]);
+    assert_eq!(proposed(&script.fetch(TWO, 1, 0, 0)), Some(vec![ME, TWO]));
+    script.step(Input::IsrRefused { partition_epoch: PartitionEpoch(4) });
+    script.lead(1, 4, &[ME, TWO], &[ME]);
+    assert_eq!(proposed(&script.fetch(TWO, 1, 0, 0)), None, "it would be refused again");
+    script.step(Input::Lead {
+        epoch: LeaderEpoch(1),
+        partition_epoch: PartitionEpoch(4),
+        replicas: vec![(ME, Some(BrokerEpoch(10))), (TWO, None)],
+        isr: [ME].into(),
+        elr: BTreeSet::new(),
+        now_ms: 0,
+    });
+    script.lead(1, 4, &[ME, TWO], &[ME]);
+    assert_eq!(proposed(&script.fetch(TWO, 1, 0, 0)), None, "proposed already");
+    assert_eq!(script.state.leader().expect("leads").isr_maximal(), [ME, TWO].into());
+}
+
+#[test]
 fn scenario_13_a_follower_below_the_start_of_the_epoch_may_not_join() {
     let mut script = Script::new(10);
     script.lead(5, 0, &[ME, TWO, THREE], &[ME, THREE]);

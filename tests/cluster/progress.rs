@@ -95,6 +95,9 @@ fn writes_resume_after_a_pause_and_a_restarted_node_rejoins() {
         cluster.node(node).kill_nine();
         cluster.restart(node);
         let rejoined = cluster.wait_in_sync(PATIENCE);
+        cluster.node(node).terminate();
+        cluster.restart(node);
+        let rejoined = [rejoined, cluster.wait_in_sync(PATIENCE)];
         println!("controller: {is_controller}; gap {gap:?}; in sync {rejoined:?} after ready");
     }
 }
