@@ -19,7 +19,7 @@ use std::sync::Arc;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Settings that are read at each use, besides the defaults of topic configs.
-const RELOADABLE: [&str; 14] = [
+const RELOADABLE: [&str; 18] = [
     "auto.create.topics.enable",
     "default.replication.factor",
     "delete.topic.enable",
@@ -34,6 +34,10 @@ const RELOADABLE: [&str; 14] = [
     crate::types::audit::INTERVAL_CONFIG,
     crate::types::audit::RATE_CONFIG,
     DISK_TIMEOUT,
+    crate::metadata::state::configs::ROUTING_PROXY,
+    crate::types::rebalance::DISK_CAPACITY_CONFIG,
+    crate::types::rebalance::DISK_THRESHOLD_CONFIG,
+    crate::types::rebalance::NODE_TIMEOUT_CONFIG,
 ];
 
 /// Whether a reload applies a change of this setting.

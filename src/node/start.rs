@@ -108,6 +108,9 @@ fn launch(mut config: NodeConfig, security: secure::Options) -> Result<Launched,
     if config.mode == StartMode::Init && !data_dir::holds_node(&config.data_dir)? {
         control.block_on(founding::refuse_if_there_is_a_cluster(&config))?;
     }
+    if config.mode == StartMode::Join && !data_dir::holds_node(&config.data_dir)? {
+        control.block_on(advertise::refuse_taken_rpc(&config))?;
+    }
     let dir = DataDir::take(&config, Arc::clone(&disk))?;
     let security = Security::plan(security, &mut config, &dir)?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);

@@ -173,6 +173,8 @@ async fn assess(vitals: &Arc<Vitals>) -> (Vec<Finding>, Vec<String>) {
     if vitals.is_serving() {
         all.extend(expiry::findings(&*vitals.reconciler, &vitals.metadata.image(), &vitals.clock));
         all.extend(audit::findings(vitals));
+        all.extend(super::advertise::findings(vitals));
+        all.extend(super::rebalance::findings(vitals));
     }
     if vitals.conditions.is_disk_hung() {
         return (all, stalled);
