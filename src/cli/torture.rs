@@ -376,7 +376,7 @@ impl TortureArgs {
             return String::new();
         }
         let usual = FaultKind::ALL.iter().filter(|kind| kind.is_usual()).map(|kind| kind.name());
-        let scenarios = Scenario::value_variants().iter();
+        let scenarios = Scenario::value_variants().iter().filter(|scenario| scenario.is_usual());
         let scenarios = scenarios.filter(|scenario| self.has_state() || !scenario.needs_state());
         let names = usual.chain(scenarios.map(|scenario| scenario.name()));
         let missing: Vec<&str> =
@@ -431,8 +431,13 @@ impl TortureArgs {
         let mut scenarios = Scenario::value_variants().to_vec();
         scenarios.retain(|scenario| {
             let is_drawn = has(COMPOSED) || has(SWARM) && is_in_swarm(scenario.name(), seed);
-            has(scenario.name()) || is_drawn && (has_state || !scenario.needs_state())
+            has(scenario.name())
+                || is_drawn && scenario.is_usual() && (has_state || !scenario.needs_state())
         });
+        if has_state && scenarios.contains(&Scenario::NodeDeath) {
+            let text = format!("node-death changes the node ids; leave --workload {STATE} out");
+            return Err(Failure::Usage(text));
+        }
         let lacks = |scenario: Scenario| {
             let lacks_state = scenario.needs_state() && !has_state;
             scenario.lacks(own).or_else(|| lacks_state.then(|| format!("--workload {STATE}")))

@@ -77,6 +77,10 @@ impl Nemesis {
                 }
                 self.follow_advice().await?;
             }
+            Scenario::NodeDeath => {
+                self.expect_service(&fault).await;
+                self.replace_node(&fault).await?;
+            }
             Scenario::WrongClock => {
                 self.expect_service(&fault).await;
                 self.expect_finding("clock", &fault).await;
@@ -157,6 +161,7 @@ impl Nemesis {
             Scenario::OutageDelete => self.delete_during_outage().await?,
             Scenario::WrongClock => self.skew_clock()?,
             Scenario::WrongSettings => self.misconfigure().await?,
+            Scenario::NodeDeath => return self.destroy_node().await,
             Scenario::NodeLoss => self.lose_node().await?,
             Scenario::IsolatedMinority => {
                 format!("nodes {:?}", isolated.insert(self.isolate_minority().await?).nodes)

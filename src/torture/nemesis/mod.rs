@@ -14,6 +14,7 @@
 
 mod composed;
 mod corrupt;
+mod death;
 mod divergence;
 mod health;
 mod kinds;

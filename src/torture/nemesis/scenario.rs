@@ -42,6 +42,8 @@ pub(crate) enum Scenario {
     WrongClock,
     /// One node has other retention or cleanup defaults; health must report it
     WrongSettings,
+    /// One node is lost for good and a new one joins; the cluster must heal by itself (only by name)
+    NodeDeath,
 }
 
 impl Scenario {
@@ -66,6 +68,7 @@ impl Scenario {
             Self::OutageDelete => "outage-delete",
             Self::WrongClock => "wrong-clock",
             Self::WrongSettings => "wrong-settings",
+            Self::NodeDeath => "node-death",
         }
     }
 
@@ -98,6 +101,12 @@ impl Scenario {
                 | Self::WrongClock
                 | Self::WrongSettings
         )
+    }
+
+    /// Whether `composed` and `swarm` include it. Other faults and the workload `state` rely on
+    /// the node ids staying the same, or pin partitions.
+    pub(crate) fn is_usual(self) -> bool {
+        self != Self::NodeDeath
     }
 
     /// The requirement that this cluster does not meet, if any.

@@ -1,0 +1,90 @@
+//! A node is lost for good, and the cluster has to heal without an operator.
+
+use super::{FaultKind, Nemesis, SYNC_MAX};
+use crate::client::Admin;
+use crate::client::cluster::PartitionInfo;
+use crate::torture::check::UNHEALTHY;
+use crate::torture::site::{Error, State};
+use crate::torture::workload::REPLICAS;
+use crate::types::NodeId;
+use crate::types::rebalance::{NODE_TIMEOUT_CONFIG, Order};
+use std::time::{Duration, Instant};
+
+/// The victim's node timeout.
+const TIMEOUT_MS: u64 = 3_000;
+
+/// Pause between two checks of the metadata.
+const POLL: Duration = Duration::from_millis(250);
+
+impl Nemesis {
+    /// Kills a node and deletes its data. `None` if the cluster could not survive that.
+    pub(super) async fn destroy_node(&mut self) -> Result<Option<String>, Error> {
+        let (nodes, who) = self.targets(FaultKind::Wipe).await;
+        let Some(number) = nodes.first().copied() else { return Ok(None) };
+        let (id, timeout) = (self.id_of(number), format!("{NODE_TIMEOUT_CONFIG}={TIMEOUT_MS}"));
+        self.unpin_all().await;
+        if !self.operate(&["cluster", "config", "set", &timeout, "--node", &id]).await?
+            || !self.in_sync().await
+            || !self.group_outlives(number).await
+        {
+            return Ok(None);
+        }
+        self.site.kill(&[number]).await?;
+        if let Some(node) = self.site.node(number) {
+            std::fs::remove_dir_all(&node.data)?;
+        }
+        Ok(Some(format!("{who}: {number}, with id {id}")))
+    }
+
+    /// A new node joins at the lost one's address, before or after the others have taken over.
+    pub(super) async fn replace_node(&mut self, fault: &str) -> Result<(), Error> {
+        let lost = self.site.nodes.iter().find(|node| node.state == State::Down);
+        let Some((number, id)) = lost.map(|node| (node.number, NodeId(node.id))) else {
+            return Ok(());
+        };
+        let joins_first = self.site.nodes.len() <= REPLICAS || self.chance.chance(40);
+        if joins_first {
+            self.pause(Instant::now() + SYNC_MAX, 50).await;
+            self.site.replace(number).await?;
+        }
+        let until = Instant::now() + SYNC_MAX;
+        while !self.is_replaced(id).await {
+            if Instant::now() >= until {
+                let what =
+                    format!("the node still has replicas or a vote {SYNC_MAX:?} after {fault}");
+                self.recorder.fault(UNHEALTHY, what, true);
+                break;
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        if !joins_first {
+            self.site.replace(number).await?;
+        }
+        // Otherwise the dead node stays registered, which must do no harm either.
+        if self.chance.chance(70) {
+            self.operate(&["node", "remove", &id.to_string()]).await?;
+        }
+        Ok(())
+    }
+
+    async fn is_replaced(&self, id: NodeId) -> bool {
+        let Ok(cluster) = self.world.cluster("torture-nemesis").await else { return false };
+        let quorum = Admin::new(cluster).describe_quorum().await;
+        quorum.is_ok_and(|quorum| quorum.voters.iter().all(|voter| voter.id != id))
+            && self.every_partition(|one: &PartitionInfo| !one.replicas.contains(&id)).await
+    }
+
+    /// The fault `moves` pins partitions, and those would not be rebuilt.
+    async fn unpin_all(&self) {
+        if !self.plan.kinds.contains(&FaultKind::Moves) {
+            return;
+        }
+        let Ok(cluster) = self.world.cluster("torture-nemesis").await else { return };
+        let admin = Admin::new(cluster);
+        let Ok(topics) = admin.all_topics().await else { return };
+        for topic in topics.topics.keys() {
+            // A topic may have been deleted meanwhile.
+            let _ = admin.rebalance(&Order::Pin { topic: topic.clone(), pinned: false }).await;
+        }
+    }
+}
