@@ -1,5 +1,7 @@
 //! Growth: rebalancing by command and after a join, pins, the throttle, and moved replicas' files.
 
+mod healing;
+
 use crate::common::cluster::{Cluster, View, block_on};
 use crate::common::load::{Load, Plan, Run, Start, native};
 use crate::common::{Node, Place, purlin, scratch};
