@@ -144,9 +144,12 @@ impl<'de> Visitor<'de> for ProposalVisitor {
         let (index, body) = data.variant::<u32>()?;
         if index == EXTENSION_INDEX {
             let extension = body.newtype_variant()?;
-            // Configs stay readable, because a node sets one before it becomes ready.
-            let is_config = matches!(extension, Extension::SetConfigs(_));
-            if Planted::ExtensionsUndecodable.is_active() && !is_config {
+            // Configs and disk reports stay readable, because a node gets those before it is ready.
+            let is_early = matches!(
+                extension,
+                Extension::SetConfigs(_) | Extension::Rebalance(rebalance::Change::Heal(_))
+            );
+            if Planted::ExtensionsUndecodable.is_active() && !is_early {
                 return Err(serde::de::Error::custom("unknown command"));
             }
             return Ok(Proposal::Extension(extension));
