@@ -8,6 +8,7 @@ use crate::limits::recovery::{BATCH_PARTITIONS_MAX, REPEAT_MS, REPORTED_EPOCHS_M
 use crate::log::{Damage, DamageKind};
 use crate::metadata::state::recovery::{LogReport, LogReports, Trust};
 use crate::partition::{Partition, Table};
+use crate::types::mutant::Planted;
 use crate::types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -119,13 +120,15 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
     epochs.retain(|(epoch, _)| *epoch < offsets.leader_epoch);
     let incomplete =
         lost_tail || epochs.len() < summary.epochs.len() || partition.lacks_committed();
+    let holes: u64 = inside.iter().map(|range| range.upto.since(range.from).unsigned_abs()).sum();
     Some(LogReport {
         leader_epoch: offsets.leader_epoch,
         start: summary.start,
         end: summary.end,
         high_watermark: offsets.high_watermark,
         epochs: epochs.split_off(epochs.len().saturating_sub(REPORTED_EPOCHS_MAX)),
-        corrupt: inside.iter().map(|range| range.upto.since(range.from).unsigned_abs()).sum(),
+        // As a leader it would report its lost tail, even if that was never committed.
+        corrupt: holes + u64::from(lost_tail && !Planted::LostTailOutranks.is_active()),
         trust: if incomplete && trust == Trust::Restarted { Trust::Incomplete } else { trust },
     })
 }

@@ -99,6 +99,8 @@ planted! {
     WrongClockExpires,
     /// A backup ends at its first cut, although compaction has overtaken it.
     BackupOvertaken,
+    /// A log that has lost its tail wins the election after an outage, although another is intact.
+    LostTailOutranks,
 }
 
 impl Planted {

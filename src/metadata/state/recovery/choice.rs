@@ -100,7 +100,12 @@ impl<'a> Ballot<'a> {
             // A stale replica's high watermark may predate an unclean election.
             let current = self.claims_completeness(other)
                 || other.log.epoch_before(committed) >= one.log.last_epoch();
-            current && !one.log.contains(other.log, committed)
+            // A corrupt range may hide the start of an epoch, so only its length is evidence.
+            let lacks = match other.log.corrupt {
+                0 => !one.log.contains(other.log, committed),
+                _ => one.log.end < committed,
+            };
+            current && lacks
         })
     }
 

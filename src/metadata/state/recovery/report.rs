@@ -35,7 +35,7 @@ pub(crate) struct LogReport {
     pub(crate) high_watermark: Offset,
     /// The newest epochs that have records, oldest first, each with its first offset.
     pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
-    /// Total length, in offsets, of the corrupt ranges below `end`.
+    /// Total length, in offsets, of the corrupt ranges below `end`, plus one for a lost tail.
     pub(crate) corrupt: u64,
     pub(crate) trust: Trust,
 }

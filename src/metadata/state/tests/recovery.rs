@@ -212,6 +212,17 @@ fn a_newer_epoch_beats_an_eligible_log_only_if_it_was_committed() {
 }
 
 #[test]
+fn a_log_whose_corrupt_range_hides_an_epoch_discredits_no_intact_one() {
+    let mut outage = Outage::new(&[1, 2, 3]);
+    let intact = log(&[(0, 0), (1, 12)], 15);
+    let corrupt =
+        LogReport { corrupt: 3, high_watermark: Offset(13), ..log(&[(0, 0), (2, 15)], 21) };
+    outage.returns(3, &corrupt);
+    outage.returns(2, &intact);
+    assert_eq!((outage.returns(1, &intact), outage.risk()), (Some(1), None));
+}
+
+#[test]
 fn a_log_emptied_by_retention_beats_an_older_copy() {
     let mut outage = Outage::new(&[1, 2]);
     outage.returns(1, &LogReport { start: Offset(1_000), ..log(&[], 1_000) });
