@@ -222,10 +222,13 @@ impl Inner {
         let is_whole =
             self.isr.len() == self.replica_count && log.shared().supports(Feature::RangeRepair);
         let spared = !self.isr.contains(&node) || self.isr.len() > needed || is_whole;
-        match log.damaged_from() {
-            Some(from) if spared && !self.repairs_ranges() => from.min(end),
-            _ => end,
-        }
+        self.refetch_from(log).filter(|_| spared).unwrap_or(end)
+    }
+
+    /// Where the fallback fetches from, if it applies. A leader serves nothing below the log start.
+    pub(super) fn refetch_from(&self, log: &Log) -> Option<Offset> {
+        let from = log.damaged_from().filter(|_| !self.repairs_ranges())?;
+        Some(from.max(self.history.log_start()).min(log.log_end_offset()))
     }
 
     /// Cuts damage away, if this replica follows and will not be elected: by the metadata it is in
@@ -236,12 +239,13 @@ impl Inner {
         let safe = !self.isr.contains(&node) && !self.elr.contains(&node);
         let follows = self.replica.follower().is_some_and(|follower| follower.epoch() == epoch);
         let from = self.log.as_ref().and_then(Log::damaged_from);
-        let usable = self.failure.is_none() && !self.ending && !self.repairs_ranges();
+        let asked = self.log.as_ref().and_then(|log| self.refetch_from(log));
+        let usable = self.failure.is_none() && !self.ending;
         let (Some(from), Some(log)) = (from, self.log.as_mut()) else {
             return Aftermath::default();
         };
         let end = log.log_end_offset();
-        if !(safe && follows && usable && from.min(end) == spared_above) {
+        if !(safe && follows && usable && asked == Some(spared_above)) {
             return Aftermath::default();
         }
         let dir = log.dir().display();

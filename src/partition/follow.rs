@@ -181,6 +181,10 @@ impl Inner {
                 (Answer::OutOfRange { start, end }, Bytes::new())
             }
         };
+        // If the leader rejects the log up to its damage, it rejects the whole log too.
+        let is_rejected =
+            !matches!(answer, Answer::Records { .. }) && self.refetch_from(log) == Some(asked);
+        let asked = if is_rejected { log.log_end_offset() } else { asked };
         let mut aftermath = self.step(Input::Answered { leader_epoch, asked, answer });
         if let (Answer::Records { log_start, .. }, Some(log)) = (answer, &self.log)
             && aftermath.orders.contains(&Order::Append)

@@ -24,6 +24,10 @@ pub(super) struct History {
 }
 
 impl History {
+    pub(super) fn log_start(&self) -> Offset {
+        self.bounds.log_start
+    }
+
     pub(super) fn horizon(&self) -> Offset {
         self.bounds.horizon
     }

@@ -223,3 +223,55 @@ fn a_fresh_copy_is_still_owed_after_the_leader_yields_and_reopens() {
     reopened.partition.scrub(&mut |_| true).expect("scrubs");
     assert_eq!(reopened.partition.fetch_position().expect("follows").end, Offset::ZERO);
 }
+
+/// A follower of epoch 6 with offsets 0 to 3 of epoch 3, which has to fetch again from `damaged`.
+fn refetching_from(damaged: i64) -> Fixture {
+    let fixture = Fixture::current(MemoryDisk::new());
+    fixture.follow(2, 5);
+    fixture.copy(5, &[0, 1, 2, 3].map(|offset| stamped(offset, 3)), 0);
+    fixture.follow(3, 6);
+    let mut inner = fixture.partition.lock();
+    inner.log.as_mut().expect("open").mark_damaged(Offset(damaged)).expect("marked");
+    inner.must_refetch = true;
+    drop(inner);
+    fixture
+}
+
+#[test]
+fn a_damaged_log_that_the_leader_rejects_is_truncated() {
+    let diverging =
+        LeaderAnswer::Diverging { epoch: LeaderEpoch(3), end: Offset(2), log_start: Offset::ZERO };
+    let deleted = LeaderAnswer::OutOfRange { start: Offset(9), end: Offset(12) };
+    for (answer, end) in [(diverging, 2), (deleted, 9)] {
+        let fixture = refetching_from(3);
+        assert_eq!(fixture.partition.fetch_position().expect("follows").end, Offset(3));
+        fixture.partition.append_from_leader(LeaderEpoch(6), Offset(3), answer).expect("taken");
+        assert_eq!(fixture.offsets().log_end, Offset(end));
+        assert_eq!(fixture.partition.damaged_from(), None);
+    }
+}
+
+#[test]
+fn damage_below_the_decided_log_start_is_fetched_again_from_there() {
+    let fixture = refetching_from(1);
+    fixture.bound(3, 0);
+    assert_eq!(fixture.partition.fetch_position().expect("follows").end, Offset(3));
+    fixture.partition.lock().isr.remove(&ME);
+    fixture.partition.spared_above(LeaderEpoch(6), Offset(3));
+    assert_eq!((fixture.offsets().log_end, fixture.partition.damaged_from()), (Offset(1), None));
+}
+
+#[tokio::test]
+async fn a_tombstone_deletes_although_a_checkpoint_says_that_it_already_has() {
+    let fixture = Fixture::current(MemoryDisk::new());
+    fixture.lead(3);
+    fixture.append_and_commit(keyed(None, "key", Some("value")));
+    fixture.append_and_commit(keyed(None, "key", None));
+    fixture.partition.restore_compacted_offset(Offset(2));
+    fixture.churn(Expiry::Below(Offset::ZERO));
+    let bytes = fixture.partition.load(fixture.read(0).expect("in range").records).await;
+    let bytes = bytes.expect("intact");
+    let (first, _) = BatchIter::new(&bytes).next().expect("a batch").expect("whole");
+    assert!(first.base_offset > Offset::ZERO || first.record_count == 0, "{first:?}");
+    assert!(fixture.has_tombstone().await);
+}
