@@ -70,6 +70,8 @@ struct Audit<'a> {
     obstacles: Vec<String>,
     tally: Tally,
     scope: Option<Scope>,
+    /// Batches differed where a replica had copied them from a compacted log.
+    has_met_compaction: bool,
     scans: u32,
     bytes: u64,
 }
@@ -96,6 +98,7 @@ pub(super) async fn run(
         obstacles: absent.map(|node| format!("node {node} is not in sync")).collect(),
         tally: Tally::new(voters.len()),
         scope: None,
+        has_met_compaction: false,
         scans: 0,
         bytes: 0,
     };
@@ -126,7 +129,12 @@ impl Audit<'_> {
         let scope = Scope::of(leader, &positions);
         self.scope = Some(scope);
         self.compare_keys(scope.start..scope.keys_end).await?;
-        self.compare_batches(scope.keys_end..scope.end).await
+        self.compare_batches(scope.keys_end..scope.end).await?;
+        if self.has_met_compaction {
+            // No replica knows how far that log was compacted.
+            self.compare_keys(scope.start..scope.end).await?;
+        }
+        Ok(())
     }
 
     async fn compare_keys(&mut self, mut range: Range<Offset>) -> Result<(), Halt> {
@@ -156,13 +164,30 @@ impl Audit<'_> {
     /// Compares the range, or its first batches, and returns the offset to continue at.
     async fn vote(&mut self, by_key: bool, range: &Range<Offset>) -> Result<Offset, Halt> {
         let mut views = self.views(by_key, range).await?;
+        let furthest = |views: &[(NodeId, View)]| {
+            views.iter().map(|(_, view)| view.digest.next).max().unwrap_or(range.end)
+        };
         if !is_unanimous(&views) {
+            if !by_key && self.shows_compaction(range.start..furthest(&views)).await? {
+                self.has_met_compaction = true;
+                return Ok(furthest(&views));
+            }
             // Only a difference that is stored counts, not one misreading.
             views = self.views(by_key, range).await?;
         }
-        let furthest = views.iter().map(|(_, view)| view.digest.next).max().unwrap_or(range.end);
+        let furthest = furthest(&views);
         let majority = self.tally.count(range.start..furthest, &views);
         Ok(majority.map_or(furthest, |view| view.digest.next))
+    }
+
+    /// Whether any replica's first batches of the range were compacted. A replica that copied them
+    /// so does not know that, and the topic's policy may have changed since.
+    async fn shows_compaction(&mut self, range: Range<Offset>) -> Result<bool, Halt> {
+        let (method, from, upto) = (Method::Batches, range.start, range.end);
+        let step =
+            |bytes_per_second| Step { method, from, upto, committed: upto, bytes_per_second };
+        let responses = self.call_all(|rate| Call::Inspect(step(rate))).await?;
+        Ok(responses.iter().any(|(_, it)| matches!(it, Response::Inspected { is_compacted: true })))
     }
 
     async fn views(

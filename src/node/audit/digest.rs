@@ -4,6 +4,7 @@
 
 use crate::limits::COMPACT_BATCH_BYTES_MAX;
 use crate::limits::audit::{RECORD_COST_BYTES, STEP_BYTES};
+use crate::log::is_filler;
 use crate::partition::inspect::{Chunk, Obstacle};
 use crate::protocol::records::{BatchHeader, BatchIter, RawRecords, unpack_records};
 use crate::types::{Offset, ProducerId};
@@ -62,6 +63,34 @@ pub(super) fn of_batches(read: Read<'_>, range: Range<Offset>) -> Result<(Digest
         }
     }
     Ok((Digest { hash: truncated(&hash.finish()), next }, bytes))
+}
+
+/// Whether about [`STEP_BYTES`] of batches have gaps that compaction explains, and the bytes read.
+/// Compaction leaves no record without a key before a gap.
+pub(super) fn shows_compaction(
+    read: Read<'_>,
+    range: Range<Offset>,
+) -> Result<(bool, u64), Obstacle> {
+    let (mut next, mut bytes, mut has_gap) = (range.start, 0, false);
+    let mut has_keyless = false;
+    while next < range.end && bytes < STEP_BYTES && !has_gap && !has_keyless {
+        let chunk = read(next, (STEP_BYTES - bytes) as usize)?;
+        bytes += chunk.batches.len() as u64;
+        has_gap = chunk.batches.is_empty();
+        for (header, batch, _) in batches(&chunk) {
+            let is_thinned = header.record_count <= header.last_offset_delta && !is_filler(&header);
+            has_gap = header.base_offset > next || is_thinned;
+            has_keyless =
+                unpack_records(batch, COMPACT_BATCH_BYTES_MAX).is_ok_and(|(all, count)| {
+                    RawRecords::new(&all, count).flatten().any(|record| record.key.is_none())
+                });
+            next = header.next_offset();
+            if has_gap || has_keyless {
+                break;
+            }
+        }
+    }
+    Ok((has_gap, bytes))
 }
 
 /// Sums the hashes of each key's latest committed record, unless that is a tombstone. Compaction
@@ -256,6 +285,28 @@ mod tests {
                 assert_ne!(of_keys(&other, start, 7), expected, "seed {seed}");
             }
         }
+    }
+
+    #[test]
+    fn gaps_show_compaction_unless_a_record_without_a_key_precedes_them() {
+        let log = history(&mut Seeded::new(1));
+        let shows = |log: &[Write], start| {
+            let read = |from, _| match from {
+                Offset(-1) => {
+                    let mut builder = BatchBuilder::new(Compression::None);
+                    builder.append(TimestampMs(1), None, Some(b"value"), &[]);
+                    let mut batch = builder.build().to_vec();
+                    BatchHeader::stamp(&mut batch, from, LeaderEpoch(0));
+                    Ok(Chunk { batches: batch.into(), aborted: Vec::new() })
+                }
+                _ => chunk(log, from, 50),
+            };
+            shows_compaction(&read, Offset(start)..END).expect("readable").0
+        };
+        assert!(!shows(&log, 0));
+        assert!(shows(&compacted(&log, 200), 0));
+        assert!(shows(&log[..399], 0), "a gap at the end");
+        assert!(!shows(&compacted(&log, 200), -1));
     }
 
     #[test]

@@ -24,6 +24,9 @@ pub(super) enum Call {
     Step(Step),
     /// Resumes compaction, and acts on the conclusion.
     Close(Conclusion),
+    /// Asks whether compaction has left gaps in the batches of a step. The response is
+    /// [`Response::Inspected`].
+    Inspect(Step),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -59,7 +62,7 @@ pub(super) enum Conclusion {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct View {
     pub(super) digest: Digest,
-    /// False if a transaction is still open in the range, so that `read_committed` stops there.
+    /// False if a transaction that began in the range is still open, so that `read_committed` stops.
     pub(super) is_stable: bool,
 }
 
@@ -74,6 +77,9 @@ pub(super) enum Response {
         pause_ms: u64,
     },
     Closed,
+    Inspected {
+        is_compacted: bool,
+    },
 }
 
 pub(super) type Answer = Result<Response, Obstacle>;

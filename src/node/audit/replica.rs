@@ -5,6 +5,7 @@ use super::messages::{Answer, AuditId, Call, Conclusion, Method, Response, Step,
 use super::{Auditor, Mark};
 use crate::partition::Partition;
 use crate::partition::inspect::Obstacle;
+use crate::types::Offset;
 
 impl Auditor {
     pub(super) fn answer(&self, id: AuditId, call: Call) -> Answer {
@@ -17,6 +18,7 @@ impl Auditor {
                 partition?.audit_position(id.leader_epoch).map(Response::Opened)
             }
             Call::Step(step) => self.step(&*partition?, id, step),
+            Call::Inspect(step) => self.inspect(&*partition?, id, step),
             Call::Close(conclusion) => {
                 if self.sessions.close(id) {
                     self.conclude(&*partition?, id, conclusion)?;
@@ -50,12 +52,29 @@ impl Auditor {
         // Had the session expired meanwhile, the cleaner could have changed what was read.
         self.sessions.renew(id)?;
         self.counts.bytes.add(bytes);
-        let is_stable = position.last_stable >= upto;
+        // A replica that was copied after a deletion cannot know of a transaction that began below
+        // the log start, and is still open.
+        let deleted = from.max(position.log_start);
+        let began_earlier = deleted > Offset::ZERO && position.last_stable <= deleted;
+        let is_stable = position.last_stable >= upto || began_earlier;
         Ok(Response::Stepped {
             view: digest.map(|digest| View { digest, is_stable }),
             bytes,
             pause_ms: bytes_per_second.map_or(0, |rate| self.sessions.charge(cost, rate)),
         })
+    }
+
+    fn inspect(&self, partition: &Partition, id: AuditId, step: Step) -> Answer {
+        self.sessions.renew(id)?;
+        let read =
+            |from, bytes_max| partition.audit_read(id.leader_epoch, from, step.upto, bytes_max);
+        let (is_compacted, bytes) = digest::shows_compaction(&read, step.from..step.upto)?;
+        self.counts.bytes.add(bytes);
+        if let Some(rate) = step.bytes_per_second {
+            // The next step waits for this one too.
+            self.sessions.charge(bytes, rate);
+        }
+        Ok(Response::Inspected { is_compacted })
     }
 
     fn conclude(

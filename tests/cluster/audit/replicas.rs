@@ -228,9 +228,32 @@ fn compaction_retention_and_transactions_raise_no_false_alarm() {
     // The replicas stay in their different states of compaction.
     cluster.output("topic alter keys --config cleanup.policy=delete");
     wait_consistent(&cluster, "keys");
+    // Node 2 copies the compacted log, and then no replica is left that compacted it.
+    for replicas in ["1,3", "1,2,3", "2,3"] {
+        cluster.output(&format!("partition reassign keys --to {replicas}"));
+    }
+    wait_consistent(&cluster, "keys");
     for node in 0..3 {
         assert_eq!(count(node, "purlin_diverged_replicas_total"), 0, "{}", cluster.logs());
     }
+    assert!(!cluster.logs().contains("replicas differ"), "{}", cluster.logs());
+}
+
+#[test]
+fn an_open_transaction_below_the_log_start_raises_no_false_alarm() {
+    let mut cluster = Cluster::start_with(3, &[FEW_PARTITIONS, LONG_SESSION]);
+    let mut producer = Transactional::start(&cluster, "id");
+    // The replicas that never saw the transaction are the minority, and then the majority.
+    for (topic, replicas) in [("two", &[1, 2][..]), ("one", &[1])] {
+        create(&mut cluster, topic, replicas, "");
+        producer.write(&cluster, topic, "key", Some("open"));
+        cluster.output(&format!("topic delete-records {topic} --before latest"));
+        write(&cluster, topic, "key", Some("later"));
+        cluster.output(&format!("partition reassign {topic} --to 1,2,3"));
+    }
+    wait_consistent(&cluster, "");
+    producer.end(&cluster, false);
+    wait_consistent(&cluster, "");
     assert!(!cluster.logs().contains("replicas differ"), "{}", cluster.logs());
 }
 
