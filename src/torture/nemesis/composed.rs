@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// A minority fault lasts at least this long, so that the cluster has to react to it.
-const HOLD_MIN: Duration = Duration::from_secs(10);
+pub(super) const HOLD_MIN: Duration = Duration::from_secs(10);
 
 /// A stall is watched for this long past its bound.
 const STALL_MARGIN: Duration = Duration::from_secs(5);

@@ -2,6 +2,7 @@
 //!
 //! Invariant: only the victim's storage, clock and settings go wrong. Other nodes only crash or lag.
 
+use super::composed::HOLD_MIN;
 use super::{FaultKind, IO_ERROR, Nemesis, SYNC_MAX, corrupt, rollback};
 use crate::client::Admin;
 use crate::client::admin::{ConfigChange, Resource};
@@ -17,8 +18,8 @@ use tokio::time::sleep;
 const WRONG_SETTINGS: [&str; 3] =
     ["log.retention.ms=1000", "log.cleanup.policy=compact", "log.cleaner.delete.retention.ms=0"];
 
-/// Keeps a node from compacting new segments.
-const COMPACTION_LAG: &str = "log.cleaner.min.compaction.lag.ms";
+/// Delays one node's cleaner. A compaction lag would not do: the largest applies on every node.
+const CLEANER_BACKOFF: &str = "log.cleaner.backoff.ms";
 
 /// How long the cluster may take to notice a crash, a wrong clock or a wrong setting.
 const NOTICE_MAX: Duration = Duration::from_secs(30);
@@ -48,9 +49,11 @@ impl Nemesis {
     /// Sets or removes the setting on every node but the victim, for as long as that may take.
     pub(super) async fn delay_peer_compaction(&self, is_delayed: bool) {
         let (victim, _) = self.victim();
+        // A cleaner notices the removal only after its pause.
+        let pause_ms = (self.state().expiry() + HOLD_MIN).as_millis();
         let change = [match is_delayed {
-            true => ConfigChange::Set(COMPACTION_LAG.to_owned(), "3600000".to_owned()),
-            false => ConfigChange::Delete(COMPACTION_LAG.to_owned()),
+            true => ConfigChange::Set(CLEANER_BACKOFF.to_owned(), pause_ms.to_string()),
+            false => ConfigChange::Delete(CLEANER_BACKOFF.to_owned()),
         }];
         let until = Instant::now() + SYNC_MAX;
         for node in self.site.nodes.iter().filter(|node| node.number != victim) {
