@@ -92,7 +92,11 @@ impl Sim {
             FaultKind::Interrupt { .. }
             | FaultKind::Move { .. }
             | FaultKind::DeleteTopic { .. }
-            | FaultKind::UnevenFailover { .. } => {
+            | FaultKind::UnevenFailover { .. }
+            | FaultKind::Writes { .. }
+            | FaultKind::DeleteRecords { .. }
+            | FaultKind::Quiet { .. }
+            | FaultKind::CleanerStalls { .. } => {
                 self.state_fault(&kind);
                 None
             }

@@ -663,6 +663,9 @@ impl Sim {
             let epoch = offsets.leader_epoch;
             let led = self.leaders.entry((topic, index)).or_default().note(epoch, id);
             self.broken(led);
+            if !self.watermarks.contains_key(&(topic, index, id, epoch)) {
+                self.note_leader(id, topic, index);
+            }
             let known =
                 self.watermarks.entry((topic, index, id, epoch)).or_insert(offsets.high_watermark);
             let before = std::mem::replace(known, offsets.high_watermark);

@@ -76,6 +76,14 @@ pub enum FaultKind {
     DeleteTopic { topic: &'static str },
     /// The leader crashes while its successor has less than the other follower.
     UnevenFailover { topic: &'static str, partition: i32, after_ms: i64 },
+    /// A client sends batches with `acks=0`.
+    Writes { topic: &'static str, partition: i32, batches: u64 },
+    /// A client deletes a part of the committed records.
+    DeleteRecords { topic: &'static str, partition: i32 },
+    /// The clients pause, so that replicas stay equal.
+    Quiet { for_ms: i64 },
+    /// The node compacts nothing for a while.
+    CleanerStalls { node: i32, for_ms: i64 },
 }
 
 /// Everything that a seed decides before the run.

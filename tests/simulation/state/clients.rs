@@ -18,7 +18,8 @@ pub const RETRY_MS: u64 = 40;
 pub fn draw_writes(world: &World, place: Place, transaction: Option<u64>) -> Vec<Write> {
     let draw = |_| {
         // Low keys are rewritten often. High ones seldom, so their tombstones get to expire.
-        let key = world.below(1 + world.below(world.swarm.keys * 2));
+        let first = (world.now() / world.swarm.keys_move_ms).unsigned_abs() * world.swarm.keys;
+        let key = first + world.below(1 + world.below(world.swarm.keys * 2));
         let (id, sent) = (world.fresh_id(), world.now());
         let write =
             Write { id, key, tombstone: world.chance(30), transaction, sent, timestamp: sent };
@@ -143,25 +144,32 @@ pub async fn deleter(world: Rc<World>) {
     while !world.is_calm.get() {
         world.sleep(100 + world.below(900)).await;
         let place = world.any_place();
-        if !world.swarm.topics[place.topic].takes_deletions {
-            continue;
-        }
-        let route = Route::Leader(place);
-        let list = async move |server: Server| server.partition(place)?.offsets().ok();
-        let Some(Some(offsets)) = world.ask(route, "offsets".to_owned(), list).await else {
-            continue;
-        };
-        let held = offsets.high_watermark.0 - offsets.log_start.0;
-        let upto = offsets.log_start.0 + world.below(held.max(0) as u64 + 1) as i64;
-        world.model.borrow_mut().deletion_sent(&world.named(place), upto, world.now());
-        let delete = async move |server: Server| server.delete_records(place, Offset(upto)).await;
-        if let Some(Some(start)) =
-            world.ask(route, format!("delete {place:?} below {upto}"), delete).await
-        {
-            world.count(Rare::RecordsDeleted);
-            world.model.borrow_mut().start_reported(&world.named(place), start.0, world.now());
+        if world.swarm.topics[place.topic].takes_deletions {
+            delete_once(&world, place).await;
         }
     }
+}
+
+/// Deletes a part of the committed records, and retries through a failover.
+pub async fn delete_soon(world: Rc<World>, place: Place) {
+    while !world.is_calm.get() && delete_once(&world, place).await.is_none() {
+        world.sleep(RETRY_MS).await;
+    }
+}
+
+/// `None` unless the deletion was acknowledged.
+async fn delete_once(world: &World, place: Place) -> Option<()> {
+    let route = Route::Leader(place);
+    let list = async move |server: Server| server.partition(place)?.offsets().ok();
+    let offsets = world.ask(route, "offsets".to_owned(), list).await??;
+    let held = offsets.high_watermark.0 - offsets.log_start.0;
+    let upto = offsets.log_start.0 + world.below(held.max(0) as u64 + 1) as i64;
+    world.model.borrow_mut().deletion_sent(&world.named(place), upto, world.now());
+    let delete = async move |server: Server| server.delete_records(place, Offset(upto)).await;
+    let start = world.ask(route, format!("delete {place:?} below {upto}"), delete).await??;
+    world.count(Rare::RecordsDeleted);
+    world.model.borrow_mut().start_reported(&world.named(place), start.0, world.now());
+    Some(())
 }
 
 /// Reads whole partitions in small fetches, each from one leader, while compaction goes on.

@@ -120,6 +120,11 @@ impl Sim {
         }
         let (place, id) =
             (world.any_place(), NodeId(1 + self.below(self.nodes.len() as u64) as i32));
+        self.inspect_replica(id, place);
+    }
+
+    pub(super) fn inspect_replica(&mut self, id: NodeId, place: Place) {
+        let world = self.world();
         let Some(replica) = self.replica(id, place) else { return };
         let node = self.node(id);
         let Some(process) = node.process.as_ref().filter(|_| node.paused_until_ms <= self.now_ms)

@@ -2,6 +2,7 @@
 //! cleaner, retention, scrub, repair and coordinators. The reference model judges every replica.
 
 mod clients;
+mod composed;
 mod coordinated;
 mod judge;
 mod port;
@@ -62,6 +63,11 @@ pub enum Step {
     },
     /// Runs timers, inspects a replica, and creates deleted topics again.
     Pulse,
+    /// Judges a replica that has just begun to lead.
+    Elected {
+        node: NodeId,
+        place: Place,
+    },
     /// Checks whether the cluster has healed.
     Review,
 }
@@ -82,6 +88,8 @@ pub struct Workload {
     callers: BTreeMap<u64, Caller>,
     /// Each replica that ever was on a node, and whether it still is.
     hosted: BTreeMap<(NodeId, Place), bool>,
+    /// Until when each node's cleaner stands still.
+    cleaner_stalls: BTreeMap<NodeId, i64>,
     pub ending: judge::Ending,
 }
 
@@ -93,6 +101,7 @@ impl Workload {
             handlers: BTreeMap::new(),
             callers: BTreeMap::new(),
             hosted: BTreeMap::new(),
+            cleaner_stalls: BTreeMap::new(),
             ending: judge::Ending::default(),
         }
     }
@@ -172,6 +181,20 @@ impl Sim {
         }
     }
 
+    /// A new leader may be wrong only until its first background work, so it is judged at once.
+    pub fn note_leader(
+        &mut self,
+        node: NodeId,
+        topic: purlin::types::TopicId,
+        index: PartitionIndex,
+    ) {
+        let Some(swarm) = self.state.as_ref().map(|workload| &workload.world.swarm) else { return };
+        let place = Place::of(topic, index);
+        if swarm.inspect_percent > 0 && place.topic < swarm.data_topics() {
+            self.after(1, Event::State(Step::Elected { node, place }));
+        }
+    }
+
     pub fn start_workload(&mut self) {
         let world = self.world();
         for client in clients::of_run(&world).into_iter().chain(coordinated::of_run(&world)) {
@@ -220,6 +243,7 @@ impl Sim {
                 None => {}
             },
             Step::Pulse => self.pulse(),
+            Step::Elected { node, place } => self.inspect_replica(node, place),
             Step::Review => self.review(),
         }
     }
@@ -393,8 +417,27 @@ impl Sim {
             FaultKind::UnevenFailover { topic, partition, after_ms } => {
                 self.fail_over_unevenly(topic, PartitionIndex(partition), after_ms);
             }
+            FaultKind::Writes { topic, partition, batches } => {
+                if let Some(place) = self.place_named(topic, partition) {
+                    self.start_client(Box::pin(clients::burst(self.world(), place, batches)));
+                }
+            }
+            FaultKind::DeleteRecords { topic, partition } => {
+                if let Some(place) = self.place_named(topic, partition) {
+                    self.start_client(Box::pin(clients::delete_soon(self.world(), place)));
+                }
+            }
+            FaultKind::Quiet { for_ms } => self.world().quiet_until_ms.set(self.now_ms + for_ms),
+            FaultKind::CleanerStalls { node, for_ms } => {
+                let until_ms = self.now_ms + for_ms;
+                self.workload_mut().cleaner_stalls.insert(NodeId(node), until_ms);
+            }
             _ => unreachable!("{kind:?} is a fault of every mode"),
         }
+    }
+
+    fn place_named(&self, topic: &str, partition: i32) -> Option<Place> {
+        Some(Place::of(self.group.newest().topic_by_name(topic)?.id, PartitionIndex(partition)))
     }
 
     /// During a burst of writes, the leader's successor stops hearing it. Then the leader crashes.

@@ -27,7 +27,8 @@ pub struct Place {
 
 impl Place {
     pub fn id(self) -> TopicId {
-        let mut bytes = [7; 16];
+        // A node takes an id that differs in only a few bytes for a corrupt copy of its own.
+        let mut bytes = [self.incarnation.wrapping_mul(4).wrapping_add(self.topic as u8 + 1); 16];
         (bytes[0], bytes[1]) = (self.topic as u8, self.incarnation);
         TopicId(bytes)
     }
@@ -63,6 +64,8 @@ pub struct World {
     pub now_ms: Cell<i64>,
     /// Faults are over: each client completes one more operation, and ends.
     pub is_calm: Cell<bool>,
+    /// Clients pause until then, as in the idle period.
+    pub quiet_until_ms: Cell<i64>,
     pub model: RefCell<Model>,
     pub anomalies: RefCell<Vec<Anomaly>>,
     pub counts: RefCell<Counts>,
@@ -82,6 +85,7 @@ impl World {
             swarm,
             now_ms: Cell::new(0),
             is_calm: Cell::new(false),
+            quiet_until_ms: Cell::new(0),
             model: RefCell::default(),
             anomalies: RefCell::default(),
             counts: RefCell::default(),
@@ -166,7 +170,8 @@ impl World {
     /// The pause between two operations, which lasts through the run's idle period.
     pub async fn pause(&self, factor: u64) {
         self.sleep(1 + self.below(self.swarm.pause_ms * factor)).await;
-        while self.swarm.idle_ms.contains(&self.now()) && !self.is_calm.get() {
+        let is_idle = |now| self.swarm.idle_ms.contains(&now) || now < self.quiet_until_ms.get();
+        while is_idle(self.now()) && !self.is_calm.get() {
             self.sleep(100).await;
         }
     }

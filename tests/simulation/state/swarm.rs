@@ -43,6 +43,7 @@ features! {
     WrongClock 15,
     OtherSettings 15,
     Interruptions 30,
+    Composed 60,
     // An upgraded cluster that is not finalised, where replicas may diverge. Only on request.
     Version7 0,
 }
@@ -145,6 +146,8 @@ pub struct Swarm {
     /// Data topics first.
     pub topics: Vec<Topic>,
     pub keys: u64,
+    /// How often the hot keys change. A wrong value of an earlier key is never overwritten.
+    pub keys_move_ms: i64,
     pub writers: u64,
     pub transactors: u64,
     /// The longest pause between a client's requests.
@@ -161,11 +164,11 @@ pub struct Swarm {
     pub finale: Finale,
 }
 
-fn pick<T: Copy>(rng: &mut Seeded, choices: &[T]) -> T {
+pub(super) fn pick<T: Copy>(rng: &mut Seeded, choices: &[T]) -> T {
     choices[rng.below(choices.len() as u64) as usize]
 }
 
-fn between(rng: &mut Seeded, from: i64, upto: i64) -> i64 {
+pub(super) fn between(rng: &mut Seeded, from: i64, upto: i64) -> i64 {
     from + rng.below((upto - from) as u64) as i64
 }
 
@@ -202,6 +205,7 @@ impl Swarm {
             features,
             topics: Vec::new(),
             keys: pick(rng, &[3, 6, 16]),
+            keys_move_ms: pick(rng, &[300, 1_000, i64::MAX]),
             writers: 1 + rng.below(2),
             transactors: if features.has(Feature::Transactions) { 1 + rng.below(2) } else { 0 },
             pause_ms: pick(rng, &[60, 150, 300]),
@@ -287,11 +291,11 @@ impl Swarm {
 }
 
 /// Draws the faults of one run. Storage, clock and settings go wrong on one node only.
-struct Nemesis<'a> {
-    rng: &'a mut Seeded,
-    plan: &'a mut Plan,
-    swarm: &'a Swarm,
-    bad: i32,
+pub(super) struct Nemesis<'a> {
+    pub rng: &'a mut Seeded,
+    pub plan: &'a mut Plan,
+    pub swarm: &'a Swarm,
+    pub bad: i32,
 }
 
 impl Plan {
@@ -340,9 +344,12 @@ impl Nemesis<'_> {
                 draw(self, at_ms);
             }
         }
+        if self.swarm.has(Feature::Composed) {
+            self.compose();
+        }
     }
 
-    fn add(&mut self, at_ms: i64, kind: FaultKind) {
+    pub(super) fn add(&mut self, at_ms: i64, kind: FaultKind) {
         self.plan.faults.push(Fault { at_ms: at_ms.min(self.plan.calm_from_ms - 1), kind });
     }
 

@@ -33,7 +33,8 @@ impl Sim {
         if self.has_wrong_clock(id) {
             world.count(Rare::WrongClock);
         }
-        let cleans = self.rng.chance(swarm.cleaner_percent[id.0 as usize - 1]);
+        let stalls = self.workload().cleaner_stalls.get(&id).is_some_and(|end| *end > self.now_ms);
+        let cleans = self.rng.chance(swarm.cleaner_percent[id.0 as usize - 1]) && !stalls;
         let scrubs = self.is_bad(id) && (self.calm || self.rng.chance(swarm.scrub_percent));
         if self.rng.chance(60) {
             self.retain(id, &upkeep);
