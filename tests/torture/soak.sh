@@ -13,13 +13,6 @@ cd "$(dirname "$0")/../.."
 binary=$(realpath "${1:-${CARGO_TARGET_DIR:-target}/release/purlin}")
 hours=${PURLIN_HOURS:-1} at_once=${PURLIN_AT_ONCE:-1} time=${PURLIN_TIME:-300} rate=${PURLIN_RATE:-500}
 seed=${PURLIN_TEST_SEED:-$SRANDOM}
-for program in mkfs.ext4=e2fsprogs mkfs.xfs=xfsprogs ip=iproute2 nft=nftables; do
-    command -v "${program%%=*}" >/dev/null ||
-        { echo "${program%%=*} is missing: apt-get install ${program##*=}" >&2 && exit 2; }
-done
-compgen -G "/usr/lib/*/faketime/libfaketime.so.1" >/dev/null ||
-    { echo "libfaketime is missing: apt-get install libfaketime" >&2 && exit 2; }
-work=$(mktemp -d)
 
 # A name, and its flags.
 plans=(
@@ -37,9 +30,21 @@ plans=(
     "without root|--unprivileged --faults kill,pause,partition,one-way,clients,slow"
     "state|--workload state --faults swarm --nodes 3"
     "state, composed|--workload state --faults composed --nodes 4"
+    "state, secure|--workload state --faults swarm --nodes 3 --secure"
 )
 mapfile -t plans < <(printf '%s\n' "${plans[@]}" | grep -E "^[^|]*(${PURLIN_ONLY:-.*})[^|]*\|")
 ((${#plans[@]})) || { echo "no plan matches PURLIN_ONLY=${PURLIN_ONLY:-}" >&2 && exit 2; }
+
+needed=(ip=iproute2 nft=nftables)
+[[ ${plans[*]} != *"--file-system ext4"* ]] || needed+=(mkfs.ext4=e2fsprogs)
+[[ ${plans[*]} != *"--file-system xfs"* ]] || needed+=(mkfs.xfs=xfsprogs)
+for program in "${needed[@]}"; do
+    command -v "${program%%=*}" >/dev/null ||
+        { echo "${program%%=*} is missing: apt-get install ${program##*=}" >&2 && exit 2; }
+done
+compgen -G "/usr/lib/*/faketime/libfaketime.so.1" >/dev/null ||
+    { echo "libfaketime is missing: apt-get install libfaketime" >&2 && exit 2; }
+work=$(mktemp -d)
 
 # One run. Leaves a line: plan, seconds, operations, faults, acknowledged, findings, directory.
 one() {
