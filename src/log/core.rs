@@ -117,6 +117,8 @@ pub struct Log {
     pub(super) replayed_from: Offset,
     /// Before this offset compaction has dropped what was overtaken.
     pub(super) compacted: Offset,
+    /// Whether `compacted` comes from a checkpoint, which may be newer than restored segments.
+    pub(super) is_compacted_hint: bool,
     /// What the last round of compaction kept until its delete horizon.
     pub(super) expiring: Expiring,
     /// Counts the segments that were replaced by one that lacks an expired tombstone or marker.

@@ -168,6 +168,7 @@ impl Log {
             txn_checksums_crc: None,
             replayed_from: Offset(i64::MAX),
             compacted: Offset::ZERO,
+            is_compacted_hint: false,
             expiring: Default::default(),
             expiries: 0,
             replaced: None,

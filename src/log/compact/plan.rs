@@ -34,6 +34,8 @@ pub(super) struct Plan {
     pub(super) sources: Vec<Source>,
     /// Before this offset the log is compacted.
     pub(super) first_dirty: Offset,
+    /// No round of this process has confirmed `first_dirty`.
+    pub(super) is_hint: bool,
     pub(super) segment_bytes: u64,
     pub(super) index_interval_bytes: u64,
     pub(super) delete_retention_ms: i64,
@@ -78,6 +80,7 @@ impl Log {
     /// right makes the next round begin at the log start.
     pub fn restore_compacted_offset(&mut self, offset: Offset) {
         self.compacted = if offset <= self.end { offset } else { Offset::ZERO };
+        self.is_compacted_hint = true;
     }
 
     /// How much there is to do; `None` where the topic is not compacted, and for a log that failed
@@ -183,6 +186,7 @@ impl Log {
             shared: Arc::clone(&self.shared),
             sources,
             first_dirty,
+            is_hint: self.is_compacted_hint,
             segment_bytes: u64::from(self.config.segment_bytes),
             index_interval_bytes: u64::from(self.config.index_interval_bytes),
             delete_retention_ms: self.config.delete_retention_ms,

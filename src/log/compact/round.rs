@@ -120,6 +120,7 @@ fn run(
         let is_current = !plan.is_stale();
         if is_current {
             log.compacted = upto;
+            log.is_compacted_hint = false;
             log.expiring = filter.expiring;
         }
         is_current
@@ -134,6 +135,11 @@ fn read_keys(
     meter: &mut Meter<'_>,
 ) -> Result<(KeyMap, Offset), Error> {
     let mut keys = KeyMap::new(bytes_max);
+    if plan.is_hint
+        && let Some(full_at) = read_tombstones(plan, &mut keys, meter)?
+    {
+        return Ok((keys, full_at));
+    }
     let mut upto = plan.first_dirty;
     for source in plan.sources.iter().filter(|source| source.end > plan.first_dirty) {
         let mut full_at = None;
@@ -165,8 +171,32 @@ fn read_keys(
     Ok((keys, upto))
 }
 
-/// Notes the keys of a batch's records. False when they do not all fit; those that were noted are
-/// right all the same.
+/// Notes the tombstones of the part that is said to be clean. If it is not, one would otherwise
+/// expire before the values that it deletes. Gives the offset at which they no longer fit.
+fn read_tombstones(
+    plan: &Plan,
+    keys: &mut KeyMap,
+    meter: &mut Meter<'_>,
+) -> Result<Option<Offset>, Error> {
+    let mut full_at = None;
+    for source in plan.sources.iter().take_while(|source| source.files.base < plan.first_dirty) {
+        each_batch(plan, source, |header, batch, _| {
+            meter.count(batch.len())?;
+            let is_clean = header.base_offset < plan.first_dirty;
+            if is_clean && !note_keys(plan, header, batch, keys) {
+                full_at = Some(header.base_offset);
+            }
+            Ok(is_clean && full_at.is_none())
+        })?;
+        if full_at.is_some() {
+            break;
+        }
+    }
+    Ok(full_at)
+}
+
+/// Notes the keys of a batch's dirty records and tombstones. False when they do not all fit; those
+/// that were noted are right all the same.
 fn note_keys(plan: &Plan, header: &BatchHeader, batch: &[u8], keys: &mut KeyMap) -> bool {
     if header.is_control() || plan.aborted.covers(header) {
         return true;
@@ -179,7 +209,8 @@ fn note_keys(plan: &Plan, header: &BatchHeader, batch: &[u8], keys: &mut KeyMap)
     !whole
         || RawRecords::new(&records, count).map_while(Result::ok).all(|record| {
             let offset = header.base_offset.plus(i64::from(record.offset_delta));
-            record.key.is_none_or(|key| offset < plan.first_dirty || keys.note(key, offset))
+            let is_settled = offset < plan.first_dirty && (record.has_value || !plan.is_hint);
+            record.key.is_none_or(|key| is_settled || keys.note(key, offset))
         })
 }
 
