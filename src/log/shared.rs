@@ -164,6 +164,11 @@ impl Shared {
         self.wal.get().map(|wal| wal.stats()).unwrap_or_default()
     }
 
+    /// Whether `durable-offsets` knows the replica in `dir` under this topic id.
+    pub(crate) fn has_durable_offsets(&self, topic_id: crate::types::TopicId, dir: &Path) -> bool {
+        matches!(self.durable.get(super::durable::key_of(Some(topic_id), dir)), Ok(Some(_)))
+    }
+
     pub(crate) fn supports(&self, feature: Feature) -> bool {
         self.gate.get().is_some_and(|gate| gate.supports(feature))
     }

@@ -79,7 +79,12 @@ impl<F: Fetchers> Reconciler<F> {
             Ok(Some(found)) if found == topic.id => return Ok(true),
             Ok(Some(found)) if !(checks && resembles(found, topic.id)) => found,
             Ok(_) => checkpointed.unwrap_or(topic.id),
-            Err(log::Error::Malformed { .. }) if checks => checkpointed.unwrap_or(topic.id),
+            Err(log::Error::Malformed { .. }) if checks => checkpointed.unwrap_or_else(|| {
+                // It may be of an older topic of this name. With peers, nothing has to be guessed.
+                let is_sole = topic.partitions().any(|(_, one)| one.replicas.len() == 1);
+                let is_known = self.shared.has_durable_offsets(topic.id, dir);
+                if is_known || is_sole { topic.id } else { TopicId([0; 16]) }
+            }),
             Err(error) if error.is_disk_fault() && checkpointed == Some(topic.id) => topic.id,
             Err(error) => return Err(io::Error::other(error.to_string())),
         };
