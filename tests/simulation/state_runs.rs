@@ -88,3 +88,17 @@ fn every_replica_shows_one_history() {
     }
     assert!(tally.reached.contains_key(&Rare::Acknowledged), "no run wrote anything");
 }
+
+/// Found by soaks. A change to the draws turns them into ordinary seeds.
+#[test]
+fn seeds_that_once_failed_pass() {
+    let found = [
+        (279_953_315_274, "restored segments are older than the cleaner's checkpoint"),
+        (279_953_315_411, "a corrupt compacted range lies below the leader's log start"),
+        (279_953_315_419, "a topic is recreated while a node with a corrupt topic id is down"),
+    ];
+    for (seed, case) in found {
+        let (what, _) = wrong(seed, Mode::State(Focus::default()), &BTreeSet::new());
+        assert_eq!(what, None, "seed {seed}: {case}");
+    }
+}

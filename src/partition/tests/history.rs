@@ -260,3 +260,18 @@ fn damage_below_the_decided_log_start_is_fetched_again_from_there() {
     fixture.partition.spared_above(LeaderEpoch(6), Offset(3));
     assert_eq!((fixture.offsets().log_end, fixture.partition.damaged_from()), (Offset(1), None));
 }
+
+#[tokio::test]
+async fn a_tombstone_deletes_although_a_checkpoint_says_that_it_already_has() {
+    let fixture = Fixture::current(MemoryDisk::new());
+    fixture.lead(3);
+    fixture.append_and_commit(keyed(None, "key", Some("value")));
+    fixture.append_and_commit(keyed(None, "key", None));
+    fixture.partition.restore_compacted_offset(Offset(2));
+    fixture.churn(Expiry::Below(Offset::ZERO));
+    let bytes = fixture.partition.load(fixture.read(0).expect("in range").records).await;
+    let bytes = bytes.expect("intact");
+    let (first, _) = BatchIter::new(&bytes).next().expect("a batch").expect("whole");
+    assert!(first.base_offset > Offset::ZERO || first.record_count == 0, "{first:?}");
+    assert!(fixture.has_tombstone().await);
+}
