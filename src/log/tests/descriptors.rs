@@ -57,7 +57,7 @@ fn flushed_records_survive_a_power_loss_after_rolls_truncations_and_retention() 
             logs.iter_mut().for_each(|log| drop(append(log, plain(3))));
             for log in &mut logs {
                 match round {
-                    14 => drop(log.truncate_to(Offset(39)).expect("truncate")),
+                    14 => log.truncate_to(Offset(39)).expect("truncate"),
                     18 => drop(log.raise_log_start(Offset(33)).expect("raise")),
                     _ => {}
                 }
