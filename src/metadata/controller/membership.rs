@@ -104,6 +104,9 @@ pub(super) fn next_change(view: &View) -> Option<Change> {
     if wanted != *last {
         return Some(Change::Voters(wanted));
     }
+    if let Some(spread) = spread_over_racks(view, last) {
+        return Some(Change::Voters(spread));
+    }
     let leaving: BTreeSet<u64> = view
         .members
         .keys()
@@ -141,6 +144,25 @@ fn wanted_voters(view: &View, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     }
     ranked.truncate(count);
     ranked.into_iter().collect()
+}
+
+/// Moves one vote to a rack that has at least two fewer, for example after that rack's only node has
+/// returned. Only while all voters are well, and never the leader's.
+fn spread_over_racks(view: &View, voters: &BTreeSet<u64>) -> Option<BTreeSet<u64>> {
+    voters.iter().all(|id| view.is_promotable(*id)).then_some(())?;
+    let rack = |id: &u64| view.nodes.get(id)?.rack.as_deref();
+    let votes = |id: &u64| {
+        let own = rack(id)?;
+        Some((voters.iter().filter(|voter| rack(voter) == Some(own)).count(), *id))
+    };
+    let is_spare = |id: &&u64| {
+        let is_drained = view.nodes.get(id).is_some_and(|node| node.draining);
+        !voters.contains(id) && view.is_promotable(**id) && !is_drained
+    };
+    let (most, from) = voters.iter().filter(|id| **id != view.own).filter_map(votes).max()?;
+    let (fewest, to) = view.members.keys().filter(is_spare).filter_map(votes).min()?;
+    let mut spread = voters.clone();
+    (most >= fewest + 2 && spread.remove(&from) && spread.insert(to)).then_some(spread)
 }
 
 /// What this node knows, as leader.
@@ -265,6 +287,23 @@ mod tests {
         let mut voter_down = view(4, &[1, 2, 3], 3);
         voter_down.nodes.get_mut(&2).expect("there").alive = false;
         assert_eq!(next_change(&voter_down), None, "it will be back");
+    }
+
+    #[test]
+    fn a_vote_moves_to_a_rack_that_has_two_fewer() {
+        let with_racks = |voting: &[u64]| {
+            let mut view = view(4, voting, 3);
+            for (node, rack) in view.nodes.values_mut().zip(["a", "b", "c", "a"]) {
+                node.rack = Some(rack.to_owned());
+            }
+            view
+        };
+        assert_eq!(next_change(&with_racks(&[1, 2, 4])), voters(&[1, 2, 3]));
+        assert_eq!(next_change(&with_racks(&[4, 1, 2])), voters(&[2, 3, 4]), "the leader stays");
+        assert_eq!(next_change(&with_racks(&[1, 2, 3])), None);
+        let mut voter_down = with_racks(&[1, 2, 4]);
+        voter_down.nodes.get_mut(&2).expect("there").alive = false;
+        assert_eq!(next_change(&voter_down), None);
     }
 
     #[test]
