@@ -46,6 +46,10 @@ pub(crate) const RELAY_SILENCE_MS: u64 = 10_000;
 /// Milliseconds for which the broken links must be unchanged before leaders move.
 pub(crate) const SETTLE_MS: u64 = 500;
 
+/// Milliseconds for which a controller that misses most voters' heartbeats fences nobody by timeout.
+/// It learns within that time whether they can connect to it.
+pub(crate) const FENCING_HOLD_MS_MAX: u64 = 6_000;
+
 /// Milliseconds that a write may wait before health reports its partition.
 pub(crate) const WRITE_WAIT_MS_MAX: i64 = 3_000;
 

@@ -148,11 +148,16 @@ fn clients_leave_a_node_that_is_isolated_or_accepts_no_peers() {
             });
             site.heal();
 
-            let node = pick();
+            let (node, sole) = (pick(), format!("min-isr-1-{is_controller}"));
+            site.cluster.create_topic(&sole, 3, 3, &[("min.insync.replicas", "1")]);
             site.survive(&format!("port closed, controller: {is_controller}"), |_| {
                 site.firewall(node, "!= 10.77.0.254", "drop");
             });
             site.await_health(&[&format!("node {node}: nodes that respond to this one cannot")]);
+            let others = site.cluster.bootstrap_without(&[node as i32]);
+            site.cluster.wait_until_at(&others, "the others in sync", RESUMES_WITHIN, |view| {
+                view.values().all(|one| one.leader.is_some() && one.isr.len() == 2)
+            });
             site.heal();
         }
     });

@@ -15,7 +15,7 @@ use super::super::liveness::{
 };
 use super::super::peers::Peers;
 use super::super::proposer::Proposer;
-use super::super::raft::Contacts;
+use super::super::raft::{Contacts, node_id};
 use super::super::state::plan::{plan_grown_leaders, plan_preferred_leaders};
 use super::super::state::proposal::Extension;
 use super::super::state::{
@@ -171,7 +171,7 @@ impl Shell {
                         break End::Term;
                     }
                     if hears {
-                        work.step(Input::Tick);
+                        work.tick();
                         work.follow_links();
                     }
                 }
@@ -502,6 +502,19 @@ impl Work {
             LEADER_REBALANCE_PARTITIONS_MAX,
         );
         self.elect_preferred(partitions);
+    }
+
+    /// Expires sessions, unless this controller may be the one that is cut off.
+    fn tick(&mut self) {
+        let now_ms = self.now_ms();
+        let metrics = self.proposer.raft.server_metrics().borrow().clone();
+        let voters: Vec<NodeId> = metrics.membership_config.voter_ids().map(node_id).collect();
+        let mut missed = self.liveness.ages_ms(now_ms);
+        missed.retain(|(node, age_ms)| *age_ms >= self.session_ms / 2 && voters.contains(node));
+        let missed = missed.into_iter().map(|(node, _)| node).collect();
+        if !self.links.holds_fencing(now_ms, missed, voters.len()) {
+            self.step(Input::Tick);
+        }
     }
 
     /// Moves leaders that would need a relay to commit.

@@ -9,9 +9,9 @@ impl Handle {
     /// The controller moves leaders and fences nodes by this. It resigns if most voters cannot
     /// connect to it: its own appends still reach them, so they would never elect another.
     pub(crate) fn set_links(&self, links: Links) {
-        let image = self.image();
-        let is_lost =
-            |id: &u64| links.locked_out.contains(&node_id(*id)) && !image.is_alive(node_id(*id));
+        let is_lost = |id: &u64| {
+            links.locked_out.contains(&node_id(*id)) && self.0.contacts.is_missed(node_id(*id))
+        };
         let membership =
             Arc::clone(&self.0.proposer.raft.server_metrics().borrow().membership_config);
         let (lost, all) = (membership.voter_ids().filter(is_lost), membership.voter_ids());

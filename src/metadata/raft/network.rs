@@ -72,6 +72,8 @@ pub(in crate::metadata) struct Contacts {
     /// without them.
     ways: Mutex<BTreeMap<u64, Way>>,
     links: Mutex<Arc<Links>>,
+    /// The voters whose heartbeats this member missed when it was last the controller.
+    missed: Mutex<Vec<NodeId>>,
     /// The last leader that this member followed, and the silence that it waits before it stands.
     followed: Mutex<Option<(NodeId, Duration)>>,
 }
@@ -115,6 +117,14 @@ impl Contacts {
     /// The controller before this one, and how long it was silent at least. Given once per term.
     pub(in crate::metadata) fn take_predecessor(&self) -> Option<(NodeId, Duration)> {
         self.followed.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    pub(in crate::metadata) fn set_missed(&self, voters: Vec<NodeId>) {
+        *self.missed.lock().unwrap_or_else(PoisonError::into_inner) = voters;
+    }
+
+    pub(in crate::metadata) fn is_missed(&self, voter: NodeId) -> bool {
+        self.missed.lock().unwrap_or_else(PoisonError::into_inner).contains(&voter)
     }
 
     pub(in crate::metadata) fn links(&self) -> Arc<Links> {
