@@ -143,7 +143,10 @@ impl Relay {
                 socket.write_all(&preface(&ticket, &self.own.rpc)).await?;
                 match socket.read_u8().await? {
                     0 => Ok(socket),
-                    _ => Err(io::Error::other("its response is malformed")),
+                    // Only a full port responds before it has read anything.
+                    _ => {
+                        Err(io::Error::other("it is out of connections; raise its open file limit"))
+                    }
                 }
             };
             presenting.await.map_err(|error| failed(&dial::plain(&error)))

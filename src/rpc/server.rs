@@ -96,7 +96,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
         }))
     }
 
-    /// Accepts at most this many connections, and half as many that have not identified themselves.
+    /// Accepts half as many again as this share, and half of it before they identify themselves.
     pub(crate) fn within_descriptors(self, share: usize) -> Self {
         self.0.crowd().share = Some(share);
         self
@@ -149,7 +149,8 @@ impl<R, C, P> Seat<R, C, P> {
         let mut crowd = inner.crowd();
         let here = crowd.by_address.get(&address).copied().unwrap_or_default();
         let share = crowd.share.unwrap_or(RPC_CONNECTIONS_MAX);
-        if crowd.all.open >= share {
+        // Pings and relays need more. Strangers cannot use that part.
+        if crowd.all.open >= share + share / 2 {
             return Err("there are too many connections of nodes");
         }
         if here.open >= RPC_CONNECTIONS_PER_ADDRESS_MAX {

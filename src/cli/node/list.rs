@@ -160,6 +160,9 @@ async fn row(
             .count(),
         replicas: partitions().filter(|one| one.replicas.contains(&broker.id)).count(),
         lag: usage.map(|usage| usage.values().map(|one| one.lag).sum()),
-        findings: findings.into_iter().map(|finding| finding.code).collect(),
+        findings: findings.into_iter().fold(Vec::new(), |mut codes, finding| {
+            codes.extend((!codes.contains(&finding.code)).then_some(finding.code));
+            codes
+        }),
     }
 }

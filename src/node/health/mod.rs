@@ -68,8 +68,8 @@ fn no_quorum(vitals: &Vitals) -> String {
         tried => format!(" ({tried})"),
     };
     format!(
-        "no controller responds{tried}; waiting for the quorum: start a majority of the voters, or \
-         run `purlin node recover` if they are lost for good"
+        "no controller responds{tried}; waiting for the quorum: start a majority of the voters and \
+         check the network between them, or run `purlin node recover` if they are lost for good"
     )
 }
 
@@ -146,7 +146,7 @@ pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
     let applied = vitals.metadata.image().applied_count();
     if found.stalled_at == Some(applied) {
         let message = format!(
-            "metadata is stalled after {applied} entries; check the node's disk, release and log"
+            "metadata is stalled after {applied} entries; check the node's disk, network, release and log"
         );
         add("metadata_stalled", Impact::Unready, &message);
     }

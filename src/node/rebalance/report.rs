@@ -43,7 +43,7 @@ pub(in crate::node) fn findings(vitals: &Vitals) -> Vec<Finding> {
             );
             add(code::DISK_CROWDED, Impact::Notice, message);
         } else if progress.moving > 0 {
-            let message = format!("{disk}: {} replicas are moving away", progress.moving);
+            let message = format!("{disk}; replicas moving away: {}", progress.moving);
             add(code::DISK_SHEDDING, Impact::Notice, message);
         } else if progress.blocked.is_empty() {
             add(code::DISK_CROWDED, Impact::Notice, format!("{disk}; new replicas avoid it"));
