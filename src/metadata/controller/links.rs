@@ -26,18 +26,16 @@ impl LinkWatch {
         Self { contacts, links, due_ms: 0, settled_at: None, silent, deaf_since_ms: None }
     }
 
-    /// Whether sessions must not expire yet, given the voters whose heartbeats are `missed`. If
-    /// those are most, this controller's port may be closed. It would then shrink every ISR to
-    /// itself just before it resigns.
-    pub(super) fn holds_fencing(
-        &mut self,
-        now_ms: u64,
-        missed: Vec<NodeId>,
-        voters: usize,
-    ) -> bool {
+    /// Takes the voters whose heartbeats are overdue, and the number of all voters.
+    pub(super) fn note_missed(&mut self, now_ms: u64, missed: Vec<NodeId>, voters: usize) {
         let is_deaf = 2 * missed.len() > voters && voters > 1;
         self.contacts.set_missed(missed);
         self.deaf_since_ms = is_deaf.then(|| self.deaf_since_ms.unwrap_or(now_ms));
+    }
+
+    /// Whether sessions must not expire yet. If most voters are missed, this controller's port may
+    /// be closed, and it would shrink every ISR to itself just before it resigns.
+    pub(super) fn is_holding(&self, now_ms: u64) -> bool {
         self.deaf_since_ms.is_some_and(|since_ms| now_ms - since_ms < FENCING_HOLD_MS_MAX)
     }
 
