@@ -5,10 +5,11 @@
 //! `PURLIN_TOPICS` is the number of topics.
 
 use crate::common::cluster::{Cluster, PartitionView, block_on};
-use crate::common::load::librdkafka::quiet_admin;
 use crate::common::load::{Load, Plan, Start};
 use crate::common::{Node, setting};
-use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
+use rdkafka::ClientConfig;
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::client::DefaultClientContext;
 use std::time::{Duration, Instant};
 
 const PARTITIONS: i32 = 3;
@@ -63,7 +64,10 @@ fn a_thousand_topics_come_stay_and_go() {
     let partitions = topics * usize::try_from(PARTITIONS).expect("small");
     let names: Vec<String> = (0..topics).map(|number| format!("many-{number:05}")).collect();
     let mut cluster = Cluster::start(3);
-    let client = quiet_admin(&cluster.bootstrap());
+    // With the default socket timeout, because one request creates 900 logs.
+    let mut config = ClientConfig::new();
+    config.set("bootstrap.servers", cluster.bootstrap()).set("log_level", "0");
+    let client: AdminClient<DefaultClientContext> = config.create().expect("an admin client");
     let options =
         AdminOptions::new().operation_timeout(Some(PATIENCE)).request_timeout(Some(PATIENCE));
 
