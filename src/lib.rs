@@ -1,7 +1,7 @@
 //! Purlin: a Kafka-class replicated log in one binary.
 //!
 //! The modules stand on floors, and imports go down only; `tests/tidy.rs` holds the table.
-//! `docs/ARCHITECTURE.md` walks through a produce and a fetch.
+//! `docs/contributing/ARCHITECTURE.md` walks through a produce and a fetch.
 
 #![warn(missing_docs, unreachable_pub)]
 #![deny(unsafe_code)]

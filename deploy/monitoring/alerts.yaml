@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/MONITORING.md has a runbook entry for each.
+# Alert rules for Prometheus. docs/operating/MONITORING.md has a runbook entry for each.
 # They expect one scrape job per cluster, with "purlin" in its name.
 
 groups:
@@ -11,7 +11,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped"
-          runbook: docs/MONITORING.md#purlinnodedown
+          runbook: docs/operating/MONITORING.md#purlinnodedown
 
       # The range also covers nodes that service discovery has dropped.
       - alert: PurlinClusterDown
@@ -21,7 +21,7 @@ groups:
           severity: critical
         annotations:
           summary: "No node of {{ $labels.job }} can be scraped"
-          runbook: docs/MONITORING.md#purlinclusterdown
+          runbook: docs/operating/MONITORING.md#purlinclusterdown
 
       - alert: PurlinBrokerMissing
         expr: max by (job) (purlin_brokers - purlin_brokers_alive) > 0
@@ -30,7 +30,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} registered nodes of {{ $labels.job }} are fenced or unreachable"
-          runbook: docs/MONITORING.md#purlinbrokermissing
+          runbook: docs/operating/MONITORING.md#purlinbrokermissing
 
       - alert: PurlinReplacementBlocked
         expr: max by (job) (purlin_replacement_replicas{state="blocked"}) > 0
@@ -39,7 +39,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} replicas of dead nodes in {{ $labels.job }} cannot be rebuilt"
-          runbook: docs/MONITORING.md#purlinreplacementblocked
+          runbook: docs/operating/MONITORING.md#purlinreplacementblocked
 
       - alert: PurlinReplacementPaused
         expr: max by (job) (purlin_replacement_brokers{state="paused"}) > 0
@@ -48,7 +48,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} nodes of {{ $labels.job }} went down together, and are not replaced"
-          runbook: docs/MONITORING.md#purlinreplacementpaused
+          runbook: docs/operating/MONITORING.md#purlinreplacementpaused
 
       - alert: PurlinDiskCrowded
         expr: max by (job) (purlin_disks_crowded) > 0 and max by (job) (purlin_replicas_shedding) == 0
@@ -57,7 +57,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} disks of {{ $labels.job }} are above their threshold, and shed nothing"
-          runbook: docs/MONITORING.md#purlindiskcrowded
+          runbook: docs/operating/MONITORING.md#purlindiskcrowded
 
       - alert: PurlinAddressShared
         expr: purlin_health_finding{code="address_shared"} == 1
@@ -66,7 +66,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} advertises the address of another node"
-          runbook: docs/MONITORING.md#purlinaddressshared
+          runbook: docs/operating/MONITORING.md#purlinaddressshared
 
       - alert: PurlinQuorumLost
         expr: max by (job) (purlin_metadata_has_quorum) == 0
@@ -75,7 +75,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }} has no controller; its nodes serve only reads"
-          runbook: docs/MONITORING.md#purlinquorumlost
+          runbook: docs/operating/MONITORING.md#purlinquorumlost
 
       - alert: PurlinPartitionsOffline
         expr: max by (job) (purlin_partitions_offline) > 0
@@ -84,7 +84,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} have no leader"
-          runbook: docs/MONITORING.md#purlinpartitionsoffline
+          runbook: docs/operating/MONITORING.md#purlinpartitionsoffline
 
       - alert: PurlinUnderMinIsr
         expr: sum by (job) (purlin_partitions_under_min_isr) > 0
@@ -93,7 +93,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} reject writes with acks=all"
-          runbook: docs/MONITORING.md#purlinunderminisr
+          runbook: docs/operating/MONITORING.md#purlinunderminisr
 
       - alert: PurlinUnderReplicated
         expr: sum by (job) (purlin_partitions_under_replicated) > 0
@@ -102,7 +102,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} lack an in-sync replica"
-          runbook: docs/MONITORING.md#purlinunderreplicated
+          runbook: docs/operating/MONITORING.md#purlinunderreplicated
 
       - alert: PurlinDiskFull
         expr: purlin_health_finding{code="disk_full"} == 1
@@ -111,7 +111,7 @@ groups:
           severity: critical
         annotations:
           summary: "The disk of {{ $labels.instance }} is full"
-          runbook: docs/MONITORING.md#purlindiskfull
+          runbook: docs/operating/MONITORING.md#purlindiskfull
 
       - alert: PurlinDiskFilling
         expr: purlin_disk_free_bytes / purlin_disk_size_bytes < 0.1 or predict_linear(purlin_disk_free_bytes[1h], 4 * 3600) < 0
@@ -120,7 +120,7 @@ groups:
           severity: warning
         annotations:
           summary: "The disk of {{ $labels.instance }} is over 90% full, or will fill within 4 hours"
-          runbook: docs/MONITORING.md#purlindiskfilling
+          runbook: docs/operating/MONITORING.md#purlindiskfilling
 
       - alert: PurlinDiskHung
         expr: purlin_health_finding{code="disk_hung"} == 1
@@ -129,7 +129,7 @@ groups:
           severity: critical
         annotations:
           summary: "The disk of {{ $labels.instance }} does not respond"
-          runbook: docs/MONITORING.md#purlindiskhung
+          runbook: docs/operating/MONITORING.md#purlindiskhung
 
       - alert: PurlinSlowFsync
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(purlin_fsync_duration_seconds_bucket[5m]))) > 0.5
@@ -138,7 +138,7 @@ groups:
           severity: warning
         annotations:
           summary: "The p99 of fsync on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
-          runbook: docs/MONITORING.md#purlinslowfsync
+          runbook: docs/operating/MONITORING.md#purlinslowfsync
 
       - alert: PurlinReplicaFailed
         expr: purlin_partitions_failed > 0
@@ -147,7 +147,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} replicas on {{ $labels.instance }} stopped after an I/O error"
-          runbook: docs/MONITORING.md#purlinreplicafailed
+          runbook: docs/operating/MONITORING.md#purlinreplicafailed
 
       - alert: PurlinCorruptionFound
         expr: increase(purlin_corrupt_ranges_total[1h]) > 0
@@ -155,7 +155,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} found corrupt records"
-          runbook: docs/MONITORING.md#purlincorruptionfound
+          runbook: docs/operating/MONITORING.md#purlincorruptionfound
 
       - alert: PurlinReplicaDiverged
         expr: purlin_health_finding{code="replica_diverged"} == 1
@@ -163,7 +163,7 @@ groups:
           severity: warning
         annotations:
           summary: "A replica on {{ $labels.instance }} differed from the majority, and is copied again"
-          runbook: docs/MONITORING.md#purlinreplicadiverged
+          runbook: docs/operating/MONITORING.md#purlinreplicadiverged
 
       - alert: PurlinReplicasDisagree
         expr: max by (job) (purlin_health_finding{code="replicas_disagree"}) == 1
@@ -172,7 +172,7 @@ groups:
           severity: critical
         annotations:
           summary: "Replicas in {{ $labels.job }} hold different records, and no majority decides"
-          runbook: docs/MONITORING.md#purlinreplicasdisagree
+          runbook: docs/operating/MONITORING.md#purlinreplicasdisagree
 
       - alert: PurlinExpirySuspended
         expr: purlin_health_finding{code=~"clock_wrong|clock_unverified"} == 1
@@ -181,7 +181,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} does not trust its clock, and expires nothing ({{ $labels.code }})"
-          runbook: docs/MONITORING.md#purlinexpirysuspended
+          runbook: docs/operating/MONITORING.md#purlinexpirysuspended
 
       - alert: PurlinRecordsLost
         expr: purlin_health_finding{code=~"records_lost|records_unreadable|committed_truncated"} == 1
@@ -190,7 +190,7 @@ groups:
           severity: critical
         annotations:
           summary: "Records on {{ $labels.instance }} are lost or unreadable ({{ $labels.code }})"
-          runbook: docs/MONITORING.md#purlinrecordslost
+          runbook: docs/operating/MONITORING.md#purlinrecordslost
 
       - alert: PurlinUncleanElection
         expr: increase(purlin_unclean_leader_elections_total[1h]) > 0
@@ -198,7 +198,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} became a leader through an unclean election"
-          runbook: docs/MONITORING.md#purlinuncleanelection
+          runbook: docs/operating/MONITORING.md#purlinuncleanelection
 
       - alert: PurlinTransactionHanging
         expr: purlin_health_finding{code="transaction_hanging"} == 1
@@ -207,7 +207,7 @@ groups:
           severity: warning
         annotations:
           summary: "A transaction blocks read_committed consumers on {{ $labels.instance }}"
-          runbook: docs/MONITORING.md#purlintransactionhanging
+          runbook: docs/operating/MONITORING.md#purlintransactionhanging
 
       - alert: PurlinDescriptorsLow
         expr: (process_open_fds - (purlin_log_files_open or 0 * process_open_fds)) / process_max_fds > 0.8 and on (job, instance) purlin_build_info
@@ -216,7 +216,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors, without those of partitions"
-          runbook: docs/MONITORING.md#purlindescriptorslow
+          runbook: docs/operating/MONITORING.md#purlindescriptorslow
 
       - alert: PurlinCertificateExpiring
         expr: purlin_certificate_expiry_timestamp_seconds - time() < 7 * 86400
@@ -225,7 +225,7 @@ groups:
           severity: warning
         annotations:
           summary: "The certificate {{ $labels.certificate }} of {{ $labels.instance }} expires within 7 days"
-          runbook: docs/MONITORING.md#purlincertificateexpiring
+          runbook: docs/operating/MONITORING.md#purlincertificateexpiring
 
       - alert: PurlinPanic
         expr: increase(purlin_panics_caught_total[1h]) > 0
@@ -233,7 +233,7 @@ groups:
           severity: warning
         annotations:
           summary: "A task panicked on {{ $labels.instance }}"
-          runbook: docs/MONITORING.md#purlinpanic
+          runbook: docs/operating/MONITORING.md#purlinpanic
 
       - alert: PurlinNodeUnhealthy
         expr: purlin_health_finding{code!~"under_replicated|below_min_isr|offline|possible_loss|disk_.*|records_.*|committed_truncated|replica_failed|replica_diverged|replicas_disagree|clock_.*|transaction_hanging|node_replacing|replacement_.*|address_shared"} == 1
@@ -242,4 +242,4 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.code }}"
-          runbook: docs/MONITORING.md#purlinnodeunhealthy
+          runbook: docs/operating/MONITORING.md#purlinnodeunhealthy

@@ -1,4 +1,4 @@
-# Scrapes a secure cluster; docs/MONITORING.md explains the setup.
+# Scrapes a secure cluster; docs/operating/MONITORING.md explains the setup.
 # Without security, remove scheme, basic_auth and tls_config.
 
 global:

@@ -1,4 +1,4 @@
-//! Backup and restore of a running cluster, as an ordinary client (docs/BACKUP.md).
+//! Backup and restore of a running cluster, as an ordinary client (docs/operating/BACKUP.md).
 //!
 //! A directory holds snapshots. Each is a manifest that names immutable chunk files, most of which
 //! it shares with the snapshot before it.

@@ -35,7 +35,7 @@ async fn carry_out(
     let refuse = |code, message: &str| Err((code, message.to_owned()));
     let Some(handler) = broker.hooks.trust.clone() else {
         let text = "this node is not secure, so it has no CA, and nodes join without a token; see \
-                    --secure in docs/SECURITY.md";
+                    --secure in docs/securing/SECURITY.md";
         return refuse(ErrorCode::SecurityDisabled, text);
     };
     // During a migration anonymous clients may do all else, but a token gives access for good.

@@ -2,8 +2,8 @@
 //!
 //! A file system frees a removed file as a whole when it is closed for the last time, and lets no
 //! sync end meanwhile: 1 GB holds up every acknowledgement of the node by a tenth of a second
-//! (docs/FORMAT.md). So whoever removes a large segment keeps it open, and it is cut shorter
-//! and shorter in the background.
+//! (docs/contributing/FORMAT.md). So whoever removes a large segment keeps it open, and it is cut
+//! shorter and shorter in the background.
 //!
 //! Invariant: nobody reads a file any more that is cut here.
 

@@ -297,7 +297,8 @@ impl Stopped {
         let within = Duration::from_millis(FORCED_CALL_MS_MAX);
         let retry = |cause: String| Refused(cause, "try again once the seed is ready".to_owned());
         let (incarnation, trust) = (IncarnationId(rng::id_bytes()), self.trust.as_deref());
-        let not_kept = "see \"A node that was not kept\" in docs/RECOVERY.md for its records";
+        let not_kept =
+            "see \"A node that was not kept\" in docs/operating/RECOVERY.md for its records";
         let response = match rpc::admit_with(&address, incarnation, &rpc, call, within, trust).await
         {
             Ok((_, response)) => response,

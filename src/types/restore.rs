@@ -1,4 +1,4 @@
-//! What `purlin cluster restore` and the brokers agree on (docs/BACKUP.md).
+//! What `purlin cluster restore` and the brokers agree on (docs/operating/BACKUP.md).
 
 use super::{Offset, ProducerId, TopicId};
 

@@ -26,7 +26,7 @@ fn reference() -> String {
     let mut text = format!(
         "# Reference\n\n\
          Every [command](#commands), [broker setting](#broker-settings) and [topic setting](#topic-settings).\n\
-         [Configuration](CONFIGURATION.md) explains how to set them.\n\n\
+         [Configuration](operating/CONFIGURATION.md) explains how to set them.\n\n\
          This page is generated from the code: `{REGENERATE}`.\n\n## Commands\n"
     );
     commands(&[], &mut text);
@@ -58,7 +58,7 @@ fn commands(words: &[&str], text: &mut String) {
 fn broker_settings(text: &mut String) {
     text.push_str(
         "\n## Broker settings\n\n\
-         *Changed by* names the ways to apply a new value: a `restart`, a [`reload`](CONFIGURATION.md#reloading), or\n\
+         *Changed by* names the ways to apply a new value: a `restart`, a [`reload`](operating/CONFIGURATION.md#reloading), or\n\
          Kafka's config API for one `broker` or for the `cluster`. Rows without any are set by the node itself.\n\n\
          | Key | Values | Default | Changed by | Description |\n|---|---|---|---|---|\n",
     );

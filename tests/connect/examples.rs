@@ -1,4 +1,4 @@
-//! Runs the examples of docs/CONNECTORS.md as they are written. tests/postgres runs the one with a database.
+//! Runs the examples of docs/using/CONNECTORS.md as they are written. tests/postgres runs the one with a database.
 
 use super::harness::{Scenario, Site};
 use crate::common::binary;
@@ -12,7 +12,7 @@ pub const SCENARIOS: &[Scenario] = &[
 
 /// Runs the first block after `heading`, and compares its output with the second.
 fn run(site: &Site, heading: &str) {
-    let page = include_str!("../../docs/CONNECTORS.md");
+    let page = include_str!("../../docs/using/CONNECTORS.md");
     let blocks: Vec<&str> = page.split_once(heading).unwrap().1.split("```").collect();
     let (script, expected) = (blocks[1].strip_prefix("sh\n"), blocks[3].strip_prefix("text\n"));
     let path = format!("{}:/usr/bin:/bin", site.path("bin").display());

@@ -19,7 +19,7 @@ tests:
           - exp_labels: { job: purlin-a, severity: critical }
             exp_annotations:
               summary: No node of purlin-a can be scraped
-              runbook: docs/MONITORING.md#purlinclusterdown
+              runbook: docs/operating/MONITORING.md#purlinclusterdown
 
   - name: the audit's findings and a wrong clock raise their own alerts, and no other
     interval: 1m
@@ -36,21 +36,21 @@ tests:
           - exp_labels: { job: purlin, instance: "1", code: replica_diverged, severity: warning }
             exp_annotations:
               summary: A replica on 1 differed from the majority, and is copied again
-              runbook: docs/MONITORING.md#purlinreplicadiverged
+              runbook: docs/operating/MONITORING.md#purlinreplicadiverged
       - eval_time: 20m
         alertname: PurlinReplicasDisagree
         exp_alerts:
           - exp_labels: { job: purlin, severity: critical }
             exp_annotations:
               summary: Replicas in purlin hold different records, and no majority decides
-              runbook: docs/MONITORING.md#purlinreplicasdisagree
+              runbook: docs/operating/MONITORING.md#purlinreplicasdisagree
       - eval_time: 20m
         alertname: PurlinExpirySuspended
         exp_alerts:
           - exp_labels: { job: purlin, instance: "3", code: clock_wrong, severity: warning }
             exp_annotations:
               summary: 3 does not trust its clock, and expires nothing (clock_wrong)
-              runbook: docs/MONITORING.md#purlinexpirysuspended
+              runbook: docs/operating/MONITORING.md#purlinexpirysuspended
 
   - name: a rebuild that is blocked raises its own alert, and a disk that sheds raises none
     interval: 1m
@@ -68,7 +68,7 @@ tests:
           - exp_labels: { job: purlin, severity: critical }
             exp_annotations:
               summary: 4 replicas of dead nodes in purlin cannot be rebuilt
-              runbook: docs/MONITORING.md#purlinreplacementblocked
+              runbook: docs/operating/MONITORING.md#purlinreplacementblocked
       - { eval_time: 70m, alertname: PurlinDiskCrowded }
       - eval_time: 140m
         alertname: PurlinDiskCrowded
@@ -76,4 +76,4 @@ tests:
           - exp_labels: { job: purlin, severity: warning }
             exp_annotations:
               summary: 1 disks of purlin are above their threshold, and shed nothing
-              runbook: docs/MONITORING.md#purlindiskcrowded
+              runbook: docs/operating/MONITORING.md#purlindiskcrowded

@@ -94,17 +94,17 @@ def use(run, bootstrap):
 def check_names(prometheus):
     """An alert on a misspelled metric or finding would never fire."""
     names = set(prometheus.api("label/__name__/values"))
-    monitoring, health = ((DEPLOY.parent / "docs" / page).read_text() for page in ("MONITORING.md", "HEALTH.md"))
+    monitoring, health = ((DEPLOY.parent / "docs/operating" / page).read_text() for page in ("MONITORING.md", "HEALTH.md"))
     for rule in prometheus.rules:
         assert set(re.findall(r"\b(?:purlin|process)_\w+", rule["expr"])) <= names, rule
         for codes in re.findall(r'code[=!~]+"([^"]+)"', rule["expr"]):
             assert all(re.search(f"`{code}`", health) for code in codes.split("|")), rule
-        assert rule["annotations"]["runbook"] == f"docs/MONITORING.md#{rule['alert'].lower()}", rule
+        assert rule["annotations"]["runbook"] == f"docs/operating/MONITORING.md#{rule['alert'].lower()}", rule
         assert f"### {rule['alert']}\n" in monitoring, f"no runbook entry for {rule['alert']}"
     assert all(rule["health"] == "ok" for rule in prometheus.api("rules")["groups"][0]["rules"])
     for name in names:
         name = re.sub("_(bucket|sum|count)$", "", name)
-        assert not name.startswith(("purlin_", "process_")) or f"`{name}`" in monitoring, f"{name} is not in docs/MONITORING.md"
+        assert not name.startswith(("purlin_", "process_")) or f"`{name}`" in monitoring, f"{name} is not in docs/operating/MONITORING.md"
 
 
 def main(work):

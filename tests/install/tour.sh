@@ -82,7 +82,7 @@ is_compacted() {
 
 log_is_intact='purlin consume logs --from-beginning --exit-at-end | cmp - app.log'
 
-page=docs/GETTING_STARTED.md
+page=docs/using/GETTING_STARTED.md
 serve 1 init --data-dir ./data
 run 'purlin topic create logs'
 run 'purlin produce logs < app.log'

@@ -79,7 +79,7 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
     if args.connect.security()?.credentials().is_some() {
         note(
             "a running secure node deletes its keys and its admin.properties; if others may get its \
-             disk, follow \"Locking out a lost disk\" in docs/SECURITY.md",
+             disk, follow \"Locking out a lost disk\" in docs/securing/SECURITY.md",
         );
     }
     args.output.done(&result, &text)

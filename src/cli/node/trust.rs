@@ -103,7 +103,7 @@ fn describe(found: &Authorities) -> Result<String, Failure> {
              purlin node ca show --pem > ca.pem\n  \
              purlin node ca rotate --finish\n\
              A rotation does not change passwords. After a leak, follow \"Locking out a lost disk\" \
-             in docs/SECURITY.md.\n"
+             in docs/securing/SECURITY.md.\n"
         }
         Stage::Switched => "\nThe old CA is still trusted; run: purlin node ca rotate --finish\n",
     };

@@ -1,4 +1,4 @@
-//! The resources under `/api/v1`. docs/CONSOLE.md describes their parameters and fields.
+//! The resources under `/api/v1`. docs/using/CONSOLE.md describes their parameters and fields.
 
 mod connectors;
 mod groups;
@@ -71,7 +71,7 @@ pub(super) async fn respond(console: &Console, head: &Parts) -> Result<String, E
         ["transactions"] => transactions::list(&call).await,
         ["transactions", "hanging"] => transactions::hanging(&call).await,
         ["connectors"] => connectors::list(&call).await,
-        _ => Err(Error::NotFound("no such resource; docs/CONSOLE.md lists them".to_owned())),
+        _ => Err(Error::NotFound("no such resource; docs/using/CONSOLE.md lists them".to_owned())),
     }
 }
 

@@ -1,7 +1,7 @@
 //! What nodes ask the controller, and what it answers.
 //!
 //! Each value travels inside an `rpc::Payload`, behind that payload's version byte; the order of
-//! variants and fields is the format (docs/FORMAT.md).
+//! variants and fields is the format (docs/contributing/FORMAT.md).
 
 use super::super::Error;
 use super::super::state::bounds::AdvanceBounds;

@@ -1,7 +1,7 @@
 //! How members of the group reach each other: the calling side.
 //!
-//! What the payloads hold (docs/FORMAT.md): openraft's requests one way; [`SnapshotAnswer`] and
-//! openraft's responses the other.
+//! What the payloads hold (docs/contributing/FORMAT.md): openraft's requests one way;
+//! [`SnapshotAnswer`] and openraft's responses the other.
 //!
 //! Calls get their deadlines here (see `runtime`).
 //!

@@ -1,9 +1,9 @@
 //! What can be proposed to the metadata group.
 //!
 //! Commands are stored in the Raft log and travel between nodes, so the order of variants and of
-//! fields is part of the format (docs/FORMAT.md): new ones go to the end, behind a new version of
-//! the entry. Everything that is time, chance or a node's own setting is put in by the proposer,
-//! so that every node that applies a command comes to the same state.
+//! fields is part of the format (docs/contributing/FORMAT.md): new ones go to the end, behind a new
+//! version of the entry. Everything that is time, chance or a node's own setting is put in by the
+//! proposer, so that every node that applies a command comes to the same state.
 
 use super::configs::ConfigResource;
 use crate::types::{

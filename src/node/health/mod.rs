@@ -155,7 +155,7 @@ pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
         add(
             "metadata_mismatch",
             Impact::Degraded,
-            "its metadata digest differs from the controller's; see docs/UPGRADING.md",
+            "its metadata digest differs from the controller's; see docs/operating/UPGRADING.md",
         );
     }
     all

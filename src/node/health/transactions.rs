@@ -27,7 +27,7 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
             Impaired,
             "coordinator partitions cannot be loaded",
             vitals.coordinators.load_failures(),
-            "their groups or transactional ids are unavailable; see docs/TRANSACTIONS.md",
+            "their groups or transactional ids are unavailable; see docs/using/TRANSACTIONS.md",
         ),
     ];
     all.into_iter().flatten().collect()

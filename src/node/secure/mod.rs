@@ -49,7 +49,7 @@ fn unusable(error: trust::Error) -> Error {
 }
 
 fn bad_files(error: trust::Error) -> Error {
-    misuse(error.0, "see \"Your own certificates\" in docs/SECURITY.md")
+    misuse(error.0, "see \"Your own certificates\" in docs/securing/SECURITY.md")
 }
 
 impl Options {
@@ -251,7 +251,7 @@ pub(super) fn warn_of_open_ports(rpc: SocketAddr, admin: SocketAddr) {
             tracing::warn!(
                 %address,
                 "the {name} port has no TLS or login, so anyone who reaches it can {risk}; see \
-                 --secure in docs/SECURITY.md"
+                 --secure in docs/securing/SECURITY.md"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! The bytes on the wire, pinned. docs/FORMAT.md draws them.
+//! The bytes on the wire, pinned. docs/contributing/FORMAT.md draws them.
 
 use super::*;
 use crate::rpc::frame::{Frame, FrameReader, FrameWriter, Kind};

@@ -7,7 +7,8 @@ use std::fmt;
 use std::num::NonZeroU32;
 use zeroize::Zeroizing;
 
-/// The tagged field with which backups read and write stored credentials (docs/FORMAT.md).
+/// The tagged field with which backups read and write stored credentials
+/// (docs/contributing/FORMAT.md).
 pub(crate) const CREDENTIAL_TAG: u32 = 10_200;
 
 const SALT_BYTES: usize = 24;

@@ -1,7 +1,7 @@
 //! Histories as JSON lines, both ways.
 //!
 //! One operation a line, with Jepsen's field names: `index`, `time`, `process`, `type`, `f`, `value`,
-//! `error`. What `value` holds follows from `f`; `docs/TORTURE.md` lists it.
+//! `error`. What `value` holds follows from `f`; `docs/contributing/TORTURE.md` lists it.
 
 use super::line::Line;
 use super::{Action, Kind, Op, Step};
