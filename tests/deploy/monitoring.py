@@ -94,7 +94,8 @@ def use(run, bootstrap):
 def check_names(prometheus):
     """An alert on a misspelled metric or finding would never fire."""
     names = set(prometheus.api("label/__name__/values"))
-    monitoring, health = ((DEPLOY.parent / "docs/operating" / page).read_text() for page in ("MONITORING.md", "HEALTH.md"))
+    monitoring = (DEPLOY.parent / "docs/operating/MONITORING.md").read_text()
+    health = monitoring.split("\n### Findings\n")[1].split("\n## ")[0]
     for rule in prometheus.rules:
         assert set(re.findall(r"\b(?:purlin|process)_\w+", rule["expr"])) <= names, rule
         for codes in re.findall(r'code[=!~]+"([^"]+)"', rule["expr"]):
