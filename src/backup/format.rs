@@ -1,4 +1,4 @@
-//! The manifests of a backup, and their checksummed encoding (docs/operating/BACKUP.md).
+//! The manifests of a backup, and their checksummed encoding (docs/contributing/FORMAT.md#backups).
 //!
 //! Readers ignore unknown fields. Content that a restore must not skip is named in `requires`.
 

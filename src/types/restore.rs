@@ -1,4 +1,5 @@
-//! What `purlin cluster restore` and the brokers agree on (docs/operating/BACKUP.md).
+//! What `purlin cluster restore` and the brokers agree on
+//! (docs/contributing/FORMAT.md#the-restore-request).
 
 use super::{Offset, ProducerId, TopicId};
 
