@@ -451,8 +451,9 @@ fn links(text: &str) -> Vec<(usize, String)> {
 
 /// The anchor that a Markdown heading gets.
 fn anchor(heading: &str) -> String {
-    heading
-        .trim_start_matches('#')
+    // A heading that is a link gets the anchor of the link's text.
+    let text = heading.split("](").next().unwrap_or(heading);
+    text.trim_start_matches('#')
         .trim()
         .to_lowercase()
         .chars()
@@ -461,31 +462,43 @@ fn anchor(heading: &str) -> String {
         .collect()
 }
 
-fn markdown_files(folder: &Path, found: &mut Vec<PathBuf>) {
+/// Collects the files below `folder`, without hidden, built and downloaded ones.
+fn files_below(folder: &Path, found: &mut Vec<PathBuf>) {
     let Ok(entries) = std::fs::read_dir(folder) else { return };
     for entry in entries.flatten() {
         let path = entry.path();
         let name = entry.file_name().to_string_lossy().into_owned();
-        if path.is_dir() {
-            if !name.starts_with('.')
-                && name != "target"
-                && name != "data"
-                && name != "node_modules"
-            {
-                markdown_files(&path, found);
-            }
-        } else if name.ends_with(".md") {
+        if !path.is_dir() {
             found.push(path);
+        } else if !name.starts_with('.') && !["target", "data", "node_modules"].contains(&&*name) {
+            files_below(&path, found);
         }
     }
+}
+
+fn is_markdown(path: &Path) -> bool {
+    path.extension().is_some_and(|kind| kind == "md")
+}
+
+/// Why a link to `goal` and its heading `fragment`, which may be empty, is dead.
+fn link_fault(goal: &Path, fragment: &str) -> Option<&'static str> {
+    if !goal.exists() {
+        return Some("leads nowhere");
+    }
+    if fragment.is_empty() || !is_markdown(goal) {
+        return None;
+    }
+    let page = std::fs::read_to_string(goal).expect("a readable page");
+    let known = page.lines().any(|line| line.starts_with('#') && anchor(line) == fragment);
+    (!known).then_some("names no heading of that page")
 }
 
 #[test]
 fn no_link_in_the_papers_is_dead() {
     let mut files = Vec::new();
-    markdown_files(&root(), &mut files);
+    files_below(&root(), &mut files);
     let mut complaints = Vec::new();
-    for file in files {
+    for file in files.into_iter().filter(|file| is_markdown(file)) {
         let text = std::fs::read_to_string(&file).expect("a readable paper");
         let shown = file.strip_prefix(root()).expect("below the root").display().to_string();
         for (line, target) in links(&text) {
@@ -498,24 +511,46 @@ fn no_link_in_the_papers_is_dead() {
             } else {
                 file.parent().expect("a file has a folder").join(path)
             };
-            if !goal.exists() {
-                complaints.push(format!("{shown}:{line}: `{target}` leads nowhere"));
-            } else if !fragment.is_empty() && goal.extension().is_some_and(|kind| kind == "md") {
-                let aim = std::fs::read_to_string(&goal).expect("a readable paper");
-                let known = aim
-                    .lines()
-                    .filter(|line| line.starts_with('#'))
-                    .any(|line| anchor(line) == fragment);
-                if !known {
-                    complaints.push(format!(
-                        "{shown}:{line}: no heading `#{fragment}` in {}",
-                        goal.display()
-                    ));
-                }
+            if let Some(fault) = link_fault(&goal, fragment) {
+                complaints.push(format!("{shown}:{line}: `{target}` {fault}"));
             }
         }
     }
     report(&complaints, "Links in README.md and docs/ lead somewhere.");
+}
+
+/// The pages of the manual that a line names by path, each with its anchor or an empty one.
+fn named_pages(line: &str) -> Vec<(&str, &str)> {
+    let words = line.split(|letter: char| !letter.is_alphanumeric() && !"/.#-_:".contains(letter));
+    let pages = words.filter(|word| !word.starts_with("http")).filter_map(|word| {
+        let target = word[word.find("docs/")?..].trim_end_matches(['.', ':']);
+        let (path, fragment) = target.split_once('#').unwrap_or((target, ""));
+        is_markdown(Path::new(path)).then_some((path, fragment))
+    });
+    pages.collect()
+}
+
+#[test]
+fn every_page_that_code_names_exists() {
+    let mut files = vec![root().join("Cargo.toml")];
+    for folder in ["src", "deploy", "tests", ".ci", ".github"] {
+        files_below(&root().join(folder), &mut files);
+    }
+    let mut complaints = Vec::new();
+    for file in files {
+        // Fixtures and archives are not text.
+        let Ok(text) = std::fs::read_to_string(&file) else { continue };
+        let shown = file.strip_prefix(root()).expect("below the root").display();
+        for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| line.contains("docs/")) {
+            for (path, fragment) in named_pages(line) {
+                if let Some(fault) = link_fault(&root().join(path), fragment) {
+                    let hash = if fragment.is_empty() { "" } else { "#" };
+                    complaints.push(format!("{shown}:{number}: `{path}{hash}{fragment}` {fault}"));
+                }
+            }
+        }
+    }
+    report(&complaints, "Pages and anchors that messages, alerts, comments and tests name exist.");
 }
 
 #[test]
@@ -624,5 +659,17 @@ mod faults {
     fn links_and_anchors_are_read() {
         assert_eq!(links("a [b](c.md#d) e\n```\n[x](y)\n```"), vec![(1, "c.md#d".to_owned())]);
         assert_eq!(anchor("## 5. Storage, in rules"), "5-storage-in-rules");
+        assert_eq!(anchor("#### [Two words](b.md#c)"), "two-words");
+    }
+
+    #[test]
+    fn a_dead_page_or_anchor_in_code_is_seen() {
+        let index = "docs/README.md";
+        assert_eq!(named_pages("see docs/README.md#using."), [(index, "using")]);
+        assert_eq!(named_pages("(\"../docs/README.md\"), docs/examples"), [(index, "")]);
+        assert_eq!(named_pages("https://example.com/docs/other.md"), []);
+        assert_eq!(link_fault(&root().join(index), "using"), None);
+        assert!(link_fault(&root().join(index), "missing").is_some());
+        assert!(link_fault(&root().join("docs").join("MISSING.md"), "").is_some());
     }
 }
