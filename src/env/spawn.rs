@@ -31,13 +31,33 @@ pub fn panics_caught() -> u64 {
 
 /// Counts a panic that was caught elsewhere, for instance on a flusher thread.
 pub fn count_panic(task: &str, panic: &(dyn Any + Send)) {
+    if is_shutdown_panic(panic) {
+        return;
+    }
     PANICS.fetch_add(1, Ordering::Relaxed);
-    let message = panic
-        .downcast_ref::<&str>()
-        .map(|text| (*text).to_owned())
-        .or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "no message".to_owned());
+    let message = panic_message(panic);
     tracing::error!(task, message, "a task panicked; it was stopped, the node goes on");
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let owned = || panic.downcast_ref::<String>().map(String::as_str);
+    panic.downcast_ref::<&str>().copied().or_else(owned).unwrap_or("no message")
+}
+
+/// A runtime that shuts down cannot cancel a task inside [`in_place`]. Tokio ends that task with
+/// this panic at its next timer, which amounts to the cancellation.
+fn is_shutdown_panic(panic: &(dyn Any + Send)) -> bool {
+    panic_message(panic) == "A Tokio 1.x context was found, but it is being shutdown."
+}
+
+/// Keeps the process from printing that panic while it exits.
+pub(crate) fn silence_shutdown_panics() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !is_shutdown_panic(panic.payload()) {
+            print(panic);
+        }
+    }));
 }
 
 /// Runs `future` as a task of the current runtime. A panic inside ends the task with `None`.
@@ -232,6 +252,35 @@ mod tests {
         spawn("test", async move { release.send(()) });
         assert_eq!(runtime.block_on(writer).unwrap(), Some(Ok(())));
         assert_eq!(runtime.block_on(reader).unwrap(), Some(true));
+    }
+
+    #[test]
+    fn a_task_that_outlives_its_runtime_in_place_ends_as_cancelled() {
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        let runtime = builder.enable_time().on_thread_start(allow_handover).build().unwrap();
+        let (entered, has_entered) = std::sync::mpsc::sync_channel(1);
+        let (release, released) = std::sync::mpsc::sync_channel(1);
+        let (end, ended) = std::sync::mpsc::sync_channel(1);
+        runtime.spawn(async move {
+            in_place(|| {
+                entered.send(()).unwrap();
+                released.recv().unwrap();
+            });
+            // The timers stop once the last worker has.
+            for _ in 0..6_000 {
+                let timer =
+                    || tokio::time::sleep(std::time::Duration::from_secs(60)).now_or_never();
+                if let Err(panic) = std::panic::catch_unwind(timer) {
+                    return end.send(is_shutdown_panic(panic.as_ref())).unwrap();
+                }
+                std::thread::sleep(std::time::Duration::from_millis(10));
+            }
+        });
+        has_entered.recv().unwrap();
+        runtime.shutdown_background();
+        release.send(()).unwrap();
+        assert_eq!(ended.recv(), Ok(true));
+        assert!(!is_shutdown_panic(&"on purpose"));
     }
 
     #[tokio::test]
