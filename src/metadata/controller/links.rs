@@ -3,7 +3,7 @@
 use super::super::raft::{Contacts, raft_id};
 use super::super::state::links::LeaderMove;
 use super::super::{Image, Links};
-use crate::limits::links::{FENCING_HOLD_MS_MAX, SETTLE_MS};
+use crate::limits::links::SETTLE_MS;
 use crate::types::{NodeId, PartitionIndex, TimestampMs};
 use std::sync::Arc;
 
@@ -16,27 +16,17 @@ pub(super) struct LinkWatch {
     settled_at: Option<u64>,
     /// The nodes that miss pings, each with its last Raft response by then.
     silent: Vec<(NodeId, Option<TimestampMs>)>,
-    /// Since when the heartbeats of most voters are missing.
-    deaf_since_ms: Option<u64>,
 }
 
 impl LinkWatch {
     pub(super) fn new(contacts: Arc<Contacts>) -> Self {
         let (links, silent) = Default::default();
-        Self { contacts, links, due_ms: 0, settled_at: None, silent, deaf_since_ms: None }
+        Self { contacts, links, due_ms: 0, settled_at: None, silent }
     }
 
-    /// Takes the voters whose heartbeats are overdue, and the number of all voters.
-    pub(super) fn note_missed(&mut self, now_ms: u64, missed: Vec<NodeId>, voters: usize) {
-        let is_deaf = 2 * missed.len() > voters && voters > 1;
+    /// Takes the voters whose heartbeats are overdue.
+    pub(super) fn note_missed(&self, missed: Vec<NodeId>) {
         self.contacts.set_missed(missed);
-        self.deaf_since_ms = is_deaf.then(|| self.deaf_since_ms.unwrap_or(now_ms));
-    }
-
-    /// Whether sessions must not expire yet. If most voters are missed, this controller's port may
-    /// be closed, and it would shrink every ISR to itself just before it resigns.
-    pub(super) fn is_holding(&self, now_ms: u64) -> bool {
-        self.deaf_since_ms.is_some_and(|since_ms| now_ms - since_ms < FENCING_HOLD_MS_MAX)
     }
 
     pub(super) fn current(&self) -> &Links {

@@ -11,7 +11,7 @@
 
 use super::super::contact::own_session_cut_ms;
 use super::super::liveness::{
-    Beat, BrokerView, FenceReason, Fitness, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
+    Beat, BrokerView, Fitness, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
 };
 use super::super::peers::Peers;
 use super::super::proposer::Proposer;
@@ -291,9 +291,6 @@ impl Work {
     fn step(&mut self, input: Input) {
         for output in self.liveness.step(self.now_ms(), input) {
             match output {
-                // Any input about a node can find its session expired, not only a tick.
-                Output::Fence { reason: FenceReason::SessionExpired, .. }
-                    if self.links.is_holding(self.now_ms()) => {}
                 Output::Fence { node_id, broker_epoch, reason } => {
                     if self.fitness.is_stalled(node_id) {
                         tracing::warn!(node = %node_id, "fencing a broker that stopped applying metadata");
@@ -512,13 +509,8 @@ impl Work {
         let now_ms = self.now_ms();
         let metrics = self.proposer.raft.server_metrics().borrow().clone();
         let voters: Vec<NodeId> = metrics.membership_config.voter_ids().map(node_id).collect();
-        let mut missed = self.liveness.ages_ms(now_ms);
-        missed.retain(|(node, age_ms)| *age_ms >= self.session_ms / 2 && voters.contains(node));
-        let missed = missed.into_iter().map(|(node, _)| node).collect();
-        self.links.note_missed(now_ms, missed, voters.len());
-        if !self.links.is_holding(now_ms) {
-            self.step(Input::Tick);
-        }
+        self.links.note_missed(self.liveness.check_voters(now_ms, &voters));
+        self.step(Input::Tick);
     }
 
     /// Moves leaders that would need a relay to commit.

@@ -3,6 +3,7 @@
 use super::{
     Beat, BeatAnswer, BrokerView, FenceReason, Input, LivenessConfig, Output, ProbeOutcome,
 };
+use crate::limits::links::FENCING_HOLD_MS_MAX;
 use crate::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 
@@ -14,6 +15,8 @@ pub struct Liveness {
     sessions: Option<BTreeMap<NodeId, Session>>,
     /// When the last input came.
     last_ms: u64,
+    /// Since when the heartbeats of most voters are missing.
+    deaf_since_ms: Option<u64>,
 }
 
 /// What is known of one registered broker.
@@ -35,6 +38,14 @@ struct Session {
     probed_ms: Option<u64>,
 }
 
+/// What a session is judged by.
+#[derive(Debug, Clone, Copy)]
+struct Rules {
+    config: LivenessConfig,
+    /// Whether an expired session is not yet a reason to fence.
+    holds_expiry: bool,
+}
+
 impl Session {
     fn new(view: BrokerView, now_ms: u64) -> Self {
         Self {
@@ -49,13 +60,18 @@ impl Session {
     }
 
     /// What the broker should be changed to, if anything.
-    fn due(&self, now_ms: u64, config: &LivenessConfig) -> Option<Output> {
+    fn due(&self, now_ms: u64, rules: &Rules) -> Option<Output> {
         let BrokerView { node_id, broker_epoch, fenced, in_controlled_shutdown, index, .. } =
             self.view;
-        let expired = now_ms.saturating_sub(self.heard_ms) + self.cut_ms >= config.session_ms;
+        let expired = now_ms.saturating_sub(self.heard_ms) + self.cut_ms >= rules.config.session_ms;
         let why = self.gone.or(expired.then_some(FenceReason::SessionExpired));
         if let Some(reason) = why {
-            return (!fenced).then_some(Output::Fence { node_id, broker_epoch, reason });
+            let is_held = rules.holds_expiry && self.gone.is_none();
+            return (!fenced && !is_held).then_some(Output::Fence {
+                node_id,
+                broker_epoch,
+                reason,
+            });
         }
         let beat = self.beat.as_ref()?;
         if beat.wants_shutdown {
@@ -71,7 +87,7 @@ impl Liveness {
     /// Nobody known yet.
     #[must_use]
     pub fn new(config: LivenessConfig) -> Self {
-        Self { config, sessions: None, last_ms: 0 }
+        Self { config, sessions: None, last_ms: 0, deaf_since_ms: None }
     }
 
     /// Takes one input, at a time that never goes back, and says what is to be done.
@@ -100,11 +116,30 @@ impl Liveness {
                 self.probed(now_ms, node_id, broker_epoch, outcome)
             }
             Input::Tick => {
-                let config = self.config;
+                let rules = self.rules();
                 let sessions = self.sessions.iter_mut().flat_map(BTreeMap::values_mut);
-                sessions.filter_map(|session| propose(session, now_ms, &config)).collect()
+                sessions.filter_map(|session| propose(session, now_ms, &rules)).collect()
             }
         }
+    }
+
+    /// Returns the voters whose heartbeats are overdue. If that is most of them, this controller's
+    /// port may be closed, and it would shrink every ISR to itself just before it resigns. Sessions
+    /// then do not expire for a while.
+    pub(crate) fn check_voters(&mut self, now_ms: u64, voters: &[NodeId]) -> Vec<NodeId> {
+        let is_missed = |(node, age_ms): &(NodeId, u64)| {
+            *age_ms >= self.config.session_ms / 2 && voters.contains(node)
+        };
+        let missed: Vec<NodeId> =
+            self.ages_ms(now_ms).into_iter().filter(is_missed).map(|(node, _)| node).collect();
+        let is_deaf = 2 * missed.len() > voters.len() && voters.len() > 1;
+        self.deaf_since_ms = is_deaf.then(|| self.deaf_since_ms.unwrap_or(now_ms));
+        missed
+    }
+
+    fn rules(&self) -> Rules {
+        let is_recent = |since_ms| self.last_ms.saturating_sub(since_ms) < FENCING_HOLD_MS_MAX;
+        Rules { config: self.config, holds_expiry: self.deaf_since_ms.is_some_and(is_recent) }
     }
 
     /// Shortens the first session of the previous controller, whose lease is that much shorter.
@@ -128,7 +163,7 @@ impl Liveness {
     }
 
     fn registered(&mut self, now_ms: u64, view: BrokerView) -> Vec<Output> {
-        let config = self.config;
+        let rules = self.rules();
         let Some(sessions) = self.sessions.as_mut() else { return Vec::new() };
         let node_id = view.node_id;
         match sessions.get_mut(&node_id) {
@@ -141,7 +176,7 @@ impl Liveness {
                 session.view = view;
                 // What was asked for has happened, or something else has.
                 session.proposed = None;
-                propose(session, now_ms, &config).into_iter().collect()
+                propose(session, now_ms, &rules).into_iter().collect()
             }
             _ => {
                 // A new registration is a sign of life.
@@ -152,7 +187,7 @@ impl Liveness {
     }
 
     fn heartbeat(&mut self, now_ms: u64, beat: Beat) -> Vec<Output> {
-        let config = self.config;
+        let rules = self.rules();
         let Some(session) = self.session(beat.node_id) else { return Vec::new() };
         let view = &session.view;
         if (view.broker_epoch, view.incarnation) != (beat.broker_epoch, beat.incarnation) {
@@ -161,7 +196,7 @@ impl Liveness {
         (session.heard_ms, session.cut_ms) = (now_ms, 0);
         session.gone = None;
         session.beat = Some(beat);
-        propose(session, now_ms, &config).into_iter().collect()
+        propose(session, now_ms, &rules).into_iter().collect()
     }
 
     fn suspected(&mut self, now_ms: u64, node_id: NodeId) -> Vec<Output> {
@@ -182,7 +217,7 @@ impl Liveness {
         broker_epoch: BrokerEpoch,
         outcome: ProbeOutcome,
     ) -> Vec<Output> {
-        let config = self.config;
+        let rules = self.rules();
         let Some(session) = self.session(node_id) else { return Vec::new() };
         if session.view.broker_epoch != broker_epoch {
             return Vec::new();
@@ -196,7 +231,7 @@ impl Liveness {
             // The heartbeats will tell.
             ProbeOutcome::Alive(_) | ProbeOutcome::Unknown => None,
         };
-        propose(session, now_ms, &config).into_iter().collect()
+        propose(session, now_ms, &rules).into_iter().collect()
     }
 
     /// What to answer to a heartbeat, after [`Self::step`] took it.
@@ -238,10 +273,10 @@ fn same_standing(one: &BrokerView, other: &BrokerView) -> bool {
 }
 
 /// What is due, unless that was asked for a moment ago.
-fn propose(session: &mut Session, now_ms: u64, config: &LivenessConfig) -> Option<Output> {
-    let due = session.due(now_ms, config)?;
+fn propose(session: &mut Session, now_ms: u64, rules: &Rules) -> Option<Output> {
+    let due = session.due(now_ms, rules)?;
     let asked = session.proposed.as_ref();
-    if asked.is_some_and(|(last, at_ms)| *last == due && now_ms - at_ms < config.repeat_ms) {
+    if asked.is_some_and(|(last, at_ms)| *last == due && now_ms - at_ms < rules.config.repeat_ms) {
         return None;
     }
     session.proposed = Some((due.clone(), now_ms));

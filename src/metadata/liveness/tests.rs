@@ -227,3 +227,25 @@ fn without_a_term_nothing_is_asked_for_and_nobody_is_known() {
     assert!(liveness.answer(NodeId(1), BrokerEpoch(7)).unknown);
     assert_eq!(liveness.ages_ms(9), []);
 }
+
+#[test]
+fn sessions_do_not_expire_at_once_while_most_voters_are_missed() {
+    let mut liveness = term((1..=3).map(|id| view(id, 1, false)).collect());
+    let voters = [1, 2, 3].map(NodeId);
+    let mut fenced = Vec::new();
+    for now_ms in (5_100..20_000).step_by(100) {
+        liveness.step(now_ms, Input::Heartbeat(beat(1, 1)));
+        let missed = liveness.check_voters(now_ms, &voters);
+        assert_eq!(missed.len(), if now_ms < 5_500 { 0 } else { 2 });
+        let probed = Input::Probed {
+            node_id: NodeId(2),
+            broker_epoch: BrokerEpoch(1),
+            outcome: ProbeOutcome::Unknown,
+        };
+        for input in [probed, Input::Tick] {
+            fenced.extend(liveness.step(now_ms, input).into_iter().map(|output| (now_ms, output)));
+        }
+    }
+    let end_ms = 5_500 + crate::limits::links::FENCING_HOLD_MS_MAX;
+    assert_eq!(fenced[..2], [2, 3].map(|id| (end_ms, fence(id, 1, FenceReason::SessionExpired))));
+}
