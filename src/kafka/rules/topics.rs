@@ -146,6 +146,10 @@ pub(in crate::kafka) fn delete_topics(
         return Verdict::Allow;
     }
     let refuse = |name: Option<&Str>, topic_id: TopicId| {
+        // With both a name and an id, or neither, the handler rejects the entry for any user.
+        if name.is_some() != topic_id.is_zero() {
+            return None;
+        }
         let text = name.map_or("", Str::as_str);
         let error_code = call.access.check_topic(Operation::Delete, text, topic_id).err()?;
         Some(DeletableTopicResult {

@@ -137,6 +137,20 @@ fn a_denied_topic_looks_the_same_whether_or_not_it_exists() {
 }
 
 #[test]
+fn a_deletion_by_both_name_and_id_is_invalid_for_any_user() {
+    let mut user = User::new();
+    let topic = user.admin.create("both", 1, &[]);
+    for topic_id in [topic.id, TopicId([7; 16])] {
+        let name = Some(topic.name.clone());
+        let topics = vec![msg!(delete_topics::DeleteTopicState { name, topic_id })];
+        let rows =
+            user.client.call(&msg!(delete_topics::DeleteTopicsRequest { topics }), 6).responses;
+        assert_eq!(rows[0].error_code, ErrorCode::InvalidRequest);
+    }
+    assert_eq!(user.admin.fetch(&topic, 0).error_code, OK);
+}
+
+#[test]
 fn one_request_serves_its_allowed_topics_and_reports_the_callers_rights() {
     let mut user = User::new();
     let [open, closed] = ["open", "closed"].map(|stem| user.admin.create(stem, 1, &[]));
