@@ -189,10 +189,12 @@ impl Groups {
         let Some(group) = self.consumer_group_mut(name) else { return };
         // The topics are looked at with the next heartbeat, once for all that leave until then.
         group.is_stale = true;
-        let (epoch, hash) = (group.epoch.saturating_add(1), group.metadata_hash);
-        // The last target of an empty group tells since when nobody is there.
         let emptied = group.is_empty();
+        // An empty group reads no topics, so a late heartbeat finds no change to count.
+        let hash = if emptied { 0 } else { group.metadata_hash };
+        let epoch = group.epoch.saturating_add(1);
         self.write_epoch(step, name, epoch, hash);
+        // The last target of an empty group tells since when nobody is there.
         if emptied {
             self.write_target_epoch(step, name, epoch);
         }

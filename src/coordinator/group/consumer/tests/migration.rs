@@ -83,6 +83,22 @@ fn a_policy_keeps_groups_as_they_are() {
     assert_eq!((a.held.len(), b.held.len()), (2, 2));
 }
 
+#[test]
+fn a_late_classic_heartbeat_leaves_the_epoch_of_an_empty_group() {
+    let mut script = Script::default();
+    script.create_topic("t", 4);
+    script.beat(join("n", &["t"]));
+    script.beat(beat("n", -1));
+    let epoch = script.describe().group_epoch;
+    let late = crate::protocol::messages::heartbeat::HeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "gone".into(),
+        ..Default::default()
+    };
+    script.call(4, Request::Heartbeat(late)).expect("refused at once");
+    assert_eq!(script.describe().group_epoch, epoch);
+}
+
 /// A group without members becomes what the next one makes of it.
 #[test]
 fn empty_groups_change_their_type_at_once() {
