@@ -152,6 +152,8 @@ class Members(Sequence):
             member.epoch = response["MemberEpoch"]
             member.owned = response["Assignment"]["TopicPartitions"] if response["Assignment"] else member.owned
             self.admit(member)
+            # A KIP-848 group has no leader. If it becomes classic again, any member may be the first.
+            self.leader = None
         self.finish_rebalance({})
 
     def send_join(self, member: Member) -> Sent:
