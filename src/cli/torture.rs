@@ -109,7 +109,7 @@ pub(super) struct TortureArgs {
     /// How many nodes to start
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: u8,
-    /// A cluster that stands already; its faults are left to you
+    /// Test an existing cluster, without injecting faults
     #[arg(long, value_name = "HOST:PORT,…", conflicts_with_all = ["nodes", "faults", "target", "file_system", "unprivileged", "set"])]
     cluster: Option<String>,
     #[command(flatten)]
@@ -117,22 +117,22 @@ pub(super) struct TortureArgs {
     /// Start a secure cluster: TLS on all ports, logins, and the authoriser
     #[arg(long, conflicts_with = "cluster")]
     secure: bool,
-    /// What clients do [default: all but state]
+    /// The workloads [default: all but state]
     #[arg(long, value_name = "WORKLOAD,…", value_delimiter = ',', value_parser = workload_names())]
     workload: Vec<String>,
-    /// What goes wrong [default: all]
+    /// The faults to inject [default: all]
     #[arg(long, value_name = "FAULT,…", value_delimiter = ',', value_parser = fault_names())]
     faults: Vec<String>,
-    /// Whom it hits [default: each of them]
+    /// The nodes that faults target [default: each of them]
     #[arg(long, value_enum, value_name = "WHO,…", value_delimiter = ',')]
     target: Vec<Who>,
     /// Put a real file system between each node and the disk that loses power
     #[arg(long, value_enum, value_name = "KIND", conflicts_with = "unprivileged")]
     file_system: Option<FileSystem>,
-    /// Use nothing that takes root: relays on the loopback, ordinary disks
+    /// Run without root, with relays on loopback and ordinary disks
     #[arg(long)]
     unprivileged: bool,
-    /// Seconds that a fault lasts, about
+    /// Approximate duration of a fault, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = super::units::seconds::<u64>(1..=u64::MAX))]
     interval: u64,
     /// Records that `queue` sends each second; `txn` attempts a tenth as many transactions,
@@ -146,7 +146,7 @@ pub(super) struct TortureArgs {
     #[cfg(feature = "librdkafka")]
     #[arg(long)]
     librdkafka: bool,
-    /// What everything random follows from [default: a new one]
+    /// The random seed [default: a new one]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
     /// Where results go; those of an earlier run there are removed [default: torture-SEED, or the next free]

@@ -133,7 +133,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "60000",
         Valid::AtLeast(0),
         &[same("log.segment.delete.delay.ms")],
-        "Taken, shown and not acted on: readers finish with files that are removed at once.",
+        "Accepted, but has no effect: readers finish with files that are removed at once.",
     ),
     define(
         "flush.messages",
@@ -141,7 +141,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         NEVER,
         Valid::AtLeast(1),
         &[same("log.flush.interval.messages")],
-        "Taken, shown and not acted on. What is acknowledged with acks=all is synced first, unless \
+        "Accepted, but has no effect. What is acknowledged with acks=all is synced first, unless \
          write.caching is on.",
     ),
     define(
@@ -150,7 +150,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         NEVER,
         Valid::AtLeast(0),
         &[same("log.flush.interval.ms"), same("log.flush.scheduler.interval.ms")],
-        "Taken, shown and not acted on. What is acknowledged with acks=all is synced first, unless \
+        "Accepted, but has no effect. What is acknowledged with acks=all is synced first, unless \
          write.caching is on.",
     ),
     define(
@@ -159,7 +159,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "",
         Valid::ThrottledReplicas,
         &[],
-        "Taken, shown and not acted on: all replicas that are far behind are throttled.",
+        "Accepted, but has no effect: all replicas that are far behind are throttled.",
     ),
     define(
         "index.interval.bytes",
@@ -175,7 +175,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "",
         Valid::ThrottledReplicas,
         &[],
-        "Taken, shown and not acted on: followers throttle themselves.",
+        "Accepted, but has no effect: followers throttle themselves.",
     ),
     define(
         "local.retention.bytes",
@@ -278,7 +278,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "false",
         Valid::Any,
         &[same("log.preallocate")],
-        "Taken, shown and not acted on.",
+        "Accepted, but has no effect.",
     ),
     define(
         "remote.copy.lag.bytes",
@@ -366,7 +366,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
             same("log.roll.jitter.ms"),
             Synonym { name: "log.roll.jitter.hours", scale: MS_PER_HOUR },
         ],
-        "Taken, shown and not acted on.",
+        "Accepted, but has no effect.",
     ),
     define(
         "segment.ms",
