@@ -154,6 +154,19 @@ pub(crate) struct HealingStatus {
     pub(crate) down: Vec<DownNode>,
     /// The disks that have passed their threshold.
     pub(crate) disks: Vec<FullDisk>,
+    /// Empty while all disks are of one size and below their thresholds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) weights: Vec<DiskWeight>,
+}
+
+/// How many replicas a node should get, in relation to the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DiskWeight {
+    pub(crate) node: NodeId,
+    /// In proportion to the size of its disk.
+    pub(crate) share: u64,
+    /// Whether its disk has passed the threshold.
+    pub(crate) crowded: bool,
 }
 
 /// A node that is fenced, or demoted for its disk.

@@ -8,7 +8,7 @@ use crate::cli::output::Output;
 use crate::cli::progress::{StatusLine, note};
 use crate::cli::text::counted;
 use crate::client::Admin;
-use crate::metadata::state::plan::plan_removal;
+use crate::metadata::state::plan::plan_weighted_removal;
 use crate::types::NodeId;
 use serde_json::json;
 
@@ -108,7 +108,7 @@ async fn plan(
     so_far: &str,
 ) -> Result<Vec<crate::metadata::state::Reassignment>, Failure> {
     let layout = layout(admin).await?;
-    plan_removal(&layout, node).map_err(|refusals| {
+    plan_weighted_removal(&layout, &admin.healing().await.weights, node).map_err(|refusals| {
         let mut reasons: Vec<String> =
             refusals.into_iter().map(|refusal| refusal.message).collect();
         reasons.dedup();

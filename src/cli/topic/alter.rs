@@ -8,7 +8,7 @@ use crate::cli::output::Output;
 use crate::client::Admin;
 use crate::client::admin::{ConfigChange, Resource};
 use crate::metadata::state::Reassignment;
-use crate::metadata::state::plan::plan_replication_factor;
+use crate::metadata::state::plan::plan_weighted_replication_factor;
 use crate::types::rebalance::{Order, Phase};
 use serde::Serialize;
 
@@ -166,12 +166,14 @@ async fn plan(
     let before = admin.rebalance_status().await.ok();
     let mut layout = layout(admin).await?;
     let after = admin.rebalance_status().await.ok();
+    let weights = after.as_ref().map(|after| after.healing.weights.clone()).unwrap_or_default();
     let raced = before
         .zip(after)
         .is_some_and(|(before, after)| before.state == Phase::Running || before.run != after.run);
     for partition in &mut layout.partitions {
         partition.reassigning &= !raced;
     }
-    let plan = plan_replication_factor(&layout, topic.map(std::slice::from_ref), factor);
+    let topics = topic.map(std::slice::from_ref);
+    let plan = plan_weighted_replication_factor(&layout, &weights, topics, factor);
     Ok((plan.map_err(|refusal| Failure::new(refusal.message, "purlin node list"))?, raced))
 }

@@ -9,6 +9,7 @@ use super::delta::{Delta, TopicChange};
 use super::model::{Broker, Partition, State, Topic};
 use super::rebalance::planner::{Item, balance_leaders};
 use super::response::{Refusal, RefusalKind};
+use crate::types::rebalance::DiskWeight;
 use crate::types::{NodeId, PartitionIndex};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -91,11 +92,12 @@ impl Layout {
 struct Load<'a> {
     topics: BTreeMap<&'a str, Counts>,
     total: Counts,
+    weights: &'a [DiskWeight],
 }
 
 impl<'a> Load<'a> {
-    fn of(layout: &'a Layout) -> Self {
-        let mut load = Self::default();
+    fn of(layout: &'a Layout, weights: &'a [DiskWeight]) -> Self {
+        let mut load = Self { weights, ..Self::default() };
         layout.partitions.iter().for_each(|one| load.add(&one.topic, &one.replicas));
         load
     }
@@ -160,8 +162,15 @@ fn rank(
 ) -> impl Ord + use<> {
     let rack = |id: &NodeId| layout.broker(*id).and_then(|other| other.rack.as_deref());
     let same_rack = beside.iter().filter(|id| rack(id) == broker.rack.as_deref()).count();
-    let held = load.count(topic, |counts| counts.replicas(broker.id));
-    (!broker.active, broker.draining, same_rack, held, broker.id)
+    let weight = load.weights.iter().find(|weight| weight.node == broker.id);
+    // A node that joined after the weights were read counts as the largest.
+    let largest = || load.weights.iter().map(|weight| weight.share).max().unwrap_or(1);
+    let share = weight.map_or_else(largest, |weight| weight.share).max(1);
+    let per_share = |replicas: usize| ((replicas as u64 + 1) << 20) / share;
+    let (of_topic, of_all) = load.count(topic, |counts| counts.replicas(broker.id));
+    let held = (per_share(of_topic), per_share(of_all));
+    let is_crowded = weight.is_some_and(|weight| weight.crowded);
+    (!broker.active, broker.draining, same_rack, is_crowded, held, broker.id)
 }
 
 /// The partitions whose preferred replica should lead again: those of the brokers that lead less
@@ -239,6 +248,16 @@ pub fn plan_replication_factor(
     topics: Option<&[String]>,
     replication_factor: i16,
 ) -> Result<Vec<Reassignment>, Refusal> {
+    plan_weighted_replication_factor(layout, &[], topics, replication_factor)
+}
+
+/// As [`plan_replication_factor`], with the load of each broker relative to its disk.
+pub(crate) fn plan_weighted_replication_factor(
+    layout: &Layout,
+    weights: &[DiskWeight],
+    topics: Option<&[String]>,
+    replication_factor: i16,
+) -> Result<Vec<Reassignment>, Refusal> {
     let refuse =
         |message: String| Err(Refusal::new(RefusalKind::InvalidReplicationFactor, message));
     let factor = match usize::try_from(replication_factor) {
@@ -260,7 +279,7 @@ pub fn plan_replication_factor(
     let named = |partition: &&LayoutPartition| {
         topics.is_none_or(|topics| topics.contains(&partition.topic))
     };
-    let mut load = Load::of(layout);
+    let mut load = Load::of(layout, weights);
     let mut numbers: BTreeMap<&str, usize> = BTreeMap::new();
     let mut items = Vec::new();
     for partition in &layout.partitions {
@@ -339,6 +358,15 @@ fn resized<'a>(
 /// One refusal for each reason not to, by topic: too few other brokers, a partition that nobody
 /// could be copied from, no other active broker. Nothing is planned then.
 pub fn plan_removal(layout: &Layout, node: NodeId) -> Result<Vec<Reassignment>, Vec<Refusal>> {
+    plan_weighted_removal(layout, &[], node)
+}
+
+/// As [`plan_removal`], with the load of each broker relative to its disk.
+pub(crate) fn plan_weighted_removal(
+    layout: &Layout,
+    weights: &[DiskWeight],
+    node: NodeId,
+) -> Result<Vec<Reassignment>, Vec<Refusal>> {
     let Some(going) = layout.broker(node) else {
         return Err(vec![Refusal::new(
             RefusalKind::BrokerNotRegistered,
@@ -353,7 +381,7 @@ pub fn plan_removal(layout: &Layout, node: NodeId) -> Result<Vec<Reassignment>, 
             format!("no broker but {node} is active: there is nowhere to go"),
         )]);
     }
-    let mut load = Load::of(layout);
+    let mut load = Load::of(layout, weights);
     let mut plan = Vec::new();
     let mut reasons: BTreeMap<(&str, Reason), usize> = BTreeMap::new();
     for partition in layout.partitions.iter().filter(|p| p.replicas.contains(&node)) {

@@ -133,6 +133,27 @@ fn a_small_disk_gets_fewer_replicas_and_sheds_them_before_it_is_full() {
 }
 
 #[test]
+fn a_removal_and_a_higher_replication_factor_favour_the_larger_disk() {
+    let three = Growing::start(3, &["--set", "purlin.rebalance.disk.capacity.bytes=300000000"]);
+    three
+        .cluster
+        .output("cluster config set purlin.rebalance.disk.capacity.bytes=100000000 --node 2");
+    three.wait("the disks are known", || {
+        let weights = &three.cluster.json("cluster rebalance --status")["healing"]["weights"];
+        [0, 1, 2].map(|at| weights[at]["share"].as_u64()) == [1_000, 333, 1_000].map(Some)
+    });
+    three.cluster.create_topic("t", 28, 1, &[]);
+    assert_eq!(replicas(&three.cluster.view().expect("a response"), "t", 3), [12, 4, 12]);
+    let moves = three.cluster.json("node remove 3 --dry-run")["moves"].clone();
+    let to_small = moves.as_array().expect("moves").iter().filter(|one| one["to"][0] == 2);
+    assert_eq!(to_small.count(), 3, "{moves}");
+
+    three.cluster.output("topic alter t --replication-factor 2");
+    let held = replicas(&three.cluster.view().expect("a response"), "t", 3);
+    assert!(held[1] <= 12 && held.iter().sum::<usize>() == 56, "{held:?}");
+}
+
+#[test]
 fn nodes_that_advertise_one_address_are_reported_unless_a_proxy_is_declared() {
     let mut grown = Growing::start(1, &[]);
     let rpc = &grown.cluster.nodes()[0].ready().rpc;

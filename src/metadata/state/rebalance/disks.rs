@@ -7,6 +7,7 @@ use crate::limits::rebalance::{
     DISK_THRESHOLD_PERCENT_DEFAULT,
 };
 use crate::types::NodeId;
+use crate::types::rebalance::DiskWeight;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -93,6 +94,18 @@ impl State {
     /// Whether the node's disk has passed its threshold.
     pub(in super::super) fn is_crowded(&self, id: NodeId) -> bool {
         self.disk(id).is_some_and(|disk| disk.crowded)
+    }
+
+    /// For plans that a command makes. Empty if the disks make no difference.
+    pub(super) fn disk_weights(&self) -> Vec<DiskWeight> {
+        let ids = || self.brokers().map(|broker| broker.id);
+        let shares = shares(ids().map(|id| (id, self.disk_size(id))));
+        if shares.is_empty() && !ids().any(|id| self.is_crowded(id)) {
+            return Vec::new();
+        }
+        let share = |id| shares.get(&id).copied().unwrap_or(SHARE_MAX);
+        let weight = |node| DiskWeight { node, share: share(node), crowded: self.is_crowded(node) };
+        ids().map(weight).collect()
     }
 }
 

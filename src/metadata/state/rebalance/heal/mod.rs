@@ -79,6 +79,7 @@ impl State {
         HealingStatus {
             node_timeout_ms: timers::timeout_ms(self, None, setting),
             maintenance: ids.filter(|id| self.is_in_maintenance(*id)).collect(),
+            weights: self.disk_weights(),
             ..HealingStatus::default()
         }
     }
