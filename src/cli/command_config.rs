@@ -5,7 +5,7 @@ use crate::client::Security;
 use crate::config::read_client_file;
 use std::path::PathBuf;
 
-const BOOTSTRAP: &str = "bootstrap.servers";
+pub(super) const BOOTSTRAP: &str = "bootstrap.servers";
 const CLIENT_ID: &str = "client.id";
 const REQUEST_TIMEOUT: &str = "request.timeout.ms";
 
@@ -39,38 +39,74 @@ pub(super) struct ClientSettings {
     pub(super) others: Vec<(String, String)>,
 }
 
+/// The settings of a file and of `-X`, not yet merged.
+pub(super) struct Given {
+    file: Vec<(String, String)>,
+    flags: Vec<(String, String)>,
+}
+
 impl CommandConfig {
-    /// Reads the file, then the variables, then `-X`; the last value of a key counts.
     pub(super) fn load(&self) -> Result<ClientSettings, Failure> {
-        let mut entries = Vec::new();
+        ClientSettings::new(self.read()?.merged())
+    }
+
+    pub(super) fn read(&self) -> Result<Given, Failure> {
+        let (mut file, mut flags) = (Vec::new(), Vec::new());
         if let Some(path) = &self.command_config {
-            entries = read_client_file(path)
+            file = read_client_file(path)
                 .map_err(|why| Failure::Usage(format!("cannot use {}: {why}", path.display())))?;
-            if entries.is_empty() {
+            if file.is_empty() {
                 warn(&format!("{} contains no settings", path.display()));
             }
         }
-        let in_file = entries.len();
         for pair in &self.client_setting {
             let (key, value) = pair.split_once('=').ok_or_else(|| {
                 Failure::Usage("write -X as KEY=VALUE, such as sasl.username=alice".to_owned())
             })?;
-            entries.push((key.trim().to_owned(), value.to_owned()));
+            flags.push((key.trim().to_owned(), value.to_owned()));
         }
-        for (index, (key, _)) in entries.iter().enumerate() {
-            check_key(key, index >= in_file)?;
-        }
-        // The variables must not affect a command that reaches a plaintext cluster.
-        if entries.iter().any(|(key, _)| key == "security.protocol") {
-            let set = VARIABLES.into_iter().filter_map(|(name, key)| {
-                Some((key.to_owned(), std::env::var(name).ok().filter(|value| !value.is_empty())?))
-            });
-            entries.splice(in_file..in_file, set);
-        }
-        let (security, others): (Vec<_>, _) =
-            entries.into_iter().partition(|(key, _)| Security::is_key(key));
-        Ok(ClientSettings { security: Security::from_properties(security)?, others })
+        file.iter().try_for_each(|(key, _)| check_key(key, false))?;
+        flags.iter().try_for_each(|(key, _)| check_key(key, true))?;
+        Ok(Given { file, flags })
     }
+}
+
+impl Given {
+    pub(super) fn bootstrap(&self) -> Option<&str> {
+        bootstrap_of(&self.flags).or(bootstrap_of(&self.file))
+    }
+
+    /// Puts a context's settings first. A file's login replaces the context's whole, so that one
+    /// user's password is never sent with another's certificate.
+    pub(super) fn inherit(&mut self, mut context: Vec<(String, String)>) {
+        if self.file.iter().any(|(key, _)| Security::is_key(key)) {
+            context.retain(|(key, _)| !Security::is_key(key));
+        }
+        context.retain(|(key, _)| is_used(key));
+        self.file.splice(..0, context);
+    }
+
+    /// The file, then the variables, then `-X`; the last value of a key counts.
+    pub(super) fn merged(self) -> Vec<(String, String)> {
+        let Self { file: mut entries, flags } = self;
+        // The variables must not affect a command that reaches a plaintext cluster.
+        if entries.iter().chain(&flags).any(|(key, _)| key == "security.protocol") {
+            entries.extend(VARIABLES.into_iter().filter_map(|(name, key)| {
+                Some((key.to_owned(), std::env::var(name).ok().filter(|value| !value.is_empty())?))
+            }));
+        }
+        entries.extend(flags);
+        entries
+    }
+}
+
+fn last<'a>(entries: &'a [(String, String)], keys: &[&str]) -> Option<&'a str> {
+    let entry = entries.iter().rfind(|(key, _)| keys.contains(&key.as_str()));
+    entry.map(|(_, value)| value.as_str())
+}
+
+pub(super) fn bootstrap_of(entries: &[(String, String)]) -> Option<&str> {
+    last(entries, &[BOOTSTRAP, "metadata.broker.list"])
 }
 
 /// This process's arguments for a report, without the secrets of `-X`.
@@ -117,17 +153,18 @@ fn check_key(key: &str, is_flag: bool) -> Result<(), Failure> {
 }
 
 impl ClientSettings {
-    fn last(&self, keys: &[&str]) -> Option<&str> {
-        let entry = self.others.iter().rfind(|(key, _)| keys.contains(&key.as_str()));
-        entry.map(|(_, value)| value.as_str())
+    pub(super) fn new(entries: Vec<(String, String)>) -> Result<Self, Failure> {
+        let (security, others): (Vec<_>, _) =
+            entries.into_iter().partition(|(key, _)| Security::is_key(key));
+        Ok(Self { security: Security::from_properties(security)?, others })
     }
 
     pub(super) fn bootstrap(&self) -> Option<&str> {
-        self.last(&[BOOTSTRAP, "metadata.broker.list"])
+        bootstrap_of(&self.others)
     }
 
     pub(super) fn client_id(&self) -> Option<&str> {
-        self.last(&[CLIENT_ID])
+        last(&self.others, &[CLIENT_ID])
     }
 
     pub(super) fn request_timeout_ms(&self) -> Result<Option<u64>, Failure> {
@@ -139,7 +176,7 @@ impl ClientSettings {
                     Failure::Usage(format!("{REQUEST_TIMEOUT} must be a number from 1 to 86400000"))
                 })
         };
-        self.last(&[REQUEST_TIMEOUT]).map(parse).transpose()
+        last(&self.others, &[REQUEST_TIMEOUT]).map(parse).transpose()
     }
 
     pub(super) fn warn_of_unused(&self) {

@@ -1,7 +1,10 @@
 //! Flags of every command that talks to a cluster, and the runtime it runs in.
 
 use super::command_config::{ClientSettings, CommandConfig};
+use super::context::ContextFlag;
 use super::failure::Failure;
+use super::output::printable;
+use super::progress::note;
 use crate::client::{Address, Cluster, ClusterOptions, Error, Security};
 use crate::config::KAFKA_ADDRESS_DEFAULT;
 use std::future::Future;
@@ -24,9 +27,18 @@ pub(super) struct Connect {
     connect_timeout: f64,
     #[command(flatten)]
     config: CommandConfig,
+    #[command(flatten)]
+    context: ContextFlag,
     /// The file is read once, because it may be a pipe.
     #[arg(skip)]
-    loaded: OnceLock<ClientSettings>,
+    loaded: OnceLock<Loaded>,
+}
+
+#[derive(Debug, Clone)]
+struct Loaded {
+    settings: ClientSettings,
+    /// The context that the settings build on.
+    context: Option<String>,
 }
 
 impl Connect {
@@ -44,25 +56,46 @@ impl Connect {
         )
     }
 
-    /// The TLS and SASL settings.
-    pub(super) fn security(&self) -> Result<Security, Failure> {
-        Ok(self.settings()?.security.clone())
+    /// Reaches the cluster for a destructive change. The command line may not show which cluster
+    /// that is, so this names the context.
+    pub(super) async fn cluster_to_change(&self) -> Result<Arc<Cluster>, Failure> {
+        self.show_context()?;
+        self.cluster().await
     }
 
-    fn settings(&self) -> Result<&ClientSettings, Failure> {
-        if let Some(settings) = self.loaded.get() {
-            return Ok(settings);
+    /// Names the context on stderr, if one is in use.
+    pub(super) fn show_context(&self) -> Result<(), Failure> {
+        if let Some(name) = &self.loaded()?.context {
+            note(&format!("context: {name} ({})", printable(self.addresses()?)));
         }
-        let settings = self.config.load()?;
+        Ok(())
+    }
+
+    /// The TLS and SASL settings.
+    pub(super) fn security(&self) -> Result<Security, Failure> {
+        Ok(self.loaded()?.settings.security.clone())
+    }
+
+    fn loaded(&self) -> Result<&Loaded, Failure> {
+        if let Some(loaded) = self.loaded.get() {
+            return Ok(loaded);
+        }
+        let mut given = self.config.read()?;
+        let context = self.context.apply(self.bootstrap.as_deref(), &mut given)?;
+        let settings = ClientSettings::new(given.merged())?;
         settings.warn_of_unused();
-        Ok(self.loaded.get_or_init(|| settings))
+        Ok(self.loaded.get_or_init(|| Loaded { settings, context }))
+    }
+
+    fn addresses(&self) -> Result<&str, Failure> {
+        let list = self.bootstrap.as_deref().or(self.loaded()?.settings.bootstrap());
+        Ok(list.unwrap_or(KAFKA_ADDRESS_DEFAULT))
     }
 
     /// How to reach it, for whoever needs several clients.
     pub(super) fn options(&self) -> Result<ClusterOptions, Failure> {
-        let settings = self.settings()?;
-        let list = self.bootstrap.as_deref().or(settings.bootstrap());
-        let bootstrap = Address::parse_list(list.unwrap_or(KAFKA_ADDRESS_DEFAULT))
+        let settings = &self.loaded()?.settings;
+        let bootstrap = Address::parse_list(self.addresses()?)
             .map_err(|error| Failure::Usage(format!("--bootstrap: {error}")))?;
         let seconds = self.connect_timeout;
         if !(seconds > 0.0 && seconds < 86_400.0) {

@@ -37,9 +37,7 @@ impl Failure {
     /// What a change of the cluster failed with. When its outcome is unknown, it may still be made:
     /// a broker that was asked may hand it on later. `look` is the command that shows it.
     pub(super) fn of_change(error: Error, look: &str) -> Self {
-        let unknown = matches!(error, Error::Timeout { .. } | Error::Disconnected { .. })
-            || error.code() == Some(ErrorCode::RequestTimedOut);
-        if !unknown {
+        if !is_outcome_unknown(&error) {
             return error.into();
         }
         Self::new(
@@ -71,6 +69,12 @@ impl Failure {
             Self::ClosedPipe => Ok(()),
         };
     }
+}
+
+/// Whether a change that failed with this error may still be made.
+pub(super) fn is_outcome_unknown(error: &Error) -> bool {
+    matches!(error, Error::Timeout { .. } | Error::Disconnected { .. })
+        || error.code() == Some(ErrorCode::RequestTimedOut)
 }
 
 /// Prints a warning on stderr.

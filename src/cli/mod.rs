@@ -11,6 +11,7 @@
 
 mod acl;
 mod bench;
+mod client_file;
 mod cluster;
 mod command_config;
 mod completion;
@@ -18,6 +19,7 @@ mod config;
 mod confirm;
 mod connect;
 mod consume;
+mod context;
 mod dev;
 mod failure;
 mod framing;
@@ -79,6 +81,9 @@ enum Command {
     Config(config::ConfigCommand),
     /// Run a throw-away cluster on this machine
     Dev(dev::DevArgs),
+    /// Save the addresses and logins of clusters, and switch between them
+    #[command(subcommand)]
+    Context(context::ContextCommand),
     /// Create, list, describe, alter and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
@@ -137,6 +142,7 @@ pub fn run() -> ExitCode {
         failure.report();
         return ExitCode::from(failure.code());
     }
+    crate::env::spawn::silence_shutdown_panics();
     logging::start(
         &parsed.logs,
         matches!(&parsed.command, Command::Node(command) if command.serves()),
@@ -145,6 +151,7 @@ pub fn run() -> ExitCode {
         Command::Node(command) => node::run(command),
         Command::Config(command) => config::run(command),
         Command::Dev(args) => dev::run(&args),
+        Command::Context(command) => context::run(command),
         Command::Topic(command) => topic::run(command),
         Command::Partition(command) => partition::run(command),
         Command::Produce(args) => produce::run(*args),

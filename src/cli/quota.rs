@@ -171,7 +171,7 @@ async fn set(args: SetArgs) -> Result<(), Failure> {
 
 async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     let entity = args.entity.entity()?;
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = Admin::new(args.connect.cluster_to_change().await?);
     let mut quotas = admin.quotas().await?;
     quotas
         .retain(|it| it.entity == entity && (args.keys.is_empty() || args.keys.contains(&it.kind)));

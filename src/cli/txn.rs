@@ -231,7 +231,7 @@ async fn find(admin: &Admin, id: &str) -> Result<TransactionInfo, Failure> {
 }
 
 async fn abort(args: AbortArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = Admin::new(args.connect.cluster_to_change().await?);
     match (args.id, args.topic, args.partition.zip(args.start_offset)) {
         (Some(id), ..) => abort_by_id(&admin, &id, &args.output).await,
         (None, Some(topic), Some((partition, offset))) => {

@@ -1,7 +1,8 @@
 //! `purlin user …`.
 
+use super::client_file;
 use super::connect::{Connect, block_on};
-use super::failure::{Failure, did_you_mean, warn};
+use super::failure::{Failure, did_you_mean, is_outcome_unknown, warn};
 use super::output::{Output, printable};
 use crate::client::Admin;
 use crate::limits::access::{PASSWORD_BYTES_MAX, SCRAM_ITERATIONS};
@@ -36,6 +37,7 @@ pub(super) enum UserCommand {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     purlin user create alice\n  \
+    purlin user create orders --client-file orders.properties\n  \
     purlin user set-password alice --password-file - < secret.txt")]
 pub(super) struct PasswordArgs {
     /// The user's name; ACLs call it User:NAME
@@ -44,6 +46,9 @@ pub(super) struct PasswordArgs {
     /// Read the password from this file, or from stdin with - [default: generate one]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
+    /// Write the user's client settings to this new file, instead of printing the password
+    #[arg(long, value_name = "FILE")]
+    client_file: Option<PathBuf>,
     /// PBKDF2 iterations, from 4096 to 16384
     #[arg(long, value_name = "N", default_value_t = *SCRAM_ITERATIONS.start(), value_parser = iterations)]
     iterations: u32,
@@ -135,7 +140,8 @@ async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> 
         Some(path) => read_password(path)?,
         None => Secret::new(URL_SAFE_NO_PAD.encode(ScramCredential::random_salt())),
     };
-    let admin = Admin::new(args.connect.cluster().await?);
+    let cluster = args.connect.cluster_to_change().await?;
+    let admin = Admin::new(cluster.clone());
     let (existing, known) = look_up(&admin, name).await?;
     if creates && !existing.is_empty() {
         let next = "purlin user set-password, to replace its password";
@@ -144,13 +150,29 @@ async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> 
     if !creates && existing.is_empty() {
         return Err(unknown(name, &known));
     }
-    let set = admin.set_password(name, password.expose(), args.iterations).await;
-    set.map_err(|error| Failure::of_change(error, LOOK))?;
-    let generated = args.password_file.is_none().then(|| password.expose());
-    args.output.one(&json!({ "user": name, "password": generated }), |_| {
+    // The file comes first: a failure must not leave a user whose password nobody has.
+    let file = args.client_file.as_deref();
+    if let Some(path) = file {
+        let settings = client_file::for_user(&cluster, name, password.expose())?;
+        client_file::create(path, &client_file::render(settings)?)?;
+    }
+    if let Err(error) = admin.set_password(name, password.expose(), args.iterations).await {
+        if let Some(path) = file.filter(|_| !is_outcome_unknown(&error)) {
+            let _ = std::fs::remove_file(path);
+        }
+        return Err(Failure::of_change(error, LOOK));
+    }
+    let generated = (args.password_file.is_none() && file.is_none()).then(|| password.expose());
+    let file = file.map(|path| path.display().to_string());
+    let mut result = json!({ "user": name, "password": generated });
+    if let Some(file) = &file {
+        result["client_file"] = json!(file);
+    }
+    args.output.one(&result, |_| {
         let verb = if creates { "created user" } else { "set the password of user" };
         let password = generated.map(|text| format!("password: {text}\n")).unwrap_or_default();
-        Ok(format!("{verb} {}\n{password}", printable(name)))
+        let file = file.as_ref().map(|path| format!("client file: {path}\n")).unwrap_or_default();
+        Ok(format!("{verb} {}\n{password}{file}", printable(name)))
     })
 }
 
@@ -175,7 +197,7 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
 
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let name = args.name.as_str();
-    let cluster = args.connect.cluster().await?;
+    let cluster = args.connect.cluster_to_change().await?;
     // This may be the only super user.
     if cluster.security().properties().any(|setting| setting == ("sasl.username", name)) {
         let cause = format!("you are logged in as {}", printable(name));

@@ -2,6 +2,7 @@
 //! (`PURLIN_TEST_AGAINST=kafka` takes Apache Kafka, to know that the commands are good).
 
 mod bench;
+mod contexts;
 mod dump;
 mod errors;
 mod groups;

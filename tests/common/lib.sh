@@ -116,6 +116,8 @@ enter_scratch() {
     scratch=$(mktemp -d)
     trap '{ jobs -p | xargs -r kill -9 || true; wait; } 2>/dev/null; rm -rf "$scratch"' EXIT
     cd "$scratch" || exit
+    # Commands without an address must not reach the developer's current context.
+    export XDG_CONFIG_HOME=$scratch/config
 }
 
 # start_node NAME COMMAND... runs a node in the background until it is ready. $! is its process id.

@@ -80,6 +80,8 @@ pub fn command_of(binary: &Path, within: &[String]) -> Command {
             command.env_remove(name);
         }
     }
+    // The developer's own contexts must not apply.
+    command.env("XDG_CONFIG_HOME", concat!(env!("CARGO_TARGET_TMPDIR"), "/no-config"));
     if let Some(bug) = std::env::var_os("PURLIN_TEST_MUTANT") {
         command.env("PURLIN_MUTANT", bug);
     }

@@ -121,7 +121,7 @@ async fn add(args: AddArgs) -> Result<(), Failure> {
 
 async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     let filters = args.acls.to_remove().map_err(Failure::Usage)?;
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = Admin::new(args.connect.cluster_to_change().await?);
     let acls = matching(&admin, &filters).await?;
     if acls.is_empty() {
         let next = format!("{LOOK}; a prefix needs --prefix, and a Deny needs --deny");

@@ -164,7 +164,7 @@ struct Changed<'a> {
 }
 
 async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.cluster.connect.cluster().await?);
+    let admin = Admin::new(args.cluster.connect.cluster_to_change().await?);
     nodes(&admin, args.node).await?;
     let definition = |key: &str| BROKER_CONFIGS.iter().find(|one| one.name == key);
     let resource = Resource::Broker(args.node.map(NodeId));

@@ -50,6 +50,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
         dry_run,
     };
     let store = Store::for_reading(&dir)?;
+    transfer.cluster.connect.show_context()?;
     let work = async |meter: &Meter<'_>| {
         Ok(backup::restore(&transfer.session(meter).await?, &store, &options).await?)
     };

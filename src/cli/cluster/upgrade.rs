@@ -84,7 +84,7 @@ async fn status(admin: &Admin) -> Result<Status, Failure> {
 }
 
 async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.cluster.connect.cluster().await?);
+    let admin = Admin::new(args.cluster.connect.cluster_to_change().await?);
     let mut status = status(&admin).await?;
     let (current, target) = (status.finalized, args.to.map_or(status.latest, MetadataVersion));
     if target < current {

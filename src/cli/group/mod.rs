@@ -122,7 +122,7 @@ struct DeletedRow<'a> {
 
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let topics = Selection::parse_all(&args.topics)?;
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = Admin::new(args.connect.cluster_to_change().await?);
     let (mut rows, mut failed) = (Vec::new(), None);
     for group in &args.groups {
         let deleted = delete_one(&admin, group, &topics, &args).await;

@@ -58,7 +58,7 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
     let start = start_at(&args.to, SystemClock.now())
         .map_err(|why| Failure::Usage(format!("--to: {why}")))?;
     let topics = Selection::parse_all(&args.topics)?;
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = Admin::new(args.connect.cluster_to_change().await?);
     let group = args.group.as_str();
     if group.is_empty() {
         return Err(Failure::Usage("a group needs a name".to_owned()));

@@ -12,11 +12,15 @@ use crate::client::cluster::Snapshot;
 use crate::client::{Admin, Error};
 use crate::metadata::state::configs::DRAIN;
 use crate::types::NodeId;
+use crate::types::rebalance::MAINTENANCE_CONFIG;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// How long leaderships may take to move.
 const MOVE_MAX: Duration = Duration::from_secs(30);
+
+/// How long to wait for a node's other flags.
+const HINT_MAX: Duration = Duration::from_secs(2);
 
 /// Flags of `node drain`.
 #[derive(Debug, clap::Args)]
@@ -34,19 +38,19 @@ pub(in crate::cli) struct DrainArgs {
 }
 
 pub(super) async fn run(args: DrainArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = Admin::new(args.connect.cluster_to_change().await?);
     let node = NodeId(args.node);
     require(&admin, node).await?;
     if args.undo {
-        let put_back = [ConfigChange::Delete(DRAIN.to_owned())];
-        admin
-            .alter_configs(&Resource::Broker(Some(node)), &put_back, false)
-            .await
-            .map_err(|error| undecided(error, node))?;
-        // What is preferred here comes back at once, and not at the controller's next look.
-        admin.elect_preferred(None).await.map_err(|error| undecided(error, node))?;
-        let result = json!({ "node": node, "draining": false });
-        return args.output.done(&result, &format!("node {node} may lead again"));
+        let text = if unmark(&admin, node, DRAIN).await? {
+            format!("node {node} may lead again")
+        } else {
+            format!(
+                "node {node} leads nothing while it is in maintenance; to end that: purlin node \
+                 maintenance {node} --undo"
+            )
+        };
+        return args.output.done(&json!({ "node": node, "draining": false }), &text);
     }
     begin(&admin, node).await?;
     let kept = wait(&admin, node).await?;
@@ -82,9 +86,28 @@ pub(super) async fn require(admin: &Admin, node: NodeId) -> Result<(), Failure> 
 
 /// Marks the node as one that is to lead nothing.
 pub(super) async fn begin(admin: &Admin, node: NodeId) -> Result<(), Failure> {
-    let drain = [ConfigChange::Set(DRAIN.to_owned(), "true".to_owned())];
+    mark(admin, node, DRAIN).await
+}
+
+/// Sets one of the flags that keep a node from leading.
+pub(super) async fn mark(admin: &Admin, node: NodeId, flag: &str) -> Result<(), Failure> {
+    let change = [ConfigChange::Set(flag.to_owned(), "true".to_owned())];
     let resource = Resource::Broker(Some(node));
-    admin.alter_configs(&resource, &drain, false).await.map_err(|error| undecided(error, node))
+    admin.alter_configs(&resource, &change, false).await.map_err(|error| undecided(error, node))
+}
+
+/// Clears such a flag, and returns whether the node may lead now.
+pub(super) async fn unmark(admin: &Admin, node: NodeId, flag: &str) -> Result<bool, Failure> {
+    let (resource, change) =
+        (Resource::Broker(Some(node)), [ConfigChange::Delete(flag.to_owned())]);
+    admin.alter_configs(&resource, &change, false).await.map_err(|error| undecided(error, node))?;
+    // What is preferred here comes back at once, and not at the controller's next look.
+    admin.elect_preferred(None).await.map_err(|error| undecided(error, node))?;
+    // The node may be down. The change is made, so that only costs the hint.
+    let configs = tokio::time::timeout(HINT_MAX, admin.describe_configs(&resource, false)).await;
+    let configs = configs.ok().and_then(Result::ok).unwrap_or_default();
+    let other = if flag == DRAIN { MAINTENANCE_CONFIG } else { DRAIN };
+    Ok(!configs.iter().any(|entry| entry.name == other && entry.value.as_deref() == Some("true")))
 }
 
 /// A change of the node that failed, or whose outcome is unknown.

@@ -7,7 +7,6 @@ use crate::cli::output::Output;
 use crate::cli::progress::note;
 use crate::cli::text::counted;
 use crate::client::Admin;
-use crate::client::admin::{ConfigChange, Resource};
 use crate::types::NodeId;
 use crate::types::rebalance::MAINTENANCE_CONFIG;
 use serde_json::json;
@@ -28,22 +27,18 @@ pub(in crate::cli) struct MaintenanceArgs {
 }
 
 pub(super) async fn run(args: MaintenanceArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = Admin::new(args.connect.cluster_to_change().await?);
     let node = NodeId(args.node);
     drain::require(&admin, node).await?;
-    let undecided = |error| drain::undecided(error, node);
-    let name = MAINTENANCE_CONFIG.to_owned();
-    let change =
-        if args.undo { ConfigChange::Delete(name) } else { ConfigChange::Set(name, "true".into()) };
-    admin
-        .alter_configs(&Resource::Broker(Some(node)), &[change], false)
-        .await
-        .map_err(undecided)?;
     if args.undo {
-        admin.elect_preferred(None).await.map_err(undecided)?;
-        let result = json!({ "node": node, "maintenance": false });
-        return args.output.done(&result, &format!("node {node} is out of maintenance"));
+        let may_lead = drain::unmark(&admin, node, MAINTENANCE_CONFIG).await?;
+        let mut text = format!("node {node} is out of maintenance");
+        if !may_lead {
+            text += &format!(", but still drained; to end that: purlin node drain {node} --undo");
+        }
+        return args.output.done(&json!({ "node": node, "maintenance": false }), &text);
     }
+    drain::mark(&admin, node, MAINTENANCE_CONFIG).await?;
     let kept = drain::wait(&admin, node).await?;
     if !kept.is_empty() {
         note(&format!(

@@ -31,7 +31,7 @@ pub(in crate::cli) struct RemoveArgs {
 }
 
 pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = Admin::new(args.connect.cluster_to_change().await?);
     let node = NodeId(args.node);
     drain::require(&admin, node).await?;
     let plan = plan(&admin, node, "nothing was changed").await?;

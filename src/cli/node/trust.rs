@@ -81,6 +81,7 @@ pub(super) async fn ca(command: CaCommand) -> Result<(), Failure> {
             ("describing the CA", Request::Describe, pem, connect, output)
         }
         CaCommand::Rotate { finish, connect, output } => {
+            connect.show_context()?;
             let request = if finish { Request::FinishRotation } else { Request::BeginRotation };
             ("rotating the CA", request, false, connect, output)
         }

@@ -42,7 +42,7 @@ struct Row {
 }
 
 pub(super) async fn run(args: ElectArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = Admin::new(args.connect.cluster_to_change().await?);
     let chosen = selection::resolve(&admin, &args.topics).await?;
     if args.unclean {
         args.confirm.ask("An unclean election can lose acknowledged records. Continue?")?;

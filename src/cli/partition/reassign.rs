@@ -79,7 +79,7 @@ struct Row {
 
 pub(super) async fn run(args: ReassignArgs) -> Result<(), Failure> {
     let from_file = args.file.as_deref().map(plan_file::read).transpose()?;
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = Admin::new(args.connect.cluster_to_change().await?);
     let moves = match from_file {
         Some(moves) => moves,
         None => selected(&admin, &args).await?,

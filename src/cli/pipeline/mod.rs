@@ -136,7 +136,7 @@ async fn describe(args: DescribeArgs) -> Result<(), Failure> {
 
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let (name, file) = resolve(&args.pipeline)?;
-    let cluster = args.connect.cluster().await?;
+    let cluster = args.connect.cluster_to_change().await?;
     match connect::delete(&cluster, &name, file.as_ref(), args.force).await? {
         Some(deleted) => args.output.one(&deleted, |deleted| Ok(show::deleted(deleted))),
         None => Err(unknown(&cluster, &name).await),

@@ -91,7 +91,7 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
         let (key, value) = pair("subtract", text)?;
         changes.push(ConfigChange::Subtract(key, value));
     }
-    let cluster = args.connect.cluster().await?;
+    let cluster = args.connect.cluster_to_change().await?;
     let admin = Admin::new(cluster.clone());
     let mut altered = Altered {
         topic: args.topic.as_deref(),

@@ -48,7 +48,7 @@ struct Row {
 pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
     let before = start_at(&args.before, SystemClock.now())
         .map_err(|why| Failure::Usage(format!("--before: {why}")))?;
-    let cluster = args.connect.cluster().await?;
+    let cluster = args.connect.cluster_to_change().await?;
     let admin = Admin::new(Arc::clone(&cluster));
     // Every position is resolved first, so that a mistake in one deletes nothing.
     let mut plan = Vec::new();

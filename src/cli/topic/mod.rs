@@ -268,7 +268,7 @@ struct DeletedRow<'a> {
 }
 
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = Admin::new(args.connect.cluster_to_change().await?);
     for name in &args.topics {
         if let Some(holds) = internal_contents(name) {
             args.confirm
