@@ -33,5 +33,6 @@ mod secure;
 mod seed;
 mod smoke;
 mod storage_faults;
+mod threads;
 mod transactions;
 mod wal;
