@@ -185,10 +185,11 @@ pub(super) fn copy_range(
     position: u64,
 ) -> io::Result<u64> {
     let total = bytes.end.saturating_sub(bytes.start);
-    let mut buffer = Vec::new();
+    let chunk_bytes = |left: u64| left.min(limits::SCAN_BUFFER_BYTES as u64) as usize;
+    let mut buffer = vec![0; chunk_bytes(total)];
     let mut copied = 0;
     while copied < total {
-        buffer.resize((total - copied).min(limits::SCAN_BUFFER_BYTES as u64) as usize, 0);
+        buffer.truncate(chunk_bytes(total - copied));
         let read = from.read_at(&mut buffer, bytes.start + copied)?;
         if read == 0 {
             break;

@@ -61,6 +61,10 @@ impl<'a> Scanner<'a> {
         if position < self.buffer_at || position + count as u64 > buffered {
             let want = count.max(limits::SCAN_BUFFER_BYTES);
             let want = want.min(usize::try_from(self.end - position).unwrap_or(usize::MAX));
+            if want > self.buffer.capacity() {
+                // Neither copies the old bytes nor zeroes the new ones one by one.
+                self.buffer = vec![0; want];
+            }
             self.buffer.resize(want, 0);
             let read = self.file.read_at(&mut self.buffer, position)?;
             self.buffer.truncate(read);
