@@ -141,19 +141,24 @@ fn seeds_that_are_none_are_named_with_what_is_wrong() {
     let folder = scratch("seeds-");
     let try_seed =
         |seed: &str, name: &str| refused(&["join", "--seed", seed], &folder.path().join(name));
-    // The wrong port of the right machine.
-    for (port, name) in [(&node.ready().kafka, "kafka"), (&node.ready().admin, "admin")] {
-        let (code, text) = try_seed(port, name);
-        assert_eq!(code, 1, "{text}");
-        assert!(text.contains("is not the rpc port of a node"), "{text}");
-        assert!(text.contains(port.as_str()) && text.contains("--seed"), "{text}");
-    }
-    // Nobody there.
     let reserved = Ports::reserve();
     let [unused, ..] = reserved.addresses("127.0.0.1");
-    let (code, text) = try_seed(&unused, "nobody");
-    assert_eq!(code, 1, "{text}");
-    assert!(text.contains(&unused) && text.contains("9192"), "{text}");
+    // Each join retries for seconds before it gives up.
+    std::thread::scope(|scope| {
+        // The wrong port of the right machine.
+        for (port, name) in [(&node.ready().kafka, "kafka"), (&node.ready().admin, "admin")] {
+            scope.spawn(move || {
+                let (code, text) = try_seed(port, name);
+                assert_eq!(code, 1, "{text}");
+                assert!(text.contains("is not the rpc port of a node"), "{text}");
+                assert!(text.contains(port.as_str()) && text.contains("--seed"), "{text}");
+            });
+        }
+        // Nobody there.
+        let (code, text) = try_seed(&unused, "nobody");
+        assert_eq!(code, 1, "{text}");
+        assert!(text.contains(&unused) && text.contains("9192"), "{text}");
+    });
     // No seed at all, and one that is no address.
     let (code, text) = refused(&["join"], &folder.path().join("none"));
     assert!(code == 2 && text.contains("--seed HOST:PORT"), "{code}: {text}");
