@@ -236,6 +236,8 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "Read rate of each node for the background audit, which compares replicas; 0 turns it off."),
     define(crate::types::audit::INTERVAL_CONFIG, Long, Some("300000"), FROM_0, ClusterWide,
         "Milliseconds between the end of one pass of the background audit and the next."),
+    define("purlin.console.actions.enable", Boolean, None, Valid::Any, ReadOnly,
+        "Whether the console may change the cluster. If not set, it may for users who log in, and in `purlin dev`."),
     define("purlin.console.remote.records.enable", Boolean, Some("false"), Valid::Any, ReadOnly,
         "Whether the console of a node without security serves record contents to other machines, and not only on loopback."),
     define(super::DISK_TIMEOUT, Long, Some("3000"), Valid::AtLeast(500), ClusterWide,
