@@ -16,6 +16,7 @@ mod connect;
 mod console;
 pub mod coordinator;
 pub mod env;
+mod jq;
 pub mod kafka;
 pub mod limits;
 pub mod log;

@@ -10,6 +10,7 @@ pub(crate) mod backup;
 pub(crate) mod connect;
 pub(crate) mod console;
 pub(crate) mod health;
+pub(crate) mod jq;
 pub(crate) mod links;
 pub(crate) mod login;
 pub(crate) mod metrics;

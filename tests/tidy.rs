@@ -73,6 +73,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("client", &["types", "limits", "env", "protocol", "security"]),
     // Floor 6.
+    ("jq", &["types", "limits", "env", "protocol", "client"]),
     (
         "node",
         &[
@@ -110,10 +111,14 @@ const ARROWS: &[(&str, &[&str])] = &[
             "coordinator",
             "kafka",
             "client",
+            "jq",
             "connect",
         ],
     ),
-    ("connect", &["types", "limits", "env", "protocol", "metrics", "security", "config", "client"]),
+    (
+        "connect",
+        &["types", "limits", "env", "protocol", "metrics", "security", "config", "client", "jq"],
+    ),
     ("backup", &["types", "limits", "env", "protocol", "security", "client"]),
     ("bench", &["types", "limits", "env", "protocol", "plot", "client"]),
     // rpc: its relays read who calls.
@@ -125,7 +130,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "cli",
         &[
             "types", "limits", "env", "protocol", "security", "config", "log", "metadata",
-            "client", "node", "backup", "bench", "connect", "torture",
+            "client", "node", "backup", "bench", "jq", "connect", "torture",
         ],
     ),
     ("main", &["cli"]),
@@ -152,6 +157,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "client",
             "node",
             "console",
+            "jq",
             "connect",
             "backup",
             "bench",
@@ -175,7 +181,8 @@ const PURE: &[&str] = &[
 const DOORS: &[(&[&str], &[&str])] = &[
     // The settings file is read before there is a node; the commands read and write users' files; torture
     // writes its results, and damages the files of its own nodes. Connectors and certificates are users' files.
-    (&["std", "fs"], &["env", "config", "cli", "torture", "connect", "security", "build"]),
+    // A jq process opens its pipes as files.
+    (&["std", "fs"], &["env", "config", "cli", "torture", "connect", "jq", "security", "build"]),
     (&["tokio", "fs"], &["env", "config", "cli"]),
     // The interface of a FUSE file system names the type; nobody there asks what time it is.
     (&["std", "time", "SystemTime"], &["env", "torture"]),

@@ -57,6 +57,14 @@ impl Progress {
         )
     }
 
+    /// Hides the line while `print` writes to the terminal.
+    pub(super) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
+        match &self.bar {
+            Some(bar) => bar.suspend(print),
+            None => print(),
+        }
+    }
+
     /// Takes the line away.
     pub(super) fn finish(&self) {
         if let Some(bar) = &self.bar {

@@ -1,26 +1,26 @@
 //! `purlin consume`: topics onto stdout.
 
 mod printer;
+mod sink;
 mod source;
 
 use super::connect::{Connect, block_on};
 use super::failure::Failure;
 use super::framing::FramingArgs;
 use super::interrupt::Interrupts;
-use super::progress::Progress;
 use super::template::{TEMPLATE_HELP, Template};
 use super::text::{start_at, unescape};
 use crate::client::StartAt;
-use crate::client::consumer::{Batch, Isolation};
+use crate::client::consumer::Isolation;
 use crate::client::group::Next;
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::spawn;
-use crate::limits;
-use crate::types::Offset;
+use crate::jq;
 use printer::Printer;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use sink::Sink;
 use source::Source;
-use std::io::{self, BufWriter, IsTerminal as _, Write as _};
+use std::io;
 use std::time::{Duration, Instant};
 
 /// Flags of `consume`.
@@ -29,6 +29,7 @@ use std::time::{Duration, Instant};
     purlin consume logs --from-beginning\n  \
     purlin consume logs --offset -10 --exit-at-end\n  \
     purlin consume logs --offset @-1h -o jsonl | jq .value\n  \
+    purlin consume orders -e --filter '.value.total > 100 and .headers.source == \"web\"'\n  \
     purlin consume logs -n 5 -f '%T %k: %s\\n'\n  \
     purlin consume orders returns --group billing -o jsonl")]
 pub(super) struct ConsumeArgs {
@@ -51,10 +52,18 @@ pub(super) struct ConsumeArgs {
     /// The same as --offset earliest
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
+    /// Stop in each partition before this offset or @TIMESTAMP; implies --exit-at-end
+    #[arg(long, value_name = "WHERE", conflicts_with = "group")]
+    until: Option<String>,
+    /// Print only the records for which this jq filter gives anything but false or null. It sees
+    /// .key, .value, .headers.NAME, .partition, .offset and .timestamp, with JSON parsed. Records
+    /// that make it fail are counted and skipped
+    #[arg(long, value_name = "JQ", allow_hyphen_values = true)]
+    filter: Option<String>,
     /// Partitions to read [default: all]
     #[arg(short = 'p', long, value_name = "N,…", value_delimiter = ',', conflicts_with = "group")]
     partition: Vec<i32>,
-    /// Stop after so many records
+    /// Stop after printing so many records
     #[arg(short = 'n', long, value_name = "N")]
     count: Option<u64>,
     /// Stop at the end of each partition, as it is at the start of the command; with --group when the
@@ -127,11 +136,12 @@ const READER_LOOK: Duration = Duration::from_millis(500);
 /// How long after an interrupt the last write may take.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
 
-pub(super) fn run(args: ConsumeArgs) -> Result<(), Failure> {
+pub(super) fn run(mut args: ConsumeArgs) -> Result<(), Failure> {
     args.check_topics()?;
-    let start = args.start()?;
+    args.exit_at_end |= args.until.is_some();
+    let range = (args.start()?, args.until()?);
     let printer = args.printer()?;
-    block_on(consume(args, start, printer))
+    block_on(consume(args, range, printer))
 }
 
 impl ConsumeArgs {
@@ -156,6 +166,17 @@ impl ConsumeArgs {
                 ))),
                 start => Ok(start),
             },
+        }
+    }
+
+    fn until(&self) -> Result<Option<StartAt>, Failure> {
+        let Some(text) = &self.until else { return Ok(None) };
+        match start_at(text, SystemClock.now()) {
+            Ok(end @ (StartAt::Offset(_) | StartAt::Timestamp(_))) => Ok(Some(end)),
+            Err(why) if text.starts_with('@') => Err(Failure::Usage(format!("--until: {why}"))),
+            _ => Err(Failure::Usage(format!(
+                "--until: '{text}' is neither an offset nor @TIMESTAMP"
+            ))),
         }
     }
 
@@ -185,28 +206,35 @@ impl ConsumeArgs {
     }
 }
 
-async fn consume(args: ConsumeArgs, start: StartAt, mut printer: Printer) -> Result<(), Failure> {
+async fn consume(
+    args: ConsumeArgs,
+    (start, until): (StartAt, Option<StartAt>),
+    printer: Printer,
+) -> Result<(), Failure> {
+    let mut filter = None;
+    if let Some(code) = &args.filter {
+        jq::process::allow();
+        filter = Some(jq::Filter::start(code).await?);
+    }
     let cluster = args.connect.cluster().await?;
-    let mut source = Source::open(&cluster, &args, start).await?;
-    // Raw records on a terminal are progress enough.
-    let shown = !args.quiet && !io::stdout().is_terminal();
-    let mut progress = Progress::new(shown);
-    let mut out = BufWriter::with_capacity(limits::CLI_WRITE_BUFFER_BYTES, io::stdout().lock());
+    let mut source = Source::open(&cluster, &args, start, until).await?;
+    let mut sink = Sink::new(&args, printer, filter);
     let mut interrupts = Interrupts::listen()?;
     let last_resort = spawn::spawn("last-resort", leave_a_full_pipe(interrupts.clone()));
     let result = {
-        let printing = print_all(&mut source, &args, &mut printer, &mut progress, &mut out);
+        let printing = print_all(&mut source, &mut sink);
         tokio::select! {
             result = printing => result,
             () = interrupts.wait(1) => Ok(()),
             () = reader_gone() => Err(io::Error::from(io::ErrorKind::BrokenPipe).into()),
         }
     };
-    progress.finish();
+    if let Some((topic, partition, offset)) = sink.unfinished() {
+        // The rest of the batch is for the next reader.
+        source.seek(&topic, partition, offset);
+    }
     // What was read before an error is printed before the error.
-    let written = printer.finish(&mut out).and_then(|()| out.flush());
-    // Bytes that could not be written are not tried again when the buffer is dropped.
-    let _ = out.into_parts();
+    let written = sink.finish();
     last_resort.abort();
     if written.is_ok() {
         source.printed();
@@ -239,40 +267,26 @@ async fn leave_a_full_pipe(mut interrupts: Interrupts) {
     std::process::exit(1);
 }
 
-type Out = BufWriter<io::StdoutLock<'static>>;
-
-async fn print_all(
-    source: &mut Source,
-    args: &ConsumeArgs,
-    printer: &mut Printer,
-    progress: &mut Progress,
-    out: &mut Out,
-) -> Result<(), Failure> {
-    let null: &[u8] = if args.null { b"NULL" } else { b"" };
-    let mut left = args.count.unwrap_or(u64::MAX);
+async fn print_all(source: &mut Source, sink: &mut Sink) -> Result<(), Failure> {
     let mut flushed = Instant::now();
-    while left > 0 {
+    while !sink.is_full() {
         let batch = match source.next().await? {
             Next::Records(batch) => batch,
             Next::Revoking => {
-                out.flush()?;
+                sink.flush()?;
                 source.printed();
                 source.revoking().await?;
                 continue;
             }
             Next::End => return Ok(()),
         };
-        let (topic, partition) = batch.place();
-        let mut printed_to = batch.from();
-        let outcome = print(batch, printer, null, progress, &mut left, &mut printed_to, out);
-        if outcome.is_err() || left == 0 {
-            // The rest of the batch is for the next reader.
-            source.seek(&topic, partition, printed_to);
-            return outcome;
+        sink.print(batch).await?;
+        if sink.is_full() {
+            break;
         }
         // Nothing more at hand: whoever reads should see what there is.
         if !source.has_ready() || flushed.elapsed() >= FLUSH_EVERY {
-            out.flush()?;
+            sink.flush()?;
             source.printed();
             flushed = Instant::now();
         }
@@ -282,27 +296,11 @@ async fn print_all(
     Ok(())
 }
 
-/// Prints a batch, up to as many records as are left; `printed_to` follows.
-fn print(
-    batch: Batch,
-    printer: &mut Printer,
-    null: &[u8],
-    progress: &mut Progress,
-    left: &mut u64,
-    printed_to: &mut Offset,
-    out: &mut Out,
-) -> Result<(), Failure> {
-    for record in batch {
-        let record = record?;
-        printer.write(&record, null, out)?;
-        *printed_to = record.offset.next();
-        let bytes = record.key.as_ref().map_or(0, bytes::Bytes::len)
-            + record.value.as_ref().map_or(0, bytes::Bytes::len);
-        progress.add(1, bytes as u64);
-        *left -= 1;
-        if *left == 0 {
-            break;
+impl From<jq::Error> for Failure {
+    fn from(error: jq::Error) -> Self {
+        match error {
+            jq::Error::Invalid(_) => Self::Usage(format!("--filter: {error}")),
+            jq::Error::Process(_) => Self::plain(error.to_string()),
         }
     }
-    Ok(())
 }

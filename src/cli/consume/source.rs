@@ -30,6 +30,7 @@ impl Source {
         cluster: &Arc<Cluster>,
         args: &ConsumeArgs,
         start: StartAt,
+        until: Option<StartAt>,
     ) -> Result<Self, Failure> {
         let options = ConsumerOptions { isolation: args.isolation(), ..ConsumerOptions::default() };
         if let Some(group) = &args.group {
@@ -72,7 +73,7 @@ impl Source {
             }
             let isolation = args.isolation();
             let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
-            for (partition, end) in lookup.ends(&chosen).await? {
+            for (partition, end) in lookup.ends_before(&chosen, until).await? {
                 consumer.stop_at(topic, partition, end.offset);
                 read_only.extend(end.is_provisional.then(|| name(partition)));
             }

@@ -28,6 +28,9 @@ pub(super) enum PipelineCommand {
     /// Run a jq filter for `connect run`
     #[command(hide = true)]
     JqWorker,
+    /// Run a jq filter for `consume` or the console
+    #[command(hide = true)]
+    JqFilter,
 }
 
 /// Flags of `connect check`.
@@ -82,6 +85,7 @@ pub(super) struct DeleteArgs {
 }
 
 pub(super) fn run(command: PipelineCommand) -> Result<(), Failure> {
+    crate::jq::process::allow();
     match command {
         PipelineCommand::Run(args) => block_on(run::run(args)),
         PipelineCommand::Check(args) => block_on(check(args)),
@@ -89,6 +93,7 @@ pub(super) fn run(command: PipelineCommand) -> Result<(), Failure> {
         PipelineCommand::Describe(args) => block_on(describe(args)),
         PipelineCommand::Delete(args) => block_on(delete(args)),
         PipelineCommand::JqWorker => Ok(connect::serve_jq()?),
+        PipelineCommand::JqFilter => Ok(crate::jq::serve_filter()?),
     }
 }
 

@@ -144,6 +144,24 @@ impl Lookup<'_> {
         Ok(ends)
     }
 
+    /// The end of each partition, or the position `until` where that comes first.
+    pub(crate) async fn ends_before(
+        self,
+        partitions: &[i32],
+        until: Option<StartAt>,
+    ) -> Result<BTreeMap<i32, End>, Error> {
+        let mut ends = self.ends(partitions).await?;
+        let stops = match until {
+            None => return Ok(ends),
+            Some(StartAt::Offset(offset)) => partitions.iter().map(|one| (*one, offset)).collect(),
+            Some(until) => self.resolve(partitions, until).await?,
+        };
+        for (partition, end) in &mut ends {
+            end.offset = stops.get(partition).map_or(end.offset, |stop| end.offset.min(*stop));
+        }
+        Ok(ends)
+    }
+
     /// The high watermark or last stable offset in a fetch response.
     async fn fetched_end(self, partition: i32) -> Result<Offset, Error> {
         let Self { cluster, topic, isolation, .. } = self;
@@ -165,7 +183,7 @@ impl Lookup<'_> {
     }
 
     /// The offset at which to begin in each partition.
-    pub(super) async fn resolve(
+    pub(crate) async fn resolve(
         self,
         partitions: &[i32],
         start: StartAt,

@@ -1,47 +1,17 @@
-//! Compiles jq programs with jaq, and runs them on one record.
+//! Runs a transform's jq programs on one record.
 
 use super::Program;
+use crate::jq::program::{self, Compiled, evaluate};
 use crate::limits::connect as limits;
 use bytes::Bytes;
-use jaq_core::data::JustLut;
-use jaq_core::load::{self, Arena, File, Loader};
-use jaq_core::{Compiler, Ctx, Vars};
 use jaq_json::{Num, Val};
 use std::io::Write as _;
-
-type Filter = jaq_core::Filter<JustLut<Val>>;
 
 /// The record's key as a string or null, the name of its file, topic or table, and its value.
 const VARIABLES: [&str; 3] = ["$key", "$source", "$input"];
 
-/// Compiles a filter, or says what is wrong with it.
-pub(super) fn compile(code: &str) -> Result<Filter, String> {
-    let definitions = jaq_core::defs().chain(jaq_std::defs()).chain(jaq_json::defs());
-    let functions = jaq_core::funs().chain(jaq_std::funs()).chain(jaq_json::funs());
-    let arena = Arena::default();
-    let modules =
-        Loader::new(definitions).load(&arena, File { code, path: () }).map_err(|errors| {
-            let causes = errors.iter().filter_map(|(_, error)| explain_syntax(error));
-            causes.collect::<Vec<_>>().join("; ")
-        })?;
-    let compiler = Compiler::default().with_funs(functions).with_global_vars(VARIABLES);
-    compiler.compile(modules).map_err(|errors| {
-        let undefined = errors.iter().flat_map(|(_, errors)| errors);
-        let causes = undefined.map(|(name, kind)| format!("undefined {} `{name}`", kind.as_str()));
-        causes.collect::<Vec<_>>().join("; ")
-    })
-}
-
-fn explain_syntax(error: &load::Error<&str>) -> Option<String> {
-    let (expected, found) = match error {
-        load::Error::Io(_) => return Some("modules cannot be imported".to_owned()),
-        load::Error::Lex(errors) => errors.first().map(|(what, at)| (what.as_str(), *at))?,
-        load::Error::Parse(errors) => errors.first().map(|(what, at)| (what.as_str(), *at))?,
-    };
-    Some(match found.chars().take(30).collect::<String>().as_str() {
-        "" => format!("expected {expected} at the end"),
-        found => format!("expected {expected} at `{found}`"),
-    })
+pub(super) fn compile(code: &str) -> Result<Compiled, String> {
+    program::compile(code, &VARIABLES)
 }
 
 /// A record with a value.
@@ -53,8 +23,8 @@ pub(super) struct Input {
 
 /// A compiled [`Program`].
 pub(super) struct Filters {
-    value: Option<Filter>,
-    key: Option<Filter>,
+    value: Option<Compiled>,
+    key: Option<Compiled>,
     is_text_input: bool,
     is_text_output: bool,
     result_bytes_max: usize,
@@ -136,20 +106,6 @@ impl Filters {
         write(&mut text, &key, true)?;
         Ok(Some(text.into()))
     }
-}
-
-fn evaluate<'a>(
-    filter: &'a Filter,
-    value: Val,
-    variables: &[Val; 3],
-) -> impl Iterator<Item = Result<Val, String>> + use<'a> {
-    let context = Ctx::<JustLut<Val>>::new(&filter.lut, Vars::new(variables.clone()));
-    filter.id.run((context, value)).map(|result| {
-        result.map_err(|exception| match exception.get_err() {
-            Ok(error) => format!("jq: {error}"),
-            Err(_) => "jq: the filter halted".to_owned(),
-        })
-    })
 }
 
 /// Writes compact JSON, or with `is_raw` a string as it is. jaq's own writer also emits what is not

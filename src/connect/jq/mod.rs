@@ -1,11 +1,8 @@
 //! The jq transform: filter, map, split and re-key.
 //!
-//! jaq limits neither time, memory nor stack, and a stack overflow aborts a Rust process. Filters
-//! therefore run in a child process, and the record that ends it is a bad record like any other.
+//! Filters run in a child process, and the record that ends it is a bad record like any other.
 
 mod filter;
-mod frame;
-mod process;
 mod worker;
 
 pub(crate) use worker::serve as serve_jq;
@@ -13,9 +10,9 @@ pub(crate) use worker::serve as serve_jq;
 use super::error::Error;
 use super::record::Record;
 use super::settings::Settings;
-use crate::env::spawn;
+use crate::jq::frame;
+use crate::jq::process::{Ended, Process};
 use crate::limits::connect as limits;
-use process::{Ended, Process};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -68,37 +65,43 @@ impl Transform {
         Self { program, record_bytes_max, process: None, suspects: 0 }
     }
 
+    fn start(&self) -> Result<Process, Error> {
+        let (program, record_bytes_max) = (self.program.clone(), self.record_bytes_max);
+        let setup = serde_json::to_vec(&worker::Setup { program, record_bytes_max });
+        let setup = setup.expect("invariant: a program is plain data");
+        Process::start("jq-worker", setup, limits::JQ_MS_MAX)
+            .map_err(|error| Error::Outage(format!("cannot start the jq process: {error}")))
+    }
+
     /// Takes records from the front of `input`, and returns all their results. It may take none,
     /// but repeated calls make progress.
     pub(super) async fn apply(
         &mut self,
         input: &mut VecDeque<Record>,
     ) -> Result<Vec<Record>, Error> {
-        let mut process = match self.process.take() {
+        let process = match self.process.take() {
             Some(process) => process,
-            None => Process::start(&self.program, self.record_bytes_max)?,
+            None => self.start()?,
         };
         let is_alone = self.suspects > 0;
         let (request, sent) = encode(input, if is_alone { 1 } else { limits::BATCH_RECORDS_MAX });
-        let exchange = move || process.exchange(&request).map(|response| (process, response));
-        let response = match spawn::blocking("connect-jq", exchange).await {
-            Some(Ok((process, response))) => {
+        let response = match process.exchange(&request).await {
+            Ok((process, response)) => {
                 self.process = Some(process);
                 response
             }
-            Some(Err(Ended::ByFilter(cause))) if is_alone => {
+            Err(Ended::ByFilter(cause)) if is_alone => {
                 self.suspects = 0;
                 let bad = input.pop_front().map(|bad| Record { fault: Some(cause.into()), ..bad });
                 return Ok(Vec::from_iter(bad));
             }
-            Some(Err(Ended::Otherwise(cause))) if is_alone => {
+            Err(Ended::Otherwise(cause)) if is_alone => {
                 return Err(Error::Outage(format!("the jq process ended: {cause}")));
             }
-            Some(Err(_)) => {
+            Err(_) => {
                 self.suspects = sent;
                 return Ok(Vec::new());
             }
-            None => return Err(Error::Fatal("the transform panicked; see the log".to_owned())),
         };
         self.suspects = self.suspects.saturating_sub(1);
         decode(frame::Fields::new(response), input)
@@ -127,13 +130,13 @@ fn decode(mut response: frame::Fields, input: &mut VecDeque<Record>) -> Option<V
     let mut output = Vec::new();
     while let Some(tag) = response.tag() {
         match tag {
-            frame::RESULT => {
+            worker::RESULT => {
                 let (key, value) = (response.field()?, response.field()?);
                 output.push(Record { key, value, ..input.front()?.clone() });
             }
-            frame::DONE => drop(input.pop_front()?),
-            frame::UNCHANGED => output.push(input.pop_front()?),
-            frame::FAILED => {
+            worker::DONE => drop(input.pop_front()?),
+            worker::UNCHANGED => output.push(input.pop_front()?),
+            worker::FAILED => {
                 let cause = String::from_utf8_lossy(&response.field()??).into();
                 output.push(Record { fault: Some(cause), ..input.pop_front()? });
             }

@@ -1,0 +1,128 @@
+//! Where `consume` puts records: through the filter, onto stdout.
+
+use super::ConsumeArgs;
+use super::printer::Printer;
+use crate::cli::failure::{Failure, warn};
+use crate::cli::progress::Progress;
+use crate::cli::text::counted;
+use crate::client::consumer::{Batch, ConsumerRecord};
+use crate::jq::Filter;
+use crate::limits;
+use crate::types::Offset;
+use bytes::Bytes;
+use std::io::{self, BufWriter, IsTerminal as _, Write as _};
+use std::sync::Arc;
+
+pub(super) struct Sink {
+    out: BufWriter<io::StdoutLock<'static>>,
+    printer: Printer,
+    null: &'static [u8],
+    filter: Option<Filter>,
+    progress: Progress,
+    /// Whether the records and the progress line share a terminal.
+    shares_terminal: bool,
+    /// Records that may still be printed.
+    left: u64,
+    /// The partition of the batch in progress.
+    place: Option<(Arc<str>, i32)>,
+    /// Its records before this offset are printed or filtered out.
+    done_to: Offset,
+}
+
+impl Sink {
+    pub(super) fn new(args: &ConsumeArgs, printer: Printer, filter: Option<Filter>) -> Self {
+        let is_terminal = io::stdout().is_terminal();
+        // Unfiltered records on a terminal are progress enough.
+        let shows_progress = !args.quiet && (!is_terminal || filter.is_some());
+        Self {
+            out: BufWriter::with_capacity(limits::CLI_WRITE_BUFFER_BYTES, io::stdout().lock()),
+            printer,
+            null: if args.null { b"NULL" } else { b"" },
+            filter,
+            progress: Progress::new(shows_progress),
+            shares_terminal: shows_progress && is_terminal,
+            left: args.count.unwrap_or(u64::MAX),
+            place: None,
+            done_to: Offset::ZERO,
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.left == 0
+    }
+
+    /// Where to resume after [`Self::print`] failed, was cancelled or reached the count.
+    pub(super) fn unfinished(&self) -> Option<(Arc<str>, i32, Offset)> {
+        self.place.clone().map(|(topic, partition)| (topic, partition, self.done_to))
+    }
+
+    /// Prints a batch, up to as many records as are left.
+    pub(super) async fn print(&mut self, batch: Batch) -> Result<(), Failure> {
+        (self.place, self.done_to) = (Some(batch.place()), batch.from());
+        for record in batch {
+            let record = match record {
+                Ok(record) => record,
+                Err(error) => return self.print_matches().await.and(Err(error.into())),
+            };
+            let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
+            self.progress.add(1, (length(&record.key) + length(&record.value)) as u64);
+            match &mut self.filter {
+                None => self.write(&record)?,
+                Some(filter) => {
+                    if filter.offer(record) {
+                        self.print_matches().await?;
+                    }
+                }
+            }
+            if self.is_full() {
+                return Ok(());
+            }
+        }
+        self.print_matches().await?;
+        if !self.is_full() {
+            self.place = None;
+        }
+        Ok(())
+    }
+
+    /// Prints the matches among the records that the filter holds.
+    async fn print_matches(&mut self) -> Result<(), Failure> {
+        while self.left > 0
+            && let Some(filter) = &mut self.filter
+            && let Some((record, is_match)) = filter.next().await?
+        {
+            if is_match {
+                self.write(&record)?;
+            }
+            self.done_to = record.offset.next();
+        }
+        if self.shares_terminal && !self.out.buffer().is_empty() {
+            self.progress.suspend(|| self.out.flush())?;
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, record: &ConsumerRecord) -> io::Result<()> {
+        self.printer.write(record, self.null, &mut self.out)?;
+        self.done_to = record.offset.next();
+        self.left -= 1;
+        Ok(())
+    }
+
+    pub(super) fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+
+    /// Ends the output, and reports the records that made the filter fail.
+    pub(super) fn finish(mut self) -> io::Result<()> {
+        self.progress.finish();
+        let written = self.printer.finish(&mut self.out).and_then(|()| self.out.flush());
+        // Bytes that could not be written are not tried again when the buffer is dropped.
+        let _ = self.out.into_parts();
+        if let Some((count, first)) = self.filter.as_ref().and_then(Filter::failures) {
+            let records = counted(count, "record");
+            warn(&format!("skipped {records} that made the filter fail; the first is {first}"));
+        }
+        written
+    }
+}

@@ -1,0 +1,152 @@
+//! Validates JSON (RFC 8259) and finds members in it, without allocating.
+//!
+//! The private functions take a position, and return the one after their token, or `None`.
+
+use crate::limits::jq::JSON_DEPTH_MAX;
+
+/// The text without surrounding whitespace, if it is one JSON value.
+pub(super) fn valid(text: &[u8]) -> Option<&[u8]> {
+    let start = space(text, 0);
+    let end = value(text, start, 0)?;
+    (space(text, end) == text.len()).then(|| &text[start..end])
+}
+
+/// The JSON of `.NAME`, which is `null` for a missing member. `None` if the text is not a JSON
+/// object, or has an escaped name that might be this one.
+pub(super) fn member<'a>(text: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
+    let (mut found, mut is_certain) = (&b"null"[..], true);
+    let end = object(text, space(text, 0), 0, |key, value| {
+        is_certain &= key.len() < name.len() || !key.contains(&b'\\');
+        if key == name {
+            found = value;
+        }
+    })?;
+    (is_certain && space(text, end) == text.len()).then_some(found)
+}
+
+#[inline]
+fn space(text: &[u8], mut at: usize) -> usize {
+    while let Some(b' ' | b'\n' | b'\r' | b'\t') = text.get(at) {
+        at += 1;
+    }
+    at
+}
+
+fn value(text: &[u8], at: usize, depth: usize) -> Option<usize> {
+    let word = |word: &[u8]| text[at..].starts_with(word).then_some(at + word.len());
+    match text.get(at)? {
+        b'"' => string(text, at),
+        b'{' => object(text, at, depth, |_, _| {}),
+        b'[' => items(text, at, depth, b']', |at| value(text, at, depth + 1)),
+        b't' => word(b"true"),
+        b'f' => word(b"false"),
+        b'n' => word(b"null"),
+        _ => number(text, at),
+    }
+}
+
+/// Passes each name, without its quotes, and its value to `each`.
+fn object<'a>(
+    text: &'a [u8],
+    at: usize,
+    depth: usize,
+    mut each: impl FnMut(&'a [u8], &'a [u8]),
+) -> Option<usize> {
+    expect(text, at, b'{')?;
+    items(text, at, depth, b'}', |at| {
+        let after_name = string(text, at)?;
+        let start = space(text, expect(text, space(text, after_name), b':')?);
+        let end = value(text, start, depth + 1)?;
+        each(&text[at + 1..after_name - 1], &text[start..end]);
+        Some(end)
+    })
+}
+
+/// The comma-separated items after the bracket at `open`.
+#[inline]
+fn items(
+    text: &[u8],
+    open: usize,
+    depth: usize,
+    close: u8,
+    mut item: impl FnMut(usize) -> Option<usize>,
+) -> Option<usize> {
+    if depth >= JSON_DEPTH_MAX {
+        return None;
+    }
+    let mut at = space(text, open + 1);
+    if let Some(end) = expect(text, at, close) {
+        return Some(end);
+    }
+    loop {
+        at = space(text, item(at)?);
+        match expect(text, at, b',') {
+            Some(next) => at = space(text, next),
+            None => return expect(text, at, close),
+        }
+    }
+}
+
+#[inline]
+fn expect(text: &[u8], at: usize, byte: u8) -> Option<usize> {
+    (*text.get(at)? == byte).then_some(at + 1)
+}
+
+#[inline]
+fn string(text: &[u8], at: usize) -> Option<usize> {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    let mut at = expect(text, at, b'"')?;
+    loop {
+        // Skips to the next quote, backslash or control character, eight bytes at a time.
+        while let Some(bytes) = text.get(at..)?.first_chunk() {
+            let word = u64::from_le_bytes(*bytes);
+            let below = |word: u64, limit: u64| word.wrapping_sub(ONES * limit) & !word;
+            let (quotes, backslashes) = (word ^ (ONES * 0x22), word ^ (ONES * 0x5c));
+            let found =
+                (below(quotes, 1) | below(backslashes, 1) | below(word, 0x20)) & (ONES << 7);
+            at += found.trailing_zeros() as usize / 8;
+            if found != 0 {
+                break;
+            }
+        }
+        at = match text.get(at)? {
+            b'"' => return Some(at + 1),
+            b'\\' => escape(text, at)?,
+            0..0x20 => return None,
+            _ => at + 1,
+        };
+    }
+}
+
+/// Surrogates must come in pairs, as jaq requires.
+fn escape(text: &[u8], at: usize) -> Option<usize> {
+    let unit = |at: usize| {
+        let digits = text.get(at..at + 6)?.strip_prefix(b"\\u")?;
+        digits.iter().try_fold(0, |sum, digit| Some(sum * 16 + char::from(*digit).to_digit(16)?))
+    };
+    if b"\"\\/bfnrt".contains(text.get(at + 1)?) {
+        return Some(at + 2);
+    }
+    match unit(at)? {
+        0xd800..0xdc00 => (0xdc00..0xe000).contains(&unit(at + 6)?).then_some(at + 12),
+        0xdc00..0xe000 => None,
+        _ => Some(at + 6),
+    }
+}
+
+#[inline]
+fn number(text: &[u8], at: usize) -> Option<usize> {
+    let digits = |at: usize| {
+        let count = text.get(at..)?.iter().take_while(|byte| byte.is_ascii_digit()).count();
+        (count > 0).then_some(at + count)
+    };
+    let mut at = expect(text, at, b'-').unwrap_or(at);
+    at = expect(text, at, b'0').or_else(|| digits(at))?;
+    if let Some(fraction) = expect(text, at, b'.') {
+        at = digits(fraction)?;
+    }
+    if let Some(b'e' | b'E') = text.get(at) {
+        at = digits(at + 1 + usize::from(matches!(text.get(at + 1), Some(b'+' | b'-'))))?;
+    }
+    Some(at)
+}

@@ -1,0 +1,20 @@
+//! Limits of the jq filters that select records.
+
+/// Bytes of a filter's source.
+pub(crate) const CODE_BYTES_MAX: usize = 16 * 1024;
+/// Milliseconds that a filter may run on one record.
+pub(crate) const RECORD_MS_MAX: u64 = 2_000;
+/// Memory of the process that runs it.
+pub(crate) const MEMORY_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// Bytes of the largest record that a filter sees. A larger one counts as failed.
+pub(crate) const RECORD_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Records that are read before the filter judges them.
+pub(crate) const CHUNK_RECORDS_MAX: usize = 4_096;
+/// Bytes after which a chunk ends.
+pub(crate) const CHUNK_BYTES: usize = 1024 * 1024;
+/// Nesting beyond which text does not count as JSON, as in jq.
+pub(crate) const JSON_DEPTH_MAX: usize = 256;
+/// Characters of a filter's error that are reported.
+pub(crate) const CAUSE_CHARS_MAX: usize = 200;
+/// Bytes read of the last output of a jq process that has ended.
+pub(crate) const STDERR_BYTES_MAX: u64 = 1_000;
