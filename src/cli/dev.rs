@@ -50,6 +50,7 @@ impl Drop for Throwaway {
 }
 
 pub(super) fn run(args: &DevArgs) -> Result<(), Failure> {
+    crate::jq::process::allow();
     let dir = std::env::temp_dir().join(format!("purlin-dev-{}", DirectoryId(rng::id_bytes())));
     RealDisk.create_dir_all(&dir)?;
     let dir = Throwaway(dir);
@@ -90,10 +91,13 @@ fn start(
         ..NodeFlags::default()
     };
     let wanted = Some(format!("127.0.0.1:{}", FIRST_PORT + number));
-    match node::start(node::load_config(mode, &flags(wanted))?) {
-        Err(node::Error::PortTaken { .. }) => {
-            Ok(node::start(node::load_config(mode, &flags(any()))?)?)
-        }
+    let config = |kafka: Option<String>| {
+        let mut config = node::load_config(mode, &flags(kafka))?;
+        config.broker.default_to_console_actions();
+        Ok::<_, Failure>(config)
+    };
+    match node::start(config(wanted)?) {
+        Err(node::Error::PortTaken { .. }) => Ok(node::start(config(any())?)?),
         result => Ok(result?),
     }
 }

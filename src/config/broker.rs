@@ -3,6 +3,8 @@
 use crate::limits;
 use std::collections::BTreeMap;
 
+const CONSOLE_ACTIONS: &str = "purlin.console.actions.enable";
+
 /// The broker settings that this node was given. What is not in here is at its default.
 ///
 /// Values were checked against their definitions when they were loaded; a value that does not
@@ -153,6 +155,17 @@ impl BrokerConfig {
     /// `purlin.console.remote.records.enable`: whether the console shows records to anyone.
     pub(crate) fn serves_remote_records(&self) -> bool {
         self.flag("purlin.console.remote.records.enable", false)
+    }
+
+    /// `purlin.console.actions.enable`: whether the console may change the cluster. By default it
+    /// may only for a caller that has logged in.
+    pub(crate) fn takes_console_actions(&self, has_login: bool) -> bool {
+        self.flag(CONSOLE_ACTIONS, has_login)
+    }
+
+    /// Turns the console's actions on, unless the setting is given.
+    pub(crate) fn default_to_console_actions(&mut self) {
+        self.given.entry(CONSOLE_ACTIONS.to_owned()).or_insert_with(|| "true".to_owned());
     }
 
     /// `purlin.scrub.bytes.per.second`: the read rate of the background scrub; 0 turns it off.

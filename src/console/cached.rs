@@ -13,6 +13,10 @@ impl<T> Default for Cached<T> {
 }
 
 impl<T> Cached<T> {
+    pub(super) async fn clear(&self) {
+        *self.0.lock().await = None;
+    }
+
     /// The value, from `load` unless it is younger than `age_ms`. Callers wait for a load in flight.
     pub(super) async fn get<E>(
         &self,

@@ -1,7 +1,8 @@
 //! Failed API requests: a status, a stable code, the cause and the next step.
 
 use crate::client;
-use crate::limits::console::REQUEST_MS_MAX;
+use crate::jq;
+use crate::limits::console::{REQUEST_MS_MAX, SEARCHES_MAX};
 use crate::protocol::ErrorCode;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -14,8 +15,18 @@ pub(super) enum Error {
     Forbidden(String),
     #[error("without a login, record contents are served only on loopback, and {0}")]
     RecordsHidden(&'static str),
+    #[error("actions are turned off on this node")]
+    ActionsDisabled,
+    #[error("this request may come from another site: {0}")]
+    CrossSite(&'static str),
     #[error("{0}")]
     NotFound(String),
+    #[error("{0}")]
+    Conflict(String),
+    #[error("this node already runs {SEARCHES_MAX} searches")]
+    Busy,
+    #[error("{0}; the change may still take effect")]
+    OutcomeUnknown(String),
     #[error("{0}")]
     Unavailable(String),
     #[error("the cluster did not respond within {} s", REQUEST_MS_MAX / 1000)]
@@ -43,6 +54,26 @@ impl Error {
                 "Open the console as localhost, for example through an SSH tunnel. Or secure the \
                  cluster, or start the node with --set purlin.console.remote.records.enable=true.",
             ),
+            Self::ActionsDisabled => (
+                StatusCode::FORBIDDEN,
+                "actions_disabled",
+                "Run the command instead, or start the node with \
+                 --set purlin.console.actions.enable=true.",
+            ),
+            Self::CrossSite(_) => {
+                (StatusCode::FORBIDDEN, "cross_site", "Open the console at the node's own address.")
+            }
+            Self::Conflict(_) => (StatusCode::CONFLICT, "conflict", "Nothing was changed."),
+            Self::Busy => (
+                StatusCode::TOO_MANY_REQUESTS,
+                "busy",
+                "Try again in a moment, or on another node.",
+            ),
+            Self::OutcomeUnknown(_) => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "outcome_unknown",
+                "Check whether it did before you repeat it.",
+            ),
             Self::NotFound(_) => {
                 (StatusCode::NOT_FOUND, "not_found", "Check the name; it may have been deleted.")
             }
@@ -67,6 +98,15 @@ impl IntoResponse for Error {
     fn into_response(self) -> Response {
         let body = serde_json::json!({ "error": self.to_json() }).to_string();
         (self.classify().0, super::api::json_response(body)).into_response()
+    }
+}
+
+impl From<jq::Error> for Error {
+    fn from(error: jq::Error) -> Self {
+        match error {
+            jq::Error::Invalid(_) => Self::BadRequest(error.to_string()),
+            jq::Error::Process(_) => Self::Unavailable(error.to_string()),
+        }
     }
 }
 

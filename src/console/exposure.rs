@@ -24,14 +24,19 @@ pub(super) fn why_not_local(peer: IpAddr, headers: &HeaderMap) -> Option<&'stati
     }
 }
 
-fn is_loopback_host(authority: &str) -> bool {
+/// A `Host` header without its port and brackets.
+pub(super) fn host_name(authority: &str) -> &str {
     let host = match authority.rsplit_once(':') {
         Some((host, port)) if port.parse::<u16>().is_ok() => host,
         _ => authority,
     };
-    let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    host.eq_ignore_ascii_case("localhost")
-        || address.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
+}
+
+fn is_loopback_host(authority: &str) -> bool {
+    let name = host_name(authority);
+    name.eq_ignore_ascii_case("localhost")
+        || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 #[cfg(test)]

@@ -7,7 +7,9 @@ use crate::config::ListenerScope;
 use crate::limits::console::NODE_WAIT_MS;
 use crate::metadata::Image;
 use crate::metadata::state::Endpoint;
-use crate::security::access::{Operation, Policy, Principal, Resource, ScramMechanism, Session};
+use crate::security::access::{
+    Operation, Policy, Principal, Resource, ResourceType, ScramMechanism, Session, audit,
+};
 use crate::security::login::Protocol;
 use crate::security::trust::{AdminCaller, AdminLogin};
 use std::net::IpAddr;
@@ -35,6 +37,28 @@ impl Permissions {
     /// For listings; a denial is not audited.
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.policy.allows(self.image.state().access(), &self.session, operation, resource)
+    }
+
+    pub(super) fn allows_any(&self, operation: Operation, kind: ResourceType) -> bool {
+        self.policy.allows_any(self.image.state().access(), &self.session, operation, kind)
+    }
+
+    /// The names of the allowed operations, among those that the console uses.
+    pub(super) fn operations(&self, resource: Resource<'_>) -> Vec<&'static str> {
+        use Operation::{
+            Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
+        };
+        let all = [Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs];
+        all.into_iter().filter(|one| self.allows(*one, resource)).map(Operation::name).collect()
+    }
+
+    pub(super) fn is_super_user(&self, principal: &Principal) -> bool {
+        self.policy.is_enabled() && !self.policy.restricts(principal)
+    }
+
+    /// Writes an action's line in the audit log.
+    pub(super) fn audit(&self, action: &str, subject: &str, outcome: &str) {
+        audit::attempted(&self.session, None, &format!("console {action}"), subject, outcome);
     }
 
     pub(super) fn see_topic(&self, name: &str) -> bool {

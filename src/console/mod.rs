@@ -1,21 +1,23 @@
-//! The read-only web console and its JSON API, served on the admin port.
+//! The web console and its JSON API, served on the admin port.
 //!
 //! Cluster data comes through the Kafka port, as a client with the caller's own login. The brokers
 //! therefore apply their ACLs, quotas and audit log. They see this node's address, so each result
 //! is checked again for the browser's address.
 //!
 //! Invariants:
-//! - No request changes the cluster. Looking up a coordinator can create its internal topic, so
-//!   only ids from a listing are looked up.
+//! - Only `api::actions` changes the cluster. Looking up a coordinator can create its internal
+//!   topic, so other requests look up only ids from a listing.
 //! - A node that does not respond leaves a marked gap; it does not fail the response.
-//! - API work runs on a thread of its own, and never delays Raft or clients.
+//! - API work runs on threads of its own, and never delays Raft or clients.
 
 mod api;
 mod assets;
 mod cached;
 mod error;
 mod exposure;
+mod fields;
 mod login;
+mod origin;
 mod params;
 mod session;
 mod survey;
@@ -46,6 +48,7 @@ pub(crate) trait Host: Send + Sync {
 }
 
 /// What the console uses of its node.
+#[derive(Clone)]
 pub(crate) struct Local {
     pub(crate) node: NodeId,
     pub(crate) image: Arc<Image>,
@@ -60,15 +63,12 @@ pub(crate) fn routes(host: impl Host + 'static, shutdown: Shutdown) -> Router {
     Router::new()
         .route("/", get(assets::serve))
         .route("/assets/{*name}", get(assets::serve))
-        .route("/api/{*path}", get(serve_api))
+        .route("/api/{*path}", get(serve_api).post(serve_api))
         .with_state(Arc::new(Worker::new(Arc::new(host), shutdown)))
 }
 
 async fn serve_api(State(worker): State<Arc<Worker>>, request: Request) -> Response {
-    let mut response = match worker.call(request.into_parts().0).await {
-        Ok(json) => api::json_response(json),
-        Err(error) => error.into_response(),
-    };
+    let mut response = worker.call(request).await.into_response();
     assets::protect(response.headers_mut(), "no-store");
     response
 }

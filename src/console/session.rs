@@ -30,6 +30,11 @@ impl Session {
         Ok(self.topics.get(METADATA_AGE_MS, self.admin.all_topics()).await?)
     }
 
+    /// After a change, so that the user sees it at once.
+    pub(super) async fn forget_topics(&self) {
+        self.topics.clear().await;
+    }
+
     pub(super) async fn facts(&self) -> Result<Arc<Facts>, Error> {
         Ok(self.facts.get(METADATA_AGE_MS, self.admin.health_facts()).await?)
     }

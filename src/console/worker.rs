@@ -5,8 +5,11 @@ use super::session::Sessions;
 use super::{Host, api};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
-use crate::limits::console::{RECORD_READS_MAX, REQUEST_MS_MAX, REQUESTS_MAX, SESSION_IDLE_MS};
-use axum::http::request::Parts;
+use crate::limits::console::{
+    RECORD_READS_MAX, REQUEST_MS_MAX, REQUESTS_MAX, SEARCHES_MAX, SESSION_IDLE_MS,
+};
+use axum::extract::Request;
+use axum::response::Response;
 use futures::{FutureExt as _, StreamExt as _};
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,11 +21,13 @@ pub(super) struct Console {
     pub(super) host: Arc<dyn Host>,
     pub(super) sessions: Sessions,
     pub(super) record_reads: Semaphore,
+    pub(super) searches: Arc<Semaphore>,
+    pub(super) shutdown: Shutdown,
 }
 
 struct Job {
-    head: Parts,
-    reply: oneshot::Sender<Result<String, Error>>,
+    request: Request,
+    reply: oneshot::Sender<Result<Response, Error>>,
 }
 
 pub(super) struct Worker {
@@ -36,16 +41,21 @@ impl Worker {
         Self { host, shutdown, jobs: Mutex::default() }
     }
 
-    /// The JSON body for a request. Dropping the future cancels the work.
-    pub(super) async fn call(&self, head: Parts) -> Result<String, Error> {
+    /// Dropping the future cancels the work.
+    pub(super) async fn call(&self, request: Request) -> Result<Response, Error> {
+        let late = if request.uri().path().starts_with("/api/v1/actions/") {
+            Error::OutcomeUnknown(Error::Timeout.to_string())
+        } else {
+            Error::Timeout
+        };
         let (reply, response) = oneshot::channel();
         let jobs = self.jobs();
         let call = async {
-            jobs.send(Job { head, reply }).await.map_err(|_| Error::Internal)?;
+            jobs.send(Job { request, reply }).await.map_err(|_| Error::Internal)?;
             response.await.unwrap_or(Err(Error::Internal))
         };
         let limit = Duration::from_millis(REQUEST_MS_MAX);
-        tokio::time::timeout(limit, call).await.unwrap_or(Err(Error::Timeout))
+        tokio::time::timeout(limit, call).await.unwrap_or(Err(late))
     }
 
     fn jobs(&self) -> mpsc::Sender<Job> {
@@ -70,8 +80,13 @@ impl Worker {
 }
 
 async fn serve(host: Arc<dyn Host>, mut jobs: mpsc::Receiver<Job>, mut shutdown: Shutdown) {
-    let record_reads = Semaphore::new(RECORD_READS_MAX);
-    let console = Console { host, sessions: Sessions::default(), record_reads };
+    let console = Console {
+        host,
+        sessions: Sessions::default(),
+        record_reads: Semaphore::new(RECORD_READS_MAX),
+        searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
+        shutdown: shutdown.clone(),
+    };
     let jobs = futures::stream::poll_fn(|context| jobs.poll_recv(context));
     let close_idle_sessions = async {
         let pause = Duration::from_millis(SESSION_IDLE_MS / 4);
@@ -85,9 +100,10 @@ async fn serve(host: Arc<dyn Host>, mut jobs: mpsc::Receiver<Job>, mut shutdown:
     }
 }
 
-async fn run(console: &Console, Job { head, mut reply }: Job) {
+async fn run(console: &Console, Job { request, mut reply }: Job) {
+    let (head, body) = request.into_parts();
     let outcome = tokio::select! {
-        outcome = AssertUnwindSafe(api::respond(console, &head)).catch_unwind() => outcome,
+        outcome = AssertUnwindSafe(api::respond(console, &head, body)).catch_unwind() => outcome,
         () = reply.closed() => return,
     };
     match outcome {

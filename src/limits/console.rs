@@ -47,6 +47,31 @@ pub(crate) const FETCH_PARTITION_BYTES: usize = 128 * 1024;
 /// Milliseconds that a record request may spend on one leader.
 pub(crate) const RECORD_READ_MS_MAX: u64 = 8_000;
 
+/// Bytes of the body of a POST request.
+pub(crate) const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Bytes of a name or a config value in it: what a string in a Kafka request can hold.
+pub(crate) const NAME_BYTES_MAX: usize = i16::MAX as usize;
+/// Milliseconds for which a produced record is retried.
+pub(crate) const DELIVERY_MS_MAX: u64 = 12_000;
+
+/// Searches that a node runs at once, each on its own thread.
+pub(crate) const SEARCHES_MAX: usize = 2;
+/// How much nicer than the node's other threads they are.
+pub(crate) const SEARCH_NICENESS: i32 = 10;
+/// Milliseconds after which a search ends. Its cursor lets the user continue.
+pub(crate) const SEARCH_MS_MAX: u64 = 60_000;
+/// Milliseconds for which a search waits for a partition, as during a failover.
+pub(crate) const SEARCH_STALL_MS_MAX: u64 = 20_000;
+/// Milliseconds between two reports of its progress.
+pub(crate) const SEARCH_PROGRESS_MS: u64 = 250;
+/// Lines that wait for a slow reader before the search does.
+pub(crate) const SEARCH_LINES_MAX: usize = 8;
+/// Bytes of one of its fetches.
+pub(crate) const SEARCH_FETCH_BYTES: usize = 4 * 1024 * 1024;
+/// Bytes of the text to find, which bound the work per byte searched.
+pub(crate) const SEARCH_TEXT_BYTES_MAX: usize = 256;
+
+const _: () = assert!(DELIVERY_MS_MAX < REQUEST_MS_MAX);
 // One record of every partition fits in a request's budget.
 const _: () = assert!(3 * FIELD_BYTES_DEFAULT * RECORD_PARTITIONS_MAX <= RECORD_BYTES_MAX);
 const _: () = assert!(3 * FIELD_BYTES_MAX <= RECORD_BYTES_MAX);

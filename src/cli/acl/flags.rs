@@ -155,7 +155,7 @@ impl AclFlags {
         let mut acls: Vec<Acl> = self.to_list()?.into_iter().filter_map(acl).collect();
         acls.sort();
         acls.dedup();
-        acls.iter().try_for_each(|acl| acl.check().and_then(|()| check_effect(acl)))?;
+        acls.iter().try_for_each(|acl| acl.check().and_then(|()| acl.check_effect()))?;
         Ok(acls)
     }
 
@@ -204,29 +204,5 @@ impl AclFlags {
             }
         }
         Ok(filters)
-    }
-}
-
-/// Rejects an ACL that Kafka's API would accept, but that decides no request.
-fn check_effect(acl: &Acl) -> Result<(), String> {
-    use Operation as O;
-    if acl.pattern_type == PatternType::Prefixed && acl.name.ends_with(WILDCARD) {
-        return Err("a prefix needs no *; for all names, use '*' without --prefix".to_owned());
-    }
-    let used: &[Operation] = match acl.resource_type {
-        ResourceType::Topic => &[O::Read, O::Write, O::Create, O::Delete, O::Alter],
-        ResourceType::Group => &[O::Read, O::Delete],
-        ResourceType::Cluster => {
-            &[O::Create, O::Delete, O::Alter, O::ClusterAction, O::IdempotentWrite]
-        }
-        _ => &[O::Write],
-    };
-    let has_configs = acl.resource_type != ResourceType::TransactionalId;
-    let is_used = used.contains(&acl.operation)
-        || matches!(acl.operation, O::All | O::Describe)
-        || (has_configs && matches!(acl.operation, O::DescribeConfigs | O::AlterConfigs));
-    match is_used {
-        true => Ok(()),
-        false => Err(format!("no request needs {} on a {}", acl.operation, acl.resource_type)),
     }
 }

@@ -1,6 +1,6 @@
 //! Consumer groups and their lag.
 
-use super::{Call, Error, to_json};
+use super::{Call, Error, to_json, topics};
 use crate::client::admin::{GroupListing, GroupMember, TopicPartition};
 use crate::client::cluster::Snapshot;
 use crate::console::session::Session;
@@ -10,6 +10,7 @@ use crate::protocol::Str;
 use crate::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchRequest};
 use crate::security::access::{Operation, Resource};
 use crate::types::NodeId;
+use futures::StreamExt as _;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -142,17 +143,55 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
         Some(progress) => progress,
         None => Progress::of(call, &session, &snapshot, &page.items, &[]).await,
     };
-    let members = join_all(page.items.iter().map(|one| member_count(&session, one))).await;
+    let members = join_all(page.items.iter().map(|one| member_count(&session, one, None))).await;
     let mut members = members.into_iter();
     let page = page.map(|one| progress.summary(&one, members.next().flatten()));
     to_json(&json!({ "groups": page, "missing_nodes": missing }))
 }
 
-async fn member_count(session: &Session, group: &GroupListing) -> Option<usize> {
+/// The groups that have offsets in a topic or members on it, with their lag in that topic alone.
+pub(super) async fn of_topic(call: &Call<'_>, topic: &str) -> Result<String, Error> {
+    let params = call.params(&["search", "skip", "limit"])?;
+    let (session, snapshot, _) = topics::find(call, topic).await?;
+    let (mut groups, missing) = listing(call, &session, &snapshot).await;
+    let matches = params.search();
+    groups.retain(|one| matches(&one.group));
+    if groups.len() > LAG_SORT_GROUPS_MAX {
+        let limit = format!("at most {LAG_SORT_GROUPS_MAX} groups can be checked for this topic");
+        return Err(Error::BadRequest(format!("{limit}; narrow them down with a search")));
+    }
+    let mut committed = committed(call, &session, &groups).await;
+    committed.values_mut().for_each(|offsets| offsets.retain(|(name, _), _| name == topic));
+    let places = committed.values().flat_map(BTreeMap::keys).map(|(_, number)| (topic, *number));
+    let bounds = survey::bounds(&session.cluster, &snapshot, places.collect()).await;
+    let progress = Progress { committed, bounds };
+    let counts: Vec<_> =
+        groups.iter().map(|one| member_count(&session, one, Some(topic))).collect();
+    let counts: Vec<_> = futures::stream::iter(counts).buffered(GROUPS_PER_REQUEST).collect().await;
+    let mut rows: Vec<(&GroupListing, Option<usize>)> = groups.iter().zip(counts).collect();
+    rows.retain(|(one, members)| {
+        members.is_some_and(|count| count > 0)
+            || progress.committed.get(&one.group).is_some_and(|offsets| !offsets.is_empty())
+    });
+    rows.sort_by_cached_key(|(one, _)| Reverse(progress.lag(&one.group)));
+    let page = params.page(rows)?.map(|(one, members)| progress.summary(one, members));
+    to_json(&json!({ "groups": page, "missing_nodes": missing }))
+}
+
+/// All members, or those that have partitions of `topic`.
+async fn member_count(
+    session: &Session,
+    group: &GroupListing,
+    topic: Option<&str>,
+) -> Option<usize> {
     if group.state.as_deref() == Some("Empty") {
         return Some(0);
     }
-    Some(survey::promptly(session.admin.describe_group(&group.group)).await?.members.len())
+    let members = survey::promptly(session.admin.describe_group(&group.group)).await?.members;
+    let counts = |member: &&GroupMember| {
+        topic.is_none_or(|topic| member.partitions.iter().any(|(name, _)| name == topic))
+    };
+    Some(members.iter().filter(counts).count())
 }
 
 pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {

@@ -1,5 +1,7 @@
 //! The resources under `/api/v1`. docs/using/CONSOLE.md describes their parameters and fields.
 
+mod access;
+mod actions;
 mod connectors;
 mod groups;
 mod health;
@@ -13,10 +15,12 @@ use super::login::{self, Permissions};
 use super::params::Params;
 use super::session::Session;
 use super::worker::Console;
-use super::{Local, exposure};
+use super::{Local, exposure, origin};
+use crate::security::access::{Operation, Resource, ResourceType};
 use crate::security::trust::AdminCaller;
+use axum::body::Body;
 use axum::http::request::Parts;
-use axum::http::{StatusCode, header};
+use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::json;
@@ -40,6 +44,11 @@ impl Call<'_> {
         Params::parse(&self.head.uri, known)
     }
 
+    /// Fails if a page of another site may have sent this request.
+    fn check_origin(&self) -> Result<(), Error> {
+        origin::why_foreign(&self.head.headers).map_or(Ok(()), |why| Err(Error::CrossSite(why)))
+    }
+
     /// Fails unless record contents may leave the node by this request.
     fn check_exposure(&self) -> Result<(), Error> {
         if self.caller.login.is_some() || self.local.config.serves_remote_records() {
@@ -50,27 +59,59 @@ impl Call<'_> {
     }
 }
 
-/// The JSON body for a request.
-pub(super) async fn respond(console: &Console, head: &Parts) -> Result<String, Error> {
+pub(super) async fn respond(
+    console: &Console,
+    head: &Parts,
+    body: Body,
+) -> Result<Response, Error> {
     let caller = head.extensions.get::<AdminCaller>().ok_or(Error::Internal)?;
     let local = console.host.local().map_err(|stage| Error::Unavailable(stage.to_owned()))?;
     let call = Call { console, caller, head, may: Permissions::of(&local, caller), local };
     // Topic names need no percent-encoding. Other names can be anything, and are parameters.
     let path = head.uri.path().strip_prefix("/api/v1/").unwrap_or_default();
-    match path.trim_end_matches('/').split('/').collect::<Vec<_>>()[..] {
-        ["info"] => info(&call),
-        ["health"] => health::show(&call).await,
-        ["nodes"] => nodes::list(&call).await,
-        ["replicas"] => nodes::replicas(&call).await,
-        ["topics"] => topics::list(&call).await,
-        ["topics", name] => topics::show(&call, name).await,
-        ["topics", name, "configs"] => topics::configs(&call, name).await,
-        ["topics", name, "records"] => records::read(&call, name).await,
-        ["groups"] => groups::list(&call).await,
-        ["group"] => groups::show(&call).await,
-        ["transactions"] => transactions::list(&call).await,
-        ["transactions", "hanging"] => transactions::hanging(&call).await,
-        ["connectors"] => connectors::list(&call).await,
+    let path: Vec<&str> = path.trim_end_matches('/').split('/').collect();
+    let is_post = head.method == Method::POST;
+    match path[..] {
+        ["actions", name] if is_post => {
+            call.check_origin()?;
+            actions::run(&call, name, body).await.map(json_response)
+        }
+        ["topics", name, "search"] if is_post => {
+            call.check_origin()?;
+            records::search::start(&call, name, body).await
+        }
+        ["actions", _] | ["topics", _, "search"] => Ok(only("POST")),
+        _ if is_post => Ok(only("GET,HEAD")),
+        _ => read(&call, &path).await.map(json_response),
+    }
+}
+
+fn only(methods: &'static str) -> Response {
+    (StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, methods)]).into_response()
+}
+
+/// The JSON body for a GET request.
+async fn read(call: &Call<'_>, path: &[&str]) -> Result<String, Error> {
+    match *path {
+        ["info"] => info(call),
+        ["permissions"] => access::permissions(call),
+        ["health"] => health::show(call).await,
+        ["nodes"] => nodes::list(call).await,
+        ["nodes", id, "configs"] => nodes::all_configs(call, id).await,
+        ["replicas"] => nodes::replicas(call).await,
+        ["topics"] => topics::list(call).await,
+        ["topics", name] => topics::show(call, name).await,
+        ["topics", name, "configs"] => topics::configs(call, name).await,
+        ["topics", name, "records"] => records::read(call, name).await,
+        ["topics", name, "groups"] => groups::of_topic(call, name).await,
+        ["groups"] => groups::list(call).await,
+        ["group"] => groups::show(call).await,
+        ["transactions"] => transactions::list(call).await,
+        ["transactions", "hanging"] => transactions::hanging(call).await,
+        ["connectors"] => connectors::list(call).await,
+        ["users"] => access::users(call).await,
+        ["acls"] => access::acls(call).await,
+        ["quotas"] => access::quotas(call).await,
         _ => Err(Error::NotFound("no such resource; docs/using/CONSOLE.md lists them".to_owned())),
     }
 }
@@ -78,6 +119,8 @@ pub(super) async fn respond(console: &Console, head: &Parts) -> Result<String, E
 fn info(call: &Call<'_>) -> Result<String, Error> {
     call.params(&[])?;
     let listener = login::listener(&call.local, call.caller.login.is_some());
+    let sees = |kind| call.may.allows_any(Operation::Describe, kind);
+    let connectors = Resource::topic(crate::connect::STATE_TOPIC);
     to_json(&json!({
         "node": call.local.node,
         "cluster": call.local.image.cluster_id().to_string(),
@@ -85,6 +128,17 @@ fn info(call: &Call<'_>) -> Result<String, Error> {
         "commit": crate::types::build::commit(),
         "bootstrap": listener.map(|endpoint| login::address(endpoint).to_string()),
         "user": call.caller.login.as_ref().map(|login| &login.user),
+        "nodes": call.local.image.brokers().map(|broker| broker.id).collect::<Vec<_>>(),
+        "actions_refused": actions::check_enabled(call).err().map(|error| error.to_json()),
+        "may": {
+            "cluster": call.may.operations(Resource::CLUSTER),
+            "see_topics": sees(ResourceType::Topic),
+            "see_groups": sees(ResourceType::Group),
+            "see_transactions": sees(ResourceType::TransactionalId),
+            "see_connectors": call.may.allows(Operation::Read, connectors),
+            "create_topics": call.may.allows(Operation::Create, Resource::CLUSTER)
+                || call.may.allows_any(Operation::Create, ResourceType::Topic),
+        },
     }))
 }
 

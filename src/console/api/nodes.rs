@@ -1,6 +1,6 @@
 //! Nodes, the metadata quorum, and where the replicas are.
 
-use super::{Call, Error, to_json};
+use super::{Call, Error, to_json, topics};
 use crate::client::admin::health::Facts;
 use crate::client::admin::{self, ClusterBroker, ConfigEntry, QuorumMember};
 use crate::client::cluster::{PartitionInfo, TopicInfo};
@@ -42,6 +42,18 @@ async fn configs(
     }
     let resource = admin::Resource::Broker(Some(id));
     survey::promptly(session.admin.describe_configs(&resource, false)).await.unwrap_or_default()
+}
+
+/// The brokers withhold the values of secrets.
+pub(super) async fn all_configs(call: &Call<'_>, id: &str) -> Result<String, Error> {
+    call.params(&[])?;
+    call.may.require(Operation::DescribeConfigs, Resource::CLUSTER, "describe broker configs")?;
+    let node =
+        call.local.image.brokers().map(|broker| broker.id).find(|node| node.to_string() == id);
+    let node = node.ok_or_else(|| Error::NotFound("there is no such node".to_owned()))?;
+    let resource = admin::Resource::Broker(Some(node));
+    let entries = call.session().await?.admin.describe_configs(&resource, true).await?;
+    topics::config_list(&entries)
 }
 
 fn node(facts: &Facts, disks: &Disks, broker: &ClusterBroker, configs: &[ConfigEntry]) -> Value {

@@ -5,6 +5,7 @@
 
 mod merge;
 mod read;
+pub(super) mod search;
 mod shown;
 
 use super::{Call, Error, to_json, topics};

@@ -163,12 +163,16 @@ pub(super) async fn configs(call: &Call<'_>, name: &str) -> Result<String, Error
         "describe this topic's configs",
     )?;
     let resource = admin::Resource::Topic(name.to_owned());
-    let entries = session.admin.describe_configs(&resource, true).await?;
+    config_list(&session.admin.describe_configs(&resource, true).await?)
+}
+
+pub(super) fn config_list(entries: &[admin::ConfigEntry]) -> Result<String, Error> {
     let configs = entries.iter().map(|entry| {
         json!({
             "name": entry.name,
             "value": entry.value,
             "source": entry.source,
+            "read_only": entry.read_only,
             "documentation": entry.documentation,
         })
     });

@@ -5,6 +5,8 @@ import { withQuery } from './format.js'
 
 /** Longer than the server's own limit, which gives the better message. */
 const TIMEOUT_MS = 25000
+/** The server's limit. */
+const BODY_BYTES_MAX = 2 * 1024 * 1024
 
 export class ApiError extends Error {
   /** @param {{ code: string, message: string, next: string }} error */
@@ -15,6 +17,42 @@ export class ApiError extends Error {
   }
 }
 
+const unreachable = () => new ApiError({
+  code: 'unreachable', message: 'this node does not respond', next: 'Every node serves the console; try the admin port of another.',
+})
+
+/**
+ * Waits for a step of a request, and explains its failure.
+ * @template T
+ * @param {Promise<T>} step
+ * @param {AbortSignal} [signal]
+ */
+async function reached(step, signal) {
+  const result = await step.catch(() => {
+    signal?.throwIfAborted()
+    throw unreachable()
+  })
+  signal?.throwIfAborted()
+  return result
+}
+
+/**
+ * The response to a request that succeeded.
+ * @param {string} path
+ * @param {RequestInit} options
+ * @param {AbortSignal} [signal]
+ */
+async function request(path, options, signal) {
+  // Relative to the page, for proxies that add a prefix; without any login in its address.
+  const response = await reached(fetch(new URL(`api/v1/${path}`, location.origin + location.pathname), options), signal)
+  if (response.ok) return response
+  const text = await reached(response.text(), signal)
+  if (response.headers.get('content-type') === 'application/json') throw new ApiError(JSON.parse(text).error)
+  // Repeating a rejected login would get this address throttled.
+  const [code, next] = response.status === 401 ? ['forbidden', 'Reload the page to log in again.'] : ['http', options.method ? '' : 'The page keeps trying.']
+  throw new ApiError({ code, message: `HTTP ${response.status}: ${text.trim().slice(0, 200)}`, next })
+}
+
 /**
  * @template T
  * @param {string} path
@@ -23,22 +61,54 @@ export class ApiError extends Error {
  * @returns {Promise<T>}
  */
 export async function get(path, query, signal) {
-  // Relative to the page, for proxies that add a prefix; without any login in its address.
-  const url = new URL(withQuery(`api/v1/${path}`, query), location.origin + location.pathname)
   const signals = [AbortSignal.timeout(TIMEOUT_MS), ...(signal ? [signal] : [])]
-  let response, text
+  const response = await request(withQuery(path, query), { signal: AbortSignal.any(signals) }, signal)
+  return reached(response.json(), signal)
+}
+
+/** @param {object} fields */
+function post(fields) {
+  const body = new Blob([JSON.stringify(fields)], { type: 'application/json' })
+  if (body.size <= BODY_BYTES_MAX) return { method: 'POST', body }
+  throw new ApiError({ code: 'too_large', message: 'the request exceeds 2 MiB', next: 'Use the command line.' })
+}
+
+/**
+ * Runs an action.
+ * @template T
+ * @param {string} name
+ * @param {object} fields
+ * @returns {Promise<T>}
+ */
+export async function act(name, fields) {
   try {
-    response = await fetch(url, { signal: AbortSignal.any(signals) })
-    text = await response.text()
-  } catch {
-    signal?.throwIfAborted()
-    const next = 'Every node serves the console; try the admin port of another.'
-    throw new ApiError({ code: 'unreachable', message: 'this node does not respond', next })
+    const response = await request(`actions/${name}`, { ...post(fields), signal: AbortSignal.timeout(TIMEOUT_MS) })
+    return await reached(response.json())
+  } catch (error) {
+    if (error instanceof ApiError && error.code === 'unreachable') error.next = 'Check whether the change took effect before you repeat it.'
+    throw error
   }
-  signal?.throwIfAborted()
-  if (response.ok) return JSON.parse(text)
-  if (response.headers.get('content-type') === 'application/json') throw new ApiError(JSON.parse(text).error)
-  // Repeating a rejected login would get this address throttled.
-  const [code, next] = response.status === 401 ? ['forbidden', 'Reload the page to log in again.'] : ['http', 'The page keeps trying.']
-  throw new ApiError({ code, message: `HTTP ${response.status}: ${text.trim().slice(0, 200)}`, next })
+}
+
+/**
+ * The lines of JSON in a response, as they arrive.
+ * @param {string} path
+ * @param {object} fields
+ * @param {AbortSignal} signal
+ * @returns {AsyncGenerator<unknown>}
+ */
+export async function* stream(path, fields, signal) {
+  const { body } = await request(path, { ...post(fields), signal }, signal)
+  const reader = body?.pipeThrough(new TextDecoderStream()).getReader()
+  let rest = ''
+  while (reader) {
+    const { done, value } = await reached(reader.read(), signal)
+    if (done) return
+    const lines = (rest + value).split('\n')
+    rest = lines.pop() ?? ''
+    for (const line of lines) {
+      signal.throwIfAborted()
+      yield JSON.parse(line)
+    }
+  }
 }

@@ -2,25 +2,39 @@
 
 /** @import { Health, Info, Maybe, Page, View } from './types' */
 import { ApiError, get } from './api.js'
+import { caller, mayOnCluster, shellLine } from './caller.js'
 import { h, icon, update } from './dom.js'
-import { printable, quoted, sentence, withQuery } from './format.js'
+import { printable, sentence, withQuery } from './format.js'
+import { aclsPage, quotasPage, usersPage } from './pages/access.js'
+import { brokerConfigsPage, topicConfigsPage } from './pages/configs.js'
 import { connectorsPage } from './pages/connectors.js'
-import { groupPage, groupsPage } from './pages/groups.js'
+import { consumersPage, groupPage, groupsPage } from './pages/groups.js'
 import { nodesPage } from './pages/nodes.js'
 import { overviewPage } from './pages/overview.js'
 import { recordsPage } from './pages/records.js'
 import { replicasPage } from './pages/replicas.js'
-import { configsPage, topicPage, topicsPage } from './pages/topics.js'
+import { searchPage } from './pages/search.js'
+import { topicPage, topicsPage } from './pages/topics.js'
 import { transactionsPage } from './pages/transactions.js'
 import { commandLine, empty, name, notice, status, toneOf } from './widgets.js'
 
 const PAUSE_MS = 2000
 const HEALTH_PAUSE_MS = 5000
 
-const SECTIONS = /** @type {const} */ ([
-  ['overview', 'Overview'], ['nodes', 'Nodes'], ['replicas', 'Replica map'], ['topics', 'Topics'],
-  ['groups', 'Consumer groups'], ['transactions', 'Transactions'], ['connectors', 'Connectors'],
-])
+/** Each with a test of whether the caller can see anything there. @type {[Parameters<typeof icon>[0], string, (may: Info['may']) => boolean][]} */
+const SECTIONS = [
+  ['overview', 'Overview', () => mayOnCluster('Describe')],
+  ['nodes', 'Nodes', () => mayOnCluster('Describe')],
+  ['replicas', 'Replica map', () => mayOnCluster('Describe')],
+  ['topics', 'Topics', (may) => may.see_topics || may.create_topics],
+  ['groups', 'Consumer groups', (may) => may.see_groups],
+  ['transactions', 'Transactions', (may) => may.see_transactions],
+  ['connectors', 'Connectors', (may) => may.see_connectors],
+  ['users', 'Users', () => mayOnCluster('Describe')],
+  ['acls', 'ACLs', () => mayOnCluster('Describe')],
+  ['quotas', 'Quotas', () => mayOnCluster('DescribeConfigs')],
+  ['configs', 'Broker configs', () => mayOnCluster('DescribeConfigs')],
+]
 
 /** @type {[RegExp, string, (view: View, topic: string) => Page][]} */
 const ROUTES = [
@@ -30,24 +44,34 @@ const ROUTES = [
   [/^topics$/, 'topics', topicsPage],
   [/^topics\/([\w.-]+)$/, 'topics', topicPage],
   [/^topics\/([\w.-]+)\/records$/, 'topics', recordsPage],
-  [/^topics\/([\w.-]+)\/configs$/, 'topics', configsPage],
+  [/^topics\/([\w.-]+)\/configs$/, 'topics', topicConfigsPage],
+  [/^topics\/([\w.-]+)\/search$/, 'topics', searchPage],
+  [/^topics\/([\w.-]+)\/consumers$/, 'topics', consumersPage],
   [/^groups$/, 'groups', groupsPage],
   [/^group$/, 'groups', groupPage],
   [/^transactions$/, 'transactions', transactionsPage],
   [/^connectors$/, 'connectors', connectorsPage],
+  [/^users$/, 'users', usersPage],
+  [/^acls$/, 'acls', aclsPage],
+  [/^quotas$/, 'quotas', quotasPage],
+  [/^configs$/, 'configs', brokerConfigsPage],
 ]
 
 const [nav, about, main] = ['nav', 'about', 'page'].map((id) => /** @type {HTMLElement} */ (document.getElementById(id)))
 const banner = h('div')
-/** @type {Maybe<Info>} */
-let info = null
 /** @type {Maybe<Health>} */
 let health = null
 let section = ''
 let opened = new AbortController()
 
+const visibleSections = () => SECTIONS.filter(([, , isVisible]) => caller.info && isVisible(caller.info.may))
+
+/** The first section in which the caller can see anything. */
+const home = () => visibleSections()[0]?.[0] ?? 'topics'
+
 function showFrame() {
-  update(nav, SECTIONS.map(([id, title]) =>
+  const { info } = caller
+  update(nav, visibleSections().map(([id, title]) =>
     h('a', { href: `#/${id}`, 'aria-current': id === section && 'page' }, icon(id), h('span', {}, title))))
   const facts = info && [['Node', String(info.node)], ['Cluster', info.cluster], ['Version', info.version], ['Commit', info.commit], ['User', info.user]]
   update(about,
@@ -69,13 +93,19 @@ function showHealth(latest) {
 /** The overview reports the health that it loads; on other pages the frame asks. */
 async function watchHealth() {
   let isAllowed = true
-  if (!document.hidden && section !== 'overview') {
+  if (!document.hidden && section !== 'overview' && mayOnCluster('Describe')) {
     showHealth(await get('health').catch((error) => {
       isAllowed = error.code !== 'forbidden'
       return null
     }))
   }
   if (isAllowed) setTimeout(watchHealth, HEALTH_PAUSE_MS)
+}
+
+/** On a narrow screen, the sections scroll sideways. */
+function revealSection() {
+  const current = nav.querySelector('[aria-current]')
+  if (current instanceof HTMLElement) nav.scrollLeft = current.offsetLeft - (nav.clientWidth - current.offsetWidth) / 2
 }
 
 function switchTheme() {
@@ -85,21 +115,11 @@ function switchTheme() {
   localStorage.setItem('theme', dataset.theme)
 }
 
-/** @param {Page} page */
-function commandOf(page) {
-  const [words, operands = [], own = []] = page.command()
-  const login = info?.user ? ['--command-config', 'client.properties'] : []
-  const options = [...own, ...(info?.bootstrap ? ['-b', info.bootstrap] : []), ...login]
-  const looksLikeOption = operands.some((operand) => operand.startsWith('-'))
-  const rest = looksLikeOption ? [...options, '--', ...operands] : [...operands, ...options]
-  return ['purlin', ...words, ...rest].map(quoted).join(' ')
-}
-
 /** @type {() => Page} */
 const unknownPage = () => ({
   title: 'Page not found',
   command: () => [['cluster', 'health']],
-  body: empty('There is no page at this address', h('a', { href: '#/overview' }, 'Go to the overview')),
+  body: empty('There is no page at this address', h('a', { href: '#/' }, 'Go to the start page')),
   load: async () => {},
   pause: () => null,
 })
@@ -112,6 +132,7 @@ function open() {
   let loading = new AbortController()
   let timer = 0
   let hasData = false
+  let hasActions = false
 
   /** @type {View} */
   const view = {
@@ -125,12 +146,17 @@ function open() {
       history.replaceState(null, '', address)
       load()
     },
+    reload() {
+      if (closed.aborted) return
+      page.forget?.()
+      load()
+    },
   }
   const page = route ? route[2](view, route[0].exec(path)?.[1] ?? '') : unknownPage()
-  const [command, problem] = [h('div', { class: 'equivalent' }), h('div', { role: 'alert' })]
+  const [command, problem, actions] = [h('div', { class: 'equivalent' }), h('div', { role: 'alert' }), h('div', { class: 'tools actions' })]
   const content = h('div', { class: 'content' }, page.body)
   const parent = page.parent && [h('a', { href: page.parent.href }, page.parent.title), h('span', { class: 'muted' }, '/')]
-  main.replaceChildren(h('header', {}, h('h1', {}, parent, name(page.title)), command), banner, problem, content)
+  main.replaceChildren(h('header', {}, h('h1', {}, parent, name(page.title)), command, actions), banner, problem, content)
   main.dataset.state = 'loading'
   document.title = `${printable(page.title)} · Purlin`
   section = route?.[1] ?? ''
@@ -156,15 +182,23 @@ function open() {
     /** @type {Maybe<number>} */
     let pause = PAUSE_MS
     try {
-      if (!info) {
-        info = await view.get('info')
+      if (caller.info) update(command, commandLine(shellLine(page.command())))
+      if (!hasActions) {
+        // Rights are read again for each page, since an administrator may have changed them.
+        const isFirst = !caller.info
+        caller.info = await view.get('info')
+        if (isFirst) watchHealth()
+        if (path === '' && home() !== 'overview') return location.replace(`#/${home()}`)
         showFrame()
+        revealSection()
+        update(actions, await page.actions?.())
+        update(command, commandLine(shellLine(page.command())))
+        hasActions = true
       }
-      update(command, commandLine(commandOf(page)))
       if (!document.hidden || !hasData) await page.load()
       hasData = true
       main.dataset.state = 'ready'
-      update(command, commandLine(commandOf(page)))
+      update(command, commandLine(shellLine(page.command())))
       update(problem)
       if (page.pause) pause = page.pause()
     } catch (error) {
@@ -181,4 +215,3 @@ const theme = localStorage.getItem('theme')
 if (theme) document.documentElement.dataset.theme = theme
 addEventListener('hashchange', open)
 open()
-watchHealth()

@@ -6,7 +6,13 @@ export type Query = Record<string, string | number | boolean | null | undefined>
 export type Tone = 'good' | 'warn' | 'bad' | 'info' | 'plain'
 
 export interface Paged<T> { total: number; skip: number; limit: number; items: T[] }
-export interface Info { node: number; cluster: string; version: string; commit: Maybe<string>; bootstrap: Maybe<string>; user: Maybe<string> }
+export interface Failure { code: string; message: string; next: string }
+export interface Info {
+  node: number; cluster: string; version: string; commit: Maybe<string>; bootstrap: Maybe<string>; user: Maybe<string>
+  nodes: number[]; actions_refused: Maybe<Failure>
+  may: { cluster: string[]; see_topics: boolean; see_groups: boolean; see_transactions: boolean; see_connectors: boolean; create_topics: boolean }
+}
+export interface Rights { operations: string[] }
 
 export interface Reason {
   code: string; severity: 'warning' | 'degraded' | 'impaired'; node: Maybe<number>
@@ -44,7 +50,7 @@ export interface Partition {
   offline: number[]; start_offset: Maybe<number>; end_offset: Maybe<number>; bytes: Maybe<number>
 }
 export interface TopicDetail { topic: Topic; partitions: Paged<Partition> }
-export interface Config { name: string; value: Maybe<string>; source: string; documentation: Maybe<string> }
+export interface Config { name: string; value: Maybe<string>; source: string; read_only: boolean; documentation: Maybe<string> }
 
 export interface Field { data: string; encoding: 'utf8' | 'base64'; bytes: number; truncated: boolean }
 export interface TopicRecord {
@@ -57,6 +63,22 @@ export interface Records {
   failed: { partition: number; error: string }[]
 }
 
+export interface SearchProgress {
+  searched: number; total: number; matched: number; failed: number; first_failure: Maybe<string>
+  unavailable: number[]; read_only: boolean; after: Maybe<string>
+}
+export interface SearchLine { record?: TopicRecord; progress?: SearchProgress; end?: string; error?: Maybe<Failure> }
+
+export interface User { name: string; mechanisms: string[]; super_user: boolean; acls: number }
+export interface Acl {
+  permission: string; principal: string; operation: string; resource_type: string; pattern_type: string; name: string; host: string
+}
+export interface Quota { entity: Record<string, Maybe<string>>; quota: string; value: number }
+
+export interface OffsetPreview {
+  members: number
+  offsets: { topic: string; partition: number; committed: Maybe<number>; offset: number; lag: Maybe<number> }[]
+}
 export interface Group {
   id: string; type: Maybe<string>; state: Maybe<string>; coordinator: number; members: Maybe<number>
   topics: string[]; lag: Maybe<number>
@@ -92,17 +114,43 @@ export interface View {
   set(changes: Query): void
   /** Fetches a resource, unless the page is left or reloaded meanwhile. */
   get<T>(path: string, query?: Query): Promise<T>
+  /** Loads the page afresh, after a change. */
+  reload(): void
   /** Aborted when the page is left. */
   closed: AbortSignal
+}
+
+/** The subcommand, its operands, its options, and the lines of its input. */
+export type Command = string[][]
+
+/** What a dialog does. */
+export interface Action {
+  title: Child
+  /** Of the button that runs it. */
+  label: string
+  /** Of the button that leads to `review`, if it differs. */
+  reviewLabel?: string
+  /** Whether the dialog itself is the question before something is destroyed. */
+  isDestructive?: boolean
+  fields: Child
+  /** Called after each input, so it may also update the fields. */
+  command(): Command
+  /** A question to confirm first, if these inputs need one. */
+  review?(): Promise<Child>
+  /** May return something to show before the dialog closes. */
+  run(): Promise<Child | void>
 }
 
 export interface Page {
   title: string
   parent?: { title: string; href: string }
-  /** The subcommand, its operands and its options. */
-  command(): string[][]
+  command(): Command
+  /** The buttons beside the title. Called before the first load. */
+  actions?(): Promise<Child>
   body: Child
   load(): Promise<void>
+  /** Drops what `load` would otherwise keep. */
+  forget?(): void
   /** Milliseconds until the next load; null for none. Default: 2,000. */
   pause?(): Maybe<number>
 }

@@ -1,5 +1,6 @@
 //! TLS on the admin port of a secure node.
 
+use crate::limits::console::BODY_BYTES_MAX;
 use crate::limits::trust::{ADMIN_HANDSHAKE_MS_MAX, ADMIN_REQUEST_BYTES_MAX, ADMIN_SILENCE_MS_MAX};
 use crate::metrics;
 use crate::security::tls::{self, Stream};
@@ -39,6 +40,32 @@ impl ResolvesServerCert for Certificate {
     }
 }
 
+/// Counts the bytes of one request. Only a POST has a body, which the server reads after the login.
+#[derive(Default)]
+struct Allowance {
+    taken: usize,
+    /// The first and the latest four bytes of the head.
+    first: u32,
+    latest: u32,
+    has_body: bool,
+}
+
+impl Allowance {
+    /// Returns whether the request is still within its limit.
+    fn take(&mut self, bytes: &[u8]) -> bool {
+        for (at, byte) in (self.taken..).zip(bytes) {
+            if self.latest.to_be_bytes() == *b"\r\n\r\n" {
+                self.has_body = self.first.to_be_bytes() == *b"POST";
+                break;
+            }
+            self.latest = (self.latest << 8) | u32::from(*byte);
+            self.first = if at < 4 { self.latest } else { self.first };
+        }
+        self.taken += bytes.len();
+        self.taken <= ADMIN_REQUEST_BYTES_MAX + if self.has_body { BODY_BYTES_MAX } else { 0 }
+    }
+}
+
 impl Guard {
     pub(in crate::node) fn new(
         trust: Arc<OnceLock<Arc<Trust>>>,
@@ -58,22 +85,25 @@ impl Guard {
         let shaking = timeout(Duration::from_millis(ADMIN_HANDSHAKE_MS_MAX), self.shake(socket));
         let Some(mut client) = shaking.await? else { return Ok(()) };
         let (mut request, mut response) = (vec![0; 4096], vec![0; 16 * 1024]);
+        let mut allowance = Allowance::default();
         loop {
             let responding = async {
-                let mut allowance = ADMIN_REQUEST_BYTES_MAX;
                 let count = loop {
                     tokio::select! {
                         count = server.read(&mut response) => break count?,
                         count = client.read(&mut request) => {
                             let count = count?;
-                            if count == 0 || count > allowance {
+                            if count == 0 || !allowance.take(&request[..count]) {
                                 break 0;
                             }
-                            allowance -= count;
                             server.write_all(&request[..count]).await?;
                         }
                     }
                 };
+                // After "100 Continue", the body of the same request follows.
+                if !response[..count].starts_with(b"HTTP/1.1 100") {
+                    allowance = Allowance::default();
+                }
                 match count {
                     0 => client.shutdown().await?,
                     _ => client.write_all(&response[..count]).await?,

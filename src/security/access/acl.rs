@@ -181,6 +181,32 @@ impl Acl {
         }
     }
 
+    /// Rejects an ACL that Kafka's API would accept, but that decides no request.
+    pub(crate) fn check_effect(&self) -> Result<(), String> {
+        use Operation as O;
+        if self.pattern_type == PatternType::Prefixed && self.name.ends_with(WILDCARD) {
+            return Err("a prefix needs no *; for all names, use '*' without --prefix".to_owned());
+        }
+        let used: &[Operation] = match self.resource_type {
+            ResourceType::Topic => &[O::Read, O::Write, O::Create, O::Delete, O::Alter],
+            ResourceType::Group => &[O::Read, O::Delete],
+            ResourceType::Cluster => {
+                &[O::Create, O::Delete, O::Alter, O::ClusterAction, O::IdempotentWrite]
+            }
+            _ => &[O::Write],
+        };
+        let has_configs = self.resource_type != ResourceType::TransactionalId;
+        let is_used = used.contains(&self.operation)
+            || matches!(self.operation, O::All | O::Describe)
+            || (has_configs && matches!(self.operation, O::DescribeConfigs | O::AlterConfigs));
+        match is_used {
+            true => Ok(()),
+            false => {
+                Err(format!("no request needs {} on a {}", self.operation, self.resource_type))
+            }
+        }
+    }
+
     /// Whether the pattern selects a resource of this name.
     pub(super) fn selects(&self, name: &str) -> bool {
         match self.pattern_type {

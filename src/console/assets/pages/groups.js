@@ -1,10 +1,13 @@
 // Consumer groups and their lag.
 
-/** @import { Group, GroupDetail, Maybe, Page, Paged, View } from '../types' */
+/** @import { Group, GroupDetail, Maybe, Page, Paged, Rights, View } from '../types' */
+import { resetOffsets } from '../actions/offsets.js'
 import { Chart } from '../chart.js'
+import { actionButton } from '../dialog.js'
 import { h, update } from '../dom.js'
 import { UNKNOWN, count, counted, short, withQuery } from '../format.js'
 import { card, empty, groupLink, meter, missingNodes, muted, name, pagedTable, passed, searchBox, some, stat, status, table, topicLink } from '../widgets.js'
+import { topicFrame } from './topics.js'
 
 /** Members shown of one group. */
 const MEMBERS_MAX = 500
@@ -39,11 +42,40 @@ export function groupsPage(view) {
       update(list, pagedTable(view, groups, [
         { title: 'Group', sort: 'name', cell: (group) => groupLink(group.id) },
         { title: 'State', cell: (group) => status(group.state) },
-        { title: 'Topics', cell: (group) => some(group.topics.map(topicLink)) },
-        { title: 'Members', class: 'number', cell: (group) => count(group.members) },
-        { title: 'Coordinator', class: 'number', cell: (group) => `Node ${group.coordinator}` },
+        { title: 'Topics', class: 'minor', cell: (group) => some(group.topics.map(topicLink)) },
+        { title: 'Members', class: 'number minor', cell: (group) => count(group.members) },
+        { title: 'Coordinator', class: 'number minor', cell: (group) => `Node ${group.coordinator}` },
         { title: 'Lag', sort: 'lag', class: 'number', cell: lagCell(groups.items) },
       ], none))
+    },
+  }
+}
+
+/**
+ * The groups that read a topic.
+ * @param {View} view
+ * @param {string} topic
+ * @returns {Page}
+ */
+export function consumersPage(view, topic) {
+  const { heading, tabs } = topicFrame(view, topic, 'Consumers')
+  const [gaps, list] = [h('div'), h('div')]
+  return {
+    ...heading,
+    command: () => [['group', 'list']],
+    body: [tabs, gaps, card(null, searchBox(view, 'Search groups'), list)],
+    // This reads the offsets of every group.
+    pause: () => 5000,
+    async load() {
+      /** @type {{ groups: Paged<Group>, missing_nodes: number[] }} */
+      const { groups, missing_nodes: missing } = await view.get(`topics/${topic}/groups`, passed(view, 'search', 'skip'))
+      update(gaps, missingNodes(missing, 'groups'))
+      update(list, pagedTable(view, groups, [
+        { title: 'Group', cell: (group) => groupLink(group.id) },
+        { title: 'State', cell: (group) => status(group.state) },
+        { title: 'Members on this topic', class: 'number minor', cell: (group) => count(group.members) },
+        { title: 'Lag', class: 'number', cell: lagCell(groups.items) },
+      ], empty('No group reads this topic', 'Consumers without a group are not listed.')))
     },
   }
 }
@@ -53,8 +85,8 @@ function memberCard(members) {
   const note = members.length > MEMBERS_MAX && muted(`The first ${MEMBERS_MAX} of ${count(members.length)}`)
   return card('Members', note, members.length === 0 ? empty('No consumer is connected') : table(members.slice(0, MEMBERS_MAX), [
     { title: 'Member', cell: (member) => [h('span', { class: 'mono' }, name(member.id)), member.instance_id && h('small', {}, 'Instance ', name(member.instance_id))] },
-    { title: 'Client', cell: (member) => name(member.client_id) },
-    { title: 'Host', cell: (member) => h('span', { class: 'mono' }, name(member.host)) },
+    { title: 'Client', class: 'minor', cell: (member) => name(member.client_id) },
+    { title: 'Host', class: 'minor', cell: (member) => h('span', { class: 'mono' }, name(member.host)) },
     { title: 'Partitions', class: 'number', cell: (member) => count(member.partitions) },
   ]))
 }
@@ -67,14 +99,22 @@ export function groupPage(view) {
   const id = view.query.get('id') ?? ''
   const [stats, lists] = [h('div', { class: 'stats' }), h('div', { class: 'stack' })]
   const chart = new Chart('Lag', short, view.closed)
+  /** @type {string[]} */
+  let topics = []
   return {
     title: id,
     parent: { title: 'Consumer groups', href: '#/groups' },
     command: () => [['group', 'describe'], [id]],
+    async actions() {
+      /** @type {Rights} */
+      const { operations } = await view.get('permissions', { group: id })
+      return actionButton(view, 'Reset offsets', operations.includes('Read') ? null : 'Read on the group and its topics', () => resetOffsets(id, topics))
+    },
     body: [h('div', { class: 'split' }, stats, chart.element), lists],
     async load() {
       /** @type {GroupDetail} */
       const { group, assignor, members, partitions } = await view.get('group', passed(view, 'id', 'sort', 'skip'))
+      topics = group.topics
       chart.append(group.lag)
       update(stats,
         stat('State', group.state ?? UNKNOWN, `${group.type ?? 'classic'} protocol`),
@@ -87,11 +127,11 @@ export function groupPage(view) {
       update(lists, card('Partitions', null, pagedTable(view, partitions, [
         { title: 'Topic', sort: 'partition', cell: (row) => topicLink(row.topic) },
         { title: 'Partition', class: 'number', cell: (row) => row.partition },
-        { title: 'Member', cell: (row) => (row.member === null ? muted('None') : h('span', { class: 'mono' }, name(row.member))) },
+        { title: 'Member', class: 'minor', cell: (row) => (row.member === null ? muted('None') : h('span', { class: 'mono' }, name(row.member))) },
         { title: 'Committed', class: 'number', cell: (row) => count(row.committed) },
-        { title: 'End offset', class: 'number', cell: (row) => count(row.end_offset) },
+        { title: 'End offset', class: 'number minor', cell: (row) => count(row.end_offset) },
         { title: 'Lag', sort: 'lag', class: 'number', cell: lagCell(partitions.items) },
-        { title: '', class: 'number', cell: nextRecords },
+        { title: '', class: 'number minor', cell: nextRecords },
       ], empty('No offsets are committed'))), memberCard(members))
     },
   }

@@ -1,22 +1,18 @@
 // The record browser: seek, page, follow, and inspect.
 
-/** @import { Child, Field, Maybe, Page, Query, Records, TopicDetail, TopicRecord, View } from '../types' */
-import { h, icon, update } from '../dom.js'
-import { formsOf, inFull, preview } from '../field.js'
-import { bytes, count, counted, printable, time } from '../format.js'
-import { card, checkbox, copyButton, empty, muted, notice } from '../widgets.js'
+/** @import { Child, Maybe, Page, Query, Records, TopicDetail, TopicRecord, View } from '../types' */
+import { h, update } from '../dom.js'
+import { counted, printable, time } from '../format.js'
+import { RecordTable, placeOf } from '../record-table.js'
+import { card, checkbox, empty, notice } from '../widgets.js'
 import { topicFrame } from './topics.js'
 
 const PAGE_RECORDS = 50
 const TAIL_RECORDS_MAX = 200
 const TAIL_PAUSE_MS = 1000
 const RETRY_PAUSE_MS = 3000
-// The server's limits.
+/** The server's limit. */
 const PARTITIONS_TOGETHER_MAX = 128
-const FIELD_BYTES_MAX = 2 * 1024 * 1024
-
-/** @param {TopicRecord} record */
-const placeOf = (record) => `${record.partition}:${record.offset}`
 
 class Browser {
   /** @type {Maybe<number>} */
@@ -34,8 +30,6 @@ class Browser {
   /** Whether Newer found nothing. */
   isAtEnd = false
   skipped = 0
-  /** The open records, each with the form chosen for its fields. @type {Map<string, Record<string, string>>} */
-  expanded = new Map()
 
   list = h('div', { class: 'records' })
   notices = h('div', { class: 'stack' })
@@ -52,6 +46,7 @@ class Browser {
   constructor(view, topic) {
     this.view = view
     this.topic = topic
+    this.table = new RecordTable(view, topic, () => this.show())
     const starts = [['', 'Newest'], ['earliest', 'Oldest'], ['offset', 'From offset'], ['time', 'From time']]
     update(this.from, starts.map(([value, label]) => h('option', { value, selected: value === this.parameter('from') }, label)))
     this.from.onchange = () => {
@@ -158,7 +153,7 @@ class Browser {
       const page = await this.fetch(step ?? start ?? {})
       this.isAtEnd = Boolean(step?.after) && page.records.length === 0 && !page.has_newer
       if (!this.isAtEnd) this.replace(page, step ?? start ?? {})
-    } else if (this.hasGaps && this.expanded.size === 0) this.replace(await this.fetch(this.request), this.request)
+    } else if (this.hasGaps && this.table.expanded.size === 0) this.replace(await this.fetch(this.request), this.request)
     this.loadedFor = wanted
     this.step = null
     this.list.classList.toggle('live', this.isLive)
@@ -174,12 +169,12 @@ class Browser {
     this.page = page
     this.records = page.records
     this.skipped = 0
-    this.expanded.clear()
+    this.table.expanded.clear()
   }
 
   async follow() {
     // New rows would push an open record away.
-    if (this.expanded.size > 0) return
+    if (this.table.expanded.size > 0) return
     const page = await this.fetch({ since: this.page?.after })
     this.records = [...this.records, ...page.records].slice(-TAIL_RECORDS_MAX)
     this.skipped += page.skipped
@@ -200,88 +195,19 @@ class Browser {
       partitions.some((one) => one.read_only) && notice('warn', h('strong', {}, 'Read from a replica without a quorum. '), 'Newer records may exist.'))
     const isNewestFirst = !this.parameter('from')
     const records = isNewestFirst ? [...this.records].reverse() : this.records
-    const head = ['', 'Partition', 'Offset', 'Time', 'Key', 'Value', 'Size'].map((title) => h('th', {}, title))
-    const rows = h('div', { class: 'scroll' }, h('table', {}, h('thead', {}, h('tr', {}, head)), h('tbody', {}, records.map((one) => this.row(one)))))
     /** @type {(label: string, isPossible: boolean, step: Query) => Child} */
     const button = (label, isPossible, step) => h('button', { disabled: !isPossible, onclick: () => {
       this.step = step
       this.view.set({})
     } }, label)
     const state = !this.isLive ? `${counted(records.length, 'record')}, ${isNewestFirst ? 'newest' : 'oldest'} first${this.isAtEnd ? '. There are no newer ones yet.' : ''}`
-      : this.expanded.size > 0 ? 'Paused while a record is open'
+      : this.table.expanded.size > 0 ? 'Paused while a record is open'
       : `Following new records${this.skipped ? `; skipped ${counted(this.skipped, 'offset')} to keep up` : ''}`
     update(this.list,
       h('div', { class: 'pager' }, h('span', {}, state),
         !this.isLive && h('div', { class: 'tools' }, button('Older', hasOlder, { before }), button('Newer', after !== '', { after }))),
-      records.length > 0 ? rows : empty(this.isLive ? 'Waiting for records' : hasOlder ? 'No records after this position' : 'No records here'))
+      records.length > 0 ? this.table.render(records) : empty(this.isLive ? 'Waiting for records' : hasOlder ? 'No records after this position' : 'No records here'))
   }
-
-  /** @param {TopicRecord} record */
-  row(record) {
-    const place = placeOf(record)
-    const forms = this.expanded.get(place)
-    const onclick = () => {
-      if (!this.expanded.delete(place)) this.expanded.set(place, {})
-      this.show()
-    }
-    const cells = [
-      h('button', { class: 'quiet', 'aria-label': 'Show the record', 'aria-expanded': String(Boolean(forms)) }, icon('chevron')),
-      record.partition, count(record.offset), time(record.timestamp), preview(record.key, 'null'), preview(record.value, 'null (tombstone)'),
-      bytes((record.key?.bytes ?? 0) + (record.value?.bytes ?? 0)),
-    ]
-    return [
-      h('tr', { class: 'record', onclick }, cells.map((cell) => h('td', {}, cell))),
-      forms && h('tr', { class: 'detail' }, h('td', { colspan: cells.length }, h('div', {},
-        this.field(record, forms, 'Value', record.value),
-        h('div', { class: 'stack' }, this.field(record, forms, 'Key', record.key), headers(record))))),
-    ]
-  }
-
-  /**
-   * @param {TopicRecord} record
-   * @param {Record<string, string>} forms
-   * @param {string} title
-   * @param {Maybe<Field>} field
-   */
-  field(record, forms, title, field) {
-    if (field === null) return h('section', {}, h('header', {}, h('h3', {}, title)), muted('null'))
-    const choices = formsOf(field)
-    const chosen = forms[title] ?? choices[0]
-    const buttons = choices.map((form) => h('button', { 'aria-pressed': String(form === chosen), onclick: () => {
-      forms[title] = form
-      this.show()
-    } }, form))
-    const canGrow = field.truncated && !forms.grown
-    return h('section', {},
-      h('header', {}, h('h3', {}, title), muted(bytes(field.bytes), field.truncated && ', truncated'),
-        canGrow && h('button', { onclick: () => this.grow(record, forms) }, field.bytes > FIELD_BYTES_MAX ? 'Load more' : 'Load all'),
-        h('div', { class: 'segments push' }, buttons), copyButton(field.data, `Copy the ${title.toLowerCase()}`)),
-      inFull(field, chosen))
-  }
-
-  /**
-   * Reads one record again, with the largest fields that the server gives.
-   * @param {TopicRecord} record
-   * @param {Record<string, string>} forms
-   */
-  async grow(record, forms) {
-    try {
-      const { partition, offset } = record
-      const [whole] = (await this.fetch({ partition, offset, limit: 1, field_bytes: FIELD_BYTES_MAX })).records
-      if (whole?.offset === offset) Object.assign(record, whole)
-      forms.grown = 'true'
-      this.show()
-    } catch (error) {
-      if (error instanceof Error) update(this.notices, notice('bad', `The record could not be loaded: ${error.message}.`))
-    }
-  }
-}
-
-/** @param {TopicRecord} record */
-function headers({ headers, header_count: total }) {
-  const entries = headers.map(({ key, value }) => [h('dt', {}, preview(key, '')), h('dd', {}, preview(value, 'null'))])
-  return h('section', {}, h('header', {}, h('h3', {}, 'Headers'), total > headers.length && muted(`${headers.length} of ${count(total)}`)),
-    total === 0 ? muted('none') : h('dl', { class: 'mono' }, entries))
 }
 
 /**
@@ -290,13 +216,14 @@ function headers({ headers, header_count: total }) {
  * @returns {Page}
  */
 export function recordsPage(view, topic) {
-  const { heading, tabs } = topicFrame(topic, 'Records')
+  const { heading, tabs } = topicFrame(view, topic, 'Records')
   const browser = new Browser(view, topic)
   return {
     ...heading,
     command: () => browser.command(),
     body: [tabs, browser.notices, card(null, browser.form, browser.list)],
     load: () => browser.load(),
+    forget: () => (browser.loadedFor = browser.isLive ? browser.loadedFor : ''),
     pause: () => (browser.isLive ? TAIL_PAUSE_MS : browser.hasGaps ? RETRY_PAUSE_MS : null),
   }
 }

@@ -1,10 +1,18 @@
-// The topic list, and a topic's partitions and configs.
+// The topic list, a topic's partitions, and what the pages of a topic share.
 
-/** @import { Config, Maybe, Page, Paged, Partition, Topic, TopicDetail, View } from '../types' */
+/** @import { Maybe, Page, Paged, Partition, Rights, Topic, TopicDetail, View } from '../types' */
+import { addPartitions, createTopic, deleteTopic, produce } from '../actions/topics.js'
+import { caller, mayOnCluster } from '../caller.js'
 import { Chart } from '../chart.js'
+import { actionButton } from '../dialog.js'
 import { h, update } from '../dom.js'
-import { UNKNOWN, bytes, count, duration, printable, short, withQuery } from '../format.js'
-import { card, checkbox, empty, muted, pagedTable, passed, searchBox, stat, status, table, tag, toneOf, topicLink } from '../widgets.js'
+import { bytes, count, short, withQuery } from '../format.js'
+import { card, checkbox, empty, muted, pagedTable, passed, searchBox, stat, status, tag, toneOf, topicLink } from '../widgets.js'
+
+function none() {
+  if (caller.info?.user && !mayOnCluster('Describe')) return empty('No topics that you may see', 'Ask an administrator for an ACL on the topics that you need.')
+  return empty('No topics yet', ['Create one with ', h('code', {}, 'purlin topic create NAME')])
+}
 
 /**
  * @param {View} view
@@ -15,32 +23,45 @@ export function topicsPage(view) {
   return {
     title: 'Topics',
     command: () => [['topic', 'list', ...(view.query.has('internal') ? ['--internal'] : [])]],
+    actions: async () => actionButton(view, 'Create topic', caller.info?.may.create_topics ? null : 'Create on the topic or the cluster', createTopic),
     body: card(null, [searchBox(view, 'Search topics'), checkbox(view, 'internal', 'Internal topics')], list),
     async load() {
       /** @type {{ topics: Paged<Topic> }} */
       const { topics } = await view.get('topics', passed(view, 'search', 'internal', 'sort', 'skip'))
       update(list, pagedTable(view, topics, [
         { title: 'Topic', sort: 'name', cell: (topic) => h('span', { class: 'inline' }, topicLink(topic.name), topic.internal && tag('internal')) },
-        { title: 'State', sort: 'state', cell: (topic) => status(topic.state) },
-        { title: 'Partitions', sort: 'partitions', class: 'number', cell: (topic) => count(topic.partitions) },
-        { title: 'Replication', class: 'number', cell: (topic) => topic.replication_factor },
+        { title: 'State', sort: 'state', class: 'minor', cell: (topic) => status(topic.state) },
+        { title: 'Partitions', sort: 'partitions', class: 'number minor', cell: (topic) => count(topic.partitions) },
+        { title: 'Replication', class: 'number minor', cell: (topic) => topic.replication_factor },
         { title: 'Records', class: 'number', cell: (topic) => count(topic.records) },
-        { title: 'Size', sort: 'bytes', class: 'number', cell: (topic) => bytes(topic.bytes) },
+        { title: 'Size', sort: 'bytes', class: 'number minor', cell: (topic) => bytes(topic.bytes) },
         { title: '', class: 'number', cell: (topic) => h('a', { href: `#/topics/${topic.name}/records` }, 'Browse') },
-      ], empty('No topics yet', ['Create one with ', h('code', {}, 'purlin topic create NAME')])))
+      ], none()))
     },
   }
 }
 
+const TABS = [['', 'Partitions'], ['/records', 'Records'], ['/search', 'Search'], ['/consumers', 'Consumers'], ['/configs', 'Configs']]
+
 /**
- * What the three pages of a topic share.
+ * What the pages of a topic share. `missing` names an operation on the topic, if the caller lacks it.
+ * @param {View} view
  * @param {string} topic
  * @param {string} current
  */
-export function topicFrame(topic, current) {
-  const tabs = [['', 'Partitions'], ['/records', 'Records'], ['/configs', 'Configs']].map(([path, title]) =>
-    h('a', { href: `#/topics/${topic}${path}`, 'aria-current': title === current && 'page' }, title))
-  return { heading: { title: topic, parent: { title: 'Topics', href: '#/topics' } }, tabs: h('nav', { class: 'tabs' }, tabs) }
+export function topicFrame(view, topic, current) {
+  const tabs = TABS.map(([path, title]) => h('a', { href: `#/topics/${topic}${path}`, 'aria-current': title === current && 'page' }, title))
+  /** @type {Rights} */
+  let rights = { operations: [] }
+  const missing = (/** @type {string} */ operation) => (rights.operations.includes(operation) ? null : `${operation} on the topic`)
+  async function actions() {
+    rights = await view.get('permissions', { topic })
+    return [
+      actionButton(view, 'Produce', missing('Write'), () => produce(topic)),
+      actionButton(view, 'Delete topic', mayOnCluster('Delete') ? null : missing('Delete'), () => deleteTopic(topic)),
+    ]
+  }
+  return { heading: { title: topic, parent: { title: 'Topics', href: '#/topics' }, actions }, tabs: h('nav', { class: 'tabs' }, tabs), missing }
 }
 
 /** @param {Partition} partition */
@@ -70,15 +91,15 @@ function summary(topic) {
  * @returns {Page}
  */
 export function topicPage(view, name) {
-  const { heading, tabs } = topicFrame(name, 'Partitions')
-  const [stats, list] = [h('div', { class: 'stats' }), h('div')]
+  const { heading, tabs, missing } = topicFrame(view, name, 'Partitions')
+  const [stats, list, grow] = [h('div', { class: 'stats' }), h('div'), h('span')]
   const chart = new Chart('Records written', (value) => `${short(value)}/s`, view.closed)
   /** @type {{ at: number, sum: Maybe<number> }} */
   let last = { at: 0, sum: null }
   return {
     ...heading,
     command: () => [['topic', 'describe'], [name]],
-    body: [tabs, h('div', { class: 'split' }, stats, chart.element), card('Partitions', checkbox(view, 'unhealthy', 'Only those that need attention'), list)],
+    body: [tabs, h('div', { class: 'split' }, stats, chart.element), card('Partitions', [checkbox(view, 'unhealthy', 'Only those that need attention'), grow], list)],
     async load() {
       /** @type {TopicDetail} */
       const { topic, partitions } = await view.get(`topics/${name}`, passed(view, 'unhealthy', 'skip'))
@@ -88,57 +109,18 @@ export function topicPage(view, name) {
         last = now
       }
       update(stats, summary(topic))
+      update(grow, actionButton(view, 'Add partitions', missing('Alter'), () => addPartitions(name, topic.partitions)))
       update(list, pagedTable(view, partitions, [
         { title: 'Partition', cell: (one) => h('strong', {}, one.partition) },
         { title: 'State', cell: (one) => status(one.state) },
-        { title: 'Leader', cell: (one) => (one.leader === null ? muted('None') : `Node ${one.leader}`) },
+        { title: 'Leader', class: 'minor', cell: (one) => (one.leader === null ? muted('None') : `Node ${one.leader}`) },
         { title: 'Replicas', cell: replicas },
-        { title: 'Leader epoch', class: 'number', cell: (one) => count(one.leader_epoch) },
-        { title: 'Start offset', class: 'number', cell: (one) => count(one.start_offset) },
+        { title: 'Leader epoch', class: 'number minor', cell: (one) => count(one.leader_epoch) },
+        { title: 'Start offset', class: 'number minor', cell: (one) => count(one.start_offset) },
         { title: 'End offset', class: 'number', cell: (one) => count(one.end_offset) },
-        { title: 'Size', class: 'number', cell: (one) => bytes(one.bytes) },
-        { title: '', class: 'number', cell: ({ partition }) => h('a', { href: withQuery(`#/topics/${name}/records`, { partition }) }, 'Browse') },
+        { title: 'Size', class: 'number minor', cell: (one) => bytes(one.bytes) },
+        { title: '', class: 'number minor', cell: ({ partition }) => h('a', { href: withQuery(`#/topics/${name}/records`, { partition }) }, 'Browse') },
       ], empty('Every partition is healthy')))
-    },
-  }
-}
-
-/**
- * A time or size in readable units.
- * @param {Config} config
- */
-function inUnits({ name, value }) {
-  const number = Number(value)
-  const isLimit = /\.(ms|bytes|messages)$/.test(name)
-  if (isLimit && (number === -1 || number > Number.MAX_SAFE_INTEGER)) return 'unlimited'
-  if (!(number >= 1000)) return null
-  return name.endsWith('.ms') ? duration(number) : name.endsWith('.bytes') ? bytes(number) : null
-}
-
-/**
- * @param {View} view
- * @param {string} name
- * @returns {Page}
- */
-export function configsPage(view, name) {
-  const { heading, tabs } = topicFrame(name, 'Configs')
-  const list = h('div')
-  return {
-    ...heading,
-    command: () => [['topic', 'describe'], [name], ['--all']],
-    body: [tabs, card(null, searchBox(view, 'Search configs'), list)],
-    pause: () => 10000,
-    async load() {
-      /** @type {{ configs: Config[] }} */
-      const { configs } = await view.get(`topics/${name}/configs`)
-      const search = (view.query.get('search') ?? '').trim().toLowerCase()
-      const shown = configs.filter((one) => one.name.includes(search))
-      shown.sort((a, b) => Number(a.source === 'default') - Number(b.source === 'default'))
-      update(list, shown.length === 0 ? empty('Nothing matches the search') : table(shown, [
-        { title: 'Config', class: 'wrap', cell: (one) => [h('strong', { class: 'mono' }, one.name), h('small', {}, one.documentation)] },
-        { title: 'Value', cell: (one) => [h('span', { class: 'mono name' }, printable(one.value || UNKNOWN)), h('small', {}, inUnits(one))] },
-        { title: 'Source', cell: (one) => tag(one.source, one.source === 'default' ? 'plain' : 'info') },
-      ]))
     },
   }
 }

@@ -1,0 +1,94 @@
+//! Users, ACLs and quotas, and the caller's own rights.
+
+use super::{Call, Error, to_json};
+use crate::protocol::ErrorCode;
+use crate::security::access::{Acl, AclFilter, Operation, Principal, Resource};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The operations that the caller may apply to a topic, a group or the cluster.
+pub(super) fn permissions(call: &Call<'_>) -> Result<String, Error> {
+    let params = call.params(&["topic", "group"])?;
+    let resource = match (params.text("topic"), params.text("group")) {
+        (None, None) => Resource::CLUSTER,
+        (Some(topic), None) => Resource::topic(topic),
+        (None, Some(group)) => Resource::group(group),
+        _ => return Err(Error::BadRequest("give only one of topic, group".to_owned())),
+    };
+    to_json(&json!({ "operations": call.may.operations(resource) }))
+}
+
+/// Every ACL, or `None` if the cluster has no authorizer.
+async fn all_acls(call: &Call<'_>) -> Result<Option<Vec<Acl>>, Error> {
+    match call.session().await?.admin.acls(&AclFilter::default()).await {
+        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(None),
+        acls => Ok(Some(acls?)),
+    }
+}
+
+pub(super) async fn users(call: &Call<'_>) -> Result<String, Error> {
+    let params = call.params(&["search", "skip", "limit"])?;
+    call.may.require(Operation::Describe, Resource::CLUSTER, "list users")?;
+    let mut credentials = call.session().await?.admin.users().await?;
+    let matches = params.search();
+    credentials.retain(|one| matches(&one.user));
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for acl in all_acls(call).await?.unwrap_or_default() {
+        *counts.entry(acl.principal).or_default() += 1;
+    }
+    let users = credentials.chunk_by(|a, b| a.user == b.user).collect();
+    let page = params.page(users)?.map(|own| {
+        let name = own.first().map_or("", |one| &one.user);
+        let principal = Principal::user(name);
+        json!({
+            "name": name,
+            "mechanisms": own.iter().map(|one| one.mechanism.name()).collect::<Vec<_>>(),
+            "super_user": call.may.is_super_user(&principal),
+            "acls": counts.get(principal.as_str()).unwrap_or(&0),
+        })
+    });
+    to_json(&json!({ "users": page }))
+}
+
+/// As `purlin acl list -o json` shows it, and as the actions take it.
+fn acl_row(acl: &Acl) -> Value {
+    json!({
+        "permission": acl.permission.name(),
+        "principal": acl.principal,
+        "operation": acl.operation.name(),
+        "resource_type": acl.resource_type.name(),
+        "pattern_type": acl.pattern_type.name(),
+        "name": acl.name,
+        "host": acl.host,
+    })
+}
+
+pub(super) async fn acls(call: &Call<'_>) -> Result<String, Error> {
+    let params = call.params(&["search", "principal", "skip", "limit"])?;
+    call.may.require(Operation::Describe, Resource::CLUSTER, "list ACLs")?;
+    let all = all_acls(call).await?;
+    let (matches, principal) = (params.search(), params.text("principal"));
+    let mut shown: Vec<&Acl> = all.iter().flatten().collect();
+    shown.retain(|acl| {
+        principal.is_none_or(|principal| acl.principal == principal)
+            && (matches(&acl.principal) || matches(&acl.name))
+    });
+    shown.sort_by_key(|acl| &acl.principal);
+    to_json(&json!({ "acls": params.page(shown)?.map(acl_row), "enforced": all.is_some() }))
+}
+
+pub(super) async fn quotas(call: &Call<'_>) -> Result<String, Error> {
+    let params = call.params(&["search", "skip", "limit"])?;
+    call.may.require(Operation::DescribeConfigs, Resource::CLUSTER, "list quotas")?;
+    let mut all = call.session().await?.admin.quotas().await?;
+    let matches = params.search();
+    all.retain(|quota| quota.entity.parts().any(|(kind, name)| matches(name.unwrap_or(kind))));
+    let page = params.page(all)?.map(|quota| {
+        json!({
+            "entity": quota.entity.parts().collect::<BTreeMap<_, _>>(),
+            "quota": quota.kind.key(),
+            "value": quota.rate.get(),
+        })
+    });
+    to_json(&json!({ "quotas": page }))
+}

@@ -1,0 +1,121 @@
+//! Manages users and ACLs.
+
+use super::{Call, Error, audited};
+use crate::console::fields::Fields;
+use crate::console::session::Session;
+use crate::limits::access::{PASSWORD_BYTES_MAX, SCRAM_ITERATIONS};
+use crate::limits::console::PAGE_ROWS_MAX;
+use crate::security::access::{
+    Acl, CLUSTER_NAME, Operation, Resource, ResourceType, ScramCredential, ScramMechanism,
+    WILDCARD, check_user_name,
+};
+use crate::security::tls::Secret;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::{Value, json};
+
+fn user(fields: Fields<'_>) -> Result<&str, Error> {
+    let name = fields.required("user")?;
+    if name.starts_with("User:") {
+        return Err(Error::BadRequest("give the name without User:".to_owned()));
+    }
+    check_user_name(name).map_err(Error::BadRequest)?;
+    Ok(name)
+}
+
+async fn mechanisms(session: &Session, user: &str) -> Result<Vec<ScramMechanism>, Error> {
+    let all = session.admin.users().await?;
+    Ok(all.iter().filter(|one| one.user == user).map(|one| one.mechanism).collect())
+}
+
+fn unknown(user: &str) -> Error {
+    Error::NotFound(format!("user '{user}' does not exist"))
+}
+
+/// Responds with the password only if it was generated.
+pub(super) async fn set_password(
+    call: &Call<'_>,
+    body: &Value,
+    creates: bool,
+) -> Result<Value, Error> {
+    let fields = Fields::of(body, &["user", "password"])?;
+    let (user, given) = (user(fields)?, fields.text("password")?);
+    let password = match given {
+        Some(text) if text.len() > PASSWORD_BYTES_MAX || text.contains(char::is_control) => {
+            let rule = format!("the password must be one line of up to {PASSWORD_BYTES_MAX} bytes");
+            return Err(Error::BadRequest(rule));
+        }
+        Some(text) => Secret::new(text),
+        None => Secret::new(URL_SAFE_NO_PAD.encode(ScramCredential::random_salt())),
+    };
+    call.may.require(Operation::Alter, Resource::CLUSTER, "manage users")?;
+    let session = call.session().await?;
+    let action = match (creates, mechanisms(&session, user).await?.is_empty()) {
+        (true, true) => "create-user",
+        (true, false) => return Err(Error::Conflict(format!("user '{user}' already exists"))),
+        (false, true) => return Err(unknown(user)),
+        (false, false) => "set-password",
+    };
+    let set = session.admin.set_password(user, password.expose(), *SCRAM_ITERATIONS.start());
+    audited(call, action, &[format!("user {user}")], set).await?;
+    Ok(json!({ "password": given.is_none().then(|| password.expose()) }))
+}
+
+pub(super) async fn delete_user(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
+    let user = user(Fields::of(body, &["user"])?)?;
+    call.may.require(Operation::Alter, Resource::CLUSTER, "manage users")?;
+    // This may be the only super user.
+    if call.caller.login.as_ref().is_some_and(|login| login.user == user) {
+        let cause = "you are logged in as this user; log in as another administrator to delete it";
+        return Err(Error::Conflict(cause.to_owned()));
+    }
+    let session = call.session().await?;
+    let mechanisms = mechanisms(&session, user).await?;
+    if mechanisms.is_empty() {
+        return Err(unknown(user));
+    }
+    let delete = session.admin.delete_user(user, &mechanisms);
+    audited(call, "delete-user", &[format!("user {user}")], delete).await?;
+    Ok(json!({}))
+}
+
+fn acl(value: &Value) -> Result<Acl, Error> {
+    let known =
+        ["permission", "principal", "operation", "resource_type", "pattern_type", "name", "host"];
+    let fields = Fields::of(value, &known)?;
+    let resource_type = fields.required("resource_type")?.parse().map_err(Error::BadRequest)?;
+    let name = match resource_type {
+        ResourceType::Cluster => fields.text("name")?.unwrap_or(CLUSTER_NAME),
+        _ => fields.required("name")?,
+    };
+    let pattern_type = fields.text("pattern_type")?.unwrap_or("Literal");
+    Ok(Acl {
+        resource_type,
+        pattern_type: pattern_type.parse().map_err(Error::BadRequest)?,
+        name: name.to_owned(),
+        principal: fields.required("principal")?.to_owned(),
+        host: fields.text("host")?.unwrap_or(WILDCARD).to_owned(),
+        operation: fields.required("operation")?.parse().map_err(Error::BadRequest)?,
+        permission: fields.required("permission")?.parse().map_err(Error::BadRequest)?,
+    })
+}
+
+pub(super) async fn change_acls(call: &Call<'_>, body: &Value, adds: bool) -> Result<Value, Error> {
+    let given = Fields::of(body, &["acls"])?.list("acls")?;
+    if !(1..=PAGE_ROWS_MAX).contains(&given.len()) {
+        return Err(Error::BadRequest(format!("acls must list 1 to {PAGE_ROWS_MAX} ACLs")));
+    }
+    let acls: Vec<Acl> = given.iter().map(acl).collect::<Result<_, _>>()?;
+    for acl in acls.iter().filter(|_| adds) {
+        acl.check().and_then(|()| acl.check_effect()).map_err(Error::BadRequest)?;
+    }
+    call.may.require(Operation::Alter, Resource::CLUSTER, "manage ACLs")?;
+    let admin = &call.session().await?.admin;
+    let subjects: Vec<String> = acls.iter().map(Acl::to_string).collect();
+    if adds {
+        audited(call, "add-acls", &subjects, admin.create_acls(&acls)).await?;
+    } else {
+        audited(call, "remove-acls", &subjects, admin.delete_acls(&acls)).await?;
+    }
+    Ok(json!({}))
+}

@@ -1,0 +1,110 @@
+//! The requests that change the cluster.
+//!
+//! Each action validates its fields, checks the ACLs for the browser's address, and then makes its
+//! change as the caller, within [`audited`].
+
+mod access;
+mod offsets;
+mod produce;
+mod topics;
+
+use super::{Call, Error, to_json};
+use crate::client;
+use crate::console::login::Permissions;
+use crate::console::{fields, origin};
+use crate::protocol::ErrorCode;
+use axum::body::Body;
+
+/// Fails unless this node takes actions by this request.
+pub(super) fn check_enabled(call: &Call<'_>) -> Result<(), Error> {
+    let has_login = call.caller.login.is_some();
+    if !call.local.config.takes_console_actions(has_login) {
+        return Err(Error::ActionsDisabled);
+    }
+    let own_names: Vec<&str> = call.local.endpoints.iter().map(|one| one.host.as_str()).collect();
+    if has_login || origin::names_this_node(&call.head.headers, &own_names) {
+        return Ok(());
+    }
+    Err(Error::CrossSite("its Host is not an IP address, localhost or this node's advertised name"))
+}
+
+pub(super) async fn run(call: &Call<'_>, name: &str, body: Body) -> Result<String, Error> {
+    check_enabled(call)?;
+    let body = &fields::read(body).await?;
+    to_json(&match name {
+        "produce" => produce::produce(call, body).await?,
+        "create-topic" => topics::create(call, body).await?,
+        "alter-topic" => topics::alter(call, body).await?,
+        "delete-topic" => topics::delete(call, body).await?,
+        "preview-offsets" => offsets::preview(call, body).await?,
+        "reset-offsets" => offsets::reset(call, body).await?,
+        "create-user" => access::set_password(call, body, true).await?,
+        "set-password" => access::set_password(call, body, false).await?,
+        "delete-user" => access::delete_user(call, body).await?,
+        "add-acls" => access::change_acls(call, body, true).await?,
+        "remove-acls" => access::change_acls(call, body, false).await?,
+        _ => return Err(Error::NotFound("there is no such action".to_owned())),
+    })
+}
+
+/// Audit lines with the browser's address, which the brokers do not see. They are written on drop,
+/// so that a caller cannot avoid them by disconnecting.
+struct Entry<'a> {
+    may: &'a Permissions,
+    action: &'a str,
+    subjects: &'a [String],
+    outcome: &'a str,
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        for subject in self.subjects {
+            self.may.audit(self.action, subject, self.outcome);
+        }
+    }
+}
+
+/// Makes a change, and audits it. Subjects must not hold record contents, config values or passwords.
+async fn audited<T>(
+    call: &Call<'_>,
+    action: &str,
+    subjects: &[String],
+    change: impl Future<Output = Result<T, client::Error>>,
+) -> Result<T, Error> {
+    let mut entry =
+        Entry { may: &call.may, action, subjects, outcome: "unknown: the request ended first" };
+    let result = change.await;
+    entry.outcome = match &result {
+        Ok(_) => "ok",
+        Err(error) if is_unknown(error) => "unknown: no response",
+        Err(error) => error.code().map_or("failed", ErrorCode::name),
+    };
+    result.map_err(failure)
+}
+
+/// Whether a change may have been made in spite of this error.
+fn is_unknown(error: &client::Error) -> bool {
+    use client::Error::{DeliveryTimeout, Disconnected, Timeout};
+    matches!(error, DeliveryTimeout { .. } | Disconnected { .. } | Timeout { .. })
+        || matches!(
+            error.code(),
+            Some(ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend)
+        )
+}
+
+fn failure(error: client::Error) -> Error {
+    let message = error.to_string();
+    match error.code() {
+        _ if is_unknown(&error) => Error::OutcomeUnknown(message),
+        Some(ErrorCode::TopicAlreadyExists | ErrorCode::UnknownMemberId) => {
+            Error::Conflict(message)
+        }
+        Some(ErrorCode::UnknownTopicOrPartition) => Error::NotFound(message),
+        Some(ErrorCode::InvalidTopicException) => Error::BadRequest(message),
+        _ if error.is_retriable() => Error::Unavailable(message),
+        _ => match Error::from(error) {
+            Error::Unavailable(_) => Error::BadRequest(message),
+            error => error,
+        },
+    }
+}

@@ -1,0 +1,156 @@
+//! Resets a group's offsets. A preview resolves a position; the reset commits exactly those offsets.
+
+use super::{Call, Error, audited, failure};
+use crate::client::StartAt;
+use crate::client::admin::TopicPartition;
+use crate::console::api::topics;
+use crate::console::fields::Fields;
+use crate::console::session::Session;
+use crate::console::survey;
+use crate::protocol::ErrorCode;
+use crate::security::access::{Operation, Resource};
+use crate::types::{Offset, TimestampMs};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+#[derive(Clone, Copy)]
+enum Target {
+    At(StartAt),
+    /// So many offsets past the committed one, but within the log.
+    Skip(i64),
+}
+
+impl Target {
+    fn parse(fields: Fields<'_>) -> Result<Self, Error> {
+        Ok(match (fields.required("to")?, fields.position("at")?) {
+            ("earliest", None) => Self::At(StartAt::Earliest),
+            ("latest", None) => Self::At(StartAt::Latest),
+            ("offset", Some(at)) => Self::At(StartAt::Offset(Offset(at))),
+            ("time", Some(at)) => Self::At(StartAt::Timestamp(TimestampMs(at))),
+            ("skip", Some(count)) => Self::Skip(count),
+            _ => {
+                let forms = "to must be earliest or latest; or offset, time or skip, with at";
+                return Err(Error::BadRequest(forms.to_owned()));
+            }
+        })
+    }
+}
+
+async fn member_count(session: &Session, group: &str) -> Result<usize, Error> {
+    match session.admin.describe_group(group).await {
+        // A group can be given its position before it first reads.
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(0),
+        info => Ok(info?.members.len()),
+    }
+}
+
+/// The partitions of one topic, which is all of them by default.
+async fn partitions_of(call: &Call<'_>, topic: &str, given: &[Value]) -> Result<Vec<i32>, Error> {
+    let count = topics::find(call, topic).await?.2.partitions.len() as i32;
+    let partition = |value: &Value| {
+        let number = value.as_i64().filter(|number| (0..count.into()).contains(number));
+        let range = || Error::BadRequest(format!("partitions must be from 0 to {}", count - 1));
+        number.map(|number| number as i32).ok_or_else(range)
+    };
+    if given.is_empty() { Ok((0..count).collect()) } else { given.iter().map(partition).collect() }
+}
+
+pub(super) async fn preview(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
+    let fields = Fields::of(body, &["group", "topic", "partitions", "to", "at"])?;
+    let (group, target) = (fields.required("group")?, Target::parse(fields)?);
+    call.may.require(Operation::Describe, Resource::group(group), "describe this group")?;
+    let session = call.session().await?;
+    let members = member_count(&session, group).await?;
+    let committed = session.admin.committed(group).await?;
+    let mut chosen: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    match (fields.text("topic")?, fields.list("partitions")?) {
+        (Some(topic), given) => {
+            drop(chosen.insert(topic, partitions_of(call, topic, given).await?))
+        }
+        (None, []) => {
+            // Offsets outlive their topic for a while.
+            let existing = session.topics().await?;
+            for (topic, number) in committed.keys().filter(|(topic, _)| call.may.see_topic(topic)) {
+                if existing.topics.get(topic).is_some_and(|info| info.partition(*number).is_some())
+                {
+                    chosen.entry(topic).or_default().push(*number);
+                }
+            }
+        }
+        (None, _) => return Err(Error::BadRequest("partitions need a topic".to_owned())),
+    }
+    if chosen.is_empty() {
+        return Err(Error::BadRequest("the group has no offsets yet; name a topic".to_owned()));
+    }
+    let places = chosen.iter().flat_map(|(topic, all)| all.iter().map(|number| (*topic, *number)));
+    let bounds =
+        survey::bounds(&session.cluster, &session.cluster.snapshot(), places.collect()).await;
+    let mut rows = Vec::new();
+    for (topic, partitions) in &chosen {
+        let start = if let Target::At(start) = target { start } else { StartAt::Latest };
+        let found = session.admin.find_offsets(topic, partitions, start).await.map_err(failure)?;
+        for (partition, Offset(mut offset)) in found {
+            let from = committed.get(&((*topic).to_owned(), partition)).map(|one| one.offset.0);
+            let bounds = bounds.get(topic, partition).copied().unwrap_or_default();
+            if let Target::Skip(count) = target {
+                let none =
+                    || Error::BadRequest(format!("{topic}-{partition} has no committed offset"));
+                let skipped = from.ok_or_else(none)?.saturating_add(count);
+                offset = skipped.max(bounds.start.unwrap_or(0)).min(offset);
+            }
+            rows.push(json!({
+                "topic": topic,
+                "partition": partition,
+                "committed": from,
+                "offset": offset,
+                "lag": bounds.lag(offset),
+            }));
+        }
+    }
+    Ok(json!({ "members": members, "offsets": rows }))
+}
+
+pub(super) async fn reset(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
+    let fields = Fields::of(body, &["group", "offsets"])?;
+    let group = fields.required("group")?;
+    let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
+    let mut by_topic: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let incomplete =
+        || Error::BadRequest("offsets must list topic, partition and offset".to_owned());
+    for row in fields.list("offsets")? {
+        // The rows of a preview can be sent back as they are.
+        let row = Fields::of(row, &["topic", "partition", "offset", "committed", "lag"])?;
+        let (topic, partition) = (row.required("topic")?, row.int("partition", 0)?);
+        let (partition, offset) = partition.zip(row.position("offset")?).ok_or_else(incomplete)?;
+        offsets.insert((topic.to_owned(), partition), Offset(offset));
+        by_topic.entry(topic).or_default().push(format!("{partition}:{offset}"));
+    }
+    if offsets.is_empty() {
+        return Err(incomplete());
+    }
+    call.may.require(Operation::Read, Resource::group(group), "reset this group's offsets")?;
+    for topic in by_topic.keys() {
+        call.may.require(
+            Operation::Read,
+            Resource::topic(topic),
+            &format!("read topic {topic:.249}"),
+        )?;
+    }
+    let session = call.session().await?;
+    // The brokers would commit the other partitions, and retry a missing one until the timeout.
+    let existing = session.admin.all_topics().await?;
+    for (topic, number) in offsets.keys() {
+        if existing.topics.get(topic).is_none_or(|info| info.partition(*number).is_none()) {
+            return Err(Error::NotFound(format!("there is no partition {topic:.249}-{number}")));
+        }
+    }
+    if member_count(&session, group).await? > 0 {
+        return Err(Error::Conflict("the group has members; stop its consumers first".to_owned()));
+    }
+    let subject = |(topic, all): (&&str, &Vec<String>)| {
+        format!("group {group}: topic {topic} to {}", all.join(","))
+    };
+    let subjects: Vec<String> = by_topic.iter().map(subject).collect();
+    audited(call, "reset-offsets", &subjects, session.admin.commit(group, &offsets)).await?;
+    Ok(json!({}))
+}

@@ -1,0 +1,63 @@
+//! Writes one record.
+
+use super::{Call, Error, audited};
+use crate::client::{Producer, ProducerOptions, ProducerRecord};
+use crate::console::api::topics;
+use crate::console::fields::Fields;
+use crate::limits::console::{DELIVERY_MS_MAX, NODE_WAIT_MS};
+use crate::protocol::records::Header;
+use crate::security::access::{Operation, Resource};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// A key or a value, in the form that `purlin produce -i jsonl` reads.
+fn bytes(fields: Fields<'_>, name: &str) -> Result<Option<Bytes>, Error> {
+    let Some(text) = fields.data(name)? else { return Ok(None) };
+    let decoded = match fields.text(&format!("{name}_encoding"))? {
+        None | Some("utf8") => Ok(text.as_bytes().to_vec()),
+        Some("base64") => {
+            STANDARD.decode(text).map_err(|_| format!("the {name} is not valid base64"))
+        }
+        Some(_) => Err(format!("{name}_encoding must be utf8 or base64")),
+    };
+    Ok(Some(decoded.map_err(Error::BadRequest)?.into()))
+}
+
+fn header(value: &Value) -> Result<Header, Error> {
+    let fields = Fields::of(value, &["key", "value", "value_encoding"])?;
+    Ok(Header { key: fields.required("key")?.to_owned().into(), value: bytes(fields, "value")? })
+}
+
+pub(super) async fn produce(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
+    let known = ["topic", "partition", "key", "key_encoding", "value", "value_encoding", "headers"];
+    let fields = Fields::of(body, &known)?;
+    let topic = fields.required("topic")?;
+    // A forgotten value must not delete a key.
+    if !fields.has("value") {
+        return Err(Error::BadRequest("value must be given; null is a tombstone".to_owned()));
+    }
+    let record = ProducerRecord {
+        topic: topic.into(),
+        partition: fields.int("partition", 0)?,
+        timestamp_ms: None,
+        key: bytes(fields, "key")?,
+        value: bytes(fields, "value")?,
+        headers: fields.list("headers")?.iter().map(header).collect::<Result<_, _>>()?,
+    };
+    call.may.require(Operation::Write, Resource::topic(topic), "write to this topic")?;
+    let (session, ..) = topics::find(call, topic).await?;
+    let options = ProducerOptions {
+        linger_ms: 0,
+        request_timeout_ms: 2 * NODE_WAIT_MS,
+        delivery_timeout_ms: DELIVERY_MS_MAX,
+        ..ProducerOptions::default()
+    };
+    let producer = Producer::start(Arc::clone(&session.cluster), options).await?;
+    let kind = if record.value.is_some() { "record" } else { "tombstone" };
+    let send = async { producer.send(record).await?.wait().await };
+    let stored = audited(call, "produce", &[format!("topic {topic}: 1 {kind}")], send).await?;
+    Ok(json!({ "partition": stored.partition, "offset": stored.offset.0 }))
+}

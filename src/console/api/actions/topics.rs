@@ -1,0 +1,107 @@
+//! Creates, configures and deletes topics.
+
+use super::{Call, Error, audited, failure};
+use crate::client::admin::{self, ConfigChange, NewTopic};
+use crate::config::units;
+use crate::console::fields::Fields;
+use crate::security::access::{Operation, Resource};
+use crate::types::TopicName;
+use serde_json::{Value, json};
+
+fn name(fields: Fields<'_>) -> Result<&str, Error> {
+    let name = fields.required("topic")?;
+    TopicName::new(name).map_err(|error| Error::BadRequest(error.to_string()))?;
+    Ok(name)
+}
+
+/// Values may have units, as on the command line. `null` restores the default.
+fn configs(fields: Fields<'_>) -> Result<Vec<ConfigChange>, Error> {
+    let change = |(key, value): (&str, Option<&str>)| {
+        let Some(value) = value else { return Ok(ConfigChange::Delete(key.to_owned())) };
+        let plain = units::plain_value(key, value);
+        let plain =
+            plain.map_err(|why| Error::BadRequest(format!("{key} cannot be '{value}': {why}")));
+        Ok(ConfigChange::Set(key.to_owned(), plain?))
+    };
+    fields.pairs("configs")?.into_iter().map(change).collect()
+}
+
+/// Create and Delete on the cluster cover every topic.
+fn require(call: &Call<'_>, operation: Operation, topic: &str, action: &str) -> Result<(), Error> {
+    if call.may.allows(operation, Resource::CLUSTER) {
+        return Ok(());
+    }
+    call.may.require(operation, Resource::topic(topic), action)
+}
+
+pub(super) async fn create(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
+    let fields = Fields::of(body, &["topic", "partitions", "replication_factor", "configs"])?;
+    let name = name(fields)?;
+    let given = configs(fields)?.into_iter().filter_map(|change| match change {
+        ConfigChange::Set(key, value) => Some((key, value)),
+        _ => None,
+    });
+    let replicas = fields.number("replication_factor", 1..=i16::MAX.into())?;
+    let topic = NewTopic {
+        name: name.to_owned(),
+        partitions: fields.int("partitions", 1)?,
+        replication_factor: replicas.map(|count| count as i16),
+        configs: given.collect(),
+    };
+    require(call, Operation::Create, name, "create this topic")?;
+    let session = call.session().await?;
+    let create = session.admin.create_topic(&topic, false);
+    let created = audited(call, "create-topic", &[format!("topic {name}")], create).await?;
+    session.forget_topics().await;
+    Ok(json!({
+        "id": created.id.to_string(),
+        "partitions": created.partitions,
+        "replication_factor": created.replication_factor,
+    }))
+}
+
+pub(super) async fn alter(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
+    let fields = Fields::of(body, &["topic", "partitions", "configs"])?;
+    let (name, partitions, changes) =
+        (name(fields)?, fields.int("partitions", 1)?, configs(fields)?);
+    if partitions.is_none() && changes.is_empty() {
+        return Err(Error::BadRequest("partitions or configs must be given".to_owned()));
+    }
+    if partitions.is_some() {
+        call.may.require(
+            Operation::Alter,
+            Resource::topic(name),
+            "add partitions to this topic",
+        )?;
+    }
+    if !changes.is_empty() {
+        call.may.require(Operation::AlterConfigs, Resource::topic(name), "configure this topic")?;
+    }
+    let session = call.session().await?;
+    let resource = admin::Resource::Topic(name.to_owned());
+    if let Some(count) = partitions {
+        // Partitions cannot be taken back if the configs then turn out to be invalid.
+        if !changes.is_empty() {
+            session.admin.alter_configs(&resource, &changes, true).await.map_err(failure)?;
+        }
+        let add = session.admin.add_partitions(name, count);
+        audited(call, "alter-topic", &[format!("topic {name}: {count} partitions")], add).await?;
+        session.forget_topics().await;
+    }
+    if !changes.is_empty() {
+        let keys = changes.iter().map(ConfigChange::name).collect::<Vec<_>>().join(", ");
+        let alter = session.admin.alter_configs(&resource, &changes, false);
+        audited(call, "alter-topic", &[format!("topic {name}: {keys}")], alter).await?;
+    }
+    Ok(json!({}))
+}
+
+pub(super) async fn delete(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
+    let name = name(Fields::of(body, &["topic"])?)?;
+    require(call, Operation::Delete, name, "delete this topic")?;
+    let session = call.session().await?;
+    let delete = session.admin.delete_topic(name);
+    audited(call, "delete-topic", &[format!("topic {name}")], delete).await?;
+    session.forget_topics().await;
+    Ok(json!({}))
+}

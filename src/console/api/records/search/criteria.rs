@@ -1,0 +1,99 @@
+//! What a search looks for, apart from its jq filter.
+
+use crate::client::consumer::ConsumerRecord;
+use crate::console::error::Error;
+use crate::console::fields::Fields;
+use crate::limits::console::SEARCH_TEXT_BYTES_MAX;
+
+/// A record must satisfy all that are given.
+pub(super) struct Criteria {
+    /// Part of the key, the value or a header's value, in any ASCII case.
+    text: Option<String>,
+    /// The whole key.
+    key: Option<String>,
+    /// A header's name, and its whole value.
+    header: Option<(String, Option<String>)>,
+}
+
+impl Criteria {
+    pub(super) fn parse(fields: Fields<'_>) -> Result<Self, Error> {
+        let text = fields.text("text")?;
+        if text.is_some_and(|text| text.len() > SEARCH_TEXT_BYTES_MAX) {
+            let limit = format!("text must be at most {SEARCH_TEXT_BYTES_MAX} bytes");
+            return Err(Error::BadRequest(limit));
+        }
+        let header = fields.text("header")?.map(|header| match header.split_once('=') {
+            Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
+            None => (header.to_owned(), None),
+        });
+        Ok(Self {
+            text: text.map(str::to_owned),
+            key: fields.text("key")?.map(str::to_owned),
+            header,
+        })
+    }
+
+    pub(super) fn matches(&self, record: &ConsumerRecord) -> bool {
+        let equals = |wanted: &Option<String>, field: Option<&[u8]>| {
+            wanted.as_ref().is_none_or(|wanted| field == Some(wanted.as_bytes()))
+        };
+        let has_header = |(name, value): &(String, Option<String>)| {
+            let mut headers = record.headers.iter();
+            headers.any(|one| one.key == name.as_bytes() && equals(value, one.value.as_deref()))
+        };
+        let has_text = |text: &String| {
+            let has = |field: Option<&[u8]>| field.is_some_and(|it| contains(it, text.as_bytes()));
+            has(record.value.as_deref())
+                || has(record.key.as_deref())
+                || record.headers.iter().any(|one| has(one.value.as_deref()))
+        };
+        equals(&self.key, record.key.as_deref())
+            && self.header.as_ref().is_none_or(has_header)
+            && self.text.as_ref().is_none_or(has_text)
+    }
+}
+
+/// Ignores ASCII case. Tests the needle's first and last byte at eight positions at once, and
+/// compares the rest only where both fit.
+fn contains(haystack: &[u8], needle: &[u8]) -> bool {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    const LOWER_CASE: u64 = ONES * 0x20;
+    let (Some(first), Some(last)) = (needle.first(), needle.last()) else { return true };
+    let Some(last_start) = haystack.len().checked_sub(needle.len()) else { return false };
+    let is_at = |at: usize| haystack[at..at + needle.len()].eq_ignore_ascii_case(needle);
+    let (firsts, lasts) = (ONES * u64::from(*first), ONES * u64::from(*last));
+    let word = |at: usize| haystack[at..].first_chunk().map(|bytes| u64::from_le_bytes(*bytes));
+    let mut at = 0;
+    while let Some((starts, ends)) = word(at).zip(word(at + needle.len() - 1)) {
+        let differences = ((starts ^ firsts) | (ends ^ lasts)) & !LOWER_CASE;
+        // The top bit of each zero byte, and perhaps of some others.
+        let mut candidates = differences.wrapping_sub(ONES) & !differences & (ONES << 7);
+        while candidates != 0 {
+            if is_at(at + candidates.trailing_zeros() as usize / 8) {
+                return true;
+            }
+            candidates &= candidates - 1;
+        }
+        at += 8;
+    }
+    (at..=last_start).any(is_at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_found_at_every_position_and_in_any_ascii_case() {
+        for needle in ["n", "Ne", "needle-É", "a needle that is longer than a word"] {
+            for (before, after) in (0..20).flat_map(|before| (0..20).map(move |it| (before, it))) {
+                let around =
+                    |middle: &str| format!("{}{middle}{}", "x".repeat(before), "y".repeat(after));
+                let found = |middle: &str| contains(around(middle).as_bytes(), needle.as_bytes());
+                assert!(found(&needle.to_ascii_uppercase()), "{needle} {before} {after}");
+                assert!(!found(&needle[1..]), "{needle} {before} {after}");
+            }
+        }
+        assert!(!contains(b"{{{{{{{{{{{{", b"["), "only letters have a case");
+    }
+}

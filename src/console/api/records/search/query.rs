@@ -1,0 +1,68 @@
+//! The request of a search.
+
+use super::criteria::Criteria;
+use crate::client::StartAt;
+use crate::client::consumer::Isolation;
+use crate::console::api::records::{Cursor, parse_cursor};
+use crate::console::error::Error;
+use crate::console::fields::Fields;
+use crate::limits::console::{PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};
+use crate::types::{Offset, TimestampMs};
+use serde_json::Value;
+
+pub(super) struct Query {
+    pub(super) topic: String,
+    pub(super) criteria: Criteria,
+    pub(super) filter: Option<String>,
+    pub(super) partition: Option<i32>,
+    pub(super) from: StartAt,
+    pub(super) until: Option<StartAt>,
+    pub(super) after: Option<Cursor>,
+    pub(super) isolation: Isolation,
+    pub(super) limit: usize,
+}
+
+impl Query {
+    pub(super) fn parse(topic: &str, body: &Value) -> Result<Self, Error> {
+        let known = [
+            "text",
+            "key",
+            "header",
+            "filter",
+            "partition",
+            "from_offset",
+            "from_time",
+            "until_offset",
+            "until_time",
+            "after",
+            "isolation",
+            "limit",
+        ];
+        let fields = Fields::of(body, &known)?;
+        let bad = |message: &str| Error::BadRequest(message.to_owned());
+        let bound =
+            |offset: &str, time: &str| match (fields.position(offset)?, fields.position(time)?) {
+                (None, time) => Ok(time.map(|ms| StartAt::Timestamp(TimestampMs(ms)))),
+                (Some(offset), None) => Ok(Some(StartAt::Offset(Offset(offset)))),
+                _ => Err(bad(&format!("give only one of {offset}, {time}"))),
+            };
+        let cursor =
+            |text| parse_cursor(text).ok_or_else(|| bad("after must be a cursor from a search"));
+        let limit = fields.number("limit", 1..=PAGE_ROWS_MAX as i64)?;
+        Ok(Self {
+            topic: topic.to_owned(),
+            criteria: Criteria::parse(fields)?,
+            filter: fields.text("filter")?.map(str::to_owned),
+            partition: fields.int("partition", 0)?,
+            from: bound("from_offset", "from_time")?.unwrap_or(StartAt::Earliest),
+            until: bound("until_offset", "until_time")?,
+            after: fields.data("after")?.map(cursor).transpose()?,
+            isolation: match fields.text("isolation")? {
+                None | Some("read_committed") => Isolation::ReadCommitted,
+                Some("read_uncommitted") => Isolation::ReadUncommitted,
+                Some(_) => return Err(bad("isolation must be read_committed or read_uncommitted")),
+            },
+            limit: limit.map_or(PAGE_ROWS_DEFAULT, |limit| limit as usize),
+        })
+    }
+}

@@ -1,0 +1,202 @@
+//! Reads the range of a search, and keeps count of how far it is.
+
+use super::query::Query;
+use crate::client::consumer::{ConsumerRecord, Lookup};
+use crate::client::{Cluster, Consumer, ConsumerOptions, StartAt};
+use crate::console::api::records::{Cursor, format_cursor, shown};
+use crate::console::error::Error;
+use crate::jq::{self, Filter};
+use crate::limits::console as limits;
+use crate::limits::jq::CHUNK_BYTES;
+use crate::types::Offset;
+use serde_json::{Value, json};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+/// The lines of a response. Only the first item may be an error.
+pub(super) type Lines = mpsc::Sender<Result<String, Error>>;
+
+/// Waits while the reader is behind. A reader that is gone ends the search elsewhere.
+pub(super) async fn send(lines: &Lines, line: Value) {
+    let _ = lines.send(Ok(format!("{line}\n"))).await;
+}
+
+/// The offsets `from..end` of a partition, of which those before `next` are searched.
+struct Span {
+    from: i64,
+    next: i64,
+    end: i64,
+}
+
+/// How far a search is.
+#[derive(Default)]
+pub(super) struct Tally {
+    spans: BTreeMap<i32, Span>,
+    /// Partitions without a leader, with the offset at which a later search resumes.
+    unavailable: Cursor,
+    is_read_only: bool,
+    matched: usize,
+    failed: usize,
+    first_failure: Option<String>,
+}
+
+impl Tally {
+    fn pass(&mut self, partition: i32, offset: Offset) {
+        if let Some(span) = self.spans.get_mut(&partition) {
+            span.next = offset.0 + 1;
+        }
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        let unfinished = self.spans.iter().filter(|(_, span)| span.next < span.end);
+        let mut after = self.unavailable.clone();
+        after.extend(unfinished.map(|(partition, span)| (*partition, span.next)));
+        json!({
+            "searched": self.spans.values().map(|span| span.next - span.from).sum::<i64>(),
+            "total": self.spans.values().map(|span| span.end - span.from).sum::<i64>(),
+            "matched": self.matched,
+            "failed": self.failed,
+            "first_failure": self.first_failure,
+            "unavailable": self.unavailable.keys().collect::<Vec<_>>(),
+            "read_only": self.is_read_only,
+            "after": (!after.is_empty()).then(|| format_cursor(&after)),
+        })
+    }
+}
+
+pub(super) struct Scan {
+    consumer: Consumer,
+    filter: Option<Filter>,
+}
+
+impl Scan {
+    pub(super) async fn open(query: &Query, cluster: Arc<Cluster>) -> Result<(Self, Tally), Error> {
+        let filter = match &query.filter {
+            Some(code) => Some(Filter::start(code).await?),
+            None => None,
+        };
+        let (topic, isolation) = (query.topic.as_str(), query.isolation);
+        let info = cluster.require_topic(topic).await?;
+        let chosen: Vec<i32> = match (&query.after, query.partition) {
+            (Some(after), _) => after.keys().copied().collect(),
+            (None, Some(partition)) => vec![partition],
+            (None, None) => (0..).take(info.partitions.len()).collect(),
+        };
+        let resumed = |partition: i32| query.after.as_ref().map_or(0, |after| after[&partition]);
+        let (mut tally, mut led) = (Tally::default(), Vec::new());
+        for partition in chosen {
+            match info.partition(partition).map(|one| one.leader) {
+                Some(Some(_)) => led.push(partition),
+                Some(None) => drop(tally.unavailable.insert(partition, resumed(partition))),
+                None => {
+                    return Err(Error::BadRequest(format!("there is no partition {partition}")));
+                }
+            }
+        }
+        let options = ConsumerOptions {
+            isolation,
+            fetch_bytes_max: limits::SEARCH_FETCH_BYTES,
+            patience_ms: limits::SEARCH_STALL_MS_MAX,
+            // Retention may overtake a search.
+            reset: Some(StartAt::Earliest),
+            ..ConsumerOptions::default()
+        };
+        let mut consumer = Consumer::new(Arc::clone(&cluster), options);
+        if led.is_empty() {
+            return Ok((Self { consumer, filter }, tally));
+        }
+        // An offset that some partitions lack is no error here.
+        let (start, least) = match query.from {
+            StartAt::Offset(offset) => (StartAt::Earliest, offset.0),
+            start => (start, 0),
+        };
+        consumer.assign(topic, &led, start).await?;
+        let lookup = Lookup { cluster: &cluster, topic, isolation, accepts_read_only: true };
+        let ends = lookup.ends_before(&led, query.until).await?;
+        for at in consumer.progress() {
+            let Some(end) = ends.get(&at.partition) else { continue };
+            let from = at.position.0.max(least).max(resumed(at.partition)).min(end.offset.0);
+            consumer.seek(&at.topic, at.partition, Offset(from));
+            consumer.stop_at(topic, at.partition, end.offset);
+            tally.is_read_only |= end.is_provisional;
+            tally.spans.insert(at.partition, Span { from, next: from, end: end.offset.0 });
+        }
+        Ok((Self { consumer, filter }, tally))
+    }
+
+    /// Returns why it ended.
+    pub(super) async fn read(
+        &mut self,
+        query: &Query,
+        tally: &RefCell<Tally>,
+        lines: &Lines,
+    ) -> Result<&'static str, Error> {
+        let found = Found { tally, lines, limit: query.limit };
+        while let Some(batch) = self.consumer.next().await? {
+            let (partition, mut last, mut bytes) = (batch.place().1, None, 0);
+            for record in batch {
+                let record = record?;
+                last = Some(record.offset);
+                bytes += 1 + jq::record_bytes(&record);
+                let is_done = match &mut self.filter {
+                    _ if !query.criteria.matches(&record) => false,
+                    Some(filter) => filter.offer(record) && found.drain(filter).await?,
+                    None => found.add(&record).await,
+                };
+                if is_done {
+                    return Ok("limit");
+                }
+                // One compressed batch can hold many megabytes.
+                if bytes >= CHUNK_BYTES {
+                    bytes = 0;
+                    tokio::task::yield_now().await;
+                }
+            }
+            if let Some(filter) = &mut self.filter
+                && found.drain(filter).await?
+            {
+                return Ok("limit");
+            }
+            last.into_iter().for_each(|offset| tally.borrow_mut().pass(partition, offset));
+            tokio::task::yield_now().await;
+        }
+        // The last offsets may be markers, or aborted.
+        tally.borrow_mut().spans.values_mut().for_each(|span| span.next = span.end);
+        Ok("complete")
+    }
+}
+
+/// Where matches go. Both methods return whether the limit is reached.
+struct Found<'a> {
+    tally: &'a RefCell<Tally>,
+    lines: &'a Lines,
+    limit: usize,
+}
+
+impl Found<'_> {
+    async fn add(&self, record: &ConsumerRecord) -> bool {
+        let shown = shown::Record::of(record, limits::FIELD_BYTES_DEFAULT);
+        send(self.lines, json!({ "record": shown })).await;
+        let mut tally = self.tally.borrow_mut();
+        tally.pass(record.partition, record.offset);
+        tally.matched += 1;
+        tally.matched >= self.limit
+    }
+
+    async fn drain(&self, filter: &mut Filter) -> Result<bool, Error> {
+        while let Some((record, is_match)) = filter.next().await? {
+            if is_match && self.add(&record).await {
+                return Ok(true);
+            }
+            let mut tally = self.tally.borrow_mut();
+            tally.pass(record.partition, record.offset);
+            if let Some((count, first)) = filter.failures() {
+                tally.failed = count;
+                tally.first_failure.get_or_insert_with(|| first.to_owned());
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,149 @@
+// Produces a record, and creates, configures and deletes a topic.
+
+/** @import { Action, Config, TopicDetail } from '../types' */
+import { act, get } from '../api.js'
+import { option } from '../caller.js'
+import { toast } from '../dialog.js'
+import { h } from '../dom.js'
+import { choice, labelled, numberOf, pairsOf, side, textArea, textInput, tick } from '../form.js'
+import { count, counted, printable, withQuery } from '../format.js'
+import { name, notice } from '../widgets.js'
+
+/** Configs by which a topic can lose records. */
+const DESTRUCTIVE = /retention|^cleanup\.policy$|compaction\.lag|^unclean\.|^write\.caching$|^remote\./
+
+/**
+ * @param {string} topic
+ * @returns {Action}
+ */
+export function produce(topic) {
+  const [key, value, headers] = [textInput(), textArea({ rows: 6 }), textArea({ placeholder: 'name=value' })]
+  const partition = textInput({ type: 'number', min: 0, placeholder: 'By key' })
+  const format = choice([['text', 'Text'], ['json', 'JSON'], ['base64', 'Base64'], ['null', 'Null (tombstone)']])
+  function record() {
+    value.disabled = format.value === 'null'
+    try {
+      if (format.value === 'json') JSON.parse(value.value)
+      value.setCustomValidity('')
+    } catch {
+      value.setCustomValidity('This is not valid JSON.')
+    }
+    const all = pairsOf(headers).map(([key, value]) => ({ key, value }))
+    return {
+      partition: numberOf(partition) ?? undefined,
+      key: key.value || undefined,
+      value: value.disabled ? null : format.value === 'base64' ? value.value.replace(/\s/g, '') : value.value,
+      value_encoding: format.value === 'base64' ? 'base64' : undefined,
+      headers: all.length > 0 ? all : undefined,
+    }
+  }
+  return {
+    title: ['Produce a record to ', name(topic)],
+    label: 'Produce',
+    fields: [labelled('Key', key, 'Leave it empty for no key.'), labelled('Value', value),
+      side(labelled('Format', format), labelled('Partition', partition)), labelled('Headers', headers, 'One on each line.')],
+    command: () => [['produce'], [topic], ['-i', 'jsonl'], [JSON.stringify(record())]],
+    review: async () => value.disabled
+      && notice('warn', h('strong', {}, 'Produce a tombstone? '), 'In a compacted topic, it deletes the earlier records with this key.'),
+    async run() {
+      /** @type {{ partition: number, offset: number }} */
+      const stored = await act('produce', { topic, ...record() })
+      const href = withQuery(`#/topics/${topic}/records`, { partition: stored.partition, from: 'offset', at: stored.offset })
+      toast(`Produced to partition ${stored.partition} at offset ${count(stored.offset)}. `, h('a', { href }, 'Show the record'))
+    },
+  }
+}
+
+/** @returns {Action} */
+export function createTopic() {
+  const topic = textInput({ required: true, maxlength: 249 })
+  const [partitions, replicas] = [0, 1].map(() => textInput({ type: 'number', min: 1, placeholder: 'Default' }))
+  const configs = textArea({ rows: 3, placeholder: 'retention.ms=7d' })
+  const pairs = () => pairsOf(configs).map(([key, value]) => [key, value.trim()])
+  return {
+    title: 'Create a topic',
+    label: 'Create',
+    fields: [labelled('Name', topic, 'Letters, digits, dots, hyphens and underscores.'),
+      side(labelled('Partitions', partitions), labelled('Replication factor', replicas)),
+      labelled('Configs', configs, 'One name=value on each line. Times and sizes may have units.')],
+    command: () => [['topic', 'create'], [topic.value.trim() || 'NAME'],
+      [...option('-p', partitions.value), ...option('-r', replicas.value), ...pairs().flatMap((pair) => option('--config', pair.join('=')))]],
+    async run() {
+      const created = topic.value.trim()
+      await act('create-topic', { topic: created, partitions: numberOf(partitions), replication_factor: numberOf(replicas), configs: Object.fromEntries(pairs()) })
+      toast('Created topic ', name(created), '.')
+      location.hash = `#/topics/${created}`
+    },
+  }
+}
+
+/**
+ * @param {string} topic
+ * @param {Config} config
+ * @returns {Action}
+ */
+export function editConfig(topic, config) {
+  const value = textInput({ value: config.value })
+  const restore = tick('Restore the default')
+  restore.input.onchange = () => (value.disabled = restore.input.checked)
+  const wanted = () => (restore.input.checked ? null : value.value.trim())
+  return {
+    title: ['Configure ', name(topic)],
+    label: 'Save',
+    fields: [labelled(config.name, value, config.documentation), config.source === 'topic' && restore.element],
+    command: () => [['topic', 'alter'], [topic], wanted() === null ? ['--delete-config', config.name] : ['--config', `${config.name}=${wanted()}`]],
+    review: async () => DESTRUCTIVE.test(config.name) && notice('warn',
+      h('strong', {}, `Change ${config.name} from ${printable(config.value || 'nothing')} to ${printable(wanted() ?? 'its default')}? `),
+      'This config decides which records are kept. Records that the topic loses by it cannot be restored.'),
+    async run() {
+      await act('alter-topic', { topic, configs: { [config.name]: wanted() } })
+      toast(`Changed ${config.name}.`)
+    },
+  }
+}
+
+/**
+ * @param {string} topic
+ * @param {number} present
+ * @returns {Action}
+ */
+export function addPartitions(topic, present) {
+  const total = textInput({ type: 'number', min: present + 1, value: present + 1, required: true })
+  return {
+    title: ['Add partitions to ', name(topic)],
+    label: 'Add partitions',
+    fields: labelled('Partitions in total', total, `The topic has ${counted(present, 'partition')}.`),
+    command: () => [['topic', 'alter'], [topic], option('--partitions', total.value)],
+    review: async () => notice('warn', h('strong', {}, `Grow from ${count(present)} to ${count(numberOf(total))} partitions? `),
+      'Partitions cannot be removed, and new records of a key may go to another partition than its earlier ones.'),
+    async run() {
+      await act('alter-topic', { topic, partitions: numberOf(total) })
+      toast(`The topic now has ${count(numberOf(total))} partitions.`)
+    },
+  }
+}
+
+/**
+ * @param {string} topic
+ * @returns {Action}
+ */
+export function deleteTopic(topic) {
+  const typed = textInput({ required: true })
+  typed.oninput = () => typed.setCustomValidity(typed.value === topic ? '' : 'This is not the name of the topic.')
+  const records = h('span', {}, 'all its records')
+  get(`topics/${topic}`, { limit: 1 }).then((/** @type {TopicDetail} */ { topic: known }) => {
+    if (known.records !== null) records.textContent = `its ${counted(known.records, 'record')}`
+  }, () => {})
+  return {
+    title: ['Delete ', name(topic), '?'],
+    label: 'Delete',
+    isDestructive: true,
+    fields: [h('p', {}, 'This deletes the topic and ', records, '. It cannot be undone.'), labelled('Type the name of the topic', typed)],
+    command: () => [['topic', 'delete'], [topic]],
+    async run() {
+      await act('delete-topic', { topic })
+      toast('Deleted topic ', name(topic), '.')
+      location.hash = '#/topics'
+    },
+  }
+}

@@ -1,0 +1,31 @@
+// The serving node and the caller's rights, and commands as this caller would type them.
+
+/** @import { Command, Info, Maybe } from './types' */
+import { quoted } from './format.js'
+
+/** Set before any page loads. @type {{ info: Maybe<Info> }} */
+export const caller = { info: null }
+
+/** @param {string} operation */
+export const mayOnCluster = (operation) => Boolean(caller.info?.may.cluster.includes(operation))
+
+/**
+ * An option with its value, or nothing without one.
+ * @param {string} flag
+ * @param {Maybe<string | number> | undefined} value
+ */
+export function option(flag, value) {
+  const text = String(value ?? '')
+  return text === '' ? [] : text.startsWith('-') ? [`${flag}=${text}`] : [flag, text]
+}
+
+/** @param {Command} command */
+export function shellLine([words, operands = [], own = [], input = []]) {
+  const { info } = caller
+  const login = info?.user ? ['--command-config', 'client.properties'] : []
+  const options = [...own, ...(info?.bootstrap ? ['-b', info.bootstrap] : []), ...login]
+  const looksLikeOption = operands.some((operand) => operand.startsWith('-'))
+  const rest = looksLikeOption ? [...options, '--', ...operands] : [...operands, ...options]
+  const pipe = input.length > 0 ? `printf '%s\\n' ${input.map(quoted).join(' ')} | ` : ''
+  return pipe + ['purlin', ...words, ...rest].map(quoted).join(' ')
+}

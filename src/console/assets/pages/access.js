@@ -1,0 +1,98 @@
+// Users, ACLs and quotas.
+
+/** @import { Acl, Page, Paged, Quota, User, View } from '../types' */
+import { addAcls, deleteUser, removeAcl, resourceOf, setPassword } from '../actions/access.js'
+import { caller, mayOnCluster, option } from '../caller.js'
+import { actionButton } from '../dialog.js'
+import { h, update } from '../dom.js'
+import { bytes, count, sentence, withQuery } from '../format.js'
+import { card, empty, muted, name, notice, pagedTable, passed, searchBox, tag } from '../widgets.js'
+
+const missing = () => (mayOnCluster('Alter') ? null : 'Alter on the cluster')
+
+/**
+ * @param {View} view
+ * @returns {Page}
+ */
+export function usersPage(view) {
+  const list = h('div')
+  return {
+    title: 'Users',
+    command: () => [['user', 'list']],
+    actions: async () => actionButton(view, 'Create user', missing(), () => setPassword(null)),
+    body: card(null, searchBox(view, 'Search users'), list),
+    async load() {
+      /** @type {{ users: Paged<User> }} */
+      const { users } = await view.get('users', passed(view, 'search', 'skip'))
+      update(list, pagedTable(view, users, [
+        { title: 'User', cell: (user) => h('span', { class: 'inline' }, h('strong', {}, name(user.name)),
+          user.super_user && tag('super user', 'info'), user.name === caller.info?.user && tag('you')) },
+        { title: 'Mechanisms', class: 'minor', cell: (user) => muted(user.mechanisms.join(', ')) },
+        { title: 'ACLs', class: 'number', cell: (user) => h('a', { href: withQuery('#/acls', { principal: `User:${user.name}` }) }, count(user.acls)) },
+        { title: '', class: 'buttons', cell: (user) => [
+          actionButton(view, 'Set password', missing(), () => setPassword(user.name)),
+          actionButton(view, 'Delete', missing(), () => deleteUser(user)),
+        ] },
+      ], empty('No users yet', 'Users log in with SCRAM on a secure cluster.')))
+    },
+  }
+}
+
+/**
+ * @param {View} view
+ * @returns {Page}
+ */
+export function aclsPage(view) {
+  const [warning, list] = [h('div'), h('div')]
+  const principal = view.query.get('principal')
+  const only = principal && h('span', { class: 'inline' }, muted('Only ', name(principal)), h('a', { href: '#/acls' }, 'Show all'))
+  return {
+    title: 'ACLs',
+    command: () => [['acl', 'list'], [], option('--user', principal)],
+    actions: async () => actionButton(view, 'Add ACLs', missing(), () => addAcls(principal)),
+    body: [warning, card(null, [searchBox(view, 'Search users and resources'), only], list)],
+    async load() {
+      /** @type {{ acls: Paged<Acl>, enforced: boolean }} */
+      const { acls, enforced } = await view.get('acls', passed(view, 'search', 'principal', 'skip'))
+      update(warning, !enforced && notice('warn', h('strong', {}, 'This cluster has no authorizer. '), 'Every client may do everything; a secure cluster has one.'))
+      update(list, pagedTable(view, acls, [
+        { title: 'Principal', cell: (acl) => [h('strong', {}, name(acl.principal)), acl.host !== '*' && h('small', {}, 'from ', name(acl.host))] },
+        { title: 'Operation', cell: (acl) => h('span', { class: 'inline' }, tag(acl.permission, acl.permission === 'Deny' ? 'bad' : 'good'), acl.operation) },
+        { title: 'Resource', class: 'wrap', cell: (acl) => sentence(resourceOf(acl)) },
+        { title: '', class: 'buttons', cell: (acl) => actionButton(view, 'Remove', missing(), () => removeAcl(acl)) },
+      ], empty('No ACLs', enforced && 'Without one, only super users have access by default.')))
+    },
+  }
+}
+
+/** @type {Record<string, string>} */
+const HOLDERS = { user: 'user', 'client-id': 'client id', ip: 'address' }
+
+/** @param {Quota} quota */
+function rate({ quota, value }) {
+  if (quota.endsWith('byte_rate')) return `${bytes(value)}/s`
+  return quota === 'request_percentage' ? `${value}% of a thread` : `${value.toLocaleString('en-US')}/s`
+}
+
+/**
+ * @param {View} view
+ * @returns {Page}
+ */
+export function quotasPage(view) {
+  const list = h('div')
+  return {
+    title: 'Quotas',
+    command: () => [['quota', 'list']],
+    body: card(null, searchBox(view, 'Search quotas'), list),
+    async load() {
+      /** @type {{ quotas: Paged<Quota> }} */
+      const { quotas } = await view.get('quotas', passed(view, 'search', 'skip'))
+      update(list, pagedTable(view, quotas, [
+        { title: 'Applies to', cell: ({ entity }) => Object.entries(entity).reverse().map(([kind, holder]) =>
+          h('div', {}, holder === null ? muted(`Each ${HOLDERS[kind]} without its own`) : [muted(`${sentence(HOLDERS[kind])} `), h('strong', {}, name(holder))])) },
+        { title: 'Quota', class: 'wrap', cell: (one) => h('span', { class: 'mono' }, one.quota) },
+        { title: 'Limit on each node', class: 'number', cell: rate },
+      ], empty('No quotas', ['Set one with ', h('code', {}, 'purlin quota set --user NAME producer_byte_rate=10M')])))
+    },
+  }
+}

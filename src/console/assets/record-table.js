@@ -1,0 +1,107 @@
+// A table of records, each of which opens to show its value, key and headers.
+
+/** @import { Field, Maybe, Records, TopicRecord, View } from './types' */
+import { get } from './api.js'
+import { h, icon } from './dom.js'
+import { formsOf, inFull, preview } from './field.js'
+import { bytes, count, printable, time } from './format.js'
+import { copyButton, muted, notice } from './widgets.js'
+
+/** The server's limit. */
+const FIELD_BYTES_MAX = 2 * 1024 * 1024
+
+/** @param {TopicRecord} record */
+export const placeOf = (record) => `${record.partition}:${record.offset}`
+
+export class RecordTable {
+  /** The open records, each with the form chosen for its fields. @type {Map<string, Record<string, string>>} */
+  expanded = new Map()
+
+  /**
+   * @param {View} view
+   * @param {string} topic
+   * @param {() => void} show renders the table again
+   */
+  constructor(view, topic, show) {
+    this.view = view
+    this.topic = topic
+    this.show = show
+  }
+
+  /** @param {TopicRecord[]} records */
+  render(records) {
+    const head = ['', 'Partition', 'Offset', 'Time', 'Key', 'Value', 'Size'].map((title) => h('th', {}, title))
+    return h('div', { class: 'scroll' }, h('table', {}, h('thead', {}, h('tr', {}, head)), h('tbody', {}, records.map((one) => this.row(one)))))
+  }
+
+  /** @param {TopicRecord} record */
+  row(record) {
+    const place = placeOf(record)
+    const forms = this.expanded.get(place)
+    const onclick = () => {
+      if (!this.expanded.delete(place)) this.expanded.set(place, {})
+      this.show()
+    }
+    const cells = [
+      h('button', { class: 'quiet', 'aria-label': 'Show the record', 'aria-expanded': String(Boolean(forms)) }, icon('chevron')),
+      record.partition, count(record.offset), time(record.timestamp), preview(record.key, 'null'), preview(record.value, 'null (tombstone)'),
+      bytes((record.key?.bytes ?? 0) + (record.value?.bytes ?? 0)),
+    ]
+    return [
+      h('tr', { class: 'record', onclick }, cells.map((cell) => h('td', {}, cell))),
+      forms && h('tr', { class: 'detail' }, h('td', { colspan: cells.length },
+        forms.error && notice('bad', `The record could not be loaded: ${printable(forms.error)}.`), h('div', { class: 'parts' },
+        this.field(record, forms, 'Value', record.value),
+        h('div', { class: 'stack' }, this.field(record, forms, 'Key', record.key), headers(record))))),
+    ]
+  }
+
+  /**
+   * @param {TopicRecord} record
+   * @param {Record<string, string>} forms
+   * @param {string} title
+   * @param {Maybe<Field>} field
+   */
+  field(record, forms, title, field) {
+    if (field === null) return h('section', {}, h('header', {}, h('h3', {}, title)), muted('null'))
+    const choices = formsOf(field)
+    const chosen = forms[title] ?? choices[0]
+    const buttons = choices.map((form) => h('button', { 'aria-pressed': String(form === chosen), onclick: () => {
+      forms[title] = form
+      this.show()
+    } }, form))
+    const canGrow = field.truncated && !forms.grown
+    return h('section', {},
+      h('header', {}, h('h3', {}, title), muted(bytes(field.bytes), field.truncated && ', truncated'),
+        canGrow && h('button', { onclick: () => this.grow(record, forms) }, field.bytes > FIELD_BYTES_MAX ? 'Load more' : 'Load all'),
+        h('div', { class: 'segments push' }, buttons), copyButton(field.data, `Copy the ${title.toLowerCase()}`)),
+      inFull(field, chosen))
+  }
+
+  /**
+   * Reads one record again, with the largest fields that the server gives.
+   * @param {TopicRecord} record
+   * @param {Record<string, string>} forms
+   */
+  async grow(record, forms) {
+    try {
+      const { partition, offset } = record
+      /** @type {Records} */
+      const { records: [whole] } = await get(`topics/${this.topic}/records`,
+        { partition, offset, limit: 1, field_bytes: FIELD_BYTES_MAX, isolation: 'read_uncommitted' }, this.view.closed)
+      if (whole?.offset === offset) Object.assign(record, whole)
+      forms.grown = 'true'
+      forms.error = ''
+    } catch (error) {
+      if (error instanceof Error) forms.error = error.message
+    }
+    this.show()
+  }
+}
+
+/** @param {TopicRecord} record */
+function headers({ headers, header_count: total }) {
+  const entries = headers.map(({ key, value }) => [h('dt', {}, preview(key, '')), h('dd', {}, preview(value, 'null'))])
+  return h('section', {}, h('header', {}, h('h3', {}, 'Headers'), total > headers.length && muted(`${headers.length} of ${count(total)}`)),
+    total === 0 ? muted('none') : h('dl', { class: 'mono' }, entries))
+}
