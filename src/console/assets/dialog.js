@@ -15,7 +15,8 @@ const toasts = document.body.appendChild(h('div', { class: 'toasts', role: 'stat
 
 /** @param {Child[]} text */
 export function toast(...text) {
-  const element = toasts.appendChild(notice('good', text))
+  const element = notice('good', text)
+  toasts.replaceChildren(element)
   setTimeout(() => element.remove(), TOAST_MS)
 }
 
@@ -81,7 +82,10 @@ function open(view, action, refused) {
     update(question, shown)
   }
 
-  form.oninput = show
+  form.oninput = () => {
+    update(problem)
+    show()
+  }
   form.onsubmit = async (event) => {
     event.preventDefault()
     isBusy = true

@@ -214,4 +214,5 @@ function open() {
 const theme = localStorage.getItem('theme')
 if (theme) document.documentElement.dataset.theme = theme
 addEventListener('hashchange', open)
+addEventListener('resize', revealSection)
 open()

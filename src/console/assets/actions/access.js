@@ -79,16 +79,19 @@ function aclCommand(verb, acl) {
   ]]
 }
 
-/** @param {Acl} acl */
+/**
+ * The resources of an ACL in words, and the name that follows them.
+ * @param {Acl} acl
+ */
 export function resourceOf({ resource_type: type, pattern_type: pattern, name }) {
   const kind = (RESOURCES[type]?.label ?? type).toLowerCase()
-  if (type === 'Cluster') return 'the cluster'
-  return pattern === 'Prefixed' ? `${kind}s that begin with ${printable(name)}` : name === '*' ? `all ${kind}s` : `${kind} ${printable(name)}`
+  if (type === 'Cluster') return ['the cluster', '']
+  return pattern === 'Prefixed' ? [`${kind}s that begin with `, printable(name)] : name === '*' ? [`all ${kind}s`, ''] : [`${kind} `, printable(name)]
 }
 
 /** @param {Acl} acl */
 const inWords = (acl) =>
-  `${acl.permission} ${printable(acl.principal)} ${acl.operation} on ${resourceOf(acl)}${['', '*'].includes(acl.host) ? '' : ` from ${printable(acl.host)}`}`
+  `${acl.permission} ${printable(acl.principal)} ${acl.operation} on ${resourceOf(acl).join('')}${['', '*'].includes(acl.host) ? '' : ` from ${printable(acl.host)}`}`
 
 /**
  * @param {Maybe<string>} principal

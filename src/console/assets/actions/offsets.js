@@ -53,7 +53,7 @@ export function resetOffsets(group, topics) {
     return { group, topic: topic.value.trim(), partitions: chosen, to: to.value, at }
   }
   return {
-    title: ['Reset the offsets of ', name(group)],
+    title: ['Reset the offsets of group ', name(group)],
     label: 'Reset offsets',
     reviewLabel: 'Preview',
     fields: [side(labelled('Topic', topic), labelled('Partitions', partitions)), side(labelled('Move to', to), extras.map((one) => one.field)),

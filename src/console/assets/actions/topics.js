@@ -38,7 +38,7 @@ export function produce(topic) {
     }
   }
   return {
-    title: ['Produce a record to ', name(topic)],
+    title: ['Produce to topic ', name(topic)],
     label: 'Produce',
     fields: [labelled('Key', key, 'Leave it empty for no key.'), labelled('Value', value),
       side(labelled('Format', format), labelled('Partition', partition)), labelled('Headers', headers, 'One on each line.')],
@@ -88,7 +88,7 @@ export function editConfig(topic, config) {
   restore.input.onchange = () => (value.disabled = restore.input.checked)
   const wanted = () => (restore.input.checked ? null : value.value.trim())
   return {
-    title: ['Configure ', name(topic)],
+    title: ['Configure topic ', name(topic)],
     label: 'Save',
     fields: [labelled(config.name, value, config.documentation), config.source === 'topic' && restore.element],
     command: () => [['topic', 'alter'], [topic], wanted() === null ? ['--delete-config', config.name] : ['--config', `${config.name}=${wanted()}`]],
@@ -110,7 +110,7 @@ export function editConfig(topic, config) {
 export function addPartitions(topic, present) {
   const total = textInput({ type: 'number', min: present + 1, value: present + 1, required: true })
   return {
-    title: ['Add partitions to ', name(topic)],
+    title: ['Add partitions to topic ', name(topic)],
     label: 'Add partitions',
     fields: labelled('Partitions in total', total, `The topic has ${counted(present, 'partition')}.`),
     command: () => [['topic', 'alter'], [topic], option('--partitions', total.value)],
@@ -135,7 +135,7 @@ export function deleteTopic(topic) {
     if (known.records !== null) records.textContent = `its ${counted(known.records, 'record')}`
   }, () => {})
   return {
-    title: ['Delete ', name(topic), '?'],
+    title: ['Delete topic ', name(topic), '?'],
     label: 'Delete',
     isDestructive: true,
     fields: [h('p', {}, 'This deletes the topic and ', records, '. It cannot be undone.'), labelled('Type the name of the topic', typed)],

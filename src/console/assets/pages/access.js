@@ -43,9 +43,9 @@ export function usersPage(view) {
  * @returns {Page}
  */
 export function aclsPage(view) {
-  const [warning, list] = [h('div'), h('div')]
+  const [warning, list] = [h('div'), h('div', { class: 'stacked' })]
   const principal = view.query.get('principal')
-  const only = principal && h('span', { class: 'inline' }, muted('Only ', name(principal)), h('a', { href: '#/acls' }, 'Show all'))
+  const only = principal && [muted('Only ', name(principal)), h('a', { href: '#/acls' }, 'Show all')]
   return {
     title: 'ACLs',
     command: () => [['acl', 'list'], [], option('--user', principal)],
@@ -58,7 +58,7 @@ export function aclsPage(view) {
       update(list, pagedTable(view, acls, [
         { title: 'Principal', cell: (acl) => [h('strong', {}, name(acl.principal)), acl.host !== '*' && h('small', {}, 'from ', name(acl.host))] },
         { title: 'Operation', cell: (acl) => h('span', { class: 'inline' }, tag(acl.permission, acl.permission === 'Deny' ? 'bad' : 'good'), acl.operation) },
-        { title: 'Resource', class: 'wrap', cell: (acl) => sentence(resourceOf(acl)) },
+        { title: 'Resource', class: 'wrap', cell: (acl) => [sentence(resourceOf(acl)[0]), h('strong', { class: 'mono' }, resourceOf(acl)[1])] },
         { title: '', class: 'buttons', cell: (acl) => actionButton(view, 'Remove', missing(), () => removeAcl(acl)) },
       ], empty('No ACLs', enforced && 'Without one, only super users have access by default.')))
     },
@@ -79,7 +79,7 @@ function rate({ quota, value }) {
  * @returns {Page}
  */
 export function quotasPage(view) {
-  const list = h('div')
+  const list = h('div', { class: 'stacked' })
   return {
     title: 'Quotas',
     command: () => [['quota', 'list']],

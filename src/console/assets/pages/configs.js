@@ -6,8 +6,8 @@ import { caller } from '../caller.js'
 import { actionButton } from '../dialog.js'
 import { h, update } from '../dom.js'
 import { choice } from '../form.js'
-import { UNKNOWN, bytes, duration } from '../format.js'
-import { card, checkbox, empty, name, searchBox, table, tag } from '../widgets.js'
+import { UNKNOWN, bytes, duration, printable } from '../format.js'
+import { card, checkbox, empty, searchBox, table, tag } from '../widgets.js'
 import { topicFrame } from './topics.js'
 
 const PAUSE_MS = 10000
@@ -37,7 +37,7 @@ function configTable(view, configs, edit) {
   if (shown.length === 0) return empty(search ? 'Nothing matches the search' : 'Every config has its default')
   return table(shown, [
     { title: 'Config', class: 'wrap', cell: (one) => [h('strong', { class: 'mono' }, one.name), h('small', { class: 'minor' }, one.documentation)] },
-    { title: 'Value', cell: (one) => [h('span', { class: 'mono' }, name(one.value || UNKNOWN)), h('small', {}, inUnits(one))] },
+    { title: 'Value', class: 'value', cell: (one) => [h('span', { class: 'mono' }, printable(one.value || UNKNOWN)), h('small', {}, inUnits(one))] },
     { title: 'Source', class: 'minor', cell: (one) => tag(one.source, one.source === 'default' ? 'plain' : 'info') },
     ...(edit ? [{ title: '', class: 'buttons', cell: edit }] : []),
   ])

@@ -78,7 +78,7 @@ class Search {
     this.topic = topic
     this.table = new RecordTable(view, topic, () => this.show())
     const { query } = view
-    const hints = ['In the key, value or headers', 'The whole key', 'name or name=value', '.value.total > 100 and .headers.source == "web"']
+    const hints = ['Anywhere in a record', 'The whole key', 'name or name=value', '.value.total > 100 and .headers.source == "web"']
     const [text, key, header, filter] = CRITERIA.map((name, index) => textInput({ value: query.get(name), placeholder: hints[index] }))
     text.maxLength = 256
     filter.classList.add('mono')
@@ -207,12 +207,14 @@ class Search {
       this.show()
     } }, 'Continue')
     const summary = `${count(matches)} ${matches === 1 ? 'match' : 'matches'} in ${count(searched)} of ${counted(total, 'offset')}`
+    // Partitions are read in turns, so their matches arrive out of order.
+    const shown = state === 'running' ? records : [...records].sort((a, b) => a.timestamp - b.timestamp)
     update(this.list,
       h('div', { class: 'pager' },
         h('span', { class: 'progress' }, h('strong', {}, STATES[isOver && !error ? 'complete' : state]), meter(total > 0 ? searched / total : Number(isOver)),
           h('span', {}, summary, earlier.dropped > 0 && `; the last ${count(records.length)} are shown`)),
         h('div', { class: 'tools' }, button)),
-      records.length > 0 ? this.table.render(records) : empty(isOver ? 'No record matches' : 'No match so far'))
+      records.length > 0 ? this.table.render(shown) : empty(isOver ? 'No record matches' : 'No match so far'))
   }
 }
 

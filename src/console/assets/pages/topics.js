@@ -30,10 +30,10 @@ export function topicsPage(view) {
       const { topics } = await view.get('topics', passed(view, 'search', 'internal', 'sort', 'skip'))
       update(list, pagedTable(view, topics, [
         { title: 'Topic', sort: 'name', cell: (topic) => h('span', { class: 'inline' }, topicLink(topic.name), topic.internal && tag('internal')) },
-        { title: 'State', sort: 'state', class: 'minor', cell: (topic) => status(topic.state) },
+        { title: 'State', sort: 'state', cell: (topic) => status(topic.state) },
         { title: 'Partitions', sort: 'partitions', class: 'number minor', cell: (topic) => count(topic.partitions) },
         { title: 'Replication', class: 'number minor', cell: (topic) => topic.replication_factor },
-        { title: 'Records', class: 'number', cell: (topic) => count(topic.records) },
+        { title: 'Records', class: 'number minor', cell: (topic) => count(topic.records) },
         { title: 'Size', sort: 'bytes', class: 'number minor', cell: (topic) => bytes(topic.bytes) },
         { title: '', class: 'number', cell: (topic) => h('a', { href: `#/topics/${topic.name}/records` }, 'Browse') },
       ], none()))
