@@ -19,6 +19,7 @@ mod fields;
 mod login;
 mod origin;
 mod params;
+mod searches;
 mod session;
 mod survey;
 mod worker;

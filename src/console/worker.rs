@@ -1,13 +1,12 @@
 //! The thread that serves API requests. The first request starts it.
 
 use super::error::Error;
+use super::searches::{Searches, Work};
 use super::session::Sessions;
 use super::{Host, api};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
-use crate::limits::console::{
-    RECORD_READS_MAX, REQUEST_MS_MAX, REQUESTS_MAX, SEARCHES_MAX, SESSION_IDLE_MS,
-};
+use crate::limits::console::{RECORD_READS_MAX, REQUEST_MS_MAX, REQUESTS_MAX, SESSION_IDLE_MS};
 use axum::extract::Request;
 use axum::response::Response;
 use futures::{FutureExt as _, StreamExt as _};
@@ -21,8 +20,7 @@ pub(super) struct Console {
     pub(super) host: Arc<dyn Host>,
     pub(super) sessions: Sessions,
     pub(super) record_reads: Semaphore,
-    pub(super) searches: Arc<Semaphore>,
-    pub(super) shutdown: Shutdown,
+    pub(super) searches: Searches,
 }
 
 struct Job {
@@ -68,15 +66,20 @@ impl Worker {
     fn start(&self) -> mpsc::Sender<Job> {
         let (sender, jobs) = mpsc::channel(REQUESTS_MAX);
         let (host, shutdown) = (Arc::clone(&self.host), self.shutdown.clone());
-        let failed =
-            |error: std::io::Error| tracing::error!(%error, "cannot start the console's thread");
-        let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => runtime.block_on(serve(host, jobs, shutdown)),
-            Err(error) => failed(error),
-        };
-        spawn::thread("purlin-console", run).map_or_else(failed, drop);
+        start_thread("purlin-console", Box::new(move || serve(host, jobs, shutdown).boxed_local()));
         sender
     }
+}
+
+/// Runs `work` on a new thread with a runtime of its own. If that fails, `work` is dropped.
+pub(super) fn start_thread(name: &'static str, work: Work) {
+    let failed =
+        move |error: std::io::Error| tracing::error!(%error, name, "cannot start a thread");
+    let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime.block_on(work()),
+        Err(error) => failed(error),
+    };
+    spawn::thread(name, run).map_or_else(failed, drop);
 }
 
 async fn serve(host: Arc<dyn Host>, mut jobs: mpsc::Receiver<Job>, mut shutdown: Shutdown) {
@@ -84,8 +87,7 @@ async fn serve(host: Arc<dyn Host>, mut jobs: mpsc::Receiver<Job>, mut shutdown:
         host,
         sessions: Sessions::default(),
         record_reads: Semaphore::new(RECORD_READS_MAX),
-        searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
-        shutdown: shutdown.clone(),
+        searches: Searches::new(shutdown.clone()),
     };
     let jobs = futures::stream::poll_fn(|context| jobs.poll_recv(context));
     let close_idle_sessions = async {

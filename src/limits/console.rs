@@ -54,9 +54,9 @@ pub(crate) const NAME_BYTES_MAX: usize = i16::MAX as usize;
 /// Milliseconds for which a produced record is retried.
 pub(crate) const DELIVERY_MS_MAX: u64 = 12_000;
 
-/// Searches that a node runs at once, each on its own thread.
+/// Searches that a node runs at once.
 pub(crate) const SEARCHES_MAX: usize = 2;
-/// How much nicer than the node's other threads they are.
+/// How much nicer than the node's other threads theirs is.
 pub(crate) const SEARCH_NICENESS: i32 = 10;
 /// Milliseconds after which a search ends. Its cursor lets the user continue.
 pub(crate) const SEARCH_MS_MAX: u64 = 60_000;

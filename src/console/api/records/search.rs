@@ -1,8 +1,8 @@
 //! Searches a topic, and streams matches and progress as lines of JSON.
 //!
-//! A search is one more consumer to the brokers. It has its own connections and a thread of low
-//! priority, and ends with its response, at its limit of matches or at its time limit. Its cursor
-//! has the next offset of each unfinished partition, and never passes a match that was not sent.
+//! A search is one more consumer to the brokers, with connections of its own. It ends with its
+//! response, at its limit of matches or at its time limit. Its cursor has the next offset of each
+//! unfinished partition, and never passes a match that was not sent.
 
 mod criteria;
 mod query;
@@ -11,19 +11,17 @@ mod scan;
 use crate::console::api::{Call, topics};
 use crate::console::error::Error;
 use crate::console::{Local, fields, login};
-use crate::env::spawn;
 use crate::limits::console as limits;
 use crate::security::access::{Operation, Resource};
 use crate::security::trust::AdminLogin;
 use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use query::Query;
 use scan::{Lines, Scan, send};
 use serde_json::json;
 use std::cell::RefCell;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -37,30 +35,15 @@ pub(in crate::console::api) async fn start(
     topics::find(call, topic).await?;
     call.may.require(Operation::Read, Resource::topic(topic), "read this topic")?;
     let query = Query::parse(topic, &fields::read(body).await?)?;
-    // A search that was just cancelled needs a moment to end.
-    let turn = Arc::clone(&call.console.searches).acquire_owned();
-    let turn = timeout(Duration::from_millis(limits::NODE_WAIT_MS), turn)
-        .await
-        .map_err(|_| Error::Busy)?;
     let (lines, mut received) = mpsc::channel(limits::SEARCH_LINES_MAX);
     let (local, login) = (call.local.clone(), call.caller.login.clone());
-    let mut shutdown = call.console.shutdown.clone();
-    let runtime = move || {
-        let _turn = turn;
-        // On Linux this concerns only this thread, and the jq process that it starts.
-        let _ = rustix::process::nice(limits::SEARCH_NICENESS);
-        let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
-            return;
-        };
-        runtime.block_on(async {
-            tokio::select! {
-                () = run(&query, &local, login.as_ref(), &lines) => {}
-                () = lines.closed() => {}
-                () = shutdown.wait() => {}
-            }
-        });
+    let search = move || async move {
+        tokio::select! {
+            () = run(&query, &local, login.as_ref(), &lines) => {}
+            () = lines.closed() => {}
+        }
     };
-    spawn::thread("purlin-search", runtime).map_err(|_| Error::Internal)?;
+    call.console.searches.start(Box::new(move || search().boxed_local())).await?;
     let first = received.recv().await.ok_or(Error::Internal)?;
     let rest = futures::stream::poll_fn(move |context| received.poll_recv(context));
     let body = Body::from_stream(futures::stream::iter([Ok(first?)]).chain(rest));
