@@ -5,6 +5,7 @@ mod bench;
 mod contexts;
 mod dump;
 mod errors;
+mod filter;
 mod groups;
 mod inputs;
 mod listings;

@@ -1,5 +1,7 @@
 //! The console's API: paging, the guards on record contents, and ACLs. tests/console has the pages.
 
+mod posts;
+
 use crate::common::cluster::Cluster;
 use crate::common::commands::{purlin_at, well_text};
 use crate::common::{Node, Place, http_get, now_ms, scratch};
@@ -18,8 +20,12 @@ use std::time::{Duration, Instant};
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// Sends a request with these headers, and returns the status, the head and the body.
-fn exchange(mut stream: impl Read + Write, line: &str, headers: &str) -> (u16, String, String) {
-    write!(stream, "{line} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n").unwrap();
+fn exchange(stream: impl Read + Write, line: &str, headers: &str) -> (u16, String, String) {
+    send(stream, &format!("{line} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n"))
+}
+
+fn send(mut stream: impl Read + Write, request: &str) -> (u16, String, String) {
+    stream.write_all(request.as_bytes()).unwrap();
     let mut response = Vec::new();
     // TLS may end without its closing message.
     let _ = stream.read_to_end(&mut response);
@@ -28,10 +34,14 @@ fn exchange(mut stream: impl Read + Write, line: &str, headers: &str) -> (u16, S
     (head[9..12].parse().unwrap(), head.to_owned(), body.to_owned())
 }
 
-fn request(node: &Node, line: &str, headers: &str) -> (u16, String, String) {
+fn connect(node: &Node) -> TcpStream {
     let socket = TcpStream::connect(&node.ready().admin).unwrap();
     socket.set_read_timeout(Some(LIMIT)).unwrap();
-    exchange(socket, line, headers)
+    socket
+}
+
+fn request(node: &Node, line: &str, headers: &str) -> (u16, String, String) {
+    exchange(connect(node), line, headers)
 }
 
 fn api(node: &Node, path: &str) -> (u16, Value) {
@@ -238,7 +248,7 @@ fn bad_requests_are_explained_and_nothing_can_be_changed() {
     assert_eq!(request(&node, "GET /", &format!("Host: localhost\r\nIf-None-Match: {tag}")).0, 304);
     assert_eq!(http_get(&node.ready().admin, "/assets/../mod.rs").0, 404);
     let assets = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/console/assets");
-    for folder in ["", "pages/", "vendor/"] {
+    for folder in ["", "actions/", "pages/", "vendor/"] {
         for entry in std::fs::read_dir(assets.join(folder)).unwrap().map(Result::unwrap) {
             let name = entry.file_name().into_string().unwrap();
             if entry.path().is_file() && !name.ends_with(".d.ts") {
@@ -248,8 +258,8 @@ fn bad_requests_are_explained_and_nothing_can_be_changed() {
     }
 }
 
-/// A request over TLS with a login, from a chosen loopback address.
-fn api_as(node: &Node, from: [u8; 4], login: &str, path: &str) -> (u16, Value) {
+/// A TLS connection from a chosen loopback address.
+fn connect_from(node: &Node, from: [u8; 4]) -> impl Read + Write + use<> {
     let mut roots = rustls::RootCertStore::empty();
     let certificates = CertificateDer::pem_file_iter(node.data().join("tls/ca.pem")).unwrap();
     roots.add_parsable_certificates(certificates.map(Result::unwrap));
@@ -264,10 +274,16 @@ fn api_as(node: &Node, from: [u8; 4], login: &str, path: &str) -> (u16, Value) {
     socket.bind(&SocketAddr::from((from, 0)).into()).unwrap();
     socket.connect(&node.ready().admin.parse::<SocketAddr>().unwrap().into()).unwrap();
     socket.set_read_timeout(Some(LIMIT)).unwrap();
-    let stream = rustls::StreamOwned::new(tls.unwrap(), TcpStream::from(socket));
-    let headers =
-        format!("Host: console.example.com\r\nAuthorization: Basic {}", STANDARD.encode(login));
-    let (status, _, body) = exchange(stream, &format!("GET /api/v1/{path}"), &headers);
+    rustls::StreamOwned::new(tls.unwrap(), TcpStream::from(socket))
+}
+
+fn login_headers(login: &str) -> String {
+    format!("Host: console.example.com\r\nAuthorization: Basic {}", STANDARD.encode(login))
+}
+
+fn api_as(node: &Node, from: [u8; 4], login: &str, path: &str) -> (u16, Value) {
+    let line = format!("GET /api/v1/{path}");
+    let (status, _, body) = exchange(connect_from(node, from), &line, &login_headers(login));
     (status, serde_json::from_str(&body).unwrap_or(Value::Null))
 }
 
@@ -318,6 +334,7 @@ fn a_login_sees_what_its_acls_allow_on_every_node() {
         || get("transactions"),
         |list| column(&list["transactions"]["items"], "id") == json!(["open"]),
     );
+    assert_eq!(column(&get("topics/open/groups").1["groups"]["items"], "id"), json!(["open"]));
     assert_eq!(get("topics/listed").1["topic"]["bytes"], Value::Null);
     for path in [
         "health",
@@ -330,6 +347,11 @@ fn a_login_sees_what_its_acls_allow_on_every_node() {
         "topics/open/configs",
         "group?id=secret",
         "connectors",
+        "users",
+        "acls",
+        "quotas",
+        "nodes/1/configs",
+        "topics/secret/groups",
     ] {
         let (status, body) = get(path);
         assert_eq!((status, &body["error"]["code"]), (403, &json!("forbidden")), "{path}");

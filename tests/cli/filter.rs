@@ -1,0 +1,186 @@
+//! `consume --filter` and `--until`.
+
+use super::{fed, finish, purlin, well};
+use crate::common::broker::Broker;
+use crate::common::shell::Guard;
+use serde_json::{Value, json};
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
+
+fn fill(broker: &Broker, records: impl IntoIterator<Item = Value>) {
+    well(&mut purlin(broker, &["topic", "create", "t", "-p", "1", "-c", "retention.ms=-1"]));
+    let lines: String = records.into_iter().map(|record| format!("{record}\n")).collect();
+    fed(purlin(broker, &["produce", "t", "-i", "jsonl"]), lines.as_bytes());
+}
+
+/// The offsets that are printed, and stderr.
+fn offsets(broker: &Broker, more: &[&str]) -> (Vec<usize>, String) {
+    let output = finish(&mut purlin(broker, &[&["consume", "t", "-f", "%o\\n"], more].concat()));
+    assert_eq!(output.code, 0, "{more:?}: {}", output.all());
+    let offsets = output.text().lines().map(|line| line.parse().expect("an offset")).collect();
+    (offsets, String::from_utf8(output.stderr).expect("UTF-8"))
+}
+
+#[test]
+fn a_filter_sees_every_field_and_failures_are_counted() {
+    let broker = Broker::start();
+    let header = |key: &str, value: &str| json!({ "key": key, "value": value });
+    fill(
+        &broker,
+        [
+            json!({ "key": "a", "value": r#"{"n":1}"#, "timestamp": 1_700_000_000_000_i64 }),
+            json!({ "key": "7", "value": "plain\u{1b}[2J", "timestamp": 1_700_000_001_000_i64 }),
+            json!({ "key": "007", "value": null, "timestamp": 1_700_000_002_000_i64 }),
+            json!({ "value": r#"{"n":5}"#, "timestamp": 1_700_000_003_000_i64,
+                "headers": [header("h", "old"), header("h", "new"), header("tries", "3")] }),
+            json!({ "value": "/wA=", "value_encoding": "base64", "timestamp": 1_700_000_004_000_i64 }),
+        ],
+    );
+    for (filter, expected) in [
+        (".key == 7", &[1][..]),
+        (".key == \"007\" and .value == null", &[2]),
+        (".headers == {h: \"new\", tries: 3}", &[3]),
+        ("select(.partition == 0 and .offset > 2)", &[3, 4]),
+        (".timestamp == 1700000001000", &[1]),
+        (".value | strings | startswith(\"plain\")", &[1]),
+        ("false, null, .offset == 4", &[4]),
+        ("env.PURLIN_BOOTSTRAP", &[]),
+    ] {
+        let found = offsets(&broker, &["-e", "--filter", filter]);
+        assert_eq!(found, (expected.to_vec(), String::new()), "{filter}");
+    }
+    let (found, said) = offsets(&broker, &["-e", "--filter", ".value.n > 2"]);
+    assert_eq!(found, [3]);
+    assert!(said.contains("skipped 2 records") && said.contains("t-0 at offset 1"), "{said}");
+    assert!(!said.contains('\u{1b}'), "{said:?}");
+
+    assert_eq!(offsets(&broker, &["-e", "-n", "1", "--filter", ".offset > 1"]).0, [2]);
+    assert_eq!(offsets(&broker, &["--offset", "1", "--until", "3"]).0, [1, 2]);
+    assert_eq!(offsets(&broker, &["--until", "@1700000001500"]).0, [0, 1]);
+    assert_eq!(offsets(&broker, &["--offset", "3", "--until", "99"]).0, [3, 4]);
+    for (flag, value, cause) in [
+        ("--filter", ".value |", "does not compile: expected term"),
+        ("--filter", "nosuch(1)", "undefined filter `nosuch`"),
+        ("--filter", &" ".repeat(20_000), "exceeds"),
+        ("--until", "latest", "neither an offset nor"),
+    ] {
+        let output = finish(&mut purlin(&broker, &["consume", "t", flag, value]));
+        assert!(output.code == 2 && output.all().contains(cause), "{}", output.all());
+    }
+}
+
+/// A look-up is decided without jq where possible. `. | FILTER` never is.
+#[test]
+fn a_look_up_has_the_same_outcome_as_jq() {
+    let values = [
+        r#"{"a":7}"#,
+        r#" { "b" : [1, {"a": 7}], "a" : 8 } "#,
+        r#"{"a":7.0}"#,
+        r#"{"a":70e-1}"#,
+        r#"{"a":-7}"#,
+        r#"{"a":"7"}"#,
+        r#"{"a":"x"}"#,
+        r#"{"a":"\u0078"}"#,
+        r#"{"\u0061":7}"#,
+        r#"{"a":7,"a":8}"#,
+        r#"{"a":8,"a":7}"#,
+        r#"{"a":{"b":"x"}}"#,
+        r#"{"a":{"b":"y"}}"#,
+        r#"{"a":null}"#,
+        r#"{"a":[]}"#,
+        r#"{"a":true}"#,
+        "{}",
+        "[]",
+        "null",
+        " 7 ",
+        "7",
+        "x",
+        r#""x""#,
+        "",
+        "-0",
+        "0",
+        "1e2",
+        r#"{"a":8,"long":"0123456789 \" \\ \ud83d\ude00 é"}"#,
+        // Not JSON.
+        r#"{"a":8"#,
+        r#"{"a":8,}"#,
+        r#"{"a":8} x"#,
+        r#"{"a":07}"#,
+        r#"{"a":NaN}"#,
+        "{a:8}",
+        r#"{"a":8,"b":"\ud83d"}"#,
+        r#"{"a":8,"b":"\x41"}"#,
+        "{\"a\":8,\"b\":\"0123456789\n\"}",
+        r#"{"a":8,"b":1.}"#,
+        r#"{"a":8,"b":tru}"#,
+        "007",
+        "+7",
+        "7 # seven",
+        "[1 2]",
+    ];
+    let broker = Broker::start();
+    let record =
+        |text| json!({ "key": text, "value": text, "headers": [{ "key": "h", "value": text }] });
+    fill(&broker, values.map(record).into_iter().chain([json!({ "value": null })]));
+    for filter in [
+        ".value.a == 7",
+        ".value.a == \"x\"",
+        ".value.a.b == \"x\"",
+        ".value.a? == 7",
+        ".key == 7",
+        "0 == .key",
+        ".key == \"x\" or .headers.h.a == 7",
+        ".headers.h == \"007\"",
+        "select(.value.a == 8) | .value.b",
+        ".value.a == 7 and error",
+    ] {
+        let direct = offsets(&broker, &["-e", "--filter", filter]);
+        assert_eq!(
+            direct,
+            offsets(&broker, &["-e", "--filter", &format!(". | {filter}")]),
+            "{filter}"
+        );
+        assert!(!direct.0.is_empty() || filter.ends_with("error"), "{filter}");
+    }
+    let is_text = |offset: &usize| {
+        serde_json::from_str::<Value>(values[*offset]).ok().is_none_or(|value| value.is_string())
+    };
+    let expected: Vec<usize> = (0..values.len()).filter(is_text).collect();
+    assert_eq!(offsets(&broker, &["-e", "--filter", ".value | strings"]).0, expected);
+}
+
+#[test]
+fn a_record_that_ends_the_jq_process_is_skipped() {
+    let broker = Broker::start();
+    fill(
+        &broker,
+        ["fine", "deep", "huge", "fine", "endless", "fine"].map(|text| json!({ "value": text })),
+    );
+    let filter = r#"if .value == "deep" then def f: 1 + f; f
+        elif .value == "huge" then "x" * 4000000000
+        elif .value == "endless" then last(repeat(1)) else true end"#;
+    let (found, said) = offsets(&broker, &["-e", "--filter", filter]);
+    assert_eq!(found, [0, 3, 5]);
+    assert!(said.contains("skipped 3 records") && said.contains("at offset 1"), "{said}");
+}
+
+#[test]
+fn a_group_commits_only_what_the_filter_has_judged() {
+    let broker = Broker::start();
+    fill(&broker, (0..10).map(|number| json!({ "value": number.to_string() })));
+    let some = ["-g", "g", "-n", "2", "--filter", ".value % 2 == 1"];
+    assert_eq!(offsets(&broker, &some).0, [1, 3]);
+
+    // An interrupt finds the filter stuck on a record from offset 5 on.
+    let stuck = ".offset == 4 or last(repeat(1))";
+    let mut command = purlin(&broker, &["consume", "t", "-g", "g", "--filter", stuck]);
+    command.env("PURLIN_LOG", "purlin::jq=debug").stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = Guard(command.spawn().expect("started"));
+    let log = BufReader::new(child.0.stderr.take().expect("a pipe"));
+    let mut log = log.lines().map(|line| line.expect("a line"));
+    assert!(log.any(|line| line.contains("the jq process ended")));
+    crate::common::send_signal(child.0.id(), rustix::process::Signal::INT);
+    assert!(child.0.wait().expect("ended").success());
+    let rest = offsets(&broker, &["-g", "g", "-e"]).0;
+    assert!(rest.ends_with(&[9]) && !rest.contains(&3), "{rest:?}");
+}
