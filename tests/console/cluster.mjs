@@ -16,6 +16,7 @@ export const MARKUP = {
   header: '<i id=injected>h</i>',
   group: '../<b id=injected>g</b>?a=1&b#\'"$(id) 100%',
   transaction: '<u id=injected>t</u>',
+  user: '-<s id=injected>\'$(id)"</s>',
 }
 export const FIRST_TIMESTAMP = Math.floor(Date.now() / 60000) * 60000 - 3 * 3600000
 
@@ -26,6 +27,7 @@ function order() {
   const value = { order: serial, customer: pick(['ada', 'grace', 'edsger', 'barbara']), total: (serial * 37 % 20000) / 100, items: [{ sku: `A-${serial % 977}`, quantity: 1 + serial % 3 }], gift: serial % 7 === 0 }
   return { key: `order-${serial}`, value: JSON.stringify(value), headers: [{ key: 'source', value: pick(['web', 'app']) }] }
 }
+const fieldsOf = (line) => Object.fromEntries(line.split(' ').map((word) => word.split('=')))
 const jsonl = (records) => records.map((record) => `${JSON.stringify(record)}\n`).join('')
 
 export class Cluster {
@@ -61,7 +63,7 @@ export class Cluster {
     let log = ''
     child.stderr.on('data', (text) => (log = (log + text).slice(-4000)))
     for await (const line of createInterface(child.stdout)) {
-      const fields = Object.fromEntries(line.split(' ').map((word) => word.split('=')))
+      const fields = fieldsOf(line)
       if ('ready' in fields) return (this.nodes[id - 1] = { ...fields, child })
     }
     throw new Error(`node ${id} did not start:\n${log}`)
@@ -71,10 +73,8 @@ export class Cluster {
   async startDev() {
     const child = this.#spawn(['dev', '-n', '1'], ['ignore', 'pipe', 'inherit'])
     for await (const line of createInterface(child.stdout)) {
-      if (!line.startsWith('console: ')) continue
-      const url = new URL(line.slice('console: '.length))
-      this.nodes.push({ admin: url.host, child })
-      return url.href
+      if (line.startsWith('ready ')) this.nodes.push({ ...fieldsOf(line), child })
+      if (line.startsWith('console: ')) return line.slice('console: '.length)
     }
     throw new Error('purlin dev printed no console address')
   }

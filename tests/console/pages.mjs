@@ -1,86 +1,11 @@
-// Opens every page of the console in Chromium, as a user would. Started by tests/console/run.
+// Opens every page of the console, as a user would.
 /* global document */
 
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
-import { mkdirSync } from 'node:fs'
-import { createRequire } from 'node:module'
-import { dirname, join } from 'node:path'
-import { Cluster, FIRST_TIMESTAMP, MARKUP } from './cluster.mjs'
+import { click, cluster, command, firstRowIs, look, lookNarrow, main, open, page, replaceCluster, runShownCommand, shows, showsRow, step } from './browser.mjs'
+import { FIRST_TIMESTAMP, MARKUP } from './cluster.mjs'
 
-const { chromium } = createRequire(import.meta.url)('playwright-core')
-const [suite, binary, executablePath, screenshots] = process.argv.slice(2)
-const TIMEOUT_MS = 90000
-
-mkdirSync(screenshots, { recursive: true })
-let cluster = new Cluster(binary)
-const browser = await chromium.launch({ executablePath })
-const context = await browser.newContext({
-  viewport: { width: 1360, height: 860 },
-  timezoneId: 'UTC',
-  permissions: ['clipboard-read', 'clipboard-write'],
-  // The secure node has a CA of its own.
-  ignoreHTTPSErrors: true,
-  httpCredentials: { username: 'ann', password: 'a password' },
-})
-context.setDefaultTimeout(TIMEOUT_MS)
-const page = await context.newPage()
-const main = page.locator('main')
-
-const complaints = []
-page.on('pageerror', (error) => complaints.push(error.stack))
-// The browser also logs failed API requests, which the pages handle.
-page.on('console', (message) => message.type() === 'error' && !message.location().url.includes('/api/') && complaints.push(message.text()))
-page.on('request', (request) => {
-  if (request.method() !== 'GET' || !cluster.nodes.some((node) => node.admin === new URL(request.url()).host)) complaints.push(`requested ${request.url()}`)
-})
-
-const open = (path) => page.goto(`http://${cluster.nodes[0].admin}/#/${path}`)
-const click = (name, role = 'button') => main.getByRole(role, { name, exact: true }).first().click()
-const command = () => page.locator('.equivalent code').textContent()
-
-/** Waits for an element of `selector` with this text. */
-const shows = (selector, text) => main.locator(selector, { hasText: text }).first().waitFor()
-/** Waits for a table row that has all these texts. */
-const showsRow = (...texts) => texts.reduce((rows, hasText) => rows.filter({ hasText }), main.locator('tbody tr')).first().waitFor()
-const firstRowIs = (text) => shows('tbody tr:first-child', text)
-
-/** Runs the command that the page shows, through a shell. */
-async function runShownCommand() {
-  const env = { ...process.env, PATH: `${dirname(binary)}:${process.env.PATH}` }
-  return execFileSync('bash', ['-c', await command()], { env, encoding: 'utf8', timeout: TIMEOUT_MS, stdio: 'pipe' })
-}
-
-async function look(name) {
-  await page.locator('main:not([data-state=loading])').waitFor()
-  assert.match(await command(), /^purlin /)
-  assert.equal(await page.locator('#injected').count(), 0)
-  assert.equal(await page.evaluate(() => globalThis.injected), undefined)
-  assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= globalThis.innerWidth), 'the page fits its window')
-  assert.doesNotMatch(await main.innerText(), /\bundefined\b|\bNaN\b|\[object /)
-  await page.screenshot({ path: join(screenshots, `${name}.png`) })
-}
-
-async function step(title, work) {
-  const began = Date.now()
-  try {
-    await work()
-    assert.deepEqual(complaints, [])
-  } catch (error) {
-    await page.screenshot({ path: join(screenshots, 'failure.png') })
-    console.error(`FAILED: ${title}\n${error.stack}\n${complaints.join('\n')}\n${(await page.locator('body').innerText()).slice(0, 3000)}`)
-    process.exit(1)
-  }
-  console.log(`ok ${title} (${((Date.now() - began) / 1000).toFixed(1)} s)`)
-}
-
-async function replaceCluster() {
-  await page.goto('about:blank')
-  cluster.stop()
-  cluster = new Cluster(binary)
-}
-
-async function everyPage() {
+export async function everyPage() {
   await step('nodes, quorum and replica map', async () => {
     await open('nodes')
     for (const node of cluster.nodes) await showsRow(node.kafka, 'Active', 'free')
@@ -226,12 +151,44 @@ async function everyPage() {
     await page.reload()
     await shows('.verdict h2', 'Healthy')
     assert.ok(await brightness() > 200, 'the choice outlasts a reload')
-    await page.setViewportSize({ width: 400, height: 860 })
-    await look('overview-narrow')
-    await page.setViewportSize({ width: 1360, height: 860 })
+    await lookNarrow('overview')
   })
 
+  await step('lag, keys and values on a phone', async () => {
+    for (const path of ['groups', 'group?id=billing', `group?id=${encodeURIComponent(MARKUP.group)}`, 'topics/orders/consumers', 'topics/markup/consumers']) {
+      await open(path)
+      await shows('td .inline', /\d/)
+      await lookNarrow(path.replace(/\W+/g, '-').slice(0, 24), 'td:has(.meter)')
+    }
+    await open('topics/orders/records')
+    await main.locator('.record').nth(1).click()
+    await lookNarrow('records', '.record td:nth-child(5)', '.record td:nth-child(6)', '.detail pre', '.detail dl')
+    await open('topics')
+    await showsRow('orders')
+    await lookNarrow('topics', 'td:last-child')
+  })
+
+  await step("a topic's consumers, and broker configs", async () => {
+    await open('topics/orders/consumers')
+    await firstRowIs('nightly-export')
+    await showsRow('billing', /Stable2/)
+    assert.equal(await main.locator('tbody tr').count(), 2)
+    await look('consumers')
+    await open('configs')
+    await main.getByLabel('Node').selectOption('Node 3')
+    await main.getByLabel('Only those that are set').check()
+    await showsRow('broker.rack', 'zone-c')
+    await showsRow('broker.session.timeout.ms', '4000', 'static')
+    await look('broker-configs')
+    await lookNarrow('broker-configs', 'td:nth-child(2)')
+    assert.match(await runShownCommand(), /broker.session.timeout.ms/)
+  })
+}
+
+export async function failures() {
   await step('one node down', async () => {
+    await open('')
+    await shows('.verdict h2', 'Healthy')
     await cluster.kill(3)
     await shows('.reasons li', /Node 3 is down.*Restart the node/)
     await shows('.verdict h2', 'Degraded')
@@ -251,7 +208,8 @@ async function everyPage() {
     await look('down-topic')
     for (const [path, ...texts] of [
       ['topics/orders/configs', 'retention.ms'], ['topics/audit/records', 'written while tailing'], ['groups', 'nightly-export', 'orders'],
-      ['group?id=nightly-export', 'orders'], ['transactions', 'settlement'], ['connectors', 'archive-payments'],
+      ['topics/audit/search?text=tailing', 'written while tailing'], ['group?id=nightly-export', 'orders'],
+      ['transactions', 'settlement'], ['connectors', 'archive-payments'],
     ]) {
       await open(path)
       await showsRow(...texts)
@@ -272,6 +230,9 @@ async function everyPage() {
     await firstRowIs('written while tailing')
     await shows('.notice', 'Newer records may exist')
     await look('no-quorum-records')
+    await open('topics/audit/search?text=tailing')
+    await shows('.pager', /Done.*1 match/)
+    await shows('.notice', 'Newer records may exist')
     await open('groups')
     await shows('.notice', 'This list may be incomplete')
     await look('no-quorum-groups')
@@ -287,41 +248,23 @@ async function everyPage() {
     await showsRow('Node 3', 'Active', 'free')
     await page.locator('main[data-state=ready]').waitFor()
   })
+}
 
+export async function emptyCluster() {
   await step('an empty cluster, at the address that purlin dev prints', async () => {
     await replaceCluster()
     await page.goto(await cluster.startDev())
     await shows('.verdict h2', 'Healthy')
-    for (const [path, text] of [['topics', 'No topics'], ['groups', 'No consumer groups'], ['transactions', 'No transactions'], ['connectors', 'No pipelines']]) {
+    for (const [path, text] of [['topics', 'No topics'], ['groups', 'No consumer groups'], ['transactions', 'No transactions'], ['connectors', 'No pipelines'],
+      ['users', 'No users'], ['acls', 'No ACLs'], ['quotas', 'No quotas']]) {
       await open(path)
       await shows('.empty', text)
       await look(`empty-${path}`)
     }
   })
-
-  await step('a login with few rights', async () => {
-    await replaceCluster()
-    const { admin } = await cluster.startNode(1, ['--secure'])
-    const asAdmin = (line, input) => cluster.run([...line.split(' '), '--command-config', 'node-1/admin.properties'], input)
-    await asAdmin('topic create allowed secret')
-    await asAdmin('produce allowed', 'for ann\n')
-    await asAdmin('user create ann --password-file -', 'a password')
-    await asAdmin('acl add --user ann --operation read --topic allowed')
-    await page.goto(`https://${admin}/`)
-    await shows('[role=alert]', 'User:ann may not describe the cluster')
-    await page.locator('#about dd', { hasText: 'ann' }).waitFor()
-    await look('login-refused')
-    await page.getByRole('link', { name: 'Topics' }).click()
-    await showsRow('allowed')
-    assert.equal(await main.locator('tbody tr').count(), 1)
-    await click('Browse', 'link')
-    await firstRowIs('for ann')
-    assert.match(await command(), /--command-config/)
-    await look('login-records')
-  })
 }
 
-async function largeCluster() {
+export async function largeCluster() {
   await step('10,000 partitions', async () => {
     const small = Array.from({ length: 60 }, (_, index) => `small-${String(index).padStart(3, '0')}`)
     // In steps, so that no request outlasts its timeout on a busy machine.
@@ -349,12 +292,3 @@ async function largeCluster() {
     await shows('footer', '3,951–4,000 of 4,000')
   })
 }
-
-await step('three loaded nodes', async () => {
-  await cluster.start()
-  await cluster.load()
-})
-
-await (suite === 'large' ? largeCluster() : everyPage())
-await browser.close()
-process.exit(0)
