@@ -83,13 +83,13 @@ def purlin(binary):
 
 @contextlib.contextmanager
 def single_node(binary, *flags):
-    """A new node on loopback. Yields its scratch directory and the fields of its `ready` line."""
+    """A new node on loopback. Yields its scratch directory, and the fields of its `ready` line with its `pid`."""
     with scratch() as folder:
         ports = (f"--{port}=127.0.0.1:0" for port in ("kafka", "rpc", "admin"))
         node = subprocess.Popen([binary, "node", "init", "--data-dir", f"{folder}/data", *ports, *flags],
                                 stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
         try:
-            yield folder, dict(word.split("=") for word in node.stdout.readline().split()[1:])
+            yield folder, dict(word.split("=") for word in node.stdout.readline().split()[1:]) | {"pid": node.pid}
         finally:
             node.kill()
             node.wait()
