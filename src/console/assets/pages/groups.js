@@ -128,7 +128,7 @@ export function groupPage(view) {
         { title: 'Topic', sort: 'partition', cell: (row) => topicLink(row.topic) },
         { title: 'Partition', class: 'number', cell: (row) => row.partition },
         { title: 'Member', class: 'minor', cell: (row) => (row.member === null ? muted('None') : h('span', { class: 'mono' }, name(row.member))) },
-        { title: 'Committed', class: 'number', cell: (row) => count(row.committed) },
+        { title: 'Committed', class: 'number minor', cell: (row) => count(row.committed) },
         { title: 'End offset', class: 'number minor', cell: (row) => count(row.end_offset) },
         { title: 'Lag', sort: 'lag', class: 'number', cell: lagCell(partitions.items) },
         { title: '', class: 'number minor', cell: nextRecords },
