@@ -319,3 +319,12 @@ fn actions_obey_the_acls_of_the_browsers_address_and_are_audited() {
         assert!(got == status && response.to_string().contains(cause), "{name}: {got} {response}");
     }
 }
+
+#[test]
+fn the_setting_turns_actions_on_without_a_login() {
+    let node = Node::init(&["--set", "purlin.console.actions.enable=true"]);
+    let topic = json!({ "topic": "t" });
+    assert_eq!(post_locally(&node, "actions/create-topic", &topic).0, 200);
+    let rebound = format!("Host: other.example.com\r\n{JSON}");
+    assert_eq!(post(connect(&node), "actions/delete-topic", &rebound, &topic).0, 403);
+}
