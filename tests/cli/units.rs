@@ -60,6 +60,7 @@ fn commands_take_units_and_listener_names() {
     run("cluster config set log.segment.bytes=64MiB");
     run("produce t --linger 1s --batch-bytes 1MiB --timeout 2m /dev/null");
     run("txn list --older-than 1h");
+    run("cluster verify t --max-rate 10M");
     let folder = scratch("units-");
     run(&format!(
         "cluster backup --max-rate 10M --retry-timeout 2m {}",

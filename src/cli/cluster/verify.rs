@@ -24,7 +24,7 @@ pub(in crate::cli) struct VerifyArgs {
     /// The topic to verify [default: all, including internal ones]
     topic: Option<String>,
     /// Limit what each node reads to this many bytes per second [default: no limit]
-    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(65_536..))]
+    #[arg(long, value_name = "BYTES", value_parser = crate::cli::units::bytes::<u64>(65_536..=u64::MAX))]
     max_rate: Option<u64>,
     #[command(flatten)]
     cluster: ClusterArgs,
