@@ -271,8 +271,8 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let admin = Admin::new(args.connect.cluster_to_change().await?);
     for name in &args.topics {
         if let Some(holds) = internal_contents(name) {
-            args.confirm
-                .ask(&format!("Topic '{name}' is internal: it holds {holds}. Delete it?"))?;
+            super::failure::warn(&format!("topic '{name}' is internal: it holds {holds}"));
+            args.confirm.ask("Delete it?")?;
         }
     }
     let (mut rows, mut failure) = (Vec::new(), None);

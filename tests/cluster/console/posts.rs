@@ -311,7 +311,14 @@ fn actions_obey_the_acls_of_the_browsers_address_and_are_audited() {
         ("produce", json!({ "topic": "absent", "value": "" }), 404, "does not exist"),
         ("produce", json!({ "topic": "__consumer_offsets", "value": "" }), 400, "INVALID_TOPIC"),
         ("preview-offsets", json!({ "group": "g", "to": "offset", "at": 9 }), 400, "out of range"),
+        (
+            "reset-offsets",
+            json!({ "group": "g", "offsets": [{ "topic": "u", "partition": 0, "offset": 99 }] }),
+            400,
+            "out of range",
+        ),
         ("delete-topic", json!({ "topic": "absent" }), 404, "absent"),
+        ("delete-topic", json!({ "topic": "__consumer_offsets" }), 400, "internal"),
         ("delete-user", json!({ "user": "ann" }), 409, "logged in"),
         ("create-user", json!({ "user": "ann" }), 409, "already exists"),
     ] {

@@ -144,6 +144,15 @@ pub(super) async fn reset(call: &Call<'_>, body: &Value) -> Result<Value, Error>
             return Err(Error::NotFound(format!("there is no partition {topic:.249}-{number}")));
         }
     }
+    let places = offsets.keys().map(|(topic, number)| (topic.as_str(), *number));
+    let bounds = survey::bounds(&session.cluster, &existing, places.collect()).await;
+    for ((topic, number), Offset(offset)) in &offsets {
+        let end = bounds.get(topic, *number).and_then(|bounds| bounds.end);
+        if let Some(end) = end.filter(|end| offset > end) {
+            let why = format!("offset {offset} is out of range: {topic}-{number} ends at {end}");
+            return Err(Error::BadRequest(why));
+        }
+    }
     if member_count(&session, group).await? > 0 {
         return Err(Error::Conflict("the group has members; stop its consumers first".to_owned()));
     }

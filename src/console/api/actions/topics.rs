@@ -99,6 +99,11 @@ pub(super) async fn alter(call: &Call<'_>, body: &Value) -> Result<Value, Error>
 pub(super) async fn delete(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
     let name = name(Fields::of(body, &["topic"])?)?;
     require(call, Operation::Delete, name, "delete this topic")?;
+    // Such topics hold the state of groups, transactions and pipelines.
+    if name.starts_with("__") {
+        let why = "the console deletes no topic that may be internal; use purlin topic delete";
+        return Err(Error::BadRequest(why.to_owned()));
+    }
     let session = call.session().await?;
     let delete = session.admin.delete_topic(name);
     audited(call, "delete-topic", &[format!("topic {name}")], delete).await?;
