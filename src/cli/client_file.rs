@@ -76,7 +76,10 @@ pub(super) fn for_user(cluster: &Cluster, name: &str, password: &str) -> Result<
 pub(super) fn create(path: &Path, text: &str) -> Result<(), Failure> {
     let failed = |error| format!("cannot create {}: {error}", path.display());
     let file = fs::OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path);
-    let mut file = file.map_err(|error| Failure::new(failed(error), "name a new file"))?;
+    let mut file = file.map_err(|error| match error.kind() {
+        std::io::ErrorKind::AlreadyExists => Failure::new(failed(error), "name a new file"),
+        _ => Failure::plain(failed(error)),
+    })?;
     file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(|error| {
         let _ = fs::remove_file(path);
         Failure::plain(failed(error))
