@@ -92,7 +92,7 @@ fn admit(broker: &Broker, call: &Call, selector: &TopicSelector) -> bool {
 }
 
 /// The topic that is meant, if it is named in exactly one way.
-fn selector(topic: &DeleteTopicState) -> Option<TopicSelector> {
+pub(in crate::kafka) fn selector(topic: &DeleteTopicState) -> Option<TopicSelector> {
     match (&topic.name, topic.topic_id) {
         (Some(name), id) if id.is_zero() => Some(TopicSelector::Name(name.as_str().to_owned())),
         (None, id) if !id.is_zero() => Some(TopicSelector::Id(id)),

@@ -2,6 +2,7 @@
 
 use super::{Verdict, message, take_refused};
 use crate::kafka::dispatch::Call;
+use crate::kafka::handlers::delete_topics::selector;
 use crate::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
 };
@@ -146,10 +147,6 @@ pub(in crate::kafka) fn delete_topics(
         return Verdict::Allow;
     }
     let refuse = |name: Option<&Str>, topic_id: TopicId| {
-        // With both a name and an id, or neither, the handler rejects the entry for any user.
-        if name.is_some() != topic_id.is_zero() {
-            return None;
-        }
         let text = name.map_or("", Str::as_str);
         let error_code = call.access.check_topic(Operation::Delete, text, topic_id).err()?;
         Some(DeletableTopicResult {
@@ -160,8 +157,11 @@ pub(in crate::kafka) fn delete_topics(
             ..Default::default()
         })
     };
-    let mut refused =
-        take_refused(&mut request.topics, |topic| refuse(topic.name.as_ref(), topic.topic_id));
+    let mut refused = take_refused(&mut request.topics, |topic| {
+        // The handler rejects an entry that selects no topic, for any user.
+        selector(topic)?;
+        refuse(topic.name.as_ref(), topic.topic_id)
+    });
     refused.extend(take_refused(&mut request.topic_names, |it| refuse(Some(it), TopicId::ZERO)));
     Verdict::then(|response: &mut DeleteTopicsResponse| response.responses.extend(refused))
 }
