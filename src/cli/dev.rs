@@ -50,7 +50,6 @@ impl Drop for Throwaway {
 }
 
 pub(super) fn run(args: &DevArgs) -> Result<(), Failure> {
-    crate::jq::process::allow();
     let dir = std::env::temp_dir().join(format!("purlin-dev-{}", DirectoryId(rng::id_bytes())));
     RealDisk.create_dir_all(&dir)?;
     let dir = Throwaway(dir);

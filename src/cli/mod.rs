@@ -142,6 +142,7 @@ pub fn run() -> ExitCode {
         failure.report();
         return ExitCode::from(failure.code());
     }
+    crate::jq::process::allow();
     crate::env::spawn::silence_shutdown_panics();
     logging::start(
         &parsed.logs,

@@ -211,11 +211,10 @@ async fn consume(
     (start, until): (StartAt, Option<StartAt>),
     printer: Printer,
 ) -> Result<(), Failure> {
-    let mut filter = None;
-    if let Some(code) = &args.filter {
-        jq::process::allow();
-        filter = Some(jq::Filter::start(code).await?);
-    }
+    let filter = match &args.filter {
+        Some(code) => Some(jq::Filter::start(code).await?),
+        None => None,
+    };
     let cluster = args.connect.cluster().await?;
     let mut source = Source::open(&cluster, &args, start, until).await?;
     let mut sink = Sink::new(&args, printer, filter);

@@ -108,7 +108,6 @@ impl NodeCommand {
 }
 
 pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
-    crate::jq::process::allow();
     match command {
         NodeCommand::Init(InitFlags { seed, new }) => serve_new(StartMode::Init, seed, new),
         NodeCommand::Join(JoinFlags { seed, new, or_init: true }) => or_init::serve(&seed, &new),

@@ -85,7 +85,6 @@ pub(super) struct DeleteArgs {
 }
 
 pub(super) fn run(command: PipelineCommand) -> Result<(), Failure> {
-    crate::jq::process::allow();
     match command {
         PipelineCommand::Run(args) => block_on(run::run(args)),
         PipelineCommand::Check(args) => block_on(check(args)),
