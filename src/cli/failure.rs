@@ -37,7 +37,7 @@ impl Failure {
     /// What a change of the cluster failed with. When its outcome is unknown, it may still be made:
     /// a broker that was asked may hand it on later. `look` is the command that shows it.
     pub(super) fn of_change(error: Error, look: &str) -> Self {
-        if !is_outcome_unknown(&error) {
+        if !error.is_outcome_unknown() {
             return error.into();
         }
         Self::new(
@@ -69,12 +69,6 @@ impl Failure {
             Self::ClosedPipe => Ok(()),
         };
     }
-}
-
-/// Whether a change that failed with this error may still be made.
-pub(super) fn is_outcome_unknown(error: &Error) -> bool {
-    matches!(error, Error::Timeout { .. } | Error::Disconnected { .. })
-        || error.code() == Some(ErrorCode::RequestTimedOut)
 }
 
 /// Prints a warning on stderr.

@@ -2,7 +2,7 @@
 
 use super::client_file;
 use super::connect::{Connect, block_on};
-use super::failure::{Failure, did_you_mean, is_outcome_unknown, warn};
+use super::failure::{Failure, did_you_mean, warn};
 use super::output::{Output, printable};
 use crate::client::Admin;
 use crate::limits::access::{PASSWORD_BYTES_MAX, SCRAM_ITERATIONS};
@@ -10,8 +10,6 @@ use crate::security::access::{
     AclFilter, Principal, ScramCredential, ScramMechanism, check_user_name,
 };
 use crate::security::tls::Secret;
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Serialize;
 use serde_json::json;
 use std::io::{self, Read as _};
@@ -138,7 +136,7 @@ async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> 
     let name = args.name.as_str();
     let password = match &args.password_file {
         Some(path) => read_password(path)?,
-        None => Secret::new(URL_SAFE_NO_PAD.encode(ScramCredential::random_salt())),
+        None => ScramCredential::random_password(),
     };
     let cluster = args.connect.cluster_to_change().await?;
     let admin = Admin::new(cluster.clone());
@@ -157,7 +155,7 @@ async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> 
         client_file::create(path, &client_file::render(settings)?)?;
     }
     if let Err(error) = admin.set_password(name, password.expose(), args.iterations).await {
-        if let Some(path) = file.filter(|_| !is_outcome_unknown(&error)) {
+        if let Some(path) = file.filter(|_| !error.is_outcome_unknown()) {
             let _ = std::fs::remove_file(path);
         }
         return Err(Failure::of_change(error, LOOK));

@@ -235,6 +235,12 @@ impl Error {
         Self::Refused { what: what.into(), code, message: message.map(str::to_owned) }
     }
 
+    /// Whether a change of the cluster that failed with this error may still be made.
+    pub(crate) fn is_outcome_unknown(&self) -> bool {
+        matches!(self, Self::Timeout { .. } | Self::Disconnected { .. })
+            || self.code() == Some(ErrorCode::RequestTimedOut)
+    }
+
     /// Whether trying again, perhaps with fresh metadata, can help.
     #[must_use]
     pub fn is_retriable(&self) -> bool {

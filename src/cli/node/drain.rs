@@ -111,7 +111,7 @@ pub(super) async fn unmark(admin: &Admin, node: NodeId, flag: &str) -> Result<bo
 }
 
 /// A change of the node that failed, or whose outcome is unknown.
-pub(super) fn undecided(error: Error, node: NodeId) -> Failure {
+fn undecided(error: Error, node: NodeId) -> Failure {
     Failure::of_change(error, &format!("purlin node list, for the state of node {node}"))
 }
 

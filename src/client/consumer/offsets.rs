@@ -183,7 +183,7 @@ impl Lookup<'_> {
     }
 
     /// The offset at which to begin in each partition.
-    pub(crate) async fn resolve(
+    pub(super) async fn resolve(
         self,
         partitions: &[i32],
         start: StartAt,

@@ -1,7 +1,10 @@
 //! Stored SCRAM credentials (RFC 5802, KIP-554). They verify a password without containing it.
 
 use crate::limits::access::{SALT_BYTES_MAX, SCRAM_ITERATIONS};
+use crate::security::tls::Secret;
 use aws_lc_rs::{digest, hmac, pbkdf2};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::num::NonZeroU32;
@@ -136,6 +139,11 @@ impl ScramCredential {
 
     pub(crate) fn random_salt() -> Vec<u8> {
         crate::security::random::<SALT_BYTES>().to_vec()
+    }
+
+    /// A password for a user who was given none.
+    pub(crate) fn random_password() -> Secret {
+        Secret::new(URL_SAFE_NO_PAD.encode(Self::random_salt()))
     }
 
     /// Checks a credential that a client sent.

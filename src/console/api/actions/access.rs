@@ -10,8 +10,6 @@ use crate::security::access::{
     WILDCARD, check_user_name,
 };
 use crate::security::tls::Secret;
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
 fn user(fields: Fields<'_>) -> Result<&str, Error> {
@@ -46,7 +44,7 @@ pub(super) async fn set_password(
             return Err(Error::BadRequest(rule));
         }
         Some(text) => Secret::new(text),
-        None => Secret::new(URL_SAFE_NO_PAD.encode(ScramCredential::random_salt())),
+        None => ScramCredential::random_password(),
     };
     call.may.require(Operation::Alter, Resource::CLUSTER, "manage users")?;
     let session = call.session().await?;

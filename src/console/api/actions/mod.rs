@@ -82,14 +82,11 @@ async fn audited<T>(
     result.map_err(failure)
 }
 
-/// Whether a change may have been made in spite of this error.
+/// Whether a change may have been made, or a record written, in spite of this error.
 fn is_unknown(error: &client::Error) -> bool {
-    use client::Error::{DeliveryTimeout, Disconnected, Timeout};
-    matches!(error, DeliveryTimeout { .. } | Disconnected { .. } | Timeout { .. })
-        || matches!(
-            error.code(),
-            Some(ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend)
-        )
+    error.is_outcome_unknown()
+        || matches!(error, client::Error::DeliveryTimeout { .. })
+        || error.code() == Some(ErrorCode::NotEnoughReplicasAfterAppend)
 }
 
 fn failure(error: client::Error) -> Error {
