@@ -257,7 +257,8 @@ mod tests {
     #[test]
     fn a_task_that_outlives_its_runtime_in_place_ends_as_cancelled() {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
-        let runtime = builder.enable_time().on_thread_start(allow_handover).build().unwrap();
+        builder.worker_threads(1).enable_time();
+        let runtime = builder.on_thread_start(allow_handover).build().unwrap();
         let (entered, has_entered) = std::sync::mpsc::sync_channel(1);
         let (release, released) = std::sync::mpsc::sync_channel(1);
         let (end, ended) = std::sync::mpsc::sync_channel(1);
@@ -277,6 +278,9 @@ mod tests {
             }
         });
         has_entered.recv().unwrap();
+        // Another thread must have taken over the worker. Otherwise the task gets it back, and
+        // keeps the timers alive.
+        runtime.block_on(runtime.spawn(async {})).unwrap();
         runtime.shutdown_background();
         release.send(()).unwrap();
         assert_eq!(ended.recv(), Ok(true));
