@@ -23,6 +23,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("metrics", &["types", "limits", "protocol"]),
     ("security", &["types", "limits", "env", "protocol", "metrics"]),
     ("config", &["types", "limits", "env", "security"]),
+    ("schema", &["types", "limits"]),
     // Floor 1.
     ("log", &["types", "limits", "env", "protocol", "metrics"]),
     ("rpc", &["types", "limits", "env", "protocol", "metrics", "security"]),
@@ -52,8 +53,26 @@ const ARROWS: &[(&str, &[&str])] = &[
             "rpc",
             "partition",
             "metadata",
+            "schema",
         ],
     ),
+    (
+        "delivery",
+        &[
+            "types",
+            "limits",
+            "env",
+            "protocol",
+            "metrics",
+            "config",
+            "log",
+            "rpc",
+            "partition",
+            "metadata",
+            "coordinator",
+        ],
+    ),
+    ("delivery::state", &["types", "limits"]),
     // Floor 5.
     (
         "kafka",
@@ -69,11 +88,29 @@ const ARROWS: &[(&str, &[&str])] = &[
             "partition",
             "metadata",
             "coordinator",
+            "schema",
+            "delivery",
         ],
     ),
-    ("client", &["types", "limits", "env", "protocol", "security"]),
+    ("client", &["types", "limits", "env", "protocol", "security", "schema"]),
     // Floor 6.
-    ("jq", &["types", "limits", "env", "protocol", "client"]),
+    (
+        "registry",
+        &[
+            "types",
+            "limits",
+            "env",
+            "protocol",
+            "metrics",
+            "security",
+            "config",
+            "schema",
+            "metadata",
+            "coordinator",
+            "kafka",
+        ],
+    ),
+    ("jq", &["types", "limits", "env", "protocol", "client", "schema"]),
     (
         "node",
         &[
@@ -93,6 +130,9 @@ const ARROWS: &[(&str, &[&str])] = &[
             "kafka",
             "client",
             "console",
+            "schema",
+            "delivery",
+            "registry",
         ],
     ),
     (
@@ -113,13 +153,19 @@ const ARROWS: &[(&str, &[&str])] = &[
             "client",
             "jq",
             "connect",
+            "schema",
+            "delivery",
+            "registry",
         ],
     ),
     (
         "connect",
-        &["types", "limits", "env", "protocol", "metrics", "security", "config", "client", "jq"],
+        &[
+            "types", "limits", "env", "protocol", "metrics", "security", "config", "client", "jq",
+            "schema",
+        ],
     ),
-    ("backup", &["types", "limits", "env", "protocol", "security", "client"]),
+    ("backup", &["types", "limits", "env", "protocol", "security", "client", "schema"]),
     ("bench", &["types", "limits", "env", "protocol", "plot", "client"]),
     // rpc: its relays read who calls.
     (
@@ -130,7 +176,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "cli",
         &[
             "types", "limits", "env", "protocol", "security", "config", "log", "metadata",
-            "client", "node", "backup", "bench", "jq", "connect", "torture",
+            "client", "node", "backup", "bench", "jq", "connect", "torture", "schema",
         ],
     ),
     ("main", &["cli"]),
@@ -163,6 +209,9 @@ const ARROWS: &[(&str, &[&str])] = &[
             "bench",
             "torture",
             "cli",
+            "schema",
+            "delivery",
+            "registry",
         ],
     ),
 ];
@@ -175,6 +224,8 @@ const PURE: &[&str] = &[
     "metadata::liveness",
     "coordinator::group",
     "coordinator::txn",
+    "delivery::state",
+    "schema",
 ];
 
 /// Paths that only `env` may name, and who else may, with the reason.

@@ -56,6 +56,10 @@ pub enum Feature {
     ReplicaAudit,
     /// Dead nodes are replaced, and leadership avoids broken links.
     SelfHealing,
+    /// Share groups, their stored state and their configs.
+    ShareGroups,
+    /// The schema registry, and topics that validate records.
+    Schemas,
 }
 
 impl Feature {
@@ -73,7 +77,11 @@ impl Feature {
             Self::Transactions | Self::KafkaConfigs => 5,
             Self::Security => 6,
             Self::WriteAheadLog => 7,
-            Self::SharedHistory | Self::ReplicaAudit | Self::SelfHealing => 8,
+            Self::SharedHistory
+            | Self::ReplicaAudit
+            | Self::SelfHealing
+            | Self::ShareGroups
+            | Self::Schemas => 8,
         })
     }
 }

@@ -23,14 +23,18 @@ mod listeners;
 mod nodes;
 mod operations;
 mod progress;
+mod queues;
 mod quorum_faults;
 mod read_only;
 mod rebalance;
 mod recovery;
+mod registry;
 mod scale;
+mod schema_tools;
 mod secure;
 #[path = "../common/seed.rs"]
 mod seed;
+mod share_state;
 mod smoke;
 mod storage_faults;
 mod threads;

@@ -28,7 +28,13 @@ mod pause;
 mod pipes;
 #[path = "../postgres/main.rs"]
 mod postgres;
+#[path = "../conformance/schema_oracles/mod.rs"]
+mod schema_oracles;
 #[path = "../common/seed.rs"]
 mod seed;
+#[path = "../conformance/serializers/mod.rs"]
+mod serializers;
+#[path = "../conformance/share_clients/mod.rs"]
+mod share_clients;
 #[path = "../conformance/transactions/main.rs"]
 mod transactions;

@@ -15,8 +15,11 @@ mod hostile;
 mod parity;
 #[path = "../property/protocol/main.rs"]
 mod protocol;
+mod registry;
 #[path = "../common/seed.rs"]
 mod seed;
+mod share_delivery;
+mod share_groups;
 mod transactions;
 mod traps_admin;
 mod traps_cluster;

@@ -1,0 +1,1 @@
+//! The schema registry's subjects, versions and ids.

@@ -1,0 +1,1 @@
+//! The stored delivery state of share groups.

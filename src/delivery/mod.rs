@@ -1,0 +1,1 @@
+//! Delivers a partition's records to the members of share groups.

@@ -1,0 +1,1 @@
+//! Bounds of share sessions, record locks and dead letters.

@@ -1,0 +1,1 @@
+//! Bounds of share groups and their stored state.

@@ -1,0 +1,1 @@
+//! The share consumer and its commands.

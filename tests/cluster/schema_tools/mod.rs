@@ -1,0 +1,1 @@
+//! Schemas on the command line and in pipelines.

@@ -1,0 +1,1 @@
+//! Share groups through failover, backup and restore.

@@ -1,0 +1,1 @@
+//! Schemas compared with Avro for Java and protoc.

@@ -1,0 +1,1 @@
+//! Share groups: fetching and acknowledging.

@@ -1,0 +1,1 @@
+//! Share groups: membership, offsets and administration.
