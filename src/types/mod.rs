@@ -19,6 +19,7 @@ pub mod mutant;
 mod names;
 mod offsets;
 pub(crate) mod rebalance;
+pub(crate) mod registry;
 pub(crate) mod restore;
 mod time;
 pub mod version;
