@@ -9,6 +9,7 @@ pub mod alter_client_quotas;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
+pub mod alter_share_group_offsets;
 pub mod alter_user_scram_credentials;
 pub mod api_versions;
 pub mod consumer_group_describe;
@@ -19,6 +20,7 @@ pub mod create_topics;
 pub mod delete_acls;
 pub mod delete_groups;
 pub mod delete_records;
+pub mod delete_share_group_offsets;
 pub mod delete_topics;
 pub mod describe_acls;
 pub mod describe_client_quotas;
@@ -28,6 +30,7 @@ pub mod describe_groups;
 pub mod describe_log_dirs;
 pub mod describe_producers;
 pub mod describe_quorum;
+pub mod describe_share_group_offsets;
 pub mod describe_topic_partitions;
 pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
@@ -53,6 +56,10 @@ pub mod offset_for_leader_epoch;
 pub mod produce;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
+pub mod share_acknowledge;
+pub mod share_fetch;
+pub mod share_group_describe;
+pub mod share_group_heartbeat;
 pub mod sync_group;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
@@ -149,6 +156,13 @@ static ADDED: &[ServedApi] = &[
     api::<list_transactions::ListTransactionsRequest>(),
     api::<sasl_handshake::SaslHandshakeRequest>(),
     api::<sasl_authenticate::SaslAuthenticateRequest>(),
+    api::<share_group_heartbeat::ShareGroupHeartbeatRequest>(),
+    api::<share_group_describe::ShareGroupDescribeRequest>(),
+    api::<share_fetch::ShareFetchRequest>(),
+    api::<share_acknowledge::ShareAcknowledgeRequest>(),
+    api::<describe_share_group_offsets::DescribeShareGroupOffsetsRequest>(),
+    api::<alter_share_group_offsets::AlterShareGroupOffsetsRequest>(),
+    api::<delete_share_group_offsets::DeleteShareGroupOffsetsRequest>(),
 ];
 
 /// Every API that is served.
