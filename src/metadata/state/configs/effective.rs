@@ -221,16 +221,21 @@ impl<'a> ConfigLayers<'a> {
     fn default_of(&self, definition: &ConfigDef, replicas: usize) -> Option<String> {
         let alone = self.brokers <= 1;
         match definition.name {
-            MIN_ISR | "transaction.state.log.min.isr" => {
+            MIN_ISR | "share.coordinator.state.topic.min.isr" | "transaction.state.log.min.isr" => {
                 Some(insync_min_of(None, replicas).to_string())
             }
             "default.replication.factor"
             | "offsets.topic.replication.factor"
+            | "share.coordinator.state.topic.replication.factor"
             | "transaction.state.log.replication.factor" => {
                 Some(self.brokers.clamp(1, 3).to_string())
             }
             "group.initial.rebalance.delay.ms" if alone => Some("0".to_owned()),
-            "offsets.topic.num.partitions" | "transaction.state.log.num.partitions" if alone => {
+            "offsets.topic.num.partitions"
+            | "share.coordinator.state.topic.num.partitions"
+            | "transaction.state.log.num.partitions"
+                if alone =>
+            {
                 Some(limits::GROUP_SHARDS_ALONE.to_string())
             }
             "max.connections" => Some(limits::CLIENT_CONNECTIONS_MAX_DEFAULT.to_string()),

@@ -7,8 +7,10 @@ mod definition;
 mod effective;
 mod effects;
 pub(crate) mod named;
+pub(crate) mod share;
 mod shared;
 mod topic;
+pub(crate) mod validation;
 mod value;
 
 pub(super) use change::{alter, changed, set, store};
@@ -66,6 +68,13 @@ pub(super) const GATED: &[(&str, Feature)] = &[
     (crate::types::rebalance::MAINTENANCE_CONFIG, Feature::SelfHealing),
     (crate::types::rebalance::NODE_TIMEOUT_CONFIG, Feature::SelfHealing),
     (ROUTING_PROXY, Feature::SelfHealing),
+    (share::DEAD_LETTER_CREATE, Feature::ShareGroups),
+    (share::DEAD_LETTER_PREFIX, Feature::ShareGroups),
+    (validation::KEY_STRATEGY, Feature::Schemas),
+    (validation::KEY_VALIDATION, Feature::Schemas),
+    (validation::MODE, Feature::Schemas),
+    (validation::VALUE_STRATEGY, Feature::Schemas),
+    (validation::VALUE_VALIDATION, Feature::Schemas),
 ];
 
 /// Whose configs.

@@ -13,7 +13,7 @@ use super::super::response::{Refusal, RefusalKind};
 use super::super::validated::conflict;
 use super::definition::{ConfigDef, ConfigKind};
 use super::effective::{ConfigLayers, find};
-use super::{change, value};
+use super::{change, share, value};
 use crate::limits::{CONFIG_VALUE_BYTES_MAX, GROUP_NAME_BYTES_MAX};
 use crate::types::version::Feature;
 use definitions::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS, INTERNAL_GROUP_CONFIGS, MATCH_KEYS};
@@ -141,6 +141,9 @@ pub(crate) fn validate(
     }
     if is_group { check_timeouts(broker, &after) } else { check_match(&after) }
         .map_err(invalid_config)?;
+    if is_group {
+        share::check(state.metadata_version(), broker, &before, &after).map_err(invalid_config)?;
+    }
     Ok(NamedUpdate { resource: resource.clone(), before, after })
 }
 

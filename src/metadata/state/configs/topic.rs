@@ -3,6 +3,7 @@
 use super::definition::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
 use super::effective::ConfigLayers;
 use super::shared::SharedConfig;
+use super::validation;
 
 /// A broker config in the same unit.
 const fn same(name: &'static str) -> Synonym {
@@ -44,6 +45,38 @@ const INTERNAL_SEGMENT_BYTES: &str = "internal.segment.bytes";
 
 /// Topic configs that are listed only where they are set. Sorted by name.
 pub(super) static INTERNAL_TOPIC_CONFIGS: &[ConfigDef] = &[
+    define(
+        validation::KEY_VALIDATION,
+        Boolean,
+        "false",
+        Valid::Any,
+        &[],
+        "Reject records whose key does not name a schema that is registered under its subject.",
+    ),
+    define(
+        validation::KEY_STRATEGY,
+        Text,
+        "TopicNameStrategy",
+        Valid::OneOf(validation::STRATEGIES),
+        &[],
+        "How the subject of a key's schema is named.",
+    ),
+    define(
+        validation::VALUE_VALIDATION,
+        Boolean,
+        "false",
+        Valid::Any,
+        &[],
+        "Reject records whose value does not name a schema that is registered under its subject.",
+    ),
+    define(
+        validation::VALUE_STRATEGY,
+        Text,
+        "TopicNameStrategy",
+        Valid::OneOf(validation::STRATEGIES),
+        &[],
+        "How the subject of a value's schema is named.",
+    ),
     ConfigDef {
         default: None,
         ..define(
@@ -63,6 +96,14 @@ pub(super) static INTERNAL_TOPIC_CONFIGS: &[ConfigDef] = &[
         Valid::Any,
         &[],
         "The topics that this one was restored from.",
+    ),
+    define(
+        validation::MODE,
+        Text,
+        "id",
+        Valid::OneOf(&["id", "full"]),
+        &[],
+        "What schema validation checks: the schema id, or also the payload.",
     ),
 ];
 
@@ -125,7 +166,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "false",
         Valid::Any,
         &[],
-        "Accepted, without effect: share groups are not supported.",
+        "Whether share groups may write dead letters to this topic.",
     ),
     define(
         "file.delete.delay.ms",

@@ -1,6 +1,7 @@
 //! The group and client metrics configs of Kafka 4.4.
 
 use super::super::definition::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
+use super::super::share;
 use ConfigKind::{Boolean, Int, List, Long, String as Text};
 
 pub(crate) const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
@@ -20,6 +21,16 @@ const fn stored(
     ConfigDef { name, kind, default, valid, synonyms: &[], dynamic: Dynamic::ClusterWide, doc }
 }
 
+const fn define(
+    name: &'static str,
+    kind: ConfigKind,
+    default: &'static str,
+    valid: Valid,
+    doc: &'static str,
+) -> ConfigDef {
+    ConfigDef { doc, ..stored(name, kind, Some(default), valid) }
+}
+
 /// Sorted by name.
 #[rustfmt::skip]
 pub(super) static GROUP_CONFIGS: &[ConfigDef] = &[
@@ -34,18 +45,52 @@ pub(super) static GROUP_CONFIGS: &[ConfigDef] = &[
         doc: "Milliseconds without a heartbeat before a member is removed from this consumer group.",
         ..stored(SESSION_TIMEOUT, Int, Some("45000"), FROM_1)
     },
-    stored("errors.deadletterqueue.copy.record.enable", Boolean, Some("false"), Valid::Any),
-    stored("errors.deadletterqueue.topic.name", Text, Some(""), Valid::Any),
-    stored("share.assignment.interval.ms", Int, Some("1000"), FROM_0),
-    stored("share.auto.offset.reset", Text, Some("latest"), Valid::Any),
-    stored("share.delivery.count.limit", Int, Some("5"), Valid::AtLeast(2)),
-    stored("share.heartbeat.interval.ms", Int, Some("5000"), FROM_1),
-    stored("share.isolation.level", Text, Some("read_uncommitted"),
-        Valid::OneOf(&["read_committed", "read_uncommitted"])),
-    stored("share.partition.max.record.locks", Int, Some("2000"), Valid::AtLeast(100)),
-    stored("share.record.lock.duration.ms", Int, Some("30000"), Valid::AtLeast(1_000)),
-    stored("share.renew.acknowledge.enable", Boolean, Some("true"), Valid::Any),
-    stored("share.session.timeout.ms", Int, Some("45000"), FROM_1),
+    define(share::DEAD_LETTER_COPY, Boolean, "false", Valid::Any,
+        "Whether a dead letter carries the record's key, value and headers."),
+    define(share::DEAD_LETTER_TOPIC, Text, "", Valid::Any,
+        "The topic for records that this share group rejects, or fails to process within the delivery limit."),
+    define(share::ORDERING, Text, "none", Valid::OneOf(&["none", "key"]),
+        "With key, at most one record per key and partition is in flight, in log order."),
+    define(share::BACKOFF_MAX, Int, "300000", FROM_0,
+        "The longest delay before a redelivery, in milliseconds."),
+    define(share::BACKOFF, Int, "0", FROM_0,
+        "Milliseconds before the first redelivery of a record. The delay doubles with each further one."),
+    ConfigDef {
+        synonyms: &[Synonym { name: "group.share.assignment.interval.ms", scale: 1 }],
+        ..define("share.assignment.interval.ms", Int, "1000", FROM_0,
+            "The shortest time between two assignments of this share group, in milliseconds.")
+    },
+    define(share::OFFSET_RESET, Text, "latest", Valid::Any,
+        "Where this share group starts: earliest, latest, or by_duration: with an ISO 8601 duration."),
+    ConfigDef {
+        synonyms: &[Synonym { name: "group.share.delivery.count.limit", scale: 1 }],
+        ..define("share.delivery.count.limit", Int, "5", Valid::AtLeast(2),
+            "Deliveries after which a record is archived or dead-lettered.")
+    },
+    ConfigDef {
+        synonyms: &[Synonym { name: "group.share.heartbeat.interval.ms", scale: 1 }],
+        ..define("share.heartbeat.interval.ms", Int, "5000", FROM_1,
+            "Milliseconds between the heartbeats of a member of this share group.")
+    },
+    define("share.isolation.level", Text, "read_uncommitted", Valid::OneOf(&["read_committed", "read_uncommitted"]),
+        "Whether this share group receives records of open and aborted transactions."),
+    ConfigDef {
+        synonyms: &[Synonym { name: "group.share.partition.max.record.locks", scale: 1 }],
+        ..define("share.partition.max.record.locks", Int, "2000", Valid::AtLeast(100),
+            "How far delivery may run ahead of a partition's first unfinished record.")
+    },
+    ConfigDef {
+        synonyms: &[Synonym { name: "group.share.record.lock.duration.ms", scale: 1 }],
+        ..define("share.record.lock.duration.ms", Int, "30000", Valid::AtLeast(1_000),
+            "Milliseconds that a member has to acknowledge a record.")
+    },
+    define("share.renew.acknowledge.enable", Boolean, "true", Valid::Any,
+        "Whether members may renew their record locks."),
+    ConfigDef {
+        synonyms: &[Synonym { name: "group.share.session.timeout.ms", scale: 1 }],
+        ..define("share.session.timeout.ms", Int, "45000", FROM_1,
+            "Milliseconds without a heartbeat before a member is removed from this share group.")
+    },
     stored("streams.assignment.interval.ms", Int, Some("1000"), FROM_0),
     stored("streams.assignor.name", Text, Some("sticky"), Valid::Any),
     stored("streams.heartbeat.interval.ms", Int, Some("5000"), FROM_1),

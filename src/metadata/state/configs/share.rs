@@ -1,0 +1,265 @@
+//! The effective settings of a share group, and the checks of its configs.
+//!
+//! Earlier releases stored these configs unchecked, and a broker's bounds can change. So only new
+//! values are validated, and stored ones are clamped when they are read.
+
+use super::super::model::{ConfigMap, State};
+use super::ConfigResource;
+use super::effective::ConfigLayers;
+use super::named::Named;
+use crate::types::TopicName;
+use crate::types::version::{Feature, MetadataVersion};
+use jiff::fmt::temporal::SpanParser;
+
+pub(super) const BACKOFF: &str = "purlin.share.retry.backoff.ms";
+pub(super) const BACKOFF_MAX: &str = "purlin.share.retry.backoff.max.ms";
+pub(super) const ORDERING: &str = "purlin.share.ordering";
+pub(super) const OFFSET_RESET: &str = "share.auto.offset.reset";
+pub(super) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+pub(super) const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
+pub(super) const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
+pub(super) const DEAD_LETTER_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+/// The topic config that lets share groups write dead letters to a topic.
+pub(crate) const DEAD_LETTER_TOPIC_FLAG: &str = "errors.deadletterqueue.group.enable";
+
+const BACKOFF_MAX_DEFAULT_MS: i64 = 300_000;
+
+// The group config `share.X` defaults to the broker's `group.share.X`, and is bounded by
+// `group.share.min.X` and `group.share.max.X`.
+const ASSIGNMENT_INTERVAL: &str = "assignment.interval.ms";
+const DELIVERY_LIMIT: &str = "delivery.count.limit";
+const HEARTBEAT_INTERVAL: &str = "heartbeat.interval.ms";
+const LOCK_DURATION: &str = "record.lock.duration.ms";
+const RECORD_LOCKS: &str = "partition.max.record.locks";
+const SESSION_TIMEOUT: &str = "session.timeout.ms";
+const BOUNDED: [&str; 6] = [
+    ASSIGNMENT_INTERVAL,
+    DELIVERY_LIMIT,
+    HEARTBEAT_INTERVAL,
+    LOCK_DURATION,
+    RECORD_LOCKS,
+    SESSION_TIMEOUT,
+];
+
+/// The settings in force for one share group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ShareSettings {
+    pub(crate) lock_duration_ms: i64,
+    pub(crate) delivery_limit: u16,
+    pub(crate) record_locks_max: usize,
+    pub(crate) offset_reset: OffsetReset,
+    pub(crate) read_committed: bool,
+    pub(crate) may_renew: bool,
+    /// The delay before the second delivery; 0 for none.
+    pub(crate) backoff_ms: i64,
+    /// Never below `backoff_ms`.
+    pub(crate) backoff_ms_max: i64,
+    pub(crate) key_order: bool,
+    pub(crate) dead_letters: Option<DeadLetters>,
+    pub(crate) session_timeout_ms: i32,
+    pub(crate) heartbeat_interval_ms: i32,
+    pub(crate) assignment_interval_ms: i32,
+    pub(crate) members_max: usize,
+}
+
+/// Where a group starts in a partition that it has not read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OffsetReset {
+    Earliest,
+    Latest,
+    /// At the first record that is at most this old.
+    ByDuration {
+        ms: i64,
+    },
+}
+
+/// Where a group's dead letters go.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DeadLetters {
+    /// Unchecked: see [`Self::check_name`].
+    pub(crate) topic: String,
+    pub(crate) copies_record: bool,
+    /// The prefix that the cluster requires of such topics.
+    pub(crate) prefix: String,
+    pub(crate) auto_create: bool,
+}
+
+/// A group's own configs over the broker's.
+struct Layers<'a> {
+    own: Option<&'a ConfigMap>,
+    broker: &'a ConfigLayers<'a>,
+}
+
+impl Layers<'_> {
+    fn text(&self, name: &str) -> Option<&str> {
+        Some(self.own?.get(name)?.trim())
+    }
+
+    fn number(&self, name: &str) -> Option<i64> {
+        self.text(name)?.parse().ok()
+    }
+
+    fn flag(&self, name: &str) -> Option<bool> {
+        Some(self.text(name)?.eq_ignore_ascii_case("true"))
+    }
+
+    fn of_broker(&self, bound: &str, setting: &str) -> i64 {
+        self.broker.broker_number(&format!("group.share.{bound}{setting}")).unwrap_or(0)
+    }
+
+    fn bounded(&self, setting: &str) -> i64 {
+        match self.number(&format!("share.{setting}")) {
+            Some(own) => {
+                own.max(self.of_broker("min.", setting)).min(self.of_broker("max.", setting))
+            }
+            None => self.of_broker("", setting),
+        }
+    }
+
+    fn dead_letters(&self) -> Option<DeadLetters> {
+        let topic = self.text(DEAD_LETTER_TOPIC).filter(|name| !name.is_empty())?;
+        let prefix = self.broker.broker_value(DEAD_LETTER_PREFIX).unwrap_or_default();
+        Some(DeadLetters {
+            topic: topic.to_owned(),
+            copies_record: self.flag(DEAD_LETTER_COPY).unwrap_or(false),
+            prefix: prefix.trim().to_owned(),
+            auto_create: self.broker.broker_flag(DEAD_LETTER_CREATE).unwrap_or(false),
+        })
+    }
+}
+
+impl ShareSettings {
+    /// Resolves the settings of `group`, which need not exist.
+    pub(crate) fn of(state: &State, broker: &ConfigLayers<'_>, group: &str) -> Self {
+        let layers = Layers { own: state.named_configs(&Named::Group(group.to_owned())), broker };
+        let int = |setting| i32::try_from(layers.bounded(setting)).unwrap_or(i32::MAX);
+        let backoff_ms = layers.number(BACKOFF).unwrap_or(0);
+        let offset_reset = layers.text(OFFSET_RESET).and_then(OffsetReset::parse);
+        Self {
+            lock_duration_ms: layers.bounded(LOCK_DURATION),
+            delivery_limit: u16::try_from(layers.bounded(DELIVERY_LIMIT)).unwrap_or(u16::MAX),
+            record_locks_max: usize::try_from(layers.bounded(RECORD_LOCKS)).unwrap_or(0),
+            offset_reset: offset_reset.unwrap_or(OffsetReset::Latest),
+            read_committed: layers.text("share.isolation.level") == Some("read_committed"),
+            may_renew: layers.flag("share.renew.acknowledge.enable").unwrap_or(true),
+            backoff_ms,
+            backoff_ms_max: (layers.number(BACKOFF_MAX).unwrap_or(BACKOFF_MAX_DEFAULT_MS))
+                .max(backoff_ms),
+            key_order: layers.text(ORDERING) == Some("key"),
+            dead_letters: layers.dead_letters(),
+            session_timeout_ms: int(SESSION_TIMEOUT),
+            heartbeat_interval_ms: int(HEARTBEAT_INTERVAL),
+            assignment_interval_ms: int(ASSIGNMENT_INTERVAL),
+            members_max: usize::try_from(layers.of_broker("max.", "size")).unwrap_or(0),
+        }
+    }
+}
+
+impl OffsetReset {
+    fn parse(text: &str) -> Option<Self> {
+        match text {
+            "earliest" => return Some(Self::Earliest),
+            "latest" => return Some(Self::Latest),
+            _ => {}
+        }
+        let span = SpanParser::new().parse_span(text.strip_prefix("by_duration:")?).ok()?;
+        let is_calendar = span.get_years() != 0 || span.get_months() != 0 || span.get_weeks() != 0;
+        if is_calendar || span.is_negative() {
+            return None;
+        }
+        // A span's units are bounded to 20,000 years, so this cannot overflow.
+        let hours = i64::from(span.get_days()) * 24 + i64::from(span.get_hours());
+        let seconds = (hours * 60 + span.get_minutes()) * 60 + span.get_seconds();
+        Some(Self::ByDuration { ms: seconds * 1000 + span.get_milliseconds() })
+    }
+}
+
+impl DeadLetters {
+    /// The broker writes dead letters as itself, so these rules take the place of a Write ACL.
+    pub(crate) fn check_name(&self) -> Result<(), String> {
+        let Self { topic, prefix, .. } = self;
+        check_not_reserved(topic)?;
+        TopicName::new(topic).map_err(|error| format!("{DEAD_LETTER_TOPIC}: {error}"))?;
+        if !topic.starts_with(prefix) {
+            return Err(format!(
+                "the dead-letter topic '{topic}' must start with '{prefix}' ({DEAD_LETTER_PREFIX})"
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn check_not_reserved(topic: &str) -> Result<(), String> {
+    if topic.starts_with("__") {
+        return Err(format!("{DEAD_LETTER_TOPIC} cannot start with '__', as internal topics do"));
+    }
+    Ok(())
+}
+
+/// Whether the topic sets [`DEAD_LETTER_TOPIC_FLAG`].
+pub(crate) fn accepts_dead_letters(state: &State, topic: &TopicName) -> bool {
+    let configs = state.configs(&ConfigResource::Topic(topic.clone()));
+    let flag = configs.and_then(|configs| configs.get(DEAD_LETTER_TOPIC_FLAG));
+    flag.is_some_and(|flag| flag.trim().eq_ignore_ascii_case("true"))
+}
+
+/// Checks the share configs that differ between `before` and `after`. Their types are checked.
+pub(super) fn check(
+    version: MetadataVersion,
+    broker: &ConfigLayers<'_>,
+    before: &ConfigMap,
+    after: &ConfigMap,
+) -> Result<(), String> {
+    let layers = Layers { own: Some(after), broker };
+    let is_changed = |name: &str| before.get(name) != after.get(name);
+    let new = |name: &str| layers.text(name).filter(|_| is_changed(name));
+    for name in [BACKOFF, BACKOFF_MAX, ORDERING].into_iter().filter(|name| new(name).is_some()) {
+        version.require(Feature::ShareGroups, name)?;
+    }
+    for setting in BOUNDED {
+        let name = format!("share.{setting}");
+        let Some(own) = layers.number(&name).filter(|_| is_changed(&name)) else { continue };
+        let (min, max) = (layers.of_broker("min.", setting), layers.of_broker("max.", setting));
+        if own < min {
+            return Err(format!("{name} must be at least {min} (group.share.min.{setting})"));
+        }
+        if own > max {
+            return Err(format!("{name} must be at most {max} (group.share.max.{setting})"));
+        }
+    }
+    if (is_changed("share.session.timeout.ms") || is_changed("share.heartbeat.interval.ms"))
+        && layers.bounded(SESSION_TIMEOUT) <= layers.bounded(HEARTBEAT_INTERVAL)
+    {
+        return Err(format!(
+            "share.{SESSION_TIMEOUT} must be greater than share.{HEARTBEAT_INTERVAL}"
+        ));
+    }
+    if let Some(text) = new(OFFSET_RESET).filter(|text| OffsetReset::parse(text).is_none()) {
+        return Err(format!(
+            "{OFFSET_RESET} cannot be '{text}': it is earliest, latest, or by_duration: with an \
+             ISO 8601 duration, such as by_duration:PT1H"
+        ));
+    }
+    if layers.number(BACKOFF).zip(layers.number(BACKOFF_MAX)).is_some_and(|(min, max)| min > max) {
+        return Err(format!("{BACKOFF} must not exceed {BACKOFF_MAX}"));
+    }
+    new(DEAD_LETTER_TOPIC).map_or(Ok(()), check_not_reserved)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_those_of_java() {
+        let ms = |text: &str| match OffsetReset::parse(&format!("by_duration:{text}")) {
+            Some(OffsetReset::ByDuration { ms }) => Some(ms),
+            _ => None,
+        };
+        assert_eq!(ms("PT1H"), Some(3_600_000));
+        assert_eq!(ms("P2DT3M0.25S"), Some(2 * 86_400_000 + 180_250));
+        for invalid in ["", "1h", "P1M", "P1W", "-PT1H", "PT"] {
+            assert_eq!(ms(invalid), None, "{invalid}");
+        }
+    }
+}
