@@ -1,6 +1,7 @@
 //! Logs and counts changes of groups. They are read off the stored records, so that the state
 //! machine stays pure.
 
+use super::group::record::share::ShareRecord;
 use super::group::record::{ClassicGroupValue, Encoded, Record};
 use crate::limits::metrics::{LOGGED_CHANGES_MAX, LOGGED_MEMBERS_MAX, LOGGED_NAME_BYTES_MAX};
 use crate::metrics;
@@ -9,7 +10,15 @@ use crate::metrics;
 pub(super) fn report(records: &[Encoded]) {
     let mut logged = 0;
     for Encoded { key, value } in records.iter().filter(|record| !record.is_offset()) {
-        let Ok(Some(record)) = Record::decode(key.clone(), value.clone()) else { continue };
+        let Ok(Some(record)) = Record::decode(key.clone(), value.clone()) else {
+            if let Ok(Some((group, record))) = ShareRecord::decode(key.clone(), value.clone()) {
+                if matches!(record, ShareRecord::Target(Some(_))) {
+                    metrics::group_rebalanced("share");
+                }
+                logged += usize::from(logged < LOGGED_CHANGES_MAX && log_share(&group, &record));
+            }
+            continue;
+        };
         match &record {
             Record::ClassicGroup { value: Some(value), .. } if !value.members.is_empty() => {
                 metrics::group_rebalanced("classic");
@@ -56,6 +65,29 @@ fn log(record: &Record) -> bool {
         Record::ConsumerGroup { group, value: None } => {
             tracing::info!(group = short(group), protocol = "consumer", "group removed");
         }
+        _ => return false,
+    }
+    true
+}
+
+/// As [`log`], for a share group.
+fn log_share(group: &str, record: &ShareRecord) -> bool {
+    let group = short(group);
+    match record {
+        ShareRecord::Target(Some(value)) => {
+            tracing::info!(group, epoch = value.epoch, "group rebalanced")
+        }
+        ShareRecord::Member(member, Some(value)) => tracing::info!(
+            group,
+            member = short(member),
+            client_id = short(&value.client_id),
+            peer = value.client_host.trim_start_matches('/'),
+            "group member joined or changed its subscription"
+        ),
+        ShareRecord::Member(member, None) => {
+            tracing::info!(group, member = short(member), "group member left")
+        }
+        ShareRecord::Group(None) => tracing::info!(group, protocol = "share", "group removed"),
         _ => return false,
     }
     true

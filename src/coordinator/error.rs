@@ -1,5 +1,7 @@
 //! Why a coordinator did not answer.
 
+use crate::protocol::ErrorCode;
+
 /// By what a client does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -17,4 +19,16 @@ pub enum Error {
         "the coordinator cannot store anything: too few in-sync replicas, or the write timed out"
     )]
     Unavailable,
+}
+
+impl Error {
+    /// Kafka's code for it.
+    pub(crate) fn code(self) -> ErrorCode {
+        match self {
+            Self::NotCoordinator => ErrorCode::NotCoordinator,
+            Self::Loading => ErrorCode::CoordinatorLoadInProgress,
+            Self::InvalidGroup => ErrorCode::InvalidGroupId,
+            Self::Unavailable => ErrorCode::CoordinatorNotAvailable,
+        }
+    }
 }

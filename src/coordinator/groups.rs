@@ -1,9 +1,11 @@
 //! Runs [`Groups`] on the coordinator runtime.
 
 use super::Settings;
+use super::group::record::share::ShareRecord;
 use super::group::record::{Encoded, Record};
 use super::group::{
-    Call, Caller, Effects, Groups, Now, Request, Response, Ticket, Topics, TopicsChange, Viewer,
+    Call, Caller, Effects, Groups, Now, Request, Response, ShareRequest, ShareResponse, Ticket,
+    Topics, TopicsChange, Viewer,
 };
 use super::machine::{Access, Entry, Machine, Output, ReplayError};
 use super::runtime::Driver;
@@ -24,30 +26,53 @@ pub(super) enum GroupRequest {
         producer_id: ProducerId,
         request: OffsetCommitRequest,
     },
+    Share(ShareRequest),
+}
+
+/// The response to a [`GroupRequest`]. The public [`Response`] cannot gain variants.
+#[derive(Debug)]
+pub(super) enum GroupResponse {
+    Plain(Response),
+    Share(ShareResponse),
+}
+
+impl GroupResponse {
+    pub(super) fn into_plain(self) -> Option<Response> {
+        match self {
+            Self::Plain(response) => Some(response),
+            Self::Share(_) => None,
+        }
+    }
 }
 
 impl From<Effects> for Output<Groups> {
     fn from(effects: Effects) -> Self {
-        Self { records: effects.records, responses: effects.answers, effects: Vec::new() }
+        let plain = |(ticket, response)| (ticket, GroupResponse::Plain(response));
+        let responses = effects.answers.into_iter().map(plain).collect();
+        Self { records: effects.records, responses, effects: Vec::new() }
     }
 }
 
 impl Machine for Groups {
     const TOPIC: &'static str = super::OFFSETS_TOPIC;
     type Request = GroupRequest;
-    type Response = Response;
+    type Response = GroupResponse;
     type Effect = Infallible;
 
     fn replay(&mut self, entry: Entry) -> Result<(), ReplayError> {
         match entry {
             Entry::Marker { producer_id, commit } => self.replay_marker(producer_id, commit),
             Entry::Record { transaction, key, value } => {
-                match (transaction, Record::decode(key, value)?) {
+                match (transaction, Record::decode(key.clone(), value.clone())?) {
                     (Some(producer_id), Some(Record::Offset { key, value: Some(value) })) => {
                         self.replay_pending_offset(producer_id, key, value);
                     }
                     (_, Some(record)) => Self::replay(self, record),
-                    (_, None) => {}
+                    (_, None) => {
+                        if let Some((group, record)) = ShareRecord::decode(key, value)? {
+                            self.replay_share(&group, record);
+                        }
+                    }
                 }
             }
         }
@@ -72,6 +97,12 @@ impl Machine for Groups {
             GroupRequest::TxnOffsetCommit { version, producer_id, request } => {
                 self.handle_txn_commit(now, topics, ticket, version, producer_id, request).into()
             }
+            GroupRequest::Share(request) => {
+                let (effects, response) = self.handle_share(now, topics, request);
+                let mut output = Output::<Self>::from(effects);
+                output.responses.push((ticket, GroupResponse::Share(response)));
+                output
+            }
         }
     }
 
@@ -85,7 +116,8 @@ impl Machine for Groups {
 
     fn access(request: &GroupRequest) -> Access {
         Access {
-            is_read: matches!(request, GroupRequest::Plain(_, request, _) if request.is_read()),
+            is_read: matches!(request, GroupRequest::Plain(_, request, _) if request.is_read())
+                || matches!(request, GroupRequest::Share(ShareRequest::Describe(_))),
             must_be_current: matches!(request, GroupRequest::Plain(_, Request::OffsetFetch(_), _)),
         }
     }

@@ -4,7 +4,8 @@
 //! the groups or transactional ids that hash to it. [`group`] and `txn` are the pure state machines.
 //! One `runtime` runs either: `shard` joins a state machine to its partition, `loader` replays it,
 //! `oversight` follows leaderships, and `topic` creates the topic. `transactions` connects the two
-//! coordinators with partition leaders, on this node and on others.
+//! coordinators with partition leaders, on this node and on others. `share` keeps the delivery state
+//! of share groups on the same runtime, in a topic of its own.
 //!
 //! ```text
 //! request → Shard: lock { state machine decides → one batch appended } → committed → response, effects
@@ -44,6 +45,7 @@ pub use error::Error;
 pub use group::{Caller, FetchOffsets, Request, Response};
 pub use settings::{OffsetsTopic, Settings};
 pub use topic::OFFSETS_TOPIC;
+pub(crate) use topic::{SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
 
 use crate::config::BrokerConfig;
 use crate::env::clock::Clock;
@@ -51,10 +53,13 @@ use crate::env::shutdown::Shutdown;
 use crate::limits::GROUP_NAME_BYTES_MAX;
 use crate::metadata;
 use crate::partition::Table;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::delete_groups::DeletedGroup;
 use crate::types::{NodeId, Offset, PartitionIndex};
 use group::{Groups, WhoseOffset};
-use groups::GroupRequest;
+use groups::{GroupRequest, GroupResponse};
 use runtime::{Local, Runtime};
+use share::Shares;
 use source::Source;
 use std::sync::Arc;
 use transactions::{Network, Transactions};
@@ -64,6 +69,7 @@ use transactions::{Network, Transactions};
 pub struct Coordinators {
     groups: Arc<Runtime<Groups>>,
     transactions: Arc<Transactions>,
+    shares: Arc<Shares>,
 }
 
 /// A committed offset, for metrics.
@@ -111,8 +117,16 @@ impl Coordinators {
     ) -> Arc<Self> {
         let spec = (&settings.topic).into();
         let groups = Arc::new(Runtime::<Groups>::new(local, spec, Arc::new(settings)));
-        let transactions = Arc::new(Transactions::new(Arc::clone(&groups), config, network));
-        Arc::new(Self { groups, transactions })
+        let network = network.map(Arc::new);
+        let shares = Arc::new(Shares::new(Arc::clone(&groups), config, network.clone()));
+        let transactions =
+            Arc::new(Transactions::new(Arc::clone(&groups), config, network, Arc::clone(&shares)));
+        Arc::new(Self { groups, transactions, shares })
+    }
+
+    /// Share groups and their stored delivery state.
+    pub(crate) fn shares(&self) -> &Arc<Shares> {
+        &self.shares
     }
 
     /// The transaction coordinator.
@@ -123,7 +137,8 @@ impl Coordinators {
     /// Starts and ends shards as leaderships change, until the shutdown.
     pub async fn oversee(self: Arc<Self>, shutdown: Shutdown) {
         let transactions = self.transactions.runtime.oversee(shutdown.clone());
-        futures::join!(self.groups.oversee(shutdown), transactions);
+        let shares = self.shares.runtime.oversee(shutdown.clone());
+        futures::join!(self.groups.oversee(shutdown), transactions, shares);
     }
 
     /// Makes sure that the offsets topic exists.
@@ -159,7 +174,17 @@ impl Coordinators {
         if group.len() > GROUP_NAME_BYTES_MAX {
             return Err(Error::InvalidGroup);
         }
-        self.groups.shard_of(group).await?.call(GroupRequest::Plain(caller, request, viewer)).await
+        let shard = self.groups.shard_of(group).await?;
+        if let Request::DeleteGroup(name) = &request
+            && shard.inspect(|groups| groups.is_share_group(name)) == Some(true)
+        {
+            let deleted = Box::pin(self.shares.delete_group(name)).await;
+            let error_code = deleted.map_or_else(|refusal| refusal.code, |()| ErrorCode::None);
+            let row = DeletedGroup { group_id: name.clone(), error_code, ..Default::default() };
+            return Ok(Response::DeleteGroup(row));
+        }
+        let response = shard.call(GroupRequest::Plain(caller, request, viewer)).await?;
+        response.into_plain().ok_or(Error::NotCoordinator)
     }
 
     /// As [`Self::call`], for each shard of this node that serves. Those that are being loaded make
@@ -172,7 +197,9 @@ impl Coordinators {
         caller: &Caller,
         request: &Request,
     ) -> Result<Vec<Response>, Error> {
-        self.groups.call_all(|| GroupRequest::Plain(caller.clone(), request.clone(), None)).await
+        let request = || GroupRequest::Plain(caller.clone(), request.clone(), None);
+        let responses = self.groups.call_all(request).await?;
+        Ok(responses.into_iter().filter_map(GroupResponse::into_plain).collect())
     }
 
     /// The partition of the offsets topic that a group belongs to, whoever leads it; nothing while
@@ -204,6 +231,7 @@ impl Coordinators {
     pub(crate) fn load_failures(&self) -> Vec<String> {
         let groups = self.groups.all().into_iter().map(|shard| shard.load_failure());
         let ids = self.transactions.runtime.all().into_iter().map(|shard| shard.load_failure());
-        groups.chain(ids).flatten().collect()
+        let shares = self.shares.runtime.all().into_iter().map(|shard| shard.load_failure());
+        groups.chain(ids).chain(shares).flatten().collect()
     }
 }

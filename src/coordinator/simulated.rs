@@ -96,8 +96,10 @@ impl Coordinators {
     pub(crate) fn follow(&self, image: &Image, delta: &Delta) {
         if let Some(change) = change(image, delta) {
             self.groups.all().iter().for_each(|shard| shard.topics_changed(&change));
+            self.shares.runtime.all().iter().for_each(|shard| shard.topics_changed(&change));
         }
         self.groups.follow_leaderships();
+        self.shares.runtime.follow_leaderships();
         self.transactions.runtime.follow_leaderships();
     }
 }

@@ -15,6 +15,12 @@ use std::sync::Arc;
 /// Kafka's name for it.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
+/// The delivery state of share groups, under Kafka's name for it.
+pub(crate) const SHARE_STATE_TOPIC: &str = "__share_group_state";
+
+/// The schema registry's topic. `_schemas` may belong to a registry that users already run.
+pub(crate) const SCHEMAS_TOPIC: &str = "__purlin_schemas";
+
 /// The partition of a group or transactional id: Java's hash of the id, as Kafka computes it, so that tools
 /// which look for that partition find it.
 pub(super) fn partition_for(group: &str, count: i32) -> Option<PartitionIndex> {

@@ -13,7 +13,7 @@ use super::connection::Outcome;
 use super::dispatch::{Broker, Call};
 use super::handlers;
 use super::rules::{
-    self, Rule, Verdict, cluster, configs, groups, member, offsets, on_cluster, topics,
+    self, Rule, Verdict, cluster, configs, groups, member, offsets, on_cluster, share, topics,
     transactions,
 };
 use crate::protocol::header::decode_request;
@@ -110,6 +110,11 @@ pub(super) fn route<'a>(
         offset_commit::OffsetCommitRequest: offsets::commit;
         offset_fetch::OffsetFetchRequest: offsets::fetch;
         offset_delete::OffsetDeleteRequest: offsets::delete, audited;
+        share_group_heartbeat::ShareGroupHeartbeatRequest: share::heartbeat;
+        share_group_describe::ShareGroupDescribeRequest: share::describe;
+        describe_share_group_offsets::DescribeShareGroupOffsetsRequest: share::describe_offsets;
+        alter_share_group_offsets::AlterShareGroupOffsetsRequest: share::alter_offsets, audited;
+        delete_share_group_offsets::DeleteShareGroupOffsetsRequest: share::delete_offsets, audited;
         init_producer_id::InitProducerIdRequest: transactions::init_producer_id;
         add_partitions_to_txn::AddPartitionsToTxnRequest: transactions::add_partitions;
         add_offsets_to_txn::AddOffsetsToTxnRequest: transactions::add_offsets;

@@ -108,13 +108,7 @@ pub(super) fn list_offsets_code(error: &partition::Error, version: i16) -> Error
 
 /// The code for a coordinator that did not answer.
 pub(super) fn coordinator_code(error: &coordinator::Error) -> ErrorCode {
-    use coordinator::Error as E;
-    match error {
-        E::NotCoordinator => ErrorCode::NotCoordinator,
-        E::Loading => ErrorCode::CoordinatorLoadInProgress,
-        E::InvalidGroup => ErrorCode::InvalidGroupId,
-        E::Unavailable => ErrorCode::CoordinatorNotAvailable,
-    }
+    error.code()
 }
 
 /// The code for a proposal that got no answer.

@@ -1,1 +1,58 @@
-//! Bounds of share groups and their stored state.
+//! Limits of share groups: their members and their stored delivery state.
+
+/// Characters of a member id, as in Kafka.
+pub(crate) const MEMBER_ID_CHARS_MAX: usize = 36;
+
+/// Bytes that one member's subscription and names may take.
+pub(crate) const MEMBER_BYTES_MAX: usize = 256 * 1024;
+
+/// Bytes that all members of a group may take. It keeps a new assignment within one batch.
+pub(crate) const GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// How long joins are deferred for an offset change that never reports its end.
+pub(crate) const HOLD_MS_MAX: i64 = 10_000;
+
+/// Interval at which a member's heartbeat verifies that its topics have stored state.
+pub(crate) const STATE_VERIFY_MS: i64 = 30_000;
+
+/// Ranges in one write, and in the state of one share-partition.
+pub(crate) const RANGES_MAX: usize = 32_768;
+
+/// A state with at most this many ranges is always written as a snapshot.
+pub(crate) const SNAPSHOT_RANGES_SMALL: usize = 16;
+
+/// Updates between two snapshots of a share-partition.
+pub(crate) const UPDATES_PER_SNAPSHOT_MAX: i16 = 64;
+
+/// Memory for the delivery state of one shard.
+pub(crate) const SHARD_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+/// Bytes after which a call, a response or a batch of records takes no further operation.
+pub(crate) const STEP_BYTES: usize = 2 * 1024 * 1024;
+
+/// Operations of one node that wait for one shard.
+pub(crate) const QUEUED_OPERATIONS_MAX: usize = 65_536;
+
+/// How long an operation is retried, which covers a coordinator's failover.
+pub(crate) const OPERATION_MS_MAX: u64 = 5_000;
+
+/// How long a leader waits to learn of a state topic that another node has just created.
+pub(crate) const TOPIC_WAIT_MS: u64 = 1_000;
+
+/// Delay before an operation is retried.
+pub(crate) const RETRY_MS: u64 = 25;
+
+/// Interval at which a call to a shard checks that its node still leads the shard.
+pub(crate) const LEADER_CHECK_MS: u64 = 100;
+
+/// How long a listing waits for another node.
+pub(crate) const SURVEY_MS_MAX: u64 = 2_000;
+
+/// Bytes of the share-partitions that one node lists for another.
+pub(crate) const LISTED_BYTES_MAX: usize = 6 * 1024 * 1024;
+
+/// Default segment size of the state topic. Only closed segments are compacted, so it bounds replay.
+pub(crate) const SEGMENT_BYTES: i32 = 16 * 1024 * 1024;
+
+const _: () = assert!(GROUP_BYTES_MAX * 2 <= super::GROUP_COMMIT_BYTES_MAX);
+const _: () = assert!(LISTED_BYTES_MAX < super::RPC_FRAME_BYTES_MAX);

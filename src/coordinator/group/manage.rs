@@ -34,6 +34,8 @@ impl Groups {
         let is_empty = match self.groups.get(name) {
             Some(Group::Classic(group)) => group.is_empty(),
             Some(Group::Consumer(group)) => group.is_empty(),
+            // It has become a share group since the shell looked, which must delete its state too.
+            Some(Group::Share(_)) => return Err(ErrorCode::CoordinatorLoadInProgress),
             None => return Err(ErrorCode::GroupIdNotFound),
         };
         if !is_empty {
@@ -63,7 +65,7 @@ impl Groups {
                 self.write(step, &Record::ClassicGroup { group: group.clone(), value: None });
             }
             Some(Group::Consumer(_)) => self.forget_consumer_group(step, group),
-            None => {}
+            Some(Group::Share(_)) | None => {}
         }
     }
 }
@@ -77,6 +79,9 @@ impl Group {
             }
             Self::Consumer(group) => {
                 (Str::from_static("consumer"), Str::from_static(group.state_name()), "consumer")
+            }
+            Self::Share(group) => {
+                (Str::from_static("share"), Str::from_static(group.state_name()), "share")
             }
         };
         ListedGroup {

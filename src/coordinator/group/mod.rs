@@ -19,6 +19,7 @@
 //! | [`record`] | the formats of what is stored, which are Kafka's |
 //! | `classic` | groups whose members assign among themselves (JoinGroup and SyncGroup) |
 //! | `consumer` | groups whose partitions the broker assigns (KIP-848), and the way between the two |
+//! | `share` | the membership of share groups (KIP-932) |
 //! | `offsets` | committed offsets: kept, fetched, expired |
 //! | `manage` | listing and deleting groups of any kind |
 
@@ -29,6 +30,7 @@ mod consumer;
 mod manage;
 mod offsets;
 pub mod record;
+mod share;
 mod step;
 mod subscription;
 #[cfg(test)]
@@ -48,6 +50,8 @@ use consumer::ConsumerGroup;
 pub(crate) use consumer::{Pattern, Viewer};
 use offsets::Offsets;
 use record::Record;
+use share::ShareGroup;
+pub(super) use share::{MemberLimits, ShareRequest, ShareResponse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use step::Step;
@@ -71,6 +75,8 @@ enum Group {
     Classic(ClassicGroup),
     /// The broker assigns (KIP-848).
     Consumer(ConsumerGroup),
+    /// Members share partitions (KIP-932).
+    Share(ShareGroup),
 }
 
 /// Topics that were created, deleted, or got more partitions.
@@ -174,6 +180,7 @@ impl Groups {
             Timer::Session { group, member } => match self.groups.get(&group) {
                 Some(Group::Classic(_)) => self.classic_session_ended(step, &group, &member),
                 Some(Group::Consumer(_)) => self.consumer_session_ended(step, &group, &member),
+                Some(Group::Share(_)) => self.remove_share_member(step, &group, &member),
                 None => {}
             },
             Timer::Rebalance { group, member } => {
@@ -243,6 +250,7 @@ impl Groups {
         let mut step = Step::new(now, topics);
         self.start_classic_timers(&step);
         self.start_consumer_timers(&step);
+        self.start_share_timers(&step);
         self.start_offset_expiry(&step);
         self.forget_vanished_topics(&mut step);
         step.into_effects()

@@ -264,6 +264,7 @@ impl Groups {
             let text = match group {
                 Group::Classic(group) => group.stored(),
                 Group::Consumer(group) => group.stored(),
+                Group::Share(_) => None,
             };
             if let Some(text) = text {
                 stored.insert(format!("group {name}"), text);

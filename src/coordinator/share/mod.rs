@@ -1,1 +1,138 @@
-//! The stored delivery state of share groups.
+//! The stored delivery state of share groups (KIP-932), in `__share_group_state`.
+//!
+//! State is sharded by group. `store` is the pure state machine, `calls` reaches it from any node,
+//! and `admin` combines it with the membership in `coordinator::group`.
+//!
+//! Invariants:
+//! - A share-partition has one owner. A claim, a reset or a deletion fences every earlier token.
+//! - An owner's writes apply in the order of their sequence numbers, so a late one undoes nothing.
+//! - Leaders can claim a topic only after the group's coordinator has initialised it, so they
+//!   cannot revive a deleted group.
+
+mod admin;
+mod api;
+mod calls;
+mod machine;
+mod ranges;
+mod record;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use admin::{Refusal, Reset};
+pub(crate) use api::{
+    Claimed, DeadLetterMark, Key, Listed, Progress, Range, RecordState, StateError, Token, Write,
+};
+pub(super) use calls::ShareCall;
+
+use super::SHARE_STATE_TOPIC;
+use super::group::Groups;
+use super::runtime::Runtime;
+use super::topic::{Replicas, TopicSpec};
+use super::transactions::Network;
+use crate::config::BrokerConfig;
+use crate::limits::INTERNAL_REPLICAS_MAX;
+use crate::limits::share::{RANGES_MAX, SEGMENT_BYTES};
+use crate::metadata::state::configs::StaticConfigs;
+use crate::metadata::state::configs::share::ShareSettings;
+use crate::types::version::Feature;
+use crate::types::{LeaderEpoch, NodeId};
+use api::{Operation, Outcome};
+use futures::future::join_all;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use store::Store;
+
+/// This node's access to share groups.
+#[derive(Debug)]
+pub(crate) struct Shares {
+    pub(super) runtime: Runtime<Store>,
+    groups: Arc<Runtime<Groups>>,
+    network: Option<Arc<Network>>,
+    statics: StaticConfigs,
+    queues: calls::Queues,
+}
+
+impl Shares {
+    pub(super) fn new(
+        groups: Arc<Runtime<Groups>>,
+        config: &BrokerConfig,
+        network: Option<Arc<Network>>,
+    ) -> Self {
+        let number = |name: &str| {
+            let text = config.get(&format!("share.coordinator.state.topic.{name}"))?;
+            text.trim().parse::<i32>().ok().filter(|value| *value > 0)
+        };
+        let replicas = number("replication.factor").and_then(|count| usize::try_from(count).ok());
+        let spec = TopicSpec {
+            partitions: number("num.partitions"),
+            replicas: Replicas::UpTo(replicas.unwrap_or(INTERNAL_REPLICAS_MAX)),
+            segment_bytes: number("segment.bytes").unwrap_or(SEGMENT_BYTES),
+            min_insync_replicas: number("min.isr"),
+        };
+        Self {
+            runtime: Runtime::new(groups.local.clone(), spec, Arc::new(machine::Stores)),
+            groups,
+            network,
+            statics: StaticConfigs(config.given().clone()),
+            queues: calls::Queues::default(),
+        }
+    }
+
+    /// Fails with the operator's next step until the metadata version enables share groups.
+    pub(crate) fn check_enabled(&self) -> Result<(), String> {
+        let version = self.runtime.local.metadata.image().state().metadata_version();
+        version.require(Feature::ShareGroups, "a share group")
+    }
+
+    /// The settings in force for a group.
+    pub(crate) fn settings(&self, group: &str) -> ShareSettings {
+        let local = &self.runtime.local;
+        let image = local.metadata.image();
+        let broker = image.config_layers(None, local.node_id, &self.statics);
+        ShareSettings::of(image.state(), &broker, group)
+    }
+
+    /// `group.share.max.share.sessions`.
+    pub(crate) fn sessions_max(&self) -> usize {
+        let local = &self.runtime.local;
+        let image = local.metadata.image();
+        let broker = image.config_layers(None, local.node_id, &self.statics);
+        let count = broker.broker_number("group.share.max.share.sessions");
+        count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0)
+    }
+
+    /// Reads a share-partition, and becomes its only writer.
+    pub(crate) async fn claim(
+        self: &Arc<Self>,
+        key: Key,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<Claimed, StateError> {
+        match self.run(Operation::Claim { key, leader_epoch }).await? {
+            Outcome::Claimed(claimed) => Ok(claimed),
+            _ => Err(StateError::Unavailable),
+        }
+    }
+
+    /// Stores a change. `Ok` means that it is replicated.
+    pub(crate) async fn write(self: &Arc<Self>, write: Write) -> Result<(), StateError> {
+        if write.ranges.len() > RANGES_MAX {
+            return Err(StateError::Full);
+        }
+        self.run(Operation::Write(write)).await.map(drop)
+    }
+
+    /// Verifies that `token` still owns the share-partition.
+    pub(crate) async fn check(self: &Arc<Self>, key: Key, token: Token) -> Result<(), StateError> {
+        self.run(Operation::Check { key, token }).await.map(drop)
+    }
+
+    /// The share-partitions whose partitions this node leads, from the shards that respond.
+    pub(crate) async fn led_here(self: &Arc<Self>) -> Vec<Listed> {
+        let image = self.runtime.local.metadata.image();
+        let Some(topic) = image.topic_by_name(SHARE_STATE_TOPIC) else { return Vec::new() };
+        let nodes: BTreeSet<NodeId> = topic.partitions().filter_map(|(_, it)| it.leader).collect();
+        let lists = join_all(nodes.into_iter().map(|node| self.list_from(node))).await;
+        lists.into_iter().flatten().collect()
+    }
+}

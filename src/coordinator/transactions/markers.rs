@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 #[derive(Debug)]
 pub(super) struct Markers {
     pub(super) groups: Arc<Runtime<Groups>>,
-    pub(super) network: Option<Network>,
+    pub(super) network: Option<Arc<Network>>,
     pub(super) config: Config,
     pub(super) attempts: Attempts,
 }

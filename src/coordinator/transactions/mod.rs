@@ -8,9 +8,10 @@ mod network;
 pub(crate) use network::Network;
 
 use super::group::Groups;
-use super::groups::GroupRequest;
+use super::groups::{GroupRequest, GroupResponse};
 use super::runtime::Runtime;
 use super::shard::{TxnWriteError, meaning};
+use super::share::Shares;
 use super::topic::{Replicas, TopicSpec};
 use super::txn::{self, Config, Filter, Operation, Producer, TRANSACTIONS_TOPIC, TxnShard};
 use super::{Error, OFFSETS_TOPIC};
@@ -38,6 +39,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 pub(crate) struct Transactions {
     pub(super) runtime: Runtime<TxnShard>,
     markers: Arc<Markers>,
+    /// Calls about share groups arrive through the same RPC.
+    shares: Arc<Shares>,
 }
 
 /// A producer that writes as part of a transaction.
@@ -53,7 +56,8 @@ impl Transactions {
     pub(super) fn new(
         groups: Arc<Runtime<Groups>>,
         settings: &BrokerConfig,
-        network: Option<Network>,
+        network: Option<Arc<Network>>,
+        shares: Arc<Shares>,
     ) -> Self {
         let number =
             |name: &str| settings.get(name)?.trim().parse::<i32>().ok().filter(|value| *value > 0);
@@ -74,7 +78,11 @@ impl Transactions {
         };
         let local = groups.local.clone();
         let markers = Arc::new(Markers { groups, network, config, attempts: Default::default() });
-        Self { runtime: Runtime::new(local, spec, Arc::<Markers>::clone(&markers)), markers }
+        Self {
+            runtime: Runtime::new(local, spec, Arc::<Markers>::clone(&markers)),
+            markers,
+            shares,
+        }
     }
 
     /// Fails with the operator's next step until the metadata version enables transactions.
@@ -111,7 +119,7 @@ impl Transactions {
         if id.is_empty() || id.len() > ID_BYTES_MAX {
             return Err(ErrorCode::InvalidRequest);
         }
-        let shard = self.runtime.shard_of(id).await.map_err(code)?;
+        let shard = self.runtime.shard_of(id).await.map_err(Error::code)?;
         // EndTxn is answered before the markers, so the next transaction usually finds the id busy.
         // Waiting here is quicker than a client's back-off.
         let waits = !matches!(operation, Operation::Init { .. });
@@ -119,7 +127,7 @@ impl Transactions {
         loop {
             let completed = shard.effect_done();
             let request = txn::Request::Id { id: id.clone(), operation: operation.clone(), fresh };
-            match shard.call(request).await.map_err(code)? {
+            match shard.call(request).await.map_err(Error::code)? {
                 txn::Response::Failed(ErrorCode::ConcurrentTransactions)
                     if waits && Instant::now() < deadline =>
                 {
@@ -147,7 +155,7 @@ impl Transactions {
             txn::Response::Listed(rows) => rows,
             _ => Vec::new(),
         };
-        Ok(shards.map_err(code)?.into_iter().flat_map(rows).collect())
+        Ok(shards.map_err(Error::code)?.into_iter().flat_map(rows).collect())
     }
 
     /// Asks the writer's coordinator, on any node, whether it may write to `partitions`. Returns
@@ -217,8 +225,9 @@ impl Transactions {
     ) -> Result<OffsetCommitResponse, ErrorCode> {
         self.check_enabled().map_err(|_| ErrorCode::UnsupportedVersion)?;
         let name = self.offsets_partition(&request.group_id)?;
-        let shard = self.markers.groups.loaded_shard(name.partition).await.map_err(code)?;
-        let guard = writer.guard(shard.partition(), None).map_err(|error| code(meaning(&error)))?;
+        let shard = self.markers.groups.loaded_shard(name.partition).await.map_err(Error::code)?;
+        let guard =
+            writer.guard(shard.partition(), None).map_err(|error| meaning(&error).code())?;
         if !guard.is_open() {
             match self.enlist(writer, vec![name]).await {
                 Ok(missing) if missing.is_empty() => {}
@@ -234,9 +243,9 @@ impl Transactions {
         let producer_id = writer.producer.id;
         let request = GroupRequest::TxnOffsetCommit { version, producer_id, request };
         match shard.call_in_transaction(request, &guard).await {
-            Ok(super::Response::OffsetCommit(response)) => Ok(response),
+            Ok(GroupResponse::Plain(super::Response::OffsetCommit(response))) => Ok(response),
             Ok(_) => Err(ErrorCode::NotCoordinator),
-            Err(TxnWriteError::Shard(error)) => Err(code(error)),
+            Err(TxnWriteError::Shard(error)) => Err(error.code()),
             Err(TxnWriteError::Rejected(AppendError::InvalidProducerEpoch(_))) => {
                 Err(ErrorCode::InvalidProducerEpoch)
             }
@@ -261,6 +270,7 @@ impl Transactions {
                 PeerRequest::Enlist(asked) => {
                     Payload::encode(&this.enlist_here(asked).await.map_err(ErrorCode::to_i16))
                 }
+                PeerRequest::Share(call) => this.shares.serve_peer(call).await,
                 PeerRequest::WriteMarkers { marker, partitions } => {
                     let writes = partitions.iter().map(|name| this.write_marker(&marker, name));
                     let codes = join_all(writes).await.into_iter().map(ErrorCode::to_i16);
@@ -296,14 +306,5 @@ impl Writer {
     ) -> Result<TxnGuard, crate::partition::Error> {
         let Producer { id, epoch } = self.producer;
         partition.guard_transaction((id, epoch), sequence, self.adds_partitions)
-    }
-}
-
-fn code(error: Error) -> ErrorCode {
-    match error {
-        Error::NotCoordinator => ErrorCode::NotCoordinator,
-        Error::Loading => ErrorCode::CoordinatorLoadInProgress,
-        Error::InvalidGroup => ErrorCode::InvalidGroupId,
-        Error::Unavailable => ErrorCode::CoordinatorNotAvailable,
     }
 }

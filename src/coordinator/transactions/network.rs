@@ -1,6 +1,7 @@
-//! Transaction calls between nodes.
+//! Calls between the coordinators of different nodes.
 
 use super::attempts::Attempt;
+use crate::coordinator::share::ShareCall;
 use crate::coordinator::simulated::Surroundings;
 use crate::coordinator::txn::Producer;
 use crate::env::spawn;
@@ -32,6 +33,8 @@ pub(super) enum PeerRequest {
         attempt: Attempt,
         partitions: Vec<(TopicPartition, LeaderEpoch)>,
     },
+    /// Needs `Feature::ShareGroups`.
+    Share(ShareCall),
 }
 
 /// Adds partitions to a transaction, or verifies that they were added.
@@ -86,6 +89,16 @@ impl Network {
                 surroundings.call(node, Payload::encode(request)).await?.decode().ok()
             }
         }
+    }
+
+    /// As [`Self::call`], for the state of share groups.
+    pub(in crate::coordinator) async fn call_shares<T: DeserializeOwned>(
+        &self,
+        image: &Image,
+        node: NodeId,
+        call: ShareCall,
+    ) -> Option<T> {
+        self.call(image, node, &PeerRequest::Share(call)).await
     }
 
     /// Runs work that takes partition locks away from the threads that serve Raft.

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use crate::coordinator::OFFSETS_TOPIC;
+use crate::coordinator::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
 use crate::kafka::context::Context;
 use crate::limits;
 use crate::metadata::Image;
@@ -18,7 +18,8 @@ use crate::types::{PartitionIndex, TopicName, TopicPartition};
 
 /// Topics that belong to the cluster itself: clients may read them, not write them, and asking
 /// about them never creates them.
-pub(super) const INTERNAL_TOPICS: [&str; 2] = [OFFSETS_TOPIC, "__transaction_state"];
+pub(super) const INTERNAL_TOPICS: [&str; 4] =
+    [OFFSETS_TOPIC, "__transaction_state", SHARE_STATE_TOPIC, SCHEMAS_TOPIC];
 
 /// The topic of the Raft log in Kafka; nobody may have a topic of that name.
 pub(super) const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";

@@ -1,5 +1,6 @@
 //! What the handlers of group APIs share: the way to the coordinator, and what its silence means.
 
+use crate::coordinator::share::Refusal;
 use crate::coordinator::{Caller, Error, Request, Response};
 use crate::env::rng;
 use crate::kafka::dispatch::{Broker, Call};
@@ -56,6 +57,21 @@ pub(super) async fn ask<T>(
     // A response of another kind cannot be; if it were, the client had better look again.
     let response = answer.map_err(|error| errors::coordinator_code(&error))?;
     open(response).ok_or(errors::coordinator_code(&Error::NotCoordinator))
+}
+
+/// Runs a share group's request, unless this node is or becomes cut off from the quorum.
+pub(super) async fn with_quorum<T>(
+    broker: &Broker,
+    request: impl Future<Output = Result<T, Refusal>>,
+) -> Result<T, Refusal> {
+    if read_only::is_without_quorum(broker) {
+        return Err(ErrorCode::NotCoordinator.into());
+    }
+    tokio::select! {
+        biased;
+        response = request => response,
+        () = read_only::quorum_lost(broker) => Err(ErrorCode::NotCoordinator.into()),
+    }
 }
 
 /// Asks for each of `names` in turn. A row that cannot be had is made by `missing`.

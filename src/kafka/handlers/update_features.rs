@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::api_versions::{GROUP_VERSION, TRANSACTION_VERSION};
+use super::api_versions::{GROUP_VERSION, SHARE_VERSION, TRANSACTION_VERSION};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::metadata::Image;
@@ -11,7 +11,7 @@ use crate::protocol::messages::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::version::FEATURE_NAME;
+use crate::types::version::{FEATURE_NAME, Feature};
 
 /// First version with kinds of changes in place of a flag.
 const KINDS_SINCE: i16 = 1;
@@ -82,7 +82,11 @@ fn check(image: &Image, asked: &FeatureUpdateKey, version: i16) -> Outcome {
         let message = format!("feature '{name}' is always at {}", GROUP_VERSION.1);
         return refuse(ErrorCode::InvalidUpdateVersion, message);
     }
-    if name == TRANSACTION_VERSION.0 {
+    if (name, wanted) == SHARE_VERSION {
+        let enabled = image.state().metadata_version().require(Feature::ShareGroups, name);
+        return enabled.or_else(|message| refuse(ErrorCode::InvalidUpdateVersion, message));
+    }
+    if name == TRANSACTION_VERSION.0 || name == SHARE_VERSION.0 {
         let message = format!("feature '{name}' cannot be set; it follows {FEATURE_NAME}");
         return refuse(ErrorCode::InvalidUpdateVersion, message);
     }
@@ -105,7 +109,7 @@ fn check(image: &Image, asked: &FeatureUpdateKey, version: i16) -> Outcome {
 
 async fn propose(broker: &Broker, request: &UpdateFeaturesRequest) -> Outcome {
     let level = |row: &FeatureUpdateKey| (row.feature.as_str().to_owned(), row.max_version_level);
-    let stored = request.feature_updates.iter().filter(|row| row.feature != GROUP_VERSION.0);
+    let stored = request.feature_updates.iter().filter(|row| row.feature == FEATURE_NAME);
     let levels = stored.map(level).collect();
     let update = UpdateFeatures { levels, validate_only: request.validate_only };
     match broker.context.metadata.propose(Command::UpdateFeatures(update)).await {

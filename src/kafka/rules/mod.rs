@@ -8,6 +8,7 @@ pub(super) mod cluster;
 pub(super) mod configs;
 pub(super) mod groups;
 pub(super) mod offsets;
+pub(super) mod share;
 pub(super) mod topics;
 pub(super) mod transactions;
 

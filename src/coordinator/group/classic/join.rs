@@ -61,6 +61,9 @@ impl Groups {
         if caller.version == 0 || request.rebalance_timeout_ms < 0 {
             request.rebalance_timeout_ms = request.session_timeout_ms;
         }
+        if self.is_share_group(&request.group_id) {
+            return Some(refused(&request.member_id, ErrorCode::InconsistentGroupProtocol));
+        }
         if matches!(self.groups.get(&request.group_id), Some(Group::Consumer(_))) {
             return self.join_consumer_group(step, ticket, caller, request);
         }

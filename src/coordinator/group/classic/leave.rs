@@ -29,6 +29,10 @@ impl Groups {
             let member_id = std::mem::take(&mut request.member_id);
             request.members = vec![LeavingMember { member_id, ..Default::default() }];
         }
+        if self.is_share_group(&request.group_id) {
+            let error_code = ErrorCode::UnknownMemberId;
+            return Response::LeaveGroup(LeaveGroupResponse { error_code, ..Default::default() });
+        }
         if matches!(self.groups.get(&request.group_id), Some(Group::Consumer(_))) {
             return self.leave_consumer_group(step, caller, request);
         }

@@ -73,7 +73,7 @@ impl Groups {
                 return self.heartbeat_consumer_group(step, caller, request);
             }
             Some(Group::Classic(group)) => group.check_heartbeat(request),
-            None => Err(ErrorCode::UnknownMemberId),
+            Some(Group::Share(_)) | None => Err(ErrorCode::UnknownMemberId),
         };
         if matches!(result, Ok(()) | Err(ErrorCode::RebalanceInProgress)) {
             self.refresh_classic_session(step, &request.group_id, &request.member_id);

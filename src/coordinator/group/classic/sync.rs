@@ -74,6 +74,9 @@ impl Groups {
         {
             return Some(refused(ErrorCode::InconsistentGroupProtocol));
         }
+        if self.is_share_group(&request.group_id) {
+            return Some(refused(ErrorCode::UnknownMemberId));
+        }
         if matches!(self.groups.get(&request.group_id), Some(Group::Consumer(_))) {
             return self.sync_consumer_group(step, ticket, caller, request);
         }

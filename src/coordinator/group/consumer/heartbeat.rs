@@ -87,6 +87,9 @@ impl Groups {
         let nobody = ConsumerGroup::default();
         let group = match self.groups.get(&name) {
             Some(Group::Consumer(group)) => group,
+            Some(Group::Share(_)) => {
+                return Err(Refusal(ErrorCode::GroupIdNotFound, "the group is a share group"));
+            }
             _ if joins => &nobody,
             _ => return Err(ErrorCode::GroupIdNotFound.into()),
         };

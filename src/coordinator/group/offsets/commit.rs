@@ -101,6 +101,7 @@ impl Groups {
             Some(Group::Consumer(group)) => {
                 group.check_commit(version, member_id, instance, *epoch)
             }
+            Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             // A consumer outside of any group's protocol: its commit makes the group.
             None if *epoch < 0 && has_room => Ok(()),
             None if *epoch < 0 => Err(ErrorCode::InvalidCommitOffsetSize),
@@ -122,6 +123,7 @@ impl Groups {
         let is_anonymous = epoch < 0 && member.is_empty() && instance.is_none();
         let has_room = self.groups.len() < GROUPS_PER_SHARD_MAX;
         let checked = match self.groups.get_mut(&request.group_id) {
+            Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             Some(_) if is_anonymous => Ok(()),
             Some(Group::Classic(group)) => group.check_commit(member, instance, epoch),
             Some(Group::Consumer(group)) => {

@@ -63,7 +63,7 @@ impl Groups {
             _ if group.is_empty() => Err(no_group(group)),
             Some(Group::Classic(classic)) => classic.check_delete_offsets(),
             Some(Group::Consumer(_)) => Ok(()),
-            None => Err(no_group(group)),
+            Some(Group::Share(_)) | None => Err(no_group(group)),
         }
     }
 
@@ -72,7 +72,7 @@ impl Groups {
         match self.groups.get(group) {
             Some(Group::Classic(classic)) => classic.is_subscribed(topic),
             Some(Group::Consumer(consumer)) => consumer.is_subscribed(topic),
-            None => false,
+            Some(Group::Share(_)) | None => false,
         }
     }
 

@@ -182,7 +182,8 @@ impl Groups {
         let is_empty = match self.groups.get(name) {
             Some(Group::Classic(group)) => group.is_empty(),
             Some(Group::Consumer(group)) => group.is_empty(),
-            None => false,
+            // A share group never expires.
+            Some(Group::Share(_)) | None => false,
         };
         is_empty && self.first_offset(name).is_none()
     }
@@ -194,6 +195,7 @@ impl Group {
         match self {
             Self::Classic(group) => group.unread_since(),
             Self::Consumer(group) => group.unread_since(),
+            Self::Share(_) => None,
         }
     }
 }
@@ -217,6 +219,7 @@ impl TopicState {
             is_subscribed: match group {
                 Group::Classic(group) => group.is_subscribed(name),
                 Group::Consumer(group) => group.is_subscribed(name),
+                Group::Share(_) => false,
             },
         }
     }

@@ -8,6 +8,7 @@
 //! alone, as a newer release may have written them.
 
 mod layout;
+pub(crate) mod share;
 #[cfg(test)]
 mod tests;
 

@@ -1,8 +1,8 @@
 //! Broker configs whose value in force can differ from the configured one. The configured value
 //! stays visible among the synonyms.
 
-use crate::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::txn::TRANSACTIONS_TOPIC;
+use crate::coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use crate::env::descriptors::Shares;
 use crate::kafka::context::Context;
 use crate::limits::GROUP_MEMBERS_MAX;
@@ -22,8 +22,11 @@ fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<Str
     let number = || entry.value.as_ref()?.trim().parse::<i64>().ok();
     // Once an internal topic exists, the settings that created it no longer apply.
     let internal = || {
-        let is_offsets = entry.name.starts_with("offsets.");
-        image.topic_by_name(if is_offsets { OFFSETS_TOPIC } else { TRANSACTIONS_TOPIC })
+        image.topic_by_name(match entry.name.split('.').next() {
+            Some("offsets") => OFFSETS_TOPIC,
+            Some("share") => SHARE_STATE_TOPIC,
+            _ => TRANSACTIONS_TOPIC,
+        })
     };
     Some(match entry.name {
         "fetch.max.bytes" => context.config.fetch_bytes_max().to_string(),
@@ -40,16 +43,20 @@ fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<Str
             layers(None).connection_limits().0.min(descriptors).to_string()
         }
         "max.connections.per.ip" => layers(None).connection_limits().1.to_string(),
-        "offsets.topic.num.partitions" | "transaction.state.log.num.partitions" => {
-            internal()?.partition_count().to_string()
-        }
-        "offsets.topic.replication.factor" | "transaction.state.log.replication.factor" => {
+        "offsets.topic.num.partitions"
+        | "share.coordinator.state.topic.num.partitions"
+        | "transaction.state.log.num.partitions" => internal()?.partition_count().to_string(),
+        "offsets.topic.replication.factor"
+        | "share.coordinator.state.topic.replication.factor"
+        | "transaction.state.log.replication.factor" => {
             internal()?.replication_factor().to_string()
         }
-        "offsets.topic.segment.bytes" | "transaction.state.log.segment.bytes" => {
+        "offsets.topic.segment.bytes"
+        | "share.coordinator.state.topic.segment.bytes"
+        | "transaction.state.log.segment.bytes" => {
             layers(Some(internal()?)).topic_value("segment.bytes")
         }
-        "transaction.state.log.min.isr" => {
+        "share.coordinator.state.topic.min.isr" | "transaction.state.log.min.isr" => {
             layers(Some(internal()?)).topic_value("min.insync.replicas")
         }
         _ => return None,

@@ -1,0 +1,130 @@
+//! The membership records of share groups, in Kafka's formats.
+
+#![expect(unreachable_pub, reason = "the schema makes public structures")]
+
+use super::layout::{GroupKey, GroupMemberKey, Written};
+use super::{Encoded, TargetMemberValue, TargetValue, TopicPartitions, read, value, versioned};
+use crate::protocol::schema::{request, schema};
+use crate::protocol::{DecodeError, Message, Reader, Str};
+use bytes::Bytes;
+
+const MEMBER: i16 = 10;
+const GROUP: i16 = 11;
+const TARGET: i16 = 12;
+const TARGET_MEMBER: i16 = 13;
+const CURRENT_MEMBER: i16 = 14;
+
+/// A record of one group. Without a value it is a tombstone.
+#[derive(Debug)]
+pub(crate) enum ShareRecord {
+    Group(Option<ShareGroupValue>),
+    Target(Option<TargetValue>),
+    Member(Str, Option<ShareMemberValue>),
+    TargetMember(Str, Option<TargetMemberValue>),
+    CurrentMember(Str, Option<ShareCurrentValue>),
+}
+
+schema! {
+    /// `ShareGroupMetadataValue`.
+    struct ShareGroupValue {
+        /// The group epoch.
+        epoch: i32, 0..;
+        /// A hash of the subscribed topics.
+        topics_hash: i64, 0..;
+    }
+
+    /// `ShareGroupMemberMetadataValue`.
+    struct ShareMemberValue {
+        /// The member's rack.
+        rack: Option<Str>, 0.., nullable 0..;
+        /// Its client id.
+        client_id: Str, 0..;
+        /// Its address.
+        client_host: Str, 0..;
+        /// Its subscription, sorted.
+        topics: Vec<Str>, 0..;
+        /// Purlin's extension: the session timeout that it gets after a failover.
+        session_timeout_ms: i32, 0.., tag 10_400, default 45_000;
+    }
+
+    /// `ShareGroupCurrentMemberAssignmentValue`.
+    struct ShareCurrentValue {
+        /// The member's epoch.
+        epoch: i32, 0..;
+        /// The epoch that it had before.
+        previous_epoch: i32, 0..;
+        /// Always 0, stable.
+        state: i8, 0..;
+        /// Its partitions.
+        assigned: Vec<TopicPartitions>, 0..;
+    }
+}
+
+macro_rules! values {
+    ($($name:ident),*) => {$(
+        request!(@message $name, 0);
+        impl Written for $name {
+            const VERSION_MAX: i16 = 0;
+            fn version(&self) -> i16 {
+                0
+            }
+        }
+    )*};
+}
+
+values!(ShareGroupValue, ShareMemberValue, ShareCurrentValue);
+
+impl ShareRecord {
+    pub(crate) fn has_value(&self) -> bool {
+        !matches!(
+            self,
+            Self::Group(None)
+                | Self::Target(None)
+                | Self::Member(_, None)
+                | Self::TargetMember(_, None)
+                | Self::CurrentMember(_, None)
+        )
+    }
+
+    pub(crate) fn encode(&self, group: &Str) -> Encoded {
+        let (kind, member, value) = match self {
+            Self::Group(it) => (GROUP, None, value(it.as_ref())),
+            Self::Target(it) => (TARGET, None, value(it.as_ref())),
+            Self::Member(id, it) => (MEMBER, Some(id), value(it.as_ref())),
+            Self::TargetMember(id, it) => (TARGET_MEMBER, Some(id), value(it.as_ref())),
+            Self::CurrentMember(id, it) => (CURRENT_MEMBER, Some(id), value(it.as_ref())),
+        };
+        let group = group.clone();
+        let key = match member.cloned() {
+            Some(member) => {
+                versioned(kind, &GroupMemberKey { group, member, ..Default::default() })
+            }
+            None => versioned(kind, &GroupKey { group, ..Default::default() }),
+        };
+        Encoded { key, value }
+    }
+
+    /// The group and the record; `None` for records of other kinds.
+    pub(crate) fn decode(
+        key: Bytes,
+        value: Option<Bytes>,
+    ) -> Result<Option<(Str, Self)>, DecodeError> {
+        let mut reader = Reader::new(key);
+        let kind = i16::from_be_bytes(reader.array()?);
+        Ok(Some(match kind {
+            GROUP => (GroupKey::decode(&mut reader, kind)?.group, Self::Group(read(value)?)),
+            TARGET => (GroupKey::decode(&mut reader, kind)?.group, Self::Target(read(value)?)),
+            MEMBER | TARGET_MEMBER | CURRENT_MEMBER => {
+                let GroupMemberKey { group, member, .. } =
+                    GroupMemberKey::decode(&mut reader, kind)?;
+                let record = match kind {
+                    MEMBER => Self::Member(member, read(value)?),
+                    TARGET_MEMBER => Self::TargetMember(member, read(value)?),
+                    _ => Self::CurrentMember(member, read(value)?),
+                };
+                (group, record)
+            }
+            _ => return Ok(None),
+        }))
+    }
+}

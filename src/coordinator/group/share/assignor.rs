@@ -1,0 +1,112 @@
+//! The `simple` assignor: each partition goes to ⌈members ÷ partitions⌉ members.
+//!
+//! Topics with the same subscribers form one pool. Within a pool, the members' partition counts
+//! differ by at most one, and members keep their partitions as far as that allows.
+
+use crate::types::{PartitionIndex, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A member's partitions.
+pub(super) type Assignment = BTreeSet<(TopicId, PartitionIndex)>;
+
+/// A topic and the members that subscribe to it, by their ascending positions.
+pub(super) struct Subscribed {
+    pub(super) topic: TopicId,
+    pub(super) partition_count: i32,
+    pub(super) members: Vec<usize>,
+}
+
+/// The new assignment of each member, in the order of `current`.
+pub(super) fn assign(topics: &[Subscribed], current: &[&Assignment]) -> Vec<Assignment> {
+    let mut pools: BTreeMap<&[usize], Assignment> = BTreeMap::new();
+    for it in topics.iter().filter(|it| it.partition_count > 0 && !it.members.is_empty()) {
+        let partitions = (0..it.partition_count).map(|index| (it.topic, PartitionIndex(index)));
+        pools.entry(it.members.as_slice()).or_default().extend(partitions);
+    }
+    let mut assigned = vec![Assignment::new(); current.len()];
+    for (members, partitions) in pools {
+        assign_pool(members, &partitions, current, &mut assigned);
+    }
+    assigned
+}
+
+fn assign_pool(
+    members: &[usize],
+    partitions: &Assignment,
+    current: &[&Assignment],
+    assigned: &mut [Assignment],
+) {
+    let sharing = members.len().div_ceil(partitions.len());
+    let slots = sharing * partitions.len();
+    let (quota, mut extras) = (slots / members.len(), slots % members.len());
+    let mut vacancies: BTreeMap<_, usize> = partitions.iter().map(|it| (*it, sharing)).collect();
+    // Partitions in this pool, partitions in other pools, member.
+    let mut by_load = BTreeSet::new();
+    for &member in members {
+        let (elsewhere, mut load) = (assigned[member].len(), 0);
+        for partition in current[member] {
+            if load > quota || (load == quota && extras == 0) {
+                break;
+            }
+            if let Some(vacant) = vacancies.get_mut(partition).filter(|vacant| **vacant > 0) {
+                *vacant -= 1;
+                extras -= usize::from(load == quota);
+                load += 1;
+                assigned[member].insert(*partition);
+            }
+        }
+        by_load.insert((load, elsewhere, member));
+    }
+    for (partition, vacant) in vacancies {
+        let free = by_load.iter().filter(|(_, _, member)| !assigned[*member].contains(&partition));
+        let chosen: Vec<(usize, usize, usize)> = free.take(vacant).copied().collect();
+        for (load, elsewhere, member) in chosen {
+            by_load.remove(&(load, elsewhere, member));
+            by_load.insert((load + 1, elsewhere, member));
+            assigned[member].insert(partition);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run(partition_count: i32, current: &[Assignment]) -> Vec<Assignment> {
+        let members = (0..current.len()).collect();
+        let topic = Subscribed { topic: TopicId([1; 16]), partition_count, members };
+        assign(&[topic], &current.iter().collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn assignments_stay_balanced_and_stable_as_members_come_and_go() {
+        for partitions in 1..=12_usize {
+            let count = i32::try_from(partitions).unwrap();
+            let mut assigned = Vec::new();
+            for step in 0..59 {
+                match step {
+                    ..30 => assigned.insert(step / 2, Assignment::new()),
+                    _ => drop(assigned.remove(step * 7 % assigned.len())),
+                }
+                assigned = run(count, &assigned);
+                let loads: BTreeSet<usize> = assigned.iter().map(BTreeSet::len).collect();
+                assert!(!loads.contains(&0) && loads.last().unwrap() - loads.first().unwrap() <= 1);
+                for index in 0..count {
+                    let holders = assigned.iter().flatten().filter(|(_, it)| it.0 == index);
+                    assert_eq!(holders.count(), assigned.len().div_ceil(partitions));
+                }
+                assert_eq!(run(count, &assigned), assigned);
+            }
+        }
+    }
+
+    #[test]
+    fn members_get_only_the_topics_that_they_subscribe_to() {
+        let topic =
+            |id, members| Subscribed { topic: TopicId([id; 16]), partition_count: 2, members };
+        let stale = Assignment::from([(TopicId([2; 16]), PartitionIndex(0))]);
+        let assigned = assign(&[topic(1, vec![0, 1]), topic(2, vec![1])], &[&stale, &stale]);
+        let topics = |member: usize| Vec::from_iter(assigned[member].iter().map(|(id, _)| id.0[0]));
+        assert_eq!((topics(0), topics(1)), (vec![1], vec![1, 2, 2]));
+    }
+}

@@ -1,0 +1,299 @@
+//! ShareGroupHeartbeat: members join, stay and leave, and the group is reassigned.
+
+use super::assignor::{Assignment, Subscribed, assign};
+use super::state::{ShareGroup, by_topic, member_bytes, to_stored};
+use super::{MemberLimits, Refusal, ShareResponse};
+use crate::coordinator::group::record::share::{
+    ShareCurrentValue, ShareGroupValue, ShareMemberValue, ShareRecord,
+};
+use crate::coordinator::group::record::{TargetMemberValue, TargetValue};
+use crate::coordinator::group::step::Step;
+use crate::coordinator::group::timers::Timer;
+use crate::coordinator::group::{Caller, Groups, Topics};
+use crate::limits::share::{
+    GROUP_BYTES_MAX, MEMBER_BYTES_MAX, MEMBER_ID_CHARS_MAX, STATE_VERIFY_MS,
+};
+use crate::limits::{GROUP_NAME_BYTES_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX};
+use crate::protocol::messages::consumer_group_heartbeat::{
+    AssignedTopicPartitions, MemberAssignment,
+};
+use crate::protocol::messages::share_group_heartbeat::{
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::types::TopicId;
+use std::collections::BTreeMap;
+
+const EPOCH_JOIN: i32 = 0;
+const EPOCH_LEAVE: i32 = -1;
+
+impl Groups {
+    pub(super) fn share_heartbeat(
+        &mut self,
+        step: &mut Step<'_>,
+        caller: &Caller,
+        request: &ShareGroupHeartbeatRequest,
+        limits: MemberLimits,
+    ) -> Result<ShareResponse, Refusal> {
+        check(request).map_err(|why| (ErrorCode::InvalidRequest, why.to_owned()))?;
+        let (name, id) = (request.group_id.detach(), request.member_id.detach());
+        if request.member_epoch == EPOCH_JOIN {
+            self.ensure_share_group(step, &name)?;
+        }
+        let group = self.find_share_group(&name)?;
+        group.admit(&id, request.member_epoch, step.now.monotonic_ms)?;
+        if request.member_epoch == EPOCH_LEAVE {
+            self.remove_share_member(step, &name, &id);
+            let response = ShareGroupHeartbeatResponse {
+                member_id: Some(id),
+                member_epoch: EPOCH_LEAVE,
+                ..Default::default()
+            };
+            return Ok(ShareResponse::Heartbeat { response, topics: Vec::new() });
+        }
+
+        let old = group.members.get(&id).and_then(|member| member.metadata.as_ref());
+        let new = metadata(old, caller, request, limits);
+        let is_resubscribed = old.is_none_or(|old| old.topics != new.topics);
+        if old != Some(&new) {
+            self.check_share_capacity(group, old, &new, limits)?;
+            self.write_share(step, &name, &ShareRecord::Member(id.clone(), Some(new)));
+        }
+        let timer = Timer::Session { group: name.clone(), member: id.clone() };
+        self.timers.set(timer, step.now.monotonic_ms + i64::from(limits.session_timeout_ms));
+        self.raise_share_epoch(step, &name, is_resubscribed);
+        let due_in_ms = self.reassign(step, &name, limits);
+        let (mut response, topics) = self.reconcile_share_member(step, &name, &id, request);
+        // A member returns when the deferred assignment is due, not a whole interval later.
+        response.heartbeat_interval_ms =
+            limits.heartbeat_interval_ms.min(due_in_ms.unwrap_or(i32::MAX));
+        Ok(ShareResponse::Heartbeat { response, topics })
+    }
+
+    fn check_share_capacity(
+        &self,
+        group: &ShareGroup,
+        old: Option<&ShareMemberValue>,
+        new: &ShareMemberValue,
+        limits: MemberLimits,
+    ) -> Result<(), Refusal> {
+        let growth = member_bytes(new).saturating_sub(old.map_or(0, member_bytes));
+        let message = if old.is_none() && group.members.len() >= limits.members_max {
+            format!(
+                "the group has its {} members already (group.share.max.size)",
+                limits.members_max
+            )
+        } else if member_bytes(new) > MEMBER_BYTES_MAX
+            || (growth > 0 && group.bytes + growth > GROUP_BYTES_MAX)
+            || (growth > 0 && self.members_bytes + growth > GROUP_SHARD_MEMBERS_BYTES_MAX)
+        {
+            "the members' subscriptions are too large; subscribe to fewer topics".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err((ErrorCode::GroupMaxSizeReached, message))
+    }
+
+    /// Removes a member that left, or whose session ended.
+    pub(in crate::coordinator::group) fn remove_share_member(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &Str,
+        id: &Str,
+    ) {
+        self.timers.clear(&Timer::Session { group: name.clone(), member: id.clone() });
+        self.write_share(step, name, &ShareRecord::CurrentMember(id.clone(), None));
+        self.write_share(step, name, &ShareRecord::TargetMember(id.clone(), None));
+        self.write_share(step, name, &ShareRecord::Member(id.clone(), None));
+        self.raise_share_epoch(step, name, true);
+        if let Some(group) = self.share_group_mut(name).filter(|group| group.members.is_empty()) {
+            group.assigned_at_ms = None;
+        }
+    }
+
+    /// Raises the group epoch if the members or their topics have changed.
+    fn raise_share_epoch(&mut self, step: &mut Step<'_>, name: &Str, members_changed: bool) {
+        let Some(group) = self.share_group(name) else { return };
+        let topics_hash = group.hash_topics(step.topics);
+        if members_changed || topics_hash != group.topics_hash {
+            let epoch = group.epoch.saturating_add(1);
+            let value = ShareGroupValue { epoch, topics_hash, ..Default::default() };
+            self.write_share(step, name, &ShareRecord::Group(Some(value)));
+        }
+    }
+
+    /// Computes new targets if they are outdated. Returns the delay, if it is too early for that.
+    fn reassign(&mut self, step: &mut Step<'_>, name: &Str, limits: MemberLimits) -> Option<i32> {
+        let group = self.share_group_mut(name).filter(|it| it.assignment_epoch != it.epoch)?;
+        let now_ms = step.now.monotonic_ms;
+        let interval_ms = i64::from(limits.assignment_interval_ms);
+        let wait_ms = group.assigned_at_ms.map_or(0, |at_ms| at_ms + interval_ms - now_ms);
+        if wait_ms > 0 {
+            return i32::try_from(wait_ms).ok();
+        }
+        group.assigned_at_ms = Some(now_ms);
+        let mut records = Vec::new();
+        for ((id, member), target) in group.members.iter().zip(group.targets(step.topics)) {
+            if target != member.target {
+                let value =
+                    TargetMemberValue { partitions: to_stored(&target), ..Default::default() };
+                records.push(ShareRecord::TargetMember(id.clone(), Some(value)));
+            }
+        }
+        let value = TargetValue { epoch: group.epoch, ..Default::default() };
+        records.push(ShareRecord::Target(Some(value)));
+        for record in &records {
+            self.write_share(step, name, record);
+        }
+        None
+    }
+
+    /// Moves a member to its target. Returns its response, and the topics to initialise.
+    fn reconcile_share_member(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &Str,
+        id: &Str,
+        request: &ShareGroupHeartbeatRequest,
+    ) -> (ShareGroupHeartbeatResponse, Vec<TopicId>) {
+        let Some(group) = self.share_group_mut(name) else { return Default::default() };
+        let epoch = group.assignment_epoch;
+        let Some(member) = group.members.get_mut(id) else { return Default::default() };
+        // While the assignment is deferred, the target may name topics that the member has dropped.
+        let subscription = member.metadata.as_ref().map_or(&[][..], |it| it.topics.as_slice());
+        let mut topics = by_topic(&member.target);
+        topics.retain(|id, _| {
+            step.topics.by_id(*id).is_some_and(|it| subscription.binary_search(&it.name).is_ok())
+        });
+        let assigned: Assignment =
+            member.target.iter().filter(|(id, _)| topics.contains_key(id)).copied().collect();
+        let is_reassigned = assigned != member.assigned;
+        // A member that joins, missed a response or sends its subscription gets the whole assignment.
+        let is_sent = is_reassigned
+            || request.member_epoch != member.epoch
+            || request.subscribed_topic_names.is_some();
+        let now_ms = step.now.monotonic_ms;
+        let mut to_initialize = Vec::new();
+        if is_sent || member.verified_at_ms.is_none_or(|at_ms| now_ms - at_ms >= STATE_VERIFY_MS) {
+            member.verified_at_ms = Some(now_ms);
+            to_initialize.extend(topics.keys().copied());
+        }
+        if is_reassigned || epoch != member.epoch {
+            let is_same_epoch = epoch == member.epoch;
+            let value = ShareCurrentValue {
+                epoch,
+                previous_epoch: if is_same_epoch {
+                    member.previous_epoch
+                } else {
+                    request.member_epoch
+                },
+                assigned: to_stored(&assigned),
+                ..Default::default()
+            };
+            self.write_share(step, name, &ShareRecord::CurrentMember(id.clone(), Some(value)));
+        }
+        let row = |(topic_id, partitions)| AssignedTopicPartitions {
+            topic_id,
+            partitions,
+            ..Default::default()
+        };
+        let assignment = is_sent.then(|| MemberAssignment {
+            topic_partitions: topics.into_iter().map(row).collect(),
+            ..Default::default()
+        });
+        let response = ShareGroupHeartbeatResponse {
+            member_id: Some(id.clone()),
+            member_epoch: epoch,
+            assignment,
+            ..Default::default()
+        };
+        (response, to_initialize)
+    }
+}
+
+impl ShareGroup {
+    fn admit(&self, id: &Str, epoch: i32, now_ms: i64) -> Result<(), Refusal> {
+        match self.members.get(id) {
+            None if epoch != EPOCH_JOIN => {
+                Err((ErrorCode::UnknownMemberId, format!("{id} is not a member of the group")))
+            }
+            None if self.holds.is_some_and(|(_, until_ms)| now_ms < until_ms) => {
+                let message = "the group's offsets are being changed; try again";
+                Err((ErrorCode::CoordinatorLoadInProgress, message.to_owned()))
+            }
+            // The previous epoch means that a response was lost (KAFKA-19233).
+            Some(member)
+                if epoch > 0 && epoch != member.epoch && epoch != member.previous_epoch =>
+            {
+                let message =
+                    format!("the member's epoch is {}, not {epoch}; rejoin", member.epoch);
+                Err((ErrorCode::FencedMemberEpoch, message))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// FNV-1a, because the hash is stored and must be the same in every build.
+    fn hash_topics(&self, topics: &dyn Topics) -> i64 {
+        let known = self.subscribers.keys().filter_map(|name| topics.by_name(name));
+        let bytes =
+            known.flat_map(|it| it.id.0.into_iter().chain(it.partition_count.to_be_bytes()));
+        let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        bytes.fold(0xcbf2_9ce4_8422_2325, step).cast_signed()
+    }
+
+    /// The new target of each member, in the order of their ids.
+    fn targets(&self, topics: &dyn Topics) -> Vec<Assignment> {
+        let mut subscribers: BTreeMap<&Str, Vec<usize>> = BTreeMap::new();
+        for (position, member) in self.members.values().enumerate() {
+            for topic in member.metadata.iter().flat_map(|metadata| &metadata.topics) {
+                subscribers.entry(topic).or_default().push(position);
+            }
+        }
+        let subscribed = |(name, members): (&Str, Vec<usize>)| {
+            let topic = topics.by_name(name)?;
+            Some(Subscribed { topic: topic.id, partition_count: topic.partition_count, members })
+        };
+        let subscribed: Vec<Subscribed> = subscribers.into_iter().filter_map(subscribed).collect();
+        let current: Vec<&Assignment> = self.members.values().map(|it| &it.target).collect();
+        assign(&subscribed, &current)
+    }
+}
+
+/// The member's metadata after this heartbeat. Null fields keep their values.
+fn metadata(
+    old: Option<&ShareMemberValue>,
+    caller: &Caller,
+    request: &ShareGroupHeartbeatRequest,
+    limits: MemberLimits,
+) -> ShareMemberValue {
+    let topics = request.subscribed_topic_names.as_ref().or(old.map(|old| &old.topics));
+    let mut topics = topics.cloned().unwrap_or_default();
+    topics.sort_unstable();
+    topics.dedup();
+    ShareMemberValue {
+        rack: request.rack_id.clone().or_else(|| old?.rack.clone()),
+        client_id: caller.client_id.clone(),
+        client_host: caller.client_host.clone(),
+        topics,
+        session_timeout_ms: limits.session_timeout_ms,
+        ..Default::default()
+    }
+}
+
+/// The rules that need no group.
+fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), &'static str> {
+    let topics = request.subscribed_topic_names.as_deref().unwrap_or_default();
+    let (id, rack) = (&request.member_id, request.rack_id.as_ref());
+    if id.trim().is_empty() || id.chars().count() > MEMBER_ID_CHARS_MAX {
+        Err("a member id has 1 to 36 characters")
+    } else if rack.is_some_and(|rack| rack.trim().is_empty() || rack.len() > GROUP_NAME_BYTES_MAX) {
+        Err("a rack id has 1 to 1024 bytes")
+    } else if request.member_epoch < EPOCH_LEAVE {
+        Err("the member epoch must be at least -1")
+    } else if request.member_epoch == EPOCH_JOIN && topics.is_empty() {
+        Err("the first heartbeat must subscribe to a topic")
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,207 @@
+//! The membership of share groups (KIP-932).
+//!
+//! An assignment only tells a member where to fetch, and grants nothing. So there is no revocation:
+//! a member moves to its target with its next heartbeat. A share group never expires.
+
+mod assignor;
+mod heartbeat;
+mod state;
+
+pub(super) use state::ShareGroup;
+
+use super::record::share::{ShareGroupValue, ShareRecord};
+use super::step::Step;
+use super::timers::Timer;
+use super::{Caller, Effects, Group, Groups, Now, Topics};
+use crate::limits::GROUPS_PER_SHARD_MAX;
+use crate::limits::share::HOLD_MS_MAX;
+use crate::protocol::messages::share_group_describe::{
+    DescribedShareGroup, DescribedShareMember, ShareAssignedTopic, ShareAssignment,
+};
+use crate::protocol::messages::share_group_heartbeat::{
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::types::TopicId;
+use state::{Member, by_topic};
+
+/// A request about one share group.
+#[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "the large variant is the common one")]
+pub(in crate::coordinator) enum ShareRequest {
+    Heartbeat {
+        caller: Caller,
+        request: ShareGroupHeartbeatRequest,
+        limits: MemberLimits,
+    },
+    Describe(Str),
+    /// Defers joins to an empty group, until `Release` or `Delete`.
+    Hold {
+        group: Str,
+        creates: bool,
+    },
+    Release(Str),
+    Delete(Str),
+}
+
+/// The settings of a group that concern its membership.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::coordinator) struct MemberLimits {
+    pub(in crate::coordinator) session_timeout_ms: i32,
+    pub(in crate::coordinator) heartbeat_interval_ms: i32,
+    pub(in crate::coordinator) assignment_interval_ms: i32,
+    pub(in crate::coordinator) members_max: usize,
+}
+
+#[derive(Debug)]
+pub(in crate::coordinator) enum ShareResponse {
+    /// The state of `topics` must be initialised before the response is sent.
+    Heartbeat {
+        response: ShareGroupHeartbeatResponse,
+        topics: Vec<TopicId>,
+    },
+    Described(DescribedShareGroup),
+    Done,
+    Refused(ErrorCode, Str),
+}
+
+type Refusal = (ErrorCode, String);
+
+impl Groups {
+    pub(in crate::coordinator) fn handle_share(
+        &mut self,
+        now: Now,
+        topics: &dyn Topics,
+        request: ShareRequest,
+    ) -> (Effects, ShareResponse) {
+        let mut step = Step::new(now, topics);
+        let response = match request {
+            ShareRequest::Heartbeat { caller, request, limits } => {
+                self.share_heartbeat(&mut step, &caller, &request, limits)
+            }
+            ShareRequest::Describe(name) => self.describe_share_group(&step, &name),
+            ShareRequest::Hold { group, creates } => self.hold(&mut step, &group, creates),
+            ShareRequest::Release(name) => {
+                if let Some(group) = self.share_group_mut(&name) {
+                    let others = group.holds.filter(|(count, _)| *count > 1);
+                    group.holds = others.map(|(count, until_ms)| (count - 1, until_ms));
+                }
+                Ok(ShareResponse::Done)
+            }
+            ShareRequest::Delete(name) => self.delete_share_group(&mut step, &name),
+        };
+        let refused = |(code, message): Refusal| ShareResponse::Refused(code, message.into());
+        (step.into_effects(), response.unwrap_or_else(refused))
+    }
+
+    pub(in crate::coordinator) fn is_share_group(&self, name: &str) -> bool {
+        self.share_group(name).is_some()
+    }
+
+    fn find_share_group(&self, name: &str) -> Result<&ShareGroup, Refusal> {
+        self.share_group(name).ok_or_else(|| {
+            let is_known = self.groups.contains_key(name);
+            let why = if is_known { "is not a share group" } else { "not found" };
+            (ErrorCode::GroupIdNotFound, format!("Group {name} {why}."))
+        })
+    }
+
+    /// Creates the group unless the name is in use, by a group of any kind.
+    fn ensure_share_group(&mut self, step: &mut Step<'_>, name: &Str) -> Result<(), Refusal> {
+        if self.groups.contains_key(name) {
+            return Ok(());
+        }
+        if self.groups.len() >= GROUPS_PER_SHARD_MAX {
+            let message = "the coordinator has too many groups; delete unused ones";
+            return Err((ErrorCode::GroupMaxSizeReached, message.to_owned()));
+        }
+        let value = ShareGroupValue { epoch: 1, ..Default::default() };
+        self.write_share(step, name, &ShareRecord::Group(Some(value)));
+        Ok(())
+    }
+
+    fn check_no_members(&self, name: &str) -> Result<(), Refusal> {
+        if self.find_share_group(name)?.members.is_empty() {
+            return Ok(());
+        }
+        Err((ErrorCode::NonEmptyGroup, format!("share group {name} has members; stop them first")))
+    }
+
+    fn hold(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &Str,
+        creates: bool,
+    ) -> Result<ShareResponse, Refusal> {
+        if creates {
+            self.ensure_share_group(step, name)?;
+        }
+        self.check_no_members(name)?;
+        let now_ms = step.now.monotonic_ms;
+        if let Some(group) = self.share_group_mut(name) {
+            let others = group.holds.filter(|(_, until_ms)| now_ms < *until_ms);
+            group.holds = Some((others.map_or(1, |(count, _)| count + 1), now_ms + HOLD_MS_MAX));
+        }
+        Ok(ShareResponse::Done)
+    }
+
+    fn delete_share_group(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &Str,
+    ) -> Result<ShareResponse, Refusal> {
+        self.check_no_members(name)?;
+        // A transaction that began before the group existed may have committed offsets since.
+        if !self.forget_offsets(step, name) {
+            return Err((ErrorCode::CoordinatorLoadInProgress, "try again".to_owned()));
+        }
+        self.write_share(step, name, &ShareRecord::Target(None));
+        self.write_share(step, name, &ShareRecord::Group(None));
+        Ok(ShareResponse::Done)
+    }
+
+    fn describe_share_group(&self, step: &Step<'_>, name: &Str) -> Result<ShareResponse, Refusal> {
+        let group = self.find_share_group(name)?;
+        let members = group.members.iter().map(|(id, member)| describe(step.topics, id, member));
+        Ok(ShareResponse::Described(DescribedShareGroup {
+            group_id: name.clone(),
+            group_state: Str::from_static(group.state_name()),
+            group_epoch: group.epoch,
+            assignment_epoch: group.assignment_epoch,
+            assignor_name: Str::from_static("simple"),
+            members: members.collect(),
+            ..Default::default()
+        }))
+    }
+
+    /// Gives every member a whole session after a failover.
+    pub(super) fn start_share_timers(&mut self, step: &Step<'_>) {
+        for (name, group) in &self.groups {
+            let Group::Share(group) = group else { continue };
+            for (id, member) in &group.members {
+                let session_ms = member.metadata.as_ref().map_or(0, |it| it.session_timeout_ms);
+                let timer = Timer::Session { group: name.clone(), member: id.clone() };
+                self.timers.set(timer, step.now.monotonic_ms + i64::from(session_ms));
+            }
+        }
+    }
+}
+
+fn describe(topics: &dyn Topics, id: &Str, member: &Member) -> DescribedShareMember {
+    let metadata = member.metadata.clone().unwrap_or_default();
+    let topic = |(topic_id, partitions)| {
+        let topic_name = topics.by_id(topic_id)?.name;
+        Some(ShareAssignedTopic { topic_id, topic_name, partitions, ..Default::default() })
+    };
+    let topic_partitions = by_topic(&member.assigned).into_iter().filter_map(topic).collect();
+    DescribedShareMember {
+        member_id: id.clone(),
+        rack_id: metadata.rack,
+        member_epoch: member.epoch,
+        client_id: metadata.client_id,
+        client_host: metadata.client_host,
+        subscribed_topic_names: metadata.topics,
+        assignment: ShareAssignment { topic_partitions, ..Default::default() },
+        ..Default::default()
+    }
+}

@@ -1,0 +1,155 @@
+//! A share group's stored membership, and the replay that alone changes it.
+
+use super::assignor::Assignment;
+use crate::coordinator::group::record::TopicPartitions;
+use crate::coordinator::group::record::share::{ShareMemberValue, ShareRecord};
+use crate::coordinator::group::step::Step;
+use crate::coordinator::group::{Group, Groups};
+use crate::protocol::Str;
+use crate::types::{PartitionIndex, TopicId};
+use std::collections::BTreeMap;
+
+/// Bytes that a name takes besides its text: in memory, and in the records of an assignment.
+const NAME_BYTES: usize = 64;
+
+#[derive(Debug, Default)]
+pub(in crate::coordinator::group) struct ShareGroup {
+    pub(super) epoch: i32,
+    /// Of the subscribed topics' ids and partition counts, when the epoch was raised.
+    pub(super) topics_hash: i64,
+    /// The group epoch for which the members' targets were computed.
+    pub(super) assignment_epoch: i32,
+    pub(super) members: BTreeMap<Str, Member>,
+    /// The number of subscribers of each topic.
+    pub(super) subscribers: BTreeMap<Str, usize>,
+    /// The sum of [`member_bytes`].
+    pub(super) bytes: usize,
+    /// When the targets were computed. Not stored.
+    pub(super) assigned_at_ms: Option<i64>,
+    /// Offset changes in progress, and when the last one is given up. Not stored.
+    pub(super) holds: Option<(usize, i64)>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Member {
+    pub(super) metadata: Option<ShareMemberValue>,
+    pub(super) epoch: i32,
+    pub(super) previous_epoch: i32,
+    /// What the member was last sent.
+    pub(super) assigned: Assignment,
+    pub(super) target: Assignment,
+    /// When its topics' state was last initialised. Not stored.
+    pub(super) verified_at_ms: Option<i64>,
+}
+
+pub(super) fn member_bytes(metadata: &ShareMemberValue) -> usize {
+    let names = metadata.topics.iter().chain(&metadata.rack);
+    let names = names.chain([&metadata.client_id, &metadata.client_host]);
+    8 * NAME_BYTES + names.map(|name| name.len() + NAME_BYTES).sum::<usize>()
+}
+
+pub(super) fn by_topic(assignment: &Assignment) -> BTreeMap<TopicId, Vec<PartitionIndex>> {
+    let mut topics: BTreeMap<TopicId, Vec<PartitionIndex>> = BTreeMap::new();
+    for (topic, partition) in assignment {
+        topics.entry(*topic).or_default().push(*partition);
+    }
+    topics
+}
+
+pub(super) fn to_stored(assignment: &Assignment) -> Vec<TopicPartitions> {
+    let row = |(topic, partitions)| TopicPartitions { topic, partitions, ..Default::default() };
+    by_topic(assignment).into_iter().map(row).collect()
+}
+
+fn from_stored(topics: &[TopicPartitions]) -> Assignment {
+    topics.iter().flat_map(|it| it.partitions.iter().map(|index| (it.topic, *index))).collect()
+}
+
+impl ShareGroup {
+    pub(in crate::coordinator::group) fn state_name(&self) -> &'static str {
+        if self.members.is_empty() { "Empty" } else { "Stable" }
+    }
+
+    fn set_metadata(&mut self, id: Str, metadata: Option<ShareMemberValue>) {
+        let mut member = self.members.remove(&id).unwrap_or_default();
+        if let Some(old) = member.metadata.take() {
+            self.bytes -= member_bytes(&old);
+            for topic in &old.topics {
+                match self.subscribers.get_mut(topic) {
+                    Some(count) if *count > 1 => *count -= 1,
+                    _ => drop(self.subscribers.remove(topic)),
+                }
+            }
+        }
+        if let Some(new) = metadata {
+            self.bytes += member_bytes(&new);
+            for topic in &new.topics {
+                *self.subscribers.entry(topic.detach()).or_default() += 1;
+            }
+            self.members.insert(id, Member { metadata: Some(new), ..member });
+        }
+    }
+}
+
+impl Groups {
+    pub(super) fn share_group(&self, name: &str) -> Option<&ShareGroup> {
+        match self.groups.get(name) {
+            Some(Group::Share(group)) => Some(group),
+            _ => None,
+        }
+    }
+
+    pub(super) fn share_group_mut(&mut self, name: &str) -> Option<&mut ShareGroup> {
+        match self.groups.get_mut(name) {
+            Some(Group::Share(group)) => Some(group),
+            _ => None,
+        }
+    }
+
+    /// Writes a record: encodes it, and replays what that gives.
+    pub(super) fn write_share(&mut self, step: &mut Step<'_>, group: &Str, record: &ShareRecord) {
+        let encoded = record.encode(group);
+        let replayed = ShareRecord::decode(encoded.key.clone(), encoded.value.clone());
+        let (group, record) =
+            replayed.ok().flatten().expect("invariant: a record decodes from its own encoding");
+        self.replay_share(&group, record);
+        step.record(encoded);
+    }
+
+    /// Applies a record. After compaction they come in any order, so each value creates its group
+    /// and its member. Any tombstone of a member removes it.
+    pub(in crate::coordinator) fn replay_share(&mut self, name: &Str, record: ShareRecord) {
+        if record.has_value() && self.share_group(name).is_none() {
+            self.replay_classic_group(name.clone(), None);
+            self.groups.insert(name.detach(), Group::Share(ShareGroup::default()));
+        }
+        let Some(group) = self.share_group_mut(name) else { return };
+        let before = group.bytes;
+        match record {
+            ShareRecord::Group(None) => {
+                self.members_bytes -= before;
+                return self.drop_group(name);
+            }
+            ShareRecord::Group(Some(value)) => {
+                (group.epoch, group.topics_hash) = (value.epoch, value.topics_hash);
+            }
+            ShareRecord::Target(value) => group.assignment_epoch = value.map_or(0, |it| it.epoch),
+            ShareRecord::Member(id, value) => group.set_metadata(id.detach(), value),
+            ShareRecord::TargetMember(id, Some(value)) => {
+                group.members.entry(id.detach()).or_default().target =
+                    from_stored(&value.partitions);
+            }
+            ShareRecord::CurrentMember(id, Some(value)) => {
+                let member = group.members.entry(id.detach()).or_default();
+                (member.epoch, member.previous_epoch) = (value.epoch, value.previous_epoch);
+                member.assigned = from_stored(&value.assigned);
+            }
+            ShareRecord::TargetMember(id, None) | ShareRecord::CurrentMember(id, None) => {
+                // A member's three tombstones share a batch, but compaction drops one if it rejoined.
+                group.set_metadata(id, None);
+            }
+        }
+        let after = group.bytes;
+        self.members_bytes = self.members_bytes - before + after;
+    }
+}

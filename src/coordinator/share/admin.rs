@@ -1,0 +1,281 @@
+//! The requests that involve both a group's membership and its delivery state.
+//!
+//! The two are in different shards. A change of state therefore holds the empty group, which defers
+//! joins until the change is stored.
+
+use super::Shares;
+use super::api::{Key, Operation, Outcome, Progress, Range, RecordState, StateError};
+use crate::coordinator::group::{Caller, MemberLimits, ShareRequest, ShareResponse};
+use crate::coordinator::groups::{GroupRequest, GroupResponse};
+use crate::limits::share::RANGES_MAX;
+use crate::limits::{GROUP_ANSWER_BYTES_MAX, GROUP_NAME_BYTES_MAX};
+use crate::protocol::messages::share_group_describe::DescribedShareGroup;
+use crate::protocol::messages::share_group_heartbeat::{
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
+use futures::future::join_all;
+use futures::{StreamExt as _, stream};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Operations of one request that are in flight together.
+const OPERATIONS_IN_FLIGHT: usize = 1024;
+
+/// Why a request failed, as a client sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Refusal {
+    pub(crate) code: ErrorCode,
+    pub(crate) message: Str,
+}
+
+impl Refusal {
+    pub(crate) fn new(code: ErrorCode, message: impl Into<Str>) -> Self {
+        Self { code, message: message.into() }
+    }
+}
+
+impl From<ErrorCode> for Refusal {
+    fn from(code: ErrorCode) -> Self {
+        Self { code, message: Str::from_static(code.message()) }
+    }
+}
+
+impl From<StateError> for Refusal {
+    fn from(error: StateError) -> Self {
+        let code = match error {
+            StateError::Full => ErrorCode::GroupMaxSizeReached,
+            _ => ErrorCode::CoordinatorNotAvailable,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+/// A new position for a group in one partition.
+#[derive(Debug)]
+pub(crate) struct Reset {
+    pub(crate) topic: TopicId,
+    pub(crate) partition: PartitionIndex,
+    /// If negative, the next fetch applies `share.auto.offset.reset`.
+    pub(crate) start: Offset,
+    /// Inclusive ranges to skip.
+    pub(crate) finished: Vec<(Offset, Offset)>,
+}
+
+impl Reset {
+    fn into_operation(self, group: Arc<str>) -> Result<Operation, Refusal> {
+        let Self { topic, partition, start, finished } = self;
+        let is_valid = finished.len() <= RANGES_MAX
+            && finished.iter().all(|(first, last)| first <= last && last.0 < i64::MAX)
+            && finished.is_sorted_by(|before, after| before.1 < after.0);
+        if !is_valid {
+            let message = format!("finished ranges must ascend, and number at most {RANGES_MAX}");
+            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        }
+        let range =
+            |(first, last)| Range { first, last, state: RecordState::Archived, deliveries: 0 };
+        Ok(Operation::Reset {
+            key: Key { group, topic, partition },
+            start: (start.0 >= 0).then_some(start),
+            finished: finished.into_iter().map(range).collect(),
+        })
+    }
+}
+
+impl Shares {
+    fn check_group(&self, group: &str) -> Result<(), Refusal> {
+        self.check_enabled().map_err(|why| Refusal::new(ErrorCode::UnsupportedVersion, why))?;
+        if group.is_empty() || group.len() > GROUP_NAME_BYTES_MAX {
+            let message = format!("a group id has 1 to {GROUP_NAME_BYTES_MAX} bytes");
+            return Err(Refusal::new(ErrorCode::InvalidGroupId, message));
+        }
+        Ok(())
+    }
+
+    /// Calls the group's coordinator, which has to be this node.
+    async fn ask(&self, group: &str, request: ShareRequest) -> Result<ShareResponse, Refusal> {
+        self.check_group(group)?;
+        let call =
+            async { self.groups.shard_of(group).await?.call(GroupRequest::Share(request)).await };
+        match call.await.map_err(crate::coordinator::Error::code)? {
+            GroupResponse::Share(ShareResponse::Refused(code, message)) => {
+                Err(Refusal { code, message })
+            }
+            GroupResponse::Share(response) => Ok(response),
+            GroupResponse::Plain(_) => Err(ErrorCode::NotCoordinator.into()),
+        }
+    }
+
+    /// Handles a heartbeat. A member learns of a topic only once leaders can claim its partitions.
+    pub(crate) async fn heartbeat(
+        self: &Arc<Self>,
+        caller: Caller,
+        request: ShareGroupHeartbeatRequest,
+    ) -> Result<ShareGroupHeartbeatResponse, Refusal> {
+        let group = request.group_id.clone();
+        if group.trim().is_empty() {
+            return Err(Refusal::new(ErrorCode::InvalidRequest, "the group id is empty"));
+        }
+        let settings = self.settings(&group);
+        let limits = MemberLimits {
+            session_timeout_ms: settings.session_timeout_ms,
+            heartbeat_interval_ms: settings.heartbeat_interval_ms,
+            assignment_interval_ms: settings.assignment_interval_ms,
+            members_max: settings.members_max,
+        };
+        let request = ShareRequest::Heartbeat { caller, request, limits };
+        let ShareResponse::Heartbeat { response, topics } = self.ask(&group, request).await? else {
+            return Err(ErrorCode::NotCoordinator.into());
+        };
+        if !topics.is_empty() {
+            let initialized = async {
+                self.ensure_topic().await?;
+                self.run(Operation::Initialize { group: group.as_str().into(), topics }).await
+            };
+            // After an error the member repeats its previous epoch, and gets the assignment again.
+            if let Err(error) = initialized.await
+                && response.assignment.is_some()
+            {
+                return Err(error.into());
+            }
+        }
+        Ok(response)
+    }
+
+    async fn ensure_topic(&self) -> Result<(), StateError> {
+        self.runtime.ensure_topic().await.map_err(|error| {
+            tracing::info!(%error, "the share state topic was not created yet");
+            StateError::Unavailable
+        })
+    }
+
+    pub(crate) async fn describe(&self, group: &Str) -> Result<DescribedShareGroup, Refusal> {
+        match self.ask(group, ShareRequest::Describe(group.clone())).await? {
+            ShareResponse::Described(described) => Ok(described),
+            _ => Err(ErrorCode::NotCoordinator.into()),
+        }
+    }
+
+    /// The group's progress in every partition of its topics, each with its lag where known.
+    pub(crate) async fn progress(
+        self: &Arc<Self>,
+        group: &str,
+    ) -> Result<Vec<(Progress, Option<i64>)>, Refusal> {
+        self.check_group(group)?;
+        let mut all: Vec<Progress> = Vec::new();
+        let mut is_done = self.runtime.partition_of(group).is_none();
+        while !is_done {
+            if all.iter().map(Progress::bytes).sum::<usize>() > 2 * GROUP_ANSWER_BYTES_MAX {
+                let message = "the group's state is too large for one response";
+                return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
+            }
+            let after = all.last().map(|row| (row.topic, row.partition));
+            match self.run(Operation::Describe { group: group.into(), after }).await? {
+                Outcome::Described { rows, is_last } => {
+                    all.extend(rows);
+                    is_done = is_last;
+                }
+                _ => return Err(StateError::Unavailable.into()),
+            }
+        }
+        Ok(self.with_lag(all).await)
+    }
+
+    async fn with_lag(&self, rows: Vec<Progress>) -> Vec<(Progress, Option<i64>)> {
+        let image = self.runtime.local.metadata.image();
+        let mut by_leader: BTreeMap<NodeId, Vec<(TopicId, PartitionIndex)>> = BTreeMap::new();
+        for row in rows.iter().filter(|row| row.start.is_some()) {
+            let state = image.topic_by_id(row.topic).and_then(|it| it.partition(row.partition));
+            if let Some(leader) = state.and_then(|state| state.leader) {
+                by_leader.entry(leader).or_default().push((row.topic, row.partition));
+            }
+        }
+        let calls = by_leader.iter().map(|(node, led)| self.bounds_from(*node, led.clone()));
+        let responses = join_all(calls).await;
+        let bounds = by_leader.into_values().zip(responses);
+        let bounds: BTreeMap<_, _> = bounds.flat_map(|(led, it)| led.into_iter().zip(it)).collect();
+        let complete = |mut row: Progress| {
+            let bounds = bounds.get(&(row.topic, row.partition)).copied().flatten();
+            let lag = bounds.and_then(|(log_start, end)| row.lag(log_start, end));
+            (row, lag)
+        };
+        rows.into_iter().map(complete).collect()
+    }
+
+    /// Sets start offsets of an empty group, which it creates if needed. One result per reset.
+    pub(crate) async fn reset(
+        self: &Arc<Self>,
+        group: &Str,
+        resets: Vec<Reset>,
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        self.ask(group, ShareRequest::Hold { group: group.clone(), creates: true }).await?;
+        let name: Arc<str> = group.as_str().into();
+        let created = self.ensure_topic().await;
+        let reset = |reset: Reset| {
+            let (this, operation) = (Arc::clone(self), reset.into_operation(Arc::clone(&name)));
+            async move {
+                created?;
+                this.run(operation?).await?;
+                Ok::<(), Refusal>(())
+            }
+        };
+        let resets: Vec<_> = resets.into_iter().map(reset).collect();
+        let results: Vec<_> = stream::iter(resets).buffered(OPERATIONS_IN_FLIGHT).collect().await;
+        self.release(group).await;
+        Ok(results)
+    }
+
+    /// Deletes an empty group's state for some topics. One result per topic: whether it had any.
+    pub(crate) async fn delete_offsets(
+        self: &Arc<Self>,
+        group: &Str,
+        topics: Vec<TopicId>,
+    ) -> Result<Vec<Result<bool, StateError>>, Refusal> {
+        self.ask(group, ShareRequest::Hold { group: group.clone(), creates: false }).await?;
+        let mut results = Vec::with_capacity(topics.len());
+        for topic in topics {
+            let result = match results.last() {
+                Some(Err(error)) => Err(*error),
+                _ => self.delete_state(group, Some(topic)).await,
+            };
+            results.push(result);
+        }
+        self.release(group).await;
+        Ok(results)
+    }
+
+    /// Deletes an empty group. Its state goes first, so that a failure leaves the group to retry on.
+    pub(in crate::coordinator) async fn delete_group(
+        self: &Arc<Self>,
+        group: &Str,
+    ) -> Result<(), Refusal> {
+        self.ask(group, ShareRequest::Hold { group: group.clone(), creates: false }).await?;
+        if let Err(error) = self.delete_state(group, None).await {
+            self.release(group).await;
+            return Err(error.into());
+        }
+        self.ask(group, ShareRequest::Delete(group.clone())).await.map(drop)
+    }
+
+    /// Whether there was any.
+    async fn delete_state(
+        self: &Arc<Self>,
+        group: &str,
+        topic: Option<TopicId>,
+    ) -> Result<bool, StateError> {
+        loop {
+            match self.run(Operation::Delete { group: group.into(), topic }).await {
+                Ok(Outcome::Unfinished) => {}
+                Ok(_) => return Ok(true),
+                Err(StateError::Gone) => return Ok(false),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn release(&self, group: &Str) {
+        // A hold also ends by itself, and with its shard.
+        let _ = self.ask(group, ShareRequest::Release(group.clone())).await;
+    }
+}

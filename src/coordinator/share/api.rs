@@ -1,0 +1,225 @@
+//! The operations on stored delivery state, and their outcomes. They travel between nodes, so
+//! variants are only ever appended.
+
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Bytes that a range takes at most, in memory or encoded.
+pub(super) const RANGE_BYTES: usize = 24;
+
+/// Bytes of an operation or a row, besides its group's name and its ranges.
+pub(super) const ROW_BYTES: usize = 128;
+
+/// A share-partition: one group's view of one partition.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) struct Key {
+    pub(crate) group: Arc<str>,
+    pub(crate) topic: TopicId,
+    pub(crate) partition: PartitionIndex,
+}
+
+/// The stored state of a record. Acquisitions are not stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum RecordState {
+    Available,
+    Acknowledged,
+    /// Its dead letter is not known to be written yet.
+    Archiving,
+    Archived,
+}
+
+impl RecordState {
+    pub(super) fn is_finished(self) -> bool {
+        matches!(self, Self::Acknowledged | Self::Archived)
+    }
+}
+
+/// Consecutive offsets in one state. `last` is inclusive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Range {
+    pub(crate) first: Offset,
+    pub(crate) last: Offset,
+    pub(crate) state: RecordState,
+    /// Not kept for finished records.
+    pub(crate) deliveries: u16,
+}
+
+/// The position from which a new leader searches for dead letters that were already written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DeadLetterMark {
+    pub(crate) topic: TopicId,
+    pub(crate) partition: PartitionIndex,
+    pub(crate) offset: Offset,
+}
+
+/// The right to write one share-partition. A shard never issues a token twice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Token(pub(super) i64);
+
+/// A share-partition's state, as its new owner receives it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Claimed {
+    pub(crate) token: Token,
+    /// `None` until a leader has resolved `share.auto.offset.reset`.
+    pub(crate) start: Option<Offset>,
+    /// Sorted, disjoint and at or above the start. An offset in no range was never delivered.
+    pub(crate) ranges: Vec<Range>,
+    pub(crate) mark: Option<DeadLetterMark>,
+}
+
+/// A change to one share-partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Write {
+    pub(crate) key: Key,
+    pub(crate) token: Token,
+    /// From 1. A write at or below the last applied one succeeds without effect.
+    pub(crate) sequence: u64,
+    /// The stored start offset only rises.
+    pub(crate) start: Offset,
+    /// They overlay the stored ranges, in order.
+    pub(crate) ranges: Vec<Range>,
+    /// Replaces the stored mark.
+    pub(crate) mark: Option<DeadLetterMark>,
+}
+
+/// A share-partition that has a start offset.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Listed {
+    pub(crate) key: Key,
+    pub(crate) start: Offset,
+    pub(crate) has_archiving: bool,
+}
+
+/// A group's progress in one partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    pub(crate) topic: TopicId,
+    pub(crate) partition: PartitionIndex,
+    pub(crate) start: Option<Offset>,
+    /// The epoch of the last leader that claimed it.
+    pub(crate) leader_epoch: LeaderEpoch,
+    /// The finished offsets above the start, as inclusive ranges.
+    pub(crate) finished: Vec<(Offset, Offset)>,
+}
+
+/// Why an operation failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub(crate) enum StateError {
+    #[error("another leader took over the share-partition, or its offsets were reset")]
+    Fenced,
+    #[error("the share group has no state for this topic; join the group first")]
+    Gone,
+    /// The operation may have been applied.
+    #[error("the share group's state cannot be reached; try again")]
+    Unavailable,
+    #[error("the limit on stored share group state is reached; delete unused share groups")]
+    Full,
+}
+
+/// An operation on the state of one group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Operation {
+    /// Lets leaders claim the partitions of these topics.
+    Initialize {
+        group: Arc<str>,
+        topics: Vec<TopicId>,
+    },
+    Claim {
+        key: Key,
+        leader_epoch: LeaderEpoch,
+    },
+    Write(Write),
+    Check {
+        key: Key,
+        token: Token,
+    },
+    /// Replaces the state, and fences its owner.
+    Reset {
+        key: Key,
+        start: Option<Offset>,
+        finished: Vec<Range>,
+    },
+    /// Deletes the state of one topic, or of all. Repeat it after [`Outcome::Unfinished`].
+    Delete {
+        group: Arc<str>,
+        topic: Option<TopicId>,
+    },
+    /// Reads a page of the group's progress.
+    Describe {
+        group: Arc<str>,
+        after: Option<(TopicId, PartitionIndex)>,
+    },
+}
+
+/// The outcome of an operation that succeeded.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    Done,
+    Unfinished,
+    Claimed(Claimed),
+    Described { rows: Vec<Progress>, is_last: bool },
+}
+
+impl Operation {
+    pub(super) fn group(&self) -> &str {
+        match self {
+            Self::Initialize { group, .. }
+            | Self::Delete { group, .. }
+            | Self::Describe { group, .. } => group,
+            Self::Claim { key, .. }
+            | Self::Write(Write { key, .. })
+            | Self::Check { key, .. }
+            | Self::Reset { key, .. } => &key.group,
+        }
+    }
+
+    pub(super) fn is_read(&self) -> bool {
+        matches!(self, Self::Check { .. } | Self::Describe { .. })
+    }
+
+    /// An upper bound of its encoded size.
+    pub(super) fn bytes(&self) -> usize {
+        let items = match self {
+            Self::Initialize { topics, .. } => topics.len(),
+            Self::Write(Write { ranges, .. }) | Self::Reset { finished: ranges, .. } => {
+                ranges.len()
+            }
+            _ => 0,
+        };
+        ROW_BYTES + self.group().len() + items * RANGE_BYTES
+    }
+}
+
+impl Outcome {
+    /// An upper bound of its encoded size.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Done | Self::Unfinished => 0,
+            Self::Claimed(claimed) => ROW_BYTES + claimed.ranges.len() * RANGE_BYTES,
+            Self::Described { rows, .. } => rows.iter().map(Progress::bytes).sum(),
+        }
+    }
+}
+
+impl Progress {
+    pub(super) fn bytes(&self) -> usize {
+        ROW_BYTES + self.finished.len() * RANGE_BYTES
+    }
+
+    /// Follows retention, and returns the unfinished offsets below `end`; `None` without a start.
+    pub(super) fn lag(&mut self, log_start: Offset, end: Offset) -> Option<i64> {
+        let mut start = self.start?.max(log_start);
+        self.finished.retain(|(first, last)| {
+            let is_above = *first > start;
+            if !is_above {
+                start = start.max(last.next());
+            }
+            is_above
+        });
+        self.start = Some(start);
+        let below_end =
+            |(first, last): &(Offset, Offset)| end.min(last.next()).since(*first).max(0);
+        Some((end.since(start) - self.finished.iter().map(below_end).sum::<i64>()).max(0))
+    }
+}

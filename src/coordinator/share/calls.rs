@@ -1,0 +1,243 @@
+//! Carries operations to their shard, on this node or another.
+//!
+//! A node has one call in flight per shard. Operations that arrive meanwhile form the next call,
+//! which the shard appends as one batch.
+
+use super::Shares;
+use super::api::{Listed, Operation, Outcome, ROW_BYTES, StateError};
+use super::machine::Outcomes;
+use crate::coordinator::SHARE_STATE_TOPIC;
+use crate::env::spawn;
+use crate::limits::share::{
+    LEADER_CHECK_MS, LISTED_BYTES_MAX, OPERATION_MS_MAX, QUEUED_OPERATIONS_MAX, RETRY_MS,
+    STEP_BYTES, SURVEY_MS_MAX, TOPIC_WAIT_MS,
+};
+use crate::rpc::Payload;
+use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// A call to another node. Variants are only ever appended. Needs `Feature::ShareGroups`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::coordinator) enum ShareCall {
+    /// The response is `Option<Outcomes>`.
+    Apply { shard: PartitionIndex, operations: Vec<Operation> },
+    /// The response is `Vec<Listed>`: the share-partitions that `leader` serves.
+    List { leader: NodeId },
+    /// The response is `Vec<Option<Bounds>>`, one per partition.
+    Bounds(Vec<(TopicId, PartitionIndex)>),
+}
+
+/// A partition's log start and high watermark.
+pub(super) type Bounds = (Offset, Offset);
+
+type Reply = oneshot::Sender<Result<Outcome, StateError>>;
+
+/// Waiting operations by shard. A shard has an entry while a task sends its operations.
+#[derive(Debug, Default)]
+pub(super) struct Queues(Mutex<BTreeMap<PartitionIndex, VecDeque<(Operation, Reply)>>>);
+
+impl Queues {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PartitionIndex, VecDeque<(Operation, Reply)>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The next call. Once nothing waits, the entry is removed and the task must end.
+    fn take(&self, shard: PartitionIndex) -> Option<(Vec<Operation>, Vec<Reply>)> {
+        let mut queues = self.lock();
+        let queue = queues.get_mut(&shard)?;
+        let (mut operations, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while bytes < STEP_BYTES
+            && let Some((operation, reply)) = queue.pop_front()
+        {
+            if !reply.is_closed() {
+                bytes += operation.bytes();
+                operations.push(operation);
+                replies.push(reply);
+            }
+        }
+        if operations.is_empty() {
+            queues.remove(&shard);
+            return None;
+        }
+        Some((operations, replies))
+    }
+}
+
+/// Frees a shard's queue if its task ends early, so that the next operation starts another.
+struct Sending<'a>(&'a Queues, Option<PartitionIndex>);
+
+impl Drop for Sending<'_> {
+    fn drop(&mut self) {
+        if let Some(shard) = self.1 {
+            self.0.lock().remove(&shard);
+        }
+    }
+}
+
+impl Shares {
+    /// Runs an operation, and retries it through a failover. Every operation may be repeated.
+    pub(super) async fn run(self: &Arc<Self>, operation: Operation) -> Result<Outcome, StateError> {
+        let began = Instant::now();
+        let attempts = async {
+            loop {
+                let outcome = match self.runtime.partition_of(operation.group()) {
+                    Some(shard) => self.submit(shard, operation.clone()).await,
+                    None if began.elapsed() < Duration::from_millis(TOPIC_WAIT_MS) => {
+                        Err(StateError::Unavailable)
+                    }
+                    None => Err(StateError::Gone),
+                };
+                match outcome {
+                    Err(StateError::Unavailable) => sleep(Duration::from_millis(RETRY_MS)).await,
+                    outcome => return outcome,
+                }
+            }
+        };
+        let deadline = began + Duration::from_millis(OPERATION_MS_MAX);
+        timeout_at(deadline, attempts).await.unwrap_or(Err(StateError::Unavailable))
+    }
+
+    async fn submit(
+        self: &Arc<Self>,
+        shard: PartitionIndex,
+        operation: Operation,
+    ) -> Result<Outcome, StateError> {
+        let (reply, outcome) = oneshot::channel();
+        let is_first = match self.queues.lock().entry(shard) {
+            Entry::Occupied(queue) if queue.get().len() >= QUEUED_OPERATIONS_MAX => {
+                return Err(StateError::Unavailable);
+            }
+            Entry::Occupied(mut queue) => {
+                queue.get_mut().push_back((operation, reply));
+                false
+            }
+            Entry::Vacant(entry) => {
+                entry.insert(VecDeque::from([(operation, reply)]));
+                true
+            }
+        };
+        if is_first {
+            spawn::spawn("share state calls", Arc::clone(self).send_queued(shard));
+        }
+        outcome.await.unwrap_or(Err(StateError::Unavailable))
+    }
+
+    async fn send_queued(self: Arc<Self>, shard: PartitionIndex) {
+        let mut sending = Sending(&self.queues, Some(shard));
+        // Lets the other partitions of the same request join the first call.
+        tokio::task::yield_now().await;
+        while let Some((operations, replies)) = self.queues.take(shard) {
+            // A reply that is dropped reads as `Unavailable`.
+            let outcomes = self.send(shard, operations).await.unwrap_or_default();
+            for (reply, outcome) in replies.into_iter().zip(outcomes) {
+                let _ = reply.send(outcome);
+            }
+        }
+        sending.1 = None;
+    }
+
+    async fn send(&self, shard: PartitionIndex, operations: Vec<Operation>) -> Option<Outcomes> {
+        let local = &self.runtime.local;
+        let leader = || {
+            let image = local.metadata.image();
+            image.topic_by_name(SHARE_STATE_TOPIC)?.partition(shard)?.leader
+        };
+        let node = leader()?;
+        if node == local.node_id {
+            return self.apply_here(shard, operations).await;
+        }
+        // A call to a silent node would outlast the election of its successor.
+        let deposed = async {
+            loop {
+                sleep(Duration::from_millis(LEADER_CHECK_MS)).await;
+                if leader() != Some(node) {
+                    break;
+                }
+            }
+        };
+        let call = self.call::<Option<Outcomes>>(node, ShareCall::Apply { shard, operations });
+        tokio::select! {
+            biased;
+            outcomes = call => outcomes.flatten(),
+            () = deposed => None,
+        }
+    }
+
+    async fn call<T: DeserializeOwned>(&self, node: NodeId, call: ShareCall) -> Option<T> {
+        let image = self.runtime.local.metadata.image();
+        self.network.as_ref()?.call_shares(&image, node, call).await
+    }
+
+    async fn apply_here(&self, shard: PartitionIndex, batch: Vec<Operation>) -> Option<Outcomes> {
+        self.runtime.loaded_shard(shard).await.ok()?.call(batch).await.ok()
+    }
+
+    /// The share-partitions in the shards of `node` whose partitions this node leads.
+    pub(super) async fn list_from(&self, node: NodeId) -> Vec<Listed> {
+        let leader = self.runtime.local.node_id;
+        if node == leader {
+            return self.list_here(leader);
+        }
+        let call = self.call::<Vec<Listed>>(node, ShareCall::List { leader });
+        timeout(Duration::from_millis(SURVEY_MS_MAX), call).await.ok().flatten().unwrap_or_default()
+    }
+
+    fn list_here(&self, leader: NodeId) -> Vec<Listed> {
+        let image = self.runtime.local.metadata.image();
+        let is_led = |topic: TopicId, index: PartitionIndex| {
+            let partition = image.topic_by_id(topic).and_then(|topic| topic.partition(index));
+            partition.is_some_and(|partition| partition.leader == Some(leader))
+        };
+        let shards = self.runtime.all();
+        let lists = shards.iter().filter_map(|shard| shard.inspect(|store| store.list(&is_led)));
+        let mut listed: Vec<Listed> = lists.flatten().collect();
+        // Dead letters make progress only if their leader learns of them.
+        listed.sort_by_key(|row| !row.has_archiving);
+        let mut bytes = 0;
+        listed.retain(|row| {
+            bytes += ROW_BYTES + row.key.group.len();
+            bytes <= LISTED_BYTES_MAX
+        });
+        listed
+    }
+
+    /// The bounds of partitions that `node` leads; empty if it does not respond.
+    pub(super) async fn bounds_from(
+        &self,
+        node: NodeId,
+        partitions: Vec<(TopicId, PartitionIndex)>,
+    ) -> Vec<Option<Bounds>> {
+        if node == self.runtime.local.node_id {
+            return self.bounds_here(&partitions);
+        }
+        let call = self.call::<Vec<Option<Bounds>>>(node, ShareCall::Bounds(partitions));
+        timeout(Duration::from_millis(SURVEY_MS_MAX), call).await.ok().flatten().unwrap_or_default()
+    }
+
+    fn bounds_here(&self, partitions: &[(TopicId, PartitionIndex)]) -> Vec<Option<Bounds>> {
+        let bounds = |(topic, index): &(TopicId, PartitionIndex)| {
+            let partition = self.runtime.local.partitions.by_id(*topic, *index)?;
+            let offsets = partition.offsets().ok().filter(|_| partition.is_leader())?;
+            Some((offsets.log_start, offsets.high_watermark))
+        };
+        partitions.iter().map(bounds).collect()
+    }
+
+    /// Serves another node's call.
+    pub(in crate::coordinator) async fn serve_peer(&self, call: ShareCall) -> Payload {
+        match call {
+            ShareCall::Apply { shard, operations } => {
+                Payload::encode(&self.apply_here(shard, operations).await)
+            }
+            ShareCall::List { leader } => Payload::encode(&self.list_here(leader)),
+            ShareCall::Bounds(partitions) => Payload::encode(&self.bounds_here(&partitions)),
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Runs [`Store`] on the coordinator runtime. A request is a batch of operations.
+
+use super::api::{Operation, Outcome, StateError};
+use super::store::{Batch, Store};
+use crate::coordinator::SHARE_STATE_TOPIC;
+use crate::coordinator::group::{Now, Ticket, Topics, TopicsChange};
+use crate::coordinator::machine::{Access, Entry, Machine, Output, ReplayError};
+use crate::coordinator::runtime::Driver;
+use crate::types::LeaderEpoch;
+use futures::future::BoxFuture;
+use std::convert::Infallible;
+
+/// One result for each operation of a batch.
+pub(super) type Outcomes = Vec<Result<Outcome, StateError>>;
+
+impl Machine for Store {
+    const TOPIC: &'static str = SHARE_STATE_TOPIC;
+    type Request = Vec<Operation>;
+    type Response = Outcomes;
+    type Effect = Infallible;
+
+    fn replay(&mut self, entry: Entry) -> Result<(), ReplayError> {
+        match entry {
+            Entry::Record { key, value, .. } => Ok(Self::replay(self, key, value)?),
+            Entry::Marker { .. } => Ok(()),
+        }
+    }
+
+    fn loaded(&mut self, _: Now, topics: &dyn Topics) -> Output<Self> {
+        self.note_deleted(&|id| topics.by_id(id).is_none());
+        Output::default()
+    }
+
+    fn handle(
+        &mut self,
+        _: Now,
+        topics: &dyn Topics,
+        ticket: Ticket,
+        operations: Vec<Operation>,
+    ) -> Output<Self> {
+        let mut batch = Batch::default();
+        let outcomes =
+            operations.into_iter().map(|it| self.apply(topics, it, &mut batch)).collect();
+        Output { records: batch.records, responses: vec![(ticket, outcomes)], effects: Vec::new() }
+    }
+
+    fn tick(&mut self, _: Now, _: &dyn Topics) -> Output<Self> {
+        let mut batch = Batch::default();
+        self.sweep(&mut batch);
+        Output { records: batch.records, ..Output::default() }
+    }
+
+    fn due_at_ms(&self) -> Option<i64> {
+        self.needs_sweep().then_some(i64::MIN)
+    }
+
+    fn access(operations: &Vec<Operation>) -> Access {
+        // A deposed shard would report a reset state as current, or a new one as missing.
+        Access { is_read: operations.iter().all(Operation::is_read), must_be_current: true }
+    }
+
+    fn topics_changed(&mut self, _: Now, _: &dyn Topics, change: &TopicsChange) -> Output<Self> {
+        if !change.deleted.is_empty() {
+            self.note_deleted(&|id| change.deleted.iter().any(|(_, deleted)| *deleted == id));
+        }
+        Output::default()
+    }
+}
+
+/// Creates empty stores.
+#[derive(Debug)]
+pub(super) struct Stores;
+
+impl Driver<Store> for Stores {
+    fn create(&self) -> Store {
+        Store::default()
+    }
+
+    fn perform(&self, effect: Infallible, _: LeaderEpoch) -> BoxFuture<'_, Vec<Operation>> {
+        match effect {}
+    }
+}

@@ -1,0 +1,165 @@
+//! The records of `__share_group_state`. Their kinds start at 100, so that Kafka's tools skip them.
+//!
+//! A key is its kind and a [`KeyLayout`]. A value is its version and the kind's layout.
+
+#![expect(unreachable_pub, reason = "the schema makes public structures")]
+
+use super::api::{DeadLetterMark, Key, Range, RecordState};
+use crate::coordinator::group::record::Encoded;
+use crate::protocol::schema::{request, schema};
+use crate::protocol::{DecodeError, Message, Reader, Str, Writer};
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use bytes::Bytes;
+
+pub(super) const TOKENS: i16 = 100;
+pub(super) const TOPIC: i16 = 101;
+pub(super) const SNAPSHOT: i16 = 102;
+pub(super) const UPDATE: i16 = 103;
+
+request!(@message KeyLayout, i16::MAX);
+request!(@message Count, 0);
+request!(@message StateValue, 0);
+
+schema! {
+    /// The key of every kind. The version is the kind.
+    struct KeyLayout {
+        /// The group.
+        group: Str, 101..;
+        /// The topic.
+        topic: TopicId, 101..;
+        /// The partition.
+        partition: PartitionIndex, 102..;
+        /// The update's position after its snapshot. Reusing positions lets compaction drop updates.
+        slot: i16, 103..;
+    }
+
+    /// The last token that was issued, or a topic's partition count when the group first read it.
+    struct Count {
+        /// The number.
+        count: i64, 0..;
+    }
+
+    /// A snapshot, or an update to it.
+    struct StateValue {
+        /// The owner's token; 0 for none.
+        token: i64, 0..;
+        /// The owner's leader epoch.
+        leader_epoch: LeaderEpoch, 0..;
+        /// The owner's last applied write.
+        sequence: i64, 0..;
+        /// Update slots that have been used.
+        slots: i16, 0..;
+        /// The start offset, or -1.
+        start: Offset, 0..;
+        /// All ranges in a snapshot; the changed ones in an update.
+        ranges: Vec<RangeLayout>, 0..;
+        /// Where to search for dead letters.
+        mark: Option<MarkLayout>, 0.., nullable 0..;
+    }
+
+    /// A range of offsets.
+    struct RangeLayout {
+        /// The first offset.
+        first: Offset, 0..;
+        /// The last offset.
+        last: Offset, 0..;
+        /// Kafka's number for the state.
+        state: i8, 0..;
+        /// The delivery count.
+        deliveries: u16, 0..;
+    }
+
+    /// A position in a dead-letter topic.
+    struct MarkLayout {
+        /// The topic.
+        topic: TopicId, 0..;
+        /// The partition.
+        partition: PartitionIndex, 0..;
+        /// The offset.
+        offset: Offset, 0..;
+    }
+}
+
+/// A record that cannot be applied.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Malformed {
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    #[error("an offset range or a record state is invalid")]
+    Range,
+}
+
+impl KeyLayout {
+    pub(super) fn of(key: &Key, slot: i16) -> Self {
+        let (group, topic, partition) = (Str::from(&*key.group), key.topic, key.partition);
+        Self { group, topic, partition, slot, ..Default::default() }
+    }
+
+    pub(super) fn with(&self, kind: i16, value: &impl Message) -> Encoded {
+        Encoded { key: versioned(kind, self), value: Some(versioned(0, value)) }
+    }
+
+    pub(super) fn tombstone(&self, kind: i16) -> Encoded {
+        Encoded { key: versioned(kind, self), value: None }
+    }
+
+    /// `None` for a kind that this release does not know.
+    pub(super) fn read(bytes: Bytes) -> Result<Option<(i16, Self)>, DecodeError> {
+        let mut reader = Reader::new(bytes);
+        let kind = i16::from_be_bytes(reader.array()?);
+        let is_known = (TOKENS..=UPDATE).contains(&kind);
+        is_known.then(|| Ok((kind, Self::decode(&mut reader, kind)?))).transpose()
+    }
+}
+
+fn versioned(version: i16, message: &impl Message) -> Bytes {
+    let mut writer = Writer::new();
+    writer.put(&version.to_be_bytes());
+    message.encode(&mut writer, version);
+    writer.into_bytes()
+}
+
+/// A later version begins with the fields of version 0.
+pub(super) fn read_value<M: Message>(bytes: Bytes) -> Result<M, DecodeError> {
+    let mut reader = Reader::new(bytes);
+    let _version: [u8; 2] = reader.array()?;
+    M::decode(&mut reader, 0)
+}
+
+impl From<&Range> for RangeLayout {
+    fn from(&Range { first, last, state, deliveries }: &Range) -> Self {
+        let state = match state {
+            RecordState::Available => 0,
+            RecordState::Acknowledged => 2,
+            RecordState::Archiving => 3,
+            RecordState::Archived => 4,
+        };
+        Self { first, last, state, deliveries, ..Default::default() }
+    }
+}
+
+impl RangeLayout {
+    pub(super) fn parse(&self) -> Result<Range, Malformed> {
+        let state = match self.state {
+            _ if self.first > self.last || self.last.0 == i64::MAX => return Err(Malformed::Range),
+            0 => RecordState::Available,
+            2 => RecordState::Acknowledged,
+            3 => RecordState::Archiving,
+            4 => RecordState::Archived,
+            _ => return Err(Malformed::Range),
+        };
+        Ok(Range { first: self.first, last: self.last, state, deliveries: self.deliveries })
+    }
+}
+
+impl From<DeadLetterMark> for MarkLayout {
+    fn from(DeadLetterMark { topic, partition, offset }: DeadLetterMark) -> Self {
+        Self { topic, partition, offset, ..Default::default() }
+    }
+}
+
+impl From<MarkLayout> for DeadLetterMark {
+    fn from(MarkLayout { topic, partition, offset, .. }: MarkLayout) -> Self {
+        Self { topic, partition, offset }
+    }
+}

@@ -1,0 +1,430 @@
+//! The delivery state of one shard. Pure: an operation changes it, and returns the records whose
+//! replay gives the same state, with or without compaction.
+
+use super::api::{
+    Claimed, DeadLetterMark, Key, Listed, Operation, Outcome, Progress, RANGE_BYTES, ROW_BYTES,
+    Range, RecordState, StateError, Token, Write,
+};
+use super::ranges::overlay;
+use super::record::{self, Count, KeyLayout, Malformed, RangeLayout, StateValue, read_value};
+use crate::coordinator::group::Topics;
+use crate::coordinator::group::record::Encoded;
+use crate::limits::share::{
+    RANGES_MAX, SHARD_BYTES_MAX, SNAPSHOT_RANGES_SMALL, STEP_BYTES, UPDATES_PER_SNAPSHOT_MAX,
+};
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The token of a share-partition without an owner.
+const NO_OWNER: Token = Token(0);
+
+/// The state of the groups that hash to one partition of the state topic.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Store {
+    topics: BTreeMap<(Arc<str>, TopicId), TopicState>,
+    last_token: i64,
+    /// An estimate of the memory that `topics` takes.
+    bytes: usize,
+    /// Entries of `topics` whose topic was deleted.
+    obsolete: BTreeSet<(Arc<str>, TopicId)>,
+}
+
+#[derive(Debug, Default, PartialEq)]
+struct TopicState {
+    /// Partitions at or above this count were added while the group read the topic.
+    initial_count: i64,
+    partitions: BTreeMap<PartitionIndex, Stored>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+struct Stored {
+    token: Token,
+    leader_epoch: LeaderEpoch,
+    sequence: u64,
+    start: Option<Offset>,
+    ranges: Vec<Range>,
+    mark: Option<DeadLetterMark>,
+    /// Updates since the snapshot.
+    updates: i16,
+    /// Update slots that have been used, and that a deletion must clear.
+    slots: i16,
+}
+
+/// The records of one step.
+#[derive(Debug, Default)]
+pub(crate) struct Batch {
+    pub(crate) records: Vec<Encoded>,
+    bytes: usize,
+}
+
+impl Batch {
+    fn push(&mut self, record: Encoded) {
+        self.bytes += 32 + record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
+        self.records.push(record);
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes >= STEP_BYTES
+    }
+}
+
+impl TopicState {
+    /// An added partition starts at 0, or `latest` would skip its first records (KAFKA-20742).
+    fn initial(&self, partition: PartitionIndex) -> Stored {
+        Stored {
+            token: NO_OWNER,
+            leader_epoch: LeaderEpoch(0),
+            sequence: 0,
+            start: (i64::from(partition.0) >= self.initial_count).then_some(Offset(0)),
+            ranges: Vec::new(),
+            mark: None,
+            updates: 0,
+            slots: 0,
+        }
+    }
+
+    fn get(&self, partition: PartitionIndex) -> Stored {
+        self.partitions.get(&partition).cloned().unwrap_or_else(|| self.initial(partition))
+    }
+}
+
+impl Stored {
+    fn bytes(&self) -> usize {
+        ROW_BYTES + self.ranges.len() * RANGE_BYTES
+    }
+
+    fn value(&self, ranges: &[Range]) -> StateValue {
+        StateValue {
+            token: self.token.0,
+            leader_epoch: self.leader_epoch,
+            sequence: self.sequence.cast_signed(),
+            slots: self.slots,
+            start: self.start.unwrap_or(Offset::NONE),
+            ranges: ranges.iter().map(RangeLayout::from).collect(),
+            mark: self.mark.map(Into::into),
+            ..Default::default()
+        }
+    }
+
+    fn parse(value: StateValue) -> Result<Self, Malformed> {
+        Ok(Self {
+            token: Token(value.token),
+            leader_epoch: value.leader_epoch,
+            sequence: value.sequence.cast_unsigned(),
+            start: (value.start.0 >= 0).then_some(value.start),
+            ranges: value.ranges.iter().map(RangeLayout::parse).collect::<Result<_, _>>()?,
+            mark: value.mark.map(Into::into),
+            updates: 0,
+            slots: value.slots,
+        })
+    }
+}
+
+impl Key {
+    fn of_topic(&self) -> (Arc<str>, TopicId) {
+        (Arc::clone(&self.group), self.topic)
+    }
+}
+
+impl Store {
+    /// Applies one operation, and adds its records to `batch`.
+    pub(crate) fn apply(
+        &mut self,
+        topics: &dyn Topics,
+        operation: Operation,
+        batch: &mut Batch,
+    ) -> Result<Outcome, StateError> {
+        if batch.is_full() {
+            return Err(StateError::Unavailable);
+        }
+        let outcome = match operation {
+            Operation::Initialize { group, topics: ids } => {
+                for id in ids {
+                    self.initialize(topics, &group, id, batch)?;
+                }
+                Outcome::Done
+            }
+            Operation::Claim { key, leader_epoch } => self.claim(&key, leader_epoch, batch)?,
+            Operation::Write(write) => self.write(&write, batch)?,
+            Operation::Check { key, token } => self.owned(&key, token).map(|_| Outcome::Done)?,
+            Operation::Reset { key, start, finished } => {
+                self.initialize(topics, &key.group, key.topic, batch)?;
+                self.reset(&key, start, &finished, batch)?
+            }
+            Operation::Delete { group, topic } => self.delete(&group, topic, batch)?,
+            Operation::Describe { group, after } => self.describe(topics, &group, after),
+        };
+        // Responses are bounded together with the records.
+        batch.bytes += outcome.bytes();
+        Ok(outcome)
+    }
+
+    fn initialize(
+        &mut self,
+        topics: &dyn Topics,
+        group: &Arc<str>,
+        topic: TopicId,
+        batch: &mut Batch,
+    ) -> Result<(), StateError> {
+        if self.topics.contains_key(&(Arc::clone(group), topic)) {
+            return Ok(());
+        }
+        if self.bytes >= SHARD_BYTES_MAX {
+            return Err(StateError::Full);
+        }
+        // This node's metadata may lag behind the caller's.
+        let known = topics.by_id(topic).filter(|_| !batch.is_full());
+        let count = i64::from(known.ok_or(StateError::Unavailable)?.partition_count);
+        let key = Key { group: Arc::clone(group), topic, partition: PartitionIndex(0) };
+        self.topic_entry(&key).initial_count = count;
+        let value = Count { count, ..Default::default() };
+        batch.push(KeyLayout::of(&key, 0).with(record::TOPIC, &value));
+        Ok(())
+    }
+
+    fn claim(
+        &mut self,
+        key: &Key,
+        leader_epoch: LeaderEpoch,
+        batch: &mut Batch,
+    ) -> Result<Outcome, StateError> {
+        let old = self.topics.get(&key.of_topic()).ok_or(StateError::Gone)?.get(key.partition);
+        if leader_epoch < old.leader_epoch {
+            return Err(StateError::Fenced);
+        }
+        let token = Token(self.last_token + 1);
+        let claimed =
+            Claimed { token, start: old.start, ranges: old.ranges.clone(), mark: old.mark };
+        self.snapshot(key, Stored { token, leader_epoch, sequence: 0, ..old }, batch)?;
+        self.last_token = token.0;
+        let value = Count { count: token.0, ..Default::default() };
+        batch.push(KeyLayout::default().with(record::TOKENS, &value));
+        Ok(Outcome::Claimed(claimed))
+    }
+
+    fn owned(&self, key: &Key, token: Token) -> Result<&Stored, StateError> {
+        let topic = self.topics.get(&key.of_topic()).ok_or(StateError::Gone)?;
+        let stored = topic.partitions.get(&key.partition);
+        stored.filter(|stored| stored.token == token).ok_or(StateError::Fenced)
+    }
+
+    fn write(&mut self, write: &Write, batch: &mut Batch) -> Result<Outcome, StateError> {
+        let Write { key, sequence, mark, .. } = write;
+        let old = self.owned(key, write.token)?;
+        if *sequence <= old.sequence {
+            return Ok(Outcome::Done);
+        }
+        let start = write.start.max(old.start.unwrap_or(Offset(0)));
+        let mut changes = write.ranges.clone();
+        changes.retain(|range| range.first <= range.last);
+        let (start, ranges) = overlay(&old.ranges, &changes, start);
+        let mut new =
+            Stored { sequence: *sequence, start: Some(start), ranges, mark: *mark, ..*old };
+        let is_small = new.ranges.len() <= SNAPSHOT_RANGES_SMALL.max(2 * changes.len());
+        if is_small || new.updates >= UPDATES_PER_SNAPSHOT_MAX {
+            self.snapshot(key, new, batch)?;
+            return Ok(Outcome::Done);
+        }
+        self.check_capacity(key, &new)?;
+        let layout = KeyLayout::of(key, new.updates);
+        new.updates += 1;
+        new.slots = new.slots.max(new.updates);
+        batch.push(layout.with(record::UPDATE, &new.value(&changes)));
+        self.put(key, new);
+        Ok(Outcome::Done)
+    }
+
+    fn reset(
+        &mut self,
+        key: &Key,
+        start: Option<Offset>,
+        finished: &[Range],
+        batch: &mut Batch,
+    ) -> Result<Outcome, StateError> {
+        let old = self.topic_entry(key).get(key.partition);
+        let (start, ranges) = start.map(|start| overlay(&[], finished, start)).unzip();
+        let ranges = ranges.unwrap_or_default();
+        let new = Stored { token: NO_OWNER, sequence: 0, start, ranges, mark: None, ..old };
+        self.snapshot(key, new, batch).map(|()| Outcome::Done)
+    }
+
+    fn snapshot(&mut self, key: &Key, new: Stored, batch: &mut Batch) -> Result<(), StateError> {
+        self.check_capacity(key, &new)?;
+        batch.push(KeyLayout::of(key, 0).with(record::SNAPSHOT, &new.value(&new.ranges)));
+        self.put(key, Stored { updates: 0, ..new });
+        Ok(())
+    }
+
+    /// A full shard still accepts changes that do not grow it.
+    fn check_capacity(&self, key: &Key, new: &Stored) -> Result<(), StateError> {
+        let grows = || self.stored(key).is_none_or(|old| old.bytes() < new.bytes());
+        if new.ranges.len() > RANGES_MAX || (self.bytes >= SHARD_BYTES_MAX && grows()) {
+            return Err(StateError::Full);
+        }
+        Ok(())
+    }
+
+    fn stored(&self, key: &Key) -> Option<&Stored> {
+        self.topics.get(&key.of_topic())?.partitions.get(&key.partition)
+    }
+
+    fn topic_entry(&mut self, key: &Key) -> &mut TopicState {
+        self.topics.entry(key.of_topic()).or_insert_with(|| {
+            self.bytes += ROW_BYTES + key.group.len();
+            TopicState::default()
+        })
+    }
+
+    fn put(&mut self, key: &Key, new: Stored) {
+        self.bytes += new.bytes();
+        let old = self.topic_entry(key).partitions.insert(key.partition, new);
+        self.bytes -= old.map_or(0, |old| old.bytes());
+    }
+
+    fn remove(&mut self, key: &Key) -> Option<Stored> {
+        let old = self.topics.get_mut(&key.of_topic())?.partitions.remove(&key.partition)?;
+        self.bytes -= old.bytes();
+        Some(old)
+    }
+
+    fn remove_topic(&mut self, key: &Key) {
+        if let Some(old) = self.topics.remove(&key.of_topic()) {
+            let partitions: usize = old.partitions.values().map(Stored::bytes).sum();
+            self.bytes -= ROW_BYTES + key.group.len() + partitions;
+        }
+    }
+
+    /// The topics of a group, starting at `from`.
+    fn of_group(
+        &self,
+        group: &Arc<str>,
+        from: TopicId,
+    ) -> impl Iterator<Item = (TopicId, &TopicState)> {
+        let all = (Arc::clone(group), from)..=(Arc::clone(group), TopicId([u8::MAX; 16]));
+        self.topics.range(all).map(|((_, id), topic)| (*id, topic))
+    }
+
+    fn delete(
+        &mut self,
+        group: &Arc<str>,
+        topic: Option<TopicId>,
+        batch: &mut Batch,
+    ) -> Result<Outcome, StateError> {
+        let ids = self.of_group(group, TopicId::ZERO).map(|(id, _)| id);
+        let ids: Vec<TopicId> = ids.filter(|id| topic.is_none_or(|topic| topic == *id)).collect();
+        if ids.is_empty() {
+            return Err(StateError::Gone);
+        }
+        let is_done = ids.into_iter().all(|id| self.delete_topic(group, id, batch));
+        Ok(if is_done { Outcome::Done } else { Outcome::Unfinished })
+    }
+
+    /// False if the batch filled up first.
+    fn delete_topic(&mut self, group: &Arc<str>, topic: TopicId, batch: &mut Batch) -> bool {
+        let mut key = Key { group: Arc::clone(group), topic, partition: PartitionIndex(0) };
+        while !batch.is_full() {
+            let Some(state) = self.topics.get(&key.of_topic()) else { return true };
+            let Some(partition) = state.partitions.keys().next().copied() else {
+                self.remove_topic(&key);
+                batch.push(KeyLayout::of(&key, 0).tombstone(record::TOPIC));
+                return true;
+            };
+            key.partition = partition;
+            for slot in 0..self.remove(&key).map_or(0, |old| old.slots) {
+                batch.push(KeyLayout::of(&key, slot).tombstone(record::UPDATE));
+            }
+            batch.push(KeyLayout::of(&key, 0).tombstone(record::SNAPSHOT));
+        }
+        false
+    }
+
+    fn describe(
+        &self,
+        topics: &dyn Topics,
+        group: &Arc<str>,
+        after: Option<(TopicId, PartitionIndex)>,
+    ) -> Outcome {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for (topic, state) in self.of_group(group, after.map_or(TopicId::ZERO, |(id, _)| id)) {
+            let count = topics.by_id(topic).map_or(0, |known| known.partition_count);
+            let partitions = (0..count).map(PartitionIndex);
+            for partition in partitions.filter(|partition| Some((topic, *partition)) > after) {
+                if bytes >= STEP_BYTES {
+                    return Outcome::Described { rows, is_last: false };
+                }
+                let Stored { start, leader_epoch, ranges, .. } = state.get(partition);
+                let finished = ranges.iter().filter(|range| range.state.is_finished());
+                let finished = finished.map(|range| (range.first, range.last)).collect();
+                let row = Progress { topic, partition, start, leader_epoch, finished };
+                bytes += row.bytes();
+                rows.push(row);
+            }
+        }
+        Outcome::Described { rows, is_last: true }
+    }
+
+    /// The share-partitions that have a start offset, of the partitions that `is_wanted` selects.
+    pub(super) fn list(&self, is_wanted: &dyn Fn(TopicId, PartitionIndex) -> bool) -> Vec<Listed> {
+        let mut listed = Vec::new();
+        for ((group, topic), state) in &self.topics {
+            for (partition, stored) in &state.partitions {
+                let Some(start) = stored.start.filter(|_| is_wanted(*topic, *partition)) else {
+                    continue;
+                };
+                let key = Key { group: Arc::clone(group), topic: *topic, partition: *partition };
+                let has_archiving =
+                    stored.ranges.iter().any(|it| it.state == RecordState::Archiving);
+                listed.push(Listed { key, start, has_archiving });
+            }
+        }
+        listed
+    }
+
+    /// Schedules the state of deleted topics for [`Self::sweep`].
+    pub(super) fn note_deleted(&mut self, is_deleted: &dyn Fn(TopicId) -> bool) {
+        self.obsolete.extend(self.topics.keys().filter(|(_, id)| is_deleted(*id)).cloned());
+    }
+
+    pub(super) fn needs_sweep(&self) -> bool {
+        !self.obsolete.is_empty()
+    }
+
+    /// Deletes as much state of deleted topics as fits the batch.
+    pub(super) fn sweep(&mut self, batch: &mut Batch) {
+        while let Some((group, topic)) = self.obsolete.first().cloned()
+            && self.delete_topic(&group, topic, batch)
+        {
+            self.obsolete.pop_first();
+        }
+    }
+
+    /// Applies a stored record.
+    pub(crate) fn replay(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Malformed> {
+        let Some((kind, layout)) = KeyLayout::read(key)? else { return Ok(()) };
+        let group = Arc::from(layout.group.as_str());
+        let key = Key { group, topic: layout.topic, partition: layout.partition };
+        match (kind, value) {
+            (record::TOKENS, Some(value)) => self.last_token = read_value::<Count>(value)?.count,
+            (record::TOPIC, Some(value)) => {
+                self.topic_entry(&key).initial_count = read_value::<Count>(value)?.count;
+            }
+            (record::TOPIC, None) => self.remove_topic(&key),
+            (record::SNAPSHOT, Some(value)) => self.put(&key, Stored::parse(read_value(value)?)?),
+            (record::SNAPSHOT, None) => drop(self.remove(&key)),
+            (record::UPDATE, Some(value)) => {
+                let update = Stored::parse(read_value(value)?)?;
+                // Without a snapshot before it, the update is older than the one that follows.
+                if let Some(old) = self.stored(&key) {
+                    let start = update.start.unwrap_or(Offset(0));
+                    let (start, ranges) = overlay(&old.ranges, &update.ranges, start);
+                    let updates = layout.slot.saturating_add(1);
+                    self.put(&key, Stored { start: Some(start), ranges, updates, ..update });
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,223 @@
+//! The store against a model with one entry per offset, and against the replay of its own records.
+
+use super::api::{Key, Operation, Outcome, Progress, Range, RecordState, StateError, Token, Write};
+use super::store::{Batch, Store};
+use crate::coordinator::group::record::Encoded;
+use crate::coordinator::group::{Topic, Topics};
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use bytes::Bytes;
+use proptest::prelude::*;
+use std::collections::BTreeMap;
+
+const TOPIC: TopicId = TopicId([7; 16]);
+const STATES: [RecordState; 4] = [
+    RecordState::Available,
+    RecordState::Acknowledged,
+    RecordState::Archiving,
+    RecordState::Archived,
+];
+
+struct OneTopic;
+
+impl Topics for OneTopic {
+    fn by_name(&self, _: &str) -> Option<Topic> {
+        None
+    }
+
+    fn by_id(&self, id: TopicId) -> Option<Topic> {
+        Some(Topic { name: "jobs".into(), id, partition_count: 2 })
+    }
+
+    fn each_name(&self, _: &mut dyn FnMut(&str)) {}
+}
+
+#[derive(Default)]
+struct Shard {
+    store: Store,
+    log: Vec<Encoded>,
+}
+
+fn key(partition: i32) -> Key {
+    Key { group: "a:b".into(), topic: TOPIC, partition: PartitionIndex(partition) }
+}
+
+fn accepted(first: i64, last: i64) -> Range {
+    Range { first: Offset(first), last: Offset(last), state: STATES[1], deliveries: 1 }
+}
+
+impl Shard {
+    fn apply(&mut self, operation: Operation) -> Result<Outcome, StateError> {
+        let mut batch = Batch::default();
+        let outcome = self.store.apply(&OneTopic, operation, &mut batch);
+        self.log.extend(batch.records);
+        outcome
+    }
+
+    fn initialize(&mut self) {
+        self.apply(Operation::Initialize { group: key(0).group, topics: vec![TOPIC] }).unwrap();
+    }
+
+    fn claim(&mut self, partition: i32, epoch: i32) -> Result<super::Claimed, StateError> {
+        let operation = Operation::Claim { key: key(partition), leader_epoch: LeaderEpoch(epoch) };
+        match self.apply(operation)? {
+            Outcome::Claimed(claimed) => Ok(claimed),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn write(&mut self, token: Token, sequence: u64, ranges: Vec<Range>) -> Result<(), StateError> {
+        let write = Write { key: key(0), token, sequence, start: Offset(0), ranges, mark: None };
+        self.apply(Operation::Write(write)).map(drop)
+    }
+
+    /// The log after a cleaner has passed its first `end` records.
+    fn compacted(&self, end: usize) -> Vec<Encoded> {
+        let last: BTreeMap<&Bytes, usize> =
+            self.log[..end].iter().map(|it| &it.key).zip(0..).collect();
+        let stays = |(at, record): &(usize, &Encoded)| {
+            *at >= end || (last[&record.key] == *at && record.value.is_some())
+        };
+        self.log.iter().enumerate().filter(stays).map(|(_, record)| record.clone()).collect()
+    }
+
+    fn assert_replays(&self) {
+        for end in [0, self.log.len() / 2, self.log.len()] {
+            let mut loaded = Store::default();
+            for Encoded { key, value } in self.compacted(end) {
+                loaded.replay(key, value).unwrap();
+            }
+            assert_eq!(loaded, self.store, "compacted up to {end}");
+        }
+    }
+}
+
+#[test]
+fn claims_resets_and_deletions_fence_earlier_owners() {
+    let mut shard = Shard::default();
+    assert_eq!(shard.claim(0, 1), Err(StateError::Gone));
+    shard.initialize();
+    let first = shard.claim(0, 1).unwrap().token;
+    let second = shard.claim(0, 1).unwrap().token;
+    assert_eq!(shard.write(first, 1, vec![accepted(0, 9)]), Err(StateError::Fenced));
+    assert_eq!(shard.claim(0, 0), Err(StateError::Fenced));
+
+    shard
+        .apply(Operation::Reset { key: key(0), start: Some(Offset(5)), finished: vec![] })
+        .unwrap();
+    assert_eq!(shard.write(second, 1, vec![accepted(0, 9)]), Err(StateError::Fenced));
+    assert_eq!(shard.claim(0, 1).unwrap().start, Some(Offset(5)));
+
+    shard.apply(Operation::Delete { group: key(0).group, topic: None }).unwrap();
+    assert_eq!(shard.write(first, 1, vec![]), Err(StateError::Gone));
+    shard.initialize();
+    assert_eq!(shard.claim(0, 0).unwrap().start, None);
+    assert_eq!(shard.write(first, 1, vec![]), Err(StateError::Fenced));
+    shard.assert_replays();
+}
+
+#[test]
+fn a_late_write_does_not_undo_an_accept() {
+    let mut shard = Shard::default();
+    shard.initialize();
+    let token = shard.claim(0, 0).unwrap().token;
+    shard.write(token, 2, vec![accepted(3, 4)]).unwrap();
+    shard.write(token, 1, vec![Range { state: RecordState::Available, ..accepted(3, 4) }]).unwrap();
+    assert_eq!(shard.claim(0, 0).unwrap().ranges, [Range { deliveries: 0, ..accepted(3, 4) }]);
+}
+
+#[test]
+fn compaction_bounds_the_log_and_a_deleted_topic_leaves_only_the_token_counter() {
+    let mut shard = Shard::default();
+    shard.initialize();
+    let token = shard.claim(0, 0).unwrap().token;
+    for sequence in 1..=500_u32 {
+        let offset = 2 * i64::from(sequence);
+        shard.write(token, sequence.into(), vec![accepted(offset, offset)]).unwrap();
+    }
+    assert_eq!(shard.compacted(shard.log.len()).len(), 3 + 64);
+    shard.assert_replays();
+
+    let mut batch = Batch::default();
+    shard.store.note_deleted(&|id| id == TOPIC);
+    shard.store.sweep(&mut batch);
+    shard.log.extend(batch.records);
+    assert_eq!(shard.compacted(shard.log.len()).len(), 1);
+    shard.assert_replays();
+}
+
+#[test]
+fn lag_skips_finished_and_deleted_records() {
+    let lag = |log_start, end| {
+        let mut progress = Progress {
+            topic: TOPIC,
+            partition: PartitionIndex(0),
+            start: Some(Offset(2)),
+            leader_epoch: LeaderEpoch(0),
+            finished: vec![(Offset(4), Offset(5)), (Offset(8), Offset(11))],
+        };
+        let lag = progress.lag(Offset(log_start), Offset(end));
+        (progress.start.unwrap().0, lag.unwrap())
+    };
+    assert_eq!([lag(0, 20), lag(0, 10), lag(5, 20), lag(0, 1)], [(2, 12), (2, 4), (6, 10), (2, 0)]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 32,
+        rng_seed: proptest::test_runner::RngSeed::Fixed(932),
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn writes_match_a_model_and_their_replay(
+        writes in prop::collection::vec(
+            prop::collection::vec((0..300_i64, 0..6_i64, 0..4_usize, 0..3_u16), 0..4),
+            1..150,
+        ),
+    ) {
+        let mut shard = Shard::default();
+        shard.initialize();
+        let token = shard.claim(0, 0).unwrap().token;
+        let (mut model, mut start) = (BTreeMap::new(), 0);
+        for (write, sequence) in writes.into_iter().zip(1..) {
+            let mut ranges = Vec::new();
+            for (first, more, state, deliveries) in write {
+                let state = STATES[state];
+                ranges.push(Range { state, deliveries, ..accepted(first, first + more) });
+                let kept = (state, if state.is_finished() { 0 } else { deliveries });
+                model.extend((first.max(start)..=first + more).map(|offset| (offset, kept)));
+            }
+            while model.get(&start).is_some_and(|(state, _)| state.is_finished()) {
+                model.remove(&start);
+                start += 1;
+            }
+            shard.write(token, sequence, ranges).unwrap();
+        }
+        shard.assert_replays();
+        model.retain(|_, kept| *kept != (RecordState::Available, 0));
+        let claimed = shard.claim(0, 0).unwrap();
+        let each = |it: &Range| {
+            let kept = (it.state, it.deliveries);
+            (it.first.0..=it.last.0).map(move |offset| (offset, kept))
+        };
+        let stored: Vec<_> = claimed.ranges.iter().flat_map(each).collect();
+        prop_assert_eq!((claimed.start, stored), (Some(Offset(start)), Vec::from_iter(model)));
+    }
+
+    #[test]
+    fn corrupt_records_never_panic(damage in prop::collection::vec(any::<(usize, u8)>(), 1..20)) {
+        let mut shard = Shard::default();
+        shard.initialize();
+        let token = shard.claim(0, 0).unwrap().token;
+        shard.write(token, 1, (1..40).map(|at| accepted(2 * at, 2 * at)).collect()).unwrap();
+        shard.write(token, 2, vec![accepted(3, 3)]).unwrap();
+        for (at, byte) in damage {
+            for Encoded { key, value } in shard.log.clone() {
+                let mut value = value.unwrap().to_vec();
+                let at = at % value.len();
+                value[at] = byte;
+                let _ = shard.store.replay(key, Some(value.into()));
+            }
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! AlterShareGroupOffsets: sets the start offsets of an empty share group (KIP-932).
+
+use super::groups;
+use crate::coordinator::share::{Refusal, Reset};
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::alter_share_group_offsets::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlteredSharePartition,
+    AlteredShareTopic,
+};
+use crate::types::TopicId;
+
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    _: &Call,
+    request: AlterShareGroupOffsetsRequest,
+) -> AlterShareGroupOffsetsResponse {
+    let image = broker.context.metadata.image();
+    let (mut responses, mut resets) = (Vec::new(), Vec::new());
+    for asked in request.topics {
+        let topic = image.topic_by_name(&asked.topic_name);
+        let topic_id = topic.map_or(TopicId::ZERO, |topic| topic.id);
+        let mut partitions = Vec::new();
+        for it in asked.partitions {
+            let partition = it.partition_index;
+            let mut row =
+                AlteredSharePartition { partition_index: partition, ..Default::default() };
+            if topic.is_some_and(|topic| topic.partition(partition).is_some()) {
+                let finished = it.finished.iter().map(|it| (it.first_offset, it.last_offset));
+                let (start, finished) = (it.start_offset, finished.collect());
+                resets.push(Reset { topic: topic_id, partition, start, finished });
+            } else {
+                refuse(&mut row, ErrorCode::UnknownTopicOrPartition.into());
+            }
+            partitions.push(row);
+        }
+        let topic_name = asked.topic_name;
+        responses.push(AlteredShareTopic {
+            topic_name,
+            topic_id,
+            partitions,
+            ..Default::default()
+        });
+    }
+    let reset = broker.context.coordinators.shares().reset(&request.group_id, resets);
+    match groups::with_quorum(broker, reset).await {
+        Ok(results) => {
+            let rows = responses.iter_mut().flat_map(|topic| &mut topic.partitions);
+            for (row, result) in rows.filter(|row| row.error_code.is_ok()).zip(results) {
+                result.unwrap_or_else(|refusal| refuse(row, refusal));
+            }
+            AlterShareGroupOffsetsResponse { responses, ..Default::default() }
+        }
+        Err(refusal) => AlterShareGroupOffsetsResponse {
+            error_code: refusal.code,
+            error_message: Some(refusal.message),
+            ..Default::default()
+        },
+    }
+}
+
+fn refuse(row: &mut AlteredSharePartition, refusal: Refusal) {
+    (row.error_code, row.error_message) = (refusal.code, Some(refusal.message));
+}

@@ -1,0 +1,104 @@
+//! DescribeShareGroupOffsets: start offsets and lag (KIP-932, KIP-1226).
+
+use super::groups::{self, Allowance};
+use crate::coordinator::share::Progress;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::metadata::Image;
+use crate::protocol::Str;
+use crate::protocol::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribeShareOffsetsGroup,
+    DescribedShareOffsets, DescribedSharePartition, DescribedShareTopic, FinishedRange,
+};
+use crate::types::{Offset, PartitionIndex, TopicId};
+use std::collections::BTreeMap;
+
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: DescribeShareGroupOffsetsRequest,
+) -> DescribeShareGroupOffsetsResponse {
+    let shares = broker.context.coordinators.shares();
+    let mut response = DescribeShareGroupOffsetsResponse::default();
+    let mut allowance = Allowance::new();
+    for (done, asked) in request.groups.into_iter().enumerate() {
+        let progress = match allowance.check() {
+            Ok(()) => groups::with_quorum(broker, shares.progress(&asked.group_id)).await,
+            Err(code) => Err(code.into()),
+        };
+        let mut row =
+            DescribedShareOffsets { group_id: asked.group_id.clone(), ..Default::default() };
+        match progress {
+            Ok(progress) => row.topics = topics(&broker.context.metadata.image(), asked, progress),
+            Err(refusal) => {
+                (row.error_code, row.error_message) = (refusal.code, Some(refusal.message))
+            }
+        }
+        allowance.take(&row, call.version);
+        response.groups.push(row);
+        groups::rest_after(done).await;
+    }
+    response
+}
+
+fn topics(
+    image: &Image,
+    asked: DescribeShareOffsetsGroup,
+    progress: Vec<(Progress, Option<i64>)>,
+) -> Vec<DescribedShareTopic> {
+    let mut known: BTreeMap<TopicId, BTreeMap<PartitionIndex, DescribedSharePartition>> =
+        BTreeMap::new();
+    for (progress, lag) in progress {
+        let range = |(first_offset, last_offset)| FinishedRange {
+            first_offset,
+            last_offset,
+            ..Default::default()
+        };
+        let finished = progress.finished.into_iter().filter(|_| asked.include_finished);
+        let row = DescribedSharePartition {
+            partition_index: progress.partition,
+            start_offset: progress.start.unwrap_or(Offset::NONE),
+            leader_epoch: progress.leader_epoch,
+            lag: lag.unwrap_or(-1),
+            finished: finished.map(range).collect(),
+            ..Default::default()
+        };
+        known.entry(progress.topic).or_default().insert(progress.partition, row);
+    }
+    let mut rows = Vec::new();
+    let Some(topics) = asked.topics else {
+        for (topic_id, partitions) in known {
+            let Some(topic) = image.topic_by_id(topic_id) else { continue };
+            let topic_name = Str::from(topic.name.as_str());
+            let partitions = partitions.into_values().collect();
+            rows.push(DescribedShareTopic {
+                topic_name,
+                topic_id,
+                partitions,
+                ..Default::default()
+            });
+        }
+        rows.sort_by(|one, other| one.topic_name.cmp(&other.topic_name));
+        return rows;
+    };
+    for topic in topics {
+        let topic_id = image.topic_by_name(&topic.topic_name).map_or(TopicId::ZERO, |it| it.id);
+        let partition = |partition_index: PartitionIndex| {
+            match known.get_mut(&topic_id).and_then(|rows| rows.get_mut(&partition_index)) {
+                // The ranges go out once, however often a request names the partition.
+                Some(row) => {
+                    let finished = std::mem::take(&mut row.finished);
+                    DescribedSharePartition { finished, ..row.clone() }
+                }
+                None => DescribedSharePartition {
+                    partition_index,
+                    start_offset: Offset::NONE,
+                    ..Default::default()
+                },
+            }
+        };
+        let partitions = topic.partitions.into_iter().map(partition).collect();
+        let topic_name = topic.topic_name;
+        rows.push(DescribedShareTopic { topic_name, topic_id, partitions, ..Default::default() });
+    }
+    rows
+}

@@ -1,0 +1,22 @@
+//! ShareGroupHeartbeat: a member of a share group joins, stays or leaves (KIP-932).
+
+use super::groups;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::messages::share_group_heartbeat::{
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+};
+
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: ShareGroupHeartbeatRequest,
+) -> ShareGroupHeartbeatResponse {
+    let heartbeat = broker.context.coordinators.shares().heartbeat(groups::caller(call), request);
+    groups::with_quorum(broker, heartbeat).await.unwrap_or_else(|refusal| {
+        ShareGroupHeartbeatResponse {
+            error_code: refusal.code,
+            error_message: Some(refusal.message),
+            ..Default::default()
+        }
+    })
+}

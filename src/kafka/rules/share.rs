@@ -1,0 +1,211 @@
+//! Rules of the APIs that a share group's coordinator serves, and their audit lines.
+
+use super::groups::denies;
+use super::{Verdict, message, take_refused};
+use crate::kafka::access::Access;
+use crate::kafka::audit::Audited;
+use crate::kafka::dispatch::Call;
+use crate::limits::access::CHANGES_PER_REQUEST_MAX;
+use crate::protocol::messages::alter_share_group_offsets::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterSharePartition,
+    AlteredSharePartition, AlteredShareTopic,
+};
+use crate::protocol::messages::delete_share_group_offsets::{
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedShareTopic,
+};
+use crate::protocol::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribeShareOffsetsTopic,
+    DescribedShareOffsets, DescribedSharePartition, DescribedShareTopic,
+};
+use crate::protocol::messages::share_group_describe::{
+    DescribedShareGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+};
+use crate::protocol::messages::share_group_heartbeat::{
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::security::access::{Operation, Resource};
+use crate::types::{Offset, PartitionIndex};
+
+const GROUP_DENIED: ErrorCode = ErrorCode::GroupAuthorizationFailed;
+const TOPIC_DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
+
+fn denies_topic(call: &Call, operation: Operation, topic: &str) -> bool {
+    !call.access.may(operation, Resource::topic(topic))
+}
+
+/// Each assignment is filtered too, because an ACL may have been revoked since the subscription.
+pub(in crate::kafka) fn heartbeat(
+    call: &Call,
+    request: &mut ShareGroupHeartbeatRequest,
+) -> Verdict<ShareGroupHeartbeatResponse> {
+    let refuse = |error_code| {
+        Verdict::Refuse(ShareGroupHeartbeatResponse { error_code, ..Default::default() })
+    };
+    if denies(call, Operation::Read, &request.group_id) {
+        return refuse(GROUP_DENIED);
+    }
+    let mut topics = request.subscribed_topic_names.iter().flatten();
+    if topics.any(|topic| denies_topic(call, Operation::Describe, topic)) {
+        return refuse(TOPIC_DENIED);
+    }
+    let access = call.access.clone();
+    Verdict::then(move |response: &mut ShareGroupHeartbeatResponse| {
+        if let Some(assignment) = &mut response.assignment {
+            assignment.topic_partitions.retain(|assigned| {
+                let name = access.topic_name(assigned.topic_id);
+                name.is_some_and(|name| access.sees_topic(name.as_str()))
+            });
+        }
+    })
+}
+
+pub(in crate::kafka) fn describe(
+    call: &Call,
+    request: &mut ShareGroupDescribeRequest,
+) -> Verdict<ShareGroupDescribeResponse> {
+    let refused = take_refused(&mut request.group_ids, |group| {
+        denies(call, Operation::Describe, group).then(|| DescribedShareGroup {
+            group_id: group.clone(),
+            error_code: GROUP_DENIED,
+            ..Default::default()
+        })
+    });
+    let access = call.access.clone();
+    Verdict::then(move |response: &mut ShareGroupDescribeResponse| {
+        response.groups.iter_mut().for_each(|group| hide_topics(&access, group));
+        response.groups.extend(refused);
+    })
+}
+
+fn hide_topics(access: &Access, group: &mut DescribedShareGroup) {
+    let sees_all = (group.members.iter())
+        .flat_map(|member| &member.assignment.topic_partitions)
+        .all(|topic| access.sees_topic(&topic.topic_name));
+    if !sees_all {
+        let why = "the group reads topics that this principal may not describe";
+        *group = DescribedShareGroup {
+            group_id: group.group_id.clone(),
+            error_code: TOPIC_DENIED,
+            error_message: Some(why.into()),
+            ..Default::default()
+        };
+    }
+    for member in &mut group.members {
+        member.subscribed_topic_names.retain(|topic| access.sees_topic(topic));
+    }
+    group.authorized_operations =
+        access.operations(group.authorized_operations, Resource::group(&group.group_id));
+}
+
+/// A topic that was named gets an error. One that was not is left out.
+pub(in crate::kafka) fn describe_offsets(
+    call: &Call,
+    request: &mut DescribeShareGroupOffsetsRequest,
+) -> Verdict<DescribeShareGroupOffsetsResponse> {
+    let refused = take_refused(&mut request.groups, |group| {
+        denies(call, Operation::Describe, &group.group_id).then(|| DescribedShareOffsets {
+            group_id: group.group_id.clone(),
+            error_code: GROUP_DENIED,
+            error_message: message(GROUP_DENIED),
+            ..Default::default()
+        })
+    });
+    let partition = |index: &PartitionIndex| DescribedSharePartition {
+        partition_index: *index,
+        start_offset: Offset::NONE,
+        error_code: TOPIC_DENIED,
+        error_message: message(TOPIC_DENIED),
+        ..Default::default()
+    };
+    let refuse = |topic: &DescribeShareOffsetsTopic| {
+        denies_topic(call, Operation::Describe, &topic.topic_name).then(|| DescribedShareTopic {
+            topic_name: topic.topic_name.clone(),
+            partitions: topic.partitions.iter().map(partition).collect(),
+            ..Default::default()
+        })
+    };
+    let denied: Vec<Option<Vec<DescribedShareTopic>>> = (request.groups.iter_mut())
+        .map(|group| group.topics.as_mut().map(|topics| take_refused(topics, refuse)))
+        .collect();
+    let access = call.access.clone();
+    Verdict::then(move |response: &mut DescribeShareGroupOffsetsResponse| {
+        for (group, denied) in response.groups.iter_mut().zip(denied) {
+            group.topics.retain(|topic| access.sees_topic(&topic.topic_name));
+            group.topics.extend(denied.into_iter().flatten());
+        }
+        response.groups.extend(refused);
+    })
+}
+
+pub(in crate::kafka) fn alter_offsets(
+    call: &Call,
+    request: &mut AlterShareGroupOffsetsRequest,
+) -> Verdict<AlterShareGroupOffsetsResponse> {
+    if denies(call, Operation::Read, &request.group_id) {
+        return Verdict::Refuse(AlterShareGroupOffsetsResponse {
+            error_code: GROUP_DENIED,
+            error_message: message(GROUP_DENIED),
+            ..Default::default()
+        });
+    }
+    let partition = |asked: &AlterSharePartition| AlteredSharePartition {
+        partition_index: asked.partition_index,
+        error_code: TOPIC_DENIED,
+        error_message: message(TOPIC_DENIED),
+        ..Default::default()
+    };
+    let refused = take_refused(&mut request.topics, |topic| {
+        denies_topic(call, Operation::Read, &topic.topic_name).then(|| AlteredShareTopic {
+            topic_name: topic.topic_name.clone(),
+            partitions: topic.partitions.iter().map(partition).collect(),
+            ..Default::default()
+        })
+    });
+    Verdict::then(|response: &mut AlterShareGroupOffsetsResponse| {
+        response.responses.extend(refused);
+    })
+}
+
+pub(in crate::kafka) fn delete_offsets(
+    call: &Call,
+    request: &mut DeleteShareGroupOffsetsRequest,
+) -> Verdict<DeleteShareGroupOffsetsResponse> {
+    if denies(call, Operation::Delete, &request.group_id) {
+        return Verdict::Refuse(DeleteShareGroupOffsetsResponse {
+            error_code: GROUP_DENIED,
+            error_message: message(GROUP_DENIED),
+            ..Default::default()
+        });
+    }
+    let refused = take_refused(&mut request.topics, |topic| {
+        denies_topic(call, Operation::Read, &topic.topic_name).then(|| DeletedShareTopic {
+            topic_name: topic.topic_name.clone(),
+            error_code: TOPIC_DENIED,
+            error_message: message(TOPIC_DENIED),
+            ..Default::default()
+        })
+    });
+    Verdict::then(|response: &mut DeleteShareGroupOffsetsResponse| {
+        response.responses.extend(refused);
+    })
+}
+
+impl Audited for AlterShareGroupOffsetsRequest {
+    fn subjects(&self) -> Vec<String> {
+        subjects(&self.group_id, self.topics.iter().map(|topic| &topic.topic_name))
+    }
+}
+
+impl Audited for DeleteShareGroupOffsetsRequest {
+    fn subjects(&self) -> Vec<String> {
+        subjects(&self.group_id, self.topics.iter().map(|topic| &topic.topic_name))
+    }
+}
+
+fn subjects<'a>(group: &str, mut topics: impl Iterator<Item = &'a Str>) -> Vec<String> {
+    let first = topics.by_ref().take(CHANGES_PER_REQUEST_MAX);
+    let mut listed: Vec<String> = first.map(|it| format!("group {group}: topic {it}")).collect();
+    listed.extend(topics.next().map(|_| "further items".to_owned()));
+    listed
+}
