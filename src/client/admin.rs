@@ -6,6 +6,7 @@ pub(crate) mod health;
 mod partitions;
 mod replicas;
 mod reports;
+mod share;
 mod transactions;
 mod trust;
 mod validate;
@@ -14,6 +15,8 @@ mod verify;
 pub(crate) use access::QuotaChange;
 pub use groups::{GroupInfo, GroupListing, GroupMember, TopicPartition};
 pub use replicas::{Move, Moving, PartitionState, QuorumInfo, QuorumMember, ReplicaUsage};
+pub(crate) use share::SHARE;
+pub use share::ShareOffset;
 pub use transactions::{OpenTransaction, TransactionFilter, TransactionInfo, TransactionListing};
 
 use super::cluster::{Cluster, Purpose, Snapshot, TopicInfo};
@@ -84,7 +87,7 @@ pub struct ConfigEntry {
     pub name: String,
     /// The value; none for a secret.
     pub value: Option<String>,
-    /// Where the value comes from: `topic`, `broker`, `cluster`, `static`, `default`, `unknown`.
+    /// Where the value comes from: `topic`, `group`, `broker`, `cluster`, `static`, `default`, `unknown`.
     pub source: &'static str,
     /// Whether it cannot be changed.
     pub read_only: bool,
@@ -274,7 +277,23 @@ impl Admin {
         resource: &Resource,
         documentation: bool,
     ) -> Result<Vec<ConfigEntry>, Error> {
-        let (resource_type, name) = resource.on_wire();
+        self.read_configs(resource.into(), documentation).await
+    }
+
+    /// The configs of a group, which need not exist yet. Those that are set have the source `group`.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    pub async fn describe_group_configs(&self, group: &str) -> Result<Vec<ConfigEntry>, Error> {
+        self.read_configs(Configured::group(group), false).await
+    }
+
+    async fn read_configs(
+        &self,
+        resource: Configured,
+        documentation: bool,
+    ) -> Result<Vec<ConfigEntry>, Error> {
+        let Configured { resource_type, name, broker, shown } = resource;
         let request = DescribeConfigsRequest {
             resources: vec![DescribeConfigsResource {
                 resource_type,
@@ -285,14 +304,14 @@ impl Admin {
             include_documentation: documentation,
             ..DescribeConfigsRequest::default()
         };
-        let answer = match resource {
+        let answer = match broker {
             // A broker answers for itself alone.
-            Resource::Broker(Some(node)) => {
-                self.cluster.connection(*node, Purpose::Control).await?.call(&request).await?
+            Some(node) => {
+                self.cluster.connection(node, Purpose::Control).await?.call(&request).await?
             }
             _ => self.cluster.ask_any(&request).await?,
         };
-        let what = format!("the settings of {resource}");
+        let what = format!("the settings of {shown}");
         let Some(result) = answer.results.first() else { return Err(left_out(what)) };
         check(what, result.error_code, result.error_message.as_deref())?;
         let mut entries: Vec<ConfigEntry> = result
@@ -320,7 +339,29 @@ impl Admin {
         changes: &[ConfigChange],
         validate_only: bool,
     ) -> Result<(), Error> {
-        let (resource_type, name) = resource.on_wire();
+        self.change_configs(resource.into(), changes, validate_only).await
+    }
+
+    /// Changes configs of a group, all or none. The group need not exist yet.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with the broker's reason, and those of reaching it.
+    pub async fn alter_group_configs(
+        &self,
+        group: &str,
+        changes: &[ConfigChange],
+        validate_only: bool,
+    ) -> Result<(), Error> {
+        self.change_configs(Configured::group(group), changes, validate_only).await
+    }
+
+    async fn change_configs(
+        &self,
+        resource: Configured,
+        changes: &[ConfigChange],
+        validate_only: bool,
+    ) -> Result<(), Error> {
+        let Configured { resource_type, name, broker, shown } = resource;
         let request = IncrementalAlterConfigsRequest {
             resources: vec![AlterConfigsResource {
                 resource_type,
@@ -331,9 +372,9 @@ impl Admin {
             validate_only,
             ..IncrementalAlterConfigsRequest::default()
         };
-        let answer = match resource {
+        let answer = match broker {
             // A broker takes the changes of its own settings; while it is down, any other does.
-            Resource::Broker(Some(node)) => match self.cluster.broker(*node).await {
+            Some(node) => match self.cluster.broker(node).await {
                 Ok(connection) => connection.call(&request).await?,
                 Err(_) => self.cluster.ask_any(&request).await?,
             },
@@ -344,7 +385,7 @@ impl Admin {
                 self.to_controller(&request, moved).await?
             }
         };
-        let what = format!("changing settings of {resource}");
+        let what = format!("changing settings of {shown}");
         let Some(result) = answer.responses.first() else { return Err(left_out(what)) };
         check(what, result.error_code, result.error_message.as_deref())
     }
@@ -435,6 +476,33 @@ impl Admin {
     }
 }
 
+/// What has configs. [`Resource`] is released, and cannot name a group.
+struct Configured {
+    resource_type: i8,
+    name: String,
+    /// The broker, if the configs are its own.
+    broker: Option<NodeId>,
+    shown: String,
+}
+
+impl Configured {
+    fn group(group: &str) -> Self {
+        let (name, shown) = (group.to_owned(), format!("group '{group}'"));
+        Self { resource_type: 32, name, broker: None, shown }
+    }
+}
+
+impl From<&Resource> for Configured {
+    fn from(resource: &Resource) -> Self {
+        let (resource_type, name) = resource.on_wire();
+        let broker = match resource {
+            Resource::Broker(node) => *node,
+            Resource::Topic(_) => None,
+        };
+        Self { resource_type, name, broker, shown: resource.to_string() }
+    }
+}
+
 impl Resource {
     fn on_wire(&self) -> (i8, String) {
         match self {
@@ -506,6 +574,7 @@ fn source_name(source: i8) -> &'static str {
         3 => "cluster",
         4 => "static",
         5 => "default",
+        8 => "group",
         _ => "unknown",
     }
 }

@@ -1,4 +1,5 @@
-//! A native Kafka client: producer with or without transactions, consumer alone or in a group, admin.
+//! A native Kafka client: producer with or without transactions, consumer alone or in a group, share
+//! consumer, admin.
 //! The commands, `bench` and `torture` stand on it; it speaks to any Kafka broker. `docs/examples` has a
 //! program for each.
 //!
@@ -23,6 +24,7 @@ pub mod group;
 pub mod partitioner;
 pub mod producer;
 pub(crate) mod security;
+pub mod share;
 
 pub use address::Address;
 pub use admin::Admin;
@@ -35,6 +37,7 @@ pub use producer::{
     TransactionalProducer,
 };
 pub use security::Security;
+pub use share::{ShareConsumer, ShareOptions, ShareRecord};
 
 #[cfg(test)]
 mod tests;

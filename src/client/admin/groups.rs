@@ -30,7 +30,7 @@ pub type TopicPartition = (String, i32);
 pub struct GroupListing {
     /// Its name.
     pub group: String,
-    /// `consumer` (the broker assigns) or `classic` (a member does); none from old brokers.
+    /// `consumer` (the broker assigns), `classic` (a member does) or `share`; none from old brokers.
     pub kind: Option<String>,
     /// What its members do, such as `consumer` or `connect`; empty for mere offsets.
     pub protocol: String,
@@ -45,7 +45,7 @@ pub struct GroupListing {
 pub struct GroupInfo {
     /// Its name.
     pub group: String,
-    /// `consumer` or `classic`.
+    /// `consumer`, `classic` or `share`.
     pub kind: &'static str,
     /// Its state, for instance `Stable`.
     pub state: String,
@@ -134,7 +134,18 @@ impl Admin {
             Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => {}
             result => return result,
         }
-        self.describe_classic_group(&coordinator).await
+        let missing = match self.describe_classic_group(&coordinator).await {
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => error,
+            result => return result,
+        };
+        match self.describe_share_group(group).await {
+            Err(Error::Unsupported { .. }) => Err(missing),
+            Err(Error::Refused {
+                code: ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion,
+                ..
+            }) => Err(missing),
+            result => result,
+        }
     }
 
     async fn describe_consumer_group(&self, coordinator: &Coordinator) -> Result<GroupInfo, Error> {
@@ -348,7 +359,7 @@ fn classic_group(group: &DescribedGroup, coordinator: NodeId) -> GroupInfo {
 }
 
 /// Kafka's brokers put a slash before an address.
-fn host(text: &str) -> String {
+pub(super) fn host(text: &str) -> String {
     text.trim_start_matches('/').to_owned()
 }
 

@@ -1,0 +1,209 @@
+//! Administration of share groups (KIP-932): members, start offsets and lag.
+
+use super::groups::host;
+use super::{Admin, GroupInfo, GroupListing, GroupMember, TopicPartition, check, left_out};
+use crate::client::Error;
+use crate::client::group::coordinator::Coordinator;
+use crate::protocol::messages::alter_share_group_offsets::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterSharePartition,
+    AlterShareTopic,
+};
+use crate::protocol::messages::delete_share_group_offsets::{
+    DeleteShareGroupOffsetsRequest, DeleteShareTopic,
+};
+use crate::protocol::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribeShareOffsetsGroup,
+};
+use crate::protocol::messages::share_group_describe::{
+    DescribedShareMember, ShareGroupDescribeRequest,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::types::{Offset, PartitionIndex};
+use std::collections::BTreeMap;
+
+/// The type of a share group, in listings and descriptions.
+pub(crate) const SHARE: &str = "share";
+
+/// How far a share group has come in one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShareOffset {
+    /// Every record before it is finished. None until the first fetch or seek.
+    pub start: Option<Offset>,
+    /// Unfinished offsets below the high watermark. None if the broker cannot tell now.
+    pub lag: Option<i64>,
+}
+
+impl Admin {
+    /// The share groups among [`Self::list_groups`]. [`Self::delete_group`] deletes one.
+    ///
+    /// # Errors
+    /// Those of [`Self::list_groups`].
+    pub async fn list_share_groups(&self) -> Result<Vec<GroupListing>, Error> {
+        let mut groups = self.list_groups().await?;
+        groups.retain(|group| group.kind.as_deref() == Some(SHARE));
+        Ok(groups)
+    }
+
+    /// A share group with its members.
+    ///
+    /// # Errors
+    /// [`Error::Refused`], with `GROUP_ID_NOT_FOUND` if there is no share group of that name; and
+    /// those of reaching the coordinator.
+    pub async fn describe_share_group(&self, group: &str) -> Result<GroupInfo, Error> {
+        let coordinator = Coordinator::new(self.cluster.clone(), group);
+        let request = ShareGroupDescribeRequest {
+            group_ids: vec![coordinator.group.clone()],
+            ..Default::default()
+        };
+        let response = coordinator
+            .call("the description", &request, 1..=i16::MAX, |response| {
+                response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
+            })
+            .await?;
+        let what = format!("share group '{group}'");
+        let Some(found) = response.groups.first() else { return Err(left_out(what)) };
+        check(what, found.error_code, found.error_message.as_deref())?;
+        Ok(GroupInfo {
+            group: group.to_owned(),
+            kind: SHARE,
+            state: found.group_state.to_string(),
+            assignor: found.assignor_name.to_string(),
+            coordinator: coordinator.node().await?,
+            members: found.members.iter().map(member).collect(),
+        })
+    }
+
+    /// The start offset and lag of each partition that a share group has state for.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with the broker's reason, and those of reaching the coordinator.
+    pub async fn share_offsets(
+        &self,
+        group: &str,
+    ) -> Result<BTreeMap<TopicPartition, ShareOffset>, Error> {
+        let coordinator = Coordinator::new(self.cluster.clone(), group);
+        let group_id = coordinator.group.clone();
+        let request = DescribeShareGroupOffsetsRequest {
+            groups: vec![DescribeShareOffsetsGroup {
+                group_id,
+                topics: None,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let response = coordinator
+            .call("the start offsets", &request, 0..=i16::MAX, |response| {
+                response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
+            })
+            .await?;
+        let what = format!("the start offsets of share group '{group}'");
+        let Some(found) = response.groups.first() else { return Err(left_out(what)) };
+        check(what.clone(), found.error_code, found.error_message.as_deref())?;
+        let mut offsets = BTreeMap::new();
+        for topic in &found.topics {
+            for one in &topic.partitions {
+                // A partition whose leader is away must not hide the others.
+                if !one.error_code.is_retriable() {
+                    check(what.clone(), one.error_code, one.error_message.as_deref())?;
+                }
+                let offset = ShareOffset {
+                    start: (one.start_offset.0 >= 0).then_some(one.start_offset),
+                    lag: (one.lag >= 0 && one.error_code.is_ok()).then_some(one.lag),
+                };
+                offsets.insert((topic.topic_name.to_string(), one.partition_index.0), offset);
+            }
+        }
+        Ok(offsets)
+    }
+
+    /// Sets the start offsets of a share group without members, which forgets what it has finished
+    /// beyond them. Creates the group if needed.
+    ///
+    /// # Errors
+    /// [`Error::Refused`], with `NON_EMPTY_GROUP` if it has members; and those of reaching the
+    /// coordinator.
+    pub async fn seek_share_group(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, Offset>,
+    ) -> Result<(), Error> {
+        let coordinator = Coordinator::new(self.cluster.clone(), group);
+        let mut topics: BTreeMap<&str, Vec<AlterSharePartition>> = BTreeMap::new();
+        for ((topic, partition), &start_offset) in offsets {
+            let partition_index = PartitionIndex(*partition);
+            let one = AlterSharePartition { partition_index, start_offset, ..Default::default() };
+            topics.entry(topic).or_default().push(one);
+        }
+        let topic = |(name, partitions): (&str, _)| AlterShareTopic {
+            topic_name: Str::from(name),
+            partitions,
+            ..Default::default()
+        };
+        let request = AlterShareGroupOffsetsRequest {
+            group_id: coordinator.group.clone(),
+            topics: topics.into_iter().map(topic).collect(),
+            ..Default::default()
+        };
+        let response = coordinator.call("seeking", &request, 0..=i16::MAX, seek_code).await?;
+        let message = response.error_message.as_deref();
+        check(format!("seeking share group '{group}'"), response.error_code, message)?;
+        for topic in &response.responses {
+            for one in &topic.partitions {
+                let (name, index) = (&topic.topic_name, one.partition_index);
+                let what = format!("seeking share group '{group}' in {name}-{index}");
+                check(what, one.error_code, one.error_message.as_deref())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the state of a share group without members in some topics.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with the broker's reason, and those of reaching the coordinator.
+    pub async fn delete_share_offsets(&self, group: &str, topics: &[String]) -> Result<(), Error> {
+        let coordinator = Coordinator::new(self.cluster.clone(), group);
+        let topic = |name| DeleteShareTopic { topic_name: Str::from(name), ..Default::default() };
+        let request = DeleteShareGroupOffsetsRequest {
+            group_id: coordinator.group.clone(),
+            topics: topics.iter().map(topic).collect(),
+            ..Default::default()
+        };
+        let response = coordinator
+            .call("deleting offsets", &request, 0..=i16::MAX, |response| response.error_code)
+            .await?;
+        let what = format!("deleting offsets of share group '{group}'");
+        check(what.clone(), response.error_code, response.error_message.as_deref())?;
+        response.responses.iter().try_for_each(|one| {
+            let what = format!("{what} in topic '{}'", one.topic_name);
+            check(what, one.error_code, one.error_message.as_deref())
+        })
+    }
+}
+
+/// The group's error, or else a partition's whose stored state cannot be reached yet.
+fn seek_code(response: &AlterShareGroupOffsetsResponse) -> ErrorCode {
+    use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    let passing = partitions.map(|one| one.error_code).find(|code| {
+        matches!(code, CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
+    });
+    passing.filter(|_| response.error_code.is_ok()).unwrap_or(response.error_code)
+}
+
+fn member(member: &DescribedShareMember) -> GroupMember {
+    let mut partitions: Vec<TopicPartition> = Vec::new();
+    for topic in &member.assignment.topic_partitions {
+        partitions.extend(topic.partitions.iter().map(|it| (topic.topic_name.to_string(), it.0)));
+    }
+    partitions.sort();
+    GroupMember {
+        id: member.member_id.to_string(),
+        instance_id: None,
+        client_id: member.client_id.to_string(),
+        host: host(&member.client_host),
+        partitions,
+        target: None,
+    }
+}

@@ -1,0 +1,226 @@
+//! Acknowledgements: those that wait to be sent, and the outcomes of those that were.
+
+use super::Partition;
+use crate::client::Error;
+use crate::types::Offset;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// Outcomes that are kept for an application that polls and rarely commits.
+const OUTCOMES_MAX: usize = 65_536;
+
+/// The acknowledgement type of an offset without a record.
+const GAP: i8 = 0;
+
+/// What a member says about a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AckKind {
+    /// It is processed.
+    Accept,
+    /// It should be delivered again.
+    Release,
+    /// It cannot be processed.
+    Reject,
+    /// It needs more time.
+    Renew,
+}
+
+impl AckKind {
+    fn to_i8(self) -> i8 {
+        match self {
+            Self::Accept => 1,
+            Self::Release => 2,
+            Self::Reject => 3,
+            Self::Renew => 4,
+        }
+    }
+}
+
+/// The acknowledgement of one record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Acknowledgement {
+    /// The topic.
+    pub topic: Arc<str>,
+    /// The partition.
+    pub partition: i32,
+    /// The offset.
+    pub offset: Offset,
+    /// What was said.
+    pub kind: AckKind,
+}
+
+/// The outcomes of the acknowledgements since the previous commit.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+#[must_use = "an acknowledgement may have failed"]
+pub struct Commit {
+    /// Those that a broker confirmed. It also confirms one for a record that the group has left behind.
+    pub confirmed: Vec<Acknowledgement>,
+    /// The others. `INVALID_RECORD_STATE` means that a lock in that partition had expired.
+    pub failed: Vec<(Acknowledgement, Error)>,
+    /// How many are in neither list, because more than 65,536 outcomes waited for this commit.
+    pub omitted: u64,
+}
+
+impl Commit {
+    /// For an application that treats every failure alike.
+    ///
+    /// # Errors
+    /// The cause of the first failed acknowledgement.
+    pub fn into_result(self) -> Result<(), Error> {
+        self.failed.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
+    }
+}
+
+/// Consecutive offsets with one type. The first offset is its key.
+#[derive(Debug, Clone, Copy)]
+struct Range {
+    last: i64,
+    wire_type: i8,
+    /// Set if the application said it, and so gets its outcome. Such a range is one offset.
+    kind: Option<AckKind>,
+}
+
+/// The acknowledgements of one request.
+#[derive(Debug, Default)]
+pub(super) struct Pending(BTreeMap<Partition, BTreeMap<i64, Range>>);
+
+impl Pending {
+    pub(super) fn add(&mut self, partition: Partition, offset: Offset, kind: AckKind) {
+        let range = Range { last: offset.0, wire_type: kind.to_i8(), kind: Some(kind) };
+        self.0.entry(partition).or_default().insert(offset.0, range);
+    }
+
+    /// Renews a record that the application has not seen.
+    pub(super) fn add_prefetched(&mut self, partition: Partition, offset: Offset) {
+        let range = Range { last: offset.0, wire_type: AckKind::Renew.to_i8(), kind: None };
+        self.0.entry(partition).or_default().entry(offset.0).or_insert(range);
+    }
+
+    /// Offsets that have no record; or that are released, because they could not be read.
+    pub(super) fn add_missing(&mut self, partition: &Partition, span: (i64, i64), is_gap: bool) {
+        let wire_type = if is_gap { GAP } else { AckKind::Release.to_i8() };
+        let range = Range { last: span.1, wire_type, kind: None };
+        self.0.entry(partition.clone()).or_default().insert(span.0, range);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn partitions(&self) -> impl Iterator<Item = &Partition> {
+        self.0.keys()
+    }
+
+    pub(super) fn has_renewals(&self) -> bool {
+        let mut ranges = self.0.values().flat_map(BTreeMap::values);
+        ranges.any(|range| range.wire_type == AckKind::Renew.to_i8())
+    }
+
+    pub(super) fn renews(&self, partition: &Partition, offset: Offset) -> bool {
+        let range = self.0.get(partition).and_then(|ranges| ranges.get(&offset.0));
+        range.is_some_and(|range| range.wire_type == AckKind::Renew.to_i8())
+    }
+
+    /// First offset, last offset and type, ascending, with neighbours of one type merged.
+    pub(super) fn batches(&self) -> BTreeMap<Partition, Vec<(i64, i64, i8)>> {
+        let merge = |ranges: &BTreeMap<i64, Range>| {
+            let mut batches: Vec<(i64, i64, i8)> = Vec::new();
+            for (&first, range) in ranges {
+                match batches.last_mut() {
+                    Some((_, last, kind)) if *last == first - 1 && *kind == range.wire_type => {
+                        *last = range.last;
+                    }
+                    _ => batches.push((first, range.last, range.wire_type)),
+                }
+            }
+            batches
+        };
+        self.0.iter().map(|(partition, ranges)| (partition.clone(), merge(ranges))).collect()
+    }
+}
+
+/// What the next commit reports.
+#[derive(Debug, Default)]
+pub(super) struct Outcomes {
+    kept: VecDeque<(Acknowledgement, Option<Error>)>,
+    omitted: u64,
+    /// A commit reports all that it waited for, however many.
+    pub(super) is_committing: bool,
+}
+
+impl Outcomes {
+    pub(super) fn settle(
+        &mut self,
+        acks: Pending,
+        outcome: impl Fn(&Partition) -> Result<(), Error>,
+    ) {
+        for (partition, ranges) in acks.0 {
+            let error = outcome(&partition).err();
+            let Partition { topic, index, .. } = partition;
+            self.kept.extend(ranges.into_iter().filter_map(|(offset, range)| {
+                let (topic, offset, kind) = (topic.clone(), Offset(offset), range.kind?);
+                Some((Acknowledgement { topic, partition: index, offset, kind }, error.clone()))
+            }));
+        }
+        if !self.is_committing {
+            let excess = self.kept.len().saturating_sub(OUTCOMES_MAX);
+            self.kept.drain(..excess);
+            self.omitted += excess as u64;
+        }
+    }
+
+    pub(super) fn take(&mut self) -> Commit {
+        let Self { kept, omitted, .. } = std::mem::take(self);
+        let mut commit = Commit { omitted, ..Commit::default() };
+        for (ack, error) in kept {
+            match error {
+                None => commit.confirmed.push(ack),
+                Some(error) => commit.failed.push((ack, error)),
+            }
+        }
+        commit
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::TopicId;
+
+    fn partition(index: i32) -> Partition {
+        Partition { topic_id: TopicId([1; 16]), index, topic: "t".into() }
+    }
+
+    #[test]
+    fn neighbours_of_one_type_merge_and_the_last_word_counts() {
+        let mut pending = Pending::default();
+        for offset in [4, 0, 1, 2, 9] {
+            pending.add(partition(0), Offset(offset), AckKind::Accept);
+        }
+        pending.add(partition(0), Offset(2), AckKind::Reject);
+        pending.add_missing(&partition(0), (5, 8), true);
+        pending.add_prefetched(partition(0), Offset(9));
+        assert!(!pending.has_renewals());
+        let expected = [(0, 1, 1), (2, 2, 3), (4, 4, 1), (5, 8, 0), (9, 9, 1)];
+        assert_eq!(pending.batches()[&partition(0)], expected);
+    }
+
+    #[test]
+    fn outcomes_are_by_partition_and_bounded() {
+        let mut pending = Pending::default();
+        for offset in 0..OUTCOMES_MAX as i64 {
+            pending.add(partition(0), Offset(offset), AckKind::Accept);
+        }
+        pending.add(partition(1), Offset(7), AckKind::Release);
+        pending.add_missing(&partition(1), (8, 9), true);
+        let mut outcomes = Outcomes::default();
+        outcomes.settle(pending, |it| if it.index == 0 { Ok(()) } else { Err(Error::Closed) });
+        let commit = outcomes.take();
+        assert_eq!((commit.confirmed.len(), commit.omitted), (OUTCOMES_MAX - 1, 1));
+        assert_eq!((commit.failed.len(), commit.failed[0].0.offset), (1, Offset(7)));
+        assert_eq!(commit.into_result(), Err(Error::Closed));
+    }
+}

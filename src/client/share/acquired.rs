@@ -1,0 +1,93 @@
+//! Picks the acquired records out of the whole batches that a fetch returns.
+
+use super::acks::Pending;
+use super::{Lock, Partition, ShareRecord};
+use crate::client::Error;
+use crate::client::consumer::{Batch, ConsumerRecord};
+use crate::limits;
+use crate::protocol::records::{BatchHeader, decode_records};
+use crate::types::Offset;
+use bytes::Bytes;
+use std::collections::VecDeque;
+
+/// Acquired offsets with one delivery count.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Span {
+    pub(super) first: i64,
+    pub(super) last: i64,
+    pub(super) delivery_count: i16,
+}
+
+/// One partition of a fetch response.
+#[derive(Debug, Default)]
+pub(super) struct Acquired {
+    pub(super) spans: Vec<Span>,
+    pub(super) batches: Bytes,
+}
+
+impl Acquired {
+    /// Adds the records to `ready`. Offsets without one, such as markers and compacted records, are
+    /// acknowledged as gaps. Those from a corrupt batch on are released, because another delivery
+    /// may be intact.
+    pub(super) fn unpack(
+        mut self,
+        partition: &Partition,
+        lock: Lock,
+        ready: &mut VecDeque<ShareRecord>,
+        pending: &mut Pending,
+    ) -> Result<(), Error> {
+        self.spans.sort_by_key(|span| span.first);
+        let mut spans = VecDeque::from(self.spans);
+        let mut result = Ok(());
+        while let Some(next) = spans.front().filter(|_| !self.batches.is_empty()) {
+            let records = match take_batch(&mut self.batches, partition, Offset(next.first)) {
+                Ok(records) => records,
+                Err(error) => {
+                    result = Err(error);
+                    break;
+                }
+            };
+            for record in records {
+                let offset = record.offset.0;
+                while let Some(span) = spans.front().filter(|span| span.last < offset) {
+                    pending.add_missing(partition, (span.first, span.last), true);
+                    spans.pop_front();
+                }
+                let Some(span) = spans.front_mut().filter(|span| span.first <= offset) else {
+                    continue;
+                };
+                if span.first < offset {
+                    pending.add_missing(partition, (span.first, offset - 1), true);
+                }
+                ready.push_back(ShareRecord { record, delivery_count: span.delivery_count, lock });
+                if offset < span.last {
+                    span.first = offset + 1;
+                } else {
+                    spans.pop_front();
+                }
+            }
+        }
+        for span in spans {
+            pending.add_missing(partition, (span.first, span.last), result.is_ok());
+        }
+        result
+    }
+}
+
+/// The records of the first batch, from an offset on.
+fn take_batch(
+    batches: &mut Bytes,
+    partition: &Partition,
+    from: Offset,
+) -> Result<Vec<ConsumerRecord>, Error> {
+    let Partition { topic, index, .. } = partition;
+    let corrupt =
+        |cause| Error::Corrupt { topic: topic.to_string(), partition: *index, offset: from, cause };
+    let header = BatchHeader::parse_checked(batches).map_err(corrupt)?;
+    let bytes = batches.split_to(header.total_bytes());
+    if header.is_control() || header.next_offset() <= from {
+        return Ok(Vec::new());
+    }
+    let records = decode_records(&bytes, limits::DECOMPRESSED_BYTES_MAX).map_err(corrupt)?;
+    Batch { topic: topic.clone(), partition: *index, header, from, upto: None, records }.collect()
+}

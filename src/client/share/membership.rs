@@ -1,0 +1,184 @@
+//! Heartbeats to the group's coordinator, which responds with the partitions to fetch from.
+//!
+//! Partitions are shared, so nothing is revoked: an assignment applies as soon as it arrives.
+
+use super::ShareOptions;
+use crate::client::cluster::Backoff;
+use crate::client::group::coordinator::{Coordinator, may_pass};
+use crate::client::{Cluster, Error};
+use crate::env::shutdown::{self, Shutdown, Trigger};
+use crate::env::{rng, spawn};
+use crate::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
+use crate::protocol::{ErrorCode, Str};
+use crate::types::TopicId;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A frozen coordinator has to be left well before the member's session ends.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// The first wait while a member has no partitions. A coordinator often has them a moment later.
+const UNASSIGNED_MS: u64 = 50;
+
+const EPOCH_JOIN: i32 = 0;
+const EPOCH_LEAVE: i32 = -1;
+
+type Assignment = Arc<BTreeSet<(TopicId, i32)>>;
+
+#[derive(Debug, Default)]
+struct Standing {
+    assignment: Assignment,
+    /// For the next poll.
+    error: Option<Error>,
+}
+
+/// What the consumer and its heartbeat task share.
+#[derive(Debug)]
+struct Shared {
+    coordinator: Coordinator,
+    standing: Mutex<Standing>,
+}
+
+impl Shared {
+    fn standing(&self) -> MutexGuard<'_, Standing> {
+        self.standing.lock().expect("invariant: nothing panics under this lock")
+    }
+}
+
+/// The consumer's handle. Dropping it ends the heartbeats.
+#[derive(Debug)]
+pub(super) struct Membership {
+    pub(super) id: Str,
+    shared: Arc<Shared>,
+    stop: Trigger,
+}
+
+impl Membership {
+    /// Returns once the coordinator has accepted the member.
+    pub(super) async fn join(cluster: Arc<Cluster>, options: &ShareOptions) -> Result<Self, Error> {
+        let id = Str::from(TopicId(rng::id_bytes()).to_string().as_str());
+        let coordinator = Coordinator::new(cluster, &options.group);
+        let shared = Arc::new(Shared { coordinator, standing: Mutex::default() });
+        let mut heartbeats = Heartbeats {
+            shared: shared.clone(),
+            id: id.clone(),
+            topics: options.topics.iter().map(Str::from).collect(),
+            patience: Duration::from_millis(options.patience_ms),
+            epoch: EPOCH_JOIN,
+            is_in_sync: false,
+            interval: Duration::from_secs(5),
+        };
+        heartbeats.beat().await?;
+        let (stop, stopped) = shutdown::channel();
+        drop(spawn::spawn("client-share-heartbeats", heartbeats.run(stopped)));
+        Ok(Self { id, shared, stop })
+    }
+
+    pub(super) fn assignment(&self) -> Assignment {
+        self.shared.standing().assignment.clone()
+    }
+
+    pub(super) fn take_error(&self) -> Option<Error> {
+        self.shared.standing().error.take()
+    }
+
+    pub(super) async fn leave(&self) -> Result<(), Error> {
+        self.stop.begin();
+        let coordinator = &self.shared.coordinator;
+        let request = ShareGroupHeartbeatRequest {
+            group_id: coordinator.group.clone(),
+            member_id: self.id.clone(),
+            member_epoch: EPOCH_LEAVE,
+            ..ShareGroupHeartbeatRequest::default()
+        };
+        let left = coordinator.call("leaving", &request, 1..=i16::MAX, |it| it.error_code);
+        left.await.map(drop)
+    }
+}
+
+struct Heartbeats {
+    shared: Arc<Shared>,
+    id: Str,
+    topics: Vec<Str>,
+    patience: Duration,
+    epoch: i32,
+    /// False after a lost response. Naming the topics then makes the coordinator repeat the assignment.
+    is_in_sync: bool,
+    interval: Duration,
+}
+
+impl Heartbeats {
+    async fn run(mut self, mut stopped: Shutdown) {
+        let beating = async {
+            let mut early = Duration::from_millis(UNASSIGNED_MS);
+            loop {
+                let is_assigned = !self.shared.standing().assignment.is_empty();
+                tokio::time::sleep(if is_assigned { self.interval } else { early }).await;
+                early = (early * 2).min(self.interval);
+                // A refusal may end too, as when an ACL is added.
+                let error = self.beat().await.err();
+                self.shared.standing().error = error;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stopped.wait() => {}
+            () = beating => {}
+        }
+    }
+
+    /// One heartbeat, retried through failovers and fencing.
+    async fn beat(&mut self) -> Result<(), Error> {
+        use ErrorCode::{FencedMemberEpoch, GroupIdNotFound, UnknownMemberId};
+        let begun = Instant::now();
+        let mut backoff: Backoff = self.shared.coordinator.cluster.backoff();
+        loop {
+            let Err(error) = self.send().await else { return Ok(()) };
+            self.is_in_sync = false;
+            let is_removed =
+                matches!(error.code(), Some(FencedMemberEpoch | UnknownMemberId | GroupIdNotFound));
+            if is_removed && self.epoch != EPOCH_JOIN {
+                self.epoch = EPOCH_JOIN;
+                self.shared.standing().assignment = Assignment::default();
+            } else if !may_pass(&error) {
+                return Err(error);
+            } else if begun.elapsed() >= self.patience {
+                let waited_ms = begun.elapsed().as_millis() as u64;
+                return Err(Error::Stalled { waited_ms, last: error.to_string() });
+            }
+            backoff.wait().await;
+        }
+    }
+
+    async fn send(&mut self) -> Result<(), Error> {
+        let coordinator = &self.shared.coordinator;
+        let request = ShareGroupHeartbeatRequest {
+            group_id: coordinator.group.clone(),
+            member_id: self.id.clone(),
+            member_epoch: self.epoch,
+            subscribed_topic_names: (!self.is_in_sync).then(|| self.topics.clone()),
+            ..ShareGroupHeartbeatRequest::default()
+        };
+        let response =
+            coordinator.ask(&request, 1..=i16::MAX, HEARTBEAT_TIMEOUT, |it| it.error_code).await?;
+        if response.error_code.is_err() {
+            let what = format!("joining share {}", coordinator.subject());
+            let message = response.error_message.as_deref();
+            return Err(Error::refused(what, response.error_code, message));
+        }
+        (self.epoch, self.is_in_sync) = (response.member_epoch, true);
+        let interval_ms = response.heartbeat_interval_ms.max(response.throttle_time_ms);
+        if let Ok(interval_ms @ 1..) = u64::try_from(interval_ms) {
+            self.interval = Duration::from_millis(interval_ms);
+        }
+        if let Some(assignment) = &response.assignment {
+            let all = assignment.topic_partitions.iter().flat_map(|topic| {
+                topic.partitions.iter().map(|partition| (topic.topic_id, partition.0))
+            });
+            self.shared.standing().assignment = Arc::new(all.collect());
+        }
+        Ok(())
+    }
+}

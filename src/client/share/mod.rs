@@ -1,0 +1,539 @@
+//! Works off a queue as a member of a share group (KIP-932).
+//!
+//! Members share partitions, and the leader locks each record to one of them. The member then
+//! accepts, releases or rejects it. A record that gets no acknowledgement is delivered again when
+//! its lock expires, or when the member's connection ends.
+//!
+//! Invariants:
+//! - Nothing is accepted implicitly, and an acknowledgement is confirmed only by its broker.
+//! - An acknowledgement is sent once, in the session that acquired the record.
+//! - A record whose lock is known to be lost is not handed out.
+//! - One request is in flight per broker, and no fetch starts while records wait to be polled.
+
+mod acks;
+mod acquired;
+mod membership;
+mod requests;
+mod session;
+
+pub use acks::{AckKind, Acknowledgement, Commit};
+
+use super::admin::TopicPartition;
+use super::consumer::{ConsumerRecord, fetch};
+use super::group::coordinator;
+use super::{Cluster, Error};
+use crate::env::spawn;
+use crate::limits;
+use crate::protocol::ErrorCode;
+use crate::types::{NodeId, TopicId};
+use acks::{Outcomes, Pending};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use membership::Membership;
+use requests::{Caller, Purpose, Request, Response};
+use session::Session;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often a waiting poll looks for back-offs that have ended.
+const TICK: Duration = Duration::from_millis(50);
+
+/// Settings of a share consumer. Where the group starts, its isolation level and its locks are
+/// configs of the group: see [`Admin::alter_group_configs`](super::Admin::alter_group_configs).
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ShareOptions {
+    /// The share group.
+    pub group: String,
+    /// The topics to consume.
+    pub topics: Vec<String>,
+    /// Records of one poll, and of one fetch from each broker. Their locks run from the fetch, so
+    /// slow jobs need a small number.
+    pub records_max: usize,
+    /// Lets brokers round `records_max` up to the end of a batch, which saves sending a batch twice.
+    pub whole_batches: bool,
+    /// Bytes of one fetch.
+    pub fetch_bytes_max: usize,
+    /// How long a broker waits for records.
+    pub fetch_wait_ms_max: u64,
+    /// How long retriable errors of a partition or of the coordinator last before a poll reports them.
+    pub patience_ms: u64,
+}
+
+impl ShareOptions {
+    /// The defaults: 500 records and 8 MiB per fetch, a wait of 500 ms, and errors after 60 s.
+    #[must_use]
+    pub fn new(group: impl Into<String>, topics: Vec<String>) -> Self {
+        Self {
+            group: group.into(),
+            topics,
+            records_max: 500,
+            whole_batches: false,
+            fetch_bytes_max: 8 * 1024 * 1024,
+            fetch_wait_ms_max: 500,
+            patience_ms: 60_000,
+        }
+    }
+}
+
+/// A record that is locked to this member.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ShareRecord {
+    /// The record.
+    pub record: ConsumerRecord,
+    /// How often it has been delivered, from 1. A failover can repeat a count.
+    pub delivery_count: i16,
+    pub(crate) lock: Lock,
+}
+
+impl std::ops::Deref for ShareRecord {
+    type Target = ConsumerRecord;
+
+    fn deref(&self) -> &ConsumerRecord {
+        &self.record
+    }
+}
+
+/// Where and when a record was acquired.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Lock {
+    topic_id: TopicId,
+    pub(crate) node: NodeId,
+    /// Distinct for each session of one consumer.
+    pub(crate) session: u64,
+    /// The lock began between these two.
+    pub(crate) requested: Instant,
+    pub(crate) received: Instant,
+    /// By then it has certainly ended.
+    expires: Instant,
+}
+
+/// A partition of one incarnation of a topic.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Partition {
+    topic_id: TopicId,
+    index: i32,
+    topic: Arc<str>,
+}
+
+impl ShareRecord {
+    fn place(&self) -> Partition {
+        Partition { topic_id: self.lock.topic_id, index: self.partition, topic: self.topic.clone() }
+    }
+}
+
+enum Event {
+    Responded(NodeId, Result<Response, Error>),
+    Refreshed(Result<(), Error>),
+}
+
+/// A member of a share group. Dropping it releases its records, but only [`Self::close`] sends
+/// pending acknowledgements and leaves the group at once.
+pub struct ShareConsumer {
+    caller: Arc<Caller>,
+    options: ShareOptions,
+    membership: Membership,
+    sessions: BTreeMap<NodeId, Session>,
+    sessions_opened: u64,
+    events: FuturesUnordered<BoxFuture<'static, Event>>,
+    /// Acquired, and not polled yet.
+    ready: VecDeque<ShareRecord>,
+    /// Whether the next requests renew those too.
+    renews_ready: bool,
+    outcomes: Outcomes,
+    /// Since when each partition has had retriable errors.
+    failing: BTreeMap<(TopicId, i32), Instant>,
+    /// For the next poll.
+    error: Option<Error>,
+    wants_metadata: bool,
+    is_refreshing: bool,
+    lock_duration: Option<Duration>,
+}
+
+impl std::fmt::Debug for ShareConsumer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ShareConsumer").field("options", &self.options).finish_non_exhaustive()
+    }
+}
+
+impl ShareConsumer {
+    /// Joins the group. A task sends heartbeats from then on, whatever the application does.
+    ///
+    /// # Errors
+    /// [`Error::Settings`], [`Error::UnknownTopic`]; [`Error::Unsupported`] if the brokers have no
+    /// share groups; [`Error::Refused`], with `GROUP_ID_NOT_FOUND` if the group is of another type.
+    pub async fn join(cluster: Arc<Cluster>, options: ShareOptions) -> Result<Self, Error> {
+        if options.group.is_empty() || options.topics.is_empty() || options.records_max == 0 {
+            let text = "a share consumer needs a group, a topic and a records_max above 0";
+            return Err(Error::Settings(text.to_owned()));
+        }
+        for topic in &options.topics {
+            cluster.require_topic(topic).await?;
+        }
+        let membership = Membership::join(cluster.clone(), &options).await?;
+        let (group, member) = (options.group.as_str().into(), membership.id.clone());
+        Ok(Self {
+            caller: Arc::new(Caller { cluster, group, member }),
+            options,
+            membership,
+            sessions: BTreeMap::new(),
+            sessions_opened: 0,
+            events: FuturesUnordered::new(),
+            ready: VecDeque::new(),
+            renews_ready: false,
+            outcomes: Outcomes::default(),
+            failing: BTreeMap::new(),
+            error: None,
+            wants_metadata: false,
+            is_refreshing: false,
+            lock_duration: None,
+        })
+    }
+
+    /// The member's id.
+    #[must_use]
+    pub fn member_id(&self) -> &str {
+        &self.membership.id
+    }
+
+    /// The partitions that the member fetches from. Other members may have them too.
+    #[must_use]
+    pub fn assignment(&self) -> Vec<TopicPartition> {
+        let known = self.assigned().into_iter().filter_map(Result::ok);
+        let mut all: Vec<_> = known.map(|(one, _)| (one.topic.to_string(), one.index)).collect();
+        all.sort();
+        all
+    }
+
+    /// How long a record stays locked without a renewal, once a broker has reported that.
+    #[must_use]
+    pub fn lock_duration(&self) -> Option<Duration> {
+        self.lock_duration
+    }
+
+    /// Changes [`ShareOptions::records_max`] for later polls.
+    pub fn set_records_max(&mut self, records_max: usize) {
+        self.options.records_max = records_max.max(1);
+    }
+
+    /// Waits for records, and returns none after `timeout`. Also sends pending acknowledgements,
+    /// whose outcomes the next [`Self::commit`] reports. Cancelling it loses nothing.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] for a missing permission, [`Error::Corrupt`], and [`Error::Stalled`] after
+    /// `patience_ms` of retriable errors. The consumer can go on after each.
+    pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ShareRecord>, Error> {
+        let begun = Instant::now();
+        loop {
+            self.take_events();
+            if let Some(error) = self.error.take().or_else(|| self.membership.take_error()) {
+                return Err(error);
+            }
+            let now = Instant::now();
+            self.ready.retain(|record| record.lock.expires > now);
+            if !self.ready.is_empty() {
+                self.send_acks();
+                let limit =
+                    if self.options.whole_batches { usize::MAX } else { self.options.records_max };
+                return Ok(self.ready.drain(..limit.min(self.ready.len())).collect());
+            }
+            self.send_fetches();
+            self.send_acks();
+            let rest = timeout.saturating_sub(begun.elapsed());
+            if rest.is_zero() {
+                return Ok(Vec::new());
+            }
+            let event = tokio::select! {
+                Some(event) = self.events.next() => event,
+                () = tokio::time::sleep(rest.min(TICK)) => continue,
+            };
+            self.handle(event);
+        }
+    }
+
+    /// Marks a record as processed. Once that is confirmed, it is never delivered again.
+    pub fn accept(&mut self, record: &ShareRecord) {
+        self.acknowledge(record, AckKind::Accept);
+    }
+
+    /// Gives a record back for another attempt, unless it has reached the group's delivery limit.
+    pub fn release(&mut self, record: &ShareRecord) {
+        self.acknowledge(record, AckKind::Release);
+    }
+
+    /// Gives up on a record. It goes to the group's dead-letter topic, if there is one.
+    pub fn reject(&mut self, record: &ShareRecord) {
+        self.acknowledge(record, AckKind::Reject);
+    }
+
+    /// Restarts the lock of a record that needs more time, with the next commit or poll. Records
+    /// that were fetched and wait to be polled are renewed with it.
+    pub fn renew(&mut self, record: &ShareRecord) {
+        self.acknowledge(record, AckKind::Renew);
+        self.renews_ready = true;
+    }
+
+    /// A later acknowledgement of a record replaces one that is still pending.
+    pub(crate) fn acknowledge(&mut self, record: &ShareRecord, kind: AckKind) {
+        let session = self.sessions.get_mut(&record.lock.node);
+        match session.filter(|session| session.id == record.lock.session) {
+            Some(session) => session.pending.add(record.place(), record.offset, kind),
+            None => {
+                let mut lost = Pending::default();
+                lost.add(record.place(), record.offset, kind);
+                self.outcomes.settle(lost, |_| Err(session_lost(record.lock.node)));
+            }
+        }
+    }
+
+    /// Sends pending acknowledgements, and reports the outcome of all since the last commit. Those
+    /// of one partition in one request succeed or fail together. A failed one is not retried: its
+    /// record is delivered again, unless only the response was lost.
+    pub async fn commit(&mut self) -> Commit {
+        self.outcomes.is_committing = true;
+        self.take_events();
+        loop {
+            self.send_acks();
+            if !self.sessions.values().any(Session::has_acks) {
+                break;
+            }
+            let Some(event) = self.events.next().await else { break };
+            self.handle(event);
+        }
+        self.outcomes.take()
+    }
+
+    /// Commits, releases the records that have no acknowledgement, and leaves the group.
+    pub async fn close(mut self) -> Commit {
+        let commit = self.commit().await;
+        let limit = Duration::from_millis(limits::CLIENT_LEAVE_MS_MAX);
+        // If these fail, the connections' end releases the records, and the session timeout removes the member.
+        let _ = tokio::time::timeout(limit, self.close_sessions()).await;
+        let _ = tokio::time::timeout(limit, self.membership.leave()).await;
+        commit
+    }
+
+    async fn close_sessions(&mut self) {
+        loop {
+            // A fetch in flight may still acquire records, so its session is closed after it.
+            let idle = self.sessions.iter().filter(|(_, session)| session.is_open_and_idle());
+            for node in idle.map(|(node, _)| *node).collect::<Vec<_>>() {
+                self.send(node, Purpose::Close);
+            }
+            if self.sessions.values().all(Session::is_idle) {
+                return;
+            }
+            let Some(event) = self.events.next().await else { return };
+            self.handle(event);
+        }
+    }
+
+    /// Each assigned partition with its leader; or its id, if the metadata lacks it.
+    fn assigned(&self) -> Vec<Result<(Partition, Option<NodeId>), (TopicId, i32)>> {
+        let infos = self.options.topics.iter().filter_map(|name| self.caller.cluster.topic(name));
+        let topics: BTreeMap<_, _> =
+            infos.map(|info| (info.id, (Arc::<str>::from(info.name.as_str()), info))).collect();
+        let find = |&(topic_id, index): &(TopicId, i32)| {
+            let (topic, info) = topics.get(&topic_id).ok_or((topic_id, index))?;
+            let leader = info.partition(index).ok_or((topic_id, index))?.leader;
+            Ok((Partition { topic_id, index, topic: topic.clone() }, leader))
+        };
+        self.membership.assignment().iter().map(find).collect()
+    }
+
+    fn send_fetches(&mut self) {
+        let assignment = self.membership.assignment();
+        self.failing.retain(|partition, _| assignment.contains(partition));
+        let mut by_leader: BTreeMap<NodeId, BTreeSet<Partition>> = BTreeMap::new();
+        for assigned in self.assigned() {
+            match assigned {
+                Ok((partition, Some(leader))) => {
+                    by_leader.entry(leader).or_default().insert(partition);
+                }
+                Ok((Partition { topic_id, index, topic }, None)) => {
+                    self.note_failure((topic_id, index), &format!("{topic}-{index} has no leader"));
+                }
+                Err(id) => self.note_failure(id, &"an assigned partition is not in the metadata"),
+            }
+        }
+        for (node, wanted) in by_leader {
+            let opened = &mut self.sessions_opened;
+            let session = self.sessions.entry(node).or_insert_with(|| {
+                *opened += 1;
+                Session::new(*opened)
+            });
+            if session.can_fetch(&wanted, Instant::now()) {
+                self.send(node, Purpose::Fetch { wanted, limits: (&self.options).into() });
+            }
+        }
+        if (self.wants_metadata || self.caller.cluster.is_stale()) && !self.is_refreshing {
+            self.refresh();
+        }
+    }
+
+    fn send_acks(&mut self) {
+        if std::mem::take(&mut self.renews_ready) {
+            let now = Instant::now();
+            self.ready.retain(|record| record.lock.expires > now);
+            for record in &self.ready {
+                if let Some(session) = self.sessions.get_mut(&record.lock.node) {
+                    session.pending.add_prefetched(record.place(), record.offset);
+                }
+            }
+        }
+        let due = self.sessions.iter().filter(|(_, it)| it.is_open_and_idle() && it.has_acks());
+        for node in due.map(|(node, _)| *node).collect::<Vec<_>>() {
+            self.send(node, Purpose::Acknowledge);
+        }
+    }
+
+    /// The request runs as a task, so that its times are true also while the application is busy.
+    fn send(&mut self, node: NodeId, purpose: Purpose) {
+        let Some(session) = self.sessions.get_mut(&node) else { return };
+        let request: Request = session.begin(node, purpose);
+        let task = spawn::spawn("client-share", request.send(self.caller.clone()));
+        let event = move |done: Result<_, _>| {
+            Event::Responded(node, done.ok().flatten().unwrap_or(Err(Error::Closed)))
+        };
+        self.events.push(task.map(event).boxed());
+    }
+
+    fn refresh(&mut self) {
+        (self.wants_metadata, self.is_refreshing) = (false, true);
+        let (cluster, topics) = (self.caller.cluster.clone(), self.options.topics.clone());
+        let refresh = async move {
+            // Bounds the rate while a partition has no leader.
+            cluster.backoff().wait().await;
+            cluster.refresh(Some(&topics.iter().map(String::as_str).collect::<Vec<_>>())).await
+        };
+        let task = spawn::spawn("client-share-metadata", refresh);
+        let event = |done: Result<_, _>| Event::Refreshed(done.ok().flatten().unwrap_or(Ok(())));
+        self.events.push(task.map(event).boxed());
+    }
+
+    /// Handles what happened while the application was busy.
+    fn take_events(&mut self) {
+        while let Some(Some(event)) = self.events.next().now_or_never() {
+            self.handle(event);
+        }
+        let broken = self.sessions.iter().filter(|(_, session)| session.is_disconnected());
+        for node in broken.map(|(node, _)| *node).collect::<Vec<_>>() {
+            self.end_session(node, &session_lost(node));
+        }
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Refreshed(result) => {
+                self.is_refreshing = false;
+                // Whatever needed the metadata keeps failing, and is reported in time.
+                self.error = self.error.take().or(result.err().filter(|error| !may_pass(error)));
+            }
+            Event::Responded(node, Ok(response)) => self.take_response(node, response),
+            Event::Responded(node, Err(error)) => {
+                for partition in self.end_session(node, &error) {
+                    self.fail(&partition, error.clone());
+                }
+            }
+        }
+    }
+
+    fn take_response(&mut self, node: NodeId, response: Response) {
+        let Some(session) = self.sessions.get_mut(&node) else { return };
+        let Response { connection, received, lock_duration, throttle, mut partitions } = response;
+        self.lock_duration = lock_duration.or(self.lock_duration);
+        let expires = received + self.lock_duration.unwrap_or(LOCK_DURATION_MAX);
+        let sent = session.finish(connection, received + throttle);
+        let outcome = |partition: &Partition| match partitions.get(partition) {
+            Some(response) => response.acknowledged.clone(),
+            None => Err(Error::refused("acknowledging", ErrorCode::UnknownServerError, None)),
+        };
+        for record in self.ready.iter_mut().filter(|record| record.lock.node == node) {
+            let place = record.place();
+            if sent.acks.renews(&place, record.offset) && outcome(&place).is_ok() {
+                record.lock.expires = expires;
+            }
+        }
+        self.outcomes.settle(sent.acks, outcome);
+        let mut errors = Vec::new();
+        for partition in sent.fetched {
+            let (topic_id, id) = (partition.topic_id, (partition.topic_id, partition.index));
+            match partitions.remove(&partition).map(|response| response.fetched) {
+                Some(Ok(acquired)) => {
+                    let (session_id, requested) = (session.id, sent.at);
+                    let lock =
+                        Lock { topic_id, node, session: session_id, requested, received, expires };
+                    let (ready, pending) = (&mut self.ready, &mut session.pending);
+                    errors.extend(
+                        acquired
+                            .unpack(&partition, lock, ready, pending)
+                            .err()
+                            .map(|error| (partition, error)),
+                    );
+                    self.failing.remove(&id);
+                }
+                Some(Err(error)) => errors.push((partition, error)),
+                None => drop(self.failing.remove(&id)),
+            }
+        }
+        if !errors.is_empty() {
+            session.back_off(self.caller.cluster.backoff().step());
+        }
+        for (partition, error) in errors {
+            self.fail(&partition, error);
+        }
+    }
+
+    /// Its locks end with it. Returns the partitions that it was fetching.
+    fn end_session(&mut self, node: NodeId, error: &Error) -> BTreeSet<Partition> {
+        self.sessions_opened += 1;
+        let mut next = Session::new(self.sessions_opened);
+        next.back_off(self.caller.cluster.backoff().step());
+        let Some(ended) = self.sessions.insert(node, next) else { return BTreeSet::new() };
+        self.ready.retain(|record| record.lock.node != node);
+        let (pending, sent) = ended.end();
+        self.outcomes.settle(pending, |_| Err(session_lost(node)));
+        let Some(sent) = sent else { return BTreeSet::new() };
+        self.outcomes.settle(sent.acks, |_| Err(error.clone()));
+        sent.fetched
+    }
+
+    fn fail(&mut self, partition: &Partition, error: Error) {
+        if may_pass(&error) {
+            self.note_failure((partition.topic_id, partition.index), &error);
+        } else {
+            self.error.get_or_insert(error);
+        }
+    }
+
+    fn note_failure(&mut self, partition: (TopicId, i32), cause: &dyn std::fmt::Display) {
+        self.wants_metadata = true;
+        let waited = self.failing.entry(partition).or_insert_with(Instant::now).elapsed();
+        if waited >= Duration::from_millis(self.options.patience_ms) {
+            self.failing.remove(&partition);
+            let (waited_ms, last) = (waited.as_millis() as u64, cause.to_string());
+            self.error.get_or_insert(Error::Stalled { waited_ms, last });
+        }
+    }
+}
+
+/// The longest lock that a broker can be configured for.
+const LOCK_DURATION_MAX: Duration = Duration::from_secs(3_600);
+
+fn may_pass(error: &Error) -> bool {
+    let is_stale = |code| fetch::may_pass(code) || code == ErrorCode::FencedStateEpoch;
+    coordinator::may_pass(error) || error.code().is_some_and(is_stale)
+}
+
+fn session_lost(node: NodeId) -> Error {
+    let message = Some("the session that acquired the record has ended");
+    Error::refused(
+        format!("acknowledging to broker {node}"),
+        ErrorCode::ShareSessionNotFound,
+        message,
+    )
+}

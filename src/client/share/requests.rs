@@ -1,0 +1,301 @@
+//! ShareFetch and ShareAcknowledge on the wire, behind one request and one response.
+
+use super::acquired::{Acquired, Span};
+use super::{Partition, ShareOptions};
+use crate::client::connection::Connection;
+use crate::client::{Cluster, Error};
+use crate::protocol::messages::share_acknowledge::{
+    ShareAcknowledgePartition, ShareAcknowledgeRequest, ShareAcknowledgeTopic,
+};
+use crate::protocol::messages::share_fetch::{
+    AcknowledgementBatch, AcquiredRecords, ShareFetchPartition, ShareFetchRequest, ShareFetchTopic,
+    ShareForgottenTopic, ShareLeader,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The first version with renewals (KIP-1222).
+const RENEW_VERSION: i16 = 2;
+
+/// Who sends the requests.
+#[derive(Debug)]
+pub(super) struct Caller {
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) group: Str,
+    pub(super) member: Str,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FetchLimits {
+    records: i32,
+    is_exact: bool,
+    bytes: i32,
+    wait_ms: i32,
+}
+
+impl From<&ShareOptions> for FetchLimits {
+    fn from(options: &ShareOptions) -> Self {
+        Self {
+            records: options.records_max.try_into().unwrap_or(i32::MAX),
+            is_exact: !options.whole_batches,
+            bytes: options.fetch_bytes_max.try_into().unwrap_or(i32::MAX),
+            wait_ms: options.fetch_wait_ms_max.try_into().unwrap_or(i32::MAX),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) enum Purpose {
+    Fetch { wanted: BTreeSet<Partition>, limits: FetchLimits },
+    Acknowledge,
+    Close,
+}
+
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) node: NodeId,
+    /// None for the first request of a session.
+    pub(super) connection: Option<Connection>,
+    pub(super) epoch: i32,
+    pub(super) purpose: Purpose,
+    /// Partitions that join the session or have acknowledgements: first offset, last offset, type.
+    pub(super) named: BTreeMap<Partition, Vec<(i64, i64, i8)>>,
+    pub(super) forgotten: Vec<Partition>,
+    pub(super) renews: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Response {
+    pub(super) connection: Connection,
+    pub(super) received: Instant,
+    pub(super) lock_duration: Option<Duration>,
+    pub(super) throttle: Duration,
+    /// A fetch may omit those without news.
+    pub(super) partitions: BTreeMap<Partition, PartitionResponse>,
+}
+
+#[derive(Debug)]
+pub(super) struct PartitionResponse {
+    pub(super) acknowledged: Result<(), Error>,
+    pub(super) fetched: Result<Acquired, Error>,
+}
+
+impl Request {
+    /// An error ends the session.
+    pub(super) async fn send(self, caller: Arc<Caller>) -> Result<Response, Error> {
+        let cluster = &caller.cluster;
+        let connection = match &self.connection {
+            Some(open) => open.clone(),
+            None => {
+                let address = cluster.snapshot().brokers.remove(&self.node).map(|it| it.address);
+                let what = format!("broker {}", self.node);
+                let unknown = Error::refused(what, ErrorCode::BrokerNotAvailable, None);
+                cluster.open(&address.ok_or(unknown)?).await?
+            }
+        };
+        let response = async {
+            match &self.purpose {
+                Purpose::Fetch { limits, .. } => self.fetch(&caller, &connection, *limits).await,
+                _ => self.acknowledge(&caller, &connection).await,
+            }
+        };
+        let topics = || self.partitions().map(|partition| &*partition.topic).collect();
+        cluster.unless_gone(&connection, topics, response).await
+    }
+
+    /// Those that the response may have.
+    fn partitions(&self) -> impl Iterator<Item = &Partition> {
+        let wanted = match &self.purpose {
+            Purpose::Fetch { wanted, .. } => Some(wanted),
+            _ => None,
+        };
+        wanted.into_iter().flatten().chain(self.named.keys())
+    }
+
+    fn by_id(&self) -> BTreeMap<(TopicId, i32), &Partition> {
+        self.partitions().map(|it| ((it.topic_id, it.index), it)).collect()
+    }
+
+    /// The named partitions by topic, each as `entry` makes it.
+    fn topics<T>(
+        &self,
+        entry: impl Fn(PartitionIndex, Vec<AcknowledgementBatch>) -> T,
+    ) -> BTreeMap<TopicId, Vec<T>> {
+        let batch = |&(first, last, kind): &(i64, i64, i8)| AcknowledgementBatch {
+            first_offset: Offset(first),
+            last_offset: Offset(last),
+            acknowledge_types: vec![kind],
+            ..Default::default()
+        };
+        let mut topics: BTreeMap<TopicId, Vec<T>> = BTreeMap::new();
+        for (partition, batches) in &self.named {
+            let entry = entry(PartitionIndex(partition.index), batches.iter().map(batch).collect());
+            topics.entry(partition.topic_id).or_default().push(entry);
+        }
+        topics
+    }
+
+    async fn fetch(
+        &self,
+        caller: &Caller,
+        connection: &Connection,
+        limits: FetchLimits,
+    ) -> Result<Response, Error> {
+        let topics = self.topics(|partition_index, acknowledgement_batches| ShareFetchPartition {
+            partition_index,
+            acknowledgement_batches,
+            ..Default::default()
+        });
+        let topic =
+            |(topic_id, partitions)| ShareFetchTopic { topic_id, partitions, ..Default::default() };
+        let forget = |partitions: &[Partition]| ShareForgottenTopic {
+            topic_id: partitions.first().map_or(TopicId::ZERO, |first| first.topic_id),
+            partitions: partitions.iter().map(|it| PartitionIndex(it.index)).collect(),
+            ..Default::default()
+        };
+        let forgotten = self.forgotten.chunk_by(|a, b| a.topic_id == b.topic_id);
+        let request = ShareFetchRequest {
+            group_id: Some(caller.group.clone()),
+            member_id: Some(caller.member.clone()),
+            share_session_epoch: self.epoch,
+            max_wait_ms: limits.wait_ms,
+            min_bytes: 1,
+            max_bytes: limits.bytes,
+            max_records: limits.records,
+            batch_size: limits.records,
+            share_acquire_mode: i8::from(limits.is_exact),
+            topics: topics.into_iter().map(topic).collect(),
+            forgotten_topics_data: forgotten.map(forget).collect(),
+            ..Default::default()
+        };
+        let slack_ms = caller.cluster.options().request_timeout_ms;
+        let timeout = duration(limits.wait_ms) + Duration::from_millis(slack_ms);
+        let response = connection.call_within(&request, timeout, i16::MAX).await?;
+        let received = Instant::now();
+        self.check(caller, response.error_code, response.error_message.as_deref())?;
+        let (known, mut partitions) = (self.by_id(), BTreeMap::new());
+        for topic in response.responses {
+            for one in topic.partitions {
+                let Some(&partition) = known.get(&(topic.topic_id, one.partition_index.0)) else {
+                    continue;
+                };
+                caller.follow(partition, &one.current_leader);
+                let (code, message) = (one.acknowledge_error_code, &one.acknowledge_error_message);
+                let acknowledged = check("acknowledging in", partition, code, message.as_deref());
+                let span = |it: &AcquiredRecords| Span {
+                    first: it.first_offset.0,
+                    last: it.last_offset.0,
+                    delivery_count: it.delivery_count,
+                };
+                let spans = one.acquired_records.iter().map(span).collect();
+                let fetched =
+                    check("fetching from", partition, one.error_code, one.error_message.as_deref())
+                        .map(|()| Acquired { spans, batches: one.records });
+                partitions.insert(partition.clone(), PartitionResponse { acknowledged, fetched });
+            }
+        }
+        Ok(Response {
+            connection: connection.clone(),
+            received,
+            lock_duration: lock_duration(response.acquisition_lock_timeout_ms),
+            throttle: duration(response.throttle_time_ms),
+            partitions,
+        })
+    }
+
+    async fn acknowledge(
+        &self,
+        caller: &Caller,
+        connection: &Connection,
+    ) -> Result<Response, Error> {
+        let version = connection.version_of::<ShareAcknowledgeRequest>(i16::MAX);
+        if self.renews && version < Some(RENEW_VERSION) {
+            let address = connection.address().clone();
+            return Err(Error::Unsupported { address, what: "ShareAcknowledge with renewals" });
+        }
+        let topics =
+            self.topics(|partition_index, acknowledgement_batches| ShareAcknowledgePartition {
+                partition_index,
+                acknowledgement_batches,
+                ..Default::default()
+            });
+        let topic = |(topic_id, partitions)| ShareAcknowledgeTopic {
+            topic_id,
+            partitions,
+            ..Default::default()
+        };
+        let request = ShareAcknowledgeRequest {
+            group_id: Some(caller.group.clone()),
+            member_id: Some(caller.member.clone()),
+            share_session_epoch: self.epoch,
+            is_renew_ack: self.renews,
+            topics: topics.into_iter().map(topic).collect(),
+            ..Default::default()
+        };
+        let response = connection.call(&request).await?;
+        let received = Instant::now();
+        self.check(caller, response.error_code, response.error_message.as_deref())?;
+        let (known, mut partitions) = (self.by_id(), BTreeMap::new());
+        for topic in &response.responses {
+            for one in &topic.partitions {
+                let Some(&partition) = known.get(&(topic.topic_id, one.partition_index.0)) else {
+                    continue;
+                };
+                caller.follow(partition, &one.current_leader);
+                let message = one.error_message.as_deref();
+                let acknowledged = check("acknowledging in", partition, one.error_code, message);
+                let fetched = Ok(Acquired::default());
+                partitions.insert(partition.clone(), PartitionResponse { acknowledged, fetched });
+            }
+        }
+        Ok(Response {
+            connection: connection.clone(),
+            received,
+            lock_duration: lock_duration(response.acquisition_lock_timeout_ms),
+            throttle: duration(response.throttle_time_ms),
+            partitions,
+        })
+    }
+
+    fn check(&self, caller: &Caller, code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
+        if code.is_ok() {
+            return Ok(());
+        }
+        let what = format!("the session of share group '{}' on broker {}", caller.group, self.node);
+        Err(Error::refused(what, code, message))
+    }
+}
+
+impl Caller {
+    /// Takes a broker's hint at a new leader (KIP-951). Only a newer epoch counts, so an unset hint does not.
+    fn follow(&self, partition: &Partition, hint: &ShareLeader) {
+        if hint.leader_epoch.0 > 0 {
+            let leader = (hint.leader_id, hint.leader_epoch);
+            self.cluster.learn_leader(&partition.topic, partition.index, leader, None);
+        }
+    }
+}
+
+fn check(
+    doing: &str,
+    partition: &Partition,
+    code: ErrorCode,
+    message: Option<&str>,
+) -> Result<(), Error> {
+    if code.is_ok() {
+        return Ok(());
+    }
+    Err(Error::refused(format!("{doing} {}-{}", partition.topic, partition.index), code, message))
+}
+
+fn duration(ms: i32) -> Duration {
+    Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+}
+
+fn lock_duration(ms: i32) -> Option<Duration> {
+    (ms > 0).then(|| duration(ms))
+}

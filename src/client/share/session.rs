@@ -1,0 +1,126 @@
+//! The share session with one broker. It has a connection of its own, since it ends with that.
+
+use super::Partition;
+use super::acks::Pending;
+use super::requests::{Purpose, Request};
+use crate::client::connection::Connection;
+use crate::types::NodeId;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The epochs that open and close a session.
+const EPOCH_OPEN: i32 = 0;
+const EPOCH_CLOSE: i32 = -1;
+
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) id: u64,
+    /// Set while the session is open.
+    connection: Option<Connection>,
+    /// Of the next request.
+    epoch: i32,
+    /// Those that the broker fetches from.
+    partitions: BTreeSet<Partition>,
+    pub(super) pending: Pending,
+    in_flight: Option<Sent>,
+    /// No fetch starts before this.
+    not_before: Instant,
+}
+
+/// A request that awaits its response.
+#[derive(Debug)]
+pub(super) struct Sent {
+    pub(super) at: Instant,
+    pub(super) acks: Pending,
+    pub(super) fetched: BTreeSet<Partition>,
+}
+
+impl Session {
+    pub(super) fn new(id: u64) -> Self {
+        Self {
+            id,
+            connection: None,
+            epoch: EPOCH_OPEN,
+            partitions: BTreeSet::new(),
+            pending: Pending::default(),
+            in_flight: None,
+            not_before: Instant::now(),
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.in_flight.is_none()
+    }
+
+    pub(super) fn is_open_and_idle(&self) -> bool {
+        self.is_idle() && self.connection.is_some()
+    }
+
+    /// Whether its connection ended with no request to report that.
+    pub(super) fn is_disconnected(&self) -> bool {
+        self.is_idle() && self.connection.as_ref().is_some_and(Connection::is_closed)
+    }
+
+    /// Whether acknowledgements are pending or in flight.
+    pub(super) fn has_acks(&self) -> bool {
+        !self.pending.is_empty() || self.in_flight.as_ref().is_some_and(|it| !it.acks.is_empty())
+    }
+
+    /// A fetch carries the pending acknowledgements. It cannot carry renewals, and it would fetch
+    /// from every partition that it names.
+    pub(super) fn can_fetch(&self, wanted: &BTreeSet<Partition>, now: Instant) -> bool {
+        self.is_idle()
+            && now >= self.not_before
+            && !self.pending.has_renewals()
+            && self.pending.partitions().all(|partition| wanted.contains(partition))
+    }
+
+    pub(super) fn back_off(&mut self, wait: Duration) {
+        self.not_before = self.not_before.max(Instant::now() + wait);
+    }
+
+    /// The next request. [`Self::finish`] or [`Self::end`] must follow.
+    pub(super) fn begin(&mut self, node: NodeId, purpose: Purpose) -> Request {
+        let acks = std::mem::take(&mut self.pending);
+        let (mut named, mut forgotten) = (acks.batches(), Vec::new());
+        let mut fetched = BTreeSet::new();
+        match &purpose {
+            Purpose::Fetch { wanted, .. } => {
+                for added in wanted.difference(&self.partitions) {
+                    named.entry(added.clone()).or_default();
+                }
+                forgotten.extend(self.partitions.difference(wanted).cloned());
+                self.partitions.clone_from(wanted);
+                fetched.clone_from(wanted);
+            }
+            Purpose::Acknowledge => {}
+            Purpose::Close => self.epoch = EPOCH_CLOSE,
+        }
+        let (connection, epoch, renews) =
+            (self.connection.clone(), self.epoch, acks.has_renewals());
+        self.in_flight = Some(Sent { at: Instant::now(), acks, fetched });
+        Request { node, connection, epoch, purpose, named, forgotten, renews }
+    }
+
+    pub(super) fn finish(&mut self, connection: Connection, not_before: Instant) -> Sent {
+        self.connection = (self.epoch != EPOCH_CLOSE).then_some(connection);
+        self.epoch = self.epoch.checked_add(1).unwrap_or(1);
+        self.not_before = self.not_before.max(not_before);
+        self.in_flight.take().expect("invariant: a response follows a request")
+    }
+
+    /// What was never sent, and what got no response.
+    pub(super) fn end(mut self) -> (Pending, Option<Sent>) {
+        (std::mem::take(&mut self.pending), self.in_flight.take())
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        // A request in flight would keep the connection, and so the locks.
+        if let Some(connection) = &self.connection {
+            connection.give_up("the share session has ended");
+        }
+    }
+}
