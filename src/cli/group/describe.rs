@@ -7,7 +7,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output, printable, table};
 use crate::cli::text::counted;
 use crate::client::Admin;
-use crate::client::admin::{GroupInfo, GroupMember, TopicPartition};
+use crate::client::admin::{GroupInfo, GroupMember, SHARE, TopicPartition};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -39,6 +39,24 @@ struct Description {
     lag: Option<i64>,
     partitions: Vec<PartitionRow>,
     members: Vec<MemberRow>,
+    /// Those that are set; only for a share group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    configs: Option<Vec<ConfigRow>>,
+}
+
+#[derive(Serialize)]
+struct ConfigRow {
+    key: String,
+    value: Option<String>,
+}
+
+/// What only a share group has in a partition.
+#[derive(Serialize)]
+struct Shared {
+    /// Every record before it is finished.
+    start_offset: Option<i64>,
+    /// How many fetch from the partition.
+    members: usize,
 }
 
 #[derive(Serialize)]
@@ -53,6 +71,8 @@ struct PartitionRow {
     client: Option<String>,
     host: Option<String>,
     member: Option<String>,
+    #[serde(flatten)]
+    shared: Option<Shared>,
 }
 
 #[derive(Serialize)]
@@ -89,7 +109,11 @@ pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
     Ok(out.flush()?)
 }
 
-async fn describe(admin: &Admin, lags: &mut Lags, info: GroupInfo) -> Result<Description, Failure> {
+async fn committed_rows(
+    admin: &Admin,
+    lags: &mut Lags,
+    info: &GroupInfo,
+) -> Result<Vec<PartitionRow>, Failure> {
     let committed = admin.committed(&info.group).await?;
     let mut owners: BTreeMap<&TopicPartition, &GroupMember> = BTreeMap::new();
     for member in &info.members {
@@ -112,8 +136,48 @@ async fn describe(admin: &Admin, lags: &mut Lags, info: GroupInfo) -> Result<Des
             client: owner.map(|owner| owner.client_id.clone()),
             host: owner.map(|owner| owner.host.clone()),
             member: owner.map(|owner| owner.id.clone()),
+            shared: None,
         });
     }
+    Ok(partitions)
+}
+
+async fn share_rows(
+    admin: &Admin,
+    lags: &mut Lags,
+    info: &GroupInfo,
+) -> Result<Vec<PartitionRow>, Failure> {
+    let mut partitions = Vec::new();
+    for (place, at) in admin.share_offsets(&info.group).await? {
+        let range = lags.range(admin, &place.0, place.1).await;
+        let members = info.members.iter().filter(|it| it.partitions.contains(&place)).count();
+        partitions.push(PartitionRow {
+            topic: place.0,
+            partition: place.1,
+            committed: None,
+            log_start_offset: range.map(|(start, _)| start.0),
+            log_end_offset: range.map(|(_, end)| end.0),
+            lag: at.lag,
+            client: None,
+            host: None,
+            member: None,
+            shared: Some(Shared { start_offset: at.start.map(|start| start.0), members }),
+        });
+    }
+    Ok(partitions)
+}
+
+async fn describe(admin: &Admin, lags: &mut Lags, info: GroupInfo) -> Result<Description, Failure> {
+    let (partitions, configs) = if info.kind == SHARE {
+        // Reading configs takes a permission of its own.
+        let configs = admin.describe_group_configs(&info.group).await.ok().map(|all| {
+            let set = all.into_iter().filter(|entry| entry.source == "group");
+            set.map(|entry| ConfigRow { key: entry.name, value: entry.value }).collect()
+        });
+        (share_rows(admin, lags, &info).await?, configs)
+    } else {
+        (committed_rows(admin, lags, &info).await?, None)
+    };
     let total = partitions.iter().filter_map(|row| row.lag).reduce(|sum, lag| sum + lag);
     let member = |member: GroupMember| MemberRow {
         member: member.id,
@@ -132,6 +196,7 @@ async fn describe(admin: &Admin, lags: &mut Lags, info: GroupInfo) -> Result<Des
         lag: total,
         partitions,
         members: info.members.into_iter().map(member).collect(),
+        configs,
     })
 }
 
@@ -165,6 +230,15 @@ fn as_text(description: &Description, members: bool) -> Result<String, Failure> 
                 columns.push("instance");
             }
             text.push_str(&format!("\n{}", table(&columns, &description.members)?));
+        }
+    } else if description.kind == SHARE {
+        if !description.partitions.is_empty() {
+            let columns =
+                ["topic", "partition", "start_offset", "log_end_offset", "lag", "members"];
+            text.push_str(&format!("\n{}", table(&columns, &description.partitions)?));
+        }
+        if let Some(configs) = description.configs.as_ref().filter(|all| !all.is_empty()) {
+            text.push_str(&format!("\n{}", table(&["key", "value"], configs)?));
         }
     } else if !description.partitions.is_empty() {
         let mut columns = vec!["topic", "partition", "committed", "log_end_offset", "lag"];

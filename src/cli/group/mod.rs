@@ -1,14 +1,16 @@
 //! `purlin group …`.
 
+mod alter;
 mod describe;
 mod partitions;
+mod redrive;
 mod seek;
 
 use super::connect::{Connect, block_on};
 use super::failure::{Failure, did_you_mean};
 use super::output::{Output, printable};
 use super::selection::Selection;
-use crate::client::admin::TopicPartition;
+use crate::client::admin::{SHARE, TopicPartition};
 use crate::client::{Admin, Error};
 use crate::protocol::ErrorCode;
 use futures::StreamExt as _;
@@ -18,16 +20,20 @@ use serde::Serialize;
 /// Groups whose offsets are asked for at one time.
 const ASKED_AT_ONCE: usize = 16;
 
-/// Commands about consumer groups.
+/// Commands about consumer groups and share groups.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum GroupCommand {
     /// List groups
     List(ListArgs),
-    /// Show the committed offsets, lag and members of groups
+    /// Show the offsets, lag and members of groups
     Describe(describe::DescribeArgs),
-    /// Change the committed offsets of a group that has no members
+    /// Change the configs of a group, also before it exists
+    Alter(alter::AlterArgs),
+    /// Change the offsets of a group that has no members
     Seek(seek::SeekArgs),
-    /// Delete groups, or only their committed offsets in some topics
+    /// Send a share group's dead letters back to their source topics, each once
+    Redrive(redrive::RedriveArgs),
+    /// Delete groups, or only their offsets in some topics
     Delete(DeleteArgs),
 }
 
@@ -63,6 +69,8 @@ pub(super) fn run(command: GroupCommand) -> Result<(), Failure> {
     match command {
         GroupCommand::List(args) => block_on(list(args)),
         GroupCommand::Describe(args) => block_on(describe::run(args)),
+        GroupCommand::Alter(args) => block_on(alter::run(args)),
+        GroupCommand::Redrive(args) => block_on(redrive::run(args)),
         GroupCommand::Seek(args) => block_on(seek::run(args)),
         GroupCommand::Delete(args) => block_on(delete(args)),
     }
@@ -71,7 +79,7 @@ pub(super) fn run(command: GroupCommand) -> Result<(), Failure> {
 #[derive(Serialize)]
 struct GroupRow {
     group: String,
-    /// `consumer` when the broker shares the partitions out, `classic` when a member does.
+    /// `consumer` when the broker shares the partitions out, `classic` when a member does; or `share`.
     #[serde(rename = "type")]
     kind: Option<String>,
     /// What the members do, such as `consumer` or `connect`; empty for mere offsets.
@@ -89,16 +97,20 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
     let groups = admin.list_groups().await?;
     let all = futures::stream::iter(groups).map(|group| async {
         // A group may vanish between the two questions.
+        if group.kind.as_deref() == Some(SHARE) {
+            let shared = admin.share_offsets(&group.group).await.ok();
+            return (group, None, shared);
+        }
         let committed = admin.committed(&group.group).await.ok();
-        (group, committed)
+        (group, committed, None)
     });
     let mut all = std::pin::pin!(all.buffered(ASKED_AT_ONCE));
     let mut lags = Lags::default();
     let mut rows = Vec::new();
-    while let Some((group, committed)) = all.next().await {
+    while let Some((group, committed, shared)) = all.next().await {
         let lag = match &committed {
             Some(committed) => lags.total(&admin, committed).await,
-            None => None,
+            None => shared.iter().flatten().filter_map(|(_, at)| at.lag).reduce(|a, b| a + b),
         };
         rows.push(GroupRow {
             group: group.group,
@@ -106,7 +118,7 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
             protocol: group.protocol,
             state: group.state,
             coordinator: group.coordinator.0,
-            partitions: committed.map(|committed| committed.len()),
+            partitions: committed.map(|all| all.len()).or(shared.map(|all| all.len())),
             lag,
         });
     }
@@ -148,6 +160,25 @@ async fn delete_one(
     let mut existed = true;
     let deleted = if topics.is_empty() {
         admin.delete_group(group).await
+    } else if admin.describe_share_group(group).await.is_ok() {
+        if topics.iter().any(|wanted| !wanted.partitions.is_empty()) {
+            return Err(Failure::new(
+                format!("'{shown}' is a share group, whose offsets are deleted by whole topics"),
+                format!("--topic TOPIC, or purlin group seek {shown}"),
+            ));
+        }
+        let known = admin.share_offsets(group).await?.into_keys();
+        let is_chosen = |(topic, _): &TopicPartition| topics.iter().any(|it| it.topic == *topic);
+        let mut chosen: Vec<String> = known.filter(is_chosen).map(|(topic, _)| topic).collect();
+        chosen.dedup();
+        existed = !chosen.is_empty();
+        if !existed && !if_exists {
+            return Err(Failure::new(
+                format!("group '{shown}' has no offsets there"),
+                format!("purlin group describe {shown}"),
+            ));
+        }
+        if existed { admin.delete_share_offsets(group, &chosen).await } else { Ok(()) }
     } else {
         let committed = admin.committed(group).await?;
         let is_chosen = |(topic, partition): &TopicPartition| {

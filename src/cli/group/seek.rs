@@ -7,8 +7,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::selection::{self, Selection};
 use crate::cli::text::start_at;
-use crate::client::admin::TopicPartition;
-use crate::client::group::Committed;
+use crate::client::admin::{SHARE, TopicPartition};
 use crate::client::{Admin, StartAt};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
@@ -35,6 +34,9 @@ pub(in crate::cli) struct SeekArgs {
     /// [default: all that the group has committed]
     #[arg(short = 't', long = "topic", value_name = "TOPIC[:N,…]")]
     topics: Vec<String>,
+    /// The group is a share group; needed only if it does not exist yet
+    #[arg(long)]
+    share: bool,
     /// Show what would change, change nothing
     #[arg(long)]
     dry_run: bool,
@@ -63,16 +65,22 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
     if group.is_empty() {
         return Err(Failure::Usage("a group needs a name".to_owned()));
     }
-    match admin.describe_group(group).await {
+    let is_share = match admin.describe_group(group).await {
+        Ok(info) if args.share && info.kind != SHARE => {
+            let cause = format!("'{group}' is a {} group, not a share group", info.kind);
+            return Err(Failure::new(cause, "leave --share out"));
+        }
         Ok(info) if !info.members.is_empty() => {
             return Err(has_members(group, Some(info.members.len())));
         }
-        Ok(_) => {}
+        Ok(info) => info.kind == SHARE,
         // With topics named, a group can be given its place before it first reads.
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) && !topics.is_empty() => {}
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) && !topics.is_empty() => {
+            args.share
+        }
         Err(error) => return Err(explained(&admin, group, error, Failure::from).await),
-    }
-    let committed = admin.committed(group).await?;
+    };
+    let committed = positions(&admin, group, is_share).await?;
     let chosen = chosen(&admin, &topics, committed.keys()).await?;
     if chosen.is_empty() {
         return Err(Failure::new(
@@ -91,16 +99,19 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
         let found = admin.find_offsets(topic, partitions, start).await?;
         offsets.extend(found.into_iter().map(|(number, to)| ((topic.clone(), number), to)));
     }
-    if !args.dry_run
-        && let Err(error) = admin.commit(group, &offsets).await
-    {
+    let moved = match (args.dry_run, is_share) {
+        (true, _) => Ok(()),
+        (false, true) => admin.seek_share_group(group, &offsets).await,
+        (false, false) => admin.commit(group, &offsets).await,
+    };
+    if let Err(error) = moved {
         return Err(explained(&admin, group, error, changed(group)).await);
     }
     let mut lags = Lags::default();
     let mut rows = Vec::new();
     for (place, to) in offsets {
         let range = lags.range(&admin, &place.0, place.1).await;
-        let from = committed.get(&place).map(|before| before.offset);
+        let from = committed.get(&place).copied().flatten();
         rows.push(SeekRow {
             from: from.map(|from| from.0),
             to: to.0,
@@ -113,10 +124,24 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
     args.output.rows(&["topic", "partition", "from", "to", "lag", "moved"], &rows)
 }
 
+/// Committed offsets, or a share group's start offsets, which it lacks before its first fetch.
+type Positions = BTreeMap<TopicPartition, Option<Offset>>;
+
+async fn positions(admin: &Admin, group: &str, is_share: bool) -> Result<Positions, Failure> {
+    if !is_share {
+        let committed = admin.committed(group).await?;
+        return Ok(committed.into_iter().map(|(place, at)| (place, Some(at.offset))).collect());
+    }
+    match admin.share_offsets(group).await {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(Positions::new()),
+        found => Ok(found?.into_iter().map(|(place, at)| (place, at.start)).collect()),
+    }
+}
+
 /// The offsets `count` past the committed ones, but within the log.
 async fn skipped(
     admin: &Admin,
-    committed: &BTreeMap<TopicPartition, Committed>,
+    committed: &Positions,
     topic: &str,
     partitions: &[i32],
     count: i64,
@@ -124,7 +149,7 @@ async fn skipped(
     let ranges = admin.offsets(topic).await?;
     let skip = |partition: &i32| {
         let place = (topic.to_owned(), *partition);
-        let from = committed.get(&place).ok_or_else(|| {
+        let from = committed.get(&place).copied().flatten().ok_or_else(|| {
             Failure::new(
                 format!("+{count} needs a committed offset, and {topic}:{partition} has none"),
                 "an absolute offset, or --topic TOPIC:N for the partitions that have one",
@@ -133,7 +158,7 @@ async fn skipped(
         let (start, end) = ranges.get(partition).ok_or_else(|| {
             Failure::new(format!("{topic}:{partition} has no leader"), "purlin cluster health")
         })?;
-        Ok((place, Offset(from.offset.0.saturating_add(count).max(start.0).min(end.0))))
+        Ok((place, Offset(from.0.saturating_add(count).max(start.0).min(end.0))))
     };
     partitions.iter().map(skip).collect()
 }

@@ -1,0 +1,63 @@
+//! `purlin group alter`.
+
+use super::changed;
+use crate::cli::connect::Connect;
+use crate::cli::failure::{Failure, did_you_mean};
+use crate::cli::output::Output;
+use crate::cli::topic::pair;
+use crate::client::Admin;
+use crate::client::admin::ConfigChange;
+use serde::Serialize;
+
+/// Flags of `group alter`.
+#[derive(Debug, clap::Args)]
+#[command(
+    group = clap::ArgGroup::new("change").required(true).multiple(true)
+        .args(["configs", "delete_configs"]),
+    after_help = "Examples:\n  \
+    purlin group alter workers -c share.auto.offset.reset=earliest\n  \
+    purlin group alter workers -c share.delivery.count.limit=3 -d purlin.share.ordering"
+)]
+pub(in crate::cli) struct AlterArgs {
+    /// The group
+    #[arg(value_name = "GROUP", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    group: String,
+    /// Set a config; may be repeated
+    #[arg(short = 'c', long = "config", value_name = "KEY=VALUE")]
+    configs: Vec<String>,
+    /// Reset a config to its default; may be repeated
+    #[arg(short = 'd', long = "delete-config", value_name = "KEY")]
+    delete_configs: Vec<String>,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Serialize)]
+struct Altered<'a> {
+    group: &'a str,
+    configs: Vec<&'a str>,
+}
+
+pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
+    let mut changes = Vec::new();
+    for text in &args.configs {
+        let (key, value) = pair("config", text)?;
+        changes.push(ConfigChange::Set(key, value));
+    }
+    changes.extend(args.delete_configs.iter().cloned().map(ConfigChange::Delete));
+    let admin = Admin::new(args.connect.cluster_to_change().await?);
+    let group = args.group.as_str();
+    // A broker accepts the deletion of any name, so a typing error would pass unnoticed.
+    let known = admin.describe_group_configs(group).await.unwrap_or_default();
+    let names = || known.iter().map(|entry| entry.name.as_str());
+    let is_unknown = |key: &&String| !known.is_empty() && !names().any(|name| name == *key);
+    if let Some(key) = args.delete_configs.iter().find(is_unknown) {
+        let near = did_you_mean(key, names());
+        return Err(Failure::plain(format!("groups have no config '{key}'{near}")));
+    }
+    admin.alter_group_configs(group, &changes, false).await.map_err(changed(group))?;
+    let altered = Altered { group, configs: changes.iter().map(ConfigChange::name).collect() };
+    args.output.done(&altered, &format!("group '{group}' is altered"))
+}
