@@ -41,6 +41,7 @@ const SWARM_SINGLES: [FaultKind; 5] =
 /// The workloads that [`Workload`] has no variant for.
 const TXN: &str = "txn";
 const STATE: &str = "state";
+const SHARE: &str = "share";
 
 /// Stands for no fault.
 const NONE: &str = "none";
@@ -75,8 +76,10 @@ fn workload_names() -> PossibleValuesParser {
         .help("Transactions send, read and commit offsets; producers abort, crash and are fenced");
     let state = PossibleValue::new(STATE)
         .help("Compaction, transactions, deletion, moves and backups; every replica is checked");
+    let share = PossibleValue::new(SHARE)
+        .help("Share groups work off queues, with retries, key order and dead letters");
     PossibleValuesParser::new(
-        Workload::ALL.iter().filter_map(Workload::to_possible_value).chain([txn, state]),
+        Workload::ALL.iter().filter_map(Workload::to_possible_value).chain([txn, state, share]),
     )
 }
 
@@ -96,6 +99,7 @@ fn is_in_swarm(name: &str, seed: u64) -> bool {
     sudo purlin torture --faults composed --nodes 3 --time 300\n  \
     sudo purlin torture --workload txn --nodes 3 --time 300\n  \
     sudo purlin torture --workload state --faults swarm --nodes 3 --rate 300 --time 300\n  \
+    sudo purlin torture --workload share --nodes 3 --time 300\n  \
     purlin torture --cluster broker1:9092 --time 60\n  \
     purlin torture check torture-7/history.jsonl\n\n\
     Exit codes: 0 nothing wrong was found, 1 something was, 2 misuse, 3 it could not tell."
@@ -117,7 +121,7 @@ pub(super) struct TortureArgs {
     /// Start a secure cluster: TLS on all ports, logins, and the authoriser
     #[arg(long, conflicts_with = "cluster")]
     secure: bool,
-    /// The workloads [default: all but state]
+    /// The workloads [default: all but state and share]
     #[arg(long, value_name = "WORKLOAD,…", value_delimiter = ',', value_parser = workload_names())]
     workload: Vec<String>,
     /// The faults to inject [default: all]
@@ -136,7 +140,7 @@ pub(super) struct TortureArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = super::units::seconds::<u64>(1..=u64::MAX))]
     interval: u64,
     /// Records that `queue` sends each second; `txn` attempts a tenth as many transactions,
-    /// `state` writes about a quarter as many records, and other workloads have their own pace
+    /// `state` and `share` write about a quarter as many records, and other workloads have their own pace
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
     rate: u64,
     /// Processes of `queue`, which send and read
@@ -416,10 +420,12 @@ impl TortureArgs {
     fn extras(&self, target: &Target, seed: u64) -> Result<Extras, Failure> {
         let has_txn = self.workload.is_empty() || self.workload.iter().any(|name| name == TXN);
         let has_state = self.has_state();
+        let has_share = self.workload.iter().any(|name| name == SHARE);
         let Target::Own(own) = target else {
-            if has_state {
-                let text = "the workload state needs its own nodes; leave --cluster out";
-                return Err(Failure::Usage(text.to_owned()));
+            if has_state || has_share {
+                let name = if has_state { STATE } else { SHARE };
+                let text = format!("the workload {name} needs its own nodes; leave --cluster out");
+                return Err(Failure::Usage(text));
             }
             let security = self.client.load()?.security;
             return Ok(Extras { has_txn, security, ..Extras::default() });
@@ -454,6 +460,7 @@ impl TortureArgs {
             scenarios: self.possible(scenarios, Scenario::name, lacks)?,
             has_txn,
             has_state,
+            has_share,
             binary: self.binary.as_ref().map(resolve).transpose()?,
             is_secure: self.secure,
             ..Extras::default()

@@ -49,6 +49,7 @@ use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use workload::share::{self, Share};
 use workload::state::{self, State, Swarm, Tools};
 use workload::{Load, REPLICAS, Recorder, World};
 
@@ -147,6 +148,8 @@ pub(crate) struct Extras {
     pub(crate) has_txn: bool,
     /// Whether the workload `state` runs too. It needs a cluster of the run's own.
     pub(crate) has_state: bool,
+    /// The same for the workload `share`.
+    pub(crate) has_share: bool,
     /// The program that the nodes run, instead of this one.
     pub(crate) binary: Option<PathBuf>,
     /// How clients connect to a standing cluster.
@@ -211,8 +214,11 @@ pub(crate) async fn run_with(
         tell(&swarm.describe());
         State::new(swarm, tools(options, site))
     });
+    let share = extras.has_share.then(|| Share::draw(options.seed));
+    share.iter().flat_map(|share| share.describe()).for_each(|line| tell(&line));
     let load = Load {
         state,
+        share,
         workloads: options.workloads.clone(),
         has_txn: extras.has_txn,
         rate: options.rate,
@@ -343,6 +349,8 @@ fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan
     let clock_library = clock_library().filter(|_| needs_clocks);
     let usual = IMPATIENT.iter().map(|setting| (*setting).to_owned());
     let of_state = extras.has_state.then(|| Swarm::draw(options.seed).node_settings());
+    let of_share = share::NODE_SETTINGS.iter().filter(|_| extras.has_share);
+    let usual = usual.chain(of_share.map(|setting| (*setting).to_owned()));
     let settings = usual.chain(of_state.into_iter().flatten()).chain(own.settings.iter().cloned());
     let mutant = own.mutant.iter().map(|name| ("PURLIN_MUTANT".to_owned(), name.clone()));
     Ok(site::Plan {
@@ -449,6 +457,8 @@ async fn drive(
     if let Some(run) = state::Run::of(world) {
         run.finish(patience).await;
     }
+    let queues = share::Run::all(world).into_iter().map(|queue| queue.finish(patience));
+    futures::future::join_all(queues).await;
     if let Some(nemesis) = nemesis {
         go_on(world, nemesis.look_again().await)?;
     }

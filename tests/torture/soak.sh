@@ -28,6 +28,8 @@ plans=(
     "clocks|--faults clock,kill,partition --nodes 3"
     "damage and moves|--faults corrupt,membership,moves,kill"
     "without root|--unprivileged --faults kill,pause,partition,one-way,clients,slow"
+    "share|--workload share --nodes 3"
+    "share, composed|--workload share --faults swarm --nodes 3"
     "state|--workload state --faults swarm --nodes 3"
     "state, composed|--workload state --faults composed --nodes 4"
     "state, secure|--workload state --faults swarm --nodes 3 --secure"

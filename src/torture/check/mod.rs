@@ -24,6 +24,7 @@ mod registers;
 mod rising;
 mod scope;
 mod service;
+pub(super) mod share;
 mod state;
 
 pub(super) use availability::{HEALTH, HealthSample, SERVING, STALL_MAX};
@@ -222,7 +223,7 @@ pub fn check(ops: &[Op], bounds: Bounds) -> Verdict {
     for fault in ops.iter().filter_map(service::injection) {
         *verdict.injected.entry(fault.name.clone()).or_default() += 1;
     }
-    let covered = state::check(ops, &mut verdict);
+    let covered = [state::check(ops, &mut verdict), share::check(ops, &mut verdict)].concat();
     let was_all_read = service::check_doubts(ops, &mut verdict);
     verdict.unchecked = scope::unchecked(ops, was_all_read);
     log::check(&records, &mut verdict);

@@ -1,7 +1,7 @@
 //! Replays the entries of the workload `state` into the reference model, and counts rare states.
 
 use super::events::{Event, Place, REACHED, Reading, Row, STATE, Source};
-use super::{Anomaly, Verdict};
+use super::{Anomaly, Verdict, share};
 use crate::torture::history::{Action, Op};
 use crate::torture::model::{
     Commit, Kind, Model, OffsetRead, Outcome, Partition, Policy, Reach, Seen, View, Write,
@@ -59,7 +59,7 @@ fn anomaly_of(kind: Kind) -> Anomaly {
     }
 }
 
-fn marks<'a>(ops: &'a [Op], name: &'a str) -> impl Iterator<Item = (&'a Op, &'a str)> {
+pub(super) fn marks<'a>(ops: &'a [Op], name: &'a str) -> impl Iterator<Item = (&'a Op, &'a str)> {
     ops.iter().filter_map(move |op| match &op.action {
         Action::Fault(mark) if mark.name == name => Some((op, mark.what.as_str())),
         _ => None,
@@ -226,12 +226,15 @@ impl Replay {
     }
 }
 
-/// How often the run reached each rare state, for people. Empty without the workload `state`.
+/// How often the run reached each rare state, for people. Empty without `state` and `share`.
 pub(crate) fn rare_states(ops: &[Op]) -> String {
-    if marks(ops, STATE).next().is_none() {
+    let workloads = [(STATE, &EXPECTED[..]), (share::SHARE, &share::EXPECTED[..])];
+    let expected = workloads.into_iter().filter(|(name, _)| marks(ops, name).next().is_some());
+    let mut counts: BTreeMap<&str, usize> =
+        expected.flat_map(|(_, states)| states).map(|name| (*name, 0)).collect();
+    if counts.is_empty() {
         return String::new();
     }
-    let mut counts: BTreeMap<&str, usize> = EXPECTED.iter().map(|name| (*name, 0)).collect();
     marks(ops, REACHED).for_each(|(_, name)| *counts.entry(name).or_default() += 1);
     let lines = counts.iter().map(|(name, count)| format!("{count:>7}  {name}\n"));
     std::iter::once("rare states reached:\n".to_owned()).chain(lines).collect()

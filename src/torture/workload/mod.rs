@@ -11,6 +11,7 @@
 //! | `groups`, `zombie` | members of groups read and commit, crash and come back; some do not know that they crashed |
 //! | `txn` | transactions send, read and commit offsets |
 //! | `state` | compaction, transactions, deletion, moves and backups at once; every replica is read |
+//! | `share` | share groups work off queues, with retries and dead letters |
 //! | `compact` | the last value of each key of a compacted topic |
 //! | `metadata`, `topics` | settings are written, topics made and deleted, and every node is asked |
 //! | `watch` | questions beside: high watermarks, committed offsets |
@@ -32,6 +33,7 @@ pub(super) mod minority;
 mod probe;
 mod queue;
 mod recorder;
+pub(super) mod share;
 pub(super) mod state;
 mod topics;
 mod txn;
@@ -98,6 +100,8 @@ pub(super) struct Load {
     pub(super) has_txn: bool,
     /// Set if the workload `state` runs too.
     pub(super) state: Option<Arc<state::State>>,
+    /// Set if the workload `share` runs too.
+    pub(super) share: Option<Arc<share::Share>>,
     /// Records a second, all senders together.
     pub(super) rate: u64,
     /// Processes that send and read.
@@ -186,6 +190,9 @@ impl World {
         if let Some(run) = state::Run::of(&world) {
             run.create_topics().await?;
         }
+        for queue in share::Run::all(&world) {
+            queue.create().await?;
+        }
         Ok(world)
     }
 
@@ -220,6 +227,7 @@ impl World {
     pub(super) fn workload_names(&self) -> Vec<String> {
         let names = self.load.workloads.iter().map(|one| format!("{one:?}"));
         let names = names.chain(self.load.has_txn.then(|| "Txn".to_owned()));
+        let names = names.chain(self.load.share.is_some().then(|| "Share".to_owned()));
         names.chain(self.load.state.is_some().then(|| "State".to_owned())).collect()
     }
 
@@ -416,6 +424,7 @@ impl World {
             running.push(spawn::spawn("torture txn", txn::live(self.clone(), slot)));
         }
         running.extend(state::Run::of(self).iter().flat_map(state::Run::start));
+        running.extend(share::Run::all(self).iter().flat_map(share::Run::start));
         running
     }
 }
@@ -443,6 +452,8 @@ pub(super) fn idle(world: &Arc<World>) -> Vec<String> {
     let names = idle.map(|one| format!("{one:?}")).chain(is_txn_idle.then(|| "Txn".to_owned()));
     let is_state_idle = state::Run::of(world).is_some_and(|run| !run.has_written());
     let names = names.chain(is_state_idle.then(|| "State".to_owned()));
+    let is_share_idle = world.load.share.as_ref().is_some_and(|share| !share.has_accepted());
+    let names = names.chain(is_share_idle.then(|| "Share".to_owned()));
     names.map(|name| format!("the workload {name} got nothing done")).collect()
 }
 

@@ -1,0 +1,517 @@
+//! What a share group promises, as pure rules over what its clients saw.
+//!
+//! Invariant: a rule fires only on certain knowledge. An acknowledgement without a definite outcome
+//! may have applied. A lock is known to be held only while its time has not run out, its session is
+//! known to live, and one leader epoch is known to last.
+
+use super::events::{Ack, At, Event, Job, Queue, Session};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Allows for timers that round, in microseconds.
+const TIMER_SLACK: u64 = 50_000;
+
+/// A leader's delivery state may follow its epoch by this much.
+const EPOCH_SLACK: u64 = 500_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    /// The group passed a record that was neither accepted nor dead-lettered.
+    Unfinished,
+    TwoOwners,
+    /// Delivered after a confirmed accept or reject.
+    Returned,
+    KeyOrder,
+    /// Delivered within its back-off, or beyond the limit.
+    BadRetry,
+    DeadLetterTwice,
+    /// Without a reason, or with another record's copy.
+    WrongDeadLetter,
+    AbortedDelivered,
+    /// Not the committed record at its offset.
+    WrongRecord,
+}
+
+#[derive(Debug)]
+pub(crate) struct Violation {
+    pub(crate) kind: Kind,
+    /// The entries of the history that show it.
+    pub(crate) entries: Vec<u64>,
+    pub(crate) what: String,
+}
+
+struct Delivery {
+    entry: u64,
+    job: Job,
+    count: i16,
+    session: Session,
+    node: i32,
+    requested: u64,
+    received: u64,
+}
+
+struct Acknowledgement {
+    entry: u64,
+    ack: Ack,
+    session: Session,
+    sent: u64,
+    confirmed: Option<u64>,
+    is_refused: bool,
+}
+
+struct Drained {
+    entry: u64,
+    ends: Vec<i64>,
+    records: BTreeMap<At, Job>,
+    dead_letters: BTreeMap<At, Vec<(i16, Option<u64>)>>,
+}
+
+/// A queue and a partition.
+type Partition = (u8, i32);
+
+#[derive(Default)]
+pub(crate) struct History {
+    queues: BTreeMap<u8, Queue>,
+    written: BTreeMap<At, (u64, Job)>,
+    aborted: BTreeSet<u64>,
+    deliveries: BTreeMap<At, Vec<Delivery>>,
+    acks: BTreeMap<At, Vec<Acknowledgement>>,
+    /// The latest time at which each session is known to have lived.
+    alive: BTreeMap<Session, u64>,
+    /// By partition, node and epoch: a time span within that epoch.
+    terms: BTreeMap<(Partition, i32, i32), (u64, u64)>,
+    drained: BTreeMap<u8, Drained>,
+}
+
+fn shown((queue, partition, offset): At) -> String {
+    format!("offset {offset} of partition {partition} of queue {queue}")
+}
+
+impl History {
+    pub(crate) fn add(&mut self, entry: u64, event: Event) {
+        match event {
+            Event::Created(queue) => drop(self.queues.insert(queue.number, queue)),
+            Event::Written(jobs) => self.written.extend(jobs.iter().map(|it| (it.0, (entry, *it)))),
+            Event::Aborted(ids) => self.aborted.extend(ids),
+            Event::Acquired { session, node, requested, received, jobs } => {
+                self.lived(session, requested);
+                for (job, count) in jobs {
+                    let one = Delivery { entry, job, count, session, node, requested, received };
+                    self.deliveries.entry(job.0).or_default().push(one);
+                }
+            }
+            Event::Acknowledging { session, sent, acks } => {
+                for (at, ack) in acks {
+                    let (confirmed, is_refused) = (None, false);
+                    let one = Acknowledgement { entry, ack, session, sent, confirmed, is_refused };
+                    self.acks.entry(at).or_default().push(one);
+                }
+            }
+            Event::Acknowledged { session, received, confirmed, refused } => {
+                let confirmed = confirmed.into_iter().map(|at| (at, Some(received)));
+                for (at, confirmed) in confirmed.chain(refused.into_iter().map(|at| (at, None))) {
+                    let mut acks = self.acks.get_mut(&at).into_iter().flatten();
+                    let Some(ack) = acks.rfind(|ack| ack.session == session) else { continue };
+                    (ack.confirmed, ack.is_refused) = (confirmed, confirmed.is_none());
+                    let sent = ack.sent;
+                    if confirmed.is_some() {
+                        self.lived(session, sent);
+                    }
+                }
+            }
+            Event::Led { queue, partition, node, epoch, asked, received } => {
+                let term = self.terms.entry(((queue, partition), node, epoch));
+                term.and_modify(|span| span.1 = asked).or_insert((received, asked));
+            }
+            Event::Drained { queue, ends, records, dead_letters: letters } => {
+                let records = records.into_iter().map(|job| (job.0, job)).collect();
+                let mut dead_letters: BTreeMap<At, Vec<_>> = BTreeMap::new();
+                for (at, count, copy) in letters {
+                    dead_letters.entry(at).or_default().push((count, copy));
+                }
+                self.drained.insert(queue, Drained { entry, ends, records, dead_letters });
+            }
+        }
+    }
+
+    fn lived(&mut self, session: Session, time: u64) {
+        let last = self.alive.entry(session).or_default();
+        *last = time.max(*last);
+    }
+
+    /// How many records were acknowledged to their writers, and how many deliveries there were.
+    pub(crate) fn totals(&self) -> (u64, u64) {
+        (self.written.len() as u64, self.deliveries.values().map(|all| all.len() as u64).sum())
+    }
+
+    pub(crate) fn violations(&self) -> Vec<Violation> {
+        let mut all = Vec::new();
+        let mut found = |kind, entries: &[u64], what| {
+            all.push(Violation { kind, entries: entries.to_vec(), what });
+        };
+        for (at, deliveries) in &self.deliveries {
+            let Some(queue) = self.queues.get(&at.0) else { continue };
+            self.check_deliveries(queue, *at, deliveries, &mut found);
+        }
+        for queue in self.queues.values() {
+            let drained = self.drained.get(&queue.number);
+            if let Some(drained) = drained {
+                self.check_finished(queue, drained, &mut found);
+                self.check_dead_letters(queue, drained, &mut found);
+            }
+            if queue.is_ordered {
+                self.check_order(queue, drained, &mut found);
+            }
+        }
+        all
+    }
+
+    fn acks_of(&self, at: At) -> impl Iterator<Item = &Acknowledgement> {
+        self.acks.get(&at).into_iter().flatten()
+    }
+
+    fn deliveries_of(&self, at: At) -> impl Iterator<Item = &Delivery> + Clone {
+        self.deliveries.get(&at).into_iter().flatten()
+    }
+
+    /// The earliest time at which such an acknowledgement may have applied.
+    fn possibly(&self, at: At, ack: Ack) -> Option<u64> {
+        self.acks_of(at).filter(|it| it.ack == ack && !it.is_refused).map(|it| it.sent).min()
+    }
+
+    fn has_one_leader(&self, at: At, node: i32, from: u64, to: u64) -> bool {
+        let partition = (at.0, at.1);
+        let mut terms = self.terms.range((partition, node, i32::MIN)..=(partition, node, i32::MAX));
+        terms.any(|(_, (first, last))| first + EPOCH_SLACK <= from && to <= *last)
+    }
+
+    /// Until when a delivery certainly kept its lock, if the leader stayed.
+    fn held_until(&self, queue: &Queue, one: &Delivery) -> u64 {
+        let expiry = (one.requested + queue.lock_ms * 1_000).saturating_sub(TIMER_SLACK);
+        let own = self.acks_of(one.job.0).filter(|it| it.session == one.session);
+        let ends = own.filter(|it| it.ack != Ack::Renew && it.sent >= one.requested);
+        let alive = self.alive.get(&one.session).copied().unwrap_or_default();
+        ends.map(|it| it.sent).fold(expiry.min(alive), u64::min)
+    }
+
+    /// Whether two deliveries from one partition certainly held their locks at the same time.
+    fn overlap(&self, queue: &Queue, a: &Delivery, b: &Delivery) -> bool {
+        let both = a.received.max(b.received);
+        a.node == b.node
+            && both < self.held_until(queue, a).min(self.held_until(queue, b))
+            && self.has_one_leader(a.job.0, a.node, a.requested.min(b.requested), both)
+    }
+
+    fn check_deliveries(
+        &self,
+        queue: &Queue,
+        at: At,
+        deliveries: &[Delivery],
+        found: &mut impl FnMut(Kind, &[u64], String),
+    ) {
+        let drained = self.drained.get(&at.0);
+        let stored = drained.and_then(|it| it.records.get(&at));
+        let stored = stored.or(self.written.get(&at).map(|(_, job)| job));
+        let end = drained.and_then(|it| it.ends.get(usize::try_from(at.1).ok()?));
+        let must_be_stored = !queue.is_compacted && end.is_some_and(|end| at.2 < *end);
+        for (place, one) in deliveries.iter().enumerate() {
+            let mut report = |kind, other: Option<u64>, what: &str| {
+                let entries: Vec<u64> = other.into_iter().chain([one.entry]).collect();
+                found(kind, &entries, format!("{} {what}", shown(at)));
+            };
+            if self.aborted.contains(&one.job.1) {
+                report(Kind::AbortedDelivered, None, "was delivered, but its transaction aborted");
+            } else if stored.map_or(must_be_stored, |job| *job != one.job) {
+                report(Kind::WrongRecord, None, "was delivered as a record that is not there");
+            }
+            if one.count > queue.delivery_limit {
+                report(Kind::BadRetry, None, "was delivered more often than the limit");
+            }
+            if let Some(other) = deliveries[..place].iter().find(|it| self.overlap(queue, it, one))
+            {
+                report(Kind::TwoOwners, Some(other.entry), "was locked twice under one leader");
+            }
+            for ack in self.acks_of(at) {
+                if ack.confirmed.is_none_or(|confirmed| confirmed >= one.requested) {
+                    continue;
+                }
+                let is_early = one.received + TIMER_SLACK < ack.sent + queue.backoff_ms * 1_000
+                    && self.has_one_leader(at, one.node, ack.sent, one.received);
+                let (kind, what) = match ack.ack {
+                    Ack::Accept => (Kind::Returned, "was delivered after a confirmed accept"),
+                    Ack::Reject => (Kind::Returned, "was delivered after a confirmed reject"),
+                    Ack::Release if is_early => (Kind::BadRetry, "was delivered in its back-off"),
+                    Ack::Release | Ack::Renew => continue,
+                };
+                report(kind, Some(ack.entry), what);
+            }
+        }
+    }
+
+    /// The committed records of a queue that were written, or found below the final start offsets.
+    fn committed(&self, queue: &Queue, drained: Option<&Drained>) -> BTreeMap<At, (u64, Job)> {
+        let mut all = self.written.clone();
+        all.retain(|at, _| at.0 == queue.number);
+        if let Some(drained) = drained {
+            for (at, job) in &drained.records {
+                let end = usize::try_from(at.1).ok().and_then(|index| drained.ends.get(index));
+                if end.is_some_and(|end| at.2 < *end) {
+                    all.entry(*at).or_insert((drained.entry, *job));
+                }
+            }
+        }
+        all
+    }
+
+    fn check_finished(
+        &self,
+        queue: &Queue,
+        drained: &Drained,
+        found: &mut impl FnMut(Kind, &[u64], String),
+    ) {
+        let latest: BTreeMap<_, i64> =
+            drained.records.values().map(|(at, _, key)| ((at.1, *key), at.2)).collect();
+        for (at, (entry, (_, _, key))) in self.committed(queue, Some(drained)) {
+            // Some leader may have compacted it away before its delivery.
+            let is_replaced =
+                queue.is_compacted && latest.get(&(at.1, key)).is_some_and(|last| *last > at.2);
+            let is_finished =
+                self.possibly(at, Ack::Accept).is_some() || drained.dead_letters.contains_key(&at);
+            if !is_replaced && !is_finished {
+                let last = self.deliveries_of(at).last().map(|it| it.entry);
+                let entries = [Some(entry), last, self.acks_of(at).last().map(|it| it.entry)];
+                let what = format!("{} was neither accepted nor dead-lettered", shown(at));
+                found(Kind::Unfinished, &entries.into_iter().flatten().collect::<Vec<_>>(), what);
+            }
+        }
+    }
+
+    fn check_dead_letters(
+        &self,
+        queue: &Queue,
+        drained: &Drained,
+        found: &mut impl FnMut(Kind, &[u64], String),
+    ) {
+        for (at, letters) in &drained.dead_letters {
+            let acks = self.acks_of(*at).map(|it| it.entry);
+            let entries: Vec<u64> = acks.chain([drained.entry]).collect();
+            let mut report =
+                |kind, what: &str| found(kind, &entries, format!("{} {what}", shown(*at)));
+            let &[(count, copy)] = letters.as_slice() else {
+                report(Kind::DeadLetterTwice, &format!("has {} dead letters", letters.len()));
+                continue;
+            };
+            if count < queue.delivery_limit && self.possibly(*at, Ack::Reject).is_none() {
+                report(
+                    Kind::WrongDeadLetter,
+                    "was dead-lettered below the limit, and not rejected",
+                );
+            }
+            let id = drained.records.get(at).map(|job| job.1);
+            let must_copy = queue.copies_records && !queue.is_compacted;
+            if id.is_some() && copy != id && (copy.is_some() || must_copy) {
+                report(Kind::WrongDeadLetter, "has a dead letter without its value");
+            }
+            // A late accept is confirmed too, once the group has left the record behind.
+            let is_in_time = |ack: &Acknowledgement| {
+                let Some(confirmed) = ack.confirmed else { return false };
+                self.deliveries_of(*at).any(|one| {
+                    one.session == ack.session
+                        && one.received <= ack.sent
+                        && self.held_until(queue, one) == ack.sent
+                        && confirmed + TIMER_SLACK < one.requested + queue.lock_ms * 1_000
+                        && self.has_one_leader(*at, one.node, one.requested, confirmed)
+                })
+            };
+            if self.acks_of(*at).any(|ack| ack.ack == Ack::Accept && is_in_time(ack)) {
+                report(Kind::WrongDeadLetter, "was both accepted and dead-lettered");
+            }
+        }
+    }
+
+    /// Compares each keyed record with the one before it.
+    fn check_order(
+        &self,
+        queue: &Queue,
+        drained: Option<&Drained>,
+        found: &mut impl FnMut(Kind, &[u64], String),
+    ) {
+        let mut keys: BTreeMap<At, Option<u64>> =
+            self.committed(queue, drained).into_iter().map(|(at, (_, job))| (at, job.2)).collect();
+        let delivered = self.deliveries.values().flatten().map(|one| (one.job.0, one.job.2));
+        keys.extend(delivered.filter(|(at, _)| at.0 == queue.number));
+        let mut previous: BTreeMap<(i32, u64), At> = BTreeMap::new();
+        for (at, key) in keys {
+            let Some(before) = key.and_then(|key| previous.insert((at.1, key), at)) else {
+                continue;
+            };
+            let mut earlier = self.deliveries_of(before);
+            let mut report = |entries: &[u64], what: &str| {
+                let what = format!("{} {what} offset {}, which has its key", shown(at), before.2);
+                found(Kind::KeyOrder, entries, what);
+            };
+            let clash = self.deliveries_of(at).find_map(|one| {
+                Some([earlier.clone().find(|it| self.overlap(queue, it, one))?.entry, one.entry])
+            });
+            if let Some(entries) = clash {
+                report(&entries, "was in flight together with");
+                continue;
+            }
+            // One replica may have compacted the earlier record, and its successor not.
+            let first = self.deliveries_of(at).min_by_key(|one| one.received);
+            let Some(first) = first.filter(|_| !queue.is_compacted) else { continue };
+            let is_finished = drained.is_none_or(|it| it.dead_letters.contains_key(&before))
+                || self.possibly(before, Ack::Accept).is_some_and(|sent| sent < first.received);
+            if let Some(late) = earlier.find(|it| it.requested > first.received) {
+                report(&[first.entry, late.entry], "was delivered before");
+            } else if !is_finished {
+                report(&[first.entry], "was delivered before the end of");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000;
+
+    /// A history of one partition. Times are seconds; record N is at offset N, and has key 7.
+    struct Story(Queue, Vec<Event>);
+
+    fn job(offset: i64) -> Job {
+        ((0, 0, offset), offset.unsigned_abs(), Some(7))
+    }
+
+    impl Story {
+        fn new() -> Self {
+            let queue = Queue {
+                number: 0,
+                lock_ms: 30_000,
+                delivery_limit: 3,
+                backoff_ms: 0,
+                is_ordered: false,
+                is_compacted: false,
+                has_transactions: false,
+                copies_records: true,
+            };
+            Self(queue, Vec::new()).led(0, 1)
+        }
+
+        fn with(mut self, change: fn(&mut Queue)) -> Self {
+            change(&mut self.0);
+            self
+        }
+
+        fn then(mut self, event: Event) -> Self {
+            self.1.push(event);
+            self
+        }
+
+        fn led(self, time: u64, epoch: i32) -> Self {
+            let (asked, received) = (time * SECOND, time * SECOND);
+            self.then(Event::Led { queue: 0, partition: 0, node: 1, epoch, asked, received })
+        }
+
+        fn gets(self, time: u64, member: u32, offset: i64) -> Self {
+            let (requested, received, jobs) =
+                (time * SECOND, time * SECOND + 9, vec![(job(offset), 1)]);
+            self.then(Event::Acquired { session: (member, 1), node: 1, requested, received, jobs })
+        }
+
+        fn tries(self, time: u64, member: u32, offset: i64, ack: Ack) -> Self {
+            let acks = vec![(job(offset).0, ack)];
+            self.then(Event::Acknowledging { session: (member, 1), sent: time * SECOND, acks })
+        }
+
+        fn says(self, time: u64, member: u32, offset: i64, ack: Ack) -> Self {
+            self.tries(time, member, offset, ack).then(Event::Acknowledged {
+                session: (member, 1),
+                received: time * SECOND + 9,
+                confirmed: vec![job(offset).0],
+                refused: Vec::new(),
+            })
+        }
+
+        fn ends(self, count: i64, dead: &[i64]) -> Self {
+            let dead_letters = dead.iter().map(|it| (job(*it).0, 1, Some(job(*it).1))).collect();
+            let records = (0..count).map(job).collect();
+            self.then(Event::Drained { queue: 0, ends: vec![count], records, dead_letters })
+        }
+
+        fn kinds(self) -> Vec<Kind> {
+            let mut history = History::default();
+            history.add(0, Event::Created(self.0));
+            for (entry, event) in (1..).zip(self.1) {
+                let saved = serde_json::to_string(&event).unwrap();
+                history.add(entry, serde_json::from_str(&saved).unwrap());
+            }
+            history.violations().iter().map(|it| it.kind).collect()
+        }
+    }
+
+    #[test]
+    fn every_record_ends_accepted_or_dead_lettered_once() {
+        let got = || Story::new().gets(1, 1, 0);
+        assert_eq!(got().says(2, 1, 0, Ack::Release).ends(1, &[]).kinds(), [Kind::Unfinished]);
+        assert_eq!(got().tries(2, 1, 0, Ack::Accept).ends(1, &[]).kinds(), []);
+        let rejected = || got().says(2, 1, 0, Ack::Reject);
+        assert_eq!(rejected().ends(1, &[0]).kinds(), []);
+        assert_eq!(rejected().ends(1, &[]).kinds(), [Kind::Unfinished]);
+        assert_eq!(rejected().ends(1, &[0, 0]).kinds(), [Kind::DeadLetterTwice]);
+        assert_eq!(got().ends(1, &[0]).kinds(), [Kind::WrongDeadLetter]);
+    }
+
+    #[test]
+    fn compaction_excuses_only_a_replaced_record() {
+        let compacted = || Story::new().with(|queue| queue.is_compacted = true);
+        assert_eq!(compacted().gets(1, 1, 1).says(2, 1, 1, Ack::Accept).ends(2, &[]).kinds(), []);
+        assert_eq!(compacted().ends(2, &[]).kinds(), [Kind::Unfinished]);
+    }
+
+    #[test]
+    fn two_owners_count_only_within_a_lock_a_session_and_an_epoch() {
+        let both = |second: u64| {
+            let story = Story::new().gets(1, 1, 0).gets(second, 2, 0);
+            story.says(second + 1, 2, 0, Ack::Release)
+        };
+        assert_eq!(both(2).says(4, 1, 0, Ack::Release).led(9, 1).kinds(), [Kind::TwoOwners]);
+        assert_eq!(both(2).says(4, 1, 0, Ack::Release).led(9, 2).kinds(), []);
+        assert_eq!(both(2).tries(4, 1, 0, Ack::Release).led(9, 1).kinds(), []);
+        assert_eq!(both(32).says(34, 1, 0, Ack::Release).led(39, 1).kinds(), []);
+    }
+
+    #[test]
+    fn only_a_confirmed_accept_forbids_redelivery() {
+        let got = || Story::new().gets(1, 1, 0);
+        assert_eq!(got().says(2, 1, 0, Ack::Accept).gets(3, 2, 0).kinds(), [Kind::Returned]);
+        assert_eq!(got().tries(2, 1, 0, Ack::Accept).gets(3, 2, 0).kinds(), []);
+    }
+
+    #[test]
+    fn a_release_is_followed_by_its_back_off() {
+        let again = |time| {
+            let story = Story::new().with(|queue| queue.backoff_ms = 5_000).gets(1, 1, 0);
+            story.says(2, 1, 0, Ack::Release).gets(time, 2, 0).led(9, 1).kinds()
+        };
+        assert_eq!((again(3), again(7)), (vec![Kind::BadRetry], vec![]));
+    }
+
+    #[test]
+    fn a_key_waits_for_its_previous_record() {
+        let ordered = || Story::new().with(|queue| queue.is_ordered = true);
+        let finish = |story: Story| story.says(8, 2, 1, Ack::Accept).ends(2, &[]).kinds();
+        assert_eq!(finish(ordered().gets(1, 1, 0).says(2, 1, 0, Ack::Accept).gets(3, 2, 1)), []);
+        let early = ordered().gets(1, 1, 0).gets(2, 2, 1).says(3, 1, 0, Ack::Accept);
+        assert_eq!(finish(early), [Kind::KeyOrder]);
+        assert_eq!(ordered().gets(1, 1, 1).gets(2, 2, 0).kinds(), [Kind::KeyOrder]);
+    }
+
+    #[test]
+    fn only_committed_records_are_delivered() {
+        let got = || Story::new().gets(1, 1, 0).says(2, 1, 0, Ack::Accept);
+        assert_eq!(got().then(Event::Aborted(vec![0])).kinds(), [Kind::AbortedDelivered]);
+        let other = Event::Written(vec![(job(0).0, 5, None)]);
+        assert_eq!(got().then(other).kinds(), [Kind::WrongRecord]);
+    }
+}

@@ -1,0 +1,66 @@
+//! Judges the entries of the workload `share`.
+
+pub(in crate::torture) mod events;
+mod judge;
+
+use super::state::marks;
+use super::{Anomaly, Verdict};
+use crate::torture::history::Op;
+use judge::{History, Kind};
+
+/// The name of a mark whose text is an [`events::Event`].
+pub(in crate::torture) const SHARE: &str = "share";
+
+/// Rare states that are listed even if a run never reaches them.
+pub(super) const EXPECTED: [&str; 7] = [
+    "acknowledgement indeterminate",
+    "delivery limit reached",
+    "lock lost",
+    "lock renewed",
+    "member crashed",
+    "queue compacted",
+    "transaction aborted",
+];
+
+/// The anomalies that its entries can show.
+const COVERED: [Anomaly; 7] = [
+    Anomaly::Unhandled,
+    Anomaly::OwnedTwice,
+    Anomaly::CommitRegress,
+    Anomaly::NonmonotonicPoll,
+    Anomaly::Duplicate,
+    Anomaly::PhantomRead,
+    Anomaly::AbortedRead,
+];
+
+fn anomaly_of(kind: Kind) -> Anomaly {
+    match kind {
+        Kind::Unfinished => Anomaly::Unhandled,
+        Kind::TwoOwners => Anomaly::OwnedTwice,
+        Kind::Returned => Anomaly::CommitRegress,
+        Kind::KeyOrder | Kind::BadRetry => Anomaly::NonmonotonicPoll,
+        Kind::DeadLetterTwice => Anomaly::Duplicate,
+        Kind::WrongDeadLetter | Kind::WrongRecord => Anomaly::PhantomRead,
+        Kind::AbortedDelivered => Anomaly::AbortedRead,
+    }
+}
+
+/// Judges the entries, and adds them to the totals. Returns the anomalies that it looked for.
+pub(super) fn check(ops: &[Op], verdict: &mut Verdict) -> &'static [Anomaly] {
+    let mut history = History::default();
+    for (op, text) in marks(ops, SHARE) {
+        verdict.totals.ops += 1;
+        match serde_json::from_str(text) {
+            Ok(event) => history.add(op.index, event),
+            Err(error) => verdict.doubts.push(format!("entry {}: {error}", op.index)),
+        }
+    }
+    let (written, delivered) = history.totals();
+    verdict.totals.acknowledged += written;
+    verdict.totals.read += delivered;
+    for found in history.violations() {
+        let what = || format!("{:?}: {}", found.kind, found.what);
+        verdict.found(anomaly_of(found.kind), &found.entries, what);
+    }
+    if delivered == 0 { &[] } else { &COVERED }
+}

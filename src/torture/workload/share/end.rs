@@ -1,0 +1,115 @@
+//! After the faults: drains each queue, and reads its records and its dead letters.
+
+use super::super::REST;
+use super::{PARTITIONS, Run, number};
+use crate::client::consumer::{ConsumerRecord, Isolation, OffsetQuery, list_offsets};
+use crate::client::{Admin, Consumer, ConsumerOptions, Error, StartAt};
+use crate::torture::check::UNREADABLE;
+use crate::torture::check::share::events::{At, Event};
+use std::time::Duration;
+use tokio::time::Instant;
+
+impl Run {
+    /// `patience` bounds the time without progress, so that a slow machine raises no alarm.
+    pub(in crate::torture) async fn finish(self, patience: Duration) {
+        let members = futures::future::join(self.work_calmly(), self.work_calmly());
+        let drained = tokio::select! {
+            drained = self.drain(patience) => drained,
+            _ = members => return,
+        };
+        let finished = match drained {
+            Ok(ends) => self.read_back(ends, patience).await,
+            Err(stuck) => Err(stuck),
+        };
+        if let Err(what) = finished {
+            let what = format!("queue {}: {what}", self.queue.number);
+            self.world.recorder.fault(UNREADABLE, what, true);
+        }
+    }
+
+    /// The start offsets once the lag is zero.
+    async fn drain(&self, patience: Duration) -> Result<Vec<i64>, String> {
+        let (mut least, mut since) = (i64::MAX, Instant::now());
+        loop {
+            let ask = async { Admin::new(self.cluster().await?).share_offsets(&self.name()).await };
+            let offsets = ask.await;
+            let known = offsets.iter().flatten().filter_map(|(_, at)| Some((at.start?.0, at.lag?)));
+            let (starts, lags): (Vec<i64>, Vec<i64>) = known.unzip();
+            let lag: i64 = lags.iter().sum();
+            if i32::try_from(starts.len()) == Ok(PARTITIONS) && lag < least {
+                (least, since) = (lag, Instant::now());
+            }
+            if least == 0 {
+                return Ok(starts);
+            }
+            if since.elapsed() > patience {
+                return Err(format!("no progress for {} s: {offsets:?}", patience.as_secs()));
+            }
+            tokio::time::sleep(REST * 3).await;
+        }
+    }
+
+    async fn read_back(&self, ends: Vec<i64>, patience: Duration) -> Result<(), String> {
+        let until = Instant::now() + patience;
+        let (records, letters) = loop {
+            let (name, dead) = (self.name(), self.dead_letter_topic());
+            match futures::future::try_join(self.read(&name, PARTITIONS), self.read(&dead, 1)).await
+            {
+                Ok(both) => break both,
+                Err(error) if Instant::now() >= until => return Err(error.to_string()),
+                Err(_) => tokio::time::sleep(REST).await,
+            }
+        };
+        let mut dead_letters = Vec::new();
+        for letter in &letters {
+            let (at, count) =
+                self.source(letter).ok_or_else(|| format!("malformed: {letter:?}"))?;
+            dead_letters.push((at, count, number(letter.value.as_deref())));
+            if count >= self.queue.delivery_limit {
+                self.reached("delivery limit reached");
+            }
+        }
+        // Markers and aborted records leave far fewer holes.
+        if self.queue.is_compacted && records.len() as i64 * 2 < ends.iter().sum() {
+            self.reached("queue compacted");
+        }
+        let records = records.iter().map(|record| self.job(record)).collect();
+        self.note(&Event::Drained { queue: self.queue.number, ends, records, dead_letters });
+        Ok(())
+    }
+
+    /// Where a dead letter comes from, and its delivery count.
+    fn source(&self, letter: &ConsumerRecord) -> Option<(At, i16)> {
+        let header = |name: &str| {
+            let key = format!("__dlq.errors.{name}");
+            letter.headers.iter().find(|header| header.key == key)?.value.as_deref()
+        };
+        let name = self.name();
+        if [header("topic")?, header("group")?] != [name.as_bytes(); 2] {
+            return None;
+        }
+        let at = (self.queue.number, number(header("partition"))?, number(header("offset"))?);
+        Some((at, number(header("delivery.count"))?))
+    }
+
+    /// The committed records up to the high watermark, so it waits for an open transaction.
+    async fn read(&self, topic: &str, partitions: i32) -> Result<Vec<ConsumerRecord>, Error> {
+        let cluster = self.cluster().await?;
+        let all: Vec<i32> = (0..partitions).collect();
+        let mut consumer = Consumer::new(cluster.clone(), ConsumerOptions::default());
+        consumer.assign(topic, &all, StartAt::Earliest).await?;
+        let isolation = Isolation::ReadUncommitted;
+        for (partition, end) in
+            list_offsets(&cluster, topic, &all, OffsetQuery::Latest, isolation).await?
+        {
+            consumer.stop_at(topic, partition, end);
+        }
+        let mut records = Vec::new();
+        while let Some(batch) = consumer.next().await? {
+            for record in batch {
+                records.push(record?);
+            }
+        }
+        Ok(records)
+    }
+}

@@ -1,0 +1,172 @@
+//! Members that accept, release, reject, renew, forget, stall and crash.
+
+use super::super::REST;
+use super::Run;
+use crate::client::share::{AckKind, Acknowledgement};
+use crate::client::{ShareConsumer, ShareOptions, ShareRecord};
+use crate::env::rng::Seeded;
+use crate::protocol::ErrorCode;
+use crate::torture::check::share::events::{Ack, At, Event, Session};
+use crate::torture::history::Process;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+const POLL: Duration = Duration::from_millis(250);
+
+/// One process of a member.
+struct Member<'a> {
+    run: &'a Run,
+    process: u32,
+    chance: Seeded,
+    consumer: ShareConsumer,
+    /// Whether it makes no trouble of its own, as when the queue is drained.
+    is_calm: bool,
+}
+
+impl Run {
+    /// One member after the other, until the run is over.
+    pub(super) async fn work(self) {
+        while self.rest().await {
+            let Some(mut member) = self.join(false).await else { continue };
+            while !self.world.is_over() && member.step().await {}
+            if member.chance.chance(30) || self.world.is_over() {
+                // It has no acknowledgements left that the history lacks.
+                drop(member.consumer.close().await);
+            } else {
+                self.reached("member crashed");
+            }
+        }
+    }
+
+    /// A member that works until it is dropped.
+    pub(super) async fn work_calmly(&self) {
+        loop {
+            if let Some(mut member) = self.join(true).await {
+                while member.step().await {}
+            }
+            tokio::time::sleep(REST).await;
+        }
+    }
+
+    async fn join(&self, is_calm: bool) -> Option<Member<'_>> {
+        let Process::Client(process) = self.world.new_process() else { return None };
+        let mut chance = self.world.chance(Process::Client(process));
+        let mut options = ShareOptions::new(self.name(), vec![self.name()]);
+        options.records_max = if is_calm { 100 } else { 2 << chance.below(5) };
+        options.whole_batches = chance.chance(50);
+        (options.fetch_wait_ms_max, options.patience_ms) = (250, 5_000);
+        let consumer = ShareConsumer::join(self.cluster().await.ok()?, options).await.ok()?;
+        Some(Member { run: self, process, chance, consumer, is_calm })
+    }
+}
+
+impl Member<'_> {
+    /// True so many times in a thousand.
+    fn misbehaves(&mut self, per_thousand: u64) -> bool {
+        !self.is_calm && self.chance.below(1_000) < per_thousand
+    }
+
+    fn session(&self, record: &ShareRecord) -> Session {
+        (self.process, record.lock.session)
+    }
+
+    /// Polls once, and deals with the records. False if the member ends.
+    async fn step(&mut self) -> bool {
+        let Ok(records) = self.consumer.poll(POLL).await else { return false };
+        if records.is_empty() {
+            return true;
+        }
+        let run = self.run;
+        let is_one_fetch = |a: &ShareRecord, b: &ShareRecord| {
+            (a.lock.session, a.lock.received) == (b.lock.session, b.lock.received)
+        };
+        for fetch in records.chunk_by(is_one_fetch) {
+            let Some(first) = fetch.first() else { continue };
+            run.note(&Event::Acquired {
+                session: self.session(first),
+                node: first.lock.node.0,
+                requested: run.time(first.lock.requested),
+                received: run.time(first.lock.received),
+                jobs: fetch.iter().map(|it| (run.job(it), it.delivery_count)).collect(),
+            });
+        }
+        let lock = Duration::from_millis(run.queue.lock_ms);
+        if self.misbehaves(8) {
+            return false;
+        }
+        if self.misbehaves(3) {
+            tokio::time::sleep(lock + REST).await;
+        } else if self.misbehaves(15) {
+            self.commit(records.iter().map(|record| (record, Ack::Renew)).collect()).await;
+            tokio::time::sleep(lock / 4).await;
+        } else if !self.is_calm {
+            tokio::time::sleep(Duration::from_millis(self.chance.below(40))).await;
+        }
+        let acks = records.iter().filter_map(|it| Some((it, self.decide(it)?))).collect();
+        if self.misbehaves(4) {
+            let limit = Duration::from_millis(self.chance.below(5));
+            // It crashes while it commits.
+            let _ = tokio::time::timeout(limit, self.commit(acks)).await;
+            return false;
+        }
+        self.commit(acks).await;
+        true
+    }
+
+    /// Some jobs always fail, and others by chance. Dead letters are frequent, so that crashes meet them.
+    fn decide(&mut self, record: &ShareRecord) -> Option<Ack> {
+        match self.run.job(record).1 % 50 {
+            0 => Some(Ack::Release),
+            1..=6 => Some(Ack::Reject),
+            _ if self.misbehaves(3) => None,
+            _ if self.misbehaves(60) => Some(Ack::Release),
+            _ => Some(Ack::Accept),
+        }
+    }
+
+    /// One session at a time, so that each outcome belongs to one.
+    async fn commit(&mut self, acks: Vec<(&ShareRecord, Ack)>) {
+        let run = self.run;
+        let mut by_session: BTreeMap<Session, Vec<(&ShareRecord, Ack)>> = BTreeMap::new();
+        for (record, ack) in acks {
+            by_session.entry(self.session(record)).or_default().push((record, ack));
+        }
+        for (session, acks) in by_session {
+            // The last of two for one record replaces the first, also in the client.
+            let last: BTreeMap<At, Ack> =
+                acks.iter().map(|(it, ack)| (run.job(it).0, *ack)).collect();
+            let (sent, noted) = (run.now(), last.into_iter().collect());
+            run.note(&Event::Acknowledging { session, sent, acks: noted });
+            for (record, ack) in acks {
+                match ack {
+                    Ack::Accept => self.consumer.accept(record),
+                    Ack::Release => self.consumer.release(record),
+                    Ack::Reject => self.consumer.reject(record),
+                    Ack::Renew => self.consumer.renew(record),
+                }
+            }
+            let commit = self.consumer.commit().await;
+            let at = |ack: &Acknowledgement| (run.queue.number, ack.partition, ack.offset.0);
+            let (refused, unknown): (Vec<_>, Vec<_>) =
+                commit.failed.iter().partition(|(_, error)| {
+                    use ErrorCode::{InvalidRecordState, ShareSessionNotFound};
+                    matches!(error.code(), Some(InvalidRecordState | ShareSessionNotFound))
+                });
+            run.note(&Event::Acknowledged {
+                session,
+                received: run.now(),
+                confirmed: commit.confirmed.iter().map(at).collect(),
+                refused: refused.iter().map(|(ack, _)| at(ack)).collect(),
+            });
+            let has = |kind| commit.confirmed.iter().any(|ack| ack.kind == kind);
+            run.share.has_accepted.fetch_or(has(AckKind::Accept), Ordering::Relaxed);
+            let states = [
+                (has(AckKind::Renew), "lock renewed"),
+                (!refused.is_empty(), "lock lost"),
+                (!unknown.is_empty(), "acknowledgement indeterminate"),
+            ];
+            states.iter().filter(|(is_so, _)| *is_so).for_each(|(_, state)| run.reached(state));
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! The workload `share`: share groups work off queues, with retries and dead letters.
+//!
+//! Each queue has its own topic, group and dead-letter topic, and features that the seed draws.
+
+mod end;
+mod members;
+mod writers;
+
+use super::{KEEPS_ALL, REST, World};
+use crate::client::admin::ConfigChange;
+use crate::client::consumer::ConsumerRecord;
+use crate::client::{Admin, Cluster, Error};
+use crate::env::rng::Seeded;
+use crate::env::spawn;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use crate::torture::check::REACHED;
+use crate::torture::check::share::SHARE;
+use crate::torture::check::share::events::{Event, Job, Queue};
+use crate::types::{NodeId, PartitionIndex};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+const QUEUES: u8 = 3;
+
+/// Of each topic.
+const PARTITIONS: i32 = 2;
+
+/// Of each group.
+const MEMBERS: usize = 3;
+
+/// Between two questions for a partition's leader epoch.
+const WATCH_EVERY: Duration = Duration::from_millis(300);
+
+/// Settings of every node: short locks and sessions, and internal topics that roll and compact.
+pub(in crate::torture) const NODE_SETTINGS: [&str; 8] = [
+    "group.share.min.record.lock.duration.ms=1000",
+    "group.share.min.heartbeat.interval.ms=1000",
+    "group.share.heartbeat.interval.ms=1000",
+    "group.share.min.session.timeout.ms=6000",
+    "group.share.session.timeout.ms=6000",
+    "offsets.topic.num.partitions=3",
+    "transaction.state.log.num.partitions=3",
+    "share.coordinator.state.topic.num.partitions=3",
+];
+
+/// What the processes of the workload share.
+#[derive(Debug)]
+pub(in crate::torture) struct Share {
+    queues: Vec<Queue>,
+    begun: Instant,
+    ids: AtomicU64,
+    has_accepted: AtomicBool,
+}
+
+impl Share {
+    /// The first queue always has key order, and the second never. Neither is compacted, which
+    /// excuses missing records.
+    pub(in crate::torture) fn draw(seed: u64) -> Arc<Self> {
+        let mut chance = Seeded::new(seed.rotate_left(17));
+        let queue = |number| Queue {
+            number,
+            lock_ms: 2_000 << chance.below(2),
+            delivery_limit: 3 + i16::from(chance.chance(50)),
+            backoff_ms: if chance.chance(60) { 100 << chance.below(3) } else { 0 },
+            is_ordered: number == 0 || number > 1 && chance.chance(50),
+            is_compacted: number > 1 && chance.chance(75),
+            has_transactions: chance.chance(60),
+            copies_records: chance.chance(50),
+        };
+        Arc::new(Self {
+            queues: (0..QUEUES).map(queue).collect(),
+            begun: Instant::now(),
+            ids: AtomicU64::new(1),
+            has_accepted: AtomicBool::new(false),
+        })
+    }
+
+    /// For people.
+    pub(in crate::torture) fn describe(&self) -> impl Iterator<Item = String> {
+        self.queues.iter().map(|queue| format!("share: {queue:?}"))
+    }
+
+    pub(super) fn has_accepted(&self) -> bool {
+        self.has_accepted.load(Ordering::Relaxed)
+    }
+}
+
+/// One queue in its run.
+#[derive(Debug, Clone)]
+pub(in crate::torture) struct Run {
+    world: Arc<World>,
+    share: Arc<Share>,
+    queue: Queue,
+}
+
+impl Run {
+    /// Empty if the run lacks this workload.
+    pub(in crate::torture) fn all(world: &Arc<World>) -> Vec<Self> {
+        let Some(share) = &world.load.share else { return Vec::new() };
+        let run = |&queue| Self { world: world.clone(), share: share.clone(), queue };
+        share.queues.iter().map(run).collect()
+    }
+
+    /// The name of the topic and of the group.
+    fn name(&self) -> String {
+        format!("{}-share{}", self.world.name, self.queue.number)
+    }
+
+    fn dead_letter_topic(&self) -> String {
+        format!("dlq.{}", self.name())
+    }
+
+    pub(super) async fn create(&self) -> Result<(), Error> {
+        let (world, queue) = (&self.world, self.queue);
+        let admin = Admin::new(self.cluster().await?);
+        let mut jobs = KEEPS_ALL.to_vec();
+        jobs.extend(world.can_spare_one().then_some(("min.insync.replicas", "2")));
+        let mut dead = jobs.clone();
+        dead.push(("errors.deadletterqueue.group.enable", "true"));
+        if queue.is_compacted {
+            jobs.retain(|(key, _)| *key != "cleanup.policy");
+            jobs.extend([
+                ("cleanup.policy", "compact"),
+                ("segment.ms", "1000"),
+                ("min.cleanable.dirty.ratio", "0.01"),
+            ]);
+        }
+        world.create(&admin, self.name(), PARTITIONS.unsigned_abs(), &jobs).await?;
+        // Both source partitions write to one partition, whose leader is often another node.
+        world.create(&admin, self.dead_letter_topic(), 1, &dead).await?;
+        let mut configs = vec![
+            ("share.auto.offset.reset", "earliest".to_owned()),
+            ("share.isolation.level", "read_committed".to_owned()),
+            ("share.record.lock.duration.ms", queue.lock_ms.to_string()),
+            ("share.delivery.count.limit", queue.delivery_limit.to_string()),
+            ("share.partition.max.record.locks", "300".to_owned()),
+            ("purlin.share.retry.backoff.ms", queue.backoff_ms.to_string()),
+            ("errors.deadletterqueue.topic.name", self.dead_letter_topic()),
+            ("errors.deadletterqueue.copy.record.enable", queue.copies_records.to_string()),
+        ];
+        configs.extend(queue.is_ordered.then(|| ("purlin.share.ordering", "key".to_owned())));
+        let set = |(key, value): (&str, String)| ConfigChange::Set(key.to_owned(), value);
+        let changes: Vec<_> = configs.into_iter().map(set).collect();
+        admin.alter_group_configs(&self.name(), &changes, false).await?;
+        self.note(&Event::Created(queue));
+        Ok(())
+    }
+
+    /// Starts the processes. They end after [`World::stop`].
+    pub(super) fn start(&self) -> Vec<JoinHandle<Option<()>>> {
+        let mut running = vec![spawn::spawn("torture jobs", self.clone().write())];
+        if self.queue.has_transactions {
+            running.push(spawn::spawn("torture jobs", self.clone().transact()));
+        }
+        for partition in 0..PARTITIONS {
+            running.push(spawn::spawn("torture epochs", self.clone().watch(partition)));
+        }
+        running.extend((0..MEMBERS).map(|_| spawn::spawn("torture worker", self.clone().work())));
+        running
+    }
+
+    /// Notes who leads a partition in which epoch, since a fetch does not tell.
+    async fn watch(self, partition: i32) {
+        while !self.world.is_over() {
+            if let Ok(cluster) = self.cluster().await {
+                while !self.world.is_over() && self.ask_leader(&cluster, partition).await.is_some()
+                {
+                    tokio::time::sleep(WATCH_EVERY).await;
+                }
+            }
+            tokio::time::sleep(WATCH_EVERY).await;
+        }
+    }
+
+    async fn ask_leader(&self, cluster: &Cluster, partition: i32) -> Option<()> {
+        let name = self.name();
+        if cluster.topic(&name).is_none() {
+            cluster.require_topic(&name).await.ok()?;
+        }
+        let (node, epoch) = cluster.leader(&name, partition)?;
+        let latest = ListOffsetsPartition {
+            partition_index: PartitionIndex(partition),
+            current_leader_epoch: epoch,
+            timestamp: -1,
+            ..Default::default()
+        };
+        let (name, partitions) = (name.as_str().into(), vec![latest]);
+        let topics = vec![ListOffsetsTopic { name, partitions, ..Default::default() }];
+        let request = ListOffsetsRequest { replica_id: NodeId::NONE, topics, ..Default::default() };
+        let asked = self.now();
+        let response = cluster.broker(node).await.ok()?.call(&request).await.ok()?;
+        let row = response.topics.first()?.partitions.first()?;
+        let (queue, node, epoch, received) = (self.queue.number, node.0, epoch.0, self.now());
+        (row.error_code == ErrorCode::None)
+            .then(|| self.note(&Event::Led { queue, partition, node, epoch, asked, received }))
+    }
+
+    async fn cluster(&self) -> Result<Arc<Cluster>, Error> {
+        self.world.cluster("torture-share").await
+    }
+
+    fn job(&self, record: &ConsumerRecord) -> Job {
+        let at = (self.queue.number, record.partition, record.offset.0);
+        // No record has the id 0, so a value that is no number shows as a wrong record.
+        (at, number(record.value.as_deref()).unwrap_or_default(), number(record.key.as_deref()))
+    }
+
+    fn chance(&self) -> Seeded {
+        self.world.chance(self.world.new_process())
+    }
+
+    fn time(&self, instant: Instant) -> u64 {
+        instant.duration_since(self.share.begun).as_micros() as u64
+    }
+
+    fn now(&self) -> u64 {
+        self.time(Instant::now())
+    }
+
+    fn note(&self, event: &Event) {
+        let json = serde_json::to_string(event).expect("invariant: plain data");
+        self.world.recorder.fault(SHARE, json, true);
+    }
+
+    fn reached(&self, state: &str) {
+        self.world.recorder.fault(REACHED, state, true);
+    }
+
+    /// Waits after an error. False once the run is over.
+    async fn rest(&self) -> bool {
+        tokio::time::sleep(REST).await;
+        !self.world.is_over()
+    }
+}
+
+fn number<T: std::str::FromStr>(text: Option<&[u8]>) -> Option<T> {
+    std::str::from_utf8(text?).ok()?.parse().ok()
+}

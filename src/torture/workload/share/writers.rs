@@ -1,0 +1,149 @@
+//! Clients that add jobs to a queue, alone and in transactions.
+
+use super::super::driver::DELIVERY_MS_MAX;
+use super::super::{PATIENCE_MS, txn};
+use super::{PARTITIONS, QUEUES, Run};
+use crate::client::producer::{Delivery, TransactionVersion};
+use crate::client::{Admin, Producer, ProducerOptions, ProducerRecord, TransactionalProducer};
+use crate::env::rng::Seeded;
+use crate::torture::check::share::events::{Event, Job};
+use bytes::Bytes;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A burst has up to this many records, and half as many on average.
+const BURST_MAX: u64 = 12;
+
+/// Writers wait above this lag, so that a slow machine still drains the queue in the end.
+const LAG_MAX: i64 = 600;
+
+const LAG_EVERY: Duration = Duration::from_secs(2);
+
+/// Keys that are in use at one time. They shift, so that compaction spares many records.
+const KEYS: u64 = 24;
+
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The id and the key of a record.
+type Drawn = (u64, Option<u64>);
+
+impl Run {
+    fn draw(&self, chance: &mut Seeded) -> (Drawn, ProducerRecord) {
+        let id = self.share.ids.fetch_add(1, Ordering::Relaxed);
+        let has_key = self.queue.is_compacted || chance.chance(90);
+        let key = has_key.then(|| id / 20 + chance.below(KEYS));
+        let record = ProducerRecord {
+            partition: i32::try_from(chance.below(PARTITIONS.unsigned_abs().into())).ok(),
+            key: key.map(|key| Bytes::from(key.to_string())),
+            ..ProducerRecord::new(Arc::from(self.name()), id.to_string())
+        };
+        ((id, key), record)
+    }
+
+    /// The records that were acknowledged, and whether all were.
+    async fn stored(&self, sent: Vec<(Drawn, Delivery)>) -> (Vec<Job>, bool) {
+        let mut jobs = Vec::new();
+        for ((id, key), delivery) in &sent {
+            if let Some(at) = delivery.wait().await.ok().filter(|at| at.offset.0 >= 0) {
+                jobs.push(((self.queue.number, at.partition, at.offset.0), *id, *key));
+            }
+        }
+        let are_all = jobs.len() == sent.len();
+        (jobs, are_all)
+    }
+
+    /// Waits for so many turns, and while the group is far behind. False once the run is over.
+    async fn pace(&self, turns: u64, admin: &Admin, checked: &mut Instant) -> bool {
+        // All queues together get a quarter of `--rate`.
+        let turn_ms = 1_000 * (BURST_MAX / 2) * u64::from(QUEUES) * 4 / self.world.load.rate.max(1);
+        tokio::time::sleep(Duration::from_millis(turns * turn_ms.min(1_000))).await;
+        while !self.world.is_over() && checked.elapsed() > LAG_EVERY {
+            let offsets = admin.share_offsets(&self.name()).await.unwrap_or_default();
+            if offsets.values().filter_map(|at| at.lag).sum::<i64>() <= LAG_MAX {
+                *checked = Instant::now();
+            } else {
+                tokio::time::sleep(LAG_EVERY / 4).await;
+            }
+        }
+        !self.world.is_over()
+    }
+
+    pub(super) async fn write(self) {
+        let (mut chance, mut checked) = (self.chance(), Instant::now());
+        while self.rest().await {
+            let options = ProducerOptions {
+                request_timeout_ms: PATIENCE_MS,
+                delivery_timeout_ms: DELIVERY_MS_MAX,
+                ..ProducerOptions::default()
+            };
+            let Ok(cluster) = self.cluster().await else { continue };
+            let admin = Admin::new(cluster.clone());
+            let Ok(producer) = Producer::start(cluster, options).await else { continue };
+            while self.pace(1, &admin, &mut checked).await {
+                let mut sent = Vec::new();
+                for _ in 0..=chance.below(BURST_MAX) {
+                    let (drawn, record) = self.draw(&mut chance);
+                    let Ok(delivery) = producer.send(record).await else { break };
+                    sent.push((drawn, delivery));
+                }
+                let (jobs, are_all) = self.stored(sent).await;
+                self.note(&Event::Written(jobs));
+                if !are_all {
+                    break;
+                }
+            }
+        }
+    }
+
+    pub(super) async fn transact(self) {
+        let (mut chance, mut checked) = (self.chance(), Instant::now());
+        let name = format!("share-{}", self.queue.number);
+        loop {
+            // This also ends the transaction that the last producer left open.
+            let producer =
+                txn::init(&self.world, &name, TransactionVersion::V2, TRANSACTION_TIMEOUT).await;
+            if !self.rest().await {
+                return;
+            }
+            let (Ok(mut producer), Ok(cluster)) = (producer, self.cluster().await) else {
+                continue;
+            };
+            let admin = Admin::new(cluster);
+            while self.pace(3, &admin, &mut checked).await {
+                if self.transaction(&mut producer, &mut chance).await.is_none() {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// `None` if the producer cannot go on.
+    async fn transaction(
+        &self,
+        producer: &mut TransactionalProducer,
+        chance: &mut Seeded,
+    ) -> Option<()> {
+        producer.begin().await.ok()?;
+        let mut sent = Vec::new();
+        for _ in 0..=chance.below(BURST_MAX) {
+            let (drawn, record) = self.draw(chance);
+            sent.push((drawn, producer.send(record).await.ok()?));
+        }
+        let ids = sent.iter().map(|((id, _), _)| *id).collect();
+        let (jobs, are_all) = self.stored(sent).await;
+        if chance.chance(5) {
+            // Records of the other writer wait behind it.
+            tokio::time::sleep(Duration::from_millis(chance.below(1_500))).await;
+        }
+        if !are_all || chance.chance(35) {
+            self.note(&Event::Aborted(ids));
+            self.reached("transaction aborted");
+            return producer.abort().await.ok();
+        }
+        producer.commit().await.ok()?;
+        self.note(&Event::Written(jobs));
+        Some(())
+    }
+}
