@@ -1,1 +1,229 @@
 //! Avro, Protobuf and JSON Schema: parsing, compatibility and payloads.
+//!
+//! The broker, the client and the console share this module. Its invariants:
+//! - A reference resolves only to what the caller supplies, never to the network or a file.
+//! - The stored text of a schema parses, and prints as itself.
+//! - Stack, memory and time are bounded for any schema and payload, by `limits::schema`.
+
+mod avro;
+mod compatibility;
+mod diff;
+mod document;
+mod error;
+mod json;
+mod protobuf;
+mod source;
+#[cfg(test)]
+mod tests;
+mod text;
+mod wire;
+
+pub(crate) use compatibility::{Level, Policy};
+pub(crate) use diff::{Change, DiffLine, diff, pretty, unified};
+pub(crate) use error::Error;
+pub(crate) use source::{Format, Guid, Reference, Source};
+pub(crate) use text::text_of_file;
+pub(crate) use wire::{Body, Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
+
+use crate::limits::schema::MESSAGES_MAX;
+use compatibility::Findings;
+use source::Printed;
+use std::fmt;
+use std::sync::Arc;
+
+/// A parsed schema with all that it refers to. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Schema(Arc<Parsed>);
+
+struct Parsed {
+    model: Model,
+    printed: Printed,
+    references: Vec<Reference>,
+}
+
+enum Model {
+    Avro(avro::Avro),
+    Protobuf(protobuf::Protobuf),
+    Json(Box<json::JsonSchema>),
+}
+
+/// Finds the stored source of a reference.
+type Lookup<'a> = &'a dyn Fn(&Reference) -> Option<Source>;
+
+impl Schema {
+    /// Parses a schema that is to be registered. Protobuf is source text or a base64 descriptor.
+    pub(crate) fn parse(source: &Source, lookup: Lookup<'_>) -> Result<Schema, Error> {
+        Schema::build(source, lookup, true)
+    }
+
+    /// Parses a schema that a registry already holds. Older registries accepted Avro names and
+    /// defaults that are invalid, and records written with those schemas must stay readable.
+    pub(crate) fn parse_registered(source: &Source, lookup: Lookup<'_>) -> Result<Schema, Error> {
+        Schema::build(source, lookup, false)
+    }
+
+    fn build(source: &Source, lookup: Lookup<'_>, strict: bool) -> Result<Schema, Error> {
+        let dependencies = source.dependencies(lookup)?;
+        let text = source.text.trim_start_matches('\u{feff}');
+        if text.trim().is_empty() {
+            return Err(Error::Invalid("the schema is empty".to_owned()));
+        }
+        let (model, printed) = match source.format {
+            Format::Avro => avro::Avro::parse(text, &dependencies, strict)
+                .map(|(model, printed)| (Model::Avro(model), printed)),
+            Format::Protobuf => protobuf::Protobuf::parse(text, &dependencies)
+                .map(|(model, printed)| (Model::Protobuf(model), printed)),
+            Format::Json => json::JsonSchema::parse(text, &dependencies)
+                .map(|(model, printed)| (Model::Json(Box::new(model)), printed)),
+        }?;
+        Ok(Schema(Arc::new(Parsed { model, printed, references: source.references.clone() })))
+    }
+
+    /// The schema's format.
+    pub(crate) fn format(&self) -> Format {
+        match self.0.model {
+            Model::Avro(_) => Format::Avro,
+            Model::Protobuf(_) => Format::Protobuf,
+            Model::Json(_) => Format::Json,
+        }
+    }
+
+    /// What a registry stores and compares: the schema printed again, as Confluent prints it.
+    pub(crate) fn stored(&self, normalize: bool) -> Source {
+        let mut references = self.0.references.clone();
+        if normalize {
+            references.sort();
+            references.dedup();
+        }
+        let text = if normalize { &self.0.printed.normalized } else { &self.0.printed.plain };
+        Source { format: self.format(), text: Arc::clone(text), references }
+    }
+
+    /// A Protobuf schema as a `FileDescriptorProto` in base64.
+    pub(crate) fn serialized(&self) -> Option<String> {
+        match &self.0.model {
+            Model::Protobuf(protobuf) => Some(protobuf.serialized()),
+            _ => None,
+        }
+    }
+
+    /// The name that subject strategies use: Avro's full name, JSON's `title`, or the full name of
+    /// the Protobuf message at `path`.
+    pub(crate) fn record_name(&self, path: &[u32]) -> Option<String> {
+        match &self.0.model {
+            Model::Avro(avro) => avro.record_name(),
+            Model::Protobuf(protobuf) => Some(protobuf.message(path).ok()?.full_name().to_owned()),
+            Model::Json(json) => json.title(),
+        }
+    }
+
+    /// The path of the Protobuf message with this name, which may lack the package.
+    pub(crate) fn message_path(&self, name: &str) -> Result<Vec<u32>, Error> {
+        match &self.0.model {
+            Model::Protobuf(protobuf) => protobuf.message_path(name),
+            _ => Err(Error::Payload(format!(
+                "only Protobuf schemas have messages, and this one is {}",
+                self.format()
+            ))),
+        }
+    }
+
+    /// The payload of a record that was written with this schema.
+    pub(crate) fn unframe<'a>(&self, framed: &Framed<'a>) -> Result<Body<'a>, Error> {
+        framed.body(self.format())
+    }
+
+    /// Checks that the payload is one whole value of this schema.
+    pub(crate) fn validate(&self, body: &Body<'_>) -> Result<(), Error> {
+        match &self.0.model {
+            Model::Avro(avro) => avro.validate(body.payload),
+            Model::Protobuf(protobuf) => protobuf.validate(body),
+            Model::Json(json) => json.validate(body.payload),
+        }
+    }
+
+    /// The payload as JSON on one line, which [`Schema::encode`] turns back into the same value.
+    pub(crate) fn decode(&self, body: &Body<'_>) -> Result<String, Error> {
+        match &self.0.model {
+            Model::Avro(avro) => avro.decode(body.payload),
+            Model::Protobuf(protobuf) => protobuf.decode(body),
+            Model::Json(_) => json::compact(body.payload),
+        }
+    }
+
+    /// The bare payload for a JSON value. `path` selects a Protobuf message; empty is the first.
+    pub(crate) fn encode(&self, json: &[u8], path: &[u32]) -> Result<Vec<u8>, Error> {
+        match &self.0.model {
+            Model::Avro(avro) => avro.encode(json),
+            Model::Protobuf(protobuf) => protobuf.encode(json, path),
+            Model::Json(schema) => {
+                let text = json::compact(json)?;
+                schema.validate(text.as_bytes())?;
+                Ok(text.into_bytes())
+            }
+        }
+    }
+
+    /// The payload for a JSON value, behind the prefix with `id`.
+    pub(crate) fn encode_framed(
+        &self,
+        id: i32,
+        json: &[u8],
+        path: &[u32],
+    ) -> Result<Vec<u8>, Error> {
+        let mut framed = wire::prefix(SchemaId::Id(id), self.format(), path);
+        framed.extend(self.encode(json, path)?);
+        Ok(framed)
+    }
+
+    /// The value of the header that names this schema beside a bare payload.
+    pub(crate) fn guid_header(&self, guid: Guid, path: &[u32]) -> Vec<u8> {
+        wire::prefix(SchemaId::Guid(guid), self.format(), path)
+    }
+}
+
+impl fmt::Debug for Schema {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Schema({}, {})", self.format(), error::quoted(&self.0.printed.plain))
+    }
+}
+
+/// The names that `text` needs references for. Empty if it does not parse.
+pub(crate) fn imports(format: Format, text: &str) -> Vec<String> {
+    match format {
+        Format::Avro => avro::imports(text),
+        Format::Protobuf => protobuf::imports(text),
+        Format::Json => json::imports(text),
+    }
+}
+
+/// Why `new` may not follow `old` in the directions of `level`; empty if it may. For a transitive
+/// level, the caller passes each earlier version in turn.
+pub(crate) fn incompatibilities(
+    new: &Schema,
+    old: &Schema,
+    level: Level,
+    policy: Policy,
+) -> Vec<String> {
+    let mut messages = Vec::new();
+    for &direction in level.directions() {
+        let (reader, writer) = direction.reader_and_writer(&new.0.model, &old.0.model);
+        let mut findings = Findings::new(direction);
+        let compatible = match (reader, writer) {
+            (Model::Avro(reader), Model::Avro(writer)) => reader.reads(writer, &mut findings),
+            (Model::Protobuf(reader), Model::Protobuf(writer)) => {
+                reader.reads(writer, &mut findings)
+            }
+            (Model::Json(reader), Model::Json(writer)) => {
+                reader.reads(writer, policy, &mut findings)
+            }
+            _ => {
+                let (old, new) = (old.format(), new.format());
+                return vec![format!("the schema type changed from {old} to {new}")];
+            }
+        };
+        messages.extend(findings.into_messages(compatible));
+    }
+    messages.truncate(MESSAGES_MAX);
+    messages
+}

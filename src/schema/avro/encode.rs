@@ -1,0 +1,364 @@
+//! Encodes JSON values and defaults as Avro data.
+
+use super::logical::{DURATION_PARTS, Decimal};
+use super::model::{Avro, Binary, Field, Temporal, Type, TypeId};
+use crate::limits::schema::{DEPTH_MAX, ENCODE_STEPS_FREE, OUTPUT_BYTES_MAX, VALUES_PER_BYTE};
+use crate::schema::document::{Node, Value};
+use crate::schema::error::{Mismatch, quoted};
+use crate::schema::source::Guid;
+use crate::schema::wire::write_zigzag;
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use num_bigint::BigInt;
+use std::collections::BTreeMap;
+
+/// How JSON stands for Avro values.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Notation {
+    /// What decoding prints, and the other forms that people write.
+    Natural,
+    /// The specification's, for defaults: no logical types, and one character for each byte.
+    Default,
+    /// The same, checked as loosely as Java does: any string is bytes, a fixed or a symbol.
+    DefaultShape,
+}
+
+/// Writes one datum.
+pub(super) struct Encoder<'a> {
+    avro: &'a Avro,
+    out: Vec<u8>,
+    steps_left: usize,
+    depth: usize,
+}
+
+impl<'a> Encoder<'a> {
+    /// An encoder with the budget for a JSON text of this length.
+    pub(super) fn new(avro: &'a Avro, json_bytes: usize) -> Encoder<'a> {
+        let steps_left = ENCODE_STEPS_FREE + json_bytes * VALUES_PER_BYTE;
+        Encoder { avro, out: Vec::new(), steps_left, depth: 0 }
+    }
+
+    /// The bytes that were written.
+    pub(super) fn finish(self) -> Vec<u8> {
+        self.out
+    }
+
+    fn spend(&mut self, steps: usize) -> Result<(), Mismatch> {
+        self.steps_left = self.steps_left.checked_sub(steps).ok_or_else(|| {
+            Mismatch::limit(
+                "too many defaults and union branches; write unions as {\"TYPE\": value}",
+            )
+        })?;
+        if self.out.len() > OUTPUT_BYTES_MAX {
+            return Err(Mismatch::limit(format!("the value exceeds {OUTPUT_BYTES_MAX} bytes")));
+        }
+        Ok(())
+    }
+
+    /// Appends `node` as a value of the type `id`.
+    pub(super) fn value(
+        &mut self,
+        id: TypeId,
+        node: &Node,
+        notation: Notation,
+    ) -> Result<(), Mismatch> {
+        self.spend(1 + node.as_str().map_or(node.members().len(), |text| text.len() / 16))?;
+        let kind = &self.avro.types[id];
+        if let Type::Union(branches) = kind {
+            return self.union(branches, node, notation).map(drop);
+        }
+        if self.depth > DEPTH_MAX {
+            return Err(Mismatch::limit(format!("values are nested more than {DEPTH_MAX} deep")));
+        }
+        self.depth += 1;
+        let result = match (kind, &node.value) {
+            (Type::Record { fields, index, .. }, Value::Object(members)) => {
+                self.record(fields, index, members, notation)
+            }
+            (Type::Array(item), Value::Array(items)) => self.array(*item, items, notation),
+            (Type::Map(value), Value::Object(members)) => self.map(*value, members, notation),
+            _ => self.scalar(kind, node, notation).map_err(|expected| {
+                Mismatch::new(format!("expected {expected}, found {}", node.describe()))
+            }),
+        };
+        self.depth -= 1;
+        result
+    }
+
+    fn record(
+        &mut self,
+        fields: &[Field],
+        index: &BTreeMap<String, usize>,
+        members: &[(String, Node)],
+        notation: Notation,
+    ) -> Result<(), Mismatch> {
+        self.spend(fields.len())?;
+        let mut given = vec![None; fields.len()];
+        for (key, value) in members {
+            match index.get(key) {
+                Some(&position) => given[position] = Some(value),
+                None if notation == Notation::Natural => return Err(unknown_field(key, fields)),
+                None => {}
+            }
+        }
+        let natural = notation == Notation::Natural;
+        for (field, given) in fields.iter().zip(given) {
+            let result = match (given, &field.default) {
+                (Some(value), _) => self.value(field.kind, value, notation),
+                (None, Some(default)) => self.value(
+                    field.kind,
+                    default,
+                    if natural { Notation::Default } else { notation },
+                ),
+                (None, None) if natural && self.is_nullable(field.kind) => {
+                    self.value(field.kind, &Value::Null.into(), notation)
+                }
+                (None, None) => Err(Mismatch::new("it is missing, and has no default")),
+            };
+            result.map_err(|mismatch| mismatch.in_field(&field.name))?;
+        }
+        Ok(())
+    }
+
+    fn is_nullable(&self, id: TypeId) -> bool {
+        match &self.avro.types[id] {
+            Type::Union(branches) => branches.iter().any(|&branch| self.is_nullable(branch)),
+            kind => matches!(kind, Type::Null),
+        }
+    }
+
+    fn array(&mut self, item: TypeId, items: &[Node], notation: Notation) -> Result<(), Mismatch> {
+        if !items.is_empty() {
+            write_zigzag(&mut self.out, items.len() as i64);
+        }
+        for (index, node) in items.iter().enumerate() {
+            self.value(item, node, notation).map_err(|mismatch| mismatch.in_item(index))?;
+        }
+        self.out.push(0);
+        Ok(())
+    }
+
+    fn map(
+        &mut self,
+        value: TypeId,
+        members: &[(String, Node)],
+        notation: Notation,
+    ) -> Result<(), Mismatch> {
+        if !members.is_empty() {
+            write_zigzag(&mut self.out, members.len() as i64);
+        }
+        for (key, node) in members {
+            self.spend(key.len() / 16)?;
+            write_bytes(&mut self.out, key.as_bytes());
+            self.value(value, node, notation).map_err(|mismatch| mismatch.in_field(key))?;
+        }
+        self.out.push(0);
+        Ok(())
+    }
+
+    /// Appends `node` as the branch that it names, or else as the best one that it fits. Returns
+    /// the position of that branch.
+    pub(super) fn union(
+        &mut self,
+        branches: &[TypeId],
+        node: &Node,
+        notation: Notation,
+    ) -> Result<usize, Mismatch> {
+        self.spend(branches.len())?;
+        let natural = notation == Notation::Natural;
+        let mut candidates = Vec::new();
+        if let (true, [(key, inner)]) = (natural, node.members()) {
+            candidates.extend(self.avro.branch_named(branches, key).map(|at| (0, at, inner)));
+        }
+        for (at, &branch) in branches.iter().enumerate() {
+            let rank = rank(&self.avro.types[branch], node);
+            candidates.extend(rank.map(|rank| (if natural { rank } else { 1 }, at, node)));
+        }
+        candidates.sort_by_key(|&(rank, at, _)| (rank, at));
+        let start = self.out.len();
+        let mut closest: Option<Mismatch> = None;
+        for &(_, at, value) in &candidates {
+            write_zigzag(&mut self.out, at as i64);
+            match self.value(branches[at], value, notation) {
+                Ok(()) => return Ok(at),
+                Err(mismatch) if mismatch.fatal => return Err(mismatch),
+                Err(mismatch)
+                    if closest.as_ref().is_some_and(|c| c.depth() >= mismatch.depth()) => {}
+                Err(mismatch) => closest = Some(mismatch),
+            }
+            self.out.truncate(start);
+        }
+        Err(closest.filter(|c| candidates.len() == 1 || c.depth() > 0).unwrap_or_else(|| {
+            let labels = self.avro.labels(branches);
+            Mismatch::new(format!("{} fits no branch of the union {labels}", node.describe()))
+        }))
+    }
+
+    /// The error says what was expected.
+    fn scalar(&mut self, kind: &Type, node: &Node, notation: Notation) -> Result<(), String> {
+        let out = &mut self.out;
+        match (kind, &node.value) {
+            (Type::Null, Value::Null) => {}
+            (Type::Boolean, Value::Bool(value)) => out.push(u8::from(*value)),
+            (Type::Int(temporal), _) => {
+                let value = integer(node, *temporal, notation, "an int")?;
+                write_zigzag(out, i32::try_from(value).or(Err("an int of 32 bits"))?.into());
+            }
+            (Type::Long(temporal), _) => {
+                write_zigzag(out, integer(node, *temporal, notation, "a long")?);
+            }
+            (Type::Float | Type::Double, Value::Number(text) | Value::String(text)) => {
+                let special = matches!(text.as_str(), "NaN" | "Infinity" | "-Infinity");
+                let fits = |finite: bool| finite || special || notation != Notation::Natural;
+                let bytes = if matches!(kind, Type::Float) {
+                    let value = text.parse::<f32>().ok().filter(|value| fits(value.is_finite()));
+                    value.ok_or("a float")?.to_le_bytes().to_vec()
+                } else {
+                    let value = text.parse::<f64>().ok().filter(|value| fits(value.is_finite()));
+                    value.ok_or("a double")?.to_le_bytes().to_vec()
+                };
+                out.extend(bytes);
+            }
+            (Type::Bytes(_) | Type::Fixed { .. } | Type::Enum { .. }, Value::String(_))
+                if notation == Notation::DefaultShape => {}
+            (Type::String { uuid: true }, Value::String(text))
+                if notation == Notation::Natural && Guid::parse(text).is_none() =>
+            {
+                return Err("a UUID".to_owned());
+            }
+            (Type::String { .. }, Value::String(text)) => write_bytes(out, text.as_bytes()),
+            (Type::Enum { symbols, index, .. }, _) => {
+                let position =
+                    node.as_str().and_then(|symbol| index.get(symbol)).ok_or_else(|| {
+                        let listed = &symbols[..symbols.len().min(10)];
+                        let more = if listed.len() < symbols.len() { ", ..." } else { "" };
+                        format!("one of {}{more}", crate::schema::error::cause(&listed.join(", ")))
+                    })?;
+                write_zigzag(out, *position as i64);
+            }
+            (Type::Bytes(meaning), _) => write_bytes(out, &binary(node, *meaning, None, notation)?),
+            (Type::Fixed { size, meaning, .. }, _) => {
+                let bytes = binary(node, *meaning, Some(*size), notation)?;
+                if bytes.len() != *size {
+                    return Err(format!("a value of {size} bytes"));
+                }
+                out.extend(bytes);
+            }
+            (Type::Null, _) => return Err("null".to_owned()),
+            (Type::Array(_), _) => return Err("an array".to_owned()),
+            (Type::Record { .. } | Type::Map(_), _) => return Err("an object".to_owned()),
+            _ => return Err(format!("a {}", kind.keyword())),
+        }
+        Ok(())
+    }
+}
+
+/// How well a branch suits a bare value: lower is better. Types that lose nothing come first.
+fn rank(kind: &Type, node: &Node) -> Option<u8> {
+    let meaning = match kind {
+        Type::Bytes(meaning) | Type::Fixed { meaning, .. } => Some(*meaning),
+        _ => None,
+    };
+    let decimal = matches!(meaning, Some(Binary::Decimal { .. } | Binary::BigDecimal));
+    Some(match (&node.value, kind) {
+        (Value::Null, Type::Null)
+        | (Value::Bool(_), Type::Boolean)
+        | (Value::Array(_), Type::Array(_))
+        | (Value::Object(_), Type::Record { .. } | Type::Map(_)) => 1,
+        (Value::Object(_), Type::Fixed { meaning: Binary::Duration, .. }) => 2,
+        (Value::Number(_), Type::Int(None) | Type::Long(None)) if node.as_i64().is_some() => 1,
+        (Value::Number(_), Type::Double) => 2,
+        (Value::Number(_), Type::Float) => 3,
+        (Value::Number(_), Type::Int(_) | Type::Long(_)) => 4,
+        (Value::Number(_), _) if decimal => 4,
+        (Value::String(_), Type::String { .. } | Type::Enum { .. }) => 1,
+        (Value::String(_), Type::Int(Some(_)) | Type::Long(Some(_))) => 2,
+        (Value::String(_), _) if matches!(meaning, Some(Binary::Plain)) => 3,
+        (Value::String(_), _) if meaning.is_some() => 2,
+        (Value::String(_), Type::Int(_) | Type::Long(_)) => 4,
+        (Value::String(_), Type::Float | Type::Double) => 5,
+        _ => return None,
+    })
+}
+
+fn unknown_field(key: &str, fields: &[Field]) -> Mismatch {
+    let similar = fields.iter().find(|field| field.name.eq_ignore_ascii_case(key.trim()));
+    let hint = similar.map_or(String::new(), |f| format!("; did you mean {}?", quoted(&f.name)));
+    Mismatch::new(format!("the schema has no field {}{hint}", quoted(key)))
+}
+
+fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    write_zigzag(out, bytes.len() as i64);
+    out.extend_from_slice(bytes);
+}
+
+/// JavaScript writes large integers as strings, and data frames write `1.0`, so both are accepted.
+fn integer(
+    node: &Node,
+    temporal: Option<Temporal>,
+    notation: Notation,
+    expected: &'static str,
+) -> Result<i64, &'static str> {
+    match (node.as_i64(), &node.value, temporal) {
+        (Some(value), ..) => Ok(value),
+        _ if notation != Notation::Natural => Err(expected),
+        (_, Value::String(text), Some(temporal)) => temporal.parse(text),
+        (_, Value::Number(text) | Value::String(text), _) => Decimal::parse(text)
+            .and_then(|decimal| i64::try_from(decimal.rescaled(0)?).ok())
+            .ok_or(expected),
+        _ => Err(temporal.map_or(expected, Temporal::example)),
+    }
+}
+
+/// The bytes of a `fixed` with `size`, or of `bytes`.
+fn binary(
+    node: &Node,
+    meaning: Binary,
+    size: Option<usize>,
+    notation: Notation,
+) -> Result<Vec<u8>, String> {
+    if notation != Notation::Natural {
+        let bytes = node.as_str().and_then(|s| s.chars().map(|c| u8::try_from(c).ok()).collect());
+        return bytes.ok_or_else(|| "a string with one character for each byte".to_owned());
+    }
+    let decimal = || match &node.value {
+        Value::Number(text) | Value::String(text) => Decimal::parse(text),
+        _ => None,
+    };
+    let example = "a decimal such as \"1234.5\"";
+    match meaning {
+        Binary::Plain => {
+            let text = node.as_str().map(|text| text.trim_end_matches('='));
+            let decode = |t| STANDARD_NO_PAD.decode(t).or_else(|_| URL_SAFE_NO_PAD.decode(t)).ok();
+            Ok(text.and_then(decode).ok_or("bytes in base64")?)
+        }
+        Binary::Uuid => Ok(node.as_str().and_then(Guid::parse).ok_or("a UUID")?.0.to_vec()),
+        Binary::Duration => {
+            let part = |key| Some(u32::try_from(node.get(key)?.as_i64()?).ok()?.to_le_bytes());
+            let parts: Option<Vec<[u8; 4]>> = DURATION_PARTS.into_iter().map(part).collect();
+            let parts = parts.filter(|parts| parts.len() == node.members().len());
+            Ok(parts.ok_or("an object with months, days and milliseconds")?.concat())
+        }
+        Binary::BigDecimal => {
+            let (decimal, mut bytes) = (decimal().ok_or(example)?, Vec::new());
+            write_bytes(&mut bytes, &decimal.unscaled.to_signed_bytes_be());
+            write_zigzag(&mut bytes, decimal.scale);
+            Ok(bytes)
+        }
+        Binary::Decimal { precision, scale } => {
+            let unscaled = decimal()
+                .ok_or(example)?
+                .rescaled(scale as i64)
+                .filter(|unscaled| unscaled.magnitude().to_string().len() <= precision)
+                .ok_or_else(|| {
+                    let whole = precision - scale;
+                    format!(
+                        "a decimal with at most {whole} digits before the point and {scale} after"
+                    )
+                })?;
+            let bytes = unscaled.to_signed_bytes_be();
+            let padding = size.unwrap_or(0).min(OUTPUT_BYTES_MAX).saturating_sub(bytes.len());
+            Ok([vec![if unscaled < BigInt::ZERO { 0xff } else { 0 }; padding], bytes].concat())
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! A parsed Avro schema: a table of types that refer to one another by index.
+
+use crate::schema::document::Node;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An index into [`Avro::types`].
+pub(super) type TypeId = usize;
+
+/// An Avro schema, with the types of its references.
+#[derive(Default)]
+pub(in crate::schema) struct Avro {
+    pub(super) types: Vec<Type>,
+    pub(super) root: TypeId,
+}
+
+/// An Avro type.
+pub(super) enum Type {
+    Null,
+    Boolean,
+    Int(Option<Temporal>),
+    Long(Option<Temporal>),
+    Float,
+    Double,
+    Bytes(Binary),
+    String { uuid: bool },
+    Array(TypeId),
+    Map(TypeId),
+    Union(Vec<TypeId>),
+    Fixed { name: Name, size: usize, meaning: Binary },
+    Enum { name: Name, symbols: Vec<String>, index: BTreeMap<String, usize>, has_default: bool },
+    Record { name: Name, fields: Vec<Field>, index: BTreeMap<String, usize> },
+}
+
+/// The logical type of an integer. Its number is the digits of a second that it keeps: 3, 6 or 9.
+#[derive(Clone, Copy)]
+pub(super) enum Temporal {
+    Date,
+    Time(u32),
+    Timestamp(u32),
+    LocalTimestamp(u32),
+}
+
+/// The logical type of `bytes` or `fixed`.
+#[derive(Clone, Copy)]
+pub(super) enum Binary {
+    Plain,
+    Decimal { precision: usize, scale: usize },
+    BigDecimal,
+    Uuid,
+    Duration,
+}
+
+/// The name of a record, enum or fixed.
+pub(super) struct Name {
+    pub(super) full: String,
+    /// Full names.
+    pub(super) aliases: BTreeSet<String>,
+}
+
+/// A field of a record.
+pub(super) struct Field {
+    pub(super) name: String,
+    pub(super) aliases: Vec<String>,
+    pub(super) kind: TypeId,
+    pub(super) default: Option<Node>,
+}
+
+/// The names of the primitive types.
+pub(super) const PRIMITIVES: [&str; 8] =
+    ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
+
+/// Splits a name into its namespace and its last part. A name without a dot is in `enclosing`.
+pub(super) fn split_name<'a>(name: &'a str, enclosing: &'a str) -> (&'a str, &'a str) {
+    name.rsplit_once('.').unwrap_or((enclosing, name))
+}
+
+/// The namespace and the last part of the name that `definition` gives its type.
+pub(super) fn defined_name<'a>(definition: &'a Node, enclosing: &'a str) -> (&'a str, &'a str) {
+    let text = |key| definition.get(key).and_then(Node::as_str);
+    split_name(text("name").unwrap_or_default(), text("namespace").unwrap_or(enclosing))
+}
+
+/// Joins what [`split_name`] returns.
+pub(super) fn full_name((namespace, name): (&str, &str)) -> String {
+    if namespace.is_empty() { name.to_owned() } else { format!("{namespace}.{name}") }
+}
+
+impl Name {
+    /// The name without its namespace.
+    pub(super) fn short(&self) -> &str {
+        split_name(&self.full, "").1
+    }
+}
+
+impl Type {
+    /// The name of a named type.
+    pub(super) fn name(&self) -> Option<&Name> {
+        match self {
+            Type::Fixed { name, .. } | Type::Enum { name, .. } | Type::Record { name, .. } => {
+                Some(name)
+            }
+            _ => None,
+        }
+    }
+
+    /// The keyword of the type, whatever its name and logical type.
+    pub(super) fn keyword(&self) -> &'static str {
+        match self {
+            Type::Null => "null",
+            Type::Boolean => "boolean",
+            Type::Int(_) => "int",
+            Type::Long(_) => "long",
+            Type::Float => "float",
+            Type::Double => "double",
+            Type::Bytes(_) => "bytes",
+            Type::String { .. } => "string",
+            Type::Array(_) => "array",
+            Type::Map(_) => "map",
+            Type::Union(_) => "union",
+            Type::Fixed { .. } => "fixed",
+            Type::Enum { .. } => "enum",
+            Type::Record { .. } => "record",
+        }
+    }
+
+    /// What identifies the type among the branches of a union.
+    pub(super) fn label(&self) -> &str {
+        self.name().map_or(self.keyword(), |name| &name.full)
+    }
+}
+
+impl Avro {
+    /// The position of the branch that the key of `{"TYPE": value}` names.
+    pub(super) fn branch_named(&self, branches: &[TypeId], key: &str) -> Option<usize> {
+        let types = || branches.iter().map(|&branch| &self.types[branch]);
+        types()
+            .position(|branch| branch.label() == key)
+            .or_else(|| types().position(|branch| branch.name().is_some_and(|n| n.short() == key)))
+    }
+
+    /// The branches of a union, for a message.
+    pub(super) fn labels(&self, branches: &[TypeId]) -> String {
+        let labels: Vec<&str> = branches.iter().take(8).map(|&b| self.types[b].label()).collect();
+        let more = if branches.len() > labels.len() { ", ..." } else { "" };
+        format!("[{}{more}]", labels.join(", "))
+    }
+}

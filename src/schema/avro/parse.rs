@@ -1,0 +1,275 @@
+//! Reads Avro schemas into a table of types.
+//!
+//! `apache-avro` checks each named definition alone, without the types nested in it. That gives
+//! its errors a line, and keeps its copying of nested types from multiplying.
+
+use super::encode::{Encoder, Notation};
+use super::logical;
+use super::model::{
+    Avro, Field, Name, PRIMITIVES, Type, TypeId, defined_name, full_name, split_name,
+};
+use crate::limits::schema::NAME_BYTES_MAX;
+use crate::schema::document::{self, Node, Value};
+use crate::schema::error::{Error, cause, quoted};
+use crate::schema::text::position;
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Collects the types of a schema's references, and then its own.
+#[derive(Default)]
+pub(super) struct Parser {
+    avro: Avro,
+    names: BTreeMap<String, TypeId>,
+    /// The first type of the current document.
+    first: TypeId,
+    strict: bool,
+    /// If present, unknown names are collected here, and are no error.
+    undefined: Option<BTreeSet<String>>,
+}
+
+/// The offset of a fault, and its cause.
+type Fault = (usize, String);
+
+impl Parser {
+    /// Adds the types of one document, which becomes the root. Returns its JSON.
+    pub(super) fn add(&mut self, text: &str, strict: bool) -> Result<Node, Error> {
+        let root = document::parse(&document::without_comments(text)).map_err(Error::Invalid)?;
+        (self.first, self.strict) = (self.avro.types.len(), strict);
+        let located = |(at, cause)| Error::Invalid(format!("{}: {cause}", position(text, at)));
+        self.avro.root = self.schema(&root, "").map_err(located)?;
+        if strict {
+            self.check_defaults(text.len()).map_err(located)?;
+        }
+        Ok(root)
+    }
+
+    /// The full names that `text` uses, but does not define.
+    pub(super) fn undefined(text: &str) -> Vec<String> {
+        let mut parser = Parser { undefined: Some(BTreeSet::new()), ..Parser::default() };
+        let parsed = parser.add(text, false).is_ok();
+        let names = parser.undefined.filter(|_| parsed).unwrap_or_default();
+        names.into_iter().filter(|name| !parser.names.contains_key(name)).collect()
+    }
+
+    /// The schema that was added last.
+    pub(super) fn finish(self) -> Avro {
+        self.avro
+    }
+
+    fn push(&mut self, kind: Type) -> TypeId {
+        self.avro.types.push(kind);
+        self.avro.types.len() - 1
+    }
+
+    fn schema(&mut self, node: &Node, namespace: &str) -> Result<TypeId, Fault> {
+        let keyword = match &node.value {
+            Value::String(name) => return self.named(name, node, namespace),
+            Value::Array(branches) => return self.union(branches, namespace),
+            Value::Object(_) => text(node, "type", "a schema")?,
+            _ => return Err((node.at, format!("expected a type, found {}", node.describe()))),
+        };
+        let kind = match keyword {
+            "record" | "error" => return self.record(node, namespace),
+            "enum" => return self.enumeration(node, namespace),
+            "fixed" => return self.fixed(node, namespace),
+            "array" => Type::Array(self.schema(member(node, "items", "an array")?, namespace)?),
+            "map" => Type::Map(self.schema(member(node, "values", "a map")?, namespace)?),
+            name => return self.named(name, node, namespace),
+        };
+        Ok(self.push(kind))
+    }
+
+    /// A primitive type, or one that was defined earlier.
+    fn named(&mut self, name: &str, node: &Node, namespace: &str) -> Result<TypeId, Fault> {
+        if let Some(primitive) = logical::primitive(name, node) {
+            return Ok(self.push(primitive));
+        }
+        let full = full_name(split_name(name, namespace));
+        let known = self.names.get(&full).or_else(|| self.names.get(name)).copied();
+        if let (None, Some(undefined)) = (known, &mut self.undefined) {
+            undefined.insert(full.clone());
+            let name = Name { full, aliases: BTreeSet::new() };
+            return Ok(self.push(Type::Record {
+                name,
+                fields: Vec::new(),
+                index: BTreeMap::new(),
+            }));
+        }
+        known.ok_or_else(|| {
+            let advice = match name {
+                "array" | "map" | "enum" | "record" | "fixed" => {
+                    format!("write it as an object: \"type\": {{\"type\": \"{name}\", ...}}")
+                }
+                "object" => "if this is a JSON Schema, give its type as JSON".to_owned(),
+                _ => format!(
+                    "use one of {}, define it before its first use, or add a reference to it",
+                    PRIMITIVES.join(", ")
+                ),
+            };
+            (node.at, format!("unknown type {}; {advice}", quoted(name)))
+        })
+    }
+
+    fn union(&mut self, nodes: &[Node], namespace: &str) -> Result<TypeId, Fault> {
+        let mut branches = Vec::new();
+        let mut labels = BTreeSet::new();
+        for node in nodes {
+            let branch = self.schema(node, namespace)?;
+            let kind = &self.avro.types[branch];
+            if matches!(kind, Type::Union(_)) {
+                return Err((node.at, "a union cannot hold another union".to_owned()));
+            }
+            if !labels.insert(kind.label().to_owned()) {
+                return Err((node.at, format!("the union has {} twice", quoted(kind.label()))));
+            }
+            branches.push(branch);
+        }
+        Ok(self.push(Type::Union(branches)))
+    }
+
+    /// Reserves the name of `node` for the next type. `shallow` is the definition without its name
+    /// and without nested types.
+    fn define(
+        &mut self,
+        node: &Node,
+        enclosing: &str,
+        mut shallow: serde_json::Value,
+    ) -> Result<Name, Fault> {
+        text(node, "name", "a record, enum or fixed")?;
+        let (namespace, short) = defined_name(node, enclosing);
+        let full = full_name((namespace, short));
+        if full.len() > NAME_BYTES_MAX {
+            return Err((node.at, format!("the name has more than {NAME_BYTES_MAX} bytes")));
+        }
+        if PRIMITIVES.contains(&full.as_str()) {
+            return Err((node.at, format!("{} is the name of a primitive type", quoted(&full))));
+        }
+        if self.strict {
+            shallow["name"] = full.as_str().into();
+            apache_avro::Schema::parse(shallow).map_err(|error| (node.at, cause(&error)))?;
+        }
+        // Two references may each hold a copy of a type that they share.
+        if self.names.insert(full.clone(), self.avro.types.len()) >= Some(self.first) {
+            let advice = "refer to it by its name the second time";
+            return Err((node.at, format!("{} is defined twice; {advice}", quoted(&full))));
+        }
+        let aliases = strings(node, "aliases")?;
+        let aliases = aliases.iter().map(|alias| full_name(split_name(alias, namespace))).collect();
+        Ok(Name { full, aliases })
+    }
+
+    fn record(&mut self, node: &Node, enclosing: &str) -> Result<TypeId, Fault> {
+        let list = member(node, "fields", "a record")?;
+        let nodes = list.as_array().ok_or((list.at, "\"fields\" must be an array".to_owned()))?;
+        let mut index = BTreeMap::new();
+        let mut shallow = Vec::new();
+        for field in nodes {
+            let name = text(field, "name", "a field")?;
+            if index.insert(name.to_owned(), index.len()).is_some() {
+                return Err((field.at, format!("the record has two fields {}", quoted(name))));
+            }
+            shallow.push(json!({"name": name, "type": "null"}));
+        }
+        let name = self
+            .define(node, enclosing, json!({"type": "record", "fields": shallow}))
+            .map_err(|fault| invalid_field(nodes).filter(|_| self.strict).unwrap_or(fault))?;
+        let id = self.push(Type::Record { name, fields: Vec::new(), index });
+        let namespace = defined_name(node, enclosing).0;
+        let mut parsed = Vec::new();
+        for field in nodes {
+            parsed.push(self.field(field, namespace)?);
+        }
+        if let Type::Record { fields, .. } = &mut self.avro.types[id] {
+            *fields = parsed;
+        }
+        Ok(id)
+    }
+
+    fn field(&mut self, node: &Node, namespace: &str) -> Result<Field, Fault> {
+        let kind = self.schema(member(node, "type", "a field")?, namespace)?;
+        if let Some(order) = node.get("order") {
+            let known = |name: &&str| order.as_str().is_some_and(|o| o.eq_ignore_ascii_case(name));
+            if !["ascending", "descending", "ignore"].iter().any(known) {
+                let cause = "\"order\" must be ascending, descending or ignore";
+                return Err((order.at, cause.to_owned()));
+            }
+        }
+        Ok(Field {
+            name: text(node, "name", "a field")?.to_owned(),
+            aliases: strings(node, "aliases")?,
+            kind,
+            default: node.get("default").cloned(),
+        })
+    }
+
+    fn enumeration(&mut self, node: &Node, enclosing: &str) -> Result<TypeId, Fault> {
+        member(node, "symbols", "an enum")?;
+        let symbols = strings(node, "symbols")?;
+        let index: BTreeMap<String, usize> = symbols.iter().cloned().zip(0..).collect();
+        let default = node.get("default").and_then(Node::as_str);
+        let mut shallow = json!({"type": "enum", "symbols": symbols});
+        if let Some(default) = default {
+            shallow["default"] = default.into();
+        }
+        let name = self.define(node, enclosing, shallow)?;
+        let has_default = default.is_some_and(|symbol| index.contains_key(symbol));
+        Ok(self.push(Type::Enum { name, symbols, index, has_default }))
+    }
+
+    fn fixed(&mut self, node: &Node, enclosing: &str) -> Result<TypeId, Fault> {
+        let size = member(node, "size", "a fixed")?;
+        let size = size
+            .as_i64()
+            .filter(|size| (0..=i32::MAX.into()).contains(size))
+            .ok_or_else(|| (size.at, format!("{} is not a size in bytes", size.describe())))?
+            as usize;
+        let name = self.define(node, enclosing, json!({"type": "fixed", "size": size}))?;
+        Ok(self.push(Type::Fixed { name, size, meaning: logical::binary(node, Some(size)) }))
+    }
+
+    /// Runs last, because a default can be a value of the record that is being defined.
+    fn check_defaults(&self, text_bytes: usize) -> Result<(), Fault> {
+        let mut encoder = Encoder::new(&self.avro, text_bytes);
+        for kind in &self.avro.types[self.first..] {
+            let Type::Record { fields, .. } = kind else { continue };
+            for field in fields {
+                let Some(default) = &field.default else { continue };
+                encoder.value(field.kind, default, Notation::DefaultShape).map_err(|mismatch| {
+                    let (name, cause) = (quoted(&field.name), Error::from(mismatch));
+                    (default.at, format!("invalid default for the field {name}: {cause}"))
+                })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The first field whose name is invalid, for the line of a message.
+fn invalid_field(fields: &[Node]) -> Option<Fault> {
+    fields.iter().find_map(|field| {
+        let name = field.get("name")?.as_str()?;
+        (name.contains('.') || apache_avro::schema::Name::new(name).is_err()).then(|| {
+            let rule = "use letters, digits and _, and do not start with a digit";
+            (field.at, format!("invalid field name {}; {rule}", quoted(name)))
+        })
+    })
+}
+
+fn member<'a>(node: &'a Node, key: &str, owner: &str) -> Result<&'a Node, Fault> {
+    node.get(key).ok_or_else(|| (node.at, format!("{owner} needs \"{key}\"")))
+}
+
+fn text<'a>(node: &'a Node, key: &str, owner: &str) -> Result<&'a str, Fault> {
+    let value = member(node, key, owner)?;
+    value.as_str().ok_or_else(|| {
+        (value.at, format!("\"{key}\" of {owner} must be a string, not {}", value.describe()))
+    })
+}
+
+/// An optional array of strings.
+fn strings(node: &Node, key: &str) -> Result<Vec<String>, Fault> {
+    let Some(list) = node.get(key) else { return Ok(Vec::new()) };
+    list.as_array()
+        .and_then(|items| items.iter().map(|item| item.as_str().map(str::to_owned)).collect())
+        .ok_or_else(|| (list.at, format!("\"{key}\" must be an array of strings")))
+}

@@ -1,0 +1,162 @@
+//! Whether one Avro schema reads all data of another: the specification's resolution rules.
+//! As in Java, logical types play no part.
+
+use super::model::{Avro, Field, Type, TypeId};
+use crate::schema::compatibility::Findings;
+use crate::schema::error::quoted;
+use std::collections::BTreeMap;
+
+/// The verdict. Its reasons go to `findings`.
+pub(super) fn reads(reader: &Avro, writer: &Avro, findings: &mut Findings) -> bool {
+    Resolution { reader, writer, findings, verdicts: BTreeMap::new() }
+        .pair(reader.root, writer.root)
+}
+
+struct Resolution<'a> {
+    reader: &'a Avro,
+    writer: &'a Avro,
+    findings: &'a mut Findings,
+    /// A pair that is being compared counts as compatible, which ends recursion.
+    verdicts: BTreeMap<(TypeId, TypeId), bool>,
+}
+
+/// Whether two types that are not unions correspond, whatever they contain.
+fn corresponds(reader: &Type, writer: &Type) -> bool {
+    match (reader, writer) {
+        (Type::Long(_), Type::Int(_))
+        | (Type::Float, Type::Int(_) | Type::Long(_))
+        | (Type::Double, Type::Int(_) | Type::Long(_) | Type::Float)
+        | (Type::Bytes(_), Type::String { .. })
+        | (Type::String { .. }, Type::Bytes(_)) => true,
+        _ if std::mem::discriminant(reader) != std::mem::discriminant(writer) => false,
+        _ => reader.name().zip(writer.name()).is_none_or(|(reader, writer)| {
+            reader.short() == writer.short() || reader.aliases.contains(&writer.full)
+        }),
+    }
+}
+
+fn describe(kind: &Type) -> String {
+    match kind.name() {
+        Some(name) => format!("{} {}", kind.keyword(), name.full),
+        None => kind.keyword().to_owned(),
+    }
+}
+
+impl Resolution<'_> {
+    fn pair(&mut self, reader: TypeId, writer: TypeId) -> bool {
+        if let Some(&verdict) = self.verdicts.get(&(reader, writer)) {
+            return verdict;
+        }
+        if !self.findings.descend() {
+            return false;
+        }
+        self.verdicts.insert((reader, writer), true);
+        let verdict = self.compare(reader, writer);
+        self.verdicts.insert((reader, writer), verdict);
+        self.findings.ascend();
+        verdict
+    }
+
+    fn within(&mut self, name: &str, reader: TypeId, writer: TypeId) -> bool {
+        self.findings.enter(name);
+        let verdict = self.pair(reader, writer);
+        self.findings.leave();
+        verdict
+    }
+
+    fn compare(&mut self, reader_id: TypeId, writer_id: TypeId) -> bool {
+        let (reader, writer) = (&self.reader.types[reader_id], &self.writer.types[writer_id]);
+        let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        match (reader, writer) {
+            (_, Type::Union(branches)) => {
+                branches.iter().fold(true, |all, &branch| self.pair(reader_id, branch) & all)
+            }
+            (Type::Union(branches), _) => self.any_branch(branches, writer_id),
+            _ if !corresponds(reader, writer) => {
+                let renamed = reader.keyword() == writer.keyword();
+                self.findings.refuse(format_args!(
+                    "{} in {reads} cannot read {} in {wrote}{}",
+                    describe(reader),
+                    describe(writer),
+                    if renamed { "; keep the name, or add an alias" } else { "" }
+                ))
+            }
+            (Type::Array(reader), Type::Array(writer)) | (Type::Map(reader), Type::Map(writer)) => {
+                self.within("[]", *reader, *writer)
+            }
+            (Type::Fixed { name, size, .. }, Type::Fixed { size: written, .. }) => {
+                size == written
+                    || self.findings.refuse(format_args!(
+                        "fixed {} has {size} bytes in {reads}, but {written} in {wrote}",
+                        name.full
+                    ))
+            }
+            (Type::Enum { name, index, has_default: false, .. }, Type::Enum { symbols, .. }) => {
+                self.findings.spend(symbols.len());
+                let lost = symbols.iter().filter(|symbol| !index.contains_key(*symbol));
+                let lost: Vec<String> = lost.take(10).map(|symbol| quoted(symbol)).collect();
+                lost.is_empty()
+                    || self.findings.refuse(format_args!(
+                        "enum {} in {reads} lacks {}, and has no default symbol",
+                        name.full,
+                        lost.join(", ")
+                    ))
+            }
+            (Type::Record { fields, .. }, Type::Record { fields: written, index, .. }) => {
+                fields.iter().fold(true, |all, field| self.field(field, written, index) & all)
+            }
+            _ => true,
+        }
+    }
+
+    fn any_branch(&mut self, branches: &[TypeId], writer_id: TypeId) -> bool {
+        if !self.findings.spend(branches.len() / 4) {
+            return false;
+        }
+        let writer = &self.writer.types[writer_id];
+        let mark = self.findings.mark();
+        let mut tried = false;
+        for &branch in branches {
+            if corresponds(&self.reader.types[branch], writer) {
+                tried = true;
+                if self.pair(branch, writer_id) {
+                    self.findings.retract(mark);
+                    return true;
+                }
+            }
+        }
+        let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        !tried
+            && self.findings.refuse(format_args!(
+                "the union {} in {reads} has no branch for {} in {wrote}",
+                self.reader.labels(branches),
+                describe(writer)
+            ))
+    }
+
+    fn field(&mut self, field: &Field, written: &[Field], index: &BTreeMap<String, usize>) -> bool {
+        if !self.findings.spend(1 + field.aliases.len()) {
+            return false;
+        }
+        let names = std::iter::once(&field.name).chain(&field.aliases);
+        let mut matches = names.filter_map(|name| index.get(name));
+        let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        self.findings.enter(&field.name);
+        let verdict = match matches.next() {
+            Some(first) if matches.any(|other| other != first) => {
+                self.findings.refuse(format_args!(
+                    "the field's name and aliases in {reads} match several fields of {wrote}"
+                ))
+            }
+            Some(&position) => self.pair(field.kind, written[position].kind),
+            None => {
+                field.default.is_some()
+                    || self.findings.refuse(format_args!(
+                        "the field has no default in {reads}, and is missing from {wrote}"
+                    ))
+            }
+        };
+        self.findings.leave();
+        verdict
+    }
+}

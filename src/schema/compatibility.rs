@@ -1,0 +1,216 @@
+//! Compatibility levels, and what the three formats' comparisons share: messages and a budget.
+
+use super::error::shortened;
+use crate::limits::schema::{COMPARE_DEPTH_MAX, COMPARE_STEPS_MAX, MESSAGES_MAX, QUOTED_CHARS_MAX};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// Which schemas may follow the versions of a subject.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(crate) enum Level {
+    /// Any.
+    None,
+    /// Those that read data of the latest version.
+    #[default]
+    Backward,
+    /// Those that read data of every version.
+    BackwardTransitive,
+    /// Those whose data the latest version reads.
+    Forward,
+    /// Those whose data every version reads.
+    ForwardTransitive,
+    /// Both directions, with the latest version.
+    Full,
+    /// Both directions, with every version.
+    FullTransitive,
+}
+
+impl Level {
+    /// Every level.
+    pub(crate) const ALL: [Level; 7] = [
+        Level::None,
+        Level::Backward,
+        Level::BackwardTransitive,
+        Level::Forward,
+        Level::ForwardTransitive,
+        Level::Full,
+        Level::FullTransitive,
+    ];
+
+    /// The name in the REST API.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Level::None => "NONE",
+            Level::Backward => "BACKWARD",
+            Level::BackwardTransitive => "BACKWARD_TRANSITIVE",
+            Level::Forward => "FORWARD",
+            Level::ForwardTransitive => "FORWARD_TRANSITIVE",
+            Level::Full => "FULL",
+            Level::FullTransitive => "FULL_TRANSITIVE",
+        }
+    }
+
+    /// The level with this name, in any case.
+    pub(crate) fn from_name(name: &str) -> Option<Level> {
+        Level::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name))
+    }
+
+    /// Whether every version is checked, and not only the latest.
+    pub(crate) fn is_transitive(self) -> bool {
+        matches!(self, Level::BackwardTransitive | Level::ForwardTransitive | Level::FullTransitive)
+    }
+
+    /// The comparisons that a pair of schemas must pass.
+    pub(super) fn directions(self) -> &'static [Direction] {
+        match self {
+            Level::None => &[],
+            Level::Backward | Level::BackwardTransitive => &[Direction::Backward],
+            Level::Forward | Level::ForwardTransitive => &[Direction::Forward],
+            Level::Full | Level::FullTransitive => &[Direction::Backward, Direction::Forward],
+        }
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+/// The config `compatibilityPolicy`, which only JSON Schema heeds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub(crate) enum Policy {
+    /// An open object may already hold any value under a new property's name.
+    #[default]
+    Strict,
+    /// Optional properties may be added to open objects.
+    Lenient,
+}
+
+impl Policy {
+    /// The name in the REST API.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Policy::Strict => "STRICT",
+            Policy::Lenient => "LENIENT",
+        }
+    }
+
+    /// The policy with this name, in any case.
+    pub(crate) fn from_name(name: &str) -> Option<Policy> {
+        [Policy::Strict, Policy::Lenient].into_iter().find(|p| p.name().eq_ignore_ascii_case(name))
+    }
+}
+
+/// Which of two schemas reads the other's data.
+#[derive(Clone, Copy)]
+pub(super) enum Direction {
+    /// The new one.
+    Backward,
+    /// The old one.
+    Forward,
+}
+
+impl Direction {
+    /// Orders a pair as the reader and the writer.
+    pub(super) fn reader_and_writer<T>(self, new: T, old: T) -> (T, T) {
+        match self {
+            Direction::Backward => (new, old),
+            Direction::Forward => (old, new),
+        }
+    }
+}
+
+/// The state of one comparison: where it is, what it found, and how much work it may still do.
+pub(super) struct Findings {
+    /// "the new schema" or "the old schema", for messages.
+    pub(super) reader: &'static str,
+    /// The other one.
+    pub(super) writer: &'static str,
+    direction: Direction,
+    path: Vec<String>,
+    messages: Vec<String>,
+    steps: usize,
+    depth: usize,
+    exhausted: bool,
+}
+
+impl Findings {
+    /// The start of a comparison.
+    pub(super) fn new(direction: Direction) -> Findings {
+        let (reader, writer) = direction.reader_and_writer("the new schema", "the old schema");
+        let (path, messages) = (Vec::new(), Vec::new());
+        Findings { reader, writer, direction, path, messages, steps: 0, depth: 0, exhausted: false }
+    }
+
+    /// Counts work. False once the comparison must stop, which makes the pair incompatible.
+    pub(super) fn spend(&mut self, steps: usize) -> bool {
+        self.steps = self.steps.saturating_add(steps);
+        self.exhausted |= self.steps > COMPARE_STEPS_MAX;
+        !self.exhausted
+    }
+
+    /// Starts a level of recursion, unless the comparison must stop. [`Findings::ascend`] ends it.
+    pub(super) fn descend(&mut self) -> bool {
+        self.exhausted |= self.depth >= COMPARE_DEPTH_MAX;
+        let allowed = self.spend(1);
+        self.depth += usize::from(allowed);
+        allowed
+    }
+
+    /// Ends a level of recursion.
+    pub(super) fn ascend(&mut self) {
+        self.depth -= 1;
+    }
+
+    /// Extends the path in messages, until [`Findings::leave`].
+    pub(super) fn enter(&mut self, name: &str) {
+        self.path.push(shortened(name, QUOTED_CHARS_MAX));
+    }
+
+    /// Shortens the path again.
+    pub(super) fn leave(&mut self) {
+        self.path.pop();
+    }
+
+    /// Records an incompatibility at the current path. Returns false, the verdict.
+    pub(super) fn refuse(&mut self, cause: fmt::Arguments<'_>) -> bool {
+        if self.messages.len() < MESSAGES_MAX {
+            let path = self.path.join(".").replace(".[", "[");
+            self.spend(self.path.len());
+            let cause = shortened(&cause.to_string(), 8 * QUOTED_CHARS_MAX);
+            self.messages.push(if path.is_empty() { cause } else { format!("{path}: {cause}") });
+        }
+        false
+    }
+
+    /// A point to [`Findings::retract`] to, if an alternative turns out to be compatible.
+    pub(super) fn mark(&self) -> usize {
+        self.messages.len()
+    }
+
+    /// Forgets the messages since `mark`.
+    pub(super) fn retract(&mut self, mark: usize) {
+        self.messages.truncate(mark);
+    }
+
+    /// The messages for the verdict: none if it is compatible, and at least one otherwise.
+    pub(super) fn into_messages(mut self, compatible: bool) -> Vec<String> {
+        if self.exhausted {
+            self.messages = vec![
+                "the schemas are too large or too deeply nested to compare; simplify them, or set \
+                 the level to NONE"
+                    .to_owned(),
+            ];
+        } else if compatible {
+            return Vec::new();
+        } else if self.messages.is_empty() {
+            self.messages.push(format!("{} cannot read data of {}", self.reader, self.writer));
+        }
+        let (direction, _) = self.direction.reader_and_writer("backward", "forward");
+        self.messages.dedup();
+        self.messages.iter().map(|cause| format!("not {direction} compatible: {cause}")).collect()
+    }
+}

@@ -1,0 +1,135 @@
+//! Schemas for people: indented, and compared line by line.
+
+use super::document;
+use super::source::{Format, Source};
+use crate::limits::schema::DIFF_EDITS_MAX;
+use serde::Serialize;
+use std::fmt::Write;
+
+/// Which of two schemas has a line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Change {
+    /// Both.
+    Same,
+    /// Only the old one.
+    Removed,
+    /// Only the new one.
+    Added,
+}
+
+/// A line of a diff.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct DiffLine {
+    /// Which schema has it.
+    pub(crate) change: Change,
+    /// The line, without its end.
+    pub(crate) text: String,
+}
+
+/// The schema with indentation. Protobuf, and text that does not parse, stay as they are.
+pub(crate) fn pretty(format: Format, text: &str) -> String {
+    let parsed = (format != Format::Protobuf).then(|| document::parse(text).ok()).flatten();
+    parsed.map_or_else(|| text.trim_end().to_owned(), |root| root.indented())
+}
+
+/// Every line of both schemas, indented and followed by their references.
+pub(crate) fn diff(old: &Source, new: &Source) -> Vec<DiffLine> {
+    let (old, new) = (lines(old), lines(new));
+    let prefix = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
+    let (a, b) = (&old[prefix..], &new[prefix..]);
+    let suffix = a.iter().rev().zip(b.iter().rev()).take_while(|(a, b)| a == b).count();
+    let (a, b) = (&a[..a.len() - suffix], &b[..b.len() - suffix]);
+    let middle = shortest_edit(a, b)
+        .unwrap_or_else(|| [vec![Change::Removed; a.len()], vec![Change::Added; b.len()]].concat());
+    let changes = [vec![Change::Same; prefix], middle, vec![Change::Same; suffix]].concat();
+    let (mut old, mut new) = (old.into_iter(), new.into_iter());
+    let line = |change| {
+        let text = match change {
+            Change::Same => old.next().and(new.next()),
+            Change::Removed => old.next(),
+            Change::Added => new.next(),
+        };
+        Some(DiffLine { change, text: text? })
+    };
+    changes.into_iter().filter_map(line).collect()
+}
+
+fn lines(source: &Source) -> Vec<String> {
+    let references = source.references.iter().map(|reference| {
+        let (name, subject) = (reference.name.escape_debug(), reference.subject.escape_debug());
+        format!("// reference {name}: subject {subject}, version {}", reference.version)
+    });
+    pretty(source.format, &source.text).lines().map(str::to_owned).chain(references).collect()
+}
+
+/// Myers' algorithm. `None` if it takes more than [`DIFF_EDITS_MAX`] edits.
+fn shortest_edit(a: &[String], b: &[String]) -> Option<Vec<Change>> {
+    // `rounds[d][i]`: the lines of `a` that are consumed after `d` edits, of which `i` are removals.
+    let mut rounds: Vec<Vec<usize>> = Vec::new();
+    let adds = |last: &[usize], i: usize| i == 0 || (i < last.len() && last[i - 1] < last[i]);
+    let start = |last: &[usize], i: usize| if adds(last, i) { last[i] } else { last[i - 1] + 1 };
+    for d in 0..=DIFF_EDITS_MAX {
+        let mut round = Vec::with_capacity(d + 1);
+        for mut i in 0..=d {
+            let mut x = rounds.last().map_or(0, |last| start(last, i));
+            while a.get(x).is_some_and(|line| b.get(x + d - 2 * i) == Some(line)) {
+                x += 1;
+            }
+            if x < a.len() || x + d - 2 * i < b.len() {
+                round.push(x);
+                continue;
+            }
+            let mut changes = Vec::new();
+            for last in rounds.iter().rev() {
+                changes.extend(std::iter::repeat_n(Change::Same, x - start(last, i)));
+                changes.push(if adds(last, i) { Change::Added } else { Change::Removed });
+                i -= usize::from(!adds(last, i));
+                x = last[i];
+            }
+            changes.extend(std::iter::repeat_n(Change::Same, x));
+            changes.reverse();
+            return Some(changes);
+        }
+        rounds.push(round);
+    }
+    None
+}
+
+/// The changed lines as unified hunks, with `context` lines around them.
+pub(crate) fn unified(lines: &[DiffLine], context: usize) -> String {
+    let mut hunks: Vec<std::ops::Range<usize>> = Vec::new();
+    for (index, _) in lines.iter().enumerate().filter(|(_, line)| line.change != Change::Same) {
+        let start = index.saturating_sub(context);
+        let end = (index + 1).saturating_add(context).min(lines.len());
+        match hunks.last_mut() {
+            Some(last) if start <= last.end => last.end = end,
+            _ => hunks.push(start..end),
+        }
+    }
+    let mut out = String::new();
+    let (mut old_line, mut new_line, mut done) = (0, 0, 0);
+    for hunk in hunks {
+        let skipped = hunk.start - done;
+        done = hunk.end;
+        let hunk = &lines[hunk];
+        let range = |line: &mut usize, absent| {
+            let count = hunk.iter().filter(|line| line.change != absent).count();
+            let first = *line + skipped + usize::from(count > 0);
+            *line += skipped + count;
+            format!("{first},{count}")
+        };
+        let (old, new) =
+            (range(&mut old_line, Change::Added), range(&mut new_line, Change::Removed));
+        _ = writeln!(out, "@@ -{old} +{new} @@");
+        for line in hunk {
+            let sign = match line.change {
+                Change::Same => ' ',
+                Change::Removed => '-',
+                Change::Added => '+',
+            };
+            _ = writeln!(out, "{sign}{}", line.text);
+        }
+    }
+    out
+}

@@ -1,0 +1,252 @@
+//! A JSON Schema as a table of subschemas, with every `$ref` resolved to an index.
+
+use super::{BASE, unresolved};
+use crate::limits::schema::{PATTERNS_MAX, SUBSCHEMA_CHAIN_MAX, SUBSCHEMAS_PER_VALUE_MAX};
+use crate::schema::error::Error;
+use jsonschema::{Draft, Registry};
+use serde_json::{Map, Value};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An index into [`Graph::nodes`].
+pub(super) type NodeId = usize;
+
+/// The schema that accepts everything.
+pub(super) const TRUE: NodeId = 0;
+
+/// The schema that accepts nothing.
+pub(super) const FALSE: NodeId = 1;
+
+/// The subschemas that the root can reach.
+pub(super) struct Graph {
+    pub(super) nodes: Vec<Node>,
+    pub(super) root: NodeId,
+}
+
+/// A subschema.
+#[derive(Default)]
+pub(super) struct Node {
+    /// The keywords in [`CONSTRAINTS`].
+    pub(super) constraints: Map<String, Value>,
+    pub(super) has_default: bool,
+    /// Subschemas by keyword, in order. `$ref` counts as part of `allOf`.
+    lists: BTreeMap<&'static str, Vec<NodeId>>,
+    /// Subschemas by keyword and key.
+    maps: BTreeMap<&'static str, BTreeMap<String, NodeId>>,
+}
+
+/// The keywords without subschemas that the compatibility rules compare.
+const CONSTRAINTS: [&str; 18] = [
+    "type",
+    "enum",
+    "const",
+    "minimum",
+    "maximum",
+    "exclusiveMinimum",
+    "exclusiveMaximum",
+    "multipleOf",
+    "minLength",
+    "maxLength",
+    "pattern",
+    "minItems",
+    "maxItems",
+    "uniqueItems",
+    "minProperties",
+    "maxProperties",
+    "required",
+    "dependentRequired",
+];
+
+/// Keywords whose subschemas apply to the value itself.
+const IN_PLACE: [&str; 7] = ["allOf", "anyOf", "oneOf", "not", "if", "then", "else"];
+
+/// Keywords whose subschemas apply to its parts.
+const NESTED: [&str; 8] = [
+    "items",
+    "prefixItems",
+    "additionalItems",
+    "additionalProperties",
+    "contains",
+    "propertyNames",
+    "unevaluatedItems",
+    "unevaluatedProperties",
+];
+
+impl Node {
+    /// The subschemas of a keyword.
+    pub(super) fn list(&self, keyword: &str) -> &[NodeId] {
+        self.lists.get(keyword).map_or(&[], Vec::as_slice)
+    }
+
+    /// The subschema of a keyword that takes one; [`TRUE`] without the keyword.
+    pub(super) fn single(&self, keyword: &str) -> NodeId {
+        self.list(keyword).first().copied().unwrap_or(TRUE)
+    }
+
+    /// The subschemas of a keyword that takes an object.
+    pub(super) fn map(&self, keyword: &str) -> &BTreeMap<String, NodeId> {
+        static NONE: BTreeMap<String, NodeId> = BTreeMap::new();
+        self.maps.get(keyword).unwrap_or(&NONE)
+    }
+
+    /// Whether it restricts values by other means than `allOf`, `anyOf` and `oneOf`.
+    pub(super) fn has_own_keywords(&self) -> bool {
+        let own = |keyword: &&str| !["allOf", "anyOf", "oneOf"].contains(keyword);
+        !self.constraints.is_empty() || !self.maps.is_empty() || self.lists.keys().any(own)
+    }
+
+    fn in_place(&self) -> impl Iterator<Item = NodeId> {
+        let listed = IN_PLACE.iter().flat_map(|keyword| self.list(keyword));
+        listed.chain(self.map("dependentSchemas").values()).copied()
+    }
+}
+
+impl Graph {
+    /// Follows the schema at [`BASE`]. All drafts get the keywords of 2020-12.
+    pub(super) fn build(registry: &Registry<'_>) -> Result<Graph, Error> {
+        let invalid = |error| unresolved(&error);
+        let base = jsonschema::uri::from_str(BASE).map_err(invalid)?;
+        let (root, resolver, draft) =
+            registry.resolver(base).lookup("").map_err(invalid)?.into_inner();
+        let resolver = resolver.in_subresource(draft.create_resource_ref(root)).map_err(invalid)?;
+        let mut nodes = vec![Node::default(), Node::default()];
+        let mut ids = BTreeMap::from([(std::ptr::from_ref(root), nodes.len())]);
+        let mut pending = vec![(nodes.len(), root, resolver, draft)];
+        nodes.push(Node::default());
+        while let Some((id, schema, resolver, draft)) = pending.pop() {
+            let mut node = Node { has_default: schema.get("default").is_some(), ..Node::default() };
+            let mut children = Vec::new();
+            for keyword in ["$ref", "$dynamicRef", "$recursiveRef"] {
+                let address = schema.get(keyword).and_then(Value::as_str);
+                if let Some(address) = address.filter(|_| draft.is_known_keyword(keyword)) {
+                    let target = resolver.lookup(address).map_err(invalid)?.into_inner();
+                    children.push(("allOf", None, target));
+                }
+            }
+            // Before 2019-09, `$ref` hides the keywords beside it.
+            let modern = !matches!(draft, Draft::Draft4 | Draft::Draft6 | Draft::Draft7);
+            if modern || children.is_empty() {
+                node.constraints = constraints(schema);
+                for (keyword, key, child) in subschemas(schema) {
+                    let inner = resolver.in_subresource(draft.create_resource_ref(child));
+                    children.push((keyword, key, (child, inner.map_err(invalid)?, draft)));
+                }
+            }
+            for (keyword, key, (child, resolver, draft)) in children {
+                let child = match child {
+                    Value::Bool(false) => FALSE,
+                    Value::Object(_) => {
+                        *ids.entry(std::ptr::from_ref(child)).or_insert_with(|| {
+                            pending.push((nodes.len(), child, resolver, draft));
+                            nodes.push(Node::default());
+                            nodes.len() - 1
+                        })
+                    }
+                    _ => TRUE,
+                };
+                match key {
+                    Some(key) => {
+                        _ = node.maps.entry(keyword).or_default().insert(key.clone(), child)
+                    }
+                    None => node.lists.entry(keyword).or_default().push(child),
+                }
+            }
+            nodes[id] = node;
+        }
+        let graph = Graph { nodes, root: if *root == Value::Bool(false) { FALSE } else { 2 } };
+        graph.check_patterns()?;
+        Ok(graph)
+    }
+
+    fn check_patterns(&self) -> Result<(), Error> {
+        let mut patterns = BTreeSet::new();
+        for node in &self.nodes {
+            patterns.extend(node.constraints.get("pattern").and_then(Value::as_str));
+            patterns.extend(node.map("patternProperties").keys().map(String::as_str));
+        }
+        if patterns.len() > PATTERNS_MAX {
+            return Err(Error::TooLarge(format!(
+                "the schema has more than {PATTERNS_MAX} patterns"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The most subschemas that apply to one value through one another. Fails if validating a
+    /// value would recurse without end, too deeply, or too often.
+    pub(super) fn longest_chain(&self) -> Result<usize, Error> {
+        let mut known = vec![None; self.nodes.len()];
+        (0..self.nodes.len())
+            .try_fold(1, |longest, id| Ok(self.measure(id, 1, &mut known)?.0.max(longest)))
+    }
+
+    /// The longest chain from `id`, and the subschemas on all its chains.
+    fn measure(
+        &self,
+        id: NodeId,
+        level: usize,
+        known: &mut [Option<(usize, usize)>],
+    ) -> Result<(usize, usize), Error> {
+        let (mut length, mut count) = known[id].unwrap_or((1, 1));
+        if known[id].is_none() && level <= SUBSCHEMA_CHAIN_MAX {
+            for child in self.nodes[id].in_place() {
+                let inner = self.measure(child, level + 1, known)?;
+                (length, count) = (length.max(inner.0 + 1), count + inner.1);
+            }
+        }
+        if level + length > SUBSCHEMA_CHAIN_MAX + 1 {
+            return Err(Error::Invalid(format!(
+                "$ref, allOf, anyOf and oneOf form a cycle, or a chain of more than \
+                 {SUBSCHEMA_CHAIN_MAX}; a schema can refer to itself only for a property or an item"
+            )));
+        }
+        if count > SUBSCHEMAS_PER_VALUE_MAX {
+            return Err(Error::Invalid(format!(
+                "more than {SUBSCHEMAS_PER_VALUE_MAX} subschemas apply to one value"
+            )));
+        }
+        known[id] = Some((length, count));
+        Ok((length, count))
+    }
+}
+
+fn constraints(schema: &Value) -> Map<String, Value> {
+    let found = |keyword: &str| Some((keyword.to_owned(), schema.get(keyword)?.clone()));
+    let mut constraints: Map<_, _> = CONSTRAINTS.into_iter().filter_map(found).collect();
+    for (exclusive, bound) in [("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")] {
+        // Draft 4 has a flag beside the bound.
+        if let Some(flag) = constraints.get(exclusive).and_then(Value::as_bool) {
+            constraints.remove(exclusive);
+            let moved = flag.then(|| constraints.remove(bound)).flatten();
+            constraints.extend(moved.map(|value| (exclusive.to_owned(), value)));
+        }
+    }
+    if let Some(all) = schema.get("dependencies").and_then(Value::as_object) {
+        let lists = all.iter().filter(|(_, names)| names.is_array());
+        let lists = lists.map(|(key, names)| (key.clone(), names.clone())).collect();
+        constraints.entry("dependentRequired").or_insert(Value::Object(lists));
+    }
+    constraints
+}
+
+/// Each direct subschema, with its keyword and key.
+fn subschemas(schema: &Value) -> Vec<(&'static str, Option<&String>, &Value)> {
+    let mut all = Vec::new();
+    let tuple = schema.get("items").is_some_and(Value::is_array);
+    for keyword in IN_PLACE.into_iter().chain(NESTED) {
+        let Some(value) = schema.get(keyword) else { continue };
+        let keyword = match keyword {
+            "items" if tuple => "prefixItems",
+            "additionalItems" if tuple => "items",
+            other => other,
+        };
+        let listed = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+        all.extend(listed.iter().map(|child| (keyword, None, child)));
+    }
+    for keyword in ["properties", "patternProperties", "dependentSchemas", "dependencies"] {
+        let members = schema.get(keyword).and_then(Value::as_object).into_iter().flatten();
+        let keyword = if keyword == "dependencies" { "dependentSchemas" } else { keyword };
+        let schemas = members.filter(|(_, child)| !child.is_array());
+        all.extend(schemas.map(|(key, child)| (keyword, Some(key), child)));
+    }
+    all
+}

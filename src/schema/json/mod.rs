@@ -1,0 +1,209 @@
+//! JSON Schema. `jsonschema` checks schemas and validates payloads.
+
+mod graph;
+mod rules;
+
+use super::compatibility::{Findings, Policy};
+use super::document::{self, Node};
+use super::error::{Error, Mismatch, cause, quoted};
+use super::source::{Dependency, Printed};
+use super::text::position;
+use crate::limits::schema::{
+    DEPTH_MAX, PATTERN_BACKTRACKS_MAX, PATTERN_BYTES_MAX, SUBSCHEMA_STACK_MAX,
+};
+use graph::Graph;
+use jsonschema::{Draft, PatternOptions, Registry, Retrieve, Uri, Validator};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The address of a schema without `$id`. Nothing is ever fetched from it.
+const BASE: &str = "registry:///";
+
+/// A JSON Schema with its references resolved.
+pub(super) struct JsonSchema {
+    validator: Validator,
+    graph: Graph,
+    title: Option<String>,
+    /// The deepest payload that the validator has enough stack for.
+    depth_max: usize,
+}
+
+/// The schemas that a request declared: the only place where a `$ref` is looked up.
+#[derive(Clone)]
+struct Declared(Arc<Vec<(String, Value)>>);
+
+impl Retrieve for Declared {
+    fn retrieve(
+        &self,
+        uri: &Uri<String>,
+    ) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
+        // A reference is named like the `$ref`, which has been resolved against an unknown base.
+        let uri = percent_encoding::percent_decode_str(uri.as_str()).decode_utf8_lossy();
+        let fits = |name: &str| {
+            let tail = name.trim_end_matches('#').trim_start_matches(['.', '/']);
+            uri.strip_suffix(tail).is_some_and(|head| head.is_empty() || head.ends_with(['/', '.']))
+        };
+        let found = self.0.iter().filter(|(name, _)| fits(name)).max_by_key(|(name, _)| name.len());
+        Ok(found.ok_or("no reference has this name")?.1.clone())
+    }
+}
+
+/// Reads a schema, with draft 7 unless it names another.
+fn read(text: &str) -> Result<(Node, Value, Draft), Error> {
+    let text = document::without_comments(text);
+    let root = document::parse(&text).map_err(Error::Invalid)?;
+    let mut value: Value = serde_json::from_str(&text)
+        .map_err(|error| Error::Invalid(document::malformed(&text, 0, &error)))?;
+    let named = root.get("$schema").and_then(Node::as_str).unwrap_or_default();
+    let (draft, address) = match named {
+        _ if named.contains("draft-04") => {
+            (Draft::Draft4, "http://json-schema.org/draft-04/schema#")
+        }
+        _ if named.contains("draft-06") => {
+            (Draft::Draft6, "http://json-schema.org/draft-06/schema#")
+        }
+        _ if named.contains("2019-09") => {
+            (Draft::Draft201909, "https://json-schema.org/draft/2019-09/schema")
+        }
+        _ if named.contains("2020-12") => {
+            (Draft::Draft202012, "https://json-schema.org/draft/2020-12/schema")
+        }
+        _ => (Draft::Draft7, "http://json-schema.org/draft-07/schema#"),
+    };
+    if let Some(members) = value.as_object_mut() {
+        members.insert("$schema".to_owned(), address.into());
+    }
+    Ok((root, value, draft))
+}
+
+/// The other documents that a text refers to.
+pub(super) fn imports(text: &str) -> Vec<String> {
+    let Ok((_, root, draft)) = read(text) else { return Vec::new() };
+    let (mut names, mut own) = (BTreeSet::new(), BTreeSet::from([""]));
+    let mut pending = vec![&root];
+    while let Some(schema) = pending.pop() {
+        let address = |key| schema.get(key)?.as_str()?.split('#').next();
+        names.extend(address("$ref").filter(|name| !name.contains("//json-schema.org/")));
+        own.extend(address("$id"));
+        pending.extend(draft.subresources_of(schema));
+    }
+    names.difference(&own).map(|name| (*name).to_owned()).collect()
+}
+
+fn unresolved(error: &jsonschema::ReferencingError) -> Error {
+    Error::Invalid(match error {
+        jsonschema::ReferencingError::Unretrievable { uri, .. } => format!(
+            "the $ref {} is not declared; add a reference with this name",
+            quoted(uri.trim_start_matches(BASE))
+        ),
+        other => format!("invalid $ref: {}", cause(other)),
+    })
+}
+
+impl JsonSchema {
+    /// Parses a schema, and checks it against its draft.
+    pub(super) fn parse(
+        text: &str,
+        dependencies: &[Dependency],
+    ) -> Result<(JsonSchema, Printed), Error> {
+        let (mut root, value, draft) = read(text)?;
+        let mut declared = Vec::new();
+        for Dependency { name, text } in dependencies {
+            declared.push((name.clone(), read(text).map_err(|error| error.in_reference(name))?.1));
+        }
+        let declared = Declared(Arc::new(declared));
+        let registry = Registry::new()
+            .retriever(declared.clone())
+            .draft(draft)
+            .add(BASE, &value)
+            .and_then(|builder| builder.prepare())
+            .map_err(|error| unresolved(&error))?;
+        let graph = Graph::build(&registry)?;
+        let depth_max = DEPTH_MAX.min(SUBSCHEMA_STACK_MAX / graph.longest_chain()?);
+        let patterns = PatternOptions::fancy_regex()
+            .backtrack_limit(PATTERN_BACKTRACKS_MAX)
+            .size_limit(PATTERN_BYTES_MAX);
+        let validator = jsonschema::options()
+            .with_draft(draft)
+            .with_base_uri(BASE)
+            .with_retriever(declared)
+            .with_pattern_options(patterns)
+            .build(&value)
+            .map_err(|error| {
+                let node = follow(&root, error.instance_path().as_str());
+                Error::Invalid(format!("{}: {}", position(text, node.at), cause(&error)))
+            })?;
+        let title = root.get("title").and_then(Node::as_str).map(str::to_owned);
+        let plain = root.compact();
+        root.sort_keys();
+        let printed = Printed::new(&plain, &root.compact())?;
+        Ok((JsonSchema { validator, graph, title, depth_max }, printed))
+    }
+
+    /// The schema's `title`.
+    pub(super) fn title(&self) -> Option<String> {
+        self.title.clone()
+    }
+
+    /// Checks that `payload` is JSON that this schema accepts.
+    pub(super) fn validate(&self, payload: &[u8]) -> Result<(), Error> {
+        let text = document::payload_text(payload)?;
+        let value: Value = serde_json::from_str(text)
+            .map_err(|error| Error::Payload(document::malformed(text, 0, &error)))?;
+        if depth(&value) > self.depth_max {
+            let limit = self.depth_max;
+            return Err(Error::Payload(format!("the JSON is nested more than {limit} deep")));
+        }
+        if self.validator.is_valid(&value) {
+            return Ok(());
+        }
+        self.validator.validate(&value).map_err(|error| {
+            // Quoting a whole object would push the cause out of the message.
+            let large = error.instance().is_object() || error.instance().is_array();
+            let cause = if large { cause(&error.masked_with("the value")) } else { cause(&error) };
+            let mismatch = Mismatch::new(cause);
+            match document::parse(text) {
+                Ok(root) => root.locate(follow(&root, error.instance_path().as_str()).at, mismatch),
+                Err(_) => mismatch,
+            }
+            .into()
+        })
+    }
+
+    /// Whether this schema accepts all that `writer` does, as far as the rules can tell.
+    pub(super) fn reads(
+        &self,
+        writer: &JsonSchema,
+        policy: Policy,
+        findings: &mut Findings,
+    ) -> bool {
+        rules::reads(&self.graph, &writer.graph, policy, findings)
+    }
+}
+
+/// A JSON payload on one line.
+pub(super) fn compact(payload: &[u8]) -> Result<String, Error> {
+    Ok(document::parse(document::payload_text(payload)?).map_err(Error::Payload)?.compact())
+}
+
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
+/// The value at a JSON pointer, or the last one on the way there.
+fn follow<'a>(root: &'a Node, pointer: &str) -> &'a Node {
+    let mut node = root;
+    for segment in pointer.split('/').skip(1) {
+        let item = || node.as_array()?.get(segment.parse::<usize>().ok()?);
+        match node.get(&segment.replace("~1", "/").replace("~0", "~")).or_else(item) {
+            Some(inner) => node = inner,
+            None => break,
+        }
+    }
+    node
+}

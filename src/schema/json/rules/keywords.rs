@@ -1,0 +1,184 @@
+//! The compatibility rules for keywords without subschemas: types, values, bounds and patterns.
+
+use crate::schema::compatibility::Findings;
+use crate::schema::error::cause;
+use crate::schema::json::graph::Node;
+use serde_json::Value;
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// A set of JSON types. Numbers are split into integers and the rest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Types(u8);
+
+/// By bit.
+const NAMES: [&str; 7] = ["null", "boolean", "integer", "number", "string", "array", "object"];
+
+impl Types {
+    pub(super) const ALL: Types = Types(0x7f);
+    pub(super) const ARRAY: Types = Types(1 << 5);
+    pub(super) const OBJECT: Types = Types(1 << 6);
+    const NUMBER: Types = Types(0b1100);
+    const STRING: Types = Types(1 << 4);
+
+    /// The types that a subschema's own keywords allow.
+    pub(super) fn of(node: &Node, findings: &mut Findings) -> Types {
+        let bit =
+            |name: &str| NAMES.iter().position(|known| *known == name).map_or(0, |at| 1 << at);
+        let named = |name: &Value| match name.as_str() {
+            Some("number") => Types::NUMBER.0,
+            name => name.map_or(0, bit),
+        };
+        let declared = match node.constraints.get("type") {
+            Some(Value::Array(names)) => names.iter().map(named).fold(0, |all, one| all | one),
+            name => name.map_or(Types::ALL.0, named),
+        };
+        let Some(values) = values(node) else { return Types(declared) };
+        findings.spend(values.len());
+        let of_value = |value: &Value| match value {
+            Value::Null => "null",
+            Value::Bool(_) => "boolean",
+            Value::Number(n) if n.as_f64().is_some_and(|n| n.fract() == 0.0) => "integer",
+            Value::Number(_) => "number",
+            Value::String(_) => "string",
+            Value::Array(_) => "array",
+            Value::Object(_) => "object",
+        };
+        Types(declared & values.iter().fold(0, |all, value| all | bit(of_value(value))))
+    }
+
+    /// The types in both sets.
+    pub(super) fn and(self, other: Types) -> Types {
+        Types(self.0 & other.0)
+    }
+
+    /// Whether the sets share a type.
+    pub(super) fn has(self, other: Types) -> bool {
+        !self.and(other).is_empty()
+    }
+
+    /// Whether no value is left.
+    pub(super) fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    /// Each type alone.
+    pub(super) fn each(self) -> impl Iterator<Item = Types> {
+        (0..NAMES.len()).map(|at| Types(1 << at)).filter(move |one| self.has(*one))
+    }
+}
+
+impl fmt::Display for Types {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // "number" includes the integers.
+        let bits = if self.0 & 0b1000 == 0 { self.0 } else { self.0 & !0b100 };
+        let names = Types(bits).each().map(|one| NAMES[one.0.trailing_zeros() as usize]);
+        f.write_str(&names.collect::<Vec<_>>().join(" or "))
+    }
+}
+
+/// The values of `const` or `enum`.
+fn values(node: &Node) -> Option<&[Value]> {
+    let listed = || node.constraints.get("enum")?.as_array().map(Vec::as_slice);
+    node.constraints.get("const").map(std::slice::from_ref).or_else(listed)
+}
+
+/// Keywords that limit a size, from above (`Greater`) or below, and the type that they apply to.
+const SIZES: [(&str, Ordering, Types); 6] = [
+    ("maxLength", Ordering::Greater, Types::STRING),
+    ("minLength", Ordering::Less, Types::STRING),
+    ("maxItems", Ordering::Greater, Types::ARRAY),
+    ("minItems", Ordering::Less, Types::ARRAY),
+    ("maxProperties", Ordering::Greater, Types::OBJECT),
+    ("minProperties", Ordering::Less, Types::OBJECT),
+];
+
+/// Whether the keywords of `reader` accept the values of `writer` that have one of `types`.
+pub(super) fn compare(reader: &Node, writer: &Node, types: Types, findings: &mut Findings) -> bool {
+    let (reads, wrote) = (findings.reader, findings.writer);
+    let pair = |keyword| (reader.constraints.get(keyword), writer.constraints.get(keyword));
+    let mut compatible = findings.spend(4);
+    if let Some(own) = values(reader) {
+        compatible &= compare_values(own, values(writer), findings);
+    }
+    let lost = Types(types.0 & !Types::of(reader, findings).0);
+    if compatible && !lost.is_empty() {
+        return findings
+            .refuse(format_args!("{wrote} allows the type {lost}, but {reads} does not"));
+    }
+
+    let mut stricter = Vec::new();
+    for (keyword, looser, _) in SIZES.into_iter().filter(|size| types.has(size.2)) {
+        let zero = Value::from(0);
+        if let (Some(own), written) = pair(keyword) {
+            let written = written.or((looser == Ordering::Less).then_some(&zero));
+            let fits = written.is_some_and(|written| order(own, written) != looser.reverse());
+            stricter.extend((!fits).then_some(keyword));
+        }
+    }
+    if types.has(Types::NUMBER) {
+        for (inclusive, exclusive, looser) in [
+            ("maximum", "exclusiveMaximum", Ordering::Greater),
+            ("minimum", "exclusiveMinimum", Ordering::Less),
+        ] {
+            for keyword in [inclusive, exclusive] {
+                let Some(own) = pair(keyword).0 else { continue };
+                let implies = |other| {
+                    pair(other).1.is_some_and(|written| match order(own, written) {
+                        Ordering::Equal => keyword == inclusive || other == exclusive,
+                        unequal => unequal == looser,
+                    })
+                };
+                stricter.extend((!implies(inclusive) && !implies(exclusive)).then_some(keyword));
+            }
+        }
+        if let (Some(own), written) = pair("multipleOf") {
+            let ratio = written.and_then(|written| Some(written.as_f64()? / own.as_f64()?));
+            let whole = |ratio: f64| ratio.round() >= 1.0 && (ratio - ratio.round()).abs() < 1e-9;
+            stricter.extend((!ratio.is_some_and(whole)).then_some("multipleOf"));
+        }
+    }
+    for (keyword, applies) in [("pattern", Types::STRING), ("uniqueItems", Types::ARRAY)] {
+        let (own, written) = pair(keyword);
+        let restricts = types.has(applies) && own.is_some_and(|own| *own != Value::Bool(false));
+        stricter.extend((restricts && own != written).then_some(keyword));
+    }
+    for keyword in stricter {
+        let show = |value: Option<&Value>| value.map_or("absent".to_owned(), |value| cause(value));
+        let (own, written) = (show(pair(keyword).0), show(pair(keyword).1));
+        compatible = findings
+            .refuse(format_args!("{keyword} is {own} in {reads}, but {written} in {wrote}"));
+    }
+    compatible
+}
+
+fn compare_values(own: &[Value], written: Option<&[Value]>, findings: &mut Findings) -> bool {
+    let (reads, wrote) = (findings.reader, findings.writer);
+    let Some(written) = written else {
+        return findings.refuse(format_args!("{reads} allows only listed values, but {wrote} any"));
+    };
+    // 1 and 1.0 are the same value.
+    let text = |value: &Value| match value.as_f64().filter(|_| value.is_f64()) {
+        Some(number) => number.to_string(),
+        None => value.to_string(),
+    };
+    let (own, written): (BTreeSet<_>, BTreeSet<_>) =
+        (own.iter().map(text).collect(), written.iter().map(text).collect());
+    findings.spend(own.iter().chain(&written).map(|text| 1 + text.len() / 64).sum());
+    let lost: Vec<&str> = written.difference(&own).take(10).map(String::as_str).collect();
+    lost.is_empty()
+        || findings.refuse(format_args!(
+            "{wrote} allows {}, but {reads} does not",
+            cause(&lost.join(", "))
+        ))
+}
+
+/// Compares numbers, and integers exactly.
+fn order(a: &Value, b: &Value) -> Ordering {
+    let exact = |value: &Value| value.as_number()?.as_i128();
+    match exact(a).zip(exact(b)) {
+        Some((a, b)) => a.cmp(&b),
+        None => a.as_f64().partial_cmp(&b.as_f64()).unwrap_or(Ordering::Equal),
+    }
+}

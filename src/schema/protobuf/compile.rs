@@ -1,0 +1,246 @@
+//! Turns Protobuf text or a descriptor, and its imports, into a linked file.
+
+use super::built_in;
+use crate::limits::schema::{NAME_BYTES_MAX, OPTION_DEPTH_MAX, REFERENCE_DEPTH_MAX};
+use crate::schema::error::{Error, cause, quoted};
+use crate::schema::source::Dependency;
+use crate::schema::text::{lookalike, offset_of, position};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use prost_reflect::prost::Message;
+use prost_reflect::prost_types::{
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
+    SourceCodeInfo, UninterpretedOption,
+};
+use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, ReflectMessage, Value};
+use protox::file::File;
+use std::collections::BTreeSet;
+
+/// The name that Confluent gives the file of a schema.
+const ROOT: &str = "default";
+
+/// The field `dependency` of a file's descriptor.
+const IMPORT_TAG: i32 = 3;
+
+/// The linked file, and its descriptor as it was written: with relative names, options in order.
+pub(super) fn compile(
+    text: &str,
+    dependencies: &[Dependency],
+) -> Result<(FileDescriptor, FileDescriptorProto), Error> {
+    let unit = Unit::parse(ROOT, text)?;
+    let mut linker = Linker { pool: DescriptorPool::new(), dependencies, chain: Vec::new() };
+    linker.link(&unit)?;
+    let file = linker.pool.get_file_by_name(ROOT).expect("invariant: the file was just linked");
+    Ok((file, unit.descriptor))
+}
+
+/// The import paths of a text; none if it does not parse.
+pub(super) fn imports(text: &str) -> Vec<String> {
+    Unit::parse(ROOT, text).map(|unit| unit.descriptor.dependency).unwrap_or_default()
+}
+
+/// A file that is not linked yet.
+#[derive(Default)]
+struct Unit {
+    descriptor: FileDescriptorProto,
+    /// If it arrived as a descriptor: that, with the custom options that `descriptor` cannot hold.
+    encoded: Option<Vec<u8>>,
+    /// Kept apart, because linking takes quadratic time with them.
+    locations: SourceCodeInfo,
+}
+
+impl Unit {
+    fn parse(name: &str, text: &str) -> Result<Unit, Error> {
+        let text = text.trim_start_matches('\u{feff}');
+        // Source text that defines anything has a semicolon or a brace, and base64 has neither.
+        let packed = || text.split_ascii_whitespace().collect::<String>();
+        let binary = (!text.contains([';', '{'])).then(|| STANDARD.decode(packed()).ok()).flatten();
+        let unit = match binary.and_then(|bytes| Unit::decode(name, &bytes)) {
+            Some(unit) => unit,
+            None => {
+                let file =
+                    File::from_source(name, text).map_err(|e| syntax_error(name, text, &e))?;
+                let mut descriptor = FileDescriptorProto::from(file);
+                let locations = descriptor.source_code_info.take().unwrap_or_default();
+                Unit { descriptor, encoded: None, locations }
+            }
+        };
+        check_file(&unit.descriptor).map_err(Error::Invalid)?;
+        Ok(unit)
+    }
+
+    fn decode(name: &str, bytes: &[u8]) -> Option<Unit> {
+        let schema = FileDescriptorProto::default().descriptor();
+        let mut message =
+            DynamicMessage::decode(schema, bytes).ok().filter(|_| !bytes.is_empty())?;
+        message.set_field_by_name("name", Value::String(name.to_owned()));
+        message.clear_field_by_name("source_code_info");
+        let encoded = message.encode_to_vec();
+        let descriptor = FileDescriptorProto::decode(encoded.as_slice()).ok()?;
+        Some(Unit { descriptor, encoded: Some(encoded), ..Unit::default() })
+    }
+
+    /// An error at the innermost known location on the way to `path`.
+    fn error(&self, path: &[i32], cause: &str) -> Error {
+        let around = self.locations.location.iter().filter(|at| path.starts_with(&at.path));
+        let closest = around.filter(|at| !at.path.is_empty()).max_by_key(|at| at.path.len());
+        Error::Invalid(match closest.map(|at| at.span.as_slice()) {
+            Some([line, column, ..]) => {
+                format!("line {}, column {}: {cause}", line + 1, column + 1)
+            }
+            _ => cause.to_owned(),
+        })
+    }
+}
+
+fn syntax_error(name: &str, text: &str, error: &protox::Error) -> Error {
+    if text.lines().any(|line| line.replace(' ', "").starts_with("edition=")) {
+        return Error::Invalid(EDITIONS.to_owned());
+    }
+    // Only the `Debug` form has the position: "NAME:LINE:COLUMN: CAUSE".
+    let debug = format!("{error:?}");
+    let mut numbers = debug.strip_prefix(name).unwrap_or(&debug).trim_start_matches(':').split(':');
+    let mut number = || numbers.next()?.parse::<usize>().ok();
+    let offset = number().zip(number()).map_or(text.len(), |(line, at)| offset_of(text, line, at));
+    Error::Invalid(format!(
+        "{}: {}{}",
+        position(text, offset),
+        cause(error),
+        lookalike(text, offset)
+    ))
+}
+
+struct Linker<'a> {
+    pool: DescriptorPool,
+    dependencies: &'a [Dependency],
+    /// The files that are waiting for their imports.
+    chain: Vec<String>,
+}
+
+impl Linker<'_> {
+    fn link(&mut self, unit: &Unit) -> Result<(), Error> {
+        self.chain.push(unit.descriptor.name().to_owned());
+        let mut seen = BTreeSet::new();
+        for (name, index) in unit.descriptor.dependency.iter().zip(0..) {
+            let refuse = |why| {
+                Err(unit.error(&[IMPORT_TAG, index], &format!("the import {} {why}", quoted(name))))
+            };
+            if !seen.insert(name) {
+                return refuse("is listed twice");
+            } else if self.chain.contains(name) {
+                return refuse("is cyclic");
+            } else if self.chain.len() > REFERENCE_DEPTH_MAX + 2 {
+                return refuse("is nested too deeply");
+            } else if self.pool.get_file_by_name(name).is_some() {
+                continue;
+            }
+            let import = match self.dependencies.iter().find(|found| found.name == *name) {
+                Some(dependency) => Unit::parse(name, &dependency.text),
+                None => match built_in::file(name) {
+                    Some(descriptor) => Ok(Unit { descriptor, ..Unit::default() }),
+                    None => return refuse("is not built in; add a reference with this name"),
+                },
+            };
+            import.and_then(|unit| self.link(&unit)).map_err(|error| error.in_reference(name))?;
+        }
+        self.chain.pop();
+        match &unit.encoded {
+            Some(encoded) => self.pool.decode_file_descriptor_proto(encoded.as_slice()),
+            None => self.pool.add_file_descriptor_proto(unit.descriptor.clone()),
+        }
+        .map_err(|error| unit.error(error.path().unwrap_or_default(), &cause(&error)))
+    }
+}
+
+const EDITIONS: &str = "Protobuf editions are not supported; use the syntax proto2 or proto3";
+
+/// The uninterpreted options of a descriptor.
+macro_rules! options {
+    ($element:expr) => {
+        $element.options.as_ref().map_or(&[][..], |options| &options.uninterpreted_option)
+    };
+}
+pub(super) use options;
+
+/// Refuses what would make the linker recurse or allocate without bound, and names that are not
+/// identifiers, which a descriptor can hold but a text cannot.
+fn check_file(file: &FileDescriptorProto) -> Result<(), String> {
+    if file.syntax() == "editions" {
+        return Err(EDITIONS.to_owned());
+    }
+    let mut scope = 0;
+    for part in file.package().split('.').filter(|_| !file.package().is_empty()) {
+        scope = check(scope, part, &[])?;
+    }
+    check_options(options!(file))?;
+    for service in &file.service {
+        let scope = check(scope, service.name(), options!(service))?;
+        for method in &service.method {
+            check(scope, method.name(), options!(method))?;
+        }
+    }
+    check_scope(scope, &file.message_type, &file.enum_type, &file.extension)
+}
+
+fn check_scope(
+    scope: usize,
+    messages: &[DescriptorProto],
+    enums: &[EnumDescriptorProto],
+    fields: &[FieldDescriptorProto],
+) -> Result<(), String> {
+    for field in fields {
+        check(scope, field.name(), options!(field))?;
+    }
+    for enumeration in enums {
+        check(scope, enumeration.name(), options!(enumeration))?;
+        for value in &enumeration.value {
+            check(scope, value.name(), options!(value))?;
+        }
+    }
+    for message in messages {
+        let scope = check(scope, message.name(), options!(message))?;
+        for oneof in &message.oneof_decl {
+            check(scope, oneof.name(), options!(oneof))?;
+        }
+        message.extension_range.iter().try_for_each(|range| check_options(options!(range)))?;
+        check_scope(scope, &[], &[], &message.extension)?;
+        check_scope(scope, &message.nested_type, &message.enum_type, &message.field)?;
+    }
+    Ok(())
+}
+
+/// Checks an element of a scope whose full name has `scope` bytes. Returns the length of its own.
+fn check(scope: usize, name: &str, options: &[UninterpretedOption]) -> Result<usize, String> {
+    if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
+        return Err(format!("{} is not a valid name", quoted(name)));
+    }
+    if scope + name.len() > NAME_BYTES_MAX {
+        return Err(format!("the full name of {} exceeds {NAME_BYTES_MAX} bytes", quoted(name)));
+    }
+    check_options(options)?;
+    Ok(scope + name.len() + 1)
+}
+
+fn check_options(options: &[UninterpretedOption]) -> Result<(), String> {
+    for option in options {
+        let (mut depth, mut deepest) = (option.name.len(), option.name.len());
+        let mut bytes = option.aggregate_value().bytes();
+        let mut quote = None;
+        while let Some(byte) = bytes.next() {
+            match (quote, byte) {
+                (Some(_), b'\\') => _ = bytes.next(),
+                (Some(open), _) if open == byte => quote = None,
+                (None, b'"' | b'\'') => quote = Some(byte),
+                (None, b'#') => _ = bytes.find(|&byte| byte == b'\n'),
+                (None, b'{' | b'<') => depth += 1,
+                (None, b'}' | b'>') => depth = depth.saturating_sub(1),
+                _ => {}
+            }
+            deepest = deepest.max(depth);
+        }
+        if deepest > OPTION_DEPTH_MAX {
+            return Err(format!("an option is nested more than {OPTION_DEPTH_MAX} deep"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,245 @@
+//! Protobuf messages to and from JSON, in the standard mapping with the file's own field names.
+
+use super::{Protobuf, guarded};
+use crate::limits::schema::{DEPTH_MAX, OUTPUT_BYTES_MAX};
+use crate::schema::document::{self, write_float, write_string};
+use crate::schema::error::{Error, Mismatch, cause};
+use crate::schema::text::offset_of;
+use crate::schema::wire::Body;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use prost_reflect::prost::Message;
+use prost_reflect::{DynamicMessage, Kind, MapKey, ReflectMessage, Value};
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+impl Protobuf {
+    fn read(&self, body: &Body<'_>) -> Result<DynamicMessage, Error> {
+        let descriptor = self.message(&body.path)?;
+        DynamicMessage::decode(descriptor.clone(), body.payload).map_err(|error| {
+            Error::Payload(format!("it is not a {}: {}", descriptor.full_name(), cause(&error)))
+        })
+    }
+
+    /// Checks that the payload is a message with all its required fields.
+    pub(in crate::schema) fn validate(&self, body: &Body<'_>) -> Result<(), Error> {
+        guarded(Error::Payload, || Ok(check_required(&self.read(body)?)?))
+    }
+
+    /// The message as JSON. Fields without presence appear also when they have their default.
+    pub(in crate::schema) fn decode(&self, body: &Body<'_>) -> Result<String, Error> {
+        guarded(Error::Payload, || {
+            let mut json = String::new();
+            write_message(&mut json, &self.read(body)?, 0)?;
+            Ok(json)
+        })
+    }
+
+    /// The message at `path` for a JSON value.
+    pub(in crate::schema) fn encode(&self, json: &[u8], path: &[u32]) -> Result<Vec<u8>, Error> {
+        let descriptor = self.message(path)?;
+        let text = document::payload_text(json)?;
+        let root = document::parse(text).map_err(Error::Payload)?;
+        guarded(Error::Payload, || {
+            let mut deserializer = serde_json::Deserializer::from_str(text);
+            let message =
+                DynamicMessage::deserialize(descriptor, &mut deserializer).map_err(|e| {
+                    let mismatch = Mismatch::new(document::without_position(&e));
+                    // An unknown name is reported before its value, where the previous field ends.
+                    if e.to_string().starts_with("unrecognized field") {
+                        return mismatch;
+                    }
+                    root.locate(offset_of(text, e.line(), e.column()), mismatch)
+                })?;
+            check_required(&message)?;
+            Ok(message.encode_to_vec())
+        })
+    }
+}
+
+fn check_required(message: &DynamicMessage) -> Result<(), Mismatch> {
+    for field in message.descriptor().fields() {
+        if !message.has_field(&field) {
+            if field.is_required() {
+                return Err(Mismatch::new("it is required, but missing").in_field(field.name()));
+            }
+            continue;
+        }
+        let check = |value: &Value| value.as_message().map_or(Ok(()), check_required);
+        match &*message.get_field(&field) {
+            Value::List(items) => items.iter().try_for_each(check),
+            Value::Map(entries) => entries.values().try_for_each(check),
+            value => check(value),
+        }
+        .map_err(|mismatch| mismatch.in_field(field.name()))?;
+    }
+    Ok(())
+}
+
+/// The messages of `google.protobuf` that are not objects of their fields in JSON.
+const SPECIAL: [&str; 16] = [
+    "Any",
+    "Timestamp",
+    "Duration",
+    "Struct",
+    "Value",
+    "ListValue",
+    "FieldMask",
+    "DoubleValue",
+    "FloatValue",
+    "Int64Value",
+    "UInt64Value",
+    "Int32Value",
+    "UInt32Value",
+    "BoolValue",
+    "StringValue",
+    "BytesValue",
+];
+
+fn special(message: &DynamicMessage) -> Option<&'static str> {
+    let descriptor = message.descriptor();
+    let name = descriptor.full_name().strip_prefix("google.protobuf.")?;
+    SPECIAL.into_iter().find(|special| *special == name)
+}
+
+// The library's own serializer recurses without bound through `Any`, fails on an `Any` of an
+// unknown type, and prints maps in random order. It serves only for the special messages.
+fn write_message(
+    json: &mut String,
+    message: &DynamicMessage,
+    depth: usize,
+) -> Result<(), Mismatch> {
+    if depth >= DEPTH_MAX {
+        return Err(Mismatch::limit(format!("messages are nested more than {DEPTH_MAX} deep")));
+    }
+    match special(message) {
+        Some("Any") => write_any(json, message, depth),
+        Some(_) => {
+            let value = serde_json::to_value(message).map_err(|e| Mismatch::new(cause(&e)))?;
+            _ = write!(json, "{value}");
+            Ok(())
+        }
+        None => {
+            json.push('{');
+            write_fields(json, message, depth)
+        }
+    }
+}
+
+/// Writes the members of an object that has been opened, and closes it.
+fn write_fields(json: &mut String, message: &DynamicMessage, depth: usize) -> Result<(), Mismatch> {
+    let mut member = |name: &str, value: &Value, kind: Kind| {
+        write_key(json, name);
+        write_value(json, value, &kind, depth + 1).map_err(|mismatch| mismatch.in_field(name))
+    };
+    for field in message.descriptor().fields() {
+        if !field.supports_presence() || message.has_field(&field) {
+            member(field.name(), &message.get_field(&field), field.kind())?;
+        }
+    }
+    for (extension, value) in message.extensions() {
+        member(extension.json_name(), value, extension.kind())?;
+    }
+    json.push('}');
+    Ok(())
+}
+
+fn write_any(json: &mut String, any: &DynamicMessage, depth: usize) -> Result<(), Mismatch> {
+    let (url, bytes) = (any.get_field_by_number(1), any.get_field_by_number(2));
+    let url = url.as_deref().and_then(Value::as_str).unwrap_or_default();
+    let bytes = bytes.as_deref().and_then(Value::as_bytes).cloned().unwrap_or_default();
+    json.push('{');
+    write_key(json, "@type");
+    write_string(json, url);
+    let name = url.rsplit('/').next().unwrap_or_default();
+    let known = any.descriptor().parent_pool().get_message_by_name(name);
+    match known.and_then(|descriptor| DynamicMessage::decode(descriptor, bytes.clone()).ok()) {
+        Some(inner) if special(&inner).is_none() => return write_fields(json, &inner, depth),
+        Some(inner) => {
+            write_key(json, "value");
+            write_message(json, &inner, depth + 1)?;
+        }
+        None => {
+            write_key(json, "value");
+            write_string(json, &STANDARD.encode(bytes));
+        }
+    }
+    json.push('}');
+    Ok(())
+}
+
+fn write_key(json: &mut String, key: &str) {
+    if !json.ends_with('{') {
+        json.push(',');
+    }
+    write_string(json, key);
+    json.push(':');
+}
+
+fn write_value(
+    json: &mut String,
+    value: &Value,
+    kind: &Kind,
+    depth: usize,
+) -> Result<(), Mismatch> {
+    if json.len() > OUTPUT_BYTES_MAX {
+        return Err(Mismatch::limit(format!("the JSON exceeds {OUTPUT_BYTES_MAX} bytes")));
+    }
+    match value {
+        Value::Message(message) => write_message(json, message, depth)?,
+        Value::List(items) => {
+            json.push('[');
+            for (index, item) in items.iter().enumerate() {
+                json.push_str(if index > 0 { "," } else { "" });
+                write_value(json, item, kind, depth + 1).map_err(|m| m.in_item(index))?;
+            }
+            json.push(']');
+        }
+        Value::Map(entries) => {
+            let kind = kind.as_message().map_or(Kind::String, |m| m.map_entry_value_field().kind());
+            json.push('{');
+            for (key, value) in entries.iter().collect::<BTreeMap<_, _>>() {
+                let key = key_text(key);
+                write_key(json, &key);
+                write_value(json, value, &kind, depth + 1).map_err(|m| m.in_field(&key))?;
+            }
+            json.push('}');
+        }
+        scalar => write_scalar(json, scalar, kind),
+    }
+    Ok(())
+}
+
+fn write_scalar(json: &mut String, value: &Value, kind: &Kind) {
+    match (value, kind) {
+        (Value::Bool(value), _) => _ = write!(json, "{value}"),
+        (Value::I32(value), _) => _ = write!(json, "{value}"),
+        (Value::U32(value), _) => _ = write!(json, "{value}"),
+        (Value::I64(value), _) => _ = write!(json, "\"{value}\""),
+        (Value::U64(value), _) => _ = write!(json, "\"{value}\""),
+        (Value::F32(value), _) => write_float(json, *value),
+        (Value::F64(value), _) => write_float(json, *value),
+        (Value::String(text), _) => write_string(json, text),
+        (Value::Bytes(bytes), _) => write_string(json, &STANDARD.encode(bytes)),
+        (Value::EnumNumber(number), Kind::Enum(values))
+            if values.full_name() != "google.protobuf.NullValue" =>
+        {
+            match values.get_value(*number) {
+                Some(value) => write_string(json, value.name()),
+                None => _ = write!(json, "{number}"),
+            }
+        }
+        _ => json.push_str("null"),
+    }
+}
+
+fn key_text(key: &MapKey) -> String {
+    match key {
+        MapKey::Bool(key) => key.to_string(),
+        MapKey::I32(key) => key.to_string(),
+        MapKey::I64(key) => key.to_string(),
+        MapKey::U32(key) => key.to_string(),
+        MapKey::U64(key) => key.to_string(),
+        MapKey::String(key) => key.clone(),
+    }
+}

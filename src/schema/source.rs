@@ -1,0 +1,253 @@
+//! A schema before parsing: its format, text, references and GUID.
+
+use super::document;
+use super::error::{Error, quoted};
+use crate::limits::schema::{REFERENCE_DEPTH_MAX, REFERENCES_MAX, TEXT_BYTES_MAX, TOTAL_BYTES_MAX};
+use md5::{Digest, Md5};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+/// A schema language: the registry's `schemaType`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub(crate) enum Format {
+    /// Apache Avro.
+    Avro,
+    /// Protocol Buffers, proto2 and proto3.
+    Protobuf,
+    /// JSON Schema.
+    Json,
+}
+
+impl Format {
+    /// Every format.
+    pub(crate) const ALL: [Format; 3] = [Format::Avro, Format::Protobuf, Format::Json];
+
+    /// The name in the REST API.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Format::Avro => "AVRO",
+            Format::Protobuf => "PROTOBUF",
+            Format::Json => "JSON",
+        }
+    }
+
+    /// The format with this name, in any case.
+    pub(crate) fn from_name(name: &str) -> Option<Format> {
+        Format::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(name))
+    }
+
+    /// The likely format of a file: by its extension, or else by its content.
+    pub(crate) fn guess(file_name: &str, text: &str) -> Format {
+        let extension = file_name.rsplit_once('.').map(|(_, end)| end.to_ascii_lowercase());
+        match extension.as_deref() {
+            Some("avsc" | "avro") => return Format::Avro,
+            Some("proto") => return Format::Protobuf,
+            _ => {}
+        }
+        let text = document::without_comments(text.trim_start_matches('\u{feff}'));
+        let Ok(root) = document::parse(&text) else {
+            // A malformed file should get the message of the parser that it was meant for.
+            return match text.trim_start().chars().next() {
+                Some('{' | '[' | '"') if text.contains("\"fields\"") => Format::Avro,
+                Some('{' | '[' | '"') => Format::Json,
+                _ => Format::Protobuf,
+            };
+        };
+        let has = |key| root.get(key).is_some();
+        let avro = match root.get("type").map(|kind| kind.as_str()) {
+            _ if has("$schema") => false,
+            Some(Some("array")) => root.get("items").is_some_and(|items| {
+                items.as_str().is_some() || items.get("fields").or(items.get("symbols")).is_some()
+            }),
+            Some(Some("object" | "integer" | "number")) | Some(None) => false,
+            Some(Some("string" | "boolean" | "null")) => {
+                has("logicalType") || root.members().len() == 1
+            }
+            Some(Some(_)) => true,
+            None => root.as_str().is_some() || root.as_array().is_some(),
+        };
+        if avro { Format::Avro } else { Format::Json }
+    }
+}
+
+impl fmt::Display for Format {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+/// A schema's use of another one.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) struct Reference {
+    /// The Avro type's full name, the Protobuf import path, or the JSON `$ref`.
+    pub(crate) name: String,
+    /// The subject that holds the other schema.
+    pub(crate) subject: String,
+    /// Its version there.
+    pub(crate) version: i32,
+}
+
+/// A schema as it is sent or stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Source {
+    /// The language of `text`.
+    pub(crate) format: Format,
+    /// The schema itself.
+    pub(crate) text: Arc<str>,
+    /// Its direct references.
+    pub(crate) references: Vec<Reference>,
+}
+
+/// A referenced schema, under the name that its user gave it.
+pub(super) struct Dependency {
+    pub(super) name: String,
+    pub(super) text: Arc<str>,
+}
+
+impl Source {
+    /// The GUID of this very text and these references.
+    pub(crate) fn guid(&self) -> Guid {
+        let mut digest = Md5::new();
+        digest.update(self.text.as_bytes());
+        for reference in &self.references {
+            digest.update(reference.name.as_bytes());
+            digest.update(reference.subject.as_bytes());
+            digest.update(reference.version.to_be_bytes());
+        }
+        Guid(digest.finalize().into())
+    }
+
+    /// All that this schema refers to, each after its own references. A name appears once.
+    pub(super) fn dependencies(
+        &self,
+        lookup: &dyn Fn(&Reference) -> Option<Source>,
+    ) -> Result<Vec<Dependency>, Error> {
+        check_size(&self.text)?;
+        let mut walk = Walk {
+            lookup,
+            found: Vec::new(),
+            names: BTreeSet::new(),
+            chain: Vec::new(),
+            bytes: self.text.len(),
+        };
+        walk.visit(self)?;
+        Ok(walk.found)
+    }
+}
+
+struct Walk<'a> {
+    lookup: &'a dyn Fn(&Reference) -> Option<Source>,
+    found: Vec<Dependency>,
+    names: BTreeSet<String>,
+    chain: Vec<Reference>,
+    bytes: usize,
+}
+
+impl Walk<'_> {
+    fn visit(&mut self, source: &Source) -> Result<(), Error> {
+        for reference in &source.references {
+            let name = || quoted(&reference.name);
+            let same = |other: &Reference| {
+                other.subject == reference.subject && other.version == reference.version
+            };
+            if self.chain.iter().any(same) {
+                return Err(Error::Invalid(format!("the reference {} refers to itself", name())));
+            }
+            // A direct reference must exist, even where an earlier one supplied its name.
+            let known = !self.names.insert(reference.name.clone());
+            if known && !self.chain.is_empty() {
+                continue;
+            }
+            if self.names.len().max(source.references.len()) > REFERENCES_MAX {
+                return Err(Error::TooLarge(format!(
+                    "the schema has more than {REFERENCES_MAX} references"
+                )));
+            }
+            if self.chain.len() >= REFERENCE_DEPTH_MAX {
+                return Err(Error::Invalid(format!(
+                    "references are nested more than {REFERENCE_DEPTH_MAX} deep, at {}",
+                    name()
+                )));
+            }
+            let target = (self.lookup)(reference)
+                .ok_or_else(|| Error::MissingReference(reference.clone()))?;
+            if target.format != source.format {
+                return Err(Error::Invalid(format!(
+                    "the reference {} has the type {}, but the schema has the type {}",
+                    name(),
+                    target.format,
+                    source.format
+                )));
+            }
+            if known {
+                continue;
+            }
+            self.bytes += target.text.len();
+            if self.bytes > TOTAL_BYTES_MAX {
+                return Err(Error::TooLarge(format!(
+                    "the schema and its references have more than {TOTAL_BYTES_MAX} bytes"
+                )));
+            }
+            self.chain.push(reference.clone());
+            self.visit(&target)?;
+            self.chain.pop();
+            self.found.push(Dependency { name: reference.name.clone(), text: target.text });
+        }
+        Ok(())
+    }
+}
+
+fn check_size(text: &str) -> Result<(), Error> {
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(Error::TooLarge(format!(
+            "the schema has {} bytes, and the limit is {TEXT_BYTES_MAX}; split it with references",
+            text.len()
+        )));
+    }
+    Ok(())
+}
+
+/// The two texts in which a schema can be stored.
+pub(super) struct Printed {
+    pub(super) plain: Arc<str>,
+    pub(super) normalized: Arc<str>,
+}
+
+impl Printed {
+    /// Fails if printing made a text too large to be parsed again.
+    pub(super) fn new(plain: &str, normalized: &str) -> Result<Printed, Error> {
+        check_size(plain)?;
+        check_size(normalized)?;
+        let plain: Arc<str> = plain.into();
+        let normalized = if *plain == *normalized { Arc::clone(&plain) } else { normalized.into() };
+        Ok(Printed { plain, normalized })
+    }
+}
+
+/// The identifier of a schema that is the same in every registry: an MD5 digest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Guid(pub(crate) [u8; 16]);
+
+impl Guid {
+    /// Reads the form of a UUID.
+    pub(crate) fn parse(text: &str) -> Option<Guid> {
+        let digits = text.replace('-', "");
+        let well_formed = text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+            && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let number = u128::from_str_radix(&digits, 16).ok().filter(|_| well_formed)?;
+        Some(Guid(number.to_be_bytes()))
+    }
+}
+
+impl fmt::Display for Guid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, byte) in self.0.iter().enumerate() {
+            let dash = if matches!(index, 4 | 6 | 8 | 10) { "-" } else { "" };
+            write!(f, "{dash}{byte:02x}")?;
+        }
+        Ok(())
+    }
+}
