@@ -90,6 +90,15 @@ pub trait ControlHandler: Send + Sync + 'static {
         std::future::ready(Err(Declined("this node audits no replicas".to_owned())))
     }
 
+    /// A call between partition leaders about share groups. Declined by default.
+    fn delivery(
+        &self,
+        _caller: Caller,
+        _request: Payload,
+    ) -> impl Future<Output = Result<Payload, Declined>> + Send {
+        std::future::ready(Err(Declined("this node serves no share groups".to_owned())))
+    }
+
     /// Another node checks its link to this one. Declined by default.
     ///
     /// # Errors

@@ -497,6 +497,15 @@ impl ControlPeer {
         call!(self.0, order, deadline, ClusterRequest, ClusterResponse, Ticket)?.decode()
     }
 
+    /// Sends dead letters, or asks for the figures of share groups.
+    pub(crate) async fn delivery(
+        &self,
+        request: Payload,
+        deadline: Duration,
+    ) -> Result<Payload, Error> {
+        call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Delivery)
+    }
+
     /// Makes a call of a replica audit.
     pub(crate) async fn audit(
         &self,

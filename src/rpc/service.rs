@@ -65,6 +65,8 @@ pub(super) trait Cluster {
     async fn ping(call: Call) -> Answer;
     /// A ticket for one relayed connection.
     async fn ticket(call: Call) -> Answer;
+    /// Dead letters and figures of share groups.
+    async fn delivery(call: Call) -> Answer;
 }
 
 /// Between members of the Raft group.
@@ -126,7 +128,7 @@ macro_rules! numbered {
 
 numbered!(ClusterRequest, ClusterResponse, {
     1 => Identify, 2 => Control, 3 => Admit, 4 => Transaction, 5 => Clock, 6 => Audit,
-    7 => Ping, 8 => Ticket,
+    7 => Ping, 8 => Ticket, 9 => Delivery,
 });
 numbered!(RaftRequest, RaftResponse, { 1 => AppendEntries, 2 => Vote, 3 => InstallSnapshot, });
 numbered!(ReplicaRequest, ReplicaResponse, { 1 => Fetch, 2 => Report, 3 => ReadRange, });
@@ -296,6 +298,11 @@ impl<C: ControlHandler> Cluster for Calls<C> {
     async fn audit(self, _: Context, call: Call) -> Answer {
         self.check_member()?;
         self.handler.audit(self.caller, call.payload).await
+    }
+
+    async fn delivery(self, _: Context, call: Call) -> Answer {
+        self.check_member()?;
+        self.handler.delivery(self.caller, call.payload).await
     }
 
     async fn ping(self, _: Context, call: Call) -> Answer {
