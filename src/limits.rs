@@ -22,6 +22,7 @@ pub(crate) mod rebalance;
 pub(crate) mod recovery;
 pub(crate) mod registry;
 pub(crate) mod schema;
+pub(crate) mod schema_client;
 pub(crate) mod share;
 pub(crate) mod storage;
 pub(crate) mod trust;

@@ -19,6 +19,7 @@ const OTHER_VARIABLES: &[&str] = &[
     "PURLIN_LOG_FORMAT",
     "PURLIN_SASL_PASSWORD",
     "PURLIN_SASL_USERNAME",
+    "PURLIN_SCHEMA_REGISTRY_URL",
     #[cfg(any(debug_assertions, feature = "mutants"))]
     "PURLIN_MUTANT",
 ];

@@ -4,6 +4,8 @@ mod jaas;
 mod java;
 mod settings;
 
+pub(super) use settings::expanded;
+
 use super::Error;
 use crate::security::login::{
     ClientCredentials, Credentials, Location, Mechanism, Protocol, TokenSource,
