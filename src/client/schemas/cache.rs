@@ -1,0 +1,86 @@
+//! Parsed schemas by id, and recent failures to get one.
+
+use super::Error;
+use crate::limits::schema_client::{
+    CACHED_BYTES_MAX, CACHED_MISSES_MAX, CACHED_SCHEMAS_MAX, MISS_AGE_MS,
+};
+use crate::schema::{Schema, SchemaId};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+#[derive(Default)]
+pub(super) struct Cache(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    schemas: BTreeMap<SchemaId, Schema>,
+    /// The ids of `schemas` with their sizes, oldest first.
+    order: VecDeque<(SchemaId, usize)>,
+    bytes: usize,
+    /// Apart from the schemas, so that binary data with random ids evicts none.
+    misses: BTreeMap<SchemaId, (Instant, Error)>,
+}
+
+impl Cache {
+    pub(super) fn get(&self, id: SchemaId) -> Option<Result<Schema, Error>> {
+        let state = self.lock();
+        if let Some(schema) = state.schemas.get(&id) {
+            return Some(Ok(schema.clone()));
+        }
+        let (at, error) = state.misses.get(&id)?;
+        (at.elapsed() < Duration::from_millis(MISS_AGE_MS)).then(|| Err(error.clone()))
+    }
+
+    pub(super) fn insert(&self, id: SchemaId, schema: Schema, bytes: usize) {
+        let mut state = self.lock();
+        if state.schemas.insert(id, schema).is_some() {
+            return;
+        }
+        state.bytes += bytes;
+        while (state.order.len() >= CACHED_SCHEMAS_MAX || state.bytes > CACHED_BYTES_MAX)
+            && let Some((oldest, bytes)) = state.order.pop_front()
+        {
+            state.schemas.remove(&oldest);
+            state.bytes -= bytes;
+        }
+        state.order.push_back((id, bytes));
+    }
+
+    pub(super) fn insert_miss(&self, id: SchemaId, error: Error) {
+        let mut state = self.lock();
+        if state.misses.len() >= CACHED_MISSES_MAX {
+            state.misses.clear();
+        }
+        state.misses.insert(id, (Instant::now(), error));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::{Format, Source};
+
+    #[test]
+    fn the_oldest_schemas_make_way_and_misses_evict_none() {
+        let source = Source { format: Format::Avro, text: "\"long\"".into(), references: vec![] };
+        let schema = Schema::parse(&source, &|_| None).expect("valid");
+        let cache = Cache::default();
+        let has = |id| matches!(cache.get(SchemaId::Id(id)), Some(Ok(_)));
+        for id in 0..=CACHED_SCHEMAS_MAX as i32 {
+            cache.insert(SchemaId::Id(id), schema.clone(), 1);
+        }
+        for id in 1..=2 * CACHED_MISSES_MAX as i32 {
+            cache.insert_miss(SchemaId::Id(-id), Error::Absent);
+        }
+        assert!(!has(0) && has(1));
+        assert!(cache.lock().misses.len() <= CACHED_MISSES_MAX);
+        cache.insert(SchemaId::Id(5_000), schema, 2 * CACHED_BYTES_MAX);
+        assert!(has(5_000));
+        assert_eq!(cache.lock().schemas.len(), 1);
+    }
+}

@@ -1,0 +1,72 @@
+//! Requests to the cluster's own registry, in a tagged field of DescribeCluster.
+
+use super::Error;
+use super::transport::Failed;
+use crate::client::connection::Connection;
+use crate::client::{self, Address, Cluster};
+use crate::limits::schema_client::ATTEMPT_MS_MAX;
+use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
+use crate::types::registry::{REGISTRY_TAG, Reply, Request};
+use bytes::Bytes;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+pub(super) struct Kafka {
+    cluster: Arc<Cluster>,
+    /// Not one of the cluster's: responses leave in order, and these may wait for a failover.
+    connection: Mutex<Option<Connection>>,
+}
+
+impl Kafka {
+    pub(super) fn new(cluster: Arc<Cluster>) -> Self {
+        Self { cluster, connection: Mutex::default() }
+    }
+
+    pub(super) fn nodes(&self) -> Vec<String> {
+        let brokers = self.cluster.snapshot().brokers;
+        if brokers.is_empty() {
+            return self.cluster.options().bootstrap.iter().map(Address::to_string).collect();
+        }
+        brokers.values().map(|broker| broker.address.to_string()).collect()
+    }
+
+    /// Learns of new brokers and addresses. After a failure, the known ones are tried again.
+    pub(super) async fn refresh(&self) {
+        let _ = self.cluster.refresh(Some(&[])).await;
+    }
+
+    pub(super) async fn send(&self, node: &str, request: &Request) -> Result<Reply, Failed> {
+        let connection = self.connection(node).await?;
+        let json = serde_json::to_vec(request).expect("invariant: strings can be serialised");
+        let mut carrier = DescribeClusterRequest::default();
+        carrier.unknown_tagged_fields.push(REGISTRY_TAG, Bytes::from(json));
+        let limit = Duration::from_millis(ATTEMPT_MS_MAX);
+        let response = match connection.call_within(&carrier, limit, i16::MAX).await {
+            Ok(response) => response,
+            Err(client::Error::Unsupported { .. }) => return Err(Failed::Final(Error::Absent)),
+            Err(error) => return Err(Failed::Interrupted(error.to_string())),
+        };
+        // Kafka and earlier releases ignore the field.
+        let json = response.unknown_tagged_fields.get(REGISTRY_TAG);
+        serde_json::from_slice(json.ok_or(Failed::Final(Error::Absent))?)
+            .map_err(|error| Failed::Interrupted(format!("a malformed reply: {error}")))
+    }
+
+    async fn connection(&self, node: &str) -> Result<Connection, Failed> {
+        let address =
+            Address::parse(node).map_err(|error| Failed::Unreachable(error.to_string()))?;
+        let mut slot = self.connection.lock().await;
+        match &*slot {
+            Some(open) if !open.is_closed() && *open.address() == address => Ok(open.clone()),
+            _ => match self.cluster.open(&address).await {
+                Ok(opened) => Ok(slot.insert(opened).clone()),
+                // Repeating a rejected login would get this address throttled.
+                Err(error @ client::Error::Refused { .. }) => {
+                    Err(Failed::Final(Error::Refused { code: 40101, message: error.to_string() }))
+                }
+                Err(error) => Err(Failed::Unreachable(error.to_string())),
+            },
+        }
+    }
+}

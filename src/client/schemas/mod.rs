@@ -1,0 +1,130 @@
+//! A client of the Confluent schema registry API, with a decoder and an encoder of records.
+//!
+//! The cluster's own registry is reached through the Kafka port, with that connection's TLS and
+//! login. Another registry is reached over HTTP, and gets only the login given for it.
+
+mod api;
+mod cache;
+mod codec;
+mod error;
+mod http;
+pub(crate) mod import;
+mod kafka;
+mod outside;
+mod transport;
+
+pub(crate) use api::{Config, Mode, Selector, Version};
+pub(crate) use codec::{Decoded, Decoder, Encoder, Part};
+pub(crate) use error::{Error, optional};
+pub(crate) use outside::Outside;
+
+use super::Cluster;
+use crate::env::spawn;
+use crate::schema::{self, Reference, Schema, SchemaId, Source};
+use cache::Cache;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use transport::{Route, Transport};
+
+/// One registry. Clones share connections and the cache of parsed schemas.
+#[derive(Clone)]
+pub(crate) struct Registry {
+    transport: Arc<Transport>,
+    cache: Arc<Cache>,
+}
+
+impl fmt::Debug for Registry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Registry").finish_non_exhaustive()
+    }
+}
+
+impl Registry {
+    /// The cluster's registry, or [`Error::Absent`].
+    pub(crate) async fn of_cluster(cluster: &Arc<Cluster>) -> Result<Self, Error> {
+        let registry = Self::through(cluster);
+        registry.url().await?;
+        Ok(registry)
+    }
+
+    /// As [`Self::of_cluster`], but only the first request finds out whether there is one.
+    pub(crate) fn through(cluster: &Arc<Cluster>) -> Self {
+        Self::new(Route::Kafka(kafka::Kafka::new(Arc::clone(cluster))))
+    }
+
+    /// Another registry. Reads the files that the settings name, but does not connect.
+    pub(crate) fn outside(settings: &Outside) -> Result<Self, Error> {
+        Ok(Self::new(Route::Http(http::Http::new(settings)?)))
+    }
+
+    fn new(route: Route) -> Self {
+        Self { transport: Arc::new(Transport::new(route)), cache: Arc::default() }
+    }
+
+    /// Parses a registered schema, with its references from this registry.
+    pub(crate) async fn parse(&self, source: &Source) -> Result<Schema, Error> {
+        Ok(self.parse_weighed(source, false).await?.0)
+    }
+
+    /// The same for a schema that is yet to be registered, for which the rules are stricter.
+    pub(crate) async fn parse_new(&self, source: &Source) -> Result<Schema, Error> {
+        Ok(self.parse_weighed(source, true).await?.0)
+    }
+
+    /// Also returns the bytes of all texts.
+    async fn parse_weighed(&self, source: &Source, is_new: bool) -> Result<(Schema, usize), Error> {
+        let mut known: BTreeMap<Reference, Source> = BTreeMap::new();
+        let mut wanted = source.references.clone();
+        // The parser bounds the number and size of references, so it sees each round.
+        loop {
+            for reference in std::mem::take(&mut wanted) {
+                let version = Selector::Number(reference.version);
+                let found = self.version(&reference.subject, version, true).await;
+                let found = found.map_err(|error| match error.is_not_found() {
+                    true => Error::Invalid(
+                        schema::Error::MissingReference(reference.clone()).to_string(),
+                    ),
+                    false => error,
+                })?;
+                known.insert(reference, found.source);
+            }
+            let (source, sources) = (source.clone(), known.clone());
+            let bytes = sources.values().chain([&source]).map(|one| one.text.len()).sum();
+            let parse = move || {
+                let lookup = |one: &Reference| sources.get(one).cloned();
+                match is_new {
+                    true => Schema::parse(&source, &lookup),
+                    false => Schema::parse_registered(&source, &lookup),
+                }
+            };
+            match spawn::blocking("parse schema", parse).await {
+                Some(Ok(schema)) => return Ok((schema, bytes)),
+                Some(Err(schema::Error::MissingReference(one))) if !known.contains_key(&one) => {
+                    wanted.push(one);
+                }
+                Some(Err(error)) => return Err(Error::Invalid(error.to_string())),
+                None => return Err(Error::Invalid("the schema's parser failed".to_owned())),
+            }
+        }
+    }
+
+    /// The schema that a record names.
+    async fn schema(&self, id: SchemaId) -> Result<Schema, Error> {
+        if let Some(cached) = self.cache.get(id) {
+            return cached;
+        }
+        let loaded = async { self.parse_weighed(&self.source(id).await?, false).await };
+        match loaded.await {
+            Ok((schema, bytes)) => {
+                self.cache.insert(id, schema.clone(), bytes);
+                Ok(schema)
+            }
+            Err(error) if error.is_retriable() => Err(error),
+            Err(error) => {
+                self.cache.insert_miss(id, error.clone());
+                Err(error)
+            }
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Sends a request to one node after another, until one serves it.
+
+use super::Error;
+use super::http::Http;
+use super::kafka::Kafka;
+use crate::client::cluster::Backoff;
+use crate::limits::schema_client::{BACKOFF_MS, REACH_MS_MAX, RETRY_MS_MAX};
+use crate::types::registry::{NOT_ENABLED, Reply, Request};
+use serde::Deserialize;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+pub(super) enum Route {
+    Kafka(Kafka),
+    Http(Http),
+}
+
+/// Why one node gave no reply.
+pub(super) enum Failed {
+    Unreachable(String),
+    /// The connection ended. The node may have executed the request, or may be no registry.
+    Dropped(String),
+    /// The node is there, and may have executed the request.
+    Interrupted(String),
+    /// Another attempt would fail alike.
+    Final(Error),
+}
+
+pub(super) struct Transport {
+    route: Route,
+    /// The node that served last.
+    preferred: AtomicUsize,
+}
+
+/// A successful or refused request.
+pub(super) struct Outcome {
+    pub(super) body: Result<String, Error>,
+    /// Whether an earlier attempt may have been executed too.
+    pub(super) is_repeat: bool,
+}
+
+#[derive(Deserialize)]
+struct Problem {
+    error_code: u32,
+    #[serde(default)]
+    message: String,
+}
+
+impl Transport {
+    pub(super) fn new(route: Route) -> Self {
+        Self { route, preferred: AtomicUsize::new(0) }
+    }
+
+    pub(super) async fn call(&self, request: &Request) -> Result<Outcome, Error> {
+        let (begun, mut backoff) = (Instant::now(), Backoff::new(BACKOFF_MS));
+        let is_past = |ms| begun.elapsed() >= Duration::from_millis(ms);
+        let mut is_repeat = false;
+        loop {
+            let nodes = match &self.route {
+                Route::Kafka(kafka) => kafka.nodes(),
+                Route::Http(http) => http.nodes(),
+            };
+            let first = self.preferred.load(Ordering::Relaxed);
+            let (mut causes, mut is_absent, mut is_reached) = (Vec::new(), false, false);
+            for index in (0..nodes.len()).map(|step| (first + step) % nodes.len()) {
+                let node = &nodes[index];
+                let reply = match &self.route {
+                    Route::Kafka(kafka) => kafka.send(node, request).await,
+                    Route::Http(http) => http.send(node, request).await,
+                };
+                match reply.and_then(|reply| interpret(node, reply)) {
+                    Ok(body) => {
+                        self.preferred.store(index, Ordering::Relaxed);
+                        return Ok(Outcome { body, is_repeat });
+                    }
+                    Err(Failed::Final(Error::Absent)) => is_absent = true,
+                    Err(Failed::Final(error)) => return Err(error),
+                    Err(Failed::Unreachable(cause)) => causes.push(format!("{node}: {cause}")),
+                    Err(Failed::Dropped(cause)) => {
+                        is_repeat = true;
+                        causes.push(format!("{node}: {cause}"));
+                    }
+                    Err(Failed::Interrupted(cause)) => {
+                        (is_repeat, is_reached) = (true, true);
+                        causes.push(format!("{node}: {cause}"));
+                    }
+                }
+                if is_past(RETRY_MS_MAX) {
+                    break;
+                }
+            }
+            if is_absent && !is_reached {
+                return Err(Error::Absent);
+            }
+            if is_past(if is_reached { RETRY_MS_MAX } else { REACH_MS_MAX }) {
+                return Err(Error::Unavailable(causes.join("; ")));
+            }
+            backoff.wait().await;
+            if let Route::Kafka(kafka) = &self.route {
+                kafka.refresh().await;
+            }
+        }
+    }
+}
+
+/// The body, or the registry's refusal.
+fn interpret(node: &str, reply: Reply) -> Result<Result<String, Error>, Failed> {
+    let status = u32::from(reply.status);
+    if (200..300).contains(&status) {
+        return Ok(Ok(reply.body));
+    }
+    let problem = serde_json::from_str::<Problem>(&reply.body).ok();
+    let (code, message) = match problem {
+        // Some registries give the bare status as the code.
+        Some(Problem { error_code, message }) if error_code / 100 != status => {
+            (status * 100 + 1, message)
+        }
+        Some(Problem { error_code, message }) => (error_code, message),
+        None if matches!(status, 401 | 403 | 408 | 413 | 429 | 500 | 502..=504) => {
+            (status * 100 + 1, format!("HTTP status {status}"))
+        }
+        None => {
+            return Err(Failed::Final(Error::Settings(format!(
+                "{node} does not respond like a schema registry (HTTP status {status}); check the URL"
+            ))));
+        }
+    };
+    match status {
+        _ if code == NOT_ENABLED => Err(Failed::Final(Error::Absent)),
+        408 | 429 | 500 | 502..=504 => Err(Failed::Interrupted(message)),
+        _ => Ok(Err(Error::Refused { code, message })),
+    }
+}
