@@ -2,10 +2,12 @@
 
 use super::failure::{Failure, warn};
 use crate::client::Security;
+use crate::client::schemas::Outside;
 use crate::config::read_client_file;
 use std::path::PathBuf;
 
 pub(super) const BOOTSTRAP: &str = "bootstrap.servers";
+const REGISTRY_URL: &str = "schema.registry.url";
 const CLIENT_ID: &str = "client.id";
 const REQUEST_TIMEOUT: &str = "request.timeout.ms";
 
@@ -82,6 +84,9 @@ impl Given {
         if self.file.iter().any(|(key, _)| Security::is_key(key)) {
             context.retain(|(key, _)| !Security::is_key(key));
         }
+        if self.file.iter().chain(&self.flags).any(|(key, _)| key == REGISTRY_URL) {
+            context.retain(|(key, _)| !Outside::is_key(key));
+        }
         context.retain(|(key, _)| is_used(key));
         self.file.splice(..0, context);
     }
@@ -111,13 +116,21 @@ pub(super) fn bootstrap_of(entries: &[(String, String)]) -> Option<&str> {
 
 /// This process's arguments for a report, without the secrets of `-X`.
 pub(super) fn arguments() -> impl Iterator<Item = String> {
-    const SECRETS: [&str; 6] =
-        [".password", ".secret", ".token", ".key", ".key.pem", ".jaas.config"];
+    const SECRETS: [&str; 8] = [
+        ".password",
+        ".secret",
+        ".token",
+        ".key",
+        ".key.pem",
+        ".jaas.config",
+        ".user.info",
+        REGISTRY_URL,
+    ];
     std::env::args().map(|word| {
         let pair = word.strip_prefix("-X=").or(word.strip_prefix("-X")).unwrap_or(&word);
         match pair.split_once('=') {
             Some((key, value))
-                if Security::is_key(key.trim())
+                if (Security::is_key(key.trim()) || Outside::is_key(key.trim()))
                     && SECRETS.iter().any(|end| key.trim().ends_with(end))
                     && !["${env:", "${file:"].iter().any(|start| value.starts_with(start)) =>
             {
@@ -130,6 +143,7 @@ pub(super) fn arguments() -> impl Iterator<Item = String> {
 
 fn is_used(key: &str) -> bool {
     Security::is_key(key)
+        || Outside::is_key(key)
         || [BOOTSTRAP, "metadata.broker.list", CLIENT_ID, REQUEST_TIMEOUT].contains(&key)
 }
 
@@ -139,14 +153,14 @@ fn check_key(key: &str, is_flag: bool) -> Result<(), Failure> {
         return Ok(());
     }
     let plain = key.to_ascii_lowercase().replace(['_', '-'], ".");
-    let mut known = Security::keys().chain([BOOTSTRAP]);
+    let mut known = Security::keys().chain([BOOTSTRAP, REGISTRY_URL]);
     match known.find(|known| strsim::osa_distance(&plain, known) <= 2) {
         Some(known) => {
             Err(Failure::Usage(format!("unknown client setting '{key}'; did you mean '{known}'?")))
         }
         None if is_flag => Err(Failure::Usage(format!(
-            "-X does not take '{key}', only security settings, {BOOTSTRAP}, {CLIENT_ID} and \
-             {REQUEST_TIMEOUT}; see --help for this command's flags"
+            "-X does not take '{key}', only security settings, {BOOTSTRAP}, {CLIENT_ID}, \
+             {REQUEST_TIMEOUT} and a schema registry's settings; see --help for this command's flags"
         ))),
         None => Ok(()),
     }
@@ -177,6 +191,15 @@ impl ClientSettings {
                 })
         };
         last(&self.others, &[REQUEST_TIMEOUT]).map(parse).transpose()
+    }
+
+    /// The settings of an outside schema registry. Its URL is empty if there is none.
+    pub(super) fn registry(&self) -> Result<Outside, Failure> {
+        let mut outside = Outside::default();
+        for (key, value) in &self.others {
+            outside.set(key, value)?;
+        }
+        Ok(outside)
     }
 
     pub(super) fn warn_of_unused(&self) {

@@ -5,6 +5,7 @@ use super::context::ContextFlag;
 use super::failure::Failure;
 use super::output::printable;
 use super::progress::note;
+use crate::client::schemas::Outside;
 use crate::client::{Address, Cluster, ClusterOptions, Error, Security};
 use crate::config::KAFKA_ADDRESS_DEFAULT;
 use std::future::Future;
@@ -74,6 +75,11 @@ impl Connect {
     /// The TLS and SASL settings.
     pub(super) fn security(&self) -> Result<Security, Failure> {
         Ok(self.loaded()?.settings.security.clone())
+    }
+
+    /// The settings of an outside schema registry. Its URL is empty if there is none.
+    pub(super) fn outside_registry(&self) -> Result<Outside, Failure> {
+        self.loaded()?.settings.registry()
     }
 
     fn loaded(&self) -> Result<&Loaded, Failure> {

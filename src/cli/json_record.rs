@@ -6,19 +6,37 @@
 //! ```
 //!
 //! Bytes that are not UTF-8 are written as base64, and the field gets a neighbour that says so:
-//! `"value_encoding":"base64"`.
+//! `"value_encoding":"base64"`. A decoded key or value is JSON itself, and its neighbour names the
+//! schema: `"value_schema_id":7`.
 
 use super::text::absolute_time;
 use crate::client::consumer::ConsumerRecord;
 use crate::protocol::records::{Header, TimestampKind};
+use crate::schema::SchemaId;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+
+/// The schemas by which a record's key and value were decoded.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Schemas {
+    pub(super) key: Option<SchemaId>,
+    pub(super) value: Option<SchemaId>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Content<'a> {
+    Text(Cow<'a, str>),
+    Decoded(&'a RawValue),
+}
 
 #[derive(Serialize)]
 struct JsonRecord<'a> {
@@ -28,12 +46,16 @@ struct JsonRecord<'a> {
     timestamp: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
     timestamp_type: Option<&'static str>,
-    key: Option<Cow<'a, str>>,
+    key: Option<Content<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_encoding: Option<&'static str>,
-    value: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_schema_id: Option<Value>,
+    value: Option<Content<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_encoding: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_schema_id: Option<Value>,
     headers: Vec<JsonHeader<'a>>,
 }
 
@@ -65,10 +87,32 @@ fn optional_text(bytes: Option<&Bytes>) -> (Option<Cow<'_, str>>, Option<&'stati
     }
 }
 
+fn content(
+    bytes: Option<&Bytes>,
+    schema: Option<SchemaId>,
+) -> io::Result<(Option<Content<'_>>, Option<&'static str>)> {
+    if let Some(json) = bytes.filter(|_| schema.is_some()) {
+        return Ok((Some(Content::Decoded(serde_json::from_slice(json)?)), None));
+    }
+    let (text, encoding) = optional_text(bytes);
+    Ok((text.map(Content::Text), encoding))
+}
+
+fn id_value(id: SchemaId) -> Value {
+    match id {
+        SchemaId::Id(number) => number.into(),
+        SchemaId::Guid(guid) => guid.to_string().into(),
+    }
+}
+
 /// Writes a record as one line of JSON, without the line's end.
-pub(super) fn write(record: &ConsumerRecord, out: &mut impl Write) -> io::Result<()> {
-    let (key, key_encoding) = optional_text(record.key.as_ref());
-    let (value, value_encoding) = optional_text(record.value.as_ref());
+pub(super) fn write(
+    record: &ConsumerRecord,
+    schemas: Schemas,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    let (key, key_encoding) = content(record.key.as_ref(), schemas.key)?;
+    let (value, value_encoding) = content(record.value.as_ref(), schemas.value)?;
     let header = |header: &'_ Header| -> JsonHeader<'static> {
         let (key, key_encoding) = text_of(&header.key);
         let (value, value_encoding) = optional_text(header.value.as_ref());
@@ -88,8 +132,10 @@ pub(super) fn write(record: &ConsumerRecord, out: &mut impl Write) -> io::Result
         timestamp_type: stamped.then_some("log_append_time"),
         key,
         key_encoding,
+        key_schema_id: schemas.key.map(id_value),
         value,
         value_encoding,
+        value_schema_id: schemas.value.map(id_value),
         headers: record.headers.iter().map(header).collect(),
     };
     Ok(serde_json::to_writer(out, &json)?)
@@ -106,7 +152,7 @@ pub(super) struct Read {
 }
 
 /// Fields that a record may have. Topic and offset are given anew, and read over.
-const FIELDS: [&str; 10] = [
+const FIELDS: [&str; 12] = [
     "topic",
     "partition",
     "offset",
@@ -114,8 +160,10 @@ const FIELDS: [&str; 10] = [
     "timestamp_type",
     "key",
     "key_encoding",
+    "key_schema_id",
     "value",
     "value_encoding",
+    "value_schema_id",
     "headers",
 ];
 
@@ -138,11 +186,18 @@ struct ReadHeader {
 
 const HEADER_FIELDS: [&str; 4] = ["key", "key_encoding", "value", "value_encoding"];
 
+/// Which parts are read as JSON text, to be encoded by a schema.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Typed {
+    pub(super) key: bool,
+    pub(super) value: bool,
+}
+
 /// Reads one record.
 ///
 /// # Errors
 /// Says what is wrong, in words that fit after "line 7: ".
-pub(super) fn read(line: &[u8]) -> Result<Read, String> {
+pub(super) fn read(line: &[u8], typed: Typed) -> Result<Read, String> {
     let fields = fields(line)?;
     let partition = integer(&fields, "partition")?
         .map(|number| i32::try_from(number).map_err(|_| format!("partition {number} is too large")))
@@ -156,8 +211,8 @@ pub(super) fn read(line: &[u8]) -> Result<Read, String> {
     Ok(Read {
         partition,
         timestamp_ms,
-        key: bytes(&fields, "key", "key_encoding")?,
-        value: bytes(&fields, "value", "value_encoding")?,
+        key: part(&fields, ["key", "key_encoding", "key_schema_id"], typed.key)?,
+        value: part(&fields, ["value", "value_encoding", "value_schema_id"], typed.value)?,
         headers: fields.get("headers").map_or(Ok(Vec::new()), |text| headers(text))?,
     })
 }
@@ -272,6 +327,23 @@ fn string(fields: &Fields<'_>, field: &str) -> Result<Option<String>, String> {
     fields.get(field).map(parse).transpose()
 }
 
+/// A key or value. One that was decoded stays JSON, where `null` is a value and no tombstone.
+fn part(
+    fields: &Fields<'_>,
+    [field, encoding, schema_id]: [&str; 3],
+    is_typed: bool,
+) -> Result<Option<Bytes>, String> {
+    let was_decoded = fields.contains_key(schema_id);
+    if !is_typed && !was_decoded {
+        return bytes(fields, field, encoding);
+    }
+    if fields.contains_key(encoding) {
+        return Err(format!("'{field}' is encoded bytes, not JSON; read it with consume --decode"));
+    }
+    let json = fields.get(field).copied().or(was_decoded.then_some("null"));
+    Ok(json.map(|json| Bytes::copy_from_slice(json.as_bytes())))
+}
+
 /// An object or array is stored as its JSON text. A bare number is refused, because clients
 /// serialise numbers in different ways.
 fn bytes(fields: &Fields<'_>, field: &str, encoding: &str) -> Result<Option<Bytes>, String> {
@@ -316,10 +388,10 @@ mod tests {
             ],
         };
         let mut line = Vec::new();
-        write(&record, &mut line).expect("to memory");
+        write(&record, Schemas::default(), &mut line).expect("to memory");
         let text = String::from_utf8(line.clone()).expect("JSON is UTF-8");
         assert!(text.contains(r#""key":"/wA=","key_encoding":"base64","value":"grün"#), "{text}");
-        let read = read(&line).expect("valid");
+        let read = read(&line, Typed::default()).expect("valid");
         assert_eq!((read.key, read.value), (record.key, record.value));
         assert_eq!((read.partition, read.timestamp_ms), (Some(3), Some(1_700_000_000_000)));
         assert_eq!(read.headers, record.headers);
@@ -351,7 +423,7 @@ mod tests {
 
     #[test]
     fn what_is_no_record_is_refused_with_a_reason() {
-        let why = |text: &str| read(text.as_bytes()).expect_err("not a record");
+        let why = |text: &str| read(text.as_bytes(), Typed::default()).expect_err("not a record");
         assert!(why(r#"{"vlaue":"x"}"#).contains("did you mean 'value'?"));
         assert!(why(r#"{"key":"x"}"#).contains("'value' is missing"));
         assert!(why(r#"{"value":7}"#).contains("neither a text nor null"));

@@ -36,6 +36,8 @@ mod pipeline;
 mod produce;
 mod progress;
 mod quota;
+mod registry;
+mod schema;
 mod selection;
 mod sending;
 mod template;
@@ -94,12 +96,15 @@ enum Command {
     Produce(Box<produce::ProduceArgs>),
     /// Read records of topics onto stdout
     Consume(Box<consume::ConsumeArgs>),
-    /// List, describe, move and delete consumer groups
+    /// List, describe, move and delete consumer groups and share groups
     #[command(subcommand)]
     Group(group::GroupCommand),
     /// List, describe and abort transactions
     #[command(subcommand)]
     Txn(txn::TxnCommand),
+    /// Register, list, show, compare, check, delete and import schemas
+    #[command(subcommand)]
+    Schema(schema::SchemaCommand),
     /// Run pipelines between topics, files and PostgreSQL
     #[command(subcommand)]
     Connect(pipeline::PipelineCommand),
@@ -159,6 +164,7 @@ pub fn run() -> ExitCode {
         Command::Consume(args) => consume::run(*args),
         Command::Group(command) => group::run(command),
         Command::Txn(command) => txn::run(command),
+        Command::Schema(command) => schema::run(command),
         Command::Connect(command) => pipeline::run(command),
         Command::User(command) => user::run(command),
         Command::Acl(command) => acl::run(command),

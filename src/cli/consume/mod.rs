@@ -1,6 +1,8 @@
 //! `purlin consume`: topics onto stdout.
 
+mod decode;
 mod printer;
+mod share;
 mod sink;
 mod source;
 
@@ -8,6 +10,7 @@ use super::connect::{Connect, block_on};
 use super::failure::Failure;
 use super::framing::FramingArgs;
 use super::interrupt::Interrupts;
+use super::registry::RegistryFlag;
 use super::template::{TEMPLATE_HELP, Template};
 use super::text::{start_at, unescape};
 use crate::client::StartAt;
@@ -16,6 +19,7 @@ use crate::client::group::Next;
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::spawn;
 use crate::jq;
+use decode::Decoding;
 use printer::Printer;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use sink::Sink;
@@ -31,7 +35,9 @@ use std::time::{Duration, Instant};
     purlin consume logs --offset @-1h -o jsonl | jq .value\n  \
     purlin consume orders -e --filter '.value.total > 100 and .headers.source == \"web\"'\n  \
     purlin consume logs -n 5 -f '%T %k: %s\\n'\n  \
-    purlin consume orders returns --group billing -o jsonl")]
+    purlin consume orders returns --group billing -o jsonl\n  \
+    purlin consume orders --decode --filter '.value.total > 100'\n  \
+    purlin consume jobs --share workers -n 1")]
 pub(super) struct ConsumeArgs {
     /// The topics; with --group also patterns, which begin with ^ and match whole names: ^orders.*
     #[arg(value_name = "TOPIC", required = true)]
@@ -39,6 +45,11 @@ pub(super) struct ConsumeArgs {
     /// Read together with the other members of this group, from where it has come to
     #[arg(short = 'g', long, value_name = "GROUP")]
     group: Option<String>,
+    /// Take records from a queue, as a member of this share group. Each is accepted once it is
+    /// written out
+    #[arg(long, value_name = "GROUP",
+          conflicts_with_all = ["group", "commit", "until", "partition", "isolation_level", "read_uncommitted"])]
+    share: Option<String>,
     /// When the group takes note of what was printed
     #[arg(long, value_enum, value_name = "WHEN", default_value_t = CommitWhen::Auto,
           requires = "group")]
@@ -46,7 +57,8 @@ pub(super) struct ConsumeArgs {
     /// Where to begin in each partition: earliest, latest, an offset, -N for the last N, or
     /// @TIMESTAMP (milliseconds, a date, or a span before now such as @-1h)
     /// [default: latest; earliest with --exit-at-end]. With --group only where the group has
-    /// committed nothing [default: earliest]
+    /// committed nothing [default: earliest]. With --share only where the group has not started
+    /// [default: its share.auto.offset.reset]
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     offset: Option<String>,
     /// The same as --offset earliest
@@ -60,14 +72,19 @@ pub(super) struct ConsumeArgs {
     /// that make it fail are counted and skipped
     #[arg(long, value_name = "JQ", allow_hyphen_values = true)]
     filter: Option<String>,
+    /// Print keys and values that were written with an Avro, Protobuf or JSON schema as JSON
+    #[arg(long)]
+    decode: bool,
+    #[command(flatten)]
+    registry: RegistryFlag,
     /// Partitions to read [default: all]
     #[arg(short = 'p', long, value_name = "N,…", value_delimiter = ',', conflicts_with = "group")]
     partition: Vec<i32>,
     /// Stop after printing so many records
     #[arg(short = 'n', long, value_name = "N")]
     count: Option<u64>,
-    /// Stop at the end of each partition, as it is at the start of the command; with --group when the
-    /// group has read all of them
+    /// Stop at the end of each partition, as it is at the start of the command; with --group or
+    /// --share when the group has read all of them
     #[arg(short = 'e', long)]
     exit_at_end: bool,
     /// Print records as JSON: one list, or one line each
@@ -138,6 +155,9 @@ const STUCK_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) fn run(mut args: ConsumeArgs) -> Result<(), Failure> {
     args.check_topics()?;
+    if args.registry.is_given() && !args.decode {
+        return Err(Failure::Usage("--schema-registry needs --decode".to_owned()));
+    }
     args.exit_at_end |= args.until.is_some();
     let range = (args.start()?, args.until()?);
     let printer = args.printer()?;
@@ -147,6 +167,9 @@ pub(super) fn run(mut args: ConsumeArgs) -> Result<(), Failure> {
 impl ConsumeArgs {
     fn check_topics(&self) -> Result<(), Failure> {
         match self.topics.iter().find(|name| name.starts_with('^')) {
+            Some(pattern) if self.share.is_some() => Err(Failure::Usage(format!(
+                "'{pattern}' is a pattern, but a share group reads topics by name"
+            ))),
             Some(pattern) if self.group.is_none() => Err(Failure::Usage(format!(
                 "'{pattern}' is a pattern, and only groups read by pattern: add --group GROUP"
             ))),
@@ -161,9 +184,11 @@ impl ConsumeArgs {
             None if self.exit_at_end || self.group.is_some() => Ok(StartAt::Earliest),
             None => Ok(StartAt::Latest),
             Some(text) => match start_at(text, SystemClock.now()).map_err(bad)? {
-                StartAt::Offset(_) if self.group.is_some() => Err(bad(format!(
-                    "a group resumes at its committed offsets; purlin group seek GROUP --to {text} moves it"
-                ))),
+                StartAt::Offset(_) if self.group.is_some() || self.share.is_some() => {
+                    Err(bad(format!(
+                        "a group resumes at its committed offsets; purlin group seek GROUP --to {text} moves it"
+                    )))
+                }
                 start => Ok(start),
             },
         }
@@ -216,18 +241,20 @@ async fn consume(
         None => None,
     };
     let cluster = args.connect.cluster().await?;
+    let decoding = match args.decode {
+        true => Some(Decoding::new(args.registry.open_beside(&args.connect, &cluster).await?)),
+        false => None,
+    };
+    if let Some(group) = &args.share {
+        let start = (args.from_beginning || args.offset.is_some()).then_some(start);
+        let queue = share::Queue::join(&cluster, &args, group, start).await?;
+        return queue.print(Sink::new(&args, printer, decoding, filter)).await;
+    }
     let mut source = Source::open(&cluster, &args, start, until).await?;
-    let mut sink = Sink::new(&args, printer, filter);
+    let mut sink = Sink::new(&args, printer, decoding, filter);
     let mut interrupts = Interrupts::listen()?;
     let last_resort = spawn::spawn("last-resort", leave_a_full_pipe(interrupts.clone()));
-    let result = {
-        let printing = print_all(&mut source, &mut sink);
-        tokio::select! {
-            result = printing => result,
-            () = interrupts.wait(1) => Ok(()),
-            () = reader_gone() => Err(io::Error::from(io::ErrorKind::BrokenPipe).into()),
-        }
-    };
+    let result = until_stopped(print_all(&mut source, &mut sink), &mut interrupts).await;
     if let Some((topic, partition, offset)) = sink.unfinished() {
         // The rest of the batch is for the next reader.
         source.seek(&topic, partition, offset);
@@ -242,6 +269,18 @@ async fn consume(
     result?;
     written?;
     closed
+}
+
+/// Prints until an interrupt comes, or the reader goes.
+async fn until_stopped(
+    printing: impl Future<Output = Result<(), Failure>>,
+    interrupts: &mut Interrupts,
+) -> Result<(), Failure> {
+    tokio::select! {
+        result = printing => result,
+        () = interrupts.wait(1) => Ok(()),
+        () = reader_gone() => Err(io::Error::from(io::ErrorKind::BrokenPipe).into()),
+    }
 }
 
 /// Waits until nobody can read stdout any more: without new records no write would tell, and a group

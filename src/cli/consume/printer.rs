@@ -1,7 +1,7 @@
 //! How `consume` prints records.
 
 use crate::cli::framing::{Framing, write_counted};
-use crate::cli::json_record;
+use crate::cli::json_record::{self, Schemas};
 use crate::cli::template::Template;
 use crate::client::consumer::ConsumerRecord;
 use std::io::{self, Write};
@@ -20,6 +20,7 @@ impl Printer {
     pub(super) fn write(
         &mut self,
         record: &ConsumerRecord,
+        schemas: Schemas,
         null: &[u8],
         out: &mut impl Write,
     ) -> io::Result<()> {
@@ -27,10 +28,10 @@ impl Printer {
             Self::Json { begun } => {
                 out.write_all(if *begun { b",\n" } else { b"[\n" })?;
                 *begun = true;
-                json_record::write(record, out)
+                json_record::write(record, schemas, out)
             }
             Self::Jsonl => {
-                json_record::write(record, out)?;
+                json_record::write(record, schemas, out)?;
                 out.write_all(b"\n")
             }
             Self::Template(template) => template.write(record, null, out),

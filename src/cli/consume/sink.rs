@@ -1,8 +1,10 @@
-//! Where `consume` puts records: through the filter, onto stdout.
+//! Where `consume` puts records: through the decoder and the filter, onto stdout.
 
 use super::ConsumeArgs;
+use super::decode::Decoding;
 use super::printer::Printer;
 use crate::cli::failure::{Failure, warn};
+use crate::cli::json_record::Schemas;
 use crate::cli::progress::Progress;
 use crate::cli::text::counted;
 use crate::client::consumer::{Batch, ConsumerRecord};
@@ -10,6 +12,7 @@ use crate::jq::Filter;
 use crate::limits;
 use crate::types::Offset;
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::io::{self, BufWriter, IsTerminal as _, Write as _};
 use std::sync::Arc;
 
@@ -17,7 +20,10 @@ pub(super) struct Sink {
     out: BufWriter<io::StdoutLock<'static>>,
     printer: Printer,
     null: &'static [u8],
+    decoding: Option<Decoding>,
     filter: Option<Filter>,
+    /// Of the decoded records that were offered to the filter.
+    schemas: BTreeMap<Offset, Schemas>,
     progress: Progress,
     /// Whether the records and the progress line share a terminal.
     shares_terminal: bool,
@@ -30,7 +36,12 @@ pub(super) struct Sink {
 }
 
 impl Sink {
-    pub(super) fn new(args: &ConsumeArgs, printer: Printer, filter: Option<Filter>) -> Self {
+    pub(super) fn new(
+        args: &ConsumeArgs,
+        printer: Printer,
+        decoding: Option<Decoding>,
+        filter: Option<Filter>,
+    ) -> Self {
         let is_terminal = io::stdout().is_terminal();
         // Unfiltered records on a terminal are progress enough.
         let shows_progress = !args.quiet && (!is_terminal || filter.is_some());
@@ -38,7 +49,9 @@ impl Sink {
             out: BufWriter::with_capacity(limits::CLI_WRITE_BUFFER_BYTES, io::stdout().lock()),
             printer,
             null: if args.null { b"NULL" } else { b"" },
+            decoding,
             filter,
+            schemas: BTreeMap::new(),
             progress: Progress::new(shows_progress),
             shares_terminal: shows_progress && is_terminal,
             left: args.count.unwrap_or(u64::MAX),
@@ -49,6 +62,11 @@ impl Sink {
 
     pub(super) fn is_full(&self) -> bool {
         self.left == 0
+    }
+
+    /// Records that may still be printed, unless a filter makes that say nothing about those to read.
+    pub(super) fn wanted(&self) -> Option<u64> {
+        self.filter.is_none().then_some(self.left)
     }
 
     /// Where to resume after [`Self::print`] failed, was cancelled or reached the count.
@@ -64,16 +82,7 @@ impl Sink {
                 Ok(record) => record,
                 Err(error) => return self.print_matches().await.and(Err(error.into())),
             };
-            let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
-            self.progress.add(1, (length(&record.key) + length(&record.value)) as u64);
-            match &mut self.filter {
-                None => self.write(&record)?,
-                Some(filter) => {
-                    if filter.offer(record) {
-                        self.print_matches().await?;
-                    }
-                }
-            }
+            self.add(record).await?;
             if self.is_full() {
                 return Ok(());
             }
@@ -85,6 +94,35 @@ impl Sink {
         Ok(())
     }
 
+    /// Prints and flushes one record, if it matches. Returns false if it made the filter fail.
+    pub(super) async fn print_now(&mut self, record: ConsumerRecord) -> Result<bool, Failure> {
+        let failures =
+            |sink: &Self| sink.filter.as_ref().and_then(Filter::failures).map(|(count, _)| count);
+        let before = failures(self);
+        self.add(record).await?;
+        self.print_matches().await?;
+        self.flush()?;
+        Ok(failures(self) == before)
+    }
+
+    /// Prints a record, or leaves it with the filter.
+    async fn add(&mut self, mut record: ConsumerRecord) -> Result<(), Failure> {
+        let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
+        self.progress.add(1, (length(&record.key) + length(&record.value)) as u64);
+        let schemas = match &mut self.decoding {
+            Some(decoding) => decoding.apply(&mut record).await?,
+            None => Schemas::default(),
+        };
+        let Some(filter) = &mut self.filter else { return Ok(self.write(&record, schemas)?) };
+        if schemas != Schemas::default() {
+            self.schemas.insert(record.offset, schemas);
+        }
+        if filter.offer(record) {
+            self.print_matches().await?;
+        }
+        Ok(())
+    }
+
     /// Prints the matches among the records that the filter holds.
     async fn print_matches(&mut self) -> Result<(), Failure> {
         while self.left > 0
@@ -92,18 +130,20 @@ impl Sink {
             && let Some((record, is_match)) = filter.next().await?
         {
             if is_match {
-                self.write(&record)?;
+                let schemas = self.schemas.remove(&record.offset).unwrap_or_default();
+                self.write(&record, schemas)?;
             }
             self.done_to = record.offset.next();
         }
+        self.schemas.clear();
         if self.shares_terminal && !self.out.buffer().is_empty() {
             self.progress.suspend(|| self.out.flush())?;
         }
         Ok(())
     }
 
-    fn write(&mut self, record: &ConsumerRecord) -> io::Result<()> {
-        self.printer.write(record, self.null, &mut self.out)?;
+    fn write(&mut self, record: &ConsumerRecord, schemas: Schemas) -> io::Result<()> {
+        self.printer.write(record, schemas, self.null, &mut self.out)?;
         self.done_to = record.offset.next();
         self.left -= 1;
         Ok(())
@@ -113,12 +153,13 @@ impl Sink {
         self.out.flush()
     }
 
-    /// Ends the output, and reports the records that made the filter fail.
+    /// Ends the output, and reports the records that were not decoded, or made the filter fail.
     pub(super) fn finish(mut self) -> io::Result<()> {
         self.progress.finish();
         let written = self.printer.finish(&mut self.out).and_then(|()| self.out.flush());
         // Bytes that could not be written are not tried again when the buffer is dropped.
         let _ = self.out.into_parts();
+        self.decoding.iter().for_each(Decoding::finish);
         if let Some((count, first)) = self.filter.as_ref().and_then(Filter::failures) {
             let records = counted(count, "record");
             warn(&format!("skipped {records} that made the filter fail; the first is {first}"));

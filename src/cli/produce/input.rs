@@ -2,6 +2,7 @@
 
 mod lines;
 
+use super::encode::Encoders;
 use crate::cli::failure::{Failure, warn};
 use crate::cli::framing::{Frame, Frames, Framing};
 use crate::cli::json_record;
@@ -30,18 +31,20 @@ pub(super) struct Shape {
     pub(super) partition: Option<i32>,
     pub(super) ignore_partition: bool,
     pub(super) timestamp_ms: Option<i64>,
+    pub(super) encoders: Encoders,
 }
 
 /// Where a record came from, for errors.
 #[derive(Debug, Clone)]
 pub(super) struct Place {
     input: Arc<str>,
+    unit: &'static str,
     number: u64,
 }
 
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, record {}", self.input, self.number)
+        write!(f, "{}, {} {}", self.input, self.unit, self.number)
     }
 }
 
@@ -109,6 +112,9 @@ fn read_one(
     let mut chunk = Chunk::default();
     let mut lines = Lines::new(shape, name.clone());
     let mut number = 0;
+    // With a schema, blank lines are no records.
+    let counts_lines = shape.encoders.has_value() && lines::is_lines(&shape.framing);
+    let unit = if counts_lines { "line" } else { "record" };
     loop {
         let mut next = frames.next_buffered();
         if matches!(next, Ok(None)) {
@@ -128,7 +134,7 @@ fn read_one(
             }
         };
         number += 1;
-        let place = Place { input: name.clone(), number };
+        let place = Place { input: name.clone(), unit, number };
         let bytes =
             frame.key.as_ref().map_or(0, Bytes::len) + frame.value.as_ref().map_or(0, Bytes::len);
         match checked_record(shape, &mut lines, number, frame) {
@@ -159,12 +165,13 @@ fn checked_record(
         frame.value = Some(lines.clean(number, frame.value.unwrap_or_default())?);
     }
     let length = frame.value.as_ref().map_or(0, Bytes::len);
-    let Some(record) = shape.record(frame)? else { return Ok(None) };
+    let Some(mut record) = shape.record(frame)? else { return Ok(None) };
     let unsplit = record.key.is_none() && record.value.as_ref().map_or(0, Bytes::len) == length;
     if unsplit && shape.key_delimiter.is_some() {
         lines.lacks_key(number, length == 0);
     }
     lines.check_timestamp(number, &record);
+    shape.encoders.apply(&mut record)?;
     Ok(Some(record))
 }
 
@@ -185,8 +192,15 @@ impl Shape {
             return self.record_of_json(frame);
         }
         let (mut key, mut value) = (frame.key, frame.value);
+        let is_blank = |value: &Bytes| value.trim_ascii().is_empty();
+        if self.encoders.has_value() && key.is_none() && value.as_ref().is_some_and(is_blank) {
+            if !self.null_empty {
+                return Ok(None);
+            }
+            value = None;
+        }
         if let (Some(delimiter), Some(bytes)) = (&self.key_delimiter, &value)
-            && let Some(at) = position(bytes, delimiter)
+            && let Some(at) = position(bytes, delimiter, self.encoders.key_length(bytes))
         {
             key = Some(bytes.slice(..at));
             value = Some(bytes.slice(at + delimiter.len()..));
@@ -210,7 +224,7 @@ impl Shape {
         if line.trim_ascii().is_empty() {
             return Ok(None);
         }
-        let read = json_record::read(&line)?;
+        let read = json_record::read(&line, self.encoders.typed())?;
         let named = read.partition.filter(|_| !self.ignore_partition);
         let empty = |bytes: &Bytes| self.null_empty && bytes.is_empty();
         let mut headers = read.headers;
@@ -226,8 +240,9 @@ impl Shape {
     }
 }
 
-fn position(bytes: &[u8], delimiter: &[u8]) -> Option<usize> {
-    bytes.windows(delimiter.len()).position(|window| window == delimiter)
+fn position(bytes: &[u8], delimiter: &[u8], from: usize) -> Option<usize> {
+    let found = bytes.get(from..)?.windows(delimiter.len()).position(|window| window == delimiter);
+    found.map(|at| from + at)
 }
 
 #[cfg(test)]
@@ -246,6 +261,7 @@ mod tests {
             partition: None,
             ignore_partition: false,
             timestamp_ms: None,
+            encoders: Encoders::default(),
         }
     }
 

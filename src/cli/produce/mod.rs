@@ -1,5 +1,6 @@
 //! `purlin produce`: a stream of bytes into a topic.
 
+mod encode;
 mod input;
 mod transactional;
 
@@ -20,6 +21,7 @@ use crate::env::spawn;
 use crate::limits;
 use crate::protocol::records::Header;
 use bytes::Bytes;
+use encode::{Encoders, SchemaArgs};
 use input::{Chunk, Shape};
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -33,6 +35,7 @@ use tokio::sync::mpsc;
     purlin produce users -K : -z zstd users.txt\n  \
     purlin consume a -o jsonl --exit-at-end | purlin produce b -i jsonl\n  \
     purlin produce orders --transactional-id import orders.txt\n  \
+    purlin produce orders --schema orders-value orders.jsonl\n  \
     find . -print0 | purlin produce paths -0")]
 pub(super) struct ProduceArgs {
     /// The topic
@@ -46,6 +49,8 @@ pub(super) struct ProduceArgs {
     input: InputKind,
     #[command(flatten)]
     framing: FramingArgs,
+    #[command(flatten)]
+    schemas: SchemaArgs,
     /// Text between key and value; records without it have no key
     #[arg(short = 'K', long, value_name = "TEXT")]
     key_delimiter: Option<String>,
@@ -153,6 +158,7 @@ impl ProduceArgs {
     }
 
     fn shape(&self) -> Result<Shape, Failure> {
+        self.schemas.check()?;
         let json = self.input == InputKind::Jsonl;
         if json && (self.framing.is_given() || self.key_delimiter.is_some()) {
             let what = "JSON lines name their keys themselves, one record per line: leave \
@@ -209,6 +215,7 @@ impl ProduceArgs {
             partition: self.partition,
             ignore_partition: self.ignore_partition,
             timestamp_ms,
+            encoders: Encoders::default(),
         })
     }
 }
@@ -222,7 +229,7 @@ pub(super) fn run(args: ProduceArgs) -> Result<(), Failure> {
 
 async fn produce(
     args: ProduceArgs,
-    shape: Shape,
+    mut shape: Shape,
     inputs: Vec<input::Input>,
 ) -> Result<(), Failure> {
     let cluster = args.connect.cluster().await?;
@@ -236,6 +243,7 @@ async fn produce(
             return Err(crate::client::Error::UnknownPartition { topic, partition, count }.into());
         }
     }
+    shape.encoders = args.schemas.encoders(&args.connect, &cluster).await?;
     let (sender, mut chunks) = mpsc::channel(limits::CLI_HANDOVERS_MAX);
     let read = || spawn::thread("read-input", move || input::read_all(inputs, &shape, &sender));
     if let Some(options) = args.transaction.options(args.options()) {

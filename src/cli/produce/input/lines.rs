@@ -44,16 +44,17 @@ impl<'a> Lines<'a> {
     /// The input is not text in a usable encoding.
     pub(super) fn clean(&mut self, number: u64, mut line: Bytes) -> Result<Bytes, String> {
         let keyed = self.shape.key_delimiter.is_some();
+        let is_text = keyed || self.shape.json || self.shape.encoders.has_value();
         if number == 1 {
             if let Some(problem) = encoding_problem(&line) {
-                if keyed || self.shape.json {
+                if is_text {
                     return Err(problem.to_owned());
                 }
                 warn(&format!("{}: {problem}; it is sent as it is", self.name));
             }
             self.crlf = line.ends_with(b"\r");
         }
-        if !keyed && !self.shape.json {
+        if !is_text {
             return Ok(line);
         }
         // Concatenated files have a mark on later lines too, and each has its own line ends.

@@ -1,0 +1,82 @@
+//! `purlin schema delete`.
+
+use super::{Common, about, subject_name};
+use crate::cli::confirm::Confirm;
+use crate::cli::failure::Failure;
+use crate::cli::text::counted;
+use crate::client::schemas::Selector;
+use serde_json::json;
+
+/// Flags of `schema delete`.
+#[derive(Debug, clap::Args)]
+#[command(disable_version_flag = true)]
+pub(in crate::cli) struct DeleteArgs {
+    /// The subject
+    #[arg(value_parser = subject_name)]
+    subject: String,
+    /// Delete only this version [default: all]
+    #[arg(short = 'v', long = "version", value_name = "VERSION")]
+    number: Option<Selector>,
+    /// Also remove the schemas, so that records written with them can no longer be decoded.
+    /// Otherwise they are only hidden from lists and compatibility checks
+    #[arg(long)]
+    permanent: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(super) async fn run(args: DeleteArgs) -> Result<(), Failure> {
+    let subject = args.subject.as_str();
+    let registry = args.common.open_to_change().await?;
+    // Each number, with whether it is soft-deleted.
+    let mut chosen = match registry.numbers(subject).await {
+        // Deleting needs no right to read.
+        Err(error) if error.is_forbidden() && args.number != Some(Selector::Latest) => None,
+        result => Some(about(&registry, subject, result).await?),
+    };
+    let number = match args.number {
+        Some(Selector::Number(number)) => Some(number),
+        // Resolved first: a repeated request must not delete the next one too.
+        Some(Selector::Latest) => {
+            let latest = registry.version(subject, Selector::Latest, false).await;
+            Some(about(&registry, subject, latest).await?.version)
+        }
+        None => None,
+    };
+    let mut what = match number {
+        Some(number) => format!("'{subject}' version {number}"),
+        None => format!("subject '{subject}'"),
+    };
+    if let Some(chosen) = &mut chosen {
+        chosen.retain(|(one, _)| number.is_none_or(|number| number == *one));
+        if chosen.is_empty() {
+            let next = format!("purlin schema list {subject} --deleted");
+            return Err(Failure::new(format!("{what} does not exist"), next));
+        }
+        chosen.retain(|(_, is_deleted)| args.permanent || !is_deleted);
+        if chosen.is_empty() {
+            let next = "--permanent, to remove it for good";
+            return Err(Failure::new(format!("{what} is already deleted"), next));
+        }
+        if number.is_none() {
+            what = format!("{what} with {}", counted(chosen.len(), "version"));
+        }
+    }
+    args.confirm.ask(&match args.permanent {
+        true => format!("Delete {what} for good? Records that use it may become unreadable."),
+        false => format!("Delete {what}? Records that use it stay readable."),
+    })?;
+    match registry.delete(subject, number, false).await {
+        Err(error) if args.permanent && error.is_not_found() => {}
+        result => about(&registry, subject, result).await?,
+    }
+    if args.permanent {
+        about(&registry, subject, registry.delete(subject, number, true).await).await?;
+    }
+    let versions = chosen.map(|all| all.into_iter().map(|(one, _)| one).collect::<Vec<_>>());
+    let result = json!({ "subject": subject, "versions": versions, "permanent": args.permanent });
+    let how = if args.permanent { " permanently" } else { "" };
+    args.common.output.done(&result, &format!("deleted {what}{how}"))
+}

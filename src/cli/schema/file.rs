@@ -1,0 +1,158 @@
+//! A schema file with its format and references. Only the named file is ever read.
+
+use super::about;
+use crate::cli::failure::Failure;
+use crate::client::schemas::{Error, Registry, Selector, optional};
+use crate::limits::schema::TEXT_BYTES_MAX;
+use crate::schema::{self, Format, Reference, Source};
+use std::io::Read;
+use std::path::Path;
+
+/// UTF-32 takes up to four times the bytes.
+const FILE_BYTES_MAX: usize = 4 * TEXT_BYTES_MAX + 4;
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum FormatName {
+    Avro,
+    #[value(alias = "proto")]
+    Protobuf,
+    /// JSON Schema
+    #[value(alias = "jsonschema", alias = "json-schema")]
+    Json,
+}
+
+/// What `--reference` names.
+#[derive(Debug, Clone)]
+struct Named {
+    name: String,
+    subject: String,
+    version: Selector,
+}
+
+fn named(text: &str) -> Result<Named, &'static str> {
+    let pair = text.split_once('=').filter(|(name, rest)| !name.is_empty() && !rest.is_empty());
+    let (name, rest) = pair.ok_or("write NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
+    let versioned =
+        rest.rsplit_once(':').and_then(|(subject, version)| Some((subject, version.parse().ok()?)));
+    let (subject, version) = versioned.unwrap_or((rest, Selector::Latest));
+    Ok(Named { name: name.to_owned(), subject: subject.to_owned(), version })
+}
+
+/// How a schema file is read.
+#[derive(Debug, clap::Args)]
+pub(super) struct FileFlags {
+    /// The file's format [default: by its extension, .avsc or .proto, or else its content]
+    #[arg(
+        long = "type",
+        visible_alias = "format",
+        value_enum,
+        ignore_case = true,
+        value_name = "FORMAT"
+    )]
+    format: Option<FormatName>,
+    /// Where an Avro type, a Protobuf import or a JSON $ref is registered; may be repeated
+    /// [default: as in the subject's latest version, or else the subject of that name]
+    #[arg(short = 'r', long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = named)]
+    references: Vec<Named>,
+}
+
+pub(super) struct SchemaFile {
+    pub(super) name: String,
+    format: Format,
+    text: String,
+    references: Vec<Named>,
+}
+
+impl FileFlags {
+    /// `-` is stdin.
+    pub(super) fn read(&self, path: &Path) -> Result<SchemaFile, Failure> {
+        let is_stdin = path.as_os_str() == "-";
+        let name = if is_stdin { "stdin".to_owned() } else { path.display().to_string() };
+        let unreadable = |error| Failure::new(format!("{name}: {error}"), "check the path");
+        let from: Box<dyn Read> = match is_stdin {
+            true => Box::new(std::io::stdin()),
+            false => Box::new(std::fs::File::open(path).map_err(unreadable)?),
+        };
+        let mut bytes = Vec::new();
+        from.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+        if bytes.len() > FILE_BYTES_MAX {
+            return Err(Failure::plain(format!("{name}: it exceeds {TEXT_BYTES_MAX} bytes")));
+        }
+        let text = schema::text_of_file(&bytes)
+            .map_err(|error| Failure::plain(format!("{name}: {error}")))?;
+        if text.trim().is_empty() {
+            return Err(Failure::plain(format!("{name} is empty")));
+        }
+        let format = match self.format {
+            Some(FormatName::Avro) => Format::Avro,
+            Some(FormatName::Protobuf) => Format::Protobuf,
+            Some(FormatName::Json) => Format::Json,
+            None => Format::guess(&name, &text),
+        };
+        Ok(SchemaFile { name, format, text, references: self.references.clone() })
+    }
+}
+
+impl SchemaFile {
+    /// The schema as a version of `subject`, with a reference for each name that can be found.
+    pub(super) async fn source(
+        &self,
+        registry: &Registry,
+        subject: &str,
+    ) -> Result<Source, Failure> {
+        let mut references = Vec::new();
+        for Named { name, subject, version } in &self.references {
+            let found = registry.version(subject, *version, false).await;
+            let version = about(registry, subject, found).await?.version;
+            references.push(Reference { name: name.clone(), subject: subject.clone(), version });
+        }
+        // A user may have the right to register, and none to read.
+        let latest = async |subject: &str| match optional(
+            registry.version(subject, Selector::Latest, false).await,
+        ) {
+            Err(error) if error.is_forbidden() => Ok(None),
+            result => result,
+        };
+        let mut needed = schema::imports(self.format, &self.text);
+        needed.retain(|name| references.iter().all(|given| given.name != *name));
+        let current = if needed.is_empty() { None } else { latest(subject).await? };
+        let earlier = current.map(|current| current.source.references).unwrap_or_default();
+        for name in needed {
+            let reference = match earlier.iter().find(|earlier| earlier.name == name) {
+                Some(earlier) => Some(earlier.clone()),
+                None if name == subject => None,
+                None => (latest(&name).await?).map(|it| Reference {
+                    name,
+                    subject: it.subject,
+                    version: it.version,
+                }),
+            };
+            references.extend(reference);
+        }
+        Ok(Source { format: self.format, text: self.text.as_str().into(), references })
+    }
+
+    /// The failure of a request with this file's schema.
+    pub(super) fn failure(&self, source: &Source, error: Error) -> Failure {
+        if !matches!(error, Error::Invalid(_)) && error.code() != Some(Error::INVALID_SCHEMA) {
+            return error.into();
+        }
+        let cause = format!("{}, read as {}: {error}", self.name, self.format);
+        let is_missing = |name: &String| source.references.iter().all(|given| given.name != *name);
+        match schema::imports(self.format, &self.text).into_iter().find(is_missing) {
+            Some(name) => Failure::new(
+                cause,
+                format!(
+                    "if another file defines {name}: purlin schema register {name} FILE; or name \
+                     its subject with --reference {name}=SUBJECT"
+                ),
+            ),
+            None => Failure::plain(cause),
+        }
+    }
+}
+
+/// A line about a reference.
+pub(super) fn describe(Reference { name, subject, version }: &Reference) -> String {
+    format!("{name} refers to '{subject}' version {version}")
+}

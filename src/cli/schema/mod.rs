@@ -1,0 +1,98 @@
+//! `purlin schema …`.
+
+mod delete;
+mod file;
+mod import;
+mod read;
+mod register;
+mod settings;
+
+use super::connect::{Connect, block_on};
+use super::failure::Failure;
+use super::output::Output;
+use super::registry::{RegistryFlag, explain};
+use crate::client::schemas::{Error, Registry};
+
+/// Commands about schemas.
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum SchemaCommand {
+    /// Register a schema file as the next version of a subject
+    Register(register::RegisterArgs),
+    /// List the subjects, or the versions of one
+    List(read::ListArgs),
+    /// Print a schema
+    Show(read::ShowArgs),
+    /// Compare two versions of a subject, or a version and a file
+    #[command(visible_alias = "compare")]
+    Diff(read::DiffArgs),
+    /// Check whether a subject would accept a schema file
+    Check(register::CheckArgs),
+    /// Delete a subject, or one version
+    Delete(delete::DeleteArgs),
+    /// Show or set which changes a subject, or the registry, accepts
+    Compatibility(settings::CompatibilityArgs),
+    /// Show or set whether a subject, or the registry, is writable
+    Mode(settings::ModeArgs),
+    /// Copy another registry, with its ids
+    Import(import::ImportArgs),
+}
+
+/// The flags that these commands share.
+#[derive(Debug, clap::Args)]
+struct Common {
+    #[command(flatten)]
+    registry: RegistryFlag,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+impl Common {
+    /// With another registry's URL, this needs no cluster.
+    async fn open(&self) -> Result<Registry, Failure> {
+        match self.registry.outside(&self.connect)? {
+            Some(registry) => Ok(registry),
+            None => Ok(Registry::through(&self.connect.cluster().await?)),
+        }
+    }
+
+    /// Names the context first, unless the command line names the registry.
+    async fn open_to_change(&self) -> Result<Registry, Failure> {
+        if !self.registry.is_given() {
+            self.connect.show_context()?;
+        }
+        self.open().await
+    }
+}
+
+pub(super) fn run(command: SchemaCommand) -> Result<(), Failure> {
+    match command {
+        SchemaCommand::Register(args) => block_on(register::register(args)),
+        SchemaCommand::List(args) => block_on(read::list(args)),
+        SchemaCommand::Show(args) => block_on(read::show(args)),
+        SchemaCommand::Diff(args) => block_on(read::diff(args)),
+        SchemaCommand::Check(args) => block_on(register::check(args)),
+        SchemaCommand::Delete(args) => block_on(delete::run(args)),
+        SchemaCommand::Compatibility(args) => block_on(settings::compatibility(args)),
+        SchemaCommand::Mode(args) => block_on(settings::mode(args)),
+        SchemaCommand::Import(args) => block_on(import::run(args)),
+    }
+}
+
+/// The result of a request about `subject`.
+async fn about<T>(
+    registry: &Registry,
+    subject: &str,
+    result: Result<T, Error>,
+) -> Result<T, Failure> {
+    match result {
+        Ok(value) => Ok(value),
+        Err(error) => Err(explain(registry, subject, error).await),
+    }
+}
+
+/// An empty name would address another route.
+fn subject_name(text: &str) -> Result<String, &'static str> {
+    if text.trim().is_empty() { Err("a subject needs a name") } else { Ok(text.to_owned()) }
+}

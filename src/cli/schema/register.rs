@@ -1,0 +1,113 @@
+//! `purlin schema register` and `purlin schema check`.
+
+use super::file::{FileFlags, describe};
+use super::{Common, about, subject_name};
+use crate::cli::failure::Failure;
+use crate::client::schemas::{Error, Selector};
+use serde_json::json;
+use std::path::PathBuf;
+
+/// Flags of `schema register`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    purlin schema register orders-value order.avsc\n  \
+    purlin schema register orders-value order.proto -r money.proto=money:2")]
+pub(in crate::cli) struct RegisterArgs {
+    /// The subject; for a topic usually TOPIC-value or TOPIC-key
+    #[arg(value_parser = subject_name)]
+    subject: String,
+    /// The schema; - is stdin
+    file: PathBuf,
+    #[command(flatten)]
+    flags: FileFlags,
+    /// Ignore the order of properties, options and imports
+    #[arg(long)]
+    normalize: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Flags of `schema check`.
+#[derive(Debug, clap::Args)]
+#[command(
+    disable_version_flag = true,
+    after_help = "Exits with 1 if the schema is invalid or incompatible."
+)]
+pub(in crate::cli) struct CheckArgs {
+    /// The subject
+    #[arg(value_parser = subject_name)]
+    subject: String,
+    /// The schema; - is stdin
+    file: PathBuf,
+    /// Check against this version only [default: those that the compatibility level covers]
+    #[arg(short = 'v', long = "version", value_name = "VERSION")]
+    number: Option<Selector>,
+    #[command(flatten)]
+    flags: FileFlags,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(super) async fn register(args: RegisterArgs) -> Result<(), Failure> {
+    let (subject, output) = (args.subject.as_str(), &args.common.output);
+    let file = args.flags.read(&args.file)?;
+    let registry = args.common.open().await?;
+    let source = file.source(&registry, subject).await?;
+    // Only for the report: a user may register without the right to read.
+    let look_up = async || registry.look_up(subject, &source, args.normalize).await.ok().flatten();
+    let before = match registry.look_up(subject, &source, args.normalize).await {
+        Err(error @ (Error::Absent | Error::Unavailable(_))) => return Err(error.into()),
+        result => result.ok().flatten(),
+    };
+    let id = registry.register(subject, &source, args.normalize).await;
+    let id = id.map_err(|error| file.failure(&source, error))?;
+    let created = before.is_none();
+    let version = if created { look_up().await } else { before }.map(|found| found.version);
+    source.references.iter().for_each(|reference| output.step(&describe(reference)));
+    let place = version.map(|number| format!(" version {number}")).unwrap_or_default();
+    let verb = if created { "registered" } else { "already registered as" };
+    let result = json!({
+        "subject": subject,
+        "version": version,
+        "id": id,
+        "format": source.format,
+        "references": source.references,
+        "created": created,
+    });
+    output.done(&result, &format!("{verb} '{subject}'{place}, id {id} ({})", source.format))
+}
+
+pub(super) async fn check(args: CheckArgs) -> Result<(), Failure> {
+    let subject = args.subject.as_str();
+    let file = args.flags.read(&args.file)?;
+    let registry = args.common.open().await?;
+    let source = file.source(&registry, subject).await?;
+    let is_new = match registry.versions(subject, false).await {
+        Err(error @ (Error::Absent | Error::Unavailable(_))) => return Err(error.into()),
+        result => args.number.is_none() && result.is_err_and(|error| error.is_not_found()),
+    };
+    let reasons = match is_new {
+        true => registry.parse_new(&source).await.map(|_| Vec::new()),
+        false => registry.incompatibilities(subject, args.number, &source).await,
+    };
+    let reasons = match reasons {
+        Err(error) if !error.is_not_found() => return Err(file.failure(&source, error)),
+        result => about(&registry, subject, result).await?,
+    };
+    let result =
+        json!({ "subject": subject, "compatible": reasons.is_empty(), "reasons": reasons });
+    args.common.output.one(&result, |_| {
+        Ok(match reasons.is_empty() {
+            true if is_new => format!("{} is valid, and '{subject}' is a new subject\n", file.name),
+            true => format!("{} is compatible with '{subject}'\n", file.name),
+            false => reasons.iter().map(|reason| format!("{reason}\n")).collect(),
+        })
+    })?;
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(
+        format!("{} is incompatible with '{subject}'", file.name),
+        format!("purlin schema diff {subject} --file {}", file.name),
+    ))
+}
