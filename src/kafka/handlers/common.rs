@@ -48,6 +48,12 @@ pub(super) fn is_internal(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
 }
 
+/// Whether only its coordinator may create a topic, and nobody may delete it: schema ids and share
+/// tokens would be issued again.
+pub(super) fn is_protected(name: &str) -> bool {
+    [SHARE_STATE_TOPIC, SCHEMAS_TOPIC].contains(&name)
+}
+
 /// Whether this client may write to an internal topic.
 pub(super) fn may_write_internal(client_id: Option<&Str>) -> bool {
     client_id.is_some_and(|id| id.as_str() == ADMIN_CLIENT_ID)

@@ -43,11 +43,16 @@ pub(in crate::kafka) async fn handle(
                 ErrorCode::InvalidRequest,
                 "the topic is named more than once in the request",
             )),
-            Some(_) if &*topic.name == common::CLUSTER_METADATA_TOPIC => rows.push(failed(
-                &topic.name,
-                ErrorCode::InvalidRequest,
-                "this topic belongs to the cluster and cannot be created",
-            )),
+            Some(_)
+                if &*topic.name == common::CLUSTER_METADATA_TOPIC
+                    || common::is_protected(&topic.name) =>
+            {
+                rows.push(failed(
+                    &topic.name,
+                    ErrorCode::InvalidRequest,
+                    "this topic belongs to the cluster and cannot be created",
+                ))
+            }
             Some(_) if !request.validate_only && !admit(broker, call, topic) => rows.push(failed(
                 &topic.name,
                 ErrorCode::ThrottlingQuotaExceeded,

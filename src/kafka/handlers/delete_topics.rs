@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::mutations;
+use super::{common, mutations};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::metadata::state::{Command, DeleteTopics, DeletedTopic, Response, TopicSelector};
@@ -64,10 +64,19 @@ pub(in crate::kafka) async fn handle(
             )),
         }
     }
+    let image = broker.context.metadata.image();
     selectors.retain(|selector| {
+        let topic = match selector {
+            TopicSelector::Name(name) => image.topic_by_name(name),
+            TopicSelector::Id(id) => image.topic_by_id(*id),
+        };
         let (code, message) = if times_named.get(selector) > Some(&1) {
             (ErrorCode::InvalidRequest, "the topic is named more than once in the request")
-        } else if !admit(broker, call, selector) {
+        } else if topic.is_some_and(|topic| common::is_protected(topic.name.as_str())) {
+            (ErrorCode::InvalidRequest, "this topic belongs to the cluster and cannot be deleted")
+        } else if topic
+            .is_some_and(|it| !mutations::admit(call, QUOTA_ERROR_SINCE, it.partition_count()))
+        {
             (ErrorCode::ThrottlingQuotaExceeded, mutations::EXCEEDED)
         } else {
             return true;
@@ -80,15 +89,6 @@ pub(in crate::kafka) async fn handle(
         rows.extend(delete(broker, selectors).await);
     }
     DeleteTopicsResponse { responses: rows, ..Default::default() }
-}
-
-fn admit(broker: &Broker, call: &Call, selector: &TopicSelector) -> bool {
-    let image = broker.context.metadata.image();
-    let topic = match selector {
-        TopicSelector::Name(name) => image.topic_by_name(name),
-        TopicSelector::Id(id) => image.topic_by_id(*id),
-    };
-    topic.is_none_or(|topic| mutations::admit(call, QUOTA_ERROR_SINCE, topic.partition_count()))
 }
 
 /// The topic that is meant, if it is named in exactly one way.

@@ -10,9 +10,10 @@ use crate::security::tls::ClientAuth;
 use crate::types::audit;
 
 /// Accepted for the sake of Kafka's tools and templates.
-const UNUSED: [&str; 28] = [
+const UNUSED: [&str; 29] = [
     "compression.lz4.level",
     "controlled.shutdown.enable",
+    "group.share.assignors",
     "leader.imbalance.per.broker.percentage",
     "leader.replication.throttled.rate",
     "log.cleaner.threads",
@@ -42,7 +43,7 @@ const UNUSED: [&str; 28] = [
 ];
 
 /// The first setting must not exceed the second; the third text says what happens if it does.
-const ORDERED: [(&str, &str, &str); 10] = [
+const ORDERED: [(&str, &str, &str); 13] = [
     (
         "broker.heartbeat.interval.ms",
         "broker.session.timeout.ms",
@@ -61,6 +62,21 @@ const ORDERED: [(&str, &str, &str); 10] = [
     (
         "group.consumer.min.session.timeout.ms",
         "group.consumer.max.session.timeout.ms",
+        "no group can set its own timeout",
+    ),
+    (
+        "group.share.heartbeat.interval.ms",
+        "group.share.session.timeout.ms",
+        "members expire between heartbeats",
+    ),
+    (
+        "group.share.min.heartbeat.interval.ms",
+        "group.share.max.heartbeat.interval.ms",
+        "no group can set its own interval",
+    ),
+    (
+        "group.share.min.session.timeout.ms",
+        "group.share.max.session.timeout.ms",
         "no group can set its own timeout",
     ),
     ("group.min.session.timeout.ms", "group.max.session.timeout.ms", "no classic member can join"),

@@ -10,7 +10,7 @@ use super::effective::{broker_definition, topic_definition};
 use super::shared::SHARED;
 use super::{ConfigResource, GATED, defaults, effects, value};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
-use crate::types::version::MetadataVersion;
+use crate::types::version::{Feature, MetadataVersion};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -133,7 +133,33 @@ pub(in super::super) fn changed(
         }
     }
     check_together(resource, &next)?;
+    if version.supports(Feature::Schemas) {
+        check_stays_compacted(resource, current, &next)?;
+    }
     Ok(next)
+}
+
+/// Retention on these topics would delete schemas and confirmed acknowledgements.
+fn check_stays_compacted(
+    resource: &ConfigResource,
+    current: &ConfigMap,
+    next: &ConfigMap,
+) -> Result<(), Refusal> {
+    let is_compacted = |configs: &ConfigMap| {
+        configs.get("cleanup.policy").is_some_and(|it| it.trim() == "compact")
+    };
+    match resource {
+        ConfigResource::Topic(name)
+            if ["__purlin_schemas", "__share_group_state"].contains(&name.as_str())
+                && is_compacted(current)
+                && !is_compacted(next) =>
+        {
+            let message =
+                format!("{name} belongs to the cluster and must keep cleanup.policy=compact");
+            Err(Refusal::new(RefusalKind::InvalidConfig, message))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The configs after a change, with their values still unchecked.
