@@ -17,14 +17,16 @@ use purlin::limits::{RPC_BULK_FRAME_BYTES_MAX, RPC_FRAME_BYTES_AHEAD_MAX};
 pub use purlin::node::fuzz::{sasl, security_settings};
 use purlin::protocol::header::decode_request;
 use purlin::protocol::messages::{
-    add_offsets_to_txn, add_partitions_to_txn, all_served, alter_configs, api_versions,
-    consumer_group_describe, consumer_group_heartbeat, create_partitions, create_topics,
-    delete_groups, delete_records, delete_topics, describe_cluster, describe_configs,
-    describe_groups, describe_log_dirs, describe_producers, describe_topic_partitions,
+    add_offsets_to_txn, add_partitions_to_txn, all_served, alter_configs,
+    alter_share_group_offsets, api_versions, consumer_group_describe, consumer_group_heartbeat,
+    create_partitions, create_topics, delete_groups, delete_records, delete_share_group_offsets,
+    delete_topics, describe_cluster, describe_configs, describe_groups, describe_log_dirs,
+    describe_producers, describe_share_group_offsets, describe_topic_partitions,
     describe_transactions, end_txn, fetch, find_coordinator, heartbeat, incremental_alter_configs,
     init_producer_id, join_group, leave_group, list_groups, list_offsets, list_transactions,
     metadata, offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce,
-    sasl_authenticate, sasl_handshake, sync_group, txn_offset_commit, write_txn_markers,
+    sasl_authenticate, sasl_handshake, share_acknowledge, share_fetch, share_group_describe,
+    share_group_heartbeat, sync_group, txn_offset_commit, write_txn_markers,
 };
 use purlin::protocol::messages::{
     alter_client_quotas, alter_user_scram_credentials, create_acls, delete_acls, describe_acls,
@@ -113,6 +115,13 @@ fn visit<V: Visitor>(key: ApiKey, visitor: V) -> Option<V::Output> {
             sasl_authenticate::SaslAuthenticateRequest,
             sasl_handshake::SaslHandshakeRequest,
             sync_group::SyncGroupRequest,
+            share_group_heartbeat::ShareGroupHeartbeatRequest,
+            share_group_describe::ShareGroupDescribeRequest,
+            share_fetch::ShareFetchRequest,
+            share_acknowledge::ShareAcknowledgeRequest,
+            describe_share_group_offsets::DescribeShareGroupOffsetsRequest,
+            alter_share_group_offsets::AlterShareGroupOffsetsRequest,
+            delete_share_group_offsets::DeleteShareGroupOffsetsRequest,
         ]
     )
 }

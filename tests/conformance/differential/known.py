@@ -69,6 +69,7 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
     "Assignment interval and offloading": lambda one: bool(
         re.search(r"Configs\[consumer\.assign(ment\.interval|or\.offload)", one.path)
     ),
+    "Back-off and key order": lambda one: "Configs[purlin.share." in one.path,
     "`write.caching`": lambda one: "[write.caching]" in one.path,
     "Default of `min.insync.replicas`": lambda one: "[min.insync.replicas]" in one.path and (
         (one.kafka, one.purlin) == (3, 5) or "Synonyms" in one.path

@@ -17,6 +17,7 @@ import machine  # noqa: E402
 import members  # noqa: E402
 import sequences  # noqa: E402
 import sessions  # noqa: E402
+import shares  # noqa: E402
 from brokers import kafka, purlin  # noqa: E402
 from cluster import free_ports  # noqa: E402
 from pair import Diverged, Pair, Parted  # noqa: E402
@@ -29,6 +30,7 @@ KINDS: list[type[Sequence]] = [
     *(sequences.Topics, sequences.Configs, sequences.Records, sequences.ClassicGroups, sequences.ConsumerGroups),
     *(sequences.Transactions, sequences.TransactionsV2, sessions.FetchSessions, access.Acls),
     *(members.ClassicMembers, members.ConsumerMembers, members.MixedMembers),
+    *(shares.ShareOffsets, shares.ShareMembers, shares.ShareDelivery),
 ]
 
 SETTINGS = {
@@ -36,8 +38,11 @@ SETTINGS = {
     "super.users": "User:ANONYMOUS",
     "sasl.enabled.mechanisms": "PLAIN",
     "group.initial.rebalance.delay.ms": 0,
+    "group.share.assignment.interval.ms": 0,
     "log.segment.delete.delay.ms": 1000,
     "offsets.topic.num.partitions": 1,
+    "share.coordinator.state.topic.min.isr": 1,
+    "share.coordinator.state.topic.num.partitions": 1,
     "transaction.state.log.num.partitions": 1,
     "transaction.state.log.min.isr": 1,
 }
@@ -45,7 +50,11 @@ SETTINGS = {
 
 class Kafka(kafka.Broker):
     # Assignments are computed at once, and so do not depend on timing.
-    settings = SETTINGS | {"group.consumer.assignment.interval.ms": 0, "group.consumer.assignor.offload.enable": "false"}
+    settings = SETTINGS | {
+        "group.consumer.assignment.interval.ms": 0,
+        "group.consumer.assignor.offload.enable": "false",
+        "group.share.assignor.offload.enable": "false",
+    }
 
     def prepare(self) -> None:
         super().prepare()

@@ -34,6 +34,11 @@ CONFIGS = {
     GROUP: {
         "consumer.heartbeat.interval.ms": ["6000", "10", "20000"],
         "consumer.session.timeout.ms": ["50000", "1000", "70000", "long", None],
+        "errors.deadletterqueue.topic.name": ["dlq.jobs", "jobs", "__jobs"],
+        "share.auto.offset.reset": ["earliest", "by_duration:PT1H", "by_duration:1h", "by_duration:-PT1H", "none"],
+        "share.delivery.count.limit": ["10", "11", "1"],
+        "share.heartbeat.interval.ms": ["6000", "4999", "15001"],
+        "share.record.lock.duration.ms": ["15000", "14999", "60001"],
         "share.isolation.level": ["read_committed", "none"],
         "streams.num.standby.replicas": ["1", "-1"],
         "unknown.config": ["1"],

@@ -6,11 +6,20 @@
 use purlin::protocol::ErrorCode;
 use purlin::types::{DirectoryId, TopicId};
 
-/// Fields of versions that the witness does not know; `golden` has them.
-const WITHOUT_WITNESS: [&str; 2] = ["is_cordoned", "transaction_version"];
+/// Fields of versions that the witness does not know, and Purlin's tagged fields.
+const WITHOUT_WITNESS: [&str; 7] = [
+    "is_cordoned",
+    "transaction_version",
+    "share_acquire_mode",
+    "is_renew_ack",
+    "lag",
+    "include_finished",
+    "finished",
+];
 
-/// A field that the witness knows in other messages, but not in TxnOffsetCommit.
-const PARTLY_WITNESSED: &str = "topic_id";
+/// Fields that one side has in other messages, but not in TxnOffsetCommit, ShareAcknowledge and ShareFetch.
+const PARTLY_WITNESSED: [&str; 3] =
+    ["topic_id", "acquisition_lock_timeout_ms", "partition_max_bytes"];
 
 /// Fields of versions that the witness names, though it does not know the version itself.
 const WITNESS_ALONE: [&str; 4] =
@@ -51,19 +60,19 @@ impl Tree {
 pub fn assert_same(ours: &Tree, theirs: &Tree, path: &str) {
     match (ours, theirs) {
         (Tree::Struct(ours), Tree::Struct(theirs)) => {
-            let is_unknown = |name: &str, value: &Tree| {
-                name == PARTLY_WITNESSED
+            let is_unknown = |(name, value): &(String, Tree), other: &[(String, Tree)]| {
+                PARTLY_WITNESSED.contains(&name.as_str())
                     && value.is_empty()
-                    && theirs.iter().all(|(other, _)| other != name)
+                    && other.iter().all(|(other, _)| other != name)
             };
-            let is_compared = |(name, value): &&(String, Tree)| {
-                !WITHOUT_WITNESS.contains(&name.as_str()) && !is_unknown(name, value)
+            let compared = |side: &[(String, Tree)], alone: &[&str], other: &[(String, Tree)]| {
+                let fields = side.iter().filter(|field| !alone.contains(&field.0.as_str()));
+                fields.filter(|field| !is_unknown(field, other)).cloned().collect::<Vec<_>>()
             };
-            let ours: Vec<_> = ours.iter().filter(is_compared).collect();
-            let theirs: Vec<_> =
-                theirs.iter().filter(|(name, _)| !WITNESS_ALONE.contains(&name.as_str())).collect();
+            let (ours, theirs) =
+                (compared(ours, &WITHOUT_WITNESS, theirs), compared(theirs, &WITNESS_ALONE, ours));
             assert_eq!(ours.len(), theirs.len(), "fields of {path}");
-            for (name, value) in ours {
+            for (name, value) in &ours {
                 let theirs = theirs.iter().find(|(other, _)| other == name);
                 let (_, theirs) = theirs.unwrap_or_else(|| panic!("{path}.{name} is ours alone"));
                 assert_same(value, theirs, &format!("{path}.{name}"));

@@ -153,6 +153,20 @@ every_api! {
         txn_offset_commit::TxnOffsetCommitRequest, TxnOffsetCommitResponse;
     write_txn_markers:
         write_txn_markers::WriteTxnMarkersRequest, WriteTxnMarkersResponse;
+    share_group_heartbeat:
+        share_group_heartbeat::ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse;
+    share_group_describe:
+        share_group_describe::ShareGroupDescribeRequest, ShareGroupDescribeResponse;
+    share_fetch:
+        share_fetch::ShareFetchRequest, ShareFetchResponse;
+    share_acknowledge:
+        share_acknowledge::ShareAcknowledgeRequest, ShareAcknowledgeResponse;
+    describe_share_group_offsets:
+        describe_share_group_offsets::DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse;
+    alter_share_group_offsets:
+        alter_share_group_offsets::AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse;
+    delete_share_group_offsets:
+        delete_share_group_offsets::DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse;
 }
 
 #[test]
@@ -176,6 +190,10 @@ fn trap_1_versions_half_supported_ranges() {
         (ApiKey::DeleteGroups, 3),
         (ApiKey::WriteTxnMarkers, 2),
         (ApiKey::TxnOffsetCommit, 6),
+        // The differential test exchanges these with Kafka.
+        (ApiKey::ShareFetch, 2),
+        (ApiKey::ShareAcknowledge, 2),
+        (ApiKey::DescribeShareGroupOffsets, 1),
     ];
     assert_eq!(without_witness, golden);
     assert_eq!(covered.len(), ours::all_served().count());

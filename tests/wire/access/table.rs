@@ -267,6 +267,78 @@ impl Table {
         self.check(&request, &rights(DELETE, READ));
     }
 
+    fn share_groups(&mut self) {
+        let Topic { name, id: topic_id } = self.topic.clone();
+        let group = Str::from(fresh_name("share"));
+        let (group_id, topic_name) = (|| group.clone(), || name.clone());
+        let rights = |on_group, on_topic| [(on_group, GROUP, &*group), (on_topic, TOPIC, &*name)];
+        let topics = vec![msg!(alter_share_group_offsets::AlterShareTopic {
+            topic_name: topic_name(),
+            partitions: vec![Default::default()]
+        })];
+        let request = msg!(alter_share_group_offsets::AlterShareGroupOffsetsRequest {
+            group_id: group_id(),
+            topics
+        });
+        self.check(&request, &rights(READ, READ));
+        let topics = Some(vec![msg!(describe_share_group_offsets::DescribeShareOffsetsTopic {
+            topic_name: topic_name(),
+            partitions: FIRST.to_vec()
+        })]);
+        let groups = vec![msg!(describe_share_group_offsets::DescribeShareOffsetsGroup {
+            group_id: group_id(),
+            topics
+        })];
+        let request =
+            msg!(describe_share_group_offsets::DescribeShareGroupOffsetsRequest { groups });
+        self.check(&request, &rights(DESCRIBE, DESCRIBE));
+        let topics =
+            vec![msg!(delete_share_group_offsets::DeleteShareTopic { topic_name: topic_name() })];
+        let request = msg!(delete_share_group_offsets::DeleteShareGroupOffsetsRequest {
+            group_id: group_id(),
+            topics
+        });
+        self.check(&request, &rights(DELETE, READ));
+
+        let join = msg!(share_group_heartbeat::ShareGroupHeartbeatRequest {
+            group_id: group_id(),
+            member_id: "member".into(),
+            subscribed_topic_names: Some(vec![topic_name()]),
+        });
+        self.check(&join, &rights(READ, DESCRIBE));
+        eventually(|| self.user.client.call(&join, 1).error_code.is_ok().then_some(()));
+        let request =
+            msg!(share_group_describe::ShareGroupDescribeRequest { group_ids: vec![group_id()] });
+        self.check(&request, &rights(DESCRIBE, DESCRIBE));
+
+        let (group_id, member_id) = (Some(group_id()), Some(Str::from("member")));
+        let partitions = vec![Default::default()];
+        let fetch = msg!(share_fetch::ShareFetchRequest {
+            group_id: group_id.clone(),
+            member_id: member_id.clone(),
+            max_records: 1,
+            topics: vec![msg!(share_fetch::ShareFetchTopic { topic_id, partitions })],
+        });
+        self.check(&fetch, &rights(READ, READ));
+        let batch = msg!(share_fetch::AcknowledgementBatch { acknowledge_types: vec![1] });
+        let partitions = vec![msg!(share_acknowledge::ShareAcknowledgePartition {
+            acknowledgement_batches: vec![batch]
+        })];
+        let close = msg!(share_acknowledge::ShareAcknowledgeRequest {
+            group_id,
+            member_id,
+            share_session_epoch: -1,
+            topics: vec![msg!(share_acknowledge::ShareAcknowledgeTopic { topic_id, partitions })],
+        });
+        // Topics are checked only within a session, and this request closes it.
+        self.check(&close, &[(READ, GROUP, &group)]);
+        for version in 1..=2 {
+            self.user.client.call(&fetch, version);
+            let row = &self.user.client.call(&close, version).responses[0].partitions[0];
+            assert_eq!(row.error_code, ErrorCode::TopicAuthorizationFailed);
+        }
+    }
+
     fn transactions(&mut self) {
         let (Topic { name, id: topic_id }, group) = (self.topic.clone(), self.group.clone());
         let id = self.id.clone();
@@ -407,11 +479,12 @@ impl Table {
 
 #[test]
 fn every_api_needs_a_login_and_exactly_its_rights() {
-    let parts: [fn(&mut Table); 7] = [
+    let parts: [fn(&mut Table); 8] = [
         Table::records,
         Table::topics_and_configs,
         Table::groups,
         Table::offsets,
+        Table::share_groups,
         Table::transactions,
         Table::cluster,
         Table::security,

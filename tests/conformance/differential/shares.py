@@ -1,0 +1,221 @@
+"""Share groups (KIP-932): their offsets, their members, and the delivery of records.
+
+Kafka initialises a group's partitions in the background after a heartbeat. Setting the offsets
+first does that at once, so the outcome does not depend on timing."""
+
+import dataclasses
+from collections.abc import Callable
+from typing import Any
+
+from pair import Clients, succeeded, until, values
+from sequences import GROUP, UNKNOWN_ID, Sequence
+from wire import Message
+
+JOIN, LEAVE = 0, -1
+OPEN, CLOSE = 0, -1
+GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
+
+
+class Shares(Sequence):
+    def seek(self, group: str, place: tuple[str, bytes, int], offset: int) -> Message:
+        topics = [{"TopicName": place[0], "Partitions": [{"PartitionIndex": place[2], "StartOffset": offset}]}]
+        return self.call("AlterShareGroupOffsets", {"GroupId": group, "Topics": topics})
+
+    def start(self, partitions: int) -> None:
+        """Creates the topic, and the group at offset 0 of each partition."""
+        self.create(self.name, partitions, {})
+        self.topic = self.topic_ids[self.name]
+        rows = [{"PartitionIndex": index, "StartOffset": 0} for index in range(partitions)]
+        request = {"GroupId": self.name, "Topics": [{"TopicName": self.name, "Partitions": rows}]}
+        for client in self.pair.clients:
+            until("the group's first offsets", lambda: succeeded(client.call("AlterShareGroupOffsets", 0, request)))
+
+    def produce(self, partition: int = 0) -> None:
+        rows = [(self.now, b"key", b"value")] * self.pick(1, 2, 3, 5)
+        self.send({"Rows": rows}, (self.name, self.topic, partition))
+
+    def describe_offsets(self) -> None:
+        topic, _, partition = self.place()
+        topics = self.pick(None, [{"TopicName": topic, "Partitions": [partition]}])
+        group = self.mostly(self.name, self.name + "-missing", "")
+        self.call("DescribeShareGroupOffsets", {"Groups": [{"GroupId": group, "Topics": topics}]})
+
+    def describe(self) -> None:
+        request = {"GroupIds": [self.mostly(self.name, self.name + "-missing", "")]}
+        self.call("ShareGroupDescribe", request | {"IncludeAuthorizedOperations": self.pick(False, True)})
+
+
+class ShareOffsets(Shares):
+    """Administration of a group without members."""
+
+    def steps(self) -> list[Callable[[], Any]]:
+        self.start(1)
+        self.produce()
+        return [self.alter, self.alter, self.describe_offsets, self.describe_offsets, self.produce, self.delete]
+
+    def alter(self) -> None:
+        self.seek(self.mostly(self.name, self.name, ""), self.place(), self.pick(0, 1))
+
+    def delete(self) -> None:
+        group = self.mostly(self.name, self.name + "-missing", "")
+        if self.pick(False, False, True):
+            self.call("DeleteGroups", {"GroupsNames": [group]})
+        else:
+            topics = self.mostly([{"TopicName": self.place()[0]}], [])
+            self.call("DeleteShareGroupOffsets", {"GroupId": group, "Topics": topics})
+
+
+class ShareMembers(Shares):
+    """One partition, which every assignor gives to every subscriber."""
+
+    def steps(self) -> list[Callable[[], Any]]:
+        self.start(1)
+        self.epochs: dict[str, int] = {}
+        self.pair.epoch_lead = None
+        self.heartbeat("first", JOIN, [self.name])
+        return [self.join, self.stay, self.stay, self.stay, self.leave, self.describe, self.manage, self.intrude]
+
+    def member(self) -> str:
+        return self.mostly(self.pick("first", "second", "third"), "", "x" * 37)
+
+    def subscription(self) -> list[str]:
+        return self.mostly(self.pick([self.name], [self.name, self.name + "-missing"]), [self.name + "-missing"], [])
+
+    def heartbeat(self, member: str, epoch: int, topics: list[str] | None) -> None:
+        request = {"GroupId": self.name, "MemberId": member, "MemberEpoch": epoch, "SubscribedTopicNames": topics}
+        response = self.call("ShareGroupHeartbeat", request | {"RackId": self.pick(None, "rack")})
+        if succeeded(response):
+            self.epochs[member] = response["MemberEpoch"]
+
+    def join(self) -> None:
+        self.heartbeat(self.member(), JOIN, self.mostly(self.subscription(), None))
+
+    def stay(self) -> None:
+        member = self.member()
+        epoch = self.mostly(max(self.epochs.get(member, 0), 1), 1000, -2)
+        self.heartbeat(member, epoch, self.pick(None, None, self.subscription()))
+
+    def leave(self) -> None:
+        self.heartbeat(self.member(), LEAVE, None)
+
+    def manage(self) -> None:
+        """Changes that a group with members refuses."""
+        self.call("ListGroups", {"TypesFilter": ["share"], "StatesFilter": self.pick([], ["Stable"])}, 5)
+        if max(self.epochs.values()) > 0:
+            self.seek(self.name, (self.name, self.topic, 0), 0)
+            self.call("DeleteShareGroupOffsets", {"GroupId": self.name, "Topics": [{"TopicName": self.name}]})
+            self.call("DeleteGroups", {"GroupsNames": [self.name]})
+
+    def intrude(self) -> None:
+        """The APIs of other kinds of groups."""
+        group, member = {"GroupId": self.name}, {"GroupId": self.name, "MemberId": "first"}
+        join = {"SessionTimeoutMs": 30_000, "ProtocolType": "consumer", "Protocols": [{"Name": "range"}]}
+        modern = {"RebalanceTimeoutMs": 1000, "SubscribedTopicNames": [self.name], "TopicPartitions": []}
+        offsets = [{"Name": self.name, "TopicId": self.topic, "Partitions": [{"PartitionIndex": 0}]}]
+        api, request, *versions = self.pick(
+            ("JoinGroup", group | join, 2),
+            ("SyncGroup", member, 0, 4),
+            ("Heartbeat", member),
+            ("LeaveGroup", member, 0, 2),
+            ("ConsumerGroupHeartbeat", member | modern),
+            ("ConsumerGroupDescribe", {"GroupIds": [self.name]}),
+            ("DescribeGroups", {"Groups": [self.name]}),
+            ("OffsetCommit", group | {"Topics": offsets}),
+            ("OffsetFetch", {"Groups": [group | {"Topics": None}]}, 8),
+            ("OffsetDelete", group | {"Topics": [{"Name": self.name, "Partitions": [{"PartitionIndex": 0}]}]}),
+        )
+        self.call(api, request, *versions)
+
+
+@dataclasses.dataclass
+class Worker:
+    id: str
+    clients: Clients
+    epoch: int = OPEN
+    #: The offsets that it has acquired and not acknowledged.
+    held: set[int] = dataclasses.field(default_factory=set)
+
+
+class ShareDelivery(Shares):
+    """Two members work off one partition. Leaders do not check membership, so neither joins."""
+
+    def steps(self) -> list[Callable[[], Any]]:
+        self.start(1)
+        # Kafka shrinks the deliveries of a record from half of its limit on.
+        configs = [{"Name": "share.delivery.count.limit", "Value": self.pick("2", "10")}]
+        resource = {"ResourceType": GROUP, "ResourceName": self.name, "Configs": configs}
+        self.call("IncrementalAlterConfigs", {"Resources": [resource]})
+        self.pair.settle_metadata()
+        self.workers = [Worker(name, self.pair.connect(name)) for name in ("first", "second")]
+        # The leader loads the partition's state during this wait.
+        self.exchange(self.workers[0], "ShareFetch", OPEN, [], {"MaxWaitMs": 500, "MinBytes": 1, "MaxRecords": 1})
+        work = [self.produce, self.produce, self.take, self.take, self.take, self.acknowledge, self.acknowledge]
+        return [*work, self.describe_offsets, self.err]
+
+    def close(self) -> None:
+        for worker in getattr(self, "workers", []):
+            for client in worker.clients:
+                client.close()
+
+    def exchange(self, worker: Worker, api: str, epoch: int, batches: list[Message], fields: Message) -> None:
+        partitions = [{"PartitionIndex": 0, "AcknowledgementBatches": batches}]
+        request = {"GroupId": self.name, "MemberId": worker.id, "ShareSessionEpoch": epoch}
+        request |= {"Topics": [{"TopicId": self.topic, "Partitions": partitions}]} | fields
+        is_new = fields.get("ShareAcquireMode") or fields.get("IsRenewAck")
+        response = self.call(api, request, 2 if is_new else 1, on=worker.clients)
+        if response["ErrorCode"] == 0:
+            worker.epoch = epoch + 1
+            if epoch == CLOSE:
+                worker.held.clear()
+                self.pair.settle_metadata()  # Kafka releases the records after it has responded.
+        for ranges in values(response, "AcquiredRecords"):
+            worker.held.update(*(range(one["FirstOffset"], one["LastOffset"] + 1) for one in ranges))
+
+    def batches(self, worker: Worker, *types: int) -> list[Message]:
+        """Acknowledges the worker's first few records, with one type for all or one for each."""
+        first = last = min(worker.held, default=-1)
+        while last + 1 in worker.held and self.pick(True, True, False):
+            last += 1
+        if first < 0:
+            return []
+        chosen = [self.pick(*types) for _ in range(self.pick(1, last - first + 1))]
+        worker.held -= {offset for offset in range(first, last + 1) if chosen[(offset - first) % len(chosen)] != RENEW}
+        return [{"FirstOffset": first, "LastOffset": last, "AcknowledgeTypes": chosen}]
+
+    def take(self) -> None:
+        worker = self.pick(*self.workers)
+        # In Kafka, a release races with the fetch that carries it.
+        batches = self.batches(worker, ACCEPT, REJECT) if worker.epoch != OPEN and self.pick(False, True) else []
+        limit = {"MaxRecords": self.pick(1, 3, 500), "BatchSize": 500, "ShareAcquireMode": self.pick(0, 1)}
+        self.exchange(worker, "ShareFetch", worker.epoch, batches, limit | {"MaxWaitMs": 20, "MinBytes": 1})
+
+    def acknowledge(self) -> None:
+        worker = self.pick(*self.workers)
+        renews = self.mostly(False, True)
+        if batches := self.batches(worker, ACCEPT, ACCEPT, RELEASE, REJECT, GAP, *[RENEW] * 3 * renews):
+            epoch = worker.epoch if renews else self.mostly(worker.epoch, CLOSE)
+            self.exchange(worker, "ShareAcknowledge", epoch, batches, {"IsRenewAck": renews})
+
+    def err(self) -> None:
+        worker, other = self.random.sample(self.workers, 2)
+
+        def batch(first: int, last: int, *types: int) -> list[Message]:
+            return [{"FirstOffset": first, "LastOffset": last, "AcknowledgeTypes": list(types)}]
+
+        theirs = min(other.held, default=1000)
+        unknown = {"Topics": [{"TopicId": UNKNOWN_ID, "Partitions": [{"AcknowledgementBatches": batch(0, 0, ACCEPT)}]}]}
+        api, epoch, batches, fields = self.pick(
+            ("ShareFetch", worker.epoch + 5, [], {}),
+            ("ShareFetch", OPEN, batch(0, 0, ACCEPT), {}),
+            ("ShareFetch", worker.epoch, [], {"MemberId": ""}),
+            ("ShareFetch", worker.epoch, [], {"GroupId": None}),
+            ("ShareFetch", worker.epoch, [], {"IsRenewAck": True, "MaxRecords": 1}),
+            ("ShareAcknowledge", OPEN, [], {}),
+            ("ShareAcknowledge", worker.epoch + 5, [], {}),
+            ("ShareAcknowledge", worker.epoch, batch(theirs, theirs, ACCEPT), {}),
+            ("ShareAcknowledge", worker.epoch, batch(1, 0, ACCEPT), {}),
+            ("ShareAcknowledge", worker.epoch, batch(0, 2, ACCEPT, ACCEPT), {}),
+            ("ShareAcknowledge", worker.epoch, batch(0, 0, self.pick(RENEW, 5, -1)), {}),
+            ("ShareAcknowledge", worker.epoch, [], unknown),
+        )
+        self.exchange(worker, api, epoch, batches, fields)
