@@ -17,6 +17,8 @@ pub(crate) struct Hooks {
     pub(crate) reporter: Option<Arc<dyn Reporter>>,
     /// Issues join tokens and rotates the CA, on a secure node.
     pub(crate) trust: Option<Arc<dyn crate::security::trust::control::Handler>>,
+    /// Serves share groups.
+    pub(crate) delivery: Option<Arc<crate::delivery::Delivery>>,
 }
 
 /// The source of the node's health report, and of audits on demand.

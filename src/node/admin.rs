@@ -15,6 +15,7 @@ use super::metrics;
 use super::outage;
 use super::reconcile::Reconciler;
 use crate::coordinator::Coordinators;
+use crate::delivery::Delivery;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::kafka;
@@ -56,6 +57,7 @@ pub(super) struct Vitals {
     pub(super) metadata: metadata::Handle,
     pub(super) broker: Arc<Broker>,
     pub(super) coordinators: Arc<Coordinators>,
+    pub(super) delivery: Arc<Delivery>,
     pub(super) auditor: Arc<Auditor>,
     pub(super) clock: Arc<CheckedClock>,
     pub(super) links: Arc<super::links::Monitor>,
@@ -70,10 +72,8 @@ impl Vitals {
         started: Instant,
         reconciler: Arc<Reconciler>,
         broker: Arc<Broker>,
-        coordinators: Arc<Coordinators>,
         auditor: Arc<Auditor>,
-        clock: Arc<CheckedClock>,
-        links: Arc<super::links::Monitor>,
+        control: &super::services::ControlService,
     ) -> Self {
         let metadata = broker.metadata.clone();
         let phase = AtomicU8::new(Phase::Starting as u8);
@@ -85,10 +85,11 @@ impl Vitals {
             reconciler,
             metadata,
             broker,
-            coordinators,
+            coordinators: Arc::clone(&control.coordinators),
+            delivery: Arc::clone(&control.delivery),
             auditor,
-            clock,
-            links,
+            clock: Arc::clone(&control.clock),
+            links: Arc::clone(&control.links),
             lags,
             conditions: Conditions::default(),
             outage: outage::State::default(),

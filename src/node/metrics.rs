@@ -12,6 +12,7 @@ use crate::metadata::state::Partition;
 use crate::metrics::{self, Page, Recorder};
 use crate::types::NodeId;
 use crate::types::health::{Finding, Impact, is_ready};
+use crate::types::queues::QueueFigures;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -55,6 +56,7 @@ pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
     compaction(&mut out, vitals);
     audit(&mut out, vitals);
     groups(&mut out, vitals);
+    share_groups(&mut out, vitals);
     replication(&mut out, vitals);
     metadata(&mut out, vitals);
     super::rebalance::metrics(&mut out, vitals);
@@ -200,6 +202,46 @@ fn groups(out: &mut Page, vitals: &Vitals) {
         ["group", "topic"],
         largest(vitals.lags.get()).into_iter().map(|((group, topic), lag)| ([group, topic], lag)),
     );
+}
+
+/// The share-partitions that this node leads, by group and topic.
+fn share_groups(out: &mut Page, vitals: &Vitals) {
+    let all = vitals.delivery.figures();
+    out.gauge("purlin_share_sessions", "Open share sessions.", vitals.delivery.session_count());
+    out.gauge("purlin_share_partitions", "Share-partitions that this node leads.", all.len());
+    let rows = |value: fn(&QueueFigures) -> u64, join: fn(u64, u64) -> u64| {
+        let mut rows: BTreeMap<[String; 2], u64> = BTreeMap::new();
+        for queue in &all {
+            let row = rows.entry([queue.group.clone(), queue.topic.clone()]).or_default();
+            *row = join(*row, value(queue));
+        }
+        largest(rows)
+    };
+    let sums = |value| rows(value, u64::saturating_add);
+    let labels = ["group", "topic"];
+    let help = "Records that a share group has not finished; on their leaders.";
+    out.gauges("purlin_share_backlog_records", help, labels, sums(|it| it.backlog));
+    let help = "Records that members have acquired.";
+    out.gauges("purlin_share_in_flight_records", help, labels, sums(|it| it.in_flight));
+    let help = "Records that wait for their next delivery.";
+    out.gauges("purlin_share_backing_off_records", help, labels, sums(|it| it.backing_off));
+    let help = "Records whose dead letter is not written yet.";
+    out.gauges(
+        "purlin_share_dead_letters_waiting",
+        help,
+        labels,
+        sums(|it| it.dead_letters_waiting),
+    );
+    let ages = rows(|it| it.oldest_age_ms.unwrap_or(0), u64::max);
+    let ages = ages.into_iter().map(|(row, ms)| (row, ms as f64 / 1000.0));
+    let help = "Age of the oldest unfinished record, by its timestamp.";
+    out.gauges("purlin_share_oldest_record_age_seconds", help, labels, ages);
+    let help = "Records that members have accepted.";
+    out.counters("purlin_share_accepted_records", help, labels, sums(|it| it.accepted));
+    let help = "Deliveries of a record after its first.";
+    out.counters("purlin_share_redeliveries", help, labels, sums(|it| it.redeliveries));
+    let help = "Dead letters that were written.";
+    out.counters("purlin_share_dead_letters", help, labels, sums(|it| it.dead_letters));
 }
 
 /// What the background cleaner has done.

@@ -34,6 +34,7 @@ mod rejected;
 mod repair;
 mod restore;
 pub mod serve;
+mod share;
 mod supply;
 mod table;
 mod transactions;

@@ -18,6 +18,7 @@ pub mod invariant;
 pub mod mutant;
 mod names;
 mod offsets;
+pub(crate) mod queues;
 pub(crate) mod rebalance;
 pub(crate) mod registry;
 pub(crate) mod restore;

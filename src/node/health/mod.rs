@@ -8,6 +8,7 @@ pub(super) mod expiry;
 mod links;
 pub(super) mod metadata_check;
 pub(super) mod partitions;
+mod queues;
 mod transactions;
 
 use super::admin::Vitals;
@@ -173,6 +174,7 @@ async fn assess(vitals: &Arc<Vitals>) -> (Vec<Finding>, Vec<String>) {
     if vitals.is_serving() {
         all.extend(expiry::findings(&*vitals.reconciler, &vitals.metadata.image(), &vitals.clock));
         all.extend(audit::findings(vitals));
+        all.extend(queues::findings(vitals));
         all.extend(super::advertise::findings(vitals));
         all.extend(super::rebalance::findings(vitals));
     }

@@ -101,6 +101,20 @@ planted! {
     BackupOvertaken,
     /// A log that has lost its tail wins the election after an outage, although another is intact.
     LostTailOutranks,
+    /// A share group's accept is confirmed without being stored.
+    ShareAcceptNotStored,
+    /// Records that a member holds are handed to others too.
+    ShareLockIgnored,
+    /// A released record is never delivered again.
+    ShareReleaseArchives,
+    /// A record is delivered while an earlier one of its key is unfinished.
+    ShareKeyOrderIgnored,
+    /// A new leader takes the offsets that the stored state lacks for finished.
+    ShareRecoverySkipsHoles,
+    /// A record is archived without its dead letter.
+    DeadLetterSkipped,
+    /// A dead letter is written although an earlier attempt has written it.
+    DeadLetterRepeated,
 }
 
 impl Planted {

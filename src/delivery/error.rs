@@ -1,0 +1,63 @@
+//! Why a share-partition did not serve a request.
+
+use super::state::AckError;
+use crate::coordinator::share::StateError;
+use crate::limits::delivery::SHARE_PARTITIONS_MAX;
+use crate::partition;
+use crate::protocol::records::BatchError;
+
+/// By what the caller does next.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Error {
+    /// Refresh the metadata.
+    #[error("this node does not lead the partition")]
+    NotLeader,
+    /// Load the queue again. Its locks are lost.
+    #[error("the delivery state was reset, or another leader has taken it over")]
+    Fenced,
+    #[error("the group has no state for this partition; join the group and subscribe to the topic")]
+    NoState,
+    /// Try again soon. The outcome of a write is unknown.
+    #[error("the delivery state is not available now; try again")]
+    Unavailable,
+    #[error("the coordinator cannot store more delivery state; delete unused share groups")]
+    StoreFull,
+    #[error(
+        "this node leads {SHARE_PARTITIONS_MAX} share-partitions already; delete unused share \
+         groups, or add nodes"
+    )]
+    TooManyQueues,
+    #[error("the partition cannot be read: {0}")]
+    Storage(String),
+    #[error(transparent)]
+    Ack(#[from] AckError),
+}
+
+impl From<StateError> for Error {
+    fn from(error: StateError) -> Self {
+        match error {
+            StateError::Fenced => Self::Fenced,
+            StateError::Gone => Self::NoState,
+            StateError::Unavailable => Self::Unavailable,
+            StateError::Full => Self::StoreFull,
+        }
+    }
+}
+
+impl From<partition::Error> for Error {
+    fn from(error: partition::Error) -> Self {
+        use partition::Error as E;
+        match error {
+            E::NotLeader | E::FencedEpoch | E::UnknownEpoch => Self::NotLeader,
+            E::Storage(reason) | E::Corrupt(reason) => Self::Storage(reason),
+            // The log start has just moved, or a new leader does not know its high watermark yet.
+            _ => Self::Unavailable,
+        }
+    }
+}
+
+impl From<BatchError> for Error {
+    fn from(error: BatchError) -> Self {
+        Self::Storage(error.to_string())
+    }
+}

@@ -1,0 +1,75 @@
+//! The format of a dead letter (KIP-1191).
+
+use super::state::{Cause, DeadLetter};
+use crate::protocol::records::{BatchError, Header, Record, decode_records};
+use crate::protocol::records::{BatchHeader, Compression};
+use crate::types::{Offset, TopicPartition};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+const PREFIX: &str = "__dlq.errors.";
+const TOPIC: &str = "__dlq.errors.topic";
+const PARTITION: &str = "__dlq.errors.partition";
+const OFFSET: &str = "__dlq.errors.offset";
+const GROUP: &str = "__dlq.errors.group";
+const DELIVERY_COUNT: &str = "__dlq.errors.delivery.count";
+const MESSAGE: &str = "__dlq.errors.message";
+
+/// The share-partition that a letter comes from.
+#[derive(Debug, Clone, Hash, Serialize, Deserialize)]
+pub(super) struct Source {
+    pub(super) group: String,
+    pub(super) partition: TopicPartition,
+}
+
+impl Source {
+    /// The letter for a record. `copy` is the record itself, or empty.
+    pub(super) fn letter(&self, due: DeadLetter, mut copy: Record) -> Record {
+        let message = match due.cause {
+            Cause::Rejected => "Offset rejected by client.",
+            Cause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
+        };
+        let own = [
+            (TOPIC, self.partition.topic.to_string()),
+            (PARTITION, self.partition.partition.0.to_string()),
+            (OFFSET, due.offset.to_string()),
+            (GROUP, self.group.clone()),
+            (DELIVERY_COUNT, due.deliveries.to_string()),
+            (MESSAGE, message.to_owned()),
+        ];
+        copy.headers.retain(|header| !header.key.starts_with(PREFIX.as_bytes()));
+        copy.headers.extend(own.map(|(key, value)| Header {
+            key: Bytes::from_static(key.as_bytes()),
+            value: Some(value.into()),
+        }));
+        copy
+    }
+
+    /// The offset that a letter stands for, if it is from this source.
+    fn offset_of(&self, record: &Record) -> Option<Offset> {
+        let text = |name: &str| {
+            let header = record.headers.iter().rfind(|header| header.key == name.as_bytes())?;
+            std::str::from_utf8(header.value.as_ref()?).ok()
+        };
+        let is_own = text(GROUP)? == self.group
+            && text(TOPIC)? == self.partition.topic.as_str()
+            && text(PARTITION)?.parse() == Ok(self.partition.partition.0);
+        let offset = text(OFFSET).filter(|_| is_own)?.parse().ok()?;
+        (0..i64::MAX).contains(&offset).then_some(Offset(offset))
+    }
+
+    /// This source's letters in a batch, each with the offset that it stands for.
+    pub(super) fn letters_in(&self, batch: &Bytes) -> Result<Vec<(Offset, Record)>, BatchError> {
+        let header = BatchHeader::parse(batch)?;
+        // Nodes write letters uncompressed and without a producer id, so this batch is a client's.
+        if header.has_producer() || header.compression()? != Compression::None {
+            return Ok(Vec::new());
+        }
+        let mut letters = Vec::new();
+        for record in decode_records(batch, batch.len())? {
+            let record = record?;
+            letters.extend(self.offset_of(&record).map(|offset| (offset, record)));
+        }
+        Ok(letters)
+    }
+}

@@ -1,0 +1,123 @@
+//! Work that no client asks for: loading the share-partitions that this node has come to lead, so
+//! that their dead letters get written, and keeping the figures current.
+
+use super::queue::Queue;
+use super::{Delivery, Error, is_over, lock};
+use crate::limits::delivery::{
+    DISCOVERY_LOADS_MAX, DISCOVERY_MS, REFRESH_MS, SHARE_PARTITIONS_MAX,
+};
+use crate::partition::Isolation;
+use crate::protocol::records::BatchHeader;
+use crate::types::queues::QueueFigures;
+use crate::types::{NodeId, TimestampMs};
+use futures::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+impl Delivery {
+    /// Runs until the node stops.
+    pub(crate) async fn oversee(self: Arc<Self>) {
+        let mut stop = self.host.stop.clone();
+        let discovering = async {
+            loop {
+                self.discover().await;
+                sleep(Duration::from_millis(DISCOVERY_MS)).await;
+            }
+        };
+        let refreshing = async {
+            loop {
+                sleep(Duration::from_millis(REFRESH_MS)).await;
+                lock(&self.queues).retain(|_, slot| !is_over(slot));
+                for queue in self.all() {
+                    // A queue that is no longer led closes itself here.
+                    let _ = queue.refresh().await;
+                    tokio::task::coop::consume_budget().await;
+                }
+            }
+        };
+        tokio::select! {
+            () = stop.wait() => {}
+            () = discovering => {}
+            () = refreshing => {}
+        }
+    }
+
+    async fn discover(self: &Arc<Self>) {
+        if self.host.shares.check_enabled().is_err() {
+            return;
+        }
+        let mut listed = self.host.shares.led_here().await;
+        {
+            let queues = lock(&self.queues);
+            listed.retain(|one| queues.get(&one.key).is_none_or(is_over));
+        }
+        listed.sort_by_key(|one| !one.has_archiving);
+        for some in listed.chunks(DISCOVERY_LOADS_MAX) {
+            let loads: Vec<_> = some.iter().map(|one| self.queue(&one.key)).collect();
+            // The next round tries the failed ones again.
+            join_all(loads).await;
+        }
+    }
+
+    /// The figures of the share-partitions that this node leads. Takes no partition's lock.
+    pub(crate) fn figures(&self) -> Vec<QueueFigures> {
+        let now = self.host.clock.now();
+        self.all().iter().map(|queue| queue.figures(self.host.node_id, now)).collect()
+    }
+
+    /// Whether further share-partitions are refused.
+    pub(crate) fn is_full(&self) -> bool {
+        lock(&self.queues).len() >= SHARE_PARTITIONS_MAX
+    }
+}
+
+impl Queue {
+    /// Reads the timestamp of the oldest unfinished record, if that has changed.
+    async fn refresh(&self) -> Result<(), Error> {
+        let offset = {
+            let mut inner = self.current()?;
+            let offset = inner.state.oldest().max(inner.offsets.log_start);
+            if offset >= inner.offsets.high_watermark {
+                inner.oldest = None;
+                return Ok(());
+            }
+            if inner.oldest.is_some_and(|(known, _)| known == offset) {
+                return Ok(());
+            }
+            offset
+        };
+        let read = self.read(offset, 0, true, Isolation::ReadUncommitted).await?;
+        let header = BatchHeader::parse(&read.bytes)?;
+        let first = if header.has_delete_horizon() {
+            header.max_timestamp
+        } else {
+            header.record_timestamp(0)
+        };
+        self.lock().oldest = Some((offset, first));
+        Ok(())
+    }
+
+    fn figures(&self, leader: NodeId, now: TimestampMs) -> QueueFigures {
+        let inner = self.lock();
+        let (counts, totals) =
+            (inner.state.counts(inner.offsets.high_watermark), inner.state.totals());
+        let oldest = inner.oldest.filter(|(_, time)| counts.backlog > 0 && time.0 >= 0);
+        QueueFigures {
+            group: self.key.group.to_string(),
+            topic: self.partition.topic_partition().topic.to_string(),
+            partition: self.key.partition.0,
+            leader,
+            start_offset: inner.state.start().0,
+            backlog: counts.backlog,
+            in_flight: counts.acquired,
+            backing_off: counts.backing_off,
+            dead_letters_waiting: counts.archiving,
+            oldest_age_ms: oldest.map(|(_, time)| now.since(time).0.max(0).unsigned_abs()),
+            accepted: totals.accepted,
+            redeliveries: totals.redelivered,
+            dead_letters: totals.dead_lettered,
+            problem: inner.problem.clone(),
+        }
+    }
+}

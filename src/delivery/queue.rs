@@ -1,0 +1,288 @@
+//! One loaded share-partition: its state machine behind a lock, and those who wait for it.
+
+use super::state::{Ack, Owner, Policy, SharePartition};
+use super::waiters::{Waiters, Waiting};
+use super::{Delivery, Error, lock, read, stored};
+use crate::coordinator::share::{Key, Shares, Token};
+use crate::env::clock::Clock;
+use crate::metadata;
+use crate::metadata::state::configs::share::{OffsetReset, ShareSettings};
+use crate::partition::{Isolation, OffsetSpec, Offsets, Partition};
+use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Instant;
+use tokio::sync::{Notify, Semaphore, oneshot};
+
+/// Gets the outcome of the next call to the store.
+pub(super) type Receipt = oneshot::Sender<Result<(), Error>>;
+
+/// One group's delivery from one partition, in one leader epoch.
+#[derive(Debug)]
+pub(crate) struct Queue {
+    pub(super) key: Key,
+    pub(super) token: Token,
+    pub(super) partition: Arc<Partition>,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) shares: Arc<Shares>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) decoders: Arc<Semaphore>,
+    metadata: metadata::Handle,
+    inner: Mutex<Inner>,
+    is_closed: AtomicBool,
+    /// Held while a fetch reads, so that members do not all read the same batches.
+    pub(super) turn: tokio::sync::Mutex<read::Sizes>,
+    pub(super) waiters: Arc<Waiters>,
+    /// Wakes the task that talks to the store.
+    pub(super) work: Notify,
+    /// Wakes the task that writes dead letters.
+    pub(super) letters: Notify,
+}
+
+#[derive(Debug)]
+pub(super) struct Inner {
+    pub(super) state: SharePartition,
+    pub(super) settings: ShareSettings,
+    /// The metadata that `settings` are from; `None` to read them again.
+    pub(super) applied_count: Option<u64>,
+    /// As of the last [`Queue::current`].
+    pub(super) offsets: Offsets,
+    /// At most one per client connection.
+    pub(super) receipts: Vec<Receipt>,
+    /// When the latest successful call to the store began.
+    pub(super) confirmed_at: Instant,
+    pub(super) closed: Option<Error>,
+    /// The oldest unfinished offset when it was last read, and its batch's timestamp.
+    pub(super) oldest: Option<(Offset, TimestampMs)>,
+    /// Why dead letters wait.
+    pub(super) problem: Option<String>,
+}
+
+impl Inner {
+    pub(super) fn isolation(&self) -> Isolation {
+        isolation(&self.settings)
+    }
+
+    /// The end of what the group may read.
+    pub(super) fn readable_end(&self) -> Offset {
+        if self.settings.read_committed {
+            self.offsets.last_stable
+        } else {
+            self.offsets.high_watermark
+        }
+    }
+
+    fn receipt(&mut self) -> oneshot::Receiver<Result<(), Error>> {
+        // Clients that left while the store was down.
+        if self.receipts.len() == self.receipts.capacity() {
+            self.receipts.retain(|receipt| !receipt.is_closed());
+        }
+        let (sender, receiver) = oneshot::channel();
+        self.receipts.push(sender);
+        receiver
+    }
+}
+
+fn isolation(settings: &ShareSettings) -> Isolation {
+    if settings.read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
+}
+
+fn policy(settings: &ShareSettings) -> Policy {
+    Policy {
+        lock_ms: settings.lock_duration_ms,
+        delivery_limit: settings.delivery_limit,
+        locks_max: i64::try_from(settings.record_locks_max).unwrap_or(i64::MAX),
+        may_renew: settings.may_renew,
+        backoff_ms: settings.backoff_ms,
+        backoff_ms_max: settings.backoff_ms_max,
+        is_ordered: settings.key_order,
+        has_dead_letters: settings.dead_letters.is_some(),
+    }
+}
+
+/// Resolves `share.auto.offset.reset`.
+async fn first_offset(
+    partition: &Arc<Partition>,
+    settings: &ShareSettings,
+    epoch: LeaderEpoch,
+    now: TimestampMs,
+) -> Result<Offset, Error> {
+    let isolation = isolation(settings);
+    let spec = match settings.offset_reset {
+        OffsetReset::Earliest => OffsetSpec::Earliest,
+        OffsetReset::Latest => OffsetSpec::Latest,
+        OffsetReset::ByDuration { ms } => {
+            OffsetSpec::Timestamp(TimestampMs(now.0.saturating_sub(ms).max(0)))
+        }
+    };
+    // First, so that a record that arrives during the search is not skipped.
+    let end = partition.list_offset(OffsetSpec::Latest, isolation, epoch).await?.offset;
+    let found = partition.list_offset(spec, isolation, epoch).await?.offset;
+    Ok(if found == Offset::NONE { end } else { found })
+}
+
+impl Queue {
+    /// Takes the stored state over from earlier leaders.
+    pub(super) async fn load(
+        delivery: &Delivery,
+        key: Key,
+        partition: Arc<Partition>,
+    ) -> Result<Arc<Self>, Error> {
+        let host = &delivery.host;
+        let began = Instant::now();
+        let epoch = partition.led_offsets(LeaderEpoch::NONE)?.leader_epoch;
+        let not_leader = |error| if error == Error::Fenced { Error::NotLeader } else { error };
+        let claimed = host.shares.claim(key.clone(), epoch).await;
+        let claimed = claimed.map_err(Error::from).map_err(not_leader)?;
+        let settings = host.shares.settings(&key.group);
+        let start = match claimed.start {
+            Some(start) => start,
+            None => first_offset(&partition, &settings, epoch, host.clock.now()).await?,
+        };
+        let stored = stored::of_claim(&claimed, start);
+        if claimed.start.is_none() {
+            host.shares.write(stored::to_write(&stored, key.clone(), claimed.token, 1)).await?;
+        }
+        let offsets = partition.led_offsets(epoch)?;
+        let now_ms = host.clock.monotonic_ms();
+        let inner = Inner {
+            state: SharePartition::load(&stored, policy(&settings), offsets.log_end, now_ms),
+            settings,
+            applied_count: None,
+            offsets,
+            receipts: Vec::new(),
+            confirmed_at: began,
+            closed: None,
+            oldest: None,
+            problem: None,
+        };
+        Ok(Arc::new(Self {
+            key,
+            token: claimed.token,
+            partition,
+            epoch,
+            shares: Arc::clone(&host.shares),
+            clock: Arc::clone(&host.clock),
+            decoders: Arc::clone(&delivery.decoders),
+            metadata: host.metadata.clone(),
+            inner: Mutex::new(inner),
+            is_closed: AtomicBool::new(false),
+            turn: tokio::sync::Mutex::default(),
+            waiters: Arc::default(),
+            work: Notify::new(),
+            letters: Notify::new(),
+        }))
+    }
+
+    /// Serves until the leadership or the token ends, or the node stops.
+    pub(super) async fn run(&self, delivery: &Delivery) {
+        /// Closes the queue also after a panic.
+        struct Closer<'a>(&'a Queue);
+        impl Drop for Closer<'_> {
+            fn drop(&mut self) {
+                self.0.close(Error::NotLeader);
+            }
+        }
+        let _closer = Closer(self);
+        let mut stop = delivery.host.stop.clone();
+        tokio::select! {
+            error = self.keep_stored() => self.close(error),
+            () = self.write_dead_letters(delivery) => {}
+            () = stop.wait() => {}
+        }
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    pub(super) fn close(&self, error: Error) {
+        let mut inner = self.lock();
+        let error = inner.closed.get_or_insert(error).clone();
+        self.is_closed.store(true, Ordering::Release);
+        for receipt in inner.receipts.drain(..) {
+            drop(receipt.send(Err(error.clone())));
+        }
+        self.work.notify_one();
+        self.waiters.wake_all();
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
+        lock(&self.inner)
+    }
+
+    pub(super) fn check_leader(&self) -> Result<Offsets, Error> {
+        let offsets = self.partition.led_offsets(self.epoch).map_err(Error::from);
+        offsets.inspect_err(|error| self.close(error.clone()))
+    }
+
+    /// Locks the state, after bringing it up to date with the time, the log and the settings.
+    pub(super) fn current(&self) -> Result<MutexGuard<'_, Inner>, Error> {
+        if self.inner.is_poisoned() {
+            self.close(Error::Fenced);
+        }
+        let offsets = self.check_leader()?;
+        let applied_count = Some(self.metadata.image().applied_count());
+        let mut inner = self.lock();
+        if let Some(error) = &inner.closed {
+            return Err(error.clone());
+        }
+        inner.offsets = offsets;
+        let mut has_changed = false;
+        if inner.applied_count != applied_count {
+            let settings = self.shares.settings(&self.key.group);
+            has_changed = settings != inner.settings;
+            inner.state.set_policy(policy(&settings));
+            (inner.settings, inner.applied_count) = (settings, applied_count);
+        }
+        if inner.state.advance(self.clock.monotonic_ms(), offsets.log_start) || has_changed {
+            self.work.notify_one();
+            self.waiters.wake_one();
+        }
+        Ok(inner)
+    }
+
+    /// Makes `wake` ring when there may be records.
+    pub(crate) fn wait_with(&self, wake: &Arc<Notify>) -> Waiting {
+        Waiting::new(Arc::clone(&self.waiters), Arc::clone(&self.partition), Arc::clone(wake))
+    }
+
+    /// Applies acknowledgements, and waits until they are stored. After an error they are undone.
+    pub(crate) async fn acknowledge(&self, owner: Owner, acks: &[Ack]) -> Result<(), Error> {
+        let receipt = {
+            let mut inner = self.current()?;
+            let needs_write = inner.state.acknowledge(owner, acks, self.clock.monotonic_ms())?;
+            needs_write.then(|| inner.receipt())
+        };
+        match receipt {
+            Some(receipt) => self.outcome(receipt).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Makes sure that this queue was still the valid one at some time after `since`. The write of
+    /// any member's acknowledgements proves that too.
+    pub(crate) async fn confirm(&self, since: Instant) -> Result<(), Error> {
+        let receipt = {
+            let mut inner = self.lock();
+            match &inner.closed {
+                Some(error) => return Err(error.clone()),
+                None if inner.confirmed_at >= since => return Ok(()),
+                None => inner.receipt(),
+            }
+        };
+        self.outcome(receipt).await
+    }
+
+    async fn outcome(&self, receipt: oneshot::Receiver<Result<(), Error>>) -> Result<(), Error> {
+        self.work.notify_one();
+        receipt.await.unwrap_or(Err(Error::NotLeader))
+    }
+
+    pub(super) fn release_all(&self, owner: Owner) {
+        if self.lock().state.release_all(owner) {
+            self.work.notify_one();
+            self.waiters.wake_one();
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Acknowledgements: all of one request for one partition apply, or none.
+
+use super::runs::{Cause, Durability, Lock, Owner, State, Undo};
+use super::{SharePartition, overlap};
+use crate::types::Offset;
+use crate::types::mutant::Planted;
+use std::ops::Range;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AckKind {
+    /// The offsets have no record.
+    Gap,
+    Accept,
+    Release,
+    Reject,
+    /// Restarts the lock (KIP-1222).
+    Renew,
+}
+
+/// Offsets, and what their owner says about them.
+pub(crate) type Ack = (Range<Offset>, AckKind);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum AckError {
+    #[error("offset {0} is not acquired by this member; its lock may have expired")]
+    NotAcquired(Offset),
+    #[error("offset {0} is past the acquired records")]
+    PastEnd(Offset),
+    #[error("the group has share.renew.acknowledge.enable=false")]
+    RenewDisabled,
+}
+
+impl SharePartition {
+    /// Applies `acks`, which ascend and do not overlap. Returns whether the response must wait for
+    /// the next write.
+    pub(crate) fn acknowledge(
+        &mut self,
+        owner: Owner,
+        acks: &[Ack],
+        now_ms: i64,
+    ) -> Result<bool, AckError> {
+        acks.iter().try_for_each(|ack| self.check(owner, ack))?;
+        let (policy, keys) = (self.policy, &mut self.keys);
+        let mut needs_write = false;
+        self.runs.update(acks, |run, kind| {
+            let Some(lock) = run.lock_of(owner) else { return };
+            let state = match kind {
+                AckKind::Renew => {
+                    let until_ms = now_ms.saturating_add(policy.lock_ms);
+                    run.state = State::Acquired(Lock { owner, until_ms });
+                    return;
+                }
+                AckKind::Accept if Planted::ShareAcceptNotStored.is_active() => {
+                    (run.state, run.durability) = (State::Finished, Durability::Stored);
+                    keys.iter_mut().for_each(|keys| keys.remove(&run.offsets));
+                    return;
+                }
+                AckKind::Gap | AckKind::Accept => State::Finished,
+                AckKind::Reject => policy.given_up(Cause::Rejected),
+                AckKind::Release => {
+                    policy.released(run.deliveries, policy.retry_at_ms(run.deliveries, now_ms))
+                }
+            };
+            run.change(state);
+            run.undo = Some(Undo { lock, is_accept: kind == AckKind::Accept });
+            needs_write = true;
+        });
+        self.runs.tidy();
+        Ok(needs_write)
+    }
+
+    fn check(&self, owner: Owner, (offsets, kind): &Ack) -> Result<(), AckError> {
+        if *kind == AckKind::Renew && !self.policy.may_renew {
+            return Err(AckError::RenewDisabled);
+        }
+        // Records below either start are gone, so a late or repeated acknowledgement succeeds.
+        let offsets = offsets.start.max(self.runs.start()).max(self.log_start)..offsets.end;
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        if self.runs.start() == self.runs.end() {
+            return Err(AckError::NotAcquired(offsets.start));
+        }
+        if offsets.end > self.runs.end() {
+            return Err(AckError::PastEnd(offsets.start.max(self.runs.end())));
+        }
+        let foreign = self.runs.overlapping(&offsets).iter().find(|run| {
+            let is_known_gap = *kind == AckKind::Gap && run.state == State::Finished;
+            run.lock_of(owner).is_none() && !is_known_gap
+        });
+        match foreign {
+            Some(run) => Err(AckError::NotAcquired(overlap(&run.offsets, &offsets).start)),
+            None => Ok(()),
+        }
+    }
+}

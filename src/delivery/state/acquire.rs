@@ -1,0 +1,346 @@
+//! Which records a fetch gets.
+//!
+//! The shell asks what to read ([`SharePartition::wanted`]), reads without the state's lock, and
+//! offers the batches ([`SharePartition::acquire`]), which decides again from the current state.
+
+use super::runs::{AT_ONCE, Lock, Owner, Run, State};
+use super::{SharePartition, len, overlap};
+use crate::limits::delivery::{
+    KEY_SCAN_RECORDS_MIN, KEYS_MAX, KEYS_REFILL, READ_GAP_RECORDS_MAX, UNFINISHED_RECORDS_MAX,
+};
+use crate::types::Offset;
+use crate::types::mutant::Planted;
+use std::ops::Range;
+
+/// A stored batch.
+#[derive(Debug)]
+pub(crate) struct Batch {
+    pub(crate) offsets: Range<Offset>,
+    /// False for markers, empty batches, and aborted records under `read_committed`.
+    pub(crate) is_deliverable: bool,
+    /// Its records with the hashes of their keys, from [`SharePartition::keys_wanted_from`] on. At
+    /// least [`KEYS_MAX`] + 1 of them, if it has as many.
+    pub(crate) keys: Option<Vec<(Offset, Option<u64>)>>,
+}
+
+/// Offsets that a member now owns.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Acquired {
+    pub(crate) offsets: Range<Offset>,
+    pub(crate) deliveries: u16,
+}
+
+/// One fetch's share of one partition, built over several reads.
+#[derive(Debug)]
+pub(crate) struct Take {
+    owner: Owner,
+    records_left: i64,
+    /// Whether the limit holds within a batch too (KIP-1206).
+    is_exact: bool,
+    /// Whether the response has no records of other partitions.
+    is_first: bool,
+    /// Offsets below were offered already.
+    cursor: Offset,
+    /// The delivery count of its records, if one of them is suspected to be poison.
+    suspect: Option<u16>,
+    is_last_attempt: bool,
+    acquired: Vec<Acquired>,
+}
+
+impl Take {
+    pub(crate) fn new(owner: Owner, records_max: i64, is_exact: bool, is_first: bool) -> Self {
+        Self {
+            owner,
+            records_left: records_max,
+            is_exact,
+            is_first,
+            cursor: Offset::ZERO,
+            suspect: None,
+            is_last_attempt: false,
+            acquired: Vec::new(),
+        }
+    }
+
+    /// In ascending order.
+    pub(crate) fn acquired(&self) -> &[Acquired] {
+        &self.acquired
+    }
+
+    pub(crate) fn records(&self) -> i64 {
+        self.acquired.iter().map(|one| len(&one.offsets)).sum()
+    }
+
+    /// Whether the response must have no other record, so that no other's failure counts against
+    /// this one.
+    pub(crate) fn is_last_attempt(&self) -> bool {
+        self.is_last_attempt
+    }
+
+    fn add(&mut self, offsets: Range<Offset>, deliveries: u16) {
+        self.records_left -= len(&offsets);
+        match self.acquired.last_mut() {
+            Some(last) if last.offsets.end == offsets.start && last.deliveries == deliveries => {
+                last.offsets.end = offsets.end;
+            }
+            _ => self.acquired.push(Acquired { offsets, deliveries }),
+        }
+    }
+}
+
+/// What the limits still allow.
+#[derive(Debug, Clone, Copy)]
+struct Capacity {
+    /// Records that may be locked.
+    locks: i64,
+    /// Offsets that may be added to the tracked ones.
+    window: i64,
+    /// The same, when rounding up to the end of a batch.
+    window_max: i64,
+}
+
+const ALL: Range<Offset> = Offset::ZERO..Offset(i64::MAX);
+
+fn is_ready(run: &Run) -> bool {
+    match run.state {
+        State::Available { at_ms } => at_ms == AT_ONCE && run.undo.is_none(),
+        State::Acquired(_) => Planted::ShareLockIgnored.is_active(),
+        State::Archiving(_) | State::Finished => false,
+    }
+}
+
+impl SharePartition {
+    /// By default, the lock limit bounds the span of offsets, as in Kafka. With back-off or key
+    /// order it bounds the locks, so that waiting records do not stop the others.
+    fn capacity(&self) -> Capacity {
+        let (mut busy, mut unsettled) = (0, 0);
+        for run in self.runs.iter().filter(|run| !run.is_settled()) {
+            unsettled += run.len();
+            let is_busy = matches!(run.state, State::Acquired(_) | State::Archiving(_));
+            if is_busy || run.undo.is_some() {
+                busy += run.len();
+            }
+        }
+        let window_max = UNFINISHED_RECORDS_MAX - unsettled;
+        if self.policy.backoff_ms > 0 || self.policy.is_ordered {
+            Capacity { locks: self.policy.locks_max - busy, window: window_max, window_max }
+        } else {
+            let window = self.policy.locks_max - self.runs.end().since(self.runs.start());
+            Capacity { locks: i64::MAX, window: window.min(window_max), window_max }
+        }
+    }
+
+    /// The tracked records within `offsets` that may be delivered now.
+    fn ready(&self, offsets: Range<Offset>) -> impl Iterator<Item = (Range<Offset>, &Run)> {
+        let runs = self.runs.overlapping(&offsets).iter().filter(|run| is_ready(run));
+        runs.flat_map(move |run| {
+            let part = overlap(&run.offsets, &offsets);
+            let whole = self.keys.is_none().then(|| part.clone());
+            let heads = self.keys.iter().flat_map(move |keys| keys.heads(part.clone()));
+            whole.into_iter().chain(heads.map(|head| head..head.next())).map(move |it| (it, run))
+        })
+    }
+
+    /// The offsets to read next for `take`. They may lie beyond the end of the log.
+    pub(crate) fn wanted(&self, take: &Take) -> Option<Range<Offset>> {
+        let capacity = self.capacity();
+        let mut left = take.records_left.min(capacity.locks);
+        if left <= 0 {
+            return None;
+        }
+        let (unseen, count) = match &self.keys {
+            Some(keys) if keys.len() >= KEYS_REFILL => (keys.scanned(), 0),
+            Some(keys) => (keys.scanned().max(self.start()), left.max(KEY_SCAN_RECORDS_MIN)),
+            None => (self.runs.end(), left.min(capacity.window)),
+        };
+        let unseen = (count > 0 && take.cursor <= unseen).then(|| unseen..unseen.plus(count));
+        let from = take.cursor.max(self.log_start);
+        let ready = self.ready(from..ALL.end).map(|(offsets, _)| offsets);
+        let mut span: Option<Range<Offset>> = None;
+        for offsets in ready.chain(unseen) {
+            let is_far =
+                |span: &Range<Offset>| offsets.start.since(span.end) > READ_GAP_RECORDS_MAX;
+            if left <= 0 || span.as_ref().is_some_and(is_far) {
+                break;
+            }
+            let count = if self.keys.is_some() { len(&offsets) } else { len(&offsets).min(left) };
+            left -= count;
+            span = Some(span.map_or(offsets.start, |span| span.start)..offsets.start.plus(count));
+        }
+        span
+    }
+
+    /// Batches that end above this offset need their keys.
+    pub(crate) fn keys_wanted_from(&self) -> Option<Offset> {
+        self.keys.as_ref().filter(|keys| keys.len() < KEYS_REFILL).map(|keys| keys.scanned())
+    }
+
+    /// Offers all batches of a read from `from` on. Locks records for `take`, and finishes the
+    /// offsets that have no deliverable record. Returns the places of the batches to send.
+    pub(crate) fn acquire(
+        &mut self,
+        take: &mut Take,
+        from: Offset,
+        batches: &[Batch],
+        now_ms: i64,
+    ) -> Vec<usize> {
+        let mut capacity = self.capacity();
+        let (mut picks, mut used) = (Vec::new(), Vec::new());
+        let mut at = from;
+        for (place, batch) in batches.iter().enumerate() {
+            if batch.offsets.end <= at {
+                continue;
+            }
+            // Offsets that were left out must not be taken for a gap.
+            if at > self.runs.end() {
+                break;
+            }
+            let first = if batch.is_deliverable { batch.offsets.start } else { batch.offsets.end };
+            self.skip(at..first);
+            at = at.max(first);
+            if batch.is_deliverable {
+                if take.records_left <= 0 || capacity.locks <= 0 {
+                    break;
+                }
+                let count = picks.len();
+                self.track(take, &mut capacity, at, batch);
+                self.pick(take, &mut capacity, at..batch.offsets.end, &mut picks);
+                if picks.len() > count {
+                    used.push(place);
+                }
+            }
+            at = batch.offsets.end;
+        }
+        take.cursor = at;
+        self.lock(take, &picks, now_ms);
+        used
+    }
+
+    /// Finishes offsets without a deliverable record. A member that holds one reports it itself.
+    fn skip(&mut self, offsets: Range<Offset>) {
+        if offsets.is_empty() {
+            return;
+        }
+        self.runs.extend_to(offsets.end);
+        if let Some(keys) = &mut self.keys
+            && keys.scanned().max(self.runs.start()) >= offsets.start
+        {
+            keys.skip_to(offsets.end);
+        }
+        self.runs.update(&[(offsets, ())], |run, ()| {
+            if matches!(run.state, State::Available { .. }) && run.undo.is_none() {
+                run.change(State::Finished);
+            }
+        });
+    }
+
+    /// Starts to track as much of a batch as the limits allow.
+    fn track(&mut self, take: &Take, capacity: &mut Capacity, at: Offset, batch: &Batch) {
+        let (end, unseen) = (self.runs.end(), batch.offsets.end.since(self.runs.end()));
+        if self.keys.is_some() {
+            self.learn_keys(at, batch);
+        } else if unseen > 0 && capacity.window > 0 {
+            let allowed = if take.is_exact {
+                capacity.window.min(take.records_left)
+            } else {
+                capacity.window_max
+            };
+            let added = unseen.min(allowed);
+            self.runs.extend_to(end.plus(added));
+            capacity.window -= added;
+            capacity.window_max -= added;
+        }
+    }
+
+    fn learn_keys(&mut self, at: Offset, batch: &Batch) {
+        let (Some(keys), Some(records)) = (&self.keys, &batch.keys) else { return };
+        let mut next = keys.scanned().max(self.runs.start());
+        if next < at {
+            return;
+        }
+        for &(offset, key) in records {
+            if offset < next {
+                continue;
+            }
+            self.skip(next..offset);
+            next = offset.next();
+            let Some(keys) = self.keys.as_mut().filter(|keys| keys.len() < KEYS_MAX) else {
+                return;
+            };
+            self.runs.extend_to(next);
+            if self.runs.overlapping(&(offset..next)).iter().all(Run::is_settled) {
+                keys.skip_to(next);
+            } else {
+                keys.push(offset, key);
+            }
+        }
+        // A longer list may have been cut short.
+        if records.len() <= KEYS_MAX {
+            self.skip(next..batch.offsets.end);
+        }
+    }
+
+    /// Chooses the records of one batch.
+    fn pick(
+        &self,
+        take: &mut Take,
+        capacity: &mut Capacity,
+        offsets: Range<Offset>,
+        picks: &mut Vec<(Range<Offset>, ())>,
+    ) {
+        for (ready, run) in self.ready(offsets) {
+            if !self.admits(take, run) {
+                take.records_left = 0;
+                return;
+            }
+            let is_exact = take.is_exact || take.suspect.is_some() || self.keys.is_some();
+            let quota = if is_exact { take.records_left.min(capacity.locks) } else { i64::MAX };
+            let count = len(&ready).min(quota);
+            if count <= 0 {
+                return;
+            }
+            let picked = ready.start..ready.start.plus(count);
+            take.add(picked.clone(), run.deliveries.saturating_add(1));
+            capacity.locks -= count;
+            picks.push((picked, ()));
+        }
+    }
+
+    /// Isolates a poison record. From half the delivery limit on, each delivery is half as large
+    /// as the one before and holds no other records, and the last attempt is alone.
+    fn admits(&self, take: &mut Take, run: &Run) -> bool {
+        let limit = self.policy.delivery_limit;
+        let is_suspect = limit > 2 && run.deliveries >= limit.div_ceil(2);
+        let suspect = is_suspect.then_some(run.deliveries);
+        if !take.acquired.is_empty() {
+            return take.suspect == suspect;
+        }
+        if is_suspect {
+            let is_last = run.deliveries >= limit - 1;
+            if is_last && !take.is_first {
+                return false;
+            }
+            let before =
+                if run.delivered_among == 0 { run.len() } else { run.delivered_among.into() };
+            let allowed = if is_last { 1 } else { (before / 2).max(1) };
+            take.records_left = take.records_left.min(allowed);
+            (take.suspect, take.is_last_attempt) = (suspect, is_last);
+        }
+        true
+    }
+
+    fn lock(&mut self, take: &Take, picks: &[(Range<Offset>, ())], now_ms: i64) {
+        let lock = Lock { owner: take.owner, until_ms: now_ms.saturating_add(self.policy.lock_ms) };
+        let among = u16::try_from(take.records()).unwrap_or(u16::MAX);
+        let totals = &mut self.totals;
+        self.runs.update(picks, |run, ()| {
+            if run.deliveries > 0 {
+                totals.redelivered += run.len().unsigned_abs();
+            }
+            // Acquisition is not stored, as in Kafka.
+            run.state = State::Acquired(lock);
+            run.deliveries = run.deliveries.saturating_add(1);
+            run.delivered_among = among;
+        });
+        self.runs.tidy();
+    }
+}

@@ -1,0 +1,78 @@
+//! Dead letters, exactly once.
+//!
+//! Before any letter is sent, a *mark* is stored: a committed offset of the dead-letter partition.
+//! Every copy that any leader writes for a record in Archiving thus lies at or above the mark. The
+//! dead-letter partition's leader searches from there, and appends only the missing letters.
+
+use super::SharePartition;
+use super::runs::{Cause, Durability, State};
+use crate::types::mutant::Planted;
+use crate::types::{Offset, PartitionIndex, TopicId};
+use std::collections::BTreeSet;
+
+/// Where to search for letters that were written already.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Mark {
+    pub(crate) topic: TopicId,
+    pub(crate) partition: PartitionIndex,
+    pub(crate) offset: Offset,
+}
+
+/// A record whose letter is due.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct DeadLetter {
+    pub(crate) offset: Offset,
+    pub(crate) deliveries: u16,
+    pub(crate) cause: Cause,
+}
+
+/// Whether the letter for `offset` is appended, given those that the search has found.
+pub(crate) fn is_missing(found: &BTreeSet<Offset>, offset: Offset) -> bool {
+    !found.contains(&offset) || Planted::DeadLetterRepeated.is_active()
+}
+
+impl SharePartition {
+    /// The records that are stored as Archiving, in ascending order.
+    pub(crate) fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
+        let stored = self.runs.iter().filter(|run| run.durability == Durability::Stored);
+        let archiving = stored.filter_map(|run| match run.state {
+            State::Archiving(cause) => Some((run, cause)),
+            _ => None,
+        });
+        archiving.flat_map(|(run, cause)| {
+            let letter =
+                move |at| DeadLetter { offset: Offset(at), deliveries: run.deliveries, cause };
+            (run.offsets.start.0..run.offsets.end.0).map(letter)
+        })
+    }
+
+    /// The mark, and whether it is stored. Letters may be sent only under a stored one.
+    pub(crate) fn mark(&self) -> Option<(Mark, bool)> {
+        self.mark.map(|mark| (mark, self.mark_durability == Durability::Stored))
+    }
+
+    /// Chooses a destination. An earlier one must have been searched to its end, or be gone.
+    pub(crate) fn set_mark(&mut self, mark: Option<Mark>) {
+        self.mark = mark;
+        self.mark_durability = Durability::Unwritten;
+    }
+
+    /// Finishes the records whose letters are replicated. `written` has all letters of this
+    /// share-partition from the mark up to `searched_to`.
+    pub(crate) fn dead_lettered(&mut self, written: &BTreeSet<Offset>, searched_to: Offset) {
+        let ranges: Vec<_> = written.iter().map(|offset| (*offset..offset.next(), ())).collect();
+        let totals = &mut self.totals;
+        self.runs.update(&ranges, |run, ()| {
+            if matches!(run.state, State::Archiving(_)) && run.undo.is_none() {
+                run.change(State::Finished);
+                totals.dead_lettered += 1;
+            }
+        });
+        self.runs.tidy();
+        if !self.runs.iter().any(|run| matches!(run.state, State::Archiving(_))) {
+            self.set_mark(None);
+        } else if let Some(mark) = &mut self.mark {
+            mark.offset = searched_to;
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! A queue's calls to the store, and its timers.
+//!
+//! One call is in flight at a time. It carries all changes since the last one, so that the members
+//! of a busy partition share their writes.
+
+use super::queue::{Queue, Receipt};
+use super::state::Stored;
+use super::{Error, stored};
+use crate::limits::delivery::{CHECK_MS, RETRY_MS};
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+enum Step {
+    /// A write, or without changes a check of the token.
+    Call {
+        changes: Option<Stored>,
+        receipts: Vec<Receipt>,
+    },
+    Sleep(Duration),
+}
+
+impl Queue {
+    /// Runs until the queue has to close, and returns why.
+    pub(super) async fn keep_stored(&self) -> Error {
+        // The load may have written the first.
+        let mut sequence = 1;
+        let mut called_at = Instant::now();
+        loop {
+            let now = Instant::now();
+            let (changes, receipts) = match self.next_step(now - called_at) {
+                Ok(Step::Call { changes, receipts }) => (changes, receipts),
+                Ok(Step::Sleep(duration)) => {
+                    let _ = timeout(duration, self.work.notified()).await;
+                    continue;
+                }
+                Err(error) => return error,
+            };
+            called_at = Instant::now();
+            let key = self.key.clone();
+            let result = match &changes {
+                Some(changes) => {
+                    sequence += 1;
+                    self.shares.write(stored::to_write(changes, key, self.token, sequence)).await
+                }
+                None => self.shares.check(key, self.token).await,
+            };
+            let result = result.map_err(Error::from);
+            self.end_call(changes.is_some(), &result, called_at);
+            for receipt in receipts {
+                drop(receipt.send(result.clone()));
+            }
+            if result.is_err() && !self.is_closed() {
+                sleep(Duration::from_millis(RETRY_MS)).await;
+            }
+        }
+    }
+
+    fn next_step(&self, quiet_for: Duration) -> Result<Step, Error> {
+        let mut inner = self.current()?;
+        let changes = inner.state.begin_write();
+        // An idle queue learns of a reset or a deletion from its checks.
+        let check_in = Duration::from_millis(CHECK_MS).saturating_sub(quiet_for);
+        if check_in.is_zero() {
+            // A reload of the node's settings does not show in the metadata.
+            inner.applied_count = None;
+        }
+        if changes.is_some() || !inner.receipts.is_empty() || check_in.is_zero() {
+            return Ok(Step::Call { changes, receipts: std::mem::take(&mut inner.receipts) });
+        }
+        let due_in = inner.state.due_at_ms().map_or(check_in, |due_at_ms| {
+            let wait_ms = due_at_ms.saturating_sub(self.clock.monotonic_ms());
+            Duration::from_millis(wait_ms.max(1).unsigned_abs())
+        });
+        Ok(Step::Sleep(due_in.min(check_in)))
+    }
+
+    fn end_call(&self, is_write: bool, result: &Result<(), Error>, began: Instant) {
+        if let Err(error @ (Error::Fenced | Error::NoState)) = result {
+            return self.close(error.clone());
+        }
+        let mut inner = self.lock();
+        if result.is_ok() {
+            inner.confirmed_at = began;
+        }
+        if is_write {
+            inner.state.end_write(result.is_ok());
+            self.waiters.wake_one();
+            if inner.problem.is_some() || inner.state.dead_letters().next().is_some() {
+                self.letters.notify_one();
+            }
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! Translates between the state machine's view of the stored state and the coordinator's.
+
+use super::state::{Mark, Stored, StoredRange, StoredState};
+use crate::coordinator::share::{Claimed, DeadLetterMark, Key, Range, RecordState, Token, Write};
+use crate::types::Offset;
+
+pub(super) fn of_claim(claimed: &Claimed, start: Offset) -> Stored {
+    let range = |range: &Range| StoredRange {
+        offsets: range.first..range.last.next(),
+        state: match range.state {
+            RecordState::Available => StoredState::Available,
+            RecordState::Archiving => StoredState::Archiving,
+            RecordState::Acknowledged | RecordState::Archived => StoredState::Finished,
+        },
+        deliveries: range.deliveries,
+    };
+    let mark = |DeadLetterMark { topic, partition, offset }| Mark { topic, partition, offset };
+    Stored {
+        start,
+        ranges: claimed.ranges.iter().map(range).collect(),
+        mark: claimed.mark.map(mark),
+    }
+}
+
+pub(super) fn to_write(stored: &Stored, key: Key, token: Token, sequence: u64) -> Write {
+    let range = |range: &StoredRange| Range {
+        first: range.offsets.start,
+        last: range.offsets.end.plus(-1),
+        state: match range.state {
+            StoredState::Available => RecordState::Available,
+            StoredState::Archiving => RecordState::Archiving,
+            StoredState::Finished => RecordState::Acknowledged,
+        },
+        deliveries: range.deliveries,
+    };
+    let mark = |Mark { topic, partition, offset }| DeadLetterMark { topic, partition, offset };
+    let ranges = stored.ranges.iter().map(range).collect();
+    Write { key, token, sequence, start: stored.start, ranges, mark: stored.mark.map(mark) }
+}

@@ -1,0 +1,64 @@
+//! ShareAcknowledge: accepts, releases, rejects or renews acquired records (KIP-932, KIP-1222).
+
+use super::share_fetch::request::{Acks, Refusal, Scope, admit};
+use crate::delivery::SessionRequest;
+use crate::kafka::connection::Outcome;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::messages::share_acknowledge::{
+    ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareAcknowledgedPartition,
+    ShareAcknowledgedTopic,
+};
+
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: ShareAcknowledgeRequest,
+) -> Outcome {
+    let mut response = acknowledge(broker, call, request).await.unwrap_or_else(|refusal| {
+        let Refusal { code: error_code, message: error_message } = refusal;
+        ShareAcknowledgeResponse { error_code, error_message, ..Default::default() }
+    });
+    response.throttle_time_ms = call.quotas.throttle_time_ms();
+    Outcome::Answer(call.answer::<ShareAcknowledgeRequest>(&response))
+}
+
+async fn acknowledge(
+    broker: &Broker,
+    call: &Call,
+    mut request: ShareAcknowledgeRequest,
+) -> Result<ShareAcknowledgeResponse, Refusal> {
+    let mut acks = Acks::new();
+    for topic in std::mem::take(&mut request.topics) {
+        for partition in topic.partitions {
+            let id = (topic.topic_id, partition.partition_index);
+            acks.entry(id).or_default().extend(partition.acknowledgement_batches);
+        }
+    }
+    let (delivery, group, member) =
+        admit(broker, call, request.group_id.as_ref(), request.member_id.as_ref(), &acks)?;
+    let session = SessionRequest { group, member, epoch: request.share_session_epoch, fetch: None };
+    let scope = Scope { broker, call, delivery, member: delivery.begin(&call.shares, &session)? };
+    let mut failures = scope.acknowledge(&acks, request.is_renew_ack).await;
+    delivery.end(&scope.member);
+
+    let acquisition_lock_timeout_ms = scope.lock_duration_ms();
+    let mut response =
+        ShareAcknowledgeResponse { acquisition_lock_timeout_ms, ..Default::default() };
+    for id in acks.into_keys() {
+        let mut row = ShareAcknowledgedPartition { partition_index: id.1, ..Default::default() };
+        if let Some(Refusal { code, message }) = failures.remove(&id) {
+            let leader = scope.leader_after(id, code, &mut response.node_endpoints);
+            (row.error_code, row.error_message) = (code, message);
+            row.current_leader = leader.unwrap_or_default();
+        }
+        match response.responses.last_mut() {
+            Some(topic) if topic.topic_id == id.0 => topic.partitions.push(row),
+            _ => response.responses.push(ShareAcknowledgedTopic {
+                topic_id: id.0,
+                partitions: vec![row],
+                ..Default::default()
+            }),
+        }
+    }
+    Ok(response)
+}

@@ -1,0 +1,171 @@
+//! ShareFetch: applies a member's acknowledgements, and then acquires records for it (KIP-932,
+//! KIP-1206, KIP-1222).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+use crate::delivery::state::Acquired;
+use crate::delivery::{PartitionId, SessionError, SessionRequest, Taken};
+use crate::kafka::budget::Lease;
+use crate::kafka::connection::Outcome;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::metrics::Metrics;
+use crate::limits::FETCH_WAIT_MS_MAX;
+use crate::protocol::messages::share_fetch::{
+    AcquiredRecords, ShareFetchRequest, ShareFetchResponse, ShareFetchedPartition,
+    ShareFetchedTopic,
+};
+use crate::security::access::QuotaKind;
+
+mod acquire;
+pub(super) mod request;
+
+use acquire::{Wish, acquire};
+use request::{Acks, Refusal, Scope, admit};
+
+/// The `share_acquire_mode` in which `max_records` is exact.
+const RECORD_LIMIT: i8 = 1;
+
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: ShareFetchRequest,
+) -> Outcome {
+    let (mut response, lease) = fetch(broker, call, request).await.unwrap_or_else(|refusal| {
+        let Refusal { code: error_code, message: error_message } = refusal;
+        (ShareFetchResponse { error_code, error_message, ..Default::default() }, None)
+    });
+    response.throttle_time_ms = call.quotas.throttle_time_ms();
+    Outcome::Answer(call.paid_answer::<ShareFetchRequest>(&response, lease))
+}
+
+fn check(request: &ShareFetchRequest, acks: &Acks) -> Result<(), Refusal> {
+    let limits = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
+    if request.is_renew_ack && limits != [0; 4] {
+        return Err(Refusal::invalid("a fetch that renews must not ask for records, or wait"));
+    }
+    if !(0..=RECORD_LIMIT).contains(&request.share_acquire_mode) {
+        return Err(Refusal::invalid("the acquire mode is neither 0 nor 1"));
+    }
+    if request.share_session_epoch == 0 && acks.values().any(|batches| !batches.is_empty()) {
+        return Err(Refusal::invalid("a request that opens a session cannot acknowledge records"));
+    }
+    Ok(())
+}
+
+async fn fetch(
+    broker: &Broker,
+    call: &Call,
+    mut request: ShareFetchRequest,
+) -> Result<(ShareFetchResponse, Option<Lease>), Refusal> {
+    let wait_ms = request.max_wait_ms.clamp(0, FETCH_WAIT_MS_MAX).unsigned_abs();
+    let deadline = Instant::now() + Duration::from_millis(wait_ms.into());
+    let mut acks = Acks::new();
+    for topic in std::mem::take(&mut request.topics) {
+        for partition in topic.partitions {
+            let id = (topic.topic_id, partition.partition_index);
+            acks.entry(id).or_default().extend(partition.acknowledgement_batches);
+        }
+    }
+    let (delivery, group, member) =
+        admit(broker, call, request.group_id.as_ref(), request.member_id.as_ref(), &acks)?;
+    check(&request, &acks)?;
+    let mut forgotten = Vec::new();
+    for topic in &request.forgotten_topics_data {
+        forgotten.extend(topic.partitions.iter().map(|index| (topic.topic_id, *index)));
+    }
+    let fetch = Some((acks.keys().copied().collect(), forgotten));
+    let session = SessionRequest { group, member, epoch: request.share_session_epoch, fetch };
+    let member = delivery.begin(&call.shares, &session);
+    if let Err(SessionError::LimitReached(_)) = member {
+        // Clients retry at once.
+        sleep_until(deadline).await;
+    }
+    let scope = Scope { broker, call, delivery, member: member? };
+
+    let failures = scope.acknowledge(&acks, request.is_renew_ack).await;
+    delivery.end(&scope.member);
+    let quota_bytes = call.quotas.fetch_bytes_max();
+    let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0);
+    let bytes_max = bytes_max.min(broker.context.config.fetch_bytes_max()).min(quota_bytes);
+    let wish = Wish {
+        records_max: request.max_records.into(),
+        is_exact: request.share_acquire_mode == RECORD_LIMIT,
+        bytes_min: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
+        bytes_max,
+        // The member should learn of a failed acknowledgement without delay.
+        deadline: if failures.is_empty() { deadline } else { Instant::now() },
+    };
+    let (slots, lease) = if wish.records_max > 0 && quota_bytes > 0 {
+        acquire(&scope, &wish).await
+    } else {
+        (Vec::new(), None)
+    };
+
+    let mut rows: BTreeMap<PartitionId, ShareFetchedPartition> =
+        acks.keys().map(|id| (*id, ShareFetchedPartition::default())).collect();
+    for (id, refusal) in failures {
+        let row = rows.entry(id).or_default();
+        (row.acknowledge_error_code, row.acknowledge_error_message) =
+            (refusal.code, refusal.message);
+    }
+    for slot in slots {
+        if let Some(outcome) = slot.outcome {
+            fill(rows.entry(slot.id).or_default(), outcome);
+        }
+    }
+    Ok((respond(&scope, rows), lease))
+}
+
+fn fill(row: &mut ShareFetchedPartition, outcome: Result<Taken, Refusal>) {
+    let range = |Acquired { offsets, deliveries }| AcquiredRecords {
+        first_offset: offsets.start,
+        last_offset: offsets.end.plus(-1),
+        delivery_count: i16::try_from(deliveries).unwrap_or(i16::MAX),
+        ..Default::default()
+    };
+    match outcome {
+        Ok(taken) => {
+            row.records = taken.batches;
+            row.acquired_records = taken.acquired.into_iter().map(range).collect();
+        }
+        Err(refusal) => (row.error_code, row.error_message) = (refusal.code, refusal.message),
+    }
+}
+
+fn respond(
+    scope: &Scope<'_>,
+    rows: BTreeMap<PartitionId, ShareFetchedPartition>,
+) -> ShareFetchResponse {
+    let acquisition_lock_timeout_ms = scope.lock_duration_ms();
+    let mut response = ShareFetchResponse { acquisition_lock_timeout_ms, ..Default::default() };
+    let context = &scope.broker.context;
+    let mut record_bytes = 0;
+    for (id, mut row) in rows {
+        row.partition_index = id.1;
+        for code in [row.error_code, row.acknowledge_error_code] {
+            if let Some(leader) = scope.leader_after(id, code, &mut response.node_endpoints) {
+                row.current_leader = leader;
+            }
+        }
+        if !row.records.is_empty()
+            && let Some(topic) = context.metadata.image().topic_by_id(id.0)
+        {
+            crate::metrics::fetched(topic.name.as_str(), row.records.len() as u64);
+        }
+        record_bytes += row.records.len();
+        match response.responses.last_mut() {
+            Some(topic) if topic.topic_id == id.0 => topic.partitions.push(row),
+            _ => response.responses.push(ShareFetchedTopic {
+                topic_id: id.0,
+                partitions: vec![row],
+                ..Default::default()
+            }),
+        }
+    }
+    Metrics::add(&context.metrics.fetch_bytes, record_bytes as u64);
+    scope.call.quotas.charge(QuotaKind::Fetch, record_bytes);
+    response
+}

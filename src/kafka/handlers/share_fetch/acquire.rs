@@ -1,0 +1,186 @@
+//! Acquires records from the partitions of a session, at once or as soon as there are some.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::request::{Refusal, Scope};
+use crate::delivery::{Error, Limits, PartitionId, Queue, Taken, Waiting};
+use crate::kafka::budget::Lease;
+use crate::limits::BATCH_BYTES_MAX_DEFAULT;
+use crate::limits::delivery::{MEMORY_WAIT_MS, RETRY_MS, STORE_WAIT_MS};
+
+/// What a fetch asks for.
+pub(super) struct Wish {
+    pub(super) records_max: i64,
+    pub(super) is_exact: bool,
+    pub(super) bytes_min: usize,
+    pub(super) bytes_max: usize,
+    pub(super) deadline: Instant,
+}
+
+/// One partition of a fetch.
+pub(super) struct Slot {
+    pub(super) id: PartitionId,
+    pub(super) outcome: Option<Result<Taken, Refusal>>,
+    /// The group may have been reset while the member was away, so the queue must be confirmed
+    /// even if it has no records.
+    is_new: bool,
+    queue: Option<(Arc<Queue>, Waiting)>,
+    has_records: bool,
+    /// Nothing will wake the fetch for this partition.
+    needs_poll: bool,
+}
+
+impl Slot {
+    /// Finds out whether the partition has records that this node may deliver.
+    async fn prepare(&mut self, scope: &Scope<'_>, wake: &Arc<Notify>) {
+        (self.has_records, self.needs_poll) = (false, false);
+        // On every look, so that a revoked ACL also reaches a fetch that waits.
+        if let Err(refusal) = scope.resolve(self.id) {
+            self.outcome = Some(Err(refusal));
+            return;
+        }
+        let wait = Duration::from_millis(STORE_WAIT_MS);
+        let look = async {
+            match self.look(scope, wake).await {
+                // After a reset or a new leader epoch, this node may still lead.
+                Err(Error::Fenced | Error::NotLeader | Error::NoState)
+                    if self.queue.take().is_some() =>
+                {
+                    self.look(scope, wake).await
+                }
+                result => result,
+            }
+        };
+        match timeout(wait, look).await.unwrap_or(Err(Error::Unavailable)) {
+            Ok(has_records) => self.has_records = has_records,
+            Err(error) => self.fail(scope, error),
+        }
+    }
+
+    async fn look(&mut self, scope: &Scope<'_>, wake: &Arc<Notify>) -> Result<bool, Error> {
+        let queue = match &mut self.queue {
+            Some((queue, waiting)) => {
+                waiting.renew();
+                Arc::clone(queue)
+            }
+            None => {
+                let queue = scope.queue(self.id).await?;
+                self.queue = Some((Arc::clone(&queue), queue.wait_with(wake)));
+                queue
+            }
+        };
+        let has_records = queue.has_records()?;
+        if has_records || self.is_new {
+            queue.confirm(scope.call.received_at).await?;
+            self.is_new = false;
+        }
+        Ok(has_records)
+    }
+
+    /// Clients take a coordinator's error in a fetch for fatal, so the fetch tries again itself.
+    fn fail(&mut self, scope: &Scope<'_>, error: Error) {
+        match error {
+            Error::Unavailable => self.needs_poll = true,
+            error => self.outcome = Some(Err(scope.refusal(self.id, error))),
+        }
+    }
+
+    fn ready(&self) -> Option<Arc<Queue>> {
+        self.queue.as_ref().filter(|_| self.has_records).map(|(queue, _)| Arc::clone(queue))
+    }
+}
+
+/// Returns the partitions with their outcomes, and the lease that pays for their records.
+pub(super) async fn acquire(scope: &Scope<'_>, wish: &Wish) -> (Vec<Slot>, Option<Lease>) {
+    let slot = |&(id, is_new)| Slot {
+        id,
+        outcome: None,
+        is_new,
+        queue: None,
+        has_records: false,
+        needs_poll: false,
+    };
+    let mut slots: Vec<Slot> = scope.member.partitions.iter().map(slot).collect();
+    let wake = Arc::new(Notify::new());
+    let mut lease = None;
+    while !slots.is_empty() {
+        let mut looks = Vec::with_capacity(slots.len());
+        for slot in &mut slots {
+            looks.push(slot.prepare(scope, &wake));
+        }
+        join_all(looks).await;
+        // Records for a replaced session would stay locked, unseen, until they expire.
+        if !scope.delivery.is_current(&scope.member) {
+            break;
+        }
+        let has_failed = slots.iter().any(|slot| slot.outcome.is_some());
+        let is_last = has_failed || Instant::now() >= wish.deadline;
+        if slots.iter().any(|slot| slot.has_records) && (is_last || has_enough(&slots, wish)) {
+            lease = take(scope, wish, &mut slots, &wake).await;
+        }
+        if is_last || slots.iter().any(|slot| slot.outcome.is_some()) {
+            break;
+        }
+        let mut until = wish.deadline;
+        for slot in &slots {
+            if slot.needs_poll || slot.queue.as_ref().is_none_or(|(_, it)| !it.watch_log()) {
+                until = until.min(Instant::now() + Duration::from_millis(RETRY_MS));
+            }
+        }
+        let _ = timeout_at(until, wake.notified()).await;
+    }
+    slots.iter_mut().for_each(|slot| slot.queue = None);
+    (slots, lease)
+}
+
+fn has_enough(slots: &[Slot], wish: &Wish) -> bool {
+    let mut missing = wish.bytes_min;
+    wish.bytes_min <= 1
+        || slots.iter().filter_map(Slot::ready).any(|queue| {
+            // Taking the records reports the error.
+            missing = missing.saturating_sub(queue.bytes_ready(missing).unwrap_or(missing));
+            missing == 0
+        })
+}
+
+async fn take(scope: &Scope<'_>, wish: &Wish, slots: &mut [Slot], wake: &Notify) -> Option<Lease> {
+    // A batch that is larger than all limits is returned alone, so one batch is paid for.
+    let least = BATCH_BYTES_MAX_DEFAULT as usize;
+    let paying = scope.broker.responses.take_some(wish.bytes_max.max(least), least);
+    let until = wish.deadline.max(Instant::now() + Duration::from_millis(MEMORY_WAIT_MS));
+    let mut lease = timeout_at(until, paying).await.ok()?;
+    let mut limits = Limits {
+        records_max: wish.records_max,
+        is_exact: wish.is_exact,
+        bytes_max: wish.bytes_max.min(lease.bytes()),
+        is_first: true,
+    };
+    let mut total = 0;
+    for slot in slots {
+        let Some(queue) = slot.ready() else { continue };
+        match queue.take(scope.member.owner, limits).await {
+            Ok(taken) if taken.records > 0 => {
+                total += taken.batches.len();
+                limits.bytes_max = limits.bytes_max.saturating_sub(taken.batches.len());
+                limits.records_max -= taken.records;
+                limits.is_first = false;
+                let is_full = taken.is_alone || limits.records_max <= 0 || limits.bytes_max == 0;
+                slot.queue.iter_mut().for_each(|(_, waiting)| waiting.got_records());
+                slot.outcome = Some(Ok(taken));
+                if is_full {
+                    break;
+                }
+            }
+            Ok(taken) if taken.has_more => wake.notify_one(),
+            Ok(_) => {}
+            Err(error) => slot.fail(scope, error),
+        }
+    }
+    lease.shrink_to(total);
+    Some(lease)
+}

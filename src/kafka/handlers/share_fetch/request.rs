@@ -1,0 +1,236 @@
+//! What ShareFetch and ShareAcknowledge have in common: admission, acknowledgements, error codes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::timeout;
+
+use crate::coordinator::share::Key;
+use crate::delivery::state::{Ack, AckError, AckKind};
+use crate::delivery::{self, Delivery, Member, PartitionId, Queue, SessionError};
+use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::view::{LeaderHint, View};
+use crate::limits::GROUP_NAME_BYTES_MAX;
+use crate::limits::delivery::{ACK_RANGES_MAX, MEMBER_ID_CHARS_MAX, SESSION_PARTITIONS_MAX, STORE_WAIT_MS};
+use crate::protocol::messages::share_fetch::{
+    AcknowledgementBatch, ShareLeader, ShareNodeEndpoint,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::security::access::{Operation, Resource};
+use crate::types::{Offset, TopicPartition};
+
+/// The acknowledgements of a request. Every partition that it names has an entry.
+pub(in crate::kafka::handlers) type Acks = BTreeMap<PartitionId, Vec<AcknowledgementBatch>>;
+
+/// An error of a request, or of one partition.
+#[derive(Debug, Clone)]
+pub(in crate::kafka::handlers) struct Refusal {
+    pub(in crate::kafka::handlers) code: ErrorCode,
+    pub(in crate::kafka::handlers) message: Option<Str>,
+}
+
+impl Refusal {
+    pub(super) fn new(code: ErrorCode, message: impl Into<Str>) -> Self {
+        Self { code, message: Some(message.into()) }
+    }
+
+    pub(super) fn invalid(message: impl Into<Str>) -> Self {
+        Self::new(ErrorCode::InvalidRequest, message)
+    }
+}
+
+impl From<ErrorCode> for Refusal {
+    fn from(code: ErrorCode) -> Self {
+        Self { code, message: None }
+    }
+}
+
+impl From<SessionError> for Refusal {
+    fn from(error: SessionError) -> Self {
+        let code = match error {
+            SessionError::NotFound => ErrorCode::ShareSessionNotFound,
+            SessionError::Epoch => ErrorCode::InvalidShareSessionEpoch,
+            SessionError::LimitReached(_) => ErrorCode::ShareSessionLimitReached,
+            SessionError::TooManyPartitions => ErrorCode::InvalidRequest,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+impl From<delivery::Error> for Refusal {
+    fn from(error: delivery::Error) -> Self {
+        use delivery::Error as E;
+        let code = match error {
+            E::NotLeader | E::Fenced => ErrorCode::NotLeaderOrFollower,
+            E::NoState => ErrorCode::UnknownTopicOrPartition,
+            E::Unavailable => ErrorCode::CoordinatorNotAvailable,
+            // Clients log this one with its message, and go on.
+            E::StoreFull | E::TooManyQueues => ErrorCode::UnknownServerError,
+            E::Storage(_) => ErrorCode::KafkaStorageError,
+            E::Ack(AckError::PastEnd(_)) => ErrorCode::InvalidRequest,
+            E::Ack(_) => ErrorCode::InvalidRecordState,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+/// Checks what does not depend on the session. Returns the group and the member.
+pub(in crate::kafka::handlers) fn admit<'a>(
+    broker: &'a Broker,
+    call: &Call,
+    group: Option<&'a Str>,
+    member: Option<&'a Str>,
+    acks: &Acks,
+) -> Result<(&'a Arc<Delivery>, &'a str, &'a str), Refusal> {
+    let unsupported = |why: String| Refusal::new(ErrorCode::UnsupportedVersion, why);
+    broker.context.coordinators.shares().check_enabled().map_err(unsupported)?;
+    let delivery = broker.hooks.delivery.as_ref();
+    let delivery = delivery.ok_or_else(|| unsupported("share groups need a whole node".into()))?;
+    let group = group.filter(|group| (1..=GROUP_NAME_BYTES_MAX).contains(&group.len()));
+    let group = group.ok_or_else(|| Refusal::invalid("the group id is missing or too long"))?;
+    if !call.access.may(Operation::Read, Resource::group(group)) {
+        return Err(ErrorCode::GroupAuthorizationFailed.into());
+    }
+    let member = member.filter(|id| (1..=MEMBER_ID_CHARS_MAX).contains(&id.chars().count()));
+    let member = member.ok_or_else(|| {
+        Refusal::invalid(format!("a member id has 1 to {MEMBER_ID_CHARS_MAX} characters"))
+    })?;
+    if acks.len() > SESSION_PARTITIONS_MAX {
+        return Err(SessionError::TooManyPartitions.into());
+    }
+    Ok((delivery, group.as_str(), member.as_str()))
+}
+
+fn kind_of(number: i8, may_renew: bool) -> Result<AckKind, Refusal> {
+    match number {
+        0 => Ok(AckKind::Gap),
+        1 => Ok(AckKind::Accept),
+        2 => Ok(AckKind::Release),
+        3 => Ok(AckKind::Reject),
+        4 if may_renew => Ok(AckKind::Renew),
+        4 => Err(Refusal::invalid("a renewal needs version 2 and IsRenewAck")),
+        _ => Err(Refusal::invalid(format!("{number} is no acknowledgement type"))),
+    }
+}
+
+/// Checks the batches of one partition, and joins neighbours of the same type.
+fn parse(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack>, Refusal> {
+    let mut acks: Vec<Ack> = Vec::new();
+    for batch in batches {
+        let (first, last, types) = (batch.first_offset, batch.last_offset, &batch.acknowledge_types);
+        let floor = acks.last().map_or(Offset::ZERO, |(offsets, _)| offsets.end);
+        if first < floor || last < first || last.0 == i64::MAX {
+            return Err(Refusal::invalid("acknowledged offsets must ascend, and must not overlap"));
+        }
+        let count = last.next().since(first);
+        if types.len() != 1 && i64::try_from(types.len()) != Ok(count) {
+            return Err(Refusal::invalid("a range needs one acknowledgement type, or one per offset"));
+        }
+        let mut at = first;
+        for same in types.chunk_by(|a, b| a == b) {
+            let end = if types.len() == 1 { last.next() } else { at.plus(same.len() as i64) };
+            let kind = kind_of(same[0], may_renew)?;
+            match acks.last_mut() {
+                Some((offsets, known)) if (offsets.end, *known) == (at, kind) => offsets.end = end,
+                _ => acks.push((at..end, kind)),
+            }
+            if acks.len() > ACK_RANGES_MAX {
+                return Err(Refusal::invalid("more offsets are acknowledged than can be acquired"));
+            }
+            at = end;
+        }
+    }
+    Ok(acks)
+}
+
+/// An admitted request.
+pub(in crate::kafka::handlers) struct Scope<'a> {
+    pub(in crate::kafka::handlers) broker: &'a Broker,
+    pub(in crate::kafka::handlers) call: &'a Call,
+    pub(in crate::kafka::handlers) delivery: &'a Arc<Delivery>,
+    pub(in crate::kafka::handlers) member: Member,
+}
+
+impl Scope<'_> {
+    /// The name of a partition that exists and that the sender may read.
+    pub(super) fn resolve(&self, (topic, index): PartitionId) -> Result<TopicPartition, Refusal> {
+        let image = self.broker.context.metadata.image();
+        let topic = image.topic_by_id(topic).ok_or(ErrorCode::UnknownTopicId)?;
+        if !self.call.access.may_read(&topic.name) {
+            return Err(ErrorCode::TopicAuthorizationFailed.into());
+        }
+        topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        Ok(TopicPartition::new(topic.name.clone(), index))
+    }
+
+    pub(super) async fn queue(&self, id: PartitionId) -> Result<Arc<Queue>, delivery::Error> {
+        let key = Key { group: Arc::clone(&self.member.group), topic: id.0, partition: id.1 };
+        self.delivery.queue(&key).await
+    }
+
+    /// The error for a client. A deleted topic also shows as lost leadership or state.
+    pub(super) fn refusal(&self, id: PartitionId, error: delivery::Error) -> Refusal {
+        self.resolve(id).err().unwrap_or_else(|| error.into())
+    }
+
+    /// Applies all acknowledgements, and waits until they are stored. Returns the failures.
+    pub(in crate::kafka::handlers) async fn acknowledge(
+        &self,
+        acks: &Acks,
+        may_renew: bool,
+    ) -> BTreeMap<PartitionId, Refusal> {
+        let mut all = Vec::new();
+        for (id, batches) in acks.iter().filter(|(_, batches)| !batches.is_empty()) {
+            all.push(self.acknowledge_one(*id, batches, may_renew));
+        }
+        join_all(all).await.into_iter().flatten().collect()
+    }
+
+    async fn acknowledge_one(
+        &self,
+        id: PartitionId,
+        batches: &[AcknowledgementBatch],
+        may_renew: bool,
+    ) -> Option<(PartitionId, Refusal)> {
+        let acks = match self.resolve(id).and_then(|_| parse(batches, may_renew)) {
+            Ok(acks) => acks,
+            Err(refusal) => return Some((id, refusal)),
+        };
+        let stored = async { self.queue(id).await?.acknowledge(self.member.owner, &acks).await };
+        let result = timeout(Duration::from_millis(STORE_WAIT_MS), stored).await;
+        let error = result.unwrap_or(Err(delivery::Error::Unavailable)).err()?;
+        Some((id, self.refusal(id, error)))
+    }
+
+    /// The group's lock duration, as a response states it.
+    pub(in crate::kafka::handlers) fn lock_duration_ms(&self) -> i32 {
+        i32::try_from(self.delivery.lock_duration_ms(&self.member.group)).unwrap_or(i32::MAX)
+    }
+
+    /// The leader to try after `code`, whose address is added to `endpoints` (KIP-951).
+    pub(in crate::kafka::handlers) fn leader_after(
+        &self,
+        id: PartitionId,
+        code: ErrorCode,
+        endpoints: &mut Vec<ShareNodeEndpoint>,
+    ) -> Option<ShareLeader> {
+        let name = (code == ErrorCode::NotLeaderOrFollower).then(|| self.resolve(id).ok())??;
+        let image = self.broker.context.metadata.image();
+        let LeaderHint { leader, epoch, endpoint } =
+            View::of(&self.broker.context, self.call, &image).leader_hint(&name);
+        if let Some(address) = endpoint
+            && !endpoints.iter().any(|known| known.node_id == address.node_id)
+        {
+            endpoints.push(ShareNodeEndpoint {
+                node_id: address.node_id,
+                host: address.host,
+                port: address.port,
+                rack: address.rack,
+                ..Default::default()
+            });
+        }
+        Some(ShareLeader { leader_id: leader, leader_epoch: epoch, ..Default::default() })
+    }
+}
