@@ -82,6 +82,8 @@ pub(super) fn route<'a>(
         data {
             produce::ProduceRequest;
             fetch::FetchRequest;
+            share_fetch::ShareFetchRequest;
+            share_acknowledge::ShareAcknowledgeRequest;
         }
         api_versions::ApiVersionsRequestV5: rules::anyone;
         metadata::MetadataRequest: rules::per_topic_in_handler;

@@ -27,7 +27,7 @@ use crate::protocol::{
     ApiKey, DecodeError, Message as _, Reader, Request, RequestHeader, ResponseHeader, Str, Writer,
 };
 use crate::security::access::{Meters, Policy, Principal, Session};
-use crate::{limits, metrics};
+use crate::{delivery, limits, metrics};
 
 /// What all connections share.
 #[derive(Debug)]
@@ -91,6 +91,8 @@ pub(super) struct Call {
     pub(super) frame_bytes: usize,
     /// The connection's state in read-only mode.
     pub(super) referrals: Arc<Referrals>,
+    /// Ends the connection's share sessions when it closes.
+    pub(super) shares: Arc<delivery::Connection>,
     /// The principal, address and listener.
     pub(super) session: Arc<Session>,
     pub(super) access: Access,
@@ -125,6 +127,7 @@ pub(super) struct Requests {
     broker: Arc<Broker>,
     client_host: Str,
     referrals: Arc<Referrals>,
+    shares: Arc<delivery::Connection>,
     /// The session until [`Self::authenticate`] is called.
     unauthenticated: Arc<Session>,
     authenticated: OnceLock<(Arc<Session>, Option<Arc<Restrictions>>)>,
@@ -138,6 +141,7 @@ impl Requests {
         Self {
             client_host: Str::from(format!("/{address}")),
             referrals: Arc::new(Referrals::new(&broker)),
+            shares: Arc::default(),
             broker,
             unauthenticated: Arc::new(Session {
                 principal: Principal::anonymous(),
@@ -250,6 +254,7 @@ impl Requests {
             client_host: self.client_host.clone(),
             frame_bytes,
             referrals: Arc::clone(&self.referrals),
+            shares: Arc::clone(&self.shares),
             session: Arc::clone(session),
             access,
             quotas,

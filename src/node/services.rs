@@ -4,6 +4,7 @@ use super::audit::Auditor;
 use super::clock::CheckedClock;
 use super::links;
 use crate::coordinator::Coordinators;
+use crate::delivery::Delivery;
 use crate::metadata::{self, RaftCall};
 use crate::partition::serve::ReplicaServer;
 use crate::rpc::replica::{
@@ -41,6 +42,7 @@ impl RaftHandler for RaftService {
 #[derive(Debug)]
 pub(super) struct ControlService {
     pub(super) coordinators: Arc<Coordinators>,
+    pub(super) delivery: Arc<Delivery>,
     pub(super) clock: Arc<CheckedClock>,
     pub(super) links: Arc<links::Monitor>,
     /// Set once the node has partitions.
@@ -64,6 +66,10 @@ impl ControlHandler for ControlService {
     async fn audit(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         let starting = || Declined("this node is starting".to_owned());
         self.auditor.get().ok_or_else(starting)?.serve_peer(&request).await
+    }
+
+    async fn delivery(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.delivery.serve_peer(&request).await
     }
 
     fn ping(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {

@@ -25,6 +25,7 @@ use super::{Error, defaults, discovery, replenish, version};
 use crate::config::{HostPort, NodeConfig, StartMode};
 use crate::coordinator::Coordinators;
 use crate::coordinator::transactions::Network;
+use crate::delivery::{self, Delivery};
 use crate::env::clock::{Clock, SystemClock};
 use crate::env::descriptors::{self, Shares};
 use crate::env::disk::{Disk, RealDisk};
@@ -251,6 +252,7 @@ impl Startup {
         let table = Arc::new(Table::new());
         let coordinators = self.coordinators(&membership, &table);
         let control = Arc::new(ControlService {
+            delivery: self.delivery(&membership, &table, &coordinators, &stop_background),
             metadata: membership.metadata.clone(),
             coordinators: Arc::clone(&coordinators),
             clock: Arc::clone(&self.checked_clock),
@@ -289,10 +291,8 @@ impl Startup {
             self.started,
             Arc::clone(&reconciler),
             Arc::clone(&broker),
-            coordinators,
             auditor,
-            Arc::clone(&self.checked_clock),
-            Arc::clone(&control.links),
+            &control,
         );
         let vitals = Arc::clone(probes.vitals.get_or_init(|| Arc::new(vitals)));
         let monitoring = outage::monitor(Arc::clone(&vitals), stop_background.clone());
@@ -468,6 +468,28 @@ impl Startup {
         )
     }
 
+    /// Delivers the records of this node's partitions to share groups.
+    fn delivery(
+        &self,
+        membership: &Membership,
+        table: &Arc<Table>,
+        coordinators: &Coordinators,
+        stop: &Shutdown,
+    ) -> Arc<Delivery> {
+        let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
+        Delivery::new(delivery::Host {
+            node_id: self.dir.identity().node_id,
+            metadata: membership.metadata.clone(),
+            partitions: Arc::clone(table),
+            shares: Arc::clone(coordinators.shares()),
+            clock: Arc::clone(&self.clock),
+            config: self.config.broker.clone(),
+            statics: self.static_configs(),
+            peers: delivery::Peers::new(membership.pool.clone(), control, data),
+            stop: stop.clone(),
+        })
+    }
+
     /// Answers other nodes from now on: the metadata group needs that before it can take this node
     /// in.
     fn serve_nodes(
@@ -582,6 +604,7 @@ impl Startup {
             read_only: Arc::clone(&parts.vitals.outage.read_only),
             reporter: Some(Arc::<Vitals>::clone(&parts.vitals)),
             trust: upkeep.map(|upkeep| upkeep as _),
+            delivery: Some(Arc::clone(&parts.vitals.delivery)),
         };
         let mut accepts = parts.vitals.outage.accepts_clients.subscribe();
         let serving = {
@@ -735,6 +758,8 @@ impl Launched {
             parts.tasks.push(spawn::spawn("group lags", watching));
             let overseeing = Arc::clone(coordinators).oversee(parts.stop_background.clone());
             parts.tasks.push(spawn::spawn("groups", overseeing));
+            let delivering = Arc::clone(&parts.vitals.delivery).oversee();
+            parts.tasks.push(spawn::spawn("share-partitions", delivering));
         }
         // Another listener may advertise a port that only a host or a load balancer forwards.
         let first = startup.listeners.first_advertised().clone();

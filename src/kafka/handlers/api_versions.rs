@@ -195,6 +195,7 @@ mod tests {
             client_host: Str::EMPTY,
             frame_bytes: 0,
             referrals: Default::default(),
+            shares: Default::default(),
             session: std::sync::Arc::new(crate::security::access::Session {
                 principal: crate::security::access::Principal::anonymous(),
                 address: [127, 0, 0, 1].into(),

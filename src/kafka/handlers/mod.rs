@@ -61,6 +61,8 @@ pub(super) mod produce;
 mod recompress;
 pub(super) mod resources;
 mod restore;
+pub(super) mod share_acknowledge;
+pub(super) mod share_fetch;
 pub(super) mod share_group_describe;
 pub(super) mod share_group_heartbeat;
 pub(super) mod sync_group;

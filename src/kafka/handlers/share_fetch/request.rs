@@ -13,7 +13,9 @@ use crate::delivery::{self, Delivery, Member, PartitionId, Queue, SessionError};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::view::{LeaderHint, View};
 use crate::limits::GROUP_NAME_BYTES_MAX;
-use crate::limits::delivery::{ACK_RANGES_MAX, MEMBER_ID_CHARS_MAX, SESSION_PARTITIONS_MAX, STORE_WAIT_MS};
+use crate::limits::delivery::{
+    ACK_RANGES_MAX, MEMBER_ID_CHARS_MAX, SESSION_PARTITIONS_MAX, STORE_WAIT_MS,
+};
 use crate::protocol::messages::share_fetch::{
     AcknowledgementBatch, ShareLeader, ShareNodeEndpoint,
 };
@@ -119,14 +121,17 @@ fn kind_of(number: i8, may_renew: bool) -> Result<AckKind, Refusal> {
 fn parse(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack>, Refusal> {
     let mut acks: Vec<Ack> = Vec::new();
     for batch in batches {
-        let (first, last, types) = (batch.first_offset, batch.last_offset, &batch.acknowledge_types);
+        let (first, last, types) =
+            (batch.first_offset, batch.last_offset, &batch.acknowledge_types);
         let floor = acks.last().map_or(Offset::ZERO, |(offsets, _)| offsets.end);
         if first < floor || last < first || last.0 == i64::MAX {
             return Err(Refusal::invalid("acknowledged offsets must ascend, and must not overlap"));
         }
         let count = last.next().since(first);
         if types.len() != 1 && i64::try_from(types.len()) != Ok(count) {
-            return Err(Refusal::invalid("a range needs one acknowledgement type, or one per offset"));
+            return Err(Refusal::invalid(
+                "a range needs one acknowledgement type, or one per offset",
+            ));
         }
         let mut at = first;
         for same in types.chunk_by(|a, b| a == b) {
