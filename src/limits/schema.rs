@@ -54,6 +54,9 @@ pub(crate) const SUBSCHEMAS_PER_VALUE_MAX: usize = 20_000;
 /// JSON subschemas that are being evaluated at once: the payload's depth times the longest chain.
 pub(crate) const SUBSCHEMA_STACK_MAX: usize = 500;
 
+/// Steps of finding out why a JSON payload is invalid. Beyond that, it is refused without a cause.
+pub(crate) const EXPLAIN_STEPS_MAX: usize = 200_000;
+
 /// Distinct patterns in a JSON Schema.
 pub(crate) const PATTERNS_MAX: usize = 500;
 

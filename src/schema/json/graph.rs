@@ -179,6 +179,37 @@ impl Graph {
             .try_fold(1, |longest, id| Ok(self.measure(id, 1, &mut known)?.0.max(longest)))
     }
 
+    /// Subtracts what it may cost to collect the errors of `value`: every subschema that applies,
+    /// and a copy of the value for each branch of a choice. `None` if `budget` runs out.
+    pub(super) fn charge_errors(
+        &self,
+        id: NodeId,
+        value: &Value,
+        budget: &mut usize,
+    ) -> Option<()> {
+        *budget = budget.checked_sub(1)?;
+        let node = &self.nodes[id];
+        for _ in node.list("anyOf").iter().chain(node.list("oneOf")) {
+            charge_copy(value, budget)?;
+        }
+        node.in_place().try_for_each(|child| self.charge_errors(child, value, budget))?;
+        let mut charge = |part, listed: Option<&NodeId>, keywords: [&str; 3]| {
+            let general = keywords.into_iter().flat_map(|keyword| node.list(keyword));
+            let mut all = general.chain(listed).chain(node.map("patternProperties").values());
+            *budget = budget.checked_sub(1)?;
+            all.try_for_each(|&child| self.charge_errors(child, part, budget))
+        };
+        for (index, item) in value.as_array().into_iter().flatten().enumerate() {
+            let listed = node.list("prefixItems").get(index);
+            charge(item, listed, ["items", "contains", "unevaluatedItems"])?;
+        }
+        for (key, member) in value.as_object().into_iter().flatten() {
+            let keywords = ["additionalProperties", "unevaluatedProperties", "propertyNames"];
+            charge(member, node.map("properties").get(key), keywords)?;
+        }
+        Some(())
+    }
+
     /// The longest chain from `id`, and the subschemas on all its chains.
     fn measure(
         &self,
@@ -207,6 +238,15 @@ impl Graph {
         known[id] = Some((length, count));
         Ok((length, count))
     }
+}
+
+fn charge_copy(value: &Value, budget: &mut usize) -> Option<()> {
+    *budget = budget.checked_sub(1 + value.as_str().map_or(0, |text| text.len() / 64))?;
+    value.as_array().into_iter().flatten().try_for_each(|item| charge_copy(item, budget))?;
+    value.as_object().into_iter().flatten().try_for_each(|(key, member)| {
+        *budget = budget.checked_sub(key.len() / 64)?;
+        charge_copy(member, budget)
+    })
 }
 
 fn constraints(schema: &Value) -> Map<String, Value> {

@@ -9,7 +9,7 @@ use super::error::{Error, Mismatch, cause, quoted};
 use super::source::{Dependency, Printed};
 use super::text::position;
 use crate::limits::schema::{
-    DEPTH_MAX, PATTERN_BACKTRACKS_MAX, PATTERN_BYTES_MAX, SUBSCHEMA_STACK_MAX,
+    DEPTH_MAX, EXPLAIN_STEPS_MAX, PATTERN_BACKTRACKS_MAX, PATTERN_BYTES_MAX, SUBSCHEMA_STACK_MAX,
 };
 use graph::Graph;
 use jsonschema::{Draft, PatternOptions, Registry, Retrieve, Uri, Validator};
@@ -157,6 +157,12 @@ impl JsonSchema {
         }
         if self.validator.is_valid(&value) {
             return Ok(());
+        }
+        // The verdict is memoised, but the errors of nested choices multiply.
+        let mut budget = EXPLAIN_STEPS_MAX;
+        if self.graph.charge_errors(self.graph.root, &value, &mut budget).is_none() {
+            let cause = "the JSON does not match the schema, and is too complex to say where";
+            return Err(Error::Payload(cause.to_owned()));
         }
         self.validator.validate(&value).map_err(|error| {
             // Quoting a whole object would push the cause out of the message.

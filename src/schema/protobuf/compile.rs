@@ -102,12 +102,14 @@ fn syntax_error(name: &str, text: &str, error: &protox::Error) -> Error {
     let mut numbers = debug.strip_prefix(name).unwrap_or(&debug).trim_start_matches(':').split(':');
     let mut number = || numbers.next()?.parse::<usize>().ok();
     let offset = number().zip(number()).map_or(text.len(), |(line, at)| offset_of(text, line, at));
-    Error::Invalid(format!(
-        "{}: {}{}",
-        position(text, offset),
-        cause(error),
-        lookalike(text, offset)
-    ))
+    let cause = match (cause(error), text.as_bytes().get(offset)) {
+        // The parser words this error like that of a group.
+        (cause, Some(b'"' | b'\'')) if cause == "invalid group name" => {
+            "an import path must be relative, without \".\", \"..\" or a backslash".to_owned()
+        }
+        (cause, _) => cause,
+    };
+    Error::Invalid(format!("{}: {cause}{}", position(text, offset), lookalike(text, offset)))
 }
 
 struct Linker<'a> {
