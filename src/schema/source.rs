@@ -200,7 +200,8 @@ impl Walk<'_> {
     }
 }
 
-fn check_size(text: &str) -> Result<(), Error> {
+/// Fails if one schema's text exceeds its limit.
+pub(super) fn check_size(text: &str) -> Result<(), Error> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(Error::TooLarge(format!(
             "the schema has {} bytes, and the limit is {TEXT_BYTES_MAX}; split it with references",

@@ -8,7 +8,7 @@ mod rules;
 
 use super::compatibility::Findings;
 use super::error::{Error, cause, quoted};
-use super::source::{Dependency, Printed};
+use super::source::{Dependency, Printed, check_size};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost_reflect::{FileDescriptor, MessageDescriptor};
@@ -31,13 +31,15 @@ impl Protobuf {
         dependencies: &[Dependency],
     ) -> Result<(Protobuf, Printed), Error> {
         guarded(Error::Invalid, || {
-            let (mut file, written) = compile::compile(text, dependencies)?;
-            let plain = print::print(&file, &written, false);
-            let printed = Printed::new(&plain, &print::print(&file, &written, true))?;
+            let (mut file, mut written) = compile::compile(text, dependencies)?;
+            let mut plain = print::print(&file, &written, false);
             // A descriptor can say what no text can. The schema in use is the one that is stored.
             if plain != text {
-                file = compile::compile(&plain, dependencies)?.0;
+                check_size(&plain)?;
+                (file, written) = compile::compile(&plain, dependencies)?;
+                plain = print::print(&file, &written, false);
             }
+            let printed = Printed::new(&plain, &print::print(&file, &written, true))?;
             Ok((Protobuf { file }, printed))
         })
     }
