@@ -56,8 +56,8 @@ impl Schema {
         Schema::build(source, lookup, true)
     }
 
-    /// Parses a schema that a registry already holds. Older registries accepted Avro names and
-    /// defaults that are invalid, and records written with those schemas must stay readable.
+    /// Parses a schema that a registry already holds. Other registries accept some invalid
+    /// schemas, such as Avro with a wrong default, and their records must stay readable.
     pub(crate) fn parse_registered(source: &Source, lookup: Lookup<'_>) -> Result<Schema, Error> {
         Schema::build(source, lookup, false)
     }
@@ -71,7 +71,7 @@ impl Schema {
         let (model, printed) = match source.format {
             Format::Avro => avro::Avro::parse(text, &dependencies, strict)
                 .map(|(model, printed)| (Model::Avro(model), printed)),
-            Format::Protobuf => protobuf::Protobuf::parse(text, &dependencies)
+            Format::Protobuf => protobuf::Protobuf::parse(text, &dependencies, strict)
                 .map(|(model, printed)| (Model::Protobuf(model), printed)),
             Format::Json => json::JsonSchema::parse(text, &dependencies)
                 .map(|(model, printed)| (Model::Json(Box::new(model)), printed)),

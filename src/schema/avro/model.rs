@@ -60,7 +60,7 @@ pub(super) struct Name {
 /// A field of a record.
 pub(super) struct Field {
     pub(super) name: String,
-    pub(super) aliases: Vec<String>,
+    pub(super) aliases: BTreeSet<String>,
     pub(super) kind: TypeId,
     pub(super) default: Option<Node>,
 }

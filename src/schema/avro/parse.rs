@@ -196,7 +196,7 @@ impl Parser {
         }
         Ok(Field {
             name: text(node, "name", "a field")?.to_owned(),
-            aliases: strings(node, "aliases")?,
+            aliases: strings(node, "aliases")?.into_iter().collect(),
             kind,
             default: node.get("default").cloned(),
         })

@@ -72,6 +72,7 @@ impl Printer {
         }
         out.extend(properties);
         out.extend(self.aliases(node, &|alias| match split_name(alias, namespace) {
+            // Java drops the dot, which moves the alias into the type's namespace.
             ("", name) if !namespace.is_empty() => format!(".{name}"),
             _ => relative(alias, namespace),
         }));

@@ -143,11 +143,11 @@ impl Resolution<'_> {
         let (reads, wrote) = (self.findings.reader, self.findings.writer);
         self.findings.enter(&field.name);
         let verdict = match matches.next() {
-            Some(first) if matches.any(|other| other != first) => {
-                self.findings.refuse(format_args!(
-                    "the field's name and aliases in {reads} match several fields of {wrote}"
-                ))
-            }
+            // Java also counts an alias that repeats the field's name.
+            Some(_) if matches.next().is_some() => self.findings.refuse(format_args!(
+                "more than one of the field's name and aliases in {reads} is a field of {wrote}; \
+                 remove an alias"
+            )),
             Some(&position) => self.pair(field.kind, written[position].kind),
             None => {
                 field.default.is_some()

@@ -1,6 +1,6 @@
 //! Turns Protobuf text or a descriptor, and its imports, into a linked file.
 
-use super::built_in;
+use super::{built_in, checks};
 use crate::limits::schema::{NAME_BYTES_MAX, OPTION_DEPTH_MAX, REFERENCE_DEPTH_MAX};
 use crate::schema::error::{Error, cause, quoted};
 use crate::schema::source::Dependency;
@@ -26,11 +26,15 @@ const IMPORT_TAG: i32 = 3;
 pub(super) fn compile(
     text: &str,
     dependencies: &[Dependency],
+    strict: bool,
 ) -> Result<(FileDescriptor, FileDescriptorProto), Error> {
     let unit = Unit::parse(ROOT, text)?;
     let mut linker = Linker { pool: DescriptorPool::new(), dependencies, chain: Vec::new() };
     linker.link(&unit)?;
     let file = linker.pool.get_file_by_name(ROOT).expect("invariant: the file was just linked");
+    if strict {
+        checks::check(&file).map_err(|(path, cause)| unit.error(&path, cause))?;
+    }
     Ok((file, unit.descriptor))
 }
 
@@ -150,7 +154,10 @@ impl Linker<'_> {
             Some(encoded) => self.pool.decode_file_descriptor_proto(encoded.as_slice()),
             None => self.pool.add_file_descriptor_proto(unit.descriptor.clone()),
         }
-        .map_err(|error| unit.error(error.path().unwrap_or_default(), &cause(&error)))
+        .map_err(|error| {
+            let cause = cause(&error).replace("JSON name ''", "the same JSON name");
+            unit.error(error.path().unwrap_or_default(), &cause)
+        })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Protobuf schemas and messages. `protox` parses the text, and `prost-reflect` links it.
 
 mod built_in;
+mod checks;
 mod compile;
 mod payload;
 mod print;
@@ -25,18 +26,20 @@ pub(super) fn imports(text: &str) -> Vec<String> {
 }
 
 impl Protobuf {
-    /// Parses source text, or a `FileDescriptorProto` in base64.
+    /// Parses source text, or a `FileDescriptorProto` in base64. Unless `strict`, what only protoc
+    /// would refuse passes.
     pub(super) fn parse(
         text: &str,
         dependencies: &[Dependency],
+        strict: bool,
     ) -> Result<(Protobuf, Printed), Error> {
         guarded(Error::Invalid, || {
-            let (mut file, mut written) = compile::compile(text, dependencies)?;
+            let (mut file, mut written) = compile::compile(text, dependencies, strict)?;
             let mut plain = print::print(&file, &written, false);
             // A descriptor can say what no text can. The schema in use is the one that is stored.
             if plain != text {
                 check_size(&plain)?;
-                (file, written) = compile::compile(&plain, dependencies)?;
+                (file, written) = compile::compile(&plain, dependencies, strict)?;
                 plain = print::print(&file, &written, false);
             }
             let printed = Printed::new(&plain, &print::print(&file, &written, true))?;

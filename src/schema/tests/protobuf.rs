@@ -128,6 +128,10 @@ fn an_invalid_file_is_refused_with_the_line_and_the_cause() {
         ("message M {\n int32 a = 1\n}", "line 3, column 1: expected"),
         ("message M {\n Other a = 1;\n}", "line 2, column 2: name 'Other' is not defined"),
         ("message M { int32 a = 1;\n int32 b = 1; }", "line 2"),
+        (
+            "message M { reserved 'a';\n int32 a = 1; }",
+            "line 2, column 2: the field's name is reserved",
+        ),
         ("\nimport 'other.proto';", "line 2, column 1: the import \"other.proto\" is not built in"),
         ("\nimport \u{201c}a\u{201d};", "line 2, column 8"),
     ] {
