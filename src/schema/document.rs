@@ -54,6 +54,8 @@ pub(super) fn malformed(text: &str, start: usize, error: &serde_json::Error) -> 
         _ => without_position(error),
     };
     let hint = match here {
+        Some(b'N' | b'I') => "; JSON has no NaN, Infinity or None",
+        Some(b'/' | b'#') => "; remove the comment",
         Some(b'\'') => "; JSON strings need double quotes",
         _ => lookalike(text, offset),
     };

@@ -19,7 +19,7 @@ mod text;
 mod wire;
 
 pub(crate) use compatibility::{Level, Policy};
-pub(crate) use diff::{Change, DiffLine, diff, pretty, unified};
+pub(crate) use diff::{Change, diff, pretty, unified};
 pub(crate) use error::Error;
 pub(crate) use source::{Format, Guid, Reference, Source};
 pub(crate) use text::text_of_file;
@@ -128,11 +128,6 @@ impl Schema {
         }
     }
 
-    /// The payload of a record that was written with this schema.
-    pub(crate) fn unframe<'a>(&self, framed: &Framed<'a>) -> Result<Body<'a>, Error> {
-        framed.body(self.format())
-    }
-
     /// Checks that the payload is one whole value of this schema.
     pub(crate) fn validate(&self, body: &Body<'_>) -> Result<(), Error> {
         match &self.0.model {
@@ -171,14 +166,9 @@ impl Schema {
         json: &[u8],
         path: &[u32],
     ) -> Result<Vec<u8>, Error> {
-        let mut framed = wire::prefix(SchemaId::Id(id), self.format(), path);
+        let mut framed = wire::prefix(id, self.format(), path);
         framed.extend(self.encode(json, path)?);
         Ok(framed)
-    }
-
-    /// The value of the header that names this schema beside a bare payload.
-    pub(crate) fn guid_header(&self, guid: Guid, path: &[u32]) -> Vec<u8> {
-        wire::prefix(SchemaId::Guid(guid), self.format(), path)
     }
 }
 

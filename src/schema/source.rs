@@ -53,12 +53,13 @@ impl Format {
             return match text.trim_start().chars().next() {
                 Some('{' | '[' | '"') if text.contains("\"fields\"") => Format::Avro,
                 Some('{' | '[' | '"') => Format::Json,
+                _ if extension.as_deref() == Some("json") => Format::Json,
                 _ => Format::Protobuf,
             };
         };
         let has = |key| root.get(key).is_some();
         let avro = match root.get("type").map(|kind| kind.as_str()) {
-            _ if has("$schema") => false,
+            _ if has("$schema") || (has("properties") && !has("fields")) => false,
             Some(Some("array")) => root.get("items").is_some_and(|items| {
                 items.as_str().is_some() || items.get("fields").or(items.get("symbols")).is_some()
             }),

@@ -59,7 +59,7 @@ pub(super) fn offset_of(text: &str, line: usize, column: usize) -> usize {
     (start + column.saturating_sub(1)).min(text.len())
 }
 
-/// Names the character at `offset` if it is one that editors insert and that looks like another.
+/// Names the character at `offset` if it is one that editors or copying insert.
 pub(super) fn lookalike(text: &str, offset: usize) -> &'static str {
     match text.get(offset..).and_then(|rest| rest.chars().next()) {
         Some('\u{201c}' | '\u{201d}' | '\u{201e}' | '\u{2018}' | '\u{2019}') => {
@@ -67,6 +67,7 @@ pub(super) fn lookalike(text: &str, offset: usize) -> &'static str {
         }
         Some('\u{a0}' | '\u{202f}' | '\u{3000}') => "; replace the special space with a plain one",
         Some('\u{200b}' | '\u{feff}') => "; delete the invisible character there",
+        Some('`') => "; remove the Markdown fence",
         _ => "",
     }
 }

@@ -94,12 +94,9 @@ fn read_path(bytes: &mut &[u8]) -> Option<Vec<u32>> {
     (0..count).map(|_| u32::try_from(read_zigzag(bytes)?).ok()).collect()
 }
 
-/// What precedes a payload, or fills its header.
-pub(super) fn prefix(id: SchemaId, format: Format, path: &[u32]) -> Vec<u8> {
-    let mut bytes = match id {
-        SchemaId::Id(id) => [&[MAGIC_ID][..], &id.to_be_bytes()].concat(),
-        SchemaId::Guid(guid) => [&[MAGIC_GUID][..], &guid.0].concat(),
-    };
+/// What precedes a payload.
+pub(super) fn prefix(id: i32, format: Format, path: &[u32]) -> Vec<u8> {
+    let mut bytes = [&[MAGIC_ID][..], &id.to_be_bytes()].concat();
     if format == Format::Protobuf {
         let path = if path == [0] { &[] } else { path };
         write_zigzag(&mut bytes, path.len() as i64);

@@ -140,6 +140,9 @@ impl<'a> Decoder<'a> {
         let position = self.index(branches.len(), "union branch")?;
         let start = self.json.as_ref().map_or(0, |json| json.len());
         self.value(branches[position], depth)?;
+        // Printing looks at the other branches.
+        let cost = if self.json.is_some() { branches.len() / VALUES_PER_BYTE } else { 0 };
+        self.values_left = self.values_left.saturating_sub(cost);
         let avro = self.avro;
         self.print(|json| {
             if is_ambiguous(avro, branches, position, &json[start..]) {

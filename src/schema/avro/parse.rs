@@ -27,6 +27,8 @@ pub(super) struct Parser {
     undefined: Option<BTreeSet<String>>,
 }
 
+const NAME_RULE: &str = "use ASCII letters, digits and _, and do not start with a digit";
+
 /// The offset of a fault, and its cause.
 type Fault = (usize, String);
 
@@ -100,13 +102,19 @@ impl Parser {
                 "array" | "map" | "enum" | "record" | "fixed" => {
                     format!("write it as an object: \"type\": {{\"type\": \"{name}\", ...}}")
                 }
+                _ if name.contains(char::is_uppercase) && is_keyword(&name.to_lowercase()) => {
+                    "write it in lower case".to_owned()
+                }
                 "object" => "if this is a JSON Schema, give its type as JSON".to_owned(),
                 _ => format!(
                     "use one of {}, define it before its first use, or add a reference to it",
                     PRIMITIVES.join(", ")
                 ),
             };
-            (node.at, format!("unknown type {}; {advice}", quoted(name)))
+            (
+                node.get("type").unwrap_or(node).at,
+                format!("unknown type {}; {advice}", quoted(name)),
+            )
         })
     }
 
@@ -145,6 +153,10 @@ impl Parser {
             return Err((node.at, format!("{} is the name of a primitive type", quoted(&full))));
         }
         if self.strict {
+            if apache_avro::schema::Name::new(full.as_str()).is_err() {
+                let at = node.get("name").unwrap_or(node).at;
+                return Err((at, format!("invalid name {}; {NAME_RULE}", quoted(&full))));
+            }
             shallow["name"] = full.as_str().into();
             apache_avro::Schema::parse(shallow).map_err(|error| (node.at, cause(&error)))?;
         }
@@ -244,14 +256,16 @@ impl Parser {
     }
 }
 
+fn is_keyword(name: &str) -> bool {
+    PRIMITIVES.contains(&name) || ["array", "map", "enum", "record", "fixed"].contains(&name)
+}
+
 /// The first field whose name is invalid, for the line of a message.
 fn invalid_field(fields: &[Node]) -> Option<Fault> {
     fields.iter().find_map(|field| {
         let name = field.get("name")?.as_str()?;
-        (name.contains('.') || apache_avro::schema::Name::new(name).is_err()).then(|| {
-            let rule = "use letters, digits and _, and do not start with a digit";
-            (field.at, format!("invalid field name {}; {rule}", quoted(name)))
-        })
+        (name.contains('.') || apache_avro::schema::Name::new(name).is_err())
+            .then(|| (field.at, format!("invalid field name {}; {NAME_RULE}", quoted(name))))
     })
 }
 

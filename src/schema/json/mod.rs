@@ -42,7 +42,7 @@ impl Retrieve for Declared {
         let uri = percent_encoding::percent_decode_str(uri.as_str()).decode_utf8_lossy();
         let fits = |name: &str| {
             let tail = name.trim_end_matches('#').trim_start_matches(['.', '/']);
-            uri.strip_suffix(tail).is_some_and(|head| head.is_empty() || head.ends_with(['/', '.']))
+            uri.strip_suffix(tail).is_some_and(|head| head.is_empty() || head.ends_with('/'))
         };
         let found = self.0.iter().filter(|(name, _)| fits(name)).max_by_key(|(name, _)| name.len());
         Ok(found.ok_or("no reference has this name")?.1.clone())

@@ -17,6 +17,7 @@ use prost_reflect::{FileDescriptor, MessageDescriptor};
 /// A linked `.proto` file.
 pub(super) struct Protobuf {
     file: FileDescriptor,
+    required: payload::Required,
 }
 
 /// The imports of a text that are not built in.
@@ -43,7 +44,8 @@ impl Protobuf {
                 plain = print::print(&file, &written, false);
             }
             let printed = Printed::new(&plain, &print::print(&file, &written, true))?;
-            Ok((Protobuf { file }, printed))
+            let required = payload::required_fields(file.parent_pool());
+            Ok((Protobuf { file, required }, printed))
         })
     }
 

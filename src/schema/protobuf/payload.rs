@@ -9,7 +9,9 @@ use crate::schema::wire::Body;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost_reflect::prost::Message;
-use prost_reflect::{DynamicMessage, Kind, MapKey, ReflectMessage, Value};
+use prost_reflect::{
+    DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, ReflectMessage, Value,
+};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -23,7 +25,7 @@ impl Protobuf {
 
     /// Checks that the payload is a message with all its required fields.
     pub(in crate::schema) fn validate(&self, body: &Body<'_>) -> Result<(), Error> {
-        guarded(Error::Payload, || Ok(check_required(&self.read(body)?)?))
+        guarded(Error::Payload, || Ok(check_required(&self.read(body)?, &self.required)?))
     }
 
     /// The message as JSON. Fields without presence appear also when they have their default.
@@ -51,22 +53,37 @@ impl Protobuf {
                     }
                     root.locate(offset_of(text, e.line(), e.column()), mismatch)
                 })?;
-            check_required(&message)?;
+            check_required(&message, &self.required)?;
             Ok(message.encode_to_vec())
         })
     }
 }
 
-fn check_required(message: &DynamicMessage) -> Result<(), Mismatch> {
-    for field in message.descriptor().fields() {
-        if !message.has_field(&field) {
-            if field.is_required() {
-                return Err(Mismatch::new("it is required, but missing").in_field(field.name()));
-            }
-            continue;
+/// The required fields of each message that has any, by its full name.
+pub(super) type Required = BTreeMap<String, Vec<FieldDescriptor>>;
+
+/// Finds them once, so that a check takes time for the payload's fields only.
+pub(super) fn required_fields(pool: &DescriptorPool) -> Required {
+    let mut required = Required::new();
+    for message in pool.all_messages() {
+        for field in message.fields().filter(FieldDescriptor::is_required) {
+            required.entry(message.full_name().to_owned()).or_default().push(field);
         }
-        let check = |value: &Value| value.as_message().map_or(Ok(()), check_required);
-        match &*message.get_field(&field) {
+    }
+    required
+}
+
+fn check_required(message: &DynamicMessage, required: &Required) -> Result<(), Mismatch> {
+    if required.is_empty() {
+        return Ok(());
+    }
+    let mut own = required.get(message.descriptor().full_name()).into_iter().flatten();
+    if let Some(field) = own.find(|field| !message.has_field(field)) {
+        return Err(Mismatch::new("it is required, but missing").in_field(field.name()));
+    }
+    let check = |value: &Value| value.as_message().map_or(Ok(()), |m| check_required(m, required));
+    for (field, value) in message.fields() {
+        match value {
             Value::List(items) => items.iter().try_for_each(check),
             Value::Map(entries) => entries.values().try_for_each(check),
             value => check(value),

@@ -51,6 +51,8 @@ fn an_invalid_schema_is_refused_with_the_line_and_the_cause() {
         (r#"{"name":"a","type":"integer"}"#, "line 2, column 20: unknown type \"integer\""),
         (r#"{"name":"a","type":"array"}"#, "write it as an object"),
         (r#"{"name":"a-b","type":"int"}"#, "line 2, column 1: invalid field name \"a-b\""),
+        (r#"{"name":"a","type":"String"}"#, "write it in lower case"),
+        (r#"{"name":"a","type":{"type":"fixed","name":"é","size":1}}"#, "column 43: invalid name"),
         (r#"{"name":"a"}"#, "line 2, column 1: a field needs \"type\""),
         (r#"{"name":"a","type":["int","int"]}"#, "the union has \"int\" twice"),
         (r#"{"name":"a","type":"int","default":"1"}"#, "column 36: invalid default for the field"),

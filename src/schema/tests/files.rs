@@ -48,6 +48,8 @@ fn a_malformed_file_gets_its_line_and_the_cause() {
         ("{\"type\":\u{a0}\"string\"}", "special space"),
         ("{\"type\": \"string\"\n\"doc\": \"\"}", "line 2, column 1"),
         ("{\"type\": \"string\",\n\"doc\": \"\\ud800\"}", "line 2"),
+        ("```json\n{}\n```", "Markdown fence"),
+        ("{\"default\": NaN}", "JSON has no NaN"),
         (" \n", "the schema is empty"),
     ] {
         fails(parse_with(Avro, text, &[]), words);

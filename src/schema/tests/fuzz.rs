@@ -104,7 +104,7 @@ fn a_mutated_payload_is_refused_or_survives_a_round_trip() {
         let schema = parse(format, &sample);
         let record = schema.encode_framed(1, value.as_bytes(), &[]).expect("fits");
         for data in mutations(&record, 3_000) {
-            let Ok(body) = Framed::parse(None, &data).and_then(|f| schema.unframe(&f)) else {
+            let Ok(body) = Framed::parse(None, &data).and_then(|f| f.body(schema.format())) else {
                 continue;
             };
             let (valid, decoded) = (schema.validate(&body), schema.decode(&body));

@@ -123,14 +123,14 @@ fn the_id_is_read_from_the_header_or_the_prefix() {
     let record = schema.encode_framed(258, br#"{"n":1}"#, &path).expect("fits");
     assert_eq!(record, [0, 0, 0, 1, 2, 4, 2, 2, 8, 1]);
     assert_eq!(schema.encode_framed(1, b"{}", &[0]), Ok(vec![0, 0, 0, 0, 1, 0]));
-    let header = schema.guid_header(Guid([7; 16]), &path);
+    let header = [&[1][..], &[7; 16], &[4, 2, 2]].concat();
     for (header, data, id) in [
         (None, &record[..], SchemaId::Id(258)),
         (Some(&record[..8]), &record[8..], SchemaId::Id(258)),
         (Some(&header[..]), &record[8..], SchemaId::Guid(Guid([7; 16]))),
     ] {
         let framed = Framed::parse(header, data).expect("framed");
-        let body = schema.unframe(&framed).expect("has a path");
+        let body = framed.body(schema.format()).expect("has a path");
         assert_eq!((framed.id, schema.record_name(&body.path)), (id, Some("B.D".to_owned())));
         assert_eq!(schema.decode(&body), Ok(r#"{"n":1}"#.to_owned()));
     }
@@ -140,7 +140,7 @@ fn the_id_is_read_from_the_header_or_the_prefix() {
     for path in [&[][..], &[1], &[4, 2], &[0xfe, 0xff, 0xff, 0x7f]] {
         let data = [&record[..5], path].concat();
         fails(
-            Framed::parse(None, &data).and_then(|framed| schema.unframe(&framed)),
+            Framed::parse(None, &data).and_then(|framed| framed.body(schema.format())),
             "message path",
         );
     }
