@@ -5,7 +5,7 @@ use super::text::counted;
 use crate::config::{NodeFlags, StartMode};
 use crate::env::disk::{Disk as _, RealDisk};
 use crate::env::{loggers, rng};
-use crate::node::{self, RunningNode};
+use crate::node::{self, RunningNode, registry};
 use crate::types::DirectoryId;
 use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
@@ -13,6 +13,10 @@ use std::time::Duration;
 
 /// The port of the first node's client listener, if it is free; the others follow.
 const FIRST_PORT: u16 = 9092;
+
+/// Where the first node serves the schema registry, if that is free.
+const REGISTRY_ADDRESS: &str = "127.0.0.1:8081";
+const ANY_PORT: &str = "127.0.0.1:0";
 
 const REMOVAL_RETRIES_MAX: usize = 100;
 const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
@@ -27,6 +31,9 @@ pub(super) struct DevArgs {
     /// One broker setting of every node under Kafka's name; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
+    /// Listener for the schema registry; '' turns it off [default: 127.0.0.1:8081, or a free port]
+    #[arg(long, value_name = "HOST:PORT", value_parser = super::node::registry_address)]
+    schema_registry: Option<String>,
 }
 
 /// A directory that goes with its owner.
@@ -56,7 +63,7 @@ pub(super) fn run(args: &DevArgs) -> Result<(), Failure> {
     let mut nodes: Vec<RunningNode> = Vec::new();
     for number in 0..args.nodes {
         let seed = nodes.first().map(|first| first.rpc_address().to_string());
-        nodes.push(start(&dir.0, number, seed, &args.set)?);
+        nodes.push(start(&dir.0, number, seed, args)?);
     }
     let Some(first) = nodes.first() else { return Ok(()) };
     // From here on Ctrl-C ends the command in good order.
@@ -75,29 +82,40 @@ fn start(
     dir: &Path,
     number: u16,
     seed: Option<String>,
-    set: &[String],
+    args: &DevArgs,
 ) -> Result<RunningNode, Failure> {
     let mode = if seed.is_none() { StartMode::Init } else { StartMode::Join };
-    let any = || Some("127.0.0.1:0".to_owned());
+    let any = || Some(ANY_PORT.to_owned());
     let data_dir = dir.join(format!("node-{}", number + 1));
-    let flags = |kafka: Option<String>| NodeFlags {
-        seed: seed.clone(),
-        data_dir: Some(data_dir.clone()),
-        kafka,
+    let mut flags = NodeFlags {
+        seed,
+        data_dir: Some(data_dir),
+        kafka: Some(format!("127.0.0.1:{}", FIRST_PORT + number)),
         rpc: any(),
         admin: any(),
-        set: set.to_vec(),
+        set: args.set.clone(),
         ..NodeFlags::default()
     };
-    let wanted = Some(format!("127.0.0.1:{}", FIRST_PORT + number));
-    let config = |kafka: Option<String>| {
-        let mut config = node::load_config(mode, &flags(kafka))?;
+    let mut default_registry = REGISTRY_ADDRESS;
+    loop {
+        let mut config = node::load_config(mode, &flags)?;
         config.broker.default_to_console_actions();
-        Ok::<_, Failure>(config)
-    };
-    match node::start(config(wanted)?) {
-        Err(node::Error::PortTaken { .. }) => Ok(node::start(config(any())?)?),
-        result => Ok(result?),
+        let given = config.broker.get(registry::LISTENER_SETTING).map(str::to_owned);
+        let given = args.schema_registry.clone().or(given);
+        let address = match given.as_deref() {
+            Some("") => "",
+            _ if number > 0 => ANY_PORT,
+            given => given.unwrap_or(default_registry),
+        };
+        config.broker.set(registry::LISTENER_SETTING, address);
+        let may_move = given.is_none() && address == REGISTRY_ADDRESS;
+        match node::start(config) {
+            Err(node::Error::PortTaken { flag: registry::FLAG, .. }) if may_move => {
+                default_registry = ANY_PORT;
+            }
+            Err(node::Error::PortTaken { .. }) if flags.kafka != any() => flags.kafka = any(),
+            result => return Ok(result?),
+        }
     }
 }
 
@@ -107,13 +125,15 @@ fn say(dir: &Path, nodes: &[RunningNode]) -> Result<(), Failure> {
     let bootstrap = bootstrap.join(",");
     let mut out = std::io::stdout().lock();
     for node in nodes {
-        writeln!(out, "{}", node.ready_line())?;
+        writeln!(out, "{}", node.basic_ready_line())?;
     }
     let console = nodes.first().map(|node| node.admin_address().to_string()).unwrap_or_default();
+    let registry = nodes.first().and_then(RunningNode::registry_address);
+    let registry = registry.map(|at| format!("schema registry: http://{at}\n")).unwrap_or_default();
     writeln!(
         out,
         "\n{} in {}; Ctrl-C stops them and removes it\n\n\
-         console: http://{console}/\n\n  \
+         console: http://{console}/\n{registry}\n  \
          export PURLIN_BOOTSTRAP={bootstrap}\n  \
          purlin topic create hello -p 3\n  \
          echo world | purlin produce hello\n  \

@@ -65,6 +65,7 @@ pub(super) struct Vitals {
     pub(super) lags: Arc<Lags>,
     pub(super) conditions: Conditions,
     pub(super) outage: outage::State,
+    pub(super) registry: OnceLock<super::registry::Running>,
 }
 
 impl Vitals {
@@ -93,6 +94,7 @@ impl Vitals {
             lags,
             conditions: Conditions::default(),
             outage: outage::State::default(),
+            registry: OnceLock::new(),
         }
     }
 

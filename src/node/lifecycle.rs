@@ -99,9 +99,20 @@ impl RunningNode {
     }
 
     /// The line for stdout: `ready kafka=… rpc=… admin=… node=… cluster=…`, with the addresses
-    /// that were really bound.
+    /// that were really bound. With `--schema-registry`, it ends with `schema-registry=…`.
     #[must_use]
     pub fn ready_line(&self) -> String {
+        let registry = self.registry_address().map(|address| format!(" schema-registry={address}"));
+        self.basic_ready_line() + &registry.unwrap_or_default()
+    }
+
+    /// The bound address of the schema registry.
+    pub(crate) fn registry_address(&self) -> Option<SocketAddr> {
+        self.parts.vitals.registry.get()?.address
+    }
+
+    /// [`Self::ready_line`] without the registry.
+    pub(crate) fn basic_ready_line(&self) -> String {
         format!(
             "ready kafka={} rpc={} admin={} node={} cluster={}",
             self.kafka,

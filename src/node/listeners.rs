@@ -1,6 +1,6 @@
 //! The client listeners of a running node: binding them, and keeping certificates and keys current.
 
-use super::{Error, advertise, start};
+use super::{Error, advertise, registry, start};
 use crate::config::{self, HostPort, ListenerConfig, NodeConfig};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
@@ -20,7 +20,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(CERTIFICATE_CHECK_MS);
 
 /// The bound listeners; there is at least one.
 #[derive(Debug)]
-pub(super) struct Listeners(Vec<Bound>);
+pub(super) struct Listeners {
+    kafka: Vec<Bound>,
+    /// The schema registry's port, until the registry takes it.
+    pub(super) registry: Option<start::Listener>,
+    registry_host: Option<String>,
+}
 
 #[derive(Debug)]
 struct Bound {
@@ -55,8 +60,9 @@ fn load(listener: &ListenerConfig, built_in: bool) -> Result<Option<Arc<Acceptor
     Ok(Some(Arc::new(acceptor)))
 }
 
-/// Checks the operator's certificate files, as a start would.
+/// Checks the operator's certificate files and the registry's address, as a start would.
 pub(crate) fn check_certificates(config: &NodeConfig) -> Result<(), config::Error> {
+    registry::wanted(config)?;
     let listeners = config.listeners().unwrap_or_default();
     listeners.iter().try_for_each(|listener| load(listener, false).map(drop))
 }
@@ -78,12 +84,13 @@ impl Listeners {
                 config,
             });
         }
-        Ok(Self(all))
+        let registry_host = registry::wanted(config)?.map(|address| address.host);
+        Ok(Self { kafka: all, registry: registry::bind(config).await?, registry_host })
     }
 
     /// Loads the node's own certificate, which it has once it is a member.
     pub(super) fn load_built_in(&mut self) -> Result<(), Error> {
-        for bound in self.0.iter_mut().filter(|bound| bound.acceptor.is_none()) {
+        for bound in self.kafka.iter_mut().filter(|bound| bound.acceptor.is_none()) {
             bound.acceptor = load(&bound.config, true)?;
         }
         Ok(())
@@ -91,20 +98,30 @@ impl Listeners {
 
     /// The bound address of the first listener.
     pub(super) fn address(&self) -> SocketAddr {
-        self.0[0].address
+        self.kafka[0].address
     }
 
     pub(super) fn first_advertised(&self) -> &HostPort {
-        &self.0[0].advertised
+        &self.kafka[0].advertised
     }
 
     fn advertised(&self) -> impl Iterator<Item = &HostPort> {
-        self.0.iter().map(|bound| &bound.advertised)
+        self.kafka.iter().map(|bound| &bound.advertised)
     }
 
     /// The hosts that the node's certificate must name.
     pub(super) fn advertised_hosts(&self) -> Vec<String> {
-        self.advertised().map(|address| address.host.clone()).collect()
+        let hosts = self.advertised().map(|address| address.host.clone());
+        hosts.chain(self.registry_host.clone()).collect()
+    }
+
+    pub(super) fn configs(&self) -> impl Iterator<Item = &ListenerConfig> {
+        self.kafka.iter().map(|bound| &bound.config)
+    }
+
+    /// That of the first listener that takes OAuth tokens.
+    pub(super) fn token_validator(&self) -> Option<Arc<TokenValidator>> {
+        self.kafka.iter().find_map(|bound| bound.tokens.clone())
     }
 
     pub(super) fn endpoints(&self) -> Vec<Endpoint> {
@@ -114,13 +131,14 @@ impl Listeners {
             port: bound.advertised.port,
             security_protocol: bound.config.protocol as i16,
         };
-        self.0.iter().map(endpoint).collect()
+        self.kafka.iter().map(endpoint).collect()
     }
 
     /// The values of `listeners` and `advertised.listeners`.
     pub(super) fn describe(&self) -> [String; 2] {
         let list = |address: fn(&Bound) -> &HostPort| {
-            let items = self.0.iter().map(|one| format!("{}://{}", one.config.name, address(one)));
+            let items =
+                self.kafka.iter().map(|one| format!("{}://{}", one.config.name, address(one)));
             items.collect::<Vec<_>>().join(",")
         };
         [list(|bound| &bound.config.bind), list(|bound| &bound.advertised)]
@@ -139,14 +157,14 @@ impl Listeners {
             let listener = Listener { name: bound.config.name.as_str().into(), tls, sasl };
             Some((bound.socket.take()?, listener))
         };
-        self.0.iter_mut().filter_map(open).collect()
+        self.kafka.iter_mut().filter_map(open).collect()
     }
 
     /// Logs settings that expose the node, or that clients will fail on. `rpc` is the address that
     /// other nodes use.
     pub(super) fn warn(&self, rpc: Option<HostPort>) {
         let is_remote = |ip: IpAddr| !ip.is_loopback() && !ip.is_unspecified();
-        for Bound { config, address, advertised, acceptor, .. } in &self.0 {
+        for Bound { config, address, advertised, acceptor, .. } in &self.kafka {
             let (name, security) = (&config.name, &config.security);
             let demands_certificate = security
                 .tls
@@ -192,7 +210,7 @@ impl Listeners {
             tracing::warn!(
                 "other nodes reach this one at {rpc}, but clients are sent to {}, which fails on \
                  other machines; set --kafka or --advertise",
-                self.0[0].advertised
+                self.kafka[0].advertised
             );
         }
     }
@@ -204,8 +222,10 @@ impl Listeners {
         (here, metadata): (NodeId, metadata::Handle),
         mut shutdown: Shutdown,
     ) -> impl Future<Output = ()> + use<> {
-        let acceptors: Vec<_> = self.0.iter().filter_map(|bound| bound.acceptor.clone()).collect();
-        let validators: Vec<_> = self.0.iter().filter_map(|bound| bound.tokens.clone()).collect();
+        let acceptors: Vec<_> =
+            self.kafka.iter().filter_map(|bound| bound.acceptor.clone()).collect();
+        let validators: Vec<_> =
+            self.kafka.iter().filter_map(|bound| bound.tokens.clone()).collect();
         let endpoints = self.endpoints();
         let certificates = async move {
             while !acceptors.is_empty() {

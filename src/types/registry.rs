@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Tagged field of DescribeCluster: a [`Request`] in the request, a [`Reply`] in the response, as JSON.
 pub(crate) const REGISTRY_TAG: u32 = 10_400;
 
-/// Tagged field of DescribeAcls and DeleteAcls: a filter for any resource type includes subjects.
+/// Tagged field of DescribeAcls: a filter for any resource type includes subjects.
 /// Kafka's tools do not know that type, so they never see it.
 pub(crate) const SUBJECT_ACLS_TAG: u32 = 10_401;
 

@@ -14,7 +14,8 @@ pub(super) use list::{NodeRow, rows as node_rows};
 
 use super::connect::block_on;
 use super::failure::Failure;
-use crate::config::{NodeFlags, StartMode};
+use crate::config::{HostPort, NodeFlags, StartMode};
+use crate::node::registry::LISTENER_SETTING;
 use crate::node::settings;
 
 /// Commands about nodes.
@@ -43,11 +44,34 @@ pub(super) enum NodeCommand {
     Recover(recover::RecoverArgs),
 }
 
+/// A flag beside [`NodeFlags`], which cannot grow.
+#[derive(Debug, clap::Args)]
+struct RegistryFlag {
+    /// Listener for the schema registry's REST API, such as 127.0.0.1:8081 [default: off]
+    #[arg(long, value_name = "HOST:PORT", value_parser = registry_address)]
+    schema_registry: Option<String>,
+}
+
+/// Empty turns off a listener that the directory's settings have.
+pub(super) fn registry_address(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.is_empty() || HostPort::parse(text).is_some();
+    is_valid.then(|| text.to_owned()).ok_or("write it as HOST:PORT, such as 127.0.0.1:8081")
+}
+
+impl RegistryFlag {
+    fn add_to(&self, mut flags: NodeFlags) -> NodeFlags {
+        flags.set.extend(self.schema_registry.iter().map(|it| format!("{LISTENER_SETTING}={it}")));
+        flags
+    }
+}
+
 /// What `node init` and `node join` have in common.
 #[derive(Debug, clap::Args)]
 pub(super) struct NewNode {
     #[command(flatten)]
     node: NodeFlags,
+    #[command(flatten)]
+    registry: RegistryFlag,
     /// Start the node that the directory holds, if it holds one: for containers and units
     #[arg(long)]
     or_start: bool,
@@ -60,6 +84,8 @@ pub(super) struct NewNode {
 pub(super) struct StartFlags {
     #[command(flatten)]
     node: NodeFlags,
+    #[command(flatten)]
+    registry: RegistryFlag,
     /// Other nodes, by their rpc addresses: to find members at new addresses, and to get the CA
     /// with a token [env: PURLIN_SEED]
     #[arg(long, value_name = "RPC_ADDR,…")]
@@ -112,7 +138,8 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
         NodeCommand::Init(InitFlags { seed, new }) => serve_new(StartMode::Init, seed, new),
         NodeCommand::Join(JoinFlags { seed, new, or_init: true }) => or_init::serve(&seed, &new),
         NodeCommand::Join(JoinFlags { seed, new, .. }) => serve_new(StartMode::Join, seed, new),
-        NodeCommand::Start(StartFlags { node, seed, secure, create_ca, reset_admin }) => {
+        NodeCommand::Start(StartFlags { node, registry, seed, secure, create_ca, reset_admin }) => {
+            let node = registry.add_to(node);
             let mut security = secure.options(create_ca)?;
             security.resets_admin = reset_admin;
             Ok(settings::serve(StartMode::Start, with_seeds(node, &seed), security, false)?)
@@ -129,7 +156,8 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
 
 fn serve_new(mode: StartMode, seeds: Vec<String>, new: NewNode) -> Result<(), Failure> {
     let security = new.secure.options(false)?;
-    Ok(settings::serve(mode, with_seeds(new.node, &seeds), security, new.or_start)?)
+    let flags = new.registry.add_to(new.node);
+    Ok(settings::serve(mode, with_seeds(flags, &seeds), security, new.or_start)?)
 }
 
 fn with_seeds(flags: NodeFlags, seeds: &[String]) -> NodeFlags {

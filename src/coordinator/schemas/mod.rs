@@ -1,1 +1,153 @@
-//! The schema registry's subjects, versions and ids.
+//! The schema registry's state, in the one partition of `__purlin_schemas`.
+//!
+//! `store` holds the entries of `record`, and `changes` decides writes; both are pure. The leader's
+//! [`View`] reads and writes them. Parsing and comparing happen in `registry`, outside the shard's
+//! lock, and a registration is rejected if the state that they saw has changed.
+//!
+//! Invariants:
+//! - An id is returned only after its record is committed.
+//! - An id's entry is never deleted, so the id is never given to another schema.
+
+mod changes;
+mod error;
+mod machine;
+mod record;
+mod store;
+pub(crate) mod subject;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use changes::{Basis, Change, Outcome, Registration, check_mode};
+pub(crate) use error::{Error, code};
+pub(crate) use record::{Config, Content, Entry, Mode, SchemaEntry, VersionEntry};
+pub(crate) use store::{Referenced, Selector, Store};
+
+use super::Coordinators;
+use super::runtime::{Driver, Runtime};
+use super::shard::Shard;
+use super::topic::{Replicas, TopicSpec};
+use crate::env::clock::Clock;
+use crate::env::shutdown::Shutdown;
+use crate::limits::INTERNAL_REPLICAS_MAX;
+use crate::limits::registry::SEGMENT_BYTES;
+use crate::metadata;
+use crate::types::{LeaderEpoch, PartitionIndex};
+use futures::future::BoxFuture;
+use machine::{Request, SchemaShard};
+use std::convert::Infallible;
+use std::sync::Arc;
+
+/// Runs the shard while this node leads the partition.
+#[derive(Debug)]
+pub(crate) struct Schemas(Runtime<SchemaShard>);
+
+#[derive(Debug)]
+struct Loader(Arc<dyn Clock>);
+
+impl Driver<SchemaShard> for Loader {
+    fn create(&self) -> SchemaShard {
+        SchemaShard { created_ms: self.0.monotonic_ms(), ..SchemaShard::default() }
+    }
+
+    fn perform(&self, effect: Infallible, _: LeaderEpoch) -> BoxFuture<'_, Request> {
+        match effect {}
+    }
+}
+
+/// The loaded state, for metrics.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Figures {
+    pub(crate) subjects: usize,
+    pub(crate) versions: usize,
+    pub(crate) bytes: usize,
+    pub(crate) load_ms: i64,
+}
+
+fn no_leader(error: super::Error) -> Error {
+    let cause = match error {
+        super::Error::Loading => "The registry's leader is loading the schemas",
+        super::Error::Unavailable => "The registry's topic has too few in-sync replicas",
+        _ => "The registry's leader is changing",
+    };
+    Error::new(code::NO_LEADER, format!("{cause}; retry, or see `purlin cluster health`."))
+}
+
+impl Schemas {
+    pub(crate) fn new(coordinators: &Coordinators) -> Self {
+        let local = coordinators.groups.local.clone();
+        let spec = TopicSpec {
+            partitions: Some(1),
+            replicas: Replicas::UpTo(INTERNAL_REPLICAS_MAX),
+            segment_bytes: SEGMENT_BYTES,
+            min_insync_replicas: None,
+        };
+        let loader = Arc::new(Loader(Arc::clone(&local.clock)));
+        Self(Runtime::new(local, spec, loader))
+    }
+
+    /// Follows the leadership and raises the replication factor, until the shutdown.
+    pub(crate) async fn oversee(&self, shutdown: Shutdown) {
+        self.0.oversee(shutdown).await;
+    }
+
+    /// Creates the topic unless it exists.
+    pub(crate) async fn ensure_topic(&self) -> Result<(), metadata::Error> {
+        self.0.ensure_topic().await
+    }
+
+    /// The state, if this node leads.
+    pub(crate) async fn view(&self) -> Result<View, Error> {
+        let shard = self.0.loaded_shard(PartitionIndex(0)).await.map_err(no_leader)?;
+        Ok(View(Some(shard)))
+    }
+
+    /// `None` unless this node leads. Takes the shard's lock.
+    pub(crate) fn figures(&self) -> Option<Figures> {
+        self.0.all().first()?.inspect(|shard| {
+            let (subjects, versions) = shard.store.counts();
+            Figures { subjects, versions, bytes: shard.store.bytes(), load_ms: shard.load_ms }
+        })
+    }
+
+    /// The malformed record that keeps the state from loading. Takes the shard's lock.
+    pub(crate) fn load_failure(&self) -> Option<String> {
+        self.0.all().first()?.load_failure()
+    }
+}
+
+/// The state during one leadership.
+#[derive(Debug, Clone)]
+pub(crate) struct View(Option<Arc<Shard<SchemaShard>>>);
+
+impl View {
+    /// The state of a cluster without the topic.
+    pub(crate) const EMPTY: Self = Self(None);
+
+    /// Looks at the state under the shard's lock. It may be ahead of the committed log, so what
+    /// `look` finds must not be reported before [`Self::confirm`] or [`Self::write`] succeeds.
+    pub(crate) fn read<T>(
+        &self,
+        look: impl FnOnce(&Store) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let Some(shard) = &self.0 else { return look(&Store::default()) };
+        let found = shard.inspect(|shard| look(&shard.store));
+        found.unwrap_or_else(|| Err(no_leader(super::Error::Loading)))
+    }
+
+    /// Waits until all that was read is committed. With `must_be_current`, it also fails if
+    /// another node may lead by now.
+    pub(crate) async fn confirm(&self, must_be_current: bool) -> Result<(), Error> {
+        let Some(shard) = &self.0 else { return Ok(()) };
+        shard.call(Request::Confirm { must_be_current }).await.map(drop).map_err(no_leader)
+    }
+
+    /// Decides a change, and waits until it is committed.
+    pub(crate) async fn write(&self, change: Change) -> Result<Outcome, Error> {
+        let shard = self.0.as_ref().ok_or_else(|| no_leader(super::Error::NotCoordinator))?;
+        match shard.call(Request::Change(change)).await {
+            Ok(outcome) => outcome,
+            Err(error @ super::Error::Loading) => Err(no_leader(error)),
+            Err(error) => Err(Error { code: code::STORE, ..no_leader(error) }),
+        }
+    }
+}

@@ -9,7 +9,7 @@ use crate::limits::access::{ACLS_MAX, CHANGES_PER_REQUEST_MAX, CREDENTIALS_MAX, 
 use crate::protocol::messages::delete_acls::DeleteAclsFilter;
 use crate::protocol::{ApiKey, ErrorCode, Str};
 use crate::security::access::{
-    AclFilter, Change, NameMatch, Operation, PatternType, Permission, ResourceType, Rules,
+    Acl, AclFilter, Change, NameMatch, Operation, PatternType, Permission, ResourceType, Rules,
 };
 use crate::types::version::Feature;
 
@@ -48,8 +48,12 @@ pub(super) async fn latest(broker: &Broker) -> Result<Arc<Rules>, Refused> {
 }
 
 fn require_version(broker: &Broker) -> Result<(), Refused> {
+    require(broker, Feature::Security, "managing users, ACLs and quotas")
+}
+
+fn require(broker: &Broker, feature: Feature, what: &str) -> Result<(), Refused> {
     let version = broker.context.metadata.image().state().metadata_version();
-    let enabled = version.require(Feature::Security, "managing users, ACLs and quotas");
+    let enabled = version.require(feature, what);
     enabled.map_err(|message| Refused { code: ErrorCode::UnsupportedVersion, message })
 }
 
@@ -72,6 +76,10 @@ pub(super) async fn commit(
         return Ok(());
     }
     require_version(broker)?;
+    let is_on_subject = |it: &Change| matches!(it, Change::AddAcl(acl) if acl.resource_type == ResourceType::Subject);
+    if changes.iter().any(is_on_subject) {
+        require(broker, Feature::Schemas, "an ACL on a subject")?;
+    }
     check_count(changes.len())?;
     check_room(&applied(broker), &changes)?;
     let entry = Entry::new(call, api, changes.iter().map(Change::to_string).collect());
@@ -104,6 +112,14 @@ fn check_room(rules: &Rules, changes: &[Change]) -> Result<(), Refused> {
         }
     }
     Ok(())
+}
+
+/// Kafka's tools cannot show or restore an ACL on a subject, so their filters pass over those.
+pub(super) fn selects(filter: &AclFilter, acl: &Acl, knows_subjects: bool) -> bool {
+    let is_visible = acl.resource_type != ResourceType::Subject
+        || knows_subjects
+        || filter.resource_type.is_some();
+    is_visible && filter.matches(acl)
 }
 
 pub(super) fn acl_filter(wire: &DeleteAclsFilter) -> Result<AclFilter, Refused> {

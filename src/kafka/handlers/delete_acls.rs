@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::access_changes::{acl_filter, check_count, commit, latest, outcome, require_authorizer};
+use super::access_changes::{
+    acl_filter, check_count, commit, latest, outcome, require_authorizer, selects,
+};
 use super::resources::Refused;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::protocol::messages::delete_acls::{
@@ -40,7 +42,7 @@ async fn delete(
     let (mut results, mut count) = (Vec::new(), 0);
     for filter in filters {
         let matches: Matches = acl_filter(filter).map(|filter| {
-            acls.iter().copied().filter(|acl| filter.matches(acl)).cloned().collect()
+            acls.iter().copied().filter(|acl| selects(&filter, acl, false)).cloned().collect()
         });
         count += matches.as_ref().map_or(0, Vec::len);
         check_count(count)?;

@@ -1,6 +1,6 @@
 //! DescribeAcls: the ACLs that match a filter, grouped by resource pattern (KIP-140).
 
-use super::access_changes::{acl_filter, applied, outcome, require_authorizer};
+use super::access_changes::{acl_filter, applied, outcome, require_authorizer, selects};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::protocol::Str;
 use crate::protocol::messages::delete_acls::DeleteAclsFilter;
@@ -8,6 +8,7 @@ use crate::protocol::messages::describe_acls::{
     AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
 use crate::security::access::{Acl, AclFilter, Acls};
+use crate::types::registry::SUBJECT_ACLS_TAG;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -27,13 +28,15 @@ pub(in crate::kafka) async fn handle(
     };
     let filter = require_authorizer(broker).and_then(|()| acl_filter(&wire));
     let (error_code, error_message) = outcome(&filter);
-    let resources = filter.map(|filter| list(applied(broker).acls(), &filter)).unwrap_or_default();
+    let knows_subjects = request.unknown_tagged_fields.get(SUBJECT_ACLS_TAG).is_some();
+    let resources = filter.map(|filter| list(applied(broker).acls(), &filter, knows_subjects));
+    let resources = resources.unwrap_or_default();
     DescribeAclsResponse { error_code, error_message, resources, ..Default::default() }
 }
 
-fn list(acls: &Acls, filter: &AclFilter) -> Vec<DescribeAclsResource> {
+fn list(acls: &Acls, filter: &AclFilter, knows_subjects: bool) -> Vec<DescribeAclsResource> {
     let matching: Vec<&Acl> =
-        acls.iter().map(|acl| &**acl).filter(|it| filter.matches(it)).collect();
+        acls.iter().map(|acl| &**acl).filter(|it| selects(filter, it, knows_subjects)).collect();
     let patterns = matching.chunk_by(|a, b| {
         (a.resource_type, a.pattern_type, &a.name) == (b.resource_type, b.pattern_type, &b.name)
     });

@@ -5,6 +5,7 @@
 
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only::Mode;
+use crate::kafka::registry;
 use crate::kafka::view::{NodeAddress, View};
 use crate::metadata::state;
 use crate::protocol::messages::describe_cluster::{
@@ -15,6 +16,7 @@ use crate::security::access::{Operation, Resource};
 use crate::types::NodeId;
 use crate::types::audit::{Reply, VERIFY_TAG};
 use crate::types::health::REPORT_TAG;
+use crate::types::registry::REGISTRY_TAG;
 
 use super::common;
 
@@ -31,6 +33,9 @@ pub(in crate::kafka) async fn handle(
 ) -> DescribeClusterResponse {
     if let Some(json) = request.unknown_tagged_fields.get(VERIFY_TAG) {
         return verify(broker, call, json).await;
+    }
+    if let Some(json) = request.unknown_tagged_fields.get(REGISTRY_TAG) {
+        return registry::serve(broker, call, json).await;
     }
     let image = broker.context.metadata.image();
     let view = View::of(&broker.context, call, &image);

@@ -4,6 +4,7 @@
 //! Invariant: [`handle`] appends before it returns, so that the appends of a connection happen in
 //! the order of its requests. Only the wait for the commit is left for later.
 
+mod schemas;
 mod verify;
 
 use std::future::poll_fn;
@@ -16,6 +17,7 @@ use futures::FutureExt as _;
 use tokio::time::Instant;
 
 use super::{common, recompress, restore};
+use crate::coordinator::{SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
 use crate::env::spawn;
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
@@ -175,7 +177,9 @@ fn resolve(call: &Call, image: &Image, topic: &TopicProduceData) -> Result<Topic
     if !call.access.may_write(&name) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    if common::is_internal(name.as_str()) && !common::may_write_internal(call.client_id.as_ref()) {
+    let may_write_internal = common::may_write_internal(call.client_id.as_ref())
+        && ![SCHEMAS_TOPIC, SHARE_STATE_TOPIC].contains(&name.as_str());
+    if common::is_internal(name.as_str()) && !may_write_internal {
         return Err(ErrorCode::InvalidTopicException);
     }
     Ok(name)
@@ -215,6 +219,9 @@ async fn append(
         Ok(guard) => guard,
         Err(failure) => return Row::Failed(failure),
     };
+    if let Err(failure) = schemas::validate(broker, image, name, &batch).await {
+        return Row::Failed(failure);
+    }
     let batch_bytes = batch.len() as u64;
     let batch = match recompress::for_topic(&broker.context, image, &name.topic, batch).await {
         Ok(batch) => batch,

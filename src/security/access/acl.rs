@@ -59,7 +59,8 @@ macro_rules! wire_enum {
 }
 
 wire_enum! {
-    /// Purlin has no resources of the last two types, but stores their ACLs for Kafka's tools.
+    /// Purlin has no delegation tokens or user resources, but stores their ACLs for Kafka's tools.
+    /// Subjects, of the schema registry, are its own addition.
     ResourceType, "resource type" {
         Topic = 2,
         Group = 3,
@@ -67,6 +68,7 @@ wire_enum! {
         TransactionalId = 5,
         DelegationToken = 6,
         User = 7,
+        Subject = 100,
     }
 }
 
@@ -122,6 +124,10 @@ impl<'a> Resource<'a> {
 
     pub(crate) fn group(name: &'a str) -> Self {
         Self { kind: ResourceType::Group, name }
+    }
+
+    pub(crate) fn subject(name: &'a str) -> Self {
+        Self { kind: ResourceType::Subject, name }
     }
 
     pub(crate) fn transactional_id(name: &'a str) -> Self {
@@ -190,6 +196,7 @@ impl Acl {
         let used: &[Operation] = match self.resource_type {
             ResourceType::Topic => &[O::Read, O::Write, O::Create, O::Delete, O::Alter],
             ResourceType::Group => &[O::Read, O::Delete],
+            ResourceType::Subject => &[O::Read, O::Write, O::Delete],
             ResourceType::Cluster => {
                 &[O::Create, O::Delete, O::Alter, O::ClusterAction, O::IdempotentWrite]
             }

@@ -4,6 +4,7 @@ use super::{
     Acl, Acls, Operation, PatternType, Permission, Principal, Resource, ResourceType, Rules,
     Session, WILDCARD, audit,
 };
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The values of `authorizer.class.name`. All but the empty one mean the same.
@@ -15,7 +16,7 @@ pub(crate) const AUTHORIZERS: &[&str] = &[
 ];
 
 /// One node's authorisation settings. The default has no authoriser, and allows everything.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Policy {
     is_enabled: bool,
     super_users: BTreeSet<String>,

@@ -1,5 +1,6 @@
 //! SASL mechanisms, for both sides of a connection.
 
+mod basic;
 mod client;
 mod exchange;
 pub(crate) mod fuzz;
@@ -17,6 +18,7 @@ mod tests;
 mod throttle;
 mod token;
 
+pub(crate) use basic::{BasicLogins, BasicRefusal};
 pub(crate) use client::{ClientExchange, Credentials};
 pub(crate) use exchange::{Exchange, Login, Rejection, Step};
 pub(crate) use guesses::Guesses;

@@ -1,0 +1,365 @@
+//! Decides each change against the current state. Nothing here parses a schema.
+
+use super::record::{Config, Content, Entry, Key, Mode, SchemaEntry, VersionEntry};
+use super::store::{Selector, Store};
+use super::subject::{Name, context_of, is_within};
+use super::{Error, code};
+use crate::limits::registry::{ENTRIES_PER_STEP_MAX, STORE_BYTES_MAX};
+use crate::schema::Guid;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// A request to write.
+#[derive(Debug)]
+pub(crate) enum Change {
+    Register(Box<Registration>),
+    DeleteVersion {
+        subject: Name,
+        version: Selector,
+        permanent: bool,
+    },
+    /// Deletes a bounded number of versions, oldest first.
+    DeleteSubject {
+        subject: Name,
+        permanent: bool,
+    },
+    /// Merges the settings into the scope's, or deletes those.
+    Config {
+        scope: Name,
+        config: Option<Config>,
+    },
+    Mode {
+        scope: Name,
+        mode: Option<Mode>,
+        force: bool,
+    },
+    /// Entries of an export. They passed [`Entry::check`].
+    Import(Vec<Entry>),
+}
+
+/// A schema that was parsed and compared outside the shard.
+#[derive(Debug)]
+pub(crate) struct Registration {
+    pub(crate) subject: Name,
+    pub(crate) content: Arc<Content>,
+    pub(crate) guid: Guid,
+    pub(crate) id: Option<i32>,
+    pub(crate) version: Option<i32>,
+    pub(crate) basis: Basis,
+}
+
+/// The state that a registration's checks saw.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Basis {
+    revision: u64,
+    pub(crate) config: Config,
+    pub(crate) mode: Mode,
+    /// The versions that it refers to.
+    references: Vec<VersionEntry>,
+}
+
+impl Basis {
+    pub(crate) fn new(store: &Store, subject: &str, references: Vec<VersionEntry>) -> Self {
+        let (config, mode) = (store.config(subject), store.mode(subject));
+        Self { revision: store.revision(subject), config, mode, references }
+    }
+
+    fn holds(&self, store: &Store, subject: &str) -> bool {
+        let current =
+            self.references.iter().filter_map(|it| store.version(&it.subject, it.version));
+        *self == Self::new(store, subject, current.cloned().collect())
+    }
+}
+
+/// The result of a change.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    #[default]
+    Done,
+    Registered(VersionEntry),
+    /// The registration's basis has changed, so its checks must run again.
+    Outdated,
+    Deleted {
+        versions: Vec<i32>,
+        has_more: bool,
+    },
+    Imported(usize),
+}
+
+/// What a change writes. A later write of a key replaces an earlier one.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) writes: Vec<(Key, Option<Entry>)>,
+    pub(super) outcome: Outcome,
+}
+
+impl Plan {
+    fn of(outcome: Outcome) -> Self {
+        Self { writes: Vec::new(), outcome }
+    }
+
+    fn put(&mut self, entry: Entry) {
+        self.writes.push((entry.key(), Some(entry)));
+    }
+}
+
+fn not_permitted<T>(message: String) -> Result<T, Error> {
+    Err(Error::new(code::NOT_PERMITTED, message))
+}
+
+fn describe(scope: &str) -> String {
+    if scope.is_empty() { "The registry".to_owned() } else { format!("Subject '{scope}'") }
+}
+
+fn check_writable(mode: Mode, scope: &str) -> Result<(), Error> {
+    if matches!(mode, Mode::ReadOnly | Mode::ReadOnlyOverride) {
+        return not_permitted(format!("{} is in read-only mode.", describe(scope)));
+    }
+    Ok(())
+}
+
+/// Whether the mode accepts a new version, with or without a given id.
+pub(crate) fn check_mode(mode: Mode, subject: &str, has_id: bool) -> Result<(), Error> {
+    check_writable(mode, subject)?;
+    match (mode == Mode::Import, has_id) {
+        (true, false) => not_permitted(format!(
+            "Subject '{subject}' is in IMPORT mode; give an id, or set the mode to READWRITE."
+        )),
+        (false, true) => not_permitted(format!(
+            "Subject '{subject}' is not in IMPORT mode; leave the id out, or set that mode."
+        )),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn decide(store: &Store, change: Change) -> Result<Plan, Error> {
+    let is_deletion = matches!(change, Change::DeleteVersion { .. } | Change::DeleteSubject { .. });
+    let plan = match change {
+        Change::Register(registration) => register(store, *registration)?,
+        Change::DeleteVersion { subject, version, permanent } => {
+            delete_version(store, &subject, version, permanent)?
+        }
+        Change::DeleteSubject { subject, permanent } => delete_subject(store, &subject, permanent)?,
+        Change::Config { scope, config } => set_config(store, scope, config)?,
+        Change::Mode { scope, mode, force } => set_mode(store, scope, mode, force)?,
+        Change::Import(entries) => import(store, entries, false)?,
+    };
+    // A full registry must still accept the deletions, and the change of mode that allows them.
+    let new = plan.writes.iter().filter(|(key, _)| !is_deletion && store.get(key).is_none());
+    let added: usize = new.filter_map(|(_, entry)| entry.as_ref()).map(Entry::bytes).sum();
+    if added > 0 && store.bytes() + added > STORE_BYTES_MAX {
+        let message = format!(
+            "The registry is full at {STORE_BYTES_MAX} bytes; hard-delete unused versions."
+        );
+        return Err(Error::new(code::TOO_LARGE, message));
+    }
+    Ok(plan)
+}
+
+fn register(store: &Store, registration: Registration) -> Result<Plan, Error> {
+    let Registration { subject, content, guid, id, version, basis } = registration;
+    if !basis.holds(store, &subject) {
+        return Ok(Plan::of(Outcome::Outdated));
+    }
+    check_mode(basis.mode, &subject, id.is_some())?;
+    let context = context_of(&subject);
+    let exhausted = |what| Error::new(code::NOT_PERMITTED, format!("No higher {what} is left."));
+    let id = match id.or_else(|| store.ids_of(context, guid, &content).first().copied()) {
+        Some(id) => id,
+        None => store.highest_id(context).checked_add(1).ok_or_else(|| exhausted("id"))?,
+    };
+    let highest = store.versions(&subject, true).next_back().map_or(0, |it| it.version);
+    let next = highest.checked_add(1);
+    if version.is_some() && version != next && basis.mode != Mode::Import {
+        let message = format!("The version must be one more than the previous one, {highest}.");
+        return Err(Error::new(code::INVALID_SCHEMA, message));
+    }
+    let version = version.or(next).ok_or_else(|| exhausted("version"))?;
+    let schema = SchemaEntry { context: context.into(), id, guid, content: Some(content) };
+    let version = VersionEntry { subject: Arc::clone(&subject), version, id, deleted: false };
+    check_version(store.version(&subject, version.version), &version)?;
+    let mut plan = Plan::of(Outcome::Registered(version.clone()));
+    if is_new_schema(store.schema(context, id), &schema)? {
+        plan.put(Entry::Schema(schema));
+    }
+    plan.put(Entry::Version(version));
+    Ok(plan)
+}
+
+/// Whether `new` must be stored. Fails if its id means, or meant, another schema.
+fn is_new_schema(known: Option<&SchemaEntry>, new: &SchemaEntry) -> Result<bool, Error> {
+    let Some(known) = known else { return Ok(true) };
+    match (&known.content, &new.content) {
+        (Some(old), Some(content)) if old == content => Ok(false),
+        (None, Some(_)) if known.guid == new.guid => Ok(true),
+        (_, None) if known.guid == new.guid => Ok(false),
+        (old, _) => not_permitted(format!(
+            "Id {}{} {} another schema in this registry, and an id is never reused.",
+            new.id,
+            if new.context.is_empty() { String::new() } else { format!(" of {}", new.context) },
+            if old.is_some() { "belongs to" } else { "once belonged to" },
+        )),
+    }
+}
+
+fn check_version(known: Option<&VersionEntry>, new: &VersionEntry) -> Result<(), Error> {
+    match known.filter(|known| known.id != new.id) {
+        None => Ok(()),
+        Some(known) => not_permitted(format!(
+            "Version {} of subject '{}' has id {} in this registry, not {}.",
+            new.version, new.subject, known.id, new.id
+        )),
+    }
+}
+
+/// A soft-deleted schema still resolves, so it keeps its references from a hard deletion.
+fn check_unreferenced(
+    store: &Store,
+    subject: &Name,
+    version: Option<i32>,
+    permanent: bool,
+) -> Result<(), Error> {
+    let mut referrers = store.referrers(subject, version);
+    let goes_too = |it: &VersionEntry| version.is_none() && it.subject == *subject;
+    match referrers.find(|it| (permanent || !it.deleted) && !goes_too(it)) {
+        None => Ok(()),
+        Some(referrer) => Err(Error::new(
+            code::REFERENCED,
+            format!(
+                "The schema with id {} refers to subject '{subject}'; delete its versions first.",
+                referrer.id
+            ),
+        )),
+    }
+}
+
+fn delete_version(
+    store: &Store,
+    subject: &Name,
+    selector: Selector,
+    permanent: bool,
+) -> Result<Plan, Error> {
+    check_writable(store.mode(subject), subject)?;
+    let deleted = permanent || selector != Selector::Latest;
+    let found = store.select(subject, selector, deleted)?;
+    if found.deleted != permanent {
+        let (code, state) = match permanent {
+            true => (code::VERSION_NOT_SOFT_DELETED, "must be soft-deleted first"),
+            false => (code::VERSION_SOFT_DELETED, "is soft-deleted; add permanent=true"),
+        };
+        let message = format!("Version {} of subject '{subject}' {state}.", found.version);
+        return Err(Error::new(code, message));
+    }
+    check_unreferenced(store, subject, Some(found.version), permanent)?;
+    Ok(delete(store, &[found], permanent, false))
+}
+
+fn delete_subject(store: &Store, subject: &Name, permanent: bool) -> Result<Plan, Error> {
+    check_writable(store.mode(subject), subject)?;
+    if !store.has_subject(subject, true) {
+        return Err(Error::no_subject(subject));
+    }
+    if store.has_subject(subject, false) == permanent {
+        let (code, state) = match permanent {
+            true => (code::SUBJECT_NOT_SOFT_DELETED, "must be soft-deleted first"),
+            false => (code::SUBJECT_SOFT_DELETED, "is soft-deleted; add permanent=true"),
+        };
+        return Err(Error::new(code, format!("Subject '{subject}' {state}.")));
+    }
+    check_unreferenced(store, subject, None, permanent)?;
+    let mut all = store.versions(subject, permanent);
+    let versions: Vec<_> = all.by_ref().take(ENTRIES_PER_STEP_MAX).collect();
+    let has_more = all.next().is_some();
+    let mut plan = delete(store, &versions, permanent, has_more);
+    if permanent && !has_more {
+        let settings = [Key::Config(Arc::clone(subject)), Key::Mode(Arc::clone(subject))];
+        let present = settings.into_iter().filter(|key| store.get(key).is_some());
+        plan.writes.extend(present.map(|key| (key, None)));
+    }
+    Ok(plan)
+}
+
+/// Deletes versions of one subject, and the text of each id that loses its last one.
+fn delete(store: &Store, versions: &[&VersionEntry], permanent: bool, has_more: bool) -> Plan {
+    let numbers: BTreeSet<i32> = versions.iter().map(|it| it.version).collect();
+    let mut plan =
+        Plan::of(Outcome::Deleted { versions: numbers.iter().copied().collect(), has_more });
+    for version in versions.iter().copied() {
+        if !permanent {
+            plan.put(Entry::Version(VersionEntry { deleted: true, ..version.clone() }));
+            continue;
+        }
+        plan.writes.push((Key::Version(Arc::clone(&version.subject), version.version), None));
+        let goes =
+            |it: &VersionEntry| it.subject == version.subject && numbers.contains(&it.version);
+        if let Some(schema) = store.schema_of(version)
+            && store.uses(&schema.context, schema.id).all(goes)
+        {
+            plan.put(Entry::Schema(SchemaEntry { content: None, ..schema.clone() }));
+        }
+    }
+    plan
+}
+
+fn set_config(store: &Store, scope: Name, config: Option<Config>) -> Result<Plan, Error> {
+    check_writable(store.mode(&scope), &scope)?;
+    let merged = config.map(|config| config.or(store.own_config(&scope).unwrap_or_default()));
+    let entry = merged.map(|config| Entry::Config { scope: Arc::clone(&scope), config });
+    Ok(Plan { writes: vec![(Key::Config(scope), entry)], outcome: Outcome::Done })
+}
+
+fn set_mode(store: &Store, scope: Name, mode: Option<Mode>, force: bool) -> Result<Plan, Error> {
+    if mode == Some(Mode::Import)
+        && !force
+        && store.mode(&scope) != Mode::Import
+        && store.subjects(&scope).any(|(name, is_live)| is_live && is_within(name, &scope))
+    {
+        return not_permitted(format!(
+            "{} has versions, so IMPORT mode needs force=true.",
+            describe(&scope)
+        ));
+    }
+    let entry = mode.map(|mode| Entry::Mode { scope: Arc::clone(&scope), mode });
+    Ok(Plan { writes: vec![(Key::Mode(scope), entry)], outcome: Outcome::Done })
+}
+
+impl Store {
+    /// How many of the entries an import would add.
+    pub(crate) fn check_import(&self, entries: Vec<Entry>) -> Result<usize, Error> {
+        Ok(import(self, entries, true)?.writes.len())
+    }
+}
+
+/// Adds what is missing, and keeps what is there.
+fn import(store: &Store, entries: Vec<Entry>, is_dry_run: bool) -> Result<Plan, Error> {
+    let mut plan = Plan::default();
+    let mut added: BTreeMap<Key, Entry> = BTreeMap::new();
+    for entry in entries {
+        let current = |key: &Key| added.get(key).cloned().or_else(|| Some(store.get(key)?.entry));
+        let is_new = match (&entry, current(&entry.key())) {
+            (Entry::Schema(new), Some(Entry::Schema(known))) => is_new_schema(Some(&known), new)?,
+            (Entry::Version(new), Some(Entry::Version(known))) => {
+                check_version(Some(&known), new).map(|()| false)?
+            }
+            // A dry run has not stored the earlier pages.
+            (Entry::Version(new), None) if !is_dry_run => {
+                match current(&Key::Schema(context_of(&new.subject).into(), new.id)) {
+                    Some(Entry::Schema(SchemaEntry { content: Some(_), .. })) => true,
+                    _ => {
+                        return not_permitted(format!(
+                            "Subject '{}' needs id {}; import the entries in their order.",
+                            new.subject, new.id
+                        ));
+                    }
+                }
+            }
+            (_, known) => known.is_none(),
+        };
+        if is_new {
+            added.insert(entry.key(), entry.clone());
+            plan.put(entry);
+        }
+    }
+    plan.outcome = Outcome::Imported(plan.writes.len());
+    Ok(plan)
+}

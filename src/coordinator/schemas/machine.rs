@@ -1,0 +1,101 @@
+//! The registry as a state machine of the coordinator runtime.
+
+use super::Error;
+use super::changes::{self, Change, Outcome};
+use super::record::{Entry, Key, SchemaEntry, Stored};
+use super::store::Store;
+use crate::coordinator::SCHEMAS_TOPIC;
+use crate::coordinator::group::record::Encoded;
+use crate::coordinator::group::{Now, Ticket, Topics};
+use crate::coordinator::machine::{self, Access, Machine, Output, ReplayError};
+use std::convert::Infallible;
+
+/// The one shard.
+#[derive(Debug, Default)]
+pub(super) struct SchemaShard {
+    pub(super) store: Store,
+    /// When the load began, on the monotonic clock.
+    pub(super) created_ms: i64,
+    pub(super) load_ms: i64,
+}
+
+#[derive(Debug)]
+pub(super) enum Request {
+    /// Completes once all earlier writes are committed.
+    Confirm {
+        must_be_current: bool,
+    },
+    Change(Change),
+}
+
+impl SchemaShard {
+    /// Applies a change, and returns its records.
+    pub(super) fn change(&mut self, change: Change) -> Result<(Outcome, Vec<Encoded>), Error> {
+        let plan = changes::decide(&self.store, change)?;
+        let records = plan.writes.into_iter().map(|(key, entry)| self.write(&key, entry));
+        Ok((plan.outcome, records.collect()))
+    }
+
+    fn write(&mut self, key: &Key, entry: Option<Entry>) -> Encoded {
+        // An id that returns through an import is new to an export that is in progress.
+        let is_retired =
+            |old: &Stored| matches!(old.entry, Entry::Schema(SchemaEntry { content: None, .. }));
+        let kept = self.store.get(key).filter(|old| !is_retired(old));
+        let serial = kept.map_or(self.store.last_serial + 1, |old| old.serial);
+        let value = entry.map(|entry| Stored { serial, entry });
+        let record = key.encode(value.as_ref());
+        self.store.set(key, value);
+        record
+    }
+}
+
+impl Machine for SchemaShard {
+    const TOPIC: &'static str = SCHEMAS_TOPIC;
+    type Request = Request;
+    type Response = Result<Outcome, Error>;
+    type Effect = Infallible;
+
+    fn replay(&mut self, entry: machine::Entry) -> Result<(), ReplayError> {
+        let machine::Entry::Record { key, value, .. } = entry else { return Ok(()) };
+        let Some(key) = Key::decode(&key)? else { return Ok(()) };
+        let value = value.map(|json| serde_json::from_slice::<Stored>(&json)).transpose()?;
+        if value.as_ref().is_some_and(|value| value.entry.key() != key) {
+            return Err("its value belongs to another key".into());
+        }
+        self.store.set(&key, value);
+        Ok(())
+    }
+
+    fn loaded(&mut self, now: Now, _: &dyn Topics) -> Output<Self> {
+        self.load_ms = now.monotonic_ms.saturating_sub(self.created_ms);
+        Output::default()
+    }
+
+    fn handle(&mut self, _: Now, _: &dyn Topics, ticket: Ticket, request: Request) -> Output<Self> {
+        let mut output = Output::default();
+        let response = match request {
+            Request::Confirm { .. } => Ok(Outcome::Done),
+            Request::Change(change) => self.change(change).map(|(outcome, records)| {
+                output.records = records;
+                outcome
+            }),
+        };
+        output.responses.push((ticket, response));
+        output
+    }
+
+    fn tick(&mut self, _: Now, _: &dyn Topics) -> Output<Self> {
+        Output::default()
+    }
+
+    fn due_at_ms(&self) -> Option<i64> {
+        None
+    }
+
+    fn access(request: &Request) -> Access {
+        match *request {
+            Request::Confirm { must_be_current } => Access { is_read: true, must_be_current },
+            Request::Change(_) => Access { is_read: false, must_be_current: true },
+        }
+    }
+}

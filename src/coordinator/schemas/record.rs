@@ -1,0 +1,226 @@
+//! The records of `__purlin_schemas`. An export lists the same entries.
+//!
+//! A key is text, such as `version:3:orders-value`. A value is JSON; null deletes the entry.
+
+use super::subject::{self, Name};
+use super::{Error, code};
+use crate::coordinator::group::record::Encoded;
+use crate::limits::registry::ENTRY_BYTES_AROUND;
+use crate::schema::{Format, Guid, Level, Policy, Reference, Source};
+use md5::{Digest as _, Md5};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// What an id stands for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Content {
+    pub(crate) schema_type: Format,
+    pub(crate) schema: Arc<str>,
+    pub(crate) references: Vec<Reference>,
+    /// JSON, which only clients interpret.
+    pub(crate) metadata: Option<String>,
+    /// Likewise.
+    pub(crate) rule_set: Option<String>,
+}
+
+impl Content {
+    pub(crate) fn source(&self) -> Source {
+        let (text, references) = (Arc::clone(&self.schema), self.references.clone());
+        Source { format: self.schema_type, text, references }
+    }
+
+    pub(crate) fn guid(&self) -> Guid {
+        let plain = self.source().guid();
+        if self.metadata.is_none() && self.rule_set.is_none() {
+            return plain;
+        }
+        let mut digest = Md5::new();
+        digest.update(plain.0);
+        for part in [&self.metadata, &self.rule_set] {
+            digest.update(part.as_deref().unwrap_or("null"));
+        }
+        Guid(digest.finalize().into())
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        let names = self.references.iter().map(|it| it.name.len() + it.subject.len() + 64);
+        let annotations = [&self.metadata, &self.rule_set].into_iter().flatten().map(String::len);
+        self.schema.len() + names.chain(annotations).sum::<usize>()
+    }
+}
+
+/// An id and its schema.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SchemaEntry {
+    pub(crate) context: Name,
+    pub(crate) id: i32,
+    #[serde(with = "guid_text")]
+    pub(crate) guid: Guid,
+    /// `None` once its last version is hard-deleted. The entry stays, so the id is never reused.
+    pub(crate) content: Option<Arc<Content>>,
+}
+
+/// One version of a subject.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct VersionEntry {
+    pub(crate) subject: Name,
+    pub(crate) version: i32,
+    pub(crate) id: i32,
+    /// Soft-deleted.
+    pub(crate) deleted: bool,
+}
+
+/// The settings of a scope. An absent one is inherited.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Config {
+    #[serde(rename = "compatibilityLevel", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) level: Option<Level>,
+    #[serde(rename = "compatibilityPolicy", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) policy: Option<Policy>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) normalize: Option<bool>,
+}
+
+impl Config {
+    pub(super) fn or(self, inherited: Self) -> Self {
+        Self {
+            level: self.level.or(inherited.level),
+            policy: self.policy.or(inherited.policy),
+            normalize: self.normalize.or(inherited.normalize),
+        }
+    }
+}
+
+/// What a scope accepts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Mode {
+    #[default]
+    #[serde(rename = "READWRITE")]
+    ReadWrite,
+    #[serde(rename = "READONLY")]
+    ReadOnly,
+    /// Read-only, whatever the scopes within it say.
+    #[serde(rename = "READONLY_OVERRIDE")]
+    ReadOnlyOverride,
+    #[serde(rename = "IMPORT")]
+    Import,
+}
+
+/// One stored fact.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Entry {
+    Schema(SchemaEntry),
+    Version(VersionEntry),
+    Config { scope: Name, config: Config },
+    Mode { scope: Name, mode: Mode },
+}
+
+/// What identifies an entry.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Key {
+    Schema(Name, i32),
+    Version(Name, i32),
+    Config(Name),
+    Mode(Name),
+}
+
+/// A record's value.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stored {
+    /// The order of creation, in which an entry follows all that it depends on.
+    pub(super) serial: u64,
+    pub(super) entry: Entry,
+}
+
+impl Entry {
+    pub(super) fn key(&self) -> Key {
+        match self {
+            Self::Schema(schema) => Key::Schema(Arc::clone(&schema.context), schema.id),
+            Self::Version(version) => Key::Version(Arc::clone(&version.subject), version.version),
+            Self::Config { scope, .. } => Key::Config(Arc::clone(scope)),
+            Self::Mode { scope, .. } => Key::Mode(Arc::clone(scope)),
+        }
+    }
+
+    /// Its share of the registry's size.
+    pub(crate) fn bytes(&self) -> usize {
+        let own = match self {
+            Self::Schema(it) => it.context.len() + it.content.as_deref().map_or(0, Content::bytes),
+            Self::Version(it) => it.subject.len(),
+            Self::Config { scope, .. } | Self::Mode { scope, .. } => scope.len(),
+        };
+        own + ENTRY_BYTES_AROUND
+    }
+
+    /// Checks an entry that comes from an export.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        let is_sound = match self {
+            Self::Schema(it) => {
+                let scope = subject::qualify(&it.context, "");
+                subject::check_scope(&scope)?;
+                let matches = |content: &Arc<Content>| content.guid() == it.guid;
+                it.id >= 0
+                    && subject::context_of(&scope) == &*it.context
+                    && it.content.as_ref().is_none_or(matches)
+            }
+            Self::Version(it) => {
+                subject::check(&it.subject)?;
+                it.version > 0 && it.id >= 0
+            }
+            Self::Config { scope, .. } | Self::Mode { scope, .. } => {
+                return subject::check_scope(scope);
+            }
+        };
+        let damaged = || format!("The entry {} of the export is damaged.", self.key().text());
+        is_sound.then_some(()).ok_or_else(|| Error::new(code::INVALID_SCHEMA, damaged()))
+    }
+}
+
+impl Key {
+    fn text(&self) -> String {
+        match self {
+            Self::Schema(context, id) => format!("schema:{id}:{context}"),
+            Self::Version(subject, version) => format!("version:{version}:{subject}"),
+            Self::Config(scope) => format!("config:{scope}"),
+            Self::Mode(scope) => format!("mode:{scope}"),
+        }
+    }
+
+    /// `None` for a kind that a later release wrote.
+    pub(super) fn decode(bytes: &[u8]) -> Result<Option<Self>, &'static str> {
+        const MALFORMED: &str = "its key is not KIND:NAME";
+        let text = std::str::from_utf8(bytes).map_err(|_| MALFORMED)?;
+        let (kind, rest) = text.split_once(':').ok_or(MALFORMED)?;
+        let numbered = |key: fn(Name, i32) -> Self| {
+            let (number, name) = rest.split_once(':')?;
+            Some(key(name.into(), number.parse().ok()?))
+        };
+        Ok(Some(match kind {
+            "schema" => numbered(Self::Schema).ok_or(MALFORMED)?,
+            "version" => numbered(Self::Version).ok_or(MALFORMED)?,
+            "config" => Self::Config(rest.into()),
+            "mode" => Self::Mode(rest.into()),
+            _ => return Ok(None),
+        }))
+    }
+
+    pub(super) fn encode(&self, value: Option<&Stored>) -> Encoded {
+        let json = |value: &Stored| serde_json::to_vec(value).expect("invariant: plain data");
+        Encoded { key: self.text().into(), value: value.map(|value| json(value).into()) }
+    }
+}
+
+mod guid_text {
+    use crate::schema::Guid;
+    use serde::{Deserialize as _, Deserializer, Serializer, de};
+
+    pub(super) fn serialize<S: Serializer>(guid: &Guid, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_str(guid)
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(input: D) -> Result<Guid, D::Error> {
+        Guid::parse(&String::deserialize(input)?).ok_or_else(|| de::Error::custom("not a GUID"))
+    }
+}

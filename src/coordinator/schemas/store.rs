@@ -1,0 +1,339 @@
+//! The registry's entries, with indexes for every query.
+//!
+//! Invariant: [`Store::set`] gives the same state for any order of keys, because compaction
+//! removes some records and keeps others. It costs a few map operations, so loading is linear but
+//! for their logarithm.
+
+use super::record::{Config, Content, Entry, Key, Mode, SchemaEntry, Stored, VersionEntry};
+use super::subject::{self, Name, context_of, qualify};
+use super::{Error, code};
+use crate::limits::registry::REFERENCED_BYTES_MAX;
+use crate::limits::schema::REFERENCES_MAX;
+use crate::schema::{Guid, Reference};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::sync::Arc;
+
+/// A version, as a request names it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Selector {
+    Latest,
+    Number(i32),
+}
+
+/// The schemas that another one refers to, directly or not, by subject and version.
+pub(crate) type Referenced = BTreeMap<(Name, i32), Arc<Content>>;
+
+/// The registry's state.
+#[derive(Debug, Default)]
+pub(crate) struct Store {
+    /// By context and id.
+    schemas: BTreeMap<(Name, i32), (u64, SchemaEntry)>,
+    subjects: BTreeMap<Name, Subject>,
+    configs: BTreeMap<Name, (u64, Config)>,
+    modes: BTreeMap<Name, (u64, Mode)>,
+    /// The context and id of each schema that has content.
+    guids: BTreeSet<(Guid, Name, i32)>,
+    /// Id, subject and version. The subject implies the id's context.
+    uses: BTreeSet<(i32, Name, i32)>,
+    /// A subject and version, then the context and id of a schema that refers to it.
+    referrers: BTreeSet<(Name, i32, Name, i32)>,
+    /// Every entry, by serial.
+    order: BTreeMap<u64, Key>,
+    pub(super) last_serial: u64,
+    /// Counts calls of [`Self::set`].
+    changes: u64,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Subject {
+    versions: BTreeMap<i32, (u64, VersionEntry)>,
+    /// How many of them are not soft-deleted.
+    live: usize,
+    revision: u64,
+}
+
+impl Store {
+    /// Replaces or deletes an entry.
+    pub(super) fn set(&mut self, key: &Key, value: Option<Stored>) {
+        self.changes += 1;
+        if let Some(old) = self.get(key) {
+            self.order.remove(&old.serial);
+            self.bytes -= old.entry.bytes();
+            self.remove(old.entry);
+        }
+        if let Some(Stored { serial, entry }) = value {
+            self.order.insert(serial, entry.key());
+            self.last_serial = self.last_serial.max(serial);
+            self.bytes += entry.bytes();
+            self.insert(serial, entry);
+        }
+    }
+
+    fn insert(&mut self, serial: u64, entry: Entry) {
+        match entry {
+            Entry::Schema(schema) => {
+                if schema.content.is_some() {
+                    self.guids.insert((schema.guid, Arc::clone(&schema.context), schema.id));
+                }
+                self.referrers.extend(links(&schema));
+                self.schemas.insert((Arc::clone(&schema.context), schema.id), (serial, schema));
+            }
+            Entry::Version(version) => {
+                self.uses.insert((version.id, Arc::clone(&version.subject), version.version));
+                let subject = self.subjects.entry(Arc::clone(&version.subject)).or_default();
+                subject.live += usize::from(!version.deleted);
+                subject.revision = self.changes;
+                subject.versions.insert(version.version, (serial, version));
+            }
+            Entry::Config { scope, config } => _ = self.configs.insert(scope, (serial, config)),
+            Entry::Mode { scope, mode } => _ = self.modes.insert(scope, (serial, mode)),
+        }
+    }
+
+    fn remove(&mut self, entry: Entry) {
+        match entry {
+            Entry::Schema(schema) => {
+                links(&schema).for_each(|link| _ = self.referrers.remove(&link));
+                self.guids.remove(&(schema.guid, Arc::clone(&schema.context), schema.id));
+                self.schemas.remove(&(schema.context, schema.id));
+            }
+            Entry::Version(VersionEntry { subject: name, version, id, deleted }) => {
+                self.uses.remove(&(id, Arc::clone(&name), version));
+                let Some(subject) = self.subjects.get_mut(&name) else { return };
+                subject.live -= usize::from(!deleted);
+                subject.revision = self.changes;
+                subject.versions.remove(&version);
+                if subject.versions.is_empty() {
+                    self.subjects.remove(&name);
+                }
+            }
+            Entry::Config { scope, .. } => _ = self.configs.remove(&scope),
+            Entry::Mode { scope, .. } => _ = self.modes.remove(&scope),
+        }
+    }
+
+    pub(super) fn get(&self, key: &Key) -> Option<Stored> {
+        let (serial, entry) = match key {
+            Key::Schema(context, id) => {
+                let (serial, schema) = self.schemas.get(&(Arc::clone(context), *id))?;
+                (*serial, Entry::Schema(schema.clone()))
+            }
+            Key::Version(subject, version) => {
+                let (serial, version) = self.subjects.get(subject)?.versions.get(version)?;
+                (*serial, Entry::Version(version.clone()))
+            }
+            Key::Config(scope) => {
+                let (serial, config) = *self.configs.get(scope)?;
+                (serial, Entry::Config { scope: Arc::clone(scope), config })
+            }
+            Key::Mode(scope) => {
+                let (serial, mode) = *self.modes.get(scope)?;
+                (serial, Entry::Mode { scope: Arc::clone(scope), mode })
+            }
+        };
+        Some(Stored { serial, entry })
+    }
+
+    /// The entries that were created after `serial`, each with its own.
+    pub(crate) fn entries_after(&self, serial: u64) -> impl Iterator<Item = (u64, Entry)> {
+        let keys = self.order.range((Excluded(serial), Unbounded));
+        keys.filter_map(|(serial, key)| Some((*serial, self.get(key)?.entry)))
+    }
+
+    /// The size that counts against the limit.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The numbers of subjects and versions, soft-deleted ones included.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        (self.subjects.len(), self.uses.len())
+    }
+
+    /// An id's entry, also if it is hard-deleted.
+    pub(crate) fn schema(&self, context: &str, id: i32) -> Option<&SchemaEntry> {
+        self.schemas.get(&(context.into(), id)).map(|(_, schema)| schema)
+    }
+
+    /// A version's schema.
+    pub(crate) fn schema_of(&self, version: &VersionEntry) -> Option<&SchemaEntry> {
+        self.schema(context_of(&version.subject), version.id)
+    }
+
+    /// The schemas with this GUID, in all contexts.
+    pub(crate) fn with_guid(&self, guid: Guid) -> impl Iterator<Item = &SchemaEntry> {
+        let same = self.guids.range((guid, Name::from(""), i32::MIN)..);
+        let same = same.take_while(move |(other, ..)| *other == guid);
+        same.filter_map(|(_, context, id)| self.schema(context, *id))
+    }
+
+    /// The ids of exactly this content. Only an import makes more than one.
+    pub(crate) fn ids_of(&self, context: &str, guid: Guid, content: &Content) -> Vec<i32> {
+        let same = self.with_guid(guid).filter(|it| &*it.context == context);
+        same.filter(|it| it.content.as_deref() == Some(content)).map(|it| it.id).collect()
+    }
+
+    /// The highest id that a context ever had; 0 if none.
+    pub(crate) fn highest_id(&self, context: &str) -> i32 {
+        let last = self.schemas.range(..=(Name::from(context), i32::MAX)).next_back();
+        last.filter(|((other, _), _)| &**other == context).map_or(0, |((_, id), _)| *id)
+    }
+
+    /// The contexts that have an id.
+    pub(crate) fn contexts(&self) -> impl Iterator<Item = &Name> {
+        let first = self.schemas.keys().next().map(|(context, _)| context);
+        std::iter::successors(first, |context| {
+            let after = (Excluded((Arc::clone(*context), i32::MAX)), Unbounded);
+            self.schemas.range(after).next().map(|((context, _), _)| context)
+        })
+    }
+
+    /// The subjects that begin with `prefix`, each with whether it has an undeleted version.
+    pub(crate) fn subjects(&self, prefix: &str) -> impl Iterator<Item = (&Name, bool)> {
+        let from = self.subjects.range::<str, _>((Included(prefix), Unbounded));
+        let within = from.take_while(move |(name, _)| name.starts_with(prefix));
+        within.map(|(name, subject)| (name, subject.live > 0))
+    }
+
+    /// Whether the subject has a version, counting soft-deleted ones only if `deleted`.
+    pub(crate) fn has_subject(&self, subject: &str, deleted: bool) -> bool {
+        self.subjects.get(subject).is_some_and(|subject| deleted || subject.live > 0)
+    }
+
+    /// Changes whenever one of the subject's versions does. Not stored.
+    pub(crate) fn revision(&self, subject: &str) -> u64 {
+        self.subjects.get(subject).map_or(0, |subject| subject.revision)
+    }
+
+    /// A subject's versions, ascending; soft-deleted ones only if `deleted`.
+    pub(crate) fn versions<'a>(
+        &'a self,
+        subject: &str,
+        deleted: bool,
+    ) -> impl DoubleEndedIterator<Item = &'a VersionEntry> + use<'a> {
+        let all = self.subjects.get(subject).into_iter().flat_map(|it| it.versions.values());
+        all.map(|(_, version)| version).filter(move |version| deleted || !version.deleted)
+    }
+
+    /// One version, also if it is soft-deleted.
+    pub(crate) fn version(&self, subject: &str, version: i32) -> Option<&VersionEntry> {
+        self.subjects.get(subject)?.versions.get(&version).map(|(_, version)| version)
+    }
+
+    /// The version that a request names.
+    pub(crate) fn select(
+        &self,
+        subject: &str,
+        selector: Selector,
+        deleted: bool,
+    ) -> Result<&VersionEntry, Error> {
+        if !self.has_subject(subject, deleted) {
+            return Err(Error::no_subject(subject));
+        }
+        match selector {
+            Selector::Latest => self
+                .versions(subject, deleted)
+                .next_back()
+                .ok_or_else(|| Error::no_subject(subject)),
+            Selector::Number(number) => {
+                let found = self.version(subject, number).filter(|it| deleted || !it.deleted);
+                let missing = || format!("Version {number} not found.");
+                found.ok_or_else(|| Error::new(code::NO_VERSION, missing()))
+            }
+        }
+    }
+
+    /// The versions that have an id, soft-deleted ones included, by subject.
+    pub(crate) fn uses(&self, context: &str, id: i32) -> impl Iterator<Item = &VersionEntry> {
+        let same = self.uses.range((id, qualify(context, ""), i32::MIN)..);
+        let same = same.take_while(move |(other, ..)| *other == id);
+        let same = same.filter(move |(_, subject, _)| context_of(subject) == context);
+        same.filter_map(|(_, subject, version)| self.version(subject, *version))
+    }
+
+    /// The versions of one subject that have an id, ascending.
+    pub(crate) fn uses_under(
+        &self,
+        subject: &Name,
+        id: i32,
+    ) -> impl DoubleEndedIterator<Item = &VersionEntry> {
+        let bound = |version| (id, Arc::clone(subject), version);
+        let same = self.uses.range(bound(i32::MIN)..=bound(i32::MAX));
+        same.filter_map(|(_, subject, version)| self.version(subject, *version))
+    }
+
+    /// The versions whose schemas refer to `version` of a subject, or to any of them.
+    pub(crate) fn referrers(
+        &self,
+        subject: &Name,
+        version: Option<i32>,
+    ) -> impl Iterator<Item = &VersionEntry> {
+        let start = (Arc::clone(subject), version.unwrap_or(i32::MIN), Name::from(""), i32::MIN);
+        let links = self.referrers.range(start..).take_while(move |(name, number, ..)| {
+            name == subject && version.is_none_or(|version| version == *number)
+        });
+        links.flat_map(|(_, _, context, id)| self.uses(context, *id))
+    }
+
+    /// All that `references` lead to. A missing one is left out, for the parser to report.
+    pub(crate) fn referenced(
+        &self,
+        context: &str,
+        references: &[Reference],
+    ) -> Result<Referenced, Error> {
+        let target = |context: &str, it: &Reference| (qualify(context, &it.subject), it.version);
+        let mut pending: Vec<_> = references.iter().map(|it| target(context, it)).collect();
+        let (mut found, mut bytes) = (Referenced::new(), 0);
+        while let Some(key) = pending.pop() {
+            let version = self.version(&key.0, key.1).filter(|_| !found.contains_key(&key));
+            let Some(content) = version.and_then(|it| self.schema_of(it)?.content.as_ref()) else {
+                continue;
+            };
+            bytes += content.bytes();
+            if found.len() == REFERENCES_MAX || bytes > REFERENCED_BYTES_MAX {
+                let message = format!(
+                    "A schema may refer to {REFERENCES_MAX} others, of {REFERENCED_BYTES_MAX} bytes."
+                );
+                return Err(Error::new(code::TOO_LARGE, message));
+            }
+            pending.extend(content.references.iter().map(|it| target(context_of(&key.0), it)));
+            found.insert(key, Arc::clone(content));
+        }
+        Ok(found)
+    }
+
+    /// What is set on exactly this scope.
+    pub(crate) fn own_config(&self, scope: &str) -> Option<Config> {
+        self.configs.get(scope).map(|(_, config)| *config)
+    }
+
+    /// The settings in force. The level is always present.
+    pub(crate) fn config(&self, scope: &str) -> Config {
+        let layers = subject::scopes(scope).into_iter().filter_map(|it| self.own_config(&it));
+        let config = layers.fold(Config::default(), Config::or);
+        Config { level: Some(config.level.unwrap_or_default()), ..config }
+    }
+
+    pub(crate) fn own_mode(&self, scope: &str) -> Option<Mode> {
+        self.modes.get(scope).map(|(_, mode)| *mode)
+    }
+
+    /// The mode in force.
+    pub(crate) fn mode(&self, scope: &str) -> Mode {
+        let layers = subject::scopes(scope).map(|it| self.own_mode(&it));
+        if layers.contains(&Some(Mode::ReadOnlyOverride)) {
+            return Mode::ReadOnlyOverride;
+        }
+        layers.into_iter().flatten().next().unwrap_or_default()
+    }
+}
+
+/// A schema's rows of [`Store::referrers`].
+fn links(schema: &SchemaEntry) -> impl Iterator<Item = (Name, i32, Name, i32)> {
+    let references = schema.content.iter().flat_map(|content| &content.references);
+    references.map(|it| {
+        (qualify(&schema.context, &it.subject), it.version, Arc::clone(&schema.context), schema.id)
+    })
+}

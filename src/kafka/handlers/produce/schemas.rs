@@ -1,0 +1,48 @@
+//! Rejects batches whose records lack a registered schema, on the topics that ask for it.
+
+use crate::kafka::Rejection;
+use crate::kafka::dispatch::Broker;
+use crate::kafka::errors::ProduceFailure;
+use crate::log::RecordError;
+use crate::metadata::Image;
+use crate::metadata::state::configs::validation::Validation;
+use crate::protocol::ErrorCode;
+use crate::types::TopicPartition;
+
+pub(super) async fn validate(
+    broker: &Broker,
+    image: &Image,
+    name: &TopicPartition,
+    batch: &[u8],
+) -> Result<(), ProduceFailure> {
+    let Some(rules) = Validation::of(image.state(), &name.topic) else { return Ok(()) };
+    let verdict = match &broker.hooks.registry {
+        Some(registry) => registry.validate(name, rules, batch).await,
+        None => Err(Rejection::Unavailable("this node has none".to_owned())),
+    };
+    verdict.map_err(failure)
+}
+
+fn failure(rejection: Rejection) -> ProduceFailure {
+    let mut records = Vec::new();
+    let (code, message) = match rejection {
+        Rejection::Records(rejected) => {
+            records.extend(rejected.into_iter().map(|(index, message)| RecordError {
+                index: i32::try_from(index).unwrap_or(i32::MAX),
+                message,
+            }));
+            let first = records.first().map(|it| format!("record {}: {}", it.index, it.message));
+            let message = format!("schema validation failed at {}", first.unwrap_or_default());
+            (ErrorCode::InvalidRecord, message)
+        }
+        Rejection::Malformed(cause) => (ErrorCode::InvalidRecord, cause),
+        Rejection::TooLarge(max) => {
+            (ErrorCode::MessageTooLarge, format!("the batch decompresses to more than {max} bytes"))
+        }
+        // Every client retries this code, without a metadata refresh.
+        Rejection::Unavailable(cause) => {
+            (ErrorCode::NotEnoughReplicas, format!("validation needs the schema registry: {cause}"))
+        }
+    };
+    ProduceFailure { code, message: Some(message), records }
+}

@@ -1,0 +1,175 @@
+//! ACLs and the audit log.
+
+use super::route::{Listing, Needs, Op, Route, Verb};
+use crate::coordinator::SCHEMAS_TOPIC;
+use crate::coordinator::schemas::{Error, Selector, code};
+use crate::metadata;
+use crate::security::access::{Operation, Policy, Principal, Resource, Rules, Session, audit};
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+const REQUEST: &str = "schema registry";
+
+/// Who sent a request. It travels to the leader, which filters listings by it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Caller {
+    /// That of the node that received the request; `None` if no ACL applies to the caller.
+    policy: Option<Policy>,
+    user: String,
+    address: IpAddr,
+    listener: Arc<str>,
+}
+
+/// A caller's rights under the current ACLs.
+#[derive(Debug, Clone)]
+pub(super) struct Rights(Option<(Policy, Arc<Rules>, Session)>);
+
+impl Caller {
+    pub(super) fn new(policy: &Policy, session: &Session) -> Self {
+        Self {
+            policy: policy.restricts(&session.principal).then(|| policy.clone()),
+            user: session.principal.name().to_owned(),
+            address: session.address,
+            listener: Arc::clone(&session.listener),
+        }
+    }
+
+    pub(super) fn rights(&self, metadata: &metadata::Handle) -> Rights {
+        Rights(self.policy.clone().map(|policy| {
+            let (principal, listener) = (Principal::user(&self.user), Arc::clone(&self.listener));
+            let session = Session { principal, address: self.address, listener };
+            (policy, Arc::clone(metadata.image().state().access()), session)
+        }))
+    }
+
+    /// Checks what the path alone decides.
+    pub(super) fn authorize(&self, metadata: &metadata::Handle, op: &Op) -> Result<(), Error> {
+        if self.policy.is_some() && metadata.has_outdated_access() {
+            return Err(Error::new(code::UNAVAILABLE, "This node is starting; retry."));
+        }
+        let (operation, resource) = match op {
+            Op::Register(subject) => (Operation::Write, Resource::subject(subject)),
+            Op::Version { subject, .. }
+            | Op::LookUp(subject)
+            | Op::Check(subject, _)
+            | Op::List(Listing::ReferencedBy(subject, _)) => {
+                (Operation::Read, Resource::subject(subject))
+            }
+            Op::List(Listing::Versions(subject)) => {
+                (Operation::Describe, Resource::subject(subject))
+            }
+            Op::DeleteSubject(subject) | Op::DeleteVersion(subject, _) => {
+                (Operation::Delete, Resource::subject(subject))
+            }
+            Op::Config(scope, verb) | Op::Mode(scope, verb) => (
+                if *verb == Verb::Get {
+                    Operation::DescribeConfigs
+                } else {
+                    Operation::AlterConfigs
+                },
+                if scope.is_empty() { Resource::CLUSTER } else { Resource::subject(scope) },
+            ),
+            Op::Export => (Operation::Read, Resource::topic(SCHEMAS_TOPIC)),
+            Op::Import => (Operation::Alter, Resource::CLUSTER),
+            // The leader checks the subjects that these lead to.
+            Op::Probe(_) | Op::List(_) | Op::SchemaById { .. } | Op::SchemaByGuid(_) => {
+                return Ok(());
+            }
+        };
+        self.rights(metadata).require(operation, resource)
+    }
+}
+
+impl Rights {
+    /// Decides silently, for listings.
+    pub(super) fn allows(&self, operation: Operation, subject: &str) -> bool {
+        self.0.as_ref().is_none_or(|(policy, rules, session)| {
+            policy.allows(rules, session, operation, Resource::subject(subject))
+        })
+    }
+
+    /// Decides, and audits a denial.
+    pub(super) fn require(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), Error> {
+        let Some((policy, rules, session)) = &self.0 else { return Ok(()) };
+        if policy.authorize(rules, session, operation, resource, REQUEST) {
+            return Ok(());
+        }
+        let (user, Resource { kind, name }) = (&session.principal, resource);
+        let message = format!("{user} needs {operation} on {kind} '{name}'; see `purlin acl`.");
+        Err(Error::new(code::FORBIDDEN, message))
+    }
+
+    /// A schema may be read through any of its subjects. The error does not reveal them.
+    pub(super) fn require_read_of_any<'a>(
+        &self,
+        subjects: impl Iterator<Item = &'a str>,
+    ) -> Result<(), Error> {
+        let Some((.., session)) = &self.0 else { return Ok(()) };
+        let mut denied = None;
+        for subject in subjects {
+            if self.allows(Operation::Read, subject) {
+                return Ok(());
+            }
+            denied = denied.or(Some(subject));
+        }
+        if let Some(subject) = denied {
+            let _ = self.require(Operation::Read, Resource::subject(subject));
+        }
+        let user = &session.principal;
+        let message = format!("{user} needs Read on a subject of this schema; see `purlin acl`.");
+        Err(Error::new(code::FORBIDDEN, message))
+    }
+}
+
+/// The audit line of a change. It is written on drop, so a client cannot avoid it by disconnecting.
+pub(super) struct Audit<'a> {
+    session: &'a Session,
+    /// The request's name, and what it concerns.
+    change: Option<(&'static str, String)>,
+    outcome: String,
+}
+
+impl<'a> Audit<'a> {
+    pub(super) fn begin(session: &'a Session, route: &Route) -> Self {
+        let scope = |name: &str| match name {
+            "" => "the registry".to_owned(),
+            _ => format!("subject {name}"),
+        };
+        let how = if route.flag("permanent") { ", permanently" } else { "" };
+        let change = match &route.op {
+            _ if route.needs() == Needs::Read => None,
+            Op::Register(name) => Some(("RegisterSchema", scope(name))),
+            Op::DeleteSubject(name) => Some(("DeleteSubject", scope(name) + how)),
+            Op::DeleteVersion(name, version) => {
+                let version = match version {
+                    Selector::Latest => "latest".to_owned(),
+                    Selector::Number(number) => number.to_string(),
+                };
+                Some(("DeleteSchemaVersion", format!("{}: version {version}{how}", scope(name))))
+            }
+            Op::Config(name, Verb::Put) => Some(("SetSchemaConfig", scope(name))),
+            Op::Config(name, _) => Some(("DeleteSchemaConfig", scope(name))),
+            Op::Mode(name, Verb::Put) => Some(("SetSchemaMode", scope(name))),
+            Op::Mode(name, _) => Some(("DeleteSchemaMode", scope(name))),
+            _ => Some(("ImportSchemas", scope(""))),
+        };
+        Self { session, change, outcome: "unknown: the connection ended first".to_owned() }
+    }
+
+    pub(super) fn finish(mut self, error: Option<&Error>) {
+        self.outcome = error.map_or_else(|| "ok".to_owned(), |it| format!("error {}", it.code));
+    }
+}
+
+impl Drop for Audit<'_> {
+    fn drop(&mut self) {
+        if let Some((request, subject)) = &self.change {
+            audit::attempted(self.session, None, request, subject, &self.outcome);
+        }
+    }
+}

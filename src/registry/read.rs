@@ -1,0 +1,314 @@
+//! Schemas, versions and listings.
+
+use super::access::Rights;
+use super::leader::{Bundle, Task, response_too_large};
+use super::route::{Listing, Route};
+use super::to_json;
+use crate::coordinator::schemas::subject::{Name, context_of, qualify, split_prefix};
+use crate::coordinator::schemas::{
+    Content, Error, SchemaEntry, Selector, Store, VersionEntry, View, code,
+};
+use crate::limits::registry::RESPONSE_BYTES_MAX;
+use crate::schema::{Format, Guid, Reference};
+use crate::security::access::Operation;
+use serde::Serialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A schema that has content, perhaps as one version of a subject.
+#[derive(Debug, Clone)]
+pub(super) struct Item {
+    pub(super) version: Option<VersionEntry>,
+    pub(super) id: i32,
+    pub(super) guid: Guid,
+    pub(super) content: Arc<Content>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Shown<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subject: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<i32>,
+    guid: String,
+    schema_type: Format,
+    #[serde(skip_serializing_if = "<[Reference]>::is_empty")]
+    references: &'a [Reference],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata: Option<&'a RawValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule_set: Option<&'a RawValue>,
+    schema: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_id: Option<i32>,
+}
+
+pub(super) fn no_schema() -> Error {
+    Error::new(code::NO_SCHEMA, "Schema not found.")
+}
+
+impl Item {
+    fn of_schema(schema: Option<&SchemaEntry>) -> Result<Self, Error> {
+        let schema = schema.ok_or_else(no_schema)?;
+        let content = schema.content.clone().ok_or_else(no_schema)?;
+        Ok(Self { version: None, id: schema.id, guid: schema.guid, content })
+    }
+
+    pub(super) fn of_version(store: &Store, version: &VersionEntry) -> Result<Self, Error> {
+        Ok(Self { version: Some(version.clone()), ..Self::of_schema(store.schema_of(version))? })
+    }
+
+    fn shown(&self) -> Shown<'_> {
+        let (version, content) = (self.version.as_ref(), &*self.content);
+        let raw = |json| serde_json::from_str(json).ok();
+        Shown {
+            subject: version.map(|it| &*it.subject),
+            version: version.map(|it| it.version),
+            id: version.map(|_| self.id),
+            guid: self.guid.to_string(),
+            schema_type: content.schema_type,
+            references: &content.references,
+            metadata: content.metadata.as_deref().and_then(raw),
+            rule_set: content.rule_set.as_deref().and_then(raw),
+            schema: &content.schema,
+            deleted: version.and_then(|it| it.deleted.then_some(true)),
+            max_id: None,
+        }
+    }
+}
+
+/// The context in which a request means an id: that of its path, or of its `subject`. A subject
+/// without a prefix may also be in another context.
+fn context_of_id(store: &Store, route: &Route, id: i32) -> Name {
+    let (own, name) = split_prefix(route.text("subject").unwrap_or_default());
+    if let Some(context) = own.or(route.context.as_deref()) {
+        return context.into();
+    }
+    let has_it = |context: &&Name| store.uses_under(&qualify(context, name), id).next().is_some();
+    let found = if name.is_empty() { None } else { store.contexts().find(has_it) };
+    found.cloned().unwrap_or_else(|| "".into())
+}
+
+impl Task<'_> {
+    /// Renders an item in the requested `format`.
+    pub(super) async fn show(
+        &self,
+        item: &Item,
+        context: &str,
+        is_bare: bool,
+    ) -> Result<String, Error> {
+        let mut serialized = None;
+        if self.route.text("format") == Some("serialized")
+            && item.content.schema_type == Format::Protobuf
+        {
+            let content = Arc::clone(&item.content);
+            let bundle = self.view.read(|store| Bundle::new(store, context, content))?;
+            serialized = self.work.reading.run(move || Ok(bundle.parse()?.serialized())).await?;
+        }
+        let mut shown = item.shown();
+        shown.schema = serialized.as_deref().unwrap_or(shown.schema);
+        if self.route.flag("fetchMaxId") {
+            shown.max_id = Some(self.view.read(|store| Ok(store.highest_id(context)))?);
+        }
+        Ok(if is_bare { shown.schema.to_owned() } else { to_json(&shown) })
+    }
+
+    pub(super) async fn schema_by_id(&self, id: i32, is_bare: bool) -> Result<String, Error> {
+        let (item, context) = self.view.read(|store| {
+            let context = context_of_id(store, self.route, id);
+            let missing = |_| Error::new(code::NO_SCHEMA, format!("Schema {id} not found."));
+            let item = Item::of_schema(store.schema(&context, id)).map_err(missing)?;
+            self.rights.require_read_of_any(store.uses(&context, id).map(|it| &*it.subject))?;
+            Ok((item, context))
+        })?;
+        self.show(&item, &context, is_bare).await
+    }
+
+    pub(super) async fn schema_by_guid(&self, guid: Guid) -> Result<String, Error> {
+        let (item, context) = self.view.read(|store| {
+            let schema = store.with_guid(guid).next().ok_or_else(no_schema)?;
+            let uses = store.with_guid(guid).flat_map(|it| store.uses(&it.context, it.id));
+            self.rights.require_read_of_any(uses.map(|it| &*it.subject))?;
+            Ok((Item::of_schema(Some(schema))?, Arc::clone(&schema.context)))
+        })?;
+        self.show(&item, &context, false).await
+    }
+
+    pub(super) async fn version(
+        &self,
+        subject: &str,
+        version: Selector,
+        is_bare: bool,
+    ) -> Result<String, Error> {
+        let deleted = self.route.flag("deleted");
+        let item = self
+            .view
+            .read(|store| Item::of_version(store, store.select(subject, version, deleted)?))?;
+        self.show(&item, context_of(subject), is_bare).await
+    }
+
+    pub(super) async fn list(&self, listing: Listing) -> Result<String, Error> {
+        let (view, route, rights) = (self.view.clone(), self.route.clone(), self.rights.clone());
+        self.work.reading.run(move || Lister { view, route, rights }.list(&listing)).await
+    }
+}
+
+/// Copies names under the shard's lock, and filters and renders them outside of it.
+struct Lister {
+    view: View,
+    route: Route,
+    rights: Rights,
+}
+
+impl Lister {
+    fn list(&self, listing: &Listing) -> Result<String, Error> {
+        match listing {
+            Listing::Contexts => {
+                let subjects = self.subjects(true)?;
+                let visible = subjects.iter().filter(|(name, _)| self.sees(name));
+                let named = visible.map(|(name, _)| context_of(name)).filter(|it| !it.is_empty());
+                let all: BTreeSet<&str> = named.chain(["."]).collect();
+                self.page(all.into_iter().map(|context| to_json(&context)))
+            }
+            Listing::Subjects => {
+                let subjects = self.subjects(self.wants_deleted())?;
+                let wanted = subjects.iter().filter(|(name, is_live)| {
+                    !(*is_live && self.route.flag("deletedOnly")) && self.sees(name)
+                });
+                self.page(wanted.map(|(name, _)| to_json(name)))
+            }
+            Listing::Schemas => self.schemas(),
+            Listing::Versions(subject) => {
+                let (deleted, only) = (self.wants_deleted(), self.route.flag("deletedOnly"));
+                let numbers: Vec<i32> = self.view.read(|store| {
+                    store.select(subject, Selector::Latest, deleted)?;
+                    let wanted = store.versions(subject, deleted).filter(|it| it.deleted || !only);
+                    Ok(wanted.map(|it| it.version).collect())
+                })?;
+                self.page(numbers.iter().map(i32::to_string))
+            }
+            Listing::ReferencedBy(subject, version) => {
+                let deleted = self.wants_deleted();
+                let ids: BTreeSet<i32> = self.view.read(|store| {
+                    let is_exact = *version != Selector::Latest;
+                    let version = store.select(subject, *version, deleted || is_exact)?.version;
+                    let referrers = store.referrers(subject, Some(version));
+                    Ok(referrers.filter(|it| deleted || !it.deleted).map(|it| it.id).collect())
+                })?;
+                self.page(ids.iter().map(i32::to_string))
+            }
+            Listing::VersionsOfId(id) => {
+                let pair =
+                    |it: &VersionEntry| json!({"subject": it.subject, "version": it.version});
+                self.page(self.uses(*id)?.iter().map(|it| pair(it).to_string()))
+            }
+            Listing::SubjectsOfId(id) => {
+                let names: BTreeSet<Name> =
+                    self.uses(*id)?.into_iter().map(|it| it.subject).collect();
+                self.page(names.iter().map(to_json))
+            }
+            Listing::IdsOfGuid(guid) => {
+                let ids: Vec<(Name, i32)> = self.view.read(|store| {
+                    store.with_guid(*guid).next().ok_or_else(no_schema)?;
+                    let seen = store.with_guid(*guid).filter(|schema| {
+                        store.uses(&schema.context, schema.id).any(|it| self.sees(&it.subject))
+                    });
+                    Ok(seen.map(|it| (Arc::clone(&it.context), it.id)).collect())
+                })?;
+                self.page(ids.iter().map(|(context, id)| {
+                    let context: &str = if context.is_empty() { "." } else { context };
+                    json!({ "context": context, "id": id }).to_string()
+                }))
+            }
+        }
+    }
+
+    fn sees(&self, subject: &str) -> bool {
+        self.rights.allows(Operation::Describe, subject)
+    }
+
+    fn wants_deleted(&self) -> bool {
+        self.route.flag("deleted") || self.route.flag("deletedOnly")
+    }
+
+    /// The subjects that `subjectPrefix` selects. Without one, or after `:*:`, in every context.
+    fn subjects(&self, deleted: bool) -> Result<Vec<(Name, bool)>, Error> {
+        let context = self.route.context.as_deref();
+        let given = self.route.text("subjectPrefix").filter(|prefix| !prefix.is_empty());
+        let given = given.unwrap_or(if context.is_some() { "" } else { ":*:" });
+        let anywhere = given.strip_prefix(":*:");
+        let prefix = qualify(context.unwrap_or(""), given);
+        let is_wanted = |name: &str| match anywhere {
+            Some(prefix) => split_prefix(name).1.starts_with(prefix),
+            None => context_of(name) == context_of(&prefix),
+        };
+        let start: &str = if anywhere.is_some() { "" } else { &prefix };
+        self.view.read(|store| {
+            let all = store.subjects(start);
+            let wanted = all.filter(|(name, is_live)| (deleted || *is_live) && is_wanted(name));
+            Ok(wanted.map(|(name, is_live)| (Arc::clone(name), is_live)).collect())
+        })
+    }
+
+    fn schemas(&self) -> Result<String, Error> {
+        let deleted = self.wants_deleted();
+        let mut subjects = self.subjects(deleted)?;
+        subjects.retain(|(name, _)| self.rights.allows(Operation::Read, name));
+        let (offset, limit) = self.window()?;
+        let count = if self.route.flag("latestOnly") { 1 } else { usize::MAX };
+        let items: Vec<Item> = self.view.read(|store| {
+            let versions = subjects.iter().flat_map(|(name, _)| {
+                let newest: Vec<_> = store.versions(name, deleted).rev().take(count).collect();
+                newest.into_iter().rev()
+            });
+            versions.skip(offset).take(limit).map(|it| Item::of_version(store, it)).collect()
+        })?;
+        array(items.iter().map(|item| to_json(&item.shown())))
+    }
+
+    /// The versions of an id that the caller may see.
+    fn uses(&self, id: i32) -> Result<Vec<VersionEntry>, Error> {
+        let deleted = self.wants_deleted();
+        let mut uses: Vec<VersionEntry> = self.view.read(|store| {
+            let context = context_of_id(store, &self.route, id);
+            Item::of_schema(store.schema(&context, id))?;
+            Ok(store.uses(&context, id).filter(|it| deleted || !it.deleted).cloned().collect())
+        })?;
+        uses.retain(|it| self.sees(&it.subject));
+        Ok(uses)
+    }
+
+    /// `offset` and `limit`.
+    fn window(&self) -> Result<(usize, usize), Error> {
+        let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
+        let (offset, limit) = (self.route.number("offset")?, self.route.number("limit")?);
+        Ok((offset.map_or(0, size), limit.map_or(usize::MAX, size)))
+    }
+
+    fn page(&self, items: impl Iterator<Item = String>) -> Result<String, Error> {
+        let (offset, limit) = self.window()?;
+        array(items.skip(offset).take(limit))
+    }
+}
+
+/// Joins JSON values, and stops at the size limit.
+fn array(items: impl Iterator<Item = String>) -> Result<String, Error> {
+    let mut text = String::from("[");
+    for item in items {
+        if text.len() > RESPONSE_BYTES_MAX {
+            return Err(response_too_large());
+        }
+        if text.len() > 1 {
+            text.push(',');
+        }
+        text.push_str(&item);
+    }
+    Ok(text + "]")
+}

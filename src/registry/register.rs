@@ -1,0 +1,305 @@
+//! Requests that carry a schema: registration, look-up and compatibility tests.
+
+use super::forward::timed_out;
+use super::leader::{Bundle, Task, from_json};
+use super::read::{Item, no_schema};
+use crate::coordinator::schemas::subject::{Name, context_of, qualify};
+use crate::coordinator::schemas::{
+    Basis, Change, Config, Content, Error, Mode, Outcome, Registration, Selector, Store,
+    VersionEntry, check_mode, code,
+};
+use crate::limits::registry::{ANNOTATION_BYTES_MAX, MESSAGES_MAX};
+use crate::limits::schema::REFERENCES_MAX;
+use crate::schema::{self, Format, Guid, Level, Reference, Schema};
+use crate::security::access::{Operation, Resource};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// A request's body. Clients write null, 0 and -1 for what they leave out.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Body {
+    schema: Option<String>,
+    schema_type: Option<String>,
+    references: Option<Vec<Reference>>,
+    metadata: Option<Box<RawValue>>,
+    rule_set: Option<Box<RawValue>>,
+    id: Option<i32>,
+    version: Option<i32>,
+}
+
+/// The schema of a request, as it was sent.
+struct Sent {
+    content: Content,
+    id: Option<i32>,
+    version: Option<i32>,
+}
+
+/// The same, parsed.
+struct Candidate {
+    schema: Schema,
+    /// The forms in which it may be stored already. A new version gets the first.
+    forms: Vec<(Guid, Arc<Content>)>,
+    basis: Basis,
+}
+
+fn invalid(cause: impl std::fmt::Display) -> Error {
+    Error::new(code::INVALID_SCHEMA, format!("Invalid schema: {cause}"))
+}
+
+/// Compact JSON with sorted keys; `None` if it holds nothing.
+fn annotation(name: &str, json: Option<Box<RawValue>>) -> Result<Option<String>, Error> {
+    let Some(json) = json else { return Ok(None) };
+    if json.get().len() > ANNOTATION_BYTES_MAX {
+        let message = format!("{name} has more than {ANNOTATION_BYTES_MAX} bytes.");
+        return Err(Error::new(code::TOO_LARGE, message));
+    }
+    let Ok(Value::Object(mut fields)) = serde_json::from_str(json.get()) else {
+        return Err(invalid(format!("{name} must be an object")));
+    };
+    fields.retain(|_, value| ![Value::Null, json!([]), json!({})].contains(value));
+    let mut value = Some(fields).filter(|it| !it.is_empty()).map(Value::Object);
+    value.iter_mut().for_each(Value::sort_all_objects);
+    Ok(value.map(|value| value.to_string()))
+}
+
+impl Sent {
+    fn read(body: &str) -> Result<Self, Error> {
+        let body: Body = from_json(body)?;
+        let schema_type = match body.schema_type.as_deref() {
+            None | Some("") => Format::Avro,
+            Some(name) => Format::from_name(name)
+                .ok_or_else(|| invalid("schemaType must be AVRO, PROTOBUF or JSON"))?,
+        };
+        let schema = body.schema.filter(|text| !text.trim().is_empty());
+        let references = body.references.unwrap_or_default();
+        if references.len() > REFERENCES_MAX {
+            let message = format!("A schema may have {REFERENCES_MAX} references.");
+            return Err(Error::new(code::TOO_LARGE, message));
+        }
+        let content = Content {
+            schema_type,
+            schema: schema.ok_or_else(|| invalid("the field \"schema\" is empty"))?.into(),
+            references,
+            metadata: annotation("metadata", body.metadata)?,
+            rule_set: annotation("ruleSet", body.rule_set)?,
+        };
+        let (id, version) = (body.id.filter(|id| *id >= 0), body.version.filter(|it| *it > 0));
+        Ok(Self { content, id, version })
+    }
+}
+
+impl Candidate {
+    /// The versions of the subject that have this schema, newest first for each of its ids.
+    fn existing<'a>(&self, store: &'a Store, subject: &'a Name) -> Vec<&'a VersionEntry> {
+        let context = context_of(subject);
+        let ids = self.forms.iter().flat_map(|(guid, form)| store.ids_of(context, *guid, form));
+        ids.flat_map(|id| store.uses_under(subject, id).rev()).collect()
+    }
+}
+
+/// The versions that a new one is compared with, newest first.
+fn predecessors(store: &Store, subject: &str, level: Level) -> Vec<VersionEntry> {
+    let count = match level {
+        Level::None => 0,
+        _ if level.is_transitive() => usize::MAX,
+        _ => 1,
+    };
+    store.versions(subject, false).rev().take(count).cloned().collect()
+}
+
+impl Task<'_> {
+    async fn sent(&self) -> Result<Sent, Error> {
+        let body = self.body.to_owned();
+        self.work.parsing.run(move || Sent::read(&body)).await
+    }
+
+    /// Resolves the references, and parses the schema.
+    async fn candidate(
+        &self,
+        subject: &Name,
+        sent: &Sent,
+        deleted: bool,
+    ) -> Result<Candidate, Error> {
+        let context = context_of(subject);
+        for reference in &sent.content.references {
+            let name = qualify(context, &reference.subject);
+            self.rights.require(Operation::Read, Resource::subject(&name))?;
+        }
+        let mut content = sent.content.clone();
+        let (bundle, basis) = self.view.read(|store| {
+            let mut targets = Vec::new();
+            for reference in &mut content.references {
+                let name = qualify(context, &reference.subject);
+                let target = match reference.version {
+                    -1 => store.select(&name, Selector::Latest, false),
+                    number => store.select(&name, Selector::Number(number), deleted),
+                };
+                let target =
+                    target.map_err(|_| schema::Error::MissingReference(reference.clone()))?;
+                reference.version = target.version;
+                targets.push(target.clone());
+            }
+            let basis = Basis::new(store, subject, targets);
+            Ok((Bundle::new(store, context, Arc::new(content))?, basis))
+        })?;
+        let normalize = self.route.flag("normalize") || basis.config.normalize == Some(true);
+        let parse = move || {
+            let schema = bundle.parse()?;
+            let form = |normalize| {
+                let stored = schema.stored(normalize);
+                let (schema, references) = (stored.text, stored.references);
+                let content = Content { schema, references, ..Content::clone(&bundle.content) };
+                (content.guid(), Arc::new(content))
+            };
+            let forms = if normalize { vec![form(true), form(false)] } else { vec![form(false)] };
+            Ok(Candidate { schema, forms, basis })
+        };
+        self.work.parsing.run(parse).await
+    }
+
+    /// Why `new` may not follow these versions. Stops at the first one that it conflicts with.
+    async fn conflicts(
+        &self,
+        new: &Schema,
+        versions: Vec<VersionEntry>,
+        config: Config,
+    ) -> Result<Vec<String>, Error> {
+        if versions.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (view, new, deadline) = (self.view.clone(), new.clone(), self.deadline);
+        let (level, policy) = (config.level.unwrap_or_default(), config.policy.unwrap_or_default());
+        let compare = move || {
+            for version in versions {
+                if Instant::now() >= deadline {
+                    return Err(timed_out());
+                }
+                let old = view.read(|store| {
+                    let content = store.schema_of(&version).and_then(|it| it.content.clone());
+                    let context = context_of(&version.subject);
+                    content.map(|content| Bundle::new(store, context, content)).transpose()
+                })?;
+                // It was hard-deleted meanwhile.
+                let Some(old) = old else { continue };
+                let reasons = schema::incompatibilities(&new, &old.parse()?, level, policy);
+                if !reasons.is_empty() {
+                    let name = |reason| format!("version {}: {reason}", version.version);
+                    return Ok(reasons.into_iter().take(MESSAGES_MAX).map(name).collect());
+                }
+            }
+            Ok(Vec::new())
+        };
+        self.work.parsing.run(compare).await
+    }
+
+    pub(super) async fn register(&self, subject: &Name) -> Result<String, Error> {
+        let sent = self.sent().await?;
+        let _turn = self.work.turn_of(subject).await;
+        loop {
+            if let Some(item) = self.try_register(subject, &sent).await? {
+                return self.show(&item, context_of(subject), false).await;
+            }
+        }
+    }
+
+    /// `None` if the state changed during the checks.
+    async fn try_register(&self, subject: &Name, sent: &Sent) -> Result<Option<Item>, Error> {
+        let mode = self.view.read(|store| Ok(store.mode(subject)))?;
+        // Some clients write 0 for a missing id. Only an import can mean it.
+        let id = sent.id.filter(|id| *id > 0 || mode == Mode::Import);
+        let allowed = check_mode(mode, subject, id.is_some());
+        let candidate = match self.candidate(subject, sent, id.is_some()).await {
+            Err(error) if error.status() < 500 => return allowed.and(Err(error)),
+            other => other?,
+        };
+        let config = candidate.basis.config;
+        let (existing, predecessors) = self.view.read(|store| {
+            let is_it = |it: &&VersionEntry| {
+                !it.deleted
+                    && id.is_none_or(|id| id == it.id)
+                    && sent.version.is_none_or(|version| version == it.version)
+            };
+            let existing = candidate.existing(store, subject).into_iter().find(is_it);
+            let level = config.level.filter(|_| id.is_none() && existing.is_none());
+            Ok((
+                existing.map(|it| Item::of_version(store, it)).transpose()?,
+                predecessors(store, subject, level.unwrap_or(Level::None)),
+            ))
+        })?;
+        // In any mode, so that serializers that register their schema keep working.
+        if existing.is_some() {
+            return Ok(existing);
+        }
+        allowed?;
+        let conflicts = self.conflicts(&candidate.schema, predecessors, config).await?;
+        if !conflicts.is_empty() {
+            let message = format!(
+                "Schema being registered is incompatible with an earlier schema for subject \
+                 '{subject}' under {}: {}",
+                config.level.unwrap_or_default(),
+                conflicts.join("; ")
+            );
+            return Err(Error::new(code::INCOMPATIBLE, message));
+        }
+        let Candidate { mut forms, basis, .. } = candidate;
+        let (guid, content) = forms.swap_remove(0);
+        let registration = Registration {
+            subject: Arc::clone(subject),
+            content: Arc::clone(&content),
+            guid,
+            id,
+            version: sent.version,
+            basis,
+        };
+        Ok(match self.view.write(Change::Register(Box::new(registration))).await? {
+            Outcome::Registered(version) => {
+                Some(Item { id: version.id, version: Some(version), guid, content })
+            }
+            _ => None,
+        })
+    }
+
+    pub(super) async fn look_up(&self, subject: &Name) -> Result<String, Error> {
+        let deleted = self.route.flag("deleted");
+        let sent = self.sent().await?;
+        self.view.read(|store| store.select(subject, Selector::Latest, deleted).map(drop))?;
+        let candidate = self.candidate(subject, &sent, true).await?;
+        let item = self.view.read(|store| {
+            let all = candidate.existing(store, subject).into_iter();
+            let found = all.filter(|it| deleted || !it.deleted).min_by_key(|it| it.deleted);
+            Item::of_version(store, found.ok_or_else(no_schema)?)
+        })?;
+        self.show(&item, context_of(subject), false).await
+    }
+
+    pub(super) async fn check(
+        &self,
+        subject: &Name,
+        version: Option<Selector>,
+    ) -> Result<String, Error> {
+        let sent = self.sent().await?;
+        let (config, versions) = self.view.read(|store| {
+            let config = store.config(subject);
+            let versions = match version {
+                None => predecessors(store, subject, config.level.unwrap_or_default()),
+                Some(Selector::Latest) => predecessors(store, subject, Level::Backward),
+                Some(number) => {
+                    let missing = |error| Error { code: code::NO_VERSION, ..error };
+                    vec![store.select(subject, number, false).map_err(missing)?.clone()]
+                }
+            };
+            Ok((config, versions))
+        })?;
+        let candidate = self.candidate(subject, &sent, false).await?;
+        let messages = self.conflicts(&candidate.schema, versions, config).await?;
+        let mut verdict = json!({ "is_compatible": messages.is_empty() });
+        if self.route.flag("verbose") {
+            verdict["messages"] = messages.into();
+        }
+        Ok(verdict.to_string())
+    }
+}

@@ -1,0 +1,256 @@
+//! From a method and a path to an operation.
+
+use crate::coordinator::schemas::subject::{self, Name};
+use crate::coordinator::schemas::{Error, Selector, code};
+use crate::schema::Guid;
+use percent_encoding::percent_decode_str;
+
+/// A request, without its body.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Route {
+    pub(super) op: Op,
+    /// From a path that begins with `/contexts/NAME`.
+    pub(super) context: Option<Name>,
+    query: Vec<(String, String)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Op {
+    Probe(Probe),
+    List(Listing),
+    SchemaById {
+        id: i32,
+        is_bare: bool,
+    },
+    SchemaByGuid(Guid),
+    Version {
+        subject: Name,
+        version: Selector,
+        is_bare: bool,
+    },
+    Register(Name),
+    LookUp(Name),
+    /// Against one version, or against those that the level selects.
+    Check(Name, Option<Selector>),
+    DeleteSubject(Name),
+    DeleteVersion(Name, Selector),
+    Config(Name, Verb),
+    Mode(Name, Verb),
+    Export,
+    Import,
+}
+
+/// What a node answers by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Probe {
+    Root,
+    Types,
+    ClusterId,
+    Version,
+    Url,
+}
+
+/// A response that is an array.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Listing {
+    Contexts,
+    Subjects,
+    Schemas,
+    Versions(Name),
+    ReferencedBy(Name, Selector),
+    VersionsOfId(i32),
+    SubjectsOfId(i32),
+    IdsOfGuid(Guid),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verb {
+    Get,
+    Put,
+    Delete,
+}
+
+/// What a call needs on its way to the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Needs {
+    Read,
+    /// A read for a produced batch, which must not queue behind clients' requests.
+    Lookup,
+    /// It creates the topic, and may be repeated.
+    Write,
+    /// A repetition would give another response, so it is repeated only if it surely did nothing.
+    Deletion,
+}
+
+fn decode(text: &str) -> Result<String, Error> {
+    let invalid = |_| Error::new(code::BAD_REQUEST, "The URL is not percent-encoded UTF-8.");
+    Ok(percent_decode_str(text).decode_utf8().map_err(invalid)?.into_owned())
+}
+
+fn selector(text: &str) -> Result<Selector, Error> {
+    match text.parse() {
+        Ok(number @ 1..) => Ok(Selector::Number(number)),
+        Ok(-1) => Ok(Selector::Latest),
+        _ if text.eq_ignore_ascii_case("latest") => Ok(Selector::Latest),
+        _ => Err(Error::new(
+            code::INVALID_VERSION,
+            "A version is a number from 1 to 2147483647, or \"latest\".",
+        )),
+    }
+}
+
+/// `None` if no route has this method and path.
+fn operation(method: &str, path: &[&str], context: &str) -> Result<Option<Op>, Error> {
+    let scope = |text: &str| {
+        let scope = subject::qualify(context, text);
+        subject::check_scope(&scope).map(|()| scope)
+    };
+    let name = |text: &str| {
+        let name = subject::qualify(context, text);
+        subject::check(&name).map(|()| name)
+    };
+    let no_schema = || Error::new(code::NO_SCHEMA, "Schema not found.");
+    let id = |text: &str| text.parse::<i32>().map_err(|_| no_schema());
+    let guid = |text: &str| Guid::parse(text).ok_or_else(no_schema);
+    let verb = match method {
+        "GET" => Some(Verb::Get),
+        "PUT" => Some(Verb::Put),
+        "DELETE" => Some(Verb::Delete),
+        _ => None,
+    };
+    Ok(Some(match (method, path) {
+        ("GET" | "POST", [""]) => Op::Probe(Probe::Root),
+        ("GET", ["schemas", "types"]) => Op::Probe(Probe::Types),
+        ("GET", ["v1", "metadata", "id"]) => Op::Probe(Probe::ClusterId),
+        ("GET", ["v1", "metadata", "version"]) => Op::Probe(Probe::Version),
+        ("GET", ["purlin", "v1", "url"]) => Op::Probe(Probe::Url),
+        ("GET", ["purlin", "v1", "export"]) => Op::Export,
+        ("POST", ["purlin", "v1", "import"]) => Op::Import,
+        ("GET", ["contexts"]) => Op::List(Listing::Contexts),
+        ("GET", ["subjects"]) => Op::List(Listing::Subjects),
+        ("GET", ["schemas"]) => Op::List(Listing::Schemas),
+        ("GET", ["schemas", "ids", n, rest @ ..]) => match rest {
+            [] | ["schema"] => Op::SchemaById { id: id(n)?, is_bare: !rest.is_empty() },
+            ["versions"] => Op::List(Listing::VersionsOfId(id(n)?)),
+            ["subjects"] => Op::List(Listing::SubjectsOfId(id(n)?)),
+            _ => return Ok(None),
+        },
+        ("GET", ["schemas", "guids", g]) => Op::SchemaByGuid(guid(g)?),
+        ("GET", ["schemas", "guids", g, "ids"]) => Op::List(Listing::IdsOfGuid(guid(g)?)),
+        ("POST", ["subjects", s]) => Op::LookUp(name(s)?),
+        ("DELETE", ["subjects", s]) => Op::DeleteSubject(name(s)?),
+        ("GET", ["subjects", s, "versions"]) => Op::List(Listing::Versions(name(s)?)),
+        ("POST", ["subjects", s, "versions"]) => Op::Register(name(s)?),
+        ("GET", ["subjects", s, "versions", v, rest @ ..]) => match rest {
+            [] | ["schema"] => {
+                Op::Version { subject: name(s)?, version: selector(v)?, is_bare: !rest.is_empty() }
+            }
+            ["referencedby"] => Op::List(Listing::ReferencedBy(name(s)?, selector(v)?)),
+            _ => return Ok(None),
+        },
+        ("DELETE", ["subjects", s, "versions", v]) => Op::DeleteVersion(name(s)?, selector(v)?),
+        ("POST", ["compatibility", "subjects", s, "versions"]) => Op::Check(name(s)?, None),
+        ("POST", ["compatibility", "subjects", s, "versions", v]) => {
+            Op::Check(name(s)?, Some(selector(v)?))
+        }
+        (_, [kind @ ("config" | "mode"), rest @ ..]) if rest.len() <= 1 => {
+            let Some(verb) = verb else { return Ok(None) };
+            let scope = scope(rest.first().copied().unwrap_or_default())?;
+            if *kind == "config" { Op::Config(scope, verb) } else { Op::Mode(scope, verb) }
+        }
+        _ => return Ok(None),
+    }))
+}
+
+impl Route {
+    pub(super) fn parse(method: &str, target: &str) -> Result<Self, Error> {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let path = path.trim_start_matches('/');
+        let segments = path.strip_suffix('/').unwrap_or(path).split('/').take(16).map(decode);
+        let segments = segments.collect::<Result<Vec<_>, _>>()?;
+        let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
+        let (context, segments) = match &segments[..] {
+            ["contexts", name, rest @ ..] if !rest.is_empty() => {
+                let name = name.trim_matches(':');
+                let prefix = format!(":.{}:", name.strip_prefix('.').unwrap_or(name));
+                (Some(Name::from(subject::context_of(&prefix))), rest)
+            }
+            all => (None, all),
+        };
+        let find = |method: &str| operation(method, segments, context.as_deref().unwrap_or(""));
+        let Some(op) = find(method)? else {
+            // Serializers ask for `/associations`, and fall back to the topic's name on 404.
+            let others = ["GET", "POST", "DELETE"].map(find);
+            return Err(match others.iter().all(|other| *other == Ok(None)) {
+                true => Error::new(code::NO_ROUTE, "HTTP 404 Not Found"),
+                false => Error::new(code::WRONG_METHOD, "HTTP 405 Method Not Allowed"),
+            });
+        };
+        let pair = |pair: &str| {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            Ok((decode(name)?, decode(&value.replace('+', " "))?))
+        };
+        let query = query.split('&').take(64).map(pair).collect::<Result<_, Error>>()?;
+        Ok(Self { op, context, query })
+    }
+
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        self.query.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Python writes `True`.
+    pub(super) fn flag(&self, name: &str) -> bool {
+        self.text(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// `None` if it is absent or negative.
+    pub(super) fn number(&self, name: &str) -> Result<Option<u64>, Error> {
+        let Some(text) = self.text(name).filter(|text| !text.is_empty()) else { return Ok(None) };
+        let invalid = |_| Error::new(code::BAD_REQUEST, format!("{name} must be a number."));
+        Ok(u64::try_from(text.parse::<i64>().map_err(invalid)?).ok())
+    }
+
+    pub(super) fn needs(&self) -> Needs {
+        match self.op {
+            Op::Import if self.flag("dryRun") => Needs::Read,
+            Op::Register(_) | Op::Config(_, Verb::Put) | Op::Mode(_, Verb::Put) | Op::Import => {
+                Needs::Write
+            }
+            Op::DeleteSubject(_)
+            | Op::DeleteVersion(..)
+            | Op::Config(_, Verb::Delete)
+            | Op::Mode(_, Verb::Delete) => Needs::Deletion,
+            _ => Needs::Read,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn subjects_are_decoded_and_take_the_context_of_the_path() {
+        let op = |path| Route::parse("POST", path).map(|route| route.op).map_err(|it| it.code);
+        assert_eq!(op("//subjects/a%2Fb+c/"), Ok(Op::LookUp("a/b+c".into())));
+        assert_eq!(op("/contexts/.x/subjects/a"), Ok(Op::LookUp(":.x:a".into())));
+        assert_eq!(op("/contexts/x/subjects/:.:a"), Ok(Op::LookUp("a".into())));
+        assert_eq!(op("/subjects//versions"), Err(code::INVALID_SUBJECT));
+        assert_eq!(op("/subjects"), Err(code::WRONG_METHOD));
+        assert_eq!(op("/associations"), Err(code::NO_ROUTE));
+    }
+
+    proptest! {
+        #[test]
+        fn any_path_gives_a_valid_subject_or_a_client_error(
+            path in "(/contexts/[.:a]{0,3})?/subjects/([.:a*%/?é]|%2F|%00|%ff){0,8}",
+        ) {
+            match Route::parse("POST", &path).map(|route| route.op) {
+                Ok(Op::LookUp(name)) => prop_assert_eq!(subject::qualify("", &name), name),
+                Ok(op) => prop_assert!(false, "{:?}", op),
+                Err(error) => prop_assert!((400..500).contains(&error.status())),
+            }
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Exports and imports the whole registry with its ids, for backups.
+//!
+//! Entries are listed in the order of their creation. So each follows all that it depends on, also
+//! if the registry changes between two pages.
+
+use super::leader::{Task, from_json};
+use super::to_json;
+use crate::coordinator::schemas::{Change, Entry, Error, Outcome, code};
+use crate::limits::registry::{ENTRIES_PER_STEP_MAX, EXPORT_PAGE_BYTES};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Page {
+    entries: Vec<Entry>,
+    /// The `after` of the next page.
+    next: Option<u64>,
+}
+
+pub(super) fn empty_page() -> String {
+    to_json(&Page::default())
+}
+
+impl Task<'_> {
+    pub(super) async fn export(&self) -> Result<String, Error> {
+        let (view, after) = (self.view.clone(), self.route.number("after")?.unwrap_or(0));
+        let list = move || {
+            let page = view.read(|store| {
+                let (mut page, mut bytes, mut last) = (Page::default(), 0, after);
+                for (serial, entry) in store.entries_after(after) {
+                    if bytes >= EXPORT_PAGE_BYTES || page.entries.len() == ENTRIES_PER_STEP_MAX {
+                        page.next = Some(last);
+                        break;
+                    }
+                    (bytes, last) = (bytes + entry.bytes(), serial);
+                    page.entries.push(entry);
+                }
+                Ok(page)
+            })?;
+            Ok(to_json(&page))
+        };
+        self.work.reading.run(list).await
+    }
+
+    pub(super) async fn import(&self) -> Result<String, Error> {
+        let body = self.body.to_owned();
+        let read = move || {
+            let entries = from_json::<Page>(&body)?.entries;
+            if entries.len() > ENTRIES_PER_STEP_MAX {
+                let message = format!("One call may import {ENTRIES_PER_STEP_MAX} entries.");
+                return Err(Error::new(code::TOO_LARGE, message));
+            }
+            entries.iter().try_for_each(Entry::check)?;
+            Ok(entries)
+        };
+        let entries = self.work.parsing.run(read).await?;
+        let count = entries.len();
+        let imported = match self.route.flag("dryRun") {
+            true => self.view.read(|store| store.check_import(entries))?,
+            false => match self.view.write(Change::Import(entries)).await? {
+                Outcome::Imported(imported) => imported,
+                _ => 0,
+            },
+        };
+        Ok(json!({ "imported": imported, "present": count - imported }).to_string())
+    }
+}

@@ -1,0 +1,196 @@
+//! Checks produced batches against the registry.
+//!
+//! `scan` walks a batch with the ids that are known, and lists the others. Those are looked up on
+//! the leader, and the batch is walked again. Only hits are cached, in `cache`.
+
+mod cache;
+mod scan;
+
+pub(super) use cache::{Found, Lookup, find};
+
+use super::Registry;
+use super::forward::{Call, timed_out};
+use super::route::Needs;
+use crate::coordinator::schemas::Error;
+use crate::kafka::Rejection;
+use crate::limits::registry::{
+    DECODINGS_MAX, DECOMPRESSED_BYTES_MAX, POSTPONED_MAX, REVALIDATE_WAIT_MS, VALIDATION_MS_MAX,
+    VALIDATION_PAUSE_MS,
+};
+use crate::metadata::state::configs::validation::Validation;
+use crate::protocol::records::{BatchError, BatchHeader, Compression, unpack_records};
+use crate::types::{LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition};
+use cache::{Cache, Known};
+use scan::{Missing, Scan};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+/// One producer in one partition, during one leadership.
+type Writer = (ProducerId, ProducerEpoch, TopicPartition, Option<LeaderEpoch>);
+
+/// A node's state for validation.
+#[derive(Debug)]
+pub(super) struct Validator {
+    cache: Cache,
+    decodings: Semaphore,
+    /// The first sequence that a producer was told to send again. A log accepts any sequence from
+    /// a producer that is new to it, so a later batch with a known id could overtake that one.
+    postponed: Mutex<BTreeMap<Writer, i32>>,
+    /// Until when lookups fail at once, and why.
+    paused: Mutex<Option<(Instant, Error)>>,
+}
+
+impl Default for Validator {
+    fn default() -> Self {
+        Self {
+            cache: Cache::default(),
+            decodings: Semaphore::new(DECODINGS_MAX),
+            postponed: Mutex::default(),
+            paused: Mutex::default(),
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Registry {
+    /// Decoding happens on the caller's thread, which Produce has taken out of the runtime.
+    pub(super) async fn validate_batch(
+        &self,
+        partition: &TopicPartition,
+        rules: Validation,
+        batch: &[u8],
+    ) -> Result<(), Rejection> {
+        // The log rejects a malformed or corrupt batch, with the same error on every topic.
+        let Ok(header) = BatchHeader::parse(batch) else { return Ok(()) };
+        let writer = || -> Writer {
+            let epoch = self.metadata.image().partition(partition).map(|it| it.leader_epoch);
+            (header.producer_id, header.producer_epoch, partition.clone(), epoch)
+        };
+        let sequence = header.base_sequence.0;
+        let awaited = {
+            let postponed = lock(&self.validator.postponed);
+            if postponed.is_empty() { None } else { postponed.get(&writer()).copied() }
+        };
+        let result = match awaited {
+            Some(first) if first < sequence => {
+                Err(Rejection::Unavailable("an earlier batch waits for it".to_owned()))
+            }
+            _ => self.check_batch(partition, rules, &header, batch).await,
+        };
+        let outcome = match &result {
+            Ok(()) => 0,
+            Err(Rejection::Unavailable(_)) => 2,
+            Err(_) if BatchHeader::parse_checked(batch).is_err() => return Ok(()),
+            Err(_) => 1,
+        };
+        self.status.batches[outcome].fetch_add(1, Relaxed);
+        if matches!(result, Err(Rejection::Unavailable(_))) && header.has_producer() {
+            let mut postponed = lock(&self.validator.postponed);
+            if postponed.len() >= POSTPONED_MAX {
+                postponed.pop_first();
+            }
+            postponed.insert(writer(), awaited.map_or(sequence, |first| first.min(sequence)));
+        } else if awaited == Some(sequence) {
+            lock(&self.validator.postponed).remove(&writer());
+        }
+        result
+    }
+
+    async fn check_batch(
+        &self,
+        partition: &TopicPartition,
+        rules: Validation,
+        header: &BatchHeader,
+        batch: &[u8],
+    ) -> Result<(), Rejection> {
+        let is_heavy = rules.is_full || header.compression() != Ok(Compression::None);
+        let mut scan = Scan::new(partition.topic.as_str(), rules, &self.validator.cache);
+        let mut deadline = None;
+        loop {
+            let pass = {
+                let _slot =
+                    if is_heavy { self.validator.decodings.acquire().await.ok() } else { None };
+                let unpacked = unpack_records(batch, DECOMPRESSED_BYTES_MAX);
+                unpacked.and_then(|(records, count)| scan.pass(&records, count))
+            };
+            let pass = pass.map_err(|error| match error {
+                BatchError::TooLarge(max) => Rejection::TooLarge(max),
+                other => Rejection::Malformed(other.to_string()),
+            })?;
+            if !pass.rejected.is_empty() && (pass.missing.is_empty() || deadline.is_some()) {
+                return Err(Rejection::Records(pass.rejected));
+            }
+            if pass.missing.is_empty() {
+                return Ok(());
+            }
+            let wait = Duration::from_millis(VALIDATION_MS_MAX);
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + wait);
+            for missing in pass.missing {
+                match self.resolve(&missing, deadline).await {
+                    Err(error) if error.status() >= 500 => {
+                        return Err(Rejection::Unavailable(error.message));
+                    }
+                    verdict => scan.learn(&missing, verdict.map_err(|error| error.message)),
+                }
+            }
+        }
+    }
+
+    /// Asks the leader about an id, and updates the cache.
+    async fn resolve(&self, missing: &Missing, deadline: Instant) -> Result<Arc<Known>, Error> {
+        let Missing { lookup, stale, .. } = missing;
+        let cache = &self.validator.cache;
+        let soon = Instant::now() + Duration::from_millis(REVALIDATE_WAIT_MS);
+        let asked =
+            Lookup { wants_schema: lookup.wants_schema && stale.is_none(), ..lookup.clone() };
+        let found =
+            match (self.ask(asked, if stale.is_some() { soon } else { deadline }).await, stale) {
+                (Ok(found), _) => found,
+                // Producers keep working while the registry does not.
+                (Err(error), Some(known)) if error.status() >= 500 => return Ok(Arc::clone(known)),
+                (Err(error), _) if error.status() >= 500 => {
+                    self.status.note(Some(&error));
+                    let until = Instant::now() + Duration::from_millis(VALIDATION_PAUSE_MS);
+                    lock(&self.validator.paused).get_or_insert((until, error.clone()));
+                    return Err(error);
+                }
+                (Err(error), _) => {
+                    cache.forget(lookup);
+                    return Err(error);
+                }
+            };
+        self.status.note(None);
+        let (schema, bytes) = match (found.bundle, stale) {
+            (Some(bundle), _) => {
+                let bytes = bundle.bytes();
+                (Some(self.work.reading.run(move || bundle.parse()).await?), bytes)
+            }
+            (None, Some(known)) => (known.schema.clone(), known.text_bytes),
+            (None, None) => (None, 0),
+        };
+        let known = Arc::new(Known { subjects: found.subjects, schema, text_bytes: bytes });
+        cache.insert(lookup.clone(), Arc::clone(&known));
+        Ok(known)
+    }
+
+    async fn ask(&self, lookup: Lookup, deadline: Instant) -> Result<Found, Error> {
+        {
+            let mut paused = lock(&self.validator.paused);
+            paused.take_if(|(until, _)| *until <= Instant::now());
+            if let Some((_, error)) = &*paused {
+                return Err(error.clone());
+            }
+        }
+        if Instant::now() >= deadline {
+            return Err(timed_out());
+        }
+        self.on_leader(Call::Lookup(lookup), Needs::Lookup, deadline).await?.into_found()
+    }
+}

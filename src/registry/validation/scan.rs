@@ -1,0 +1,183 @@
+//! One pass over a batch's records, without waiting for anything.
+
+use super::cache::{Cache, Known, Lookup, Subjects};
+use crate::limits::registry::{LOOKUPS_PER_PASS_MAX, REJECTED_RECORDS_MAX};
+use crate::metadata::state::configs::validation::{SubjectStrategy, Validation};
+use crate::protocol::records::{BatchError, RecordView};
+use crate::schema::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The magic byte and a 4-byte id.
+const PREFIX_BYTES: usize = 5;
+
+/// The checks of one batch.
+pub(super) struct Scan<'a> {
+    cache: &'a Cache,
+    /// For keys, and for values.
+    parts: [Option<Part>; 2],
+}
+
+/// The checks of its keys or its values.
+struct Part {
+    index: usize,
+    subjects: Subjects,
+    is_full: bool,
+    ids: BTreeMap<SchemaId, Verdict>,
+    /// A prefix that was accepted, if nothing behind a prefix matters.
+    accepted_prefix: Option<[u8; PREFIX_BYTES]>,
+    /// The last id and message path whose record name gave a subject of that id.
+    accepted_name: Option<(SchemaId, Vec<u32>)>,
+}
+
+enum Verdict {
+    Cached(Arc<Known>),
+    /// The leader's answer for this batch.
+    Fresh(Result<Arc<Known>, String>),
+    Asked,
+}
+
+/// An id that the leader must be asked about.
+pub(super) struct Missing {
+    part: usize,
+    id: SchemaId,
+    pub(super) lookup: Lookup,
+    /// A cached answer that is due for a check.
+    pub(super) stale: Option<Arc<Known>>,
+}
+
+#[derive(Default)]
+pub(super) struct Pass {
+    /// Each record's place in the batch, and the reason.
+    pub(super) rejected: Vec<(usize, String)>,
+    pub(super) missing: Vec<Missing>,
+}
+
+impl<'a> Scan<'a> {
+    pub(super) fn new(topic: &str, rules: Validation, cache: &'a Cache) -> Self {
+        let part = |index: usize, strategy| Part {
+            index,
+            subjects: match strategy {
+                SubjectStrategy::TopicName => {
+                    Subjects::Exactly(format!("{topic}-{}", NAMES[index]).into())
+                }
+                SubjectStrategy::RecordName => Subjects::Prefixed("".into()),
+                SubjectStrategy::TopicRecordName => Subjects::Prefixed(format!("{topic}-").into()),
+            },
+            is_full: rules.is_full,
+            ids: BTreeMap::new(),
+            accepted_prefix: None,
+            accepted_name: None,
+        };
+        Self { cache, parts: [rules.key.map(|it| part(0, it)), rules.value.map(|it| part(1, it))] }
+    }
+
+    pub(super) fn learn(&mut self, missing: &Missing, answer: Result<Arc<Known>, String>) {
+        if let Some(part) = &mut self.parts[missing.part] {
+            // A stale answer may stand in for the leader's, and must not reject a record.
+            let verdict = match answer {
+                Ok(known) if missing.stale.is_some() => Verdict::Cached(known),
+                answer => Verdict::Fresh(answer),
+            };
+            part.ids.insert(missing.id, verdict);
+        }
+    }
+
+    /// The batch is valid if the result is empty.
+    pub(super) fn pass(&mut self, mut records: &[u8], count: usize) -> Result<Pass, BatchError> {
+        let mut pass = Pass::default();
+        for index in 0..count {
+            let record = RecordView::take(&mut records)?;
+            for (part, data) in self.parts.iter_mut().zip([record.key, record.value]) {
+                // A null key, and a tombstone, have no schema.
+                let (Some(part), Some(data)) = (part, data) else { continue };
+                if !record.has_headers()
+                    && part.accepted_prefix.is_some()
+                    && data.first_chunk() == part.accepted_prefix.as_ref()
+                {
+                    continue;
+                }
+                let header = record.last_header([KEY_HEADER, VALUE_HEADER][part.index])?;
+                if let Err(reason) = part.check(self.cache, header, data, &mut pass.missing) {
+                    let reason = format!("the {} is invalid: {reason}", NAMES[part.index]);
+                    pass.rejected.push((index, reason));
+                    break;
+                }
+            }
+            if pass.rejected.len() >= REJECTED_RECORDS_MAX
+                || pass.missing.len() >= LOOKUPS_PER_PASS_MAX
+            {
+                break;
+            }
+        }
+        Ok(pass)
+    }
+}
+
+const NAMES: [&str; 2] = ["key", "value"];
+
+impl Part {
+    fn lookup(&self, id: SchemaId) -> Lookup {
+        let wants_schema = self.is_full || matches!(self.subjects, Subjects::Prefixed(_));
+        Lookup { id: id.into(), subjects: self.subjects.clone(), wants_schema }
+    }
+
+    fn ask(&mut self, id: SchemaId, stale: Option<Arc<Known>>, missing: &mut Vec<Missing>) {
+        missing.push(Missing { part: self.index, id, lookup: self.lookup(id), stale });
+        self.ids.insert(id, Verdict::Asked);
+    }
+
+    /// Also succeeds for an id that is added to `missing`, or is in it.
+    fn check(
+        &mut self,
+        cache: &Cache,
+        header: Option<&[u8]>,
+        data: &[u8],
+        missing: &mut Vec<Missing>,
+    ) -> Result<(), String> {
+        let framed = Framed::parse(header, data).map_err(|error| error.to_string())?;
+        let id = framed.id;
+        if !self.ids.contains_key(&id) {
+            match cache.get(&self.lookup(id)) {
+                Some((known, false)) => _ = self.ids.insert(id, Verdict::Cached(known)),
+                stale => self.ask(id, stale.map(|(known, _)| known), missing),
+            }
+        }
+        let explain = |cause: &dyn std::fmt::Display| format!("schema {id}: {cause}");
+        let (known, is_fresh) = match self.ids.get(&id) {
+            None | Some(Verdict::Asked) => return Ok(()),
+            Some(Verdict::Cached(known)) => (known, false),
+            Some(Verdict::Fresh(Ok(known))) => (known, true),
+            Some(Verdict::Fresh(Err(cause))) => return Err(explain(cause)),
+        };
+        let Some(schema) = &known.schema else {
+            if header.is_none() && matches!(id, SchemaId::Id(_)) {
+                self.accepted_prefix = data.first_chunk().copied();
+            }
+            return Ok(());
+        };
+        let body = framed.body(schema.format()).map_err(|error| explain(&error))?;
+        if let Subjects::Prefixed(prefix) = &self.subjects
+            && self.accepted_name.as_ref().is_none_or(|last| last.0 != id || last.1 != body.path)
+        {
+            let name = schema.record_name(&body.path);
+            let name = name.ok_or_else(|| explain(&"the subject strategy needs a named record"))?;
+            let subject = format!("{prefix}{name}");
+            if !known.subjects.contains(subject.as_str()) {
+                if is_fresh {
+                    return Err(explain(&format!(
+                        "it is not registered under subject '{subject}'"
+                    )));
+                }
+                self.ask(id, None, missing);
+                return Ok(());
+            }
+            self.accepted_name = Some((id, body.path.clone()));
+        }
+        // With a missing id, another pass follows.
+        if self.is_full && missing.is_empty() {
+            schema.validate(&body).map_err(|error| explain(&error))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,135 @@
+//! HTTP Basic logins against the SCRAM users.
+
+use super::{Guesses, verify_password};
+use crate::env::spawn;
+use crate::limits::trust::{
+    ADMIN_AUTHORIZATION_BYTES_MAX, ADMIN_LOGIN_CACHE_MS, ADMIN_LOGIN_WAIT_MS_MAX,
+    ADMIN_LOGINS_CACHED_MAX, ADMIN_LOGINS_MAX,
+};
+use crate::metrics;
+use crate::security::access::{Rules, ScramMechanism, audit};
+use crate::security::random;
+use crate::security::tls::Secret;
+use crate::security::trust::{AdminLogin, mac};
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+
+const MECHANISM: &str = "basic";
+
+/// The logins of one HTTP port.
+pub(crate) struct BasicLogins {
+    listener: &'static str,
+    guesses: Guesses,
+    checks: Arc<Semaphore>,
+    /// Lazy, because seeding the generator slows the start of a node that has no logins.
+    cache_key: LazyLock<[u8; 32]>,
+    /// Recent logins, oldest first.
+    verified: Mutex<VecDeque<([u8; 32], Instant)>>,
+}
+
+impl std::fmt::Debug for BasicLogins {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("BasicLogins").field(&self.listener).finish()
+    }
+}
+
+/// Why a login was refused.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum BasicRefusal {
+    Wrong,
+    /// Too many logins from this address have failed.
+    Throttled,
+    /// Too many logins are waiting.
+    Busy,
+}
+
+impl BasicLogins {
+    pub(crate) fn new(listener: &'static str) -> Self {
+        Self {
+            listener,
+            guesses: Guesses::new(0),
+            checks: Arc::new(Semaphore::new(ADMIN_LOGINS_MAX)),
+            cache_key: LazyLock::new(random),
+            verified: Mutex::default(),
+        }
+    }
+
+    /// Checks the value of an `Authorization` header, and audits a failure.
+    pub(crate) async fn check(
+        &self,
+        ip: IpAddr,
+        rules: &Rules,
+        value: &[u8],
+    ) -> Result<AdminLogin, BasicRefusal> {
+        let login = Some(value).filter(|value| value.len() <= ADMIN_AUTHORIZATION_BYTES_MAX);
+        let login = login.and_then(AdminLogin::parse);
+        // Before the cache, which would otherwise confirm guesses at any rate.
+        self.admit(ip, login.as_ref().map_or("", |login| &login.user))?;
+        let Some(login) = login else {
+            return Err(self.fail(ip, None, "malformed"));
+        };
+        self.verify(ip, rules, &login).await?;
+        self.guesses.succeeded(ip, &login.user);
+        Ok(login)
+    }
+
+    fn admit(&self, ip: IpAddr, user: &str) -> Result<(), BasicRefusal> {
+        if self.guesses.admit(ip, user) {
+            return Ok(());
+        }
+        metrics::authentication_failed(MECHANISM, "throttled");
+        Err(BasicRefusal::Throttled)
+    }
+
+    fn fail(&self, ip: IpAddr, user: Option<&str>, reason: &'static str) -> BasicRefusal {
+        self.guesses.failed(ip, user.unwrap_or_default());
+        metrics::authentication_failed(MECHANISM, reason);
+        audit::login_failed(ip, self.listener, MECHANISM, user, reason);
+        BasicRefusal::Wrong
+    }
+
+    fn verified(&self) -> MutexGuard<'_, VecDeque<([u8; 32], Instant)>> {
+        let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        verified.retain(|(_, at)| at.elapsed() < Duration::from_millis(ADMIN_LOGIN_CACHE_MS));
+        verified
+    }
+
+    async fn verify(
+        &self,
+        ip: IpAddr,
+        rules: &Rules,
+        login: &AdminLogin,
+    ) -> Result<(), BasicRefusal> {
+        // The stored keys are part of the entry, so a changed or deleted user misses the cache.
+        let stored = ScramMechanism::ALL.map(|mechanism| rules.credential(&login.user, mechanism));
+        let mut parts = vec![login.user.as_bytes(), login.password.expose().as_bytes()];
+        parts.extend(stored.iter().flatten().map(|credential| &credential.stored_key[..]));
+        let entry = mac(&*self.cache_key, &parts);
+        if self.verified().iter().any(|(known, _)| *known == entry) {
+            return Ok(());
+        }
+        let wait = Duration::from_millis(ADMIN_LOGIN_WAIT_MS_MAX);
+        let permit = timeout(wait, Arc::clone(&self.checks).acquire_owned()).await;
+        let permit = permit.ok().and_then(Result::ok).ok_or(BasicRefusal::Busy)?;
+        // Others from this address may have failed meanwhile.
+        self.admit(ip, &login.user)?;
+        let (rules, AdminLogin { user, password }) = (rules.clone(), login.clone());
+        let checking = spawn::blocking("HTTP login", move || {
+            let _permit = permit;
+            verify_password(&rules, &user, Secret::expose(&password))
+        });
+        if checking.await != Some(true) {
+            return Err(self.fail(ip, Some(&login.user), "bad_credentials"));
+        }
+        let mut verified = self.verified();
+        if verified.len() >= ADMIN_LOGINS_CACHED_MAX {
+            verified.pop_front();
+        }
+        verified.push_back((entry, Instant::now()));
+        Ok(())
+    }
+}
