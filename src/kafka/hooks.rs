@@ -12,6 +12,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 /// Given to [`super::serve_with`].
 #[derive(Debug, Default)]
 pub(crate) struct Hooks {
+    pub(crate) registry: Option<Arc<dyn super::Registry>>,
     pub(crate) sockets: Arc<ClientSockets>,
     pub(crate) read_only: Arc<super::ReadOnly>,
     pub(crate) reporter: Option<Arc<dyn Reporter>>,

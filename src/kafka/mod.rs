@@ -31,6 +31,7 @@ mod login;
 mod metrics;
 mod producer_ids;
 mod read_only;
+mod registry;
 mod rules;
 mod sasl;
 #[cfg(test)]
@@ -44,6 +45,7 @@ pub(crate) use hooks::{ClientSockets, Hooks, Reporter};
 pub(crate) use login::{Listener, Sasl, Tls};
 pub use metrics::Metrics;
 pub(crate) use read_only::{Outage, ReadOnly};
+pub(crate) use registry::{Registry, Rejection};
 
 use std::sync::Arc;
 use std::time::Duration;

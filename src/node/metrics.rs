@@ -41,6 +41,9 @@ pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
         follower_lag(&mut out, vitals);
         integrity(&mut out, vitals);
         storage(&mut out, vitals);
+        if let Some(running) = vitals.registry.get() {
+            running.registry.export_metrics(&mut out);
+        }
         let open = vitals.coordinators.open_transactions();
         out.gauge(
             "purlin_transactions_open",

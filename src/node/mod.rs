@@ -40,6 +40,7 @@ mod petitions;
 mod rebalance;
 mod reconcile;
 pub(crate) mod recover;
+pub(crate) mod registry;
 mod replenish;
 pub(crate) mod secure;
 mod services;

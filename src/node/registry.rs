@@ -68,7 +68,7 @@ pub(super) struct Inputs<'a> {
 }
 
 /// Starts the registry on the current runtime. Its task ends with the shutdown.
-pub(super) fn start(
+pub(super) fn launch(
     inputs: Inputs<'_>,
     listeners: &mut Listeners,
     shutdown: Shutdown,
@@ -125,7 +125,11 @@ fn announce(config: &NodeConfig, address: SocketAddr, guard: &Guard) -> Url {
     }
 }
 
-fn guard(config: &NodeConfig, listeners: &Listeners, trust: Option<&Trust>) -> Result<Guard, Error> {
+fn guard(
+    config: &NodeConfig,
+    listeners: &Listeners,
+    trust: Option<&Trust>,
+) -> Result<Guard, Error> {
     let all: Vec<&ListenerConfig> = listeners.configs().collect();
     let asks = |it: &ListenerConfig| it.security.tls.as_ref().map(|tls| tls.files.client_auth);
     let demands = |it: &&ListenerConfig| asks(it) == Some(ClientAuth::Required);
@@ -151,8 +155,8 @@ fn guard(config: &NodeConfig, listeners: &Listeners, trust: Option<&Trust>) -> R
     let mut mechanisms = sasl.flat_map(|sasl| &sasl.mechanisms);
     let has_passwords = trust.is_some() || mechanisms.any(|it| *it != Mechanism::OAuthBearer);
     let allows_plaintext = trust.is_some_and(Trust::allows_plaintext);
-    let has_logins = trust.is_some()
-        || all.iter().any(|it| it.security.sasl.is_some() || demands(it));
+    let has_logins =
+        trust.is_some() || all.iter().any(|it| it.security.sasl.is_some() || demands(it));
     Ok(Guard {
         tls: files.map(load).transpose()?,
         mapping: identifying.map(|tls| tls.mapping.clone()),

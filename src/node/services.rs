@@ -7,6 +7,7 @@ use crate::coordinator::Coordinators;
 use crate::delivery::Delivery;
 use crate::metadata::{self, RaftCall};
 use crate::partition::serve::ReplicaServer;
+use crate::registry::Registry;
 use crate::rpc::replica::{
     FetchRequest, FetchResponse, RangeRequest, ReplicaError, Report, ReportResponse,
 };
@@ -47,6 +48,7 @@ pub(super) struct ControlService {
     pub(super) links: Arc<links::Monitor>,
     /// Set once the node has partitions.
     pub(super) auditor: OnceLock<Arc<Auditor>>,
+    pub(super) registry: Arc<Registry>,
     pub(super) metadata: metadata::Handle,
 }
 
@@ -74,6 +76,10 @@ impl ControlHandler for ControlService {
 
     fn ping(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
         self.links.respond(caller.node.unwrap_or(NodeId::NONE), &request)
+    }
+
+    async fn registry(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.registry.serve_peer(request).await
     }
 
     fn wall_clock(&self) -> Option<TimestampMs> {

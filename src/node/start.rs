@@ -21,7 +21,7 @@ use super::petitions;
 use super::reconcile::{Reconciler, removal};
 use super::secure::{self, Security, Upkeep};
 use super::services::{ControlService, RaftService, ReplicaService};
-use super::{Error, defaults, discovery, replenish, version};
+use super::{Error, defaults, discovery, registry, replenish, version};
 use crate::config::{HostPort, NodeConfig, StartMode};
 use crate::coordinator::Coordinators;
 use crate::coordinator::transactions::Network;
@@ -146,6 +146,7 @@ struct Sockets {
     admin: TcpListener,
 }
 
+#[derive(Debug)]
 pub(super) struct Listener {
     pub(super) socket: TcpListener,
     pub(super) address: SocketAddr,
@@ -251,6 +252,8 @@ impl Startup {
         let membership = self.become_member()?;
         let table = Arc::new(Table::new());
         let coordinators = self.coordinators(&membership, &table);
+        let (registry, task) = self.registry(&membership, &coordinators, &stop_background)?;
+        tasks.push(task);
         let control = Arc::new(ControlService {
             delivery: self.delivery(&membership, &table, &coordinators, &stop_background),
             metadata: membership.metadata.clone(),
@@ -258,6 +261,7 @@ impl Startup {
             clock: Arc::clone(&self.checked_clock),
             links: Arc::new(super::links::Monitor::new(membership.broker.node_id())),
             auditor: OnceLock::new(),
+            registry: Arc::clone(&registry.registry),
         });
         tasks.extend(self.serve_nodes(
             sockets.rpc,
@@ -295,6 +299,7 @@ impl Startup {
             &control,
         );
         let vitals = Arc::clone(probes.vitals.get_or_init(|| Arc::new(vitals)));
+        vitals.registry.get_or_init(|| registry);
         let monitoring = outage::monitor(Arc::clone(&vitals), stop_background.clone());
         tasks.push(self.spawn_control("quorum monitor", monitoring));
         let node = (broker.node_id(), metadata.clone());
@@ -523,6 +528,25 @@ impl Startup {
         ]
     }
 
+    /// Starts the schema registry, and its port if it has one.
+    fn registry(
+        &mut self,
+        membership: &Membership,
+        coordinators: &Coordinators,
+        stop: &Shutdown,
+    ) -> Result<(registry::Running, Task), Error> {
+        let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
+        let inputs = registry::Inputs {
+            config: &self.config,
+            trust: self.trust(),
+            metadata: membership.metadata.clone(),
+            coordinators,
+            peers: crate::registry::Peers::new(membership.pool.clone(), control, data),
+        };
+        let _inside = self.data.enter();
+        registry::launch(inputs, &mut self.listeners, stop.clone())
+    }
+
     /// Makes this start of the node known to the cluster, as the node that the directory says.
     async fn register(&self, metadata: &metadata::Handle, broker: &Broker) -> Result<(), Error> {
         let identity = self.dir.identity();
@@ -600,6 +624,7 @@ impl Startup {
         };
         let sockets = Arc::new(kafka::ClientSockets::default());
         let hooks = kafka::Hooks {
+            registry: parts.vitals.registry.get().map(|it| Arc::clone(&it.registry) as _),
             sockets: Arc::clone(&sockets),
             read_only: Arc::clone(&parts.vitals.outage.read_only),
             reporter: Some(Arc::<Vitals>::clone(&parts.vitals)),

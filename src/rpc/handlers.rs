@@ -107,6 +107,15 @@ pub trait ControlHandler: Send + Sync + 'static {
         Err(Declined("this node monitors no links".to_owned()))
     }
 
+    /// A call to the schema registry's leader. Declined by default.
+    fn registry(
+        &self,
+        _caller: Caller,
+        _request: Payload,
+    ) -> impl Future<Output = Result<Payload, Declined>> + Send {
+        std::future::ready(Err(Declined("this node serves no schemas".to_owned())))
+    }
+
     /// The time that other nodes compare their clocks with. By default there is none.
     fn wall_clock(&self) -> Option<TimestampMs> {
         None

@@ -515,6 +515,15 @@ impl ControlPeer {
         call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Audit)
     }
 
+    /// Calls the schema registry's leader.
+    pub(crate) async fn registry(
+        &self,
+        request: Payload,
+        deadline: Duration,
+    ) -> Result<Payload, Error> {
+        call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Registry)
+    }
+
     /// Asks the node who it is: a round trip through all of it, unlike a probe.
     ///
     /// # Errors

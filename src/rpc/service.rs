@@ -57,6 +57,8 @@ pub(super) trait Cluster {
     async fn admit(call: Call) -> Answer;
     /// Verification of transactional writes, and markers.
     async fn transaction(call: Call) -> Answer;
+    /// A request to the schema registry's leader.
+    async fn registry(call: Call) -> Answer;
     /// The node's wall clock.
     async fn clock(call: Call) -> Answer;
     /// A step of a replica audit.
@@ -127,6 +129,7 @@ macro_rules! numbered {
 }
 
 numbered!(ClusterRequest, ClusterResponse, {
+    10 => Registry,
     1 => Identify, 2 => Control, 3 => Admit, 4 => Transaction, 5 => Clock, 6 => Audit,
     7 => Ping, 8 => Ticket, 9 => Delivery,
 });
@@ -287,6 +290,11 @@ impl<C: ControlHandler> Cluster for Calls<C> {
     async fn transaction(self, _: Context, call: Call) -> Answer {
         self.check_member()?;
         self.handler.transaction(self.caller, call.payload).await
+    }
+
+    async fn registry(self, _: Context, call: Call) -> Answer {
+        self.check_member()?;
+        self.handler.registry(self.caller, call.payload).await
     }
 
     async fn clock(self, _: Context, _: Call) -> Answer {

@@ -52,8 +52,7 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
         questions.extend(operations.into_iter().map(|it| (it, Resource { kind, name })));
     }
     if questions.is_empty() || questions.iter().any(|(it, _)| *it == Operation::All) {
-        let usage =
-            "name a --topic, --group, --transactional-id or --cluster, and specific operations";
+        let usage = "name a --topic, --group, --transactional-id, --subject or --cluster, and specific operations";
         return Err(Failure::Usage(usage.to_owned()));
     }
     let admin = Admin::new(args.connect.cluster().await?);

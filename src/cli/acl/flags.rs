@@ -18,6 +18,9 @@ pub(super) struct ResourceFlags {
     /// A transactional id, or '*' for all; may be repeated
     #[arg(long, value_name = "ID")]
     transactional_id: Vec<String>,
+    /// A subject of the schema registry, or '*' for all; may be repeated
+    #[arg(long, value_name = "NAME")]
+    subject: Vec<String>,
     /// The cluster
     #[arg(long)]
     cluster: bool,
@@ -30,10 +33,11 @@ pub(super) struct OperationFlags {
     /// IdempotentWrite or All
     #[arg(long, value_name = "OPERATION,…", value_delimiter = ',')]
     operation: Vec<Operation>,
-    /// Write, Describe and Create on the topics; Write and Describe on the transactional ids
+    /// Write, Describe and Create on the topics; Write and Describe on the transactional ids; Read
+    /// and Write on the subjects
     #[arg(long, requires = "topic")]
     producer: bool,
-    /// Read and Describe on the topics; Read on the groups
+    /// Read and Describe on the topics; Read on the groups and subjects
     #[arg(long, requires_all = ["topic", "group"])]
     consumer: bool,
 }
@@ -89,6 +93,7 @@ impl ResourceFlags {
             (ResourceType::Topic, &self.topic),
             (ResourceType::Group, &self.group),
             (ResourceType::TransactionalId, &self.transactional_id),
+            (ResourceType::Subject, &self.subject),
         ];
         let named =
             named.into_iter().flat_map(|(kind, all)| all.iter().map(move |it| (kind, &**it)));
@@ -114,6 +119,10 @@ impl OperationFlags {
             ResourceType::Group if self.consumer => all.push(Read),
             _ => {}
         }
+        if kind == ResourceType::Subject && (self.producer || self.consumer) {
+            all.push(Read);
+            all.extend(self.producer.then_some(Write));
+        }
         all.sort();
         all.dedup();
         if all.is_empty() {
@@ -136,8 +145,8 @@ impl AclFlags {
     /// Every combination of the flags.
     pub(super) fn to_add(&self) -> Result<Vec<Acl>, String> {
         if self.user.is_empty() || self.resources.all().is_empty() || self.operations.is_empty() {
-            return Err("an ACL needs --user; --topic, --group, --transactional-id or --cluster; \
-                        and --operation, --producer or --consumer"
+            return Err("an ACL needs --user; --topic, --group, --transactional-id, --subject or \
+                        --cluster; and --operation, --producer or --consumer"
                 .to_owned());
         }
         let acl = |filter: AclFilter| {

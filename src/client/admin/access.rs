@@ -22,6 +22,7 @@ use crate::security::access::{
     Acl, AclFilter, CREDENTIAL_TAG, Entity, NameMatch, Quota, QuotaKind, ScramCredential,
     ScramMechanism,
 };
+use crate::types::registry::SUBJECT_ACLS_TAG;
 use bytes::Bytes;
 
 /// Items per request: few enough for one quick Raft entry.
@@ -73,7 +74,7 @@ impl Admin {
     pub(crate) async fn acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, Error> {
         const WHAT: &str = "listing ACLs";
         let filter = wire_filter(filter);
-        let request = DescribeAclsRequest {
+        let mut request = DescribeAclsRequest {
             resource_type_filter: filter.resource_type_filter,
             resource_name_filter: filter.resource_name_filter,
             pattern_type_filter: filter.pattern_type_filter,
@@ -83,6 +84,7 @@ impl Admin {
             permission_type: filter.permission_type,
             ..Default::default()
         };
+        request.unknown_tagged_fields.push(SUBJECT_ACLS_TAG, bytes::Bytes::new());
         let response = self.to_controller(&request, |_| false).await?;
         check(WHAT.to_owned(), response.error_code, response.error_message.as_deref())?;
         let mut acls = Vec::new();

@@ -30,5 +30,6 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
             "their groups or transactional ids are unavailable; see docs/using/TRANSACTIONS.md",
         ),
     ];
-    all.into_iter().flatten().collect()
+    let registry = vitals.registry.get().map(|it| it.registry.findings());
+    all.into_iter().flatten().chain(registry.unwrap_or_default()).collect()
 }

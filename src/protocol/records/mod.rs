@@ -18,6 +18,7 @@ mod header;
 mod raw;
 mod scan;
 pub(crate) mod varint;
+mod view;
 
 pub use batches::BatchIter;
 pub use builder::{BatchBuilder, record_bytes};
@@ -26,3 +27,4 @@ pub use decode::{Header, Record, Records, decode_records};
 pub use header::{BatchError, BatchHeader, Compression, TimestampKind};
 pub use raw::{RawRecord, RawRecords, pack_records, unpack_records};
 pub use scan::{RecordMeta, scan_records};
+pub(crate) use view::RecordView;
