@@ -85,7 +85,12 @@ impl Bundle {
         self.referenced.values().chain([&self.content]).map(|content| content.bytes()).sum()
     }
 
+    /// Parses a schema that a registry has accepted before.
     pub(super) fn parse(&self) -> Result<Schema, Error> {
+        self.parse_as(false)
+    }
+
+    pub(super) fn parse_as(&self, is_new: bool) -> Result<Schema, Error> {
         let lookup = |reference: &Reference| {
             let key = (qualify(&self.context, &reference.subject), reference.version);
             let mut source = self.referenced.get(&key)?.source();
@@ -99,7 +104,8 @@ impl Bundle {
             }
             Some(source)
         };
-        Ok(Schema::parse(&self.content.source(), &lookup)?)
+        let parse = if is_new { Schema::parse } else { Schema::parse_registered };
+        Ok(parse(&self.content.source(), &lookup)?)
     }
 }
 

@@ -117,12 +117,13 @@ impl Task<'_> {
         self.work.parsing.run(move || Sent::read(&body)).await
     }
 
-    /// Resolves the references, and parses the schema.
+    /// Resolves the references, and parses the schema. One that `is_known` to some registry may
+    /// refer to soft-deleted versions, and is parsed leniently.
     async fn candidate(
         &self,
         subject: &Name,
         sent: &Sent,
-        deleted: bool,
+        is_known: bool,
     ) -> Result<Candidate, Error> {
         let context = context_of(subject);
         for reference in &sent.content.references {
@@ -136,7 +137,7 @@ impl Task<'_> {
                 let name = qualify(context, &reference.subject);
                 let target = match reference.version {
                     -1 => store.select(&name, Selector::Latest, false),
-                    number => store.select(&name, Selector::Number(number), deleted),
+                    number => store.select(&name, Selector::Number(number), is_known),
                 };
                 let target =
                     target.map_err(|_| schema::Error::MissingReference(reference.clone()))?;
@@ -148,7 +149,7 @@ impl Task<'_> {
         })?;
         let normalize = self.route.flag("normalize") || basis.config.normalize == Some(true);
         let parse = move || {
-            let schema = bundle.parse()?;
+            let schema = bundle.parse_as(!is_known)?;
             let form = |normalize| {
                 let stored = schema.stored(normalize);
                 let (schema, references) = (stored.text, stored.references);
