@@ -1,1 +1,50 @@
-//! The schema registry, and topics that validate records.
+//! The schema registry on one node. Failovers and security are in the `cluster` suite.
+
+mod api;
+mod lifecycle;
+mod rest;
+mod validation;
+
+use crate::harness::{Client, TestNode};
+use rest::{Answer, Rest};
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::sync::OnceLock;
+
+const SETTINGS: [(&str, &str); 2] =
+    [("purlin.schema.registry.listener", "127.0.0.1:0"), ("log.cleaner.backoff.ms", "50")];
+
+fn through_kafka(node: SocketAddr, line: &str, body: &Value) -> Answer {
+    rest::answer_in(&Client::connect(node).call(&rest::tunnelled(line, body), 1))
+}
+
+fn rest_of(node: SocketAddr) -> Rest {
+    Rest::at(through_kafka(node, "GET /purlin/v1/url", &Value::Null))
+}
+
+/// The node of the tests that keep to their own subjects.
+fn shared() -> (Rest, Client) {
+    static NODE: OnceLock<SocketAddr> = OnceLock::new();
+    let address = *NODE.get_or_init(|| {
+        let node = TestNode::start(&SETTINGS);
+        let address = node.address();
+        // It lives as long as the process.
+        std::mem::forget(node);
+        address
+    });
+    (rest_of(address), Client::connect(address))
+}
+
+fn typed(format: &str, text: &str) -> Value {
+    json!({ "schemaType": format, "schema": text })
+}
+
+/// `body` with further fields.
+fn with(mut body: Value, more: Value) -> Value {
+    body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    body
+}
+
+fn referring(body: Value, name: &str, subject: &str, version: i32) -> Value {
+    with(body, json!({ "references": [{ "name": name, "subject": subject, "version": version }] }))
+}
