@@ -7,6 +7,7 @@
 # Containers in this network connect to node1:9092, node2:9092 and node3:9092. Programs on the host
 # connect to 127.0.0.1:19092, 29092 and 39092, and find the console at http://127.0.0.1:19644.
 # For TLS and logins, add `-f deploy/compose.secure.yaml`.
+# For the schema registry, add `-f deploy/compose.registry.yaml`.
 #
 # Each command works again after a restart: `--or-start` starts the node that the volume holds.
 # If node1 loses its volume while another node runs, it refuses to create a second cluster. Replace

@@ -191,7 +191,7 @@ def manifests():
 
 def lifecycle(work):
     """The default values, which turn security on."""
-    values = {"config": {"log.retention.ms": 604800001}}
+    values = {"config": {"log.retention.ms": 604800001}, "schemaRegistry": {"enabled": True}}
     release = Release(work, values)
     release.start()
     until_healthy(*release.login())
@@ -204,7 +204,9 @@ def lifecycle(work):
     password = base64.b64decode(release.secrets["purlin"]["admin-password"])
     basic = {"Authorization": "Basic " + base64.b64encode(b"admin:" + password).decode()}
     assert [get(f"{address(1)}:9644", "/metrics", tls, headers)[0] for headers in ({}, basic)] == [401, 200]
-    print("helm: first start, with TLS, a login and zones as racks")
+    assert [get(f"{address(1)}:8081", "/subjects", tls, headers)[0] for headers in ({}, basic)] == [401, 200]
+    assert {"name": "registry", "port": 8081} in release.manifests["Service", "purlin"]["spec"]["ports"]
+    print("helm: first start, with TLS, a login, the schema registry and zones as racks")
 
     release.stop()
     values = {"bootstrap": False, "external": {"enabled": True, "domain": "example.test"}}

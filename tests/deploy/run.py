@@ -18,7 +18,7 @@ import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from common import DEPLOY, PURLIN, READY_SECONDS, Node, purlin, scratch, until_healthy
+from common import DEPLOY, PURLIN, READY_SECONDS, Node, get, purlin, scratch, until_healthy
 from ruamel.yaml import YAML
 
 HOST = "127.0.9.10"
@@ -45,6 +45,7 @@ def compose(work, secure=False):
     """The three services, records from a container and from the host, a rolling restart, and a full stop and start."""
     services = YAML(typ="safe").load(DEPLOY / "compose.yaml")["services"]
     overrides = YAML(typ="safe").load(DEPLOY / "compose.secure.yaml")["services"]
+    registry = YAML(typ="safe").load(DEPLOY / "compose.registry.yaml")["services"]
     address = {name: f"127.0.9.{place}" for place, name in enumerate(services, start=11)}
     login = ["--command-config", f"{work}/node2/admin.properties"] if secure else []
 
@@ -61,9 +62,9 @@ def compose(work, secure=False):
         return shlex.split(command)
 
     def environment(name):
-        given = (services[name]["environment"] | (overrides[name]["environment"] if secure else {})).items()
+        given = (services[name]["environment"] | (overrides if secure else registry)[name]["environment"]).items()
         return {key: re.sub(r"\$\{(\w+).*\}", r"the value of \1", value).replace("/var/lib/purlin", f"{work}/{name}")
-                for key, value in given}
+                .replace("0.0.0.0", address[name]) for key, value in given}
 
     def start(name):
         return Node(name, words(name), work / f"{name}.log", environment(name))
@@ -83,6 +84,8 @@ def compose(work, secure=False):
     print(until_healthy(bootstrap, *login).strip())
     purlin("topic", "create", "orders", "-p", "12", "-r", "3", "-b", f"{address['node2']}:9092", *login)
     purlin("produce", "orders", "-b", f"{address['node1']}:9092", *login, given="one\ntwo\n")
+    if not secure:
+        assert [get(f"{its}:8081", "/schemas/types")[0] for its in address.values()] == [200] * len(address)
     with contextlib.ExitStack() as relays:
         for name in services:
             relays.enter_context(relay(published(name, 9094), f"{address[name]}:9094"))

@@ -52,6 +52,10 @@ external:
   externalTrafficPolicy: Local
   annotations: {}
 
+# The schema registry's REST API, on port 8081 of every pod and of the Services inside Kubernetes.
+schemaRegistry:
+  enabled: false
+
 storage:
   size: 100Gi
   # Empty for the default class.

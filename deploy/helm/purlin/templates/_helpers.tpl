@@ -48,6 +48,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- range $key, $value := .Values.config }}
 {{ toJson $key }} = {{ toJson $value }}
 {{- end }}
+{{- if (.Values.schemaRegistry).enabled }}
+"purlin.schema.registry.listener" = "0.0.0.0:8081"
+{{- end }}
 {{- end -}}
 
 {{- define "purlin.containerSecurity" -}}

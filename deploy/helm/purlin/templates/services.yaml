@@ -13,6 +13,9 @@ spec:
     - { name: kafka, port: 9092 }
     - { name: rpc, port: 9192 }
     - { name: admin, port: 9644 }
+    {{- if (.Values.schemaRegistry).enabled }}
+    - { name: registry, port: 8081 }
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -24,6 +27,9 @@ spec:
   ports:
     - { name: kafka, port: 9092 }
     - { name: admin, port: 9644 }
+    {{- if (.Values.schemaRegistry).enabled }}
+    - { name: registry, port: 8081 }
+    {{- end }}
 {{- if .Values.external.enabled }}
 {{- range $ordinal := until (int .Values.replicas) }}
 ---

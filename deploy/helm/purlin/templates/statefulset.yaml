@@ -142,6 +142,9 @@ spec:
             - { name: kafka, containerPort: 9092 }
             - { name: rpc, containerPort: 9192 }
             - { name: admin, containerPort: 9644 }
+            {{- if (.Values.schemaRegistry).enabled }}
+            - { name: registry, containerPort: 8081 }
+            {{- end }}
             {{- if .Values.external.enabled }}
             - { name: external, containerPort: {{ .Values.external.port }} }
             {{- end }}
