@@ -174,7 +174,9 @@ impl Lister {
                 let subjects = self.subjects(true)?;
                 let visible = subjects.iter().filter(|(name, _)| self.sees(name));
                 let named = visible.map(|(name, _)| context_of(name)).filter(|it| !it.is_empty());
-                let all: BTreeSet<&str> = named.chain(["."]).collect();
+                let mut all: BTreeSet<&str> = named.chain(["."]).collect();
+                let prefix = self.route.text("contextPrefix").unwrap_or_default();
+                all.retain(|context| context.starts_with(prefix));
                 self.page(all.into_iter().map(|context| to_json(&context)))
             }
             Listing::Subjects => {
