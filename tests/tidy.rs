@@ -105,6 +105,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "security",
             "config",
             "schema",
+            "rpc",
             "metadata",
             "coordinator",
             "kafka",
