@@ -123,7 +123,9 @@ pub(crate) fn tunnelled(line: &str, body: &Value) -> DescribeClusterRequest {
 }
 
 pub(crate) fn answer_in(response: &DescribeClusterResponse) -> Answer {
-    let json = response.unknown_tagged_fields.get(REGISTRY_TAG).expect("the registry's tag");
+    let [(REGISTRY_TAG, json)] = response.unknown_tagged_fields.as_slice() else {
+        panic!("no answer of the registry: {response:?}")
+    };
     let reply: Value = serde_json::from_slice(json).unwrap();
     let status = u16::try_from(reply["status"].as_u64().unwrap()).unwrap();
     Answer::new(status, reply["body"].as_str().unwrap())
