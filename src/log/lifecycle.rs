@@ -68,7 +68,10 @@ impl Log {
         if self.writing_epochs {
             return Ok(None);
         }
-        let epochs = self.epochs.dirty.then(|| (self.epochs.encode(), self.epochs.version()));
+        // A log without records has nothing to recover, and its first file would cost two syncs.
+        let is_unused = self.end == Offset::ZERO && self.epochs_crc == 0;
+        let is_due = self.epochs.dirty && !is_unused;
+        let epochs = is_due.then(|| (self.epochs.encode(), self.epochs.version()));
         let resume = self.next_resume();
         self.writing_epochs = epochs.is_some() || resume.is_some();
         let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
