@@ -54,7 +54,7 @@ pub(crate) const ELECTION_VERIFY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Replicas on one node. Applying a reassignment checks it, so a change needs a metadata version.
 pub(crate) const NODE_PARTITIONS_MAX: usize = 100_000;
 
-/// Files that are closed at once when the descriptors are used up.
+/// Files that are closed at once when the descriptors are used up, if some need a sync.
 pub(crate) const CLOSE_BATCH_FILES_MAX: usize = 128;
 
 /// Threads that sync the files of such a batch.

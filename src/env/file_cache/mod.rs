@@ -162,7 +162,9 @@ impl Registry {
             false => Some((entry.is_dirty(), entry.last_used(), entry.id)),
         };
         let mut ranks: Vec<_> = self.open.values().filter_map(|entry| rank(entry)).collect();
-        let count = (ranks.len() / 16).clamp(1, CLOSE_BATCH_FILES_MAX);
+        // Ranking takes every open file, so the batch grows with them, unless it needs syncs.
+        let clean = ranks.iter().filter(|(is_dirty, ..)| !is_dirty).count();
+        let count = (ranks.len() / 16).clamp(1, clean.max(CLOSE_BATCH_FILES_MAX));
         if count < ranks.len() {
             ranks.select_nth_unstable(count);
         }
