@@ -78,10 +78,13 @@ async fn try_cut(session: &Session<'_>) -> Result<(Snapshot, bool), Error> {
         ));
     }
     let configs = session.resource_configs().await?;
-    let groups = session.read_groups().await?;
+    let listed = session.list_groups().await?;
+    let groups = session.read_groups(&listed).await?;
+    let share_groups = session.read_share_groups(&listed).await?;
     let read = async || read_bounds(session, &infos, &topic_configs, taken_ms).await;
     let Bounds { topics, atomic, has_all_partitions } = session.retrying(None, read).await?;
-    let mut snapshot = Snapshot { taken_ms, atomic, configs, topics, groups, ..Default::default() };
+    let mut snapshot =
+        Snapshot { taken_ms, atomic, configs, topics, groups, share_groups, ..Default::default() };
     snapshot.fit_groups();
     session.save_lineage(&mut snapshot.topics).await?;
     Ok((snapshot, has_all_partitions))

@@ -4,6 +4,8 @@
 
 use super::Error;
 use super::access::{self, Access};
+use super::schemas;
+use super::shares::{self, ShareGroup, SharePartition};
 use crate::limits::backup::OFFSET_MAX;
 use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicName};
 use serde::de::DeserializeOwned;
@@ -13,6 +15,7 @@ use std::path::Path;
 
 const MAGIC: &str = "purlin-backup";
 const VERSION: u32 = 1;
+const EXTENSIONS: [&str; 3] = [access::EXTENSION, shares::EXTENSION, schemas::EXTENSION];
 
 /// Config values by key.
 pub(super) type Configs = BTreeMap<String, String>;
@@ -54,6 +57,10 @@ pub(super) struct Snapshot {
     pub(super) groups: Vec<Group>,
     #[serde(default, skip_serializing_if = "Access::is_empty")]
     pub(super) access: Access,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) share_groups: Vec<ShareGroup>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) schemas: Vec<serde_json::Value>,
 }
 
 /// A kind of resource with configs.
@@ -146,6 +153,9 @@ pub(crate) struct Summary {
     pub(crate) topics: usize,
     pub(crate) partitions: usize,
     pub(crate) groups: usize,
+    pub(crate) share_groups: usize,
+    /// Versions of subjects.
+    pub(crate) schemas: usize,
     pub(crate) users: usize,
     pub(crate) acls: usize,
     pub(crate) quotas: usize,
@@ -189,6 +199,8 @@ impl Snapshot {
             topics: self.topics.len(),
             partitions: self.partitions().count(),
             groups: self.groups.len(),
+            share_groups: self.share_groups.len(),
+            schemas: schemas::version_count(&self.schemas),
             users: self.access.user_count(),
             acls: self.access.acls.len(),
             quotas: self.access.quota_count(),
@@ -211,6 +223,21 @@ impl Snapshot {
             });
         }
         self.groups.retain(|group| !group.offsets.is_empty());
+        for group in &mut self.share_groups {
+            group.partitions.retain_mut(|entry| {
+                let end = ends.get(&(&entry.topic, entry.partition)).copied();
+                end.map(|end| entry.fit(end)).is_some()
+            });
+        }
+        self.share_groups.retain(|group| !group.partitions.is_empty());
+    }
+
+    /// Names the content that a release without it must refuse to restore.
+    pub(super) fn note_extensions(&mut self) {
+        let is_unused =
+            [self.access.is_empty(), self.share_groups.is_empty(), self.schemas.is_empty()];
+        let used = EXTENSIONS.iter().zip(is_unused).filter(|(_, is_unused)| !is_unused);
+        self.requires = used.map(|(name, _)| (*name).to_owned()).collect();
     }
 
     /// Checks what a checksum cannot: that the writer made sense.
@@ -234,6 +261,14 @@ impl Snapshot {
                 end.is_some_and(|end| (Offset::ZERO..=end).contains(&entry.offset))
             };
             if !group.offsets.iter().all(fits) {
+                return Err(Error::corrupt(path, format!("group {:?} is invalid", group.name)));
+            }
+        }
+        for group in &self.share_groups {
+            let fits = |entry: &SharePartition| {
+                ends.get(&(&entry.topic, entry.partition)).is_some_and(|end| entry.fits(*end))
+            };
+            if !group.partitions.iter().all(fits) {
                 return Err(Error::corrupt(path, format!("group {:?} is invalid", group.name)));
             }
         }
@@ -282,7 +317,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], path: &Path) -> Result<T
     }
     let invalid = |error: serde_json::Error| Error::corrupt(path, error.to_string());
     let Extensions { mut requires } = serde_json::from_slice(body).map_err(invalid)?;
-    requires.retain(|name| name != access::EXTENSION);
+    requires.retain(|name| !EXTENSIONS.contains(&name.as_str()));
     if !requires.is_empty() {
         return Err(too_new(format!("it holds {requires:?}, which this release cannot restore")));
     }

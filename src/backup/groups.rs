@@ -3,6 +3,7 @@
 use super::Session;
 use super::format::{Group, GroupOffset};
 use super::session::{check, concurrently, omitted};
+use super::shares::is_share_group;
 use crate::client::Error;
 use crate::client::admin::GroupListing;
 use crate::client::group::coordinator::Coordinator;
@@ -26,10 +27,9 @@ impl Session<'_> {
         self.retrying(Some(&[]), async || self.ask_coordinators(OFFSETS_TOPIC, &list).await).await
     }
 
-    /// The committed offsets of every group, by name.
-    pub(super) async fn read_groups(&self) -> Result<Vec<Group>, Error> {
-        let listed = self.list_groups().await?;
-        let jobs = listed.iter().map(|listing| {
+    /// The committed offsets of the consumer groups among `listed`, by name.
+    pub(super) async fn read_groups(&self, listed: &[GroupListing]) -> Result<Vec<Group>, Error> {
+        let jobs = listed.iter().filter(|listing| !is_share_group(listing)).map(|listing| {
             self.retrying(Some(&[]), async move || self.read_group(&listing.group).await)
         });
         let mut groups = concurrently(jobs).await?;

@@ -3,11 +3,12 @@
 use super::configs::Change;
 use super::format::{Configs, Resource, Snapshot, Topic};
 use super::session::{Bound, Offsets, concurrently, offset_of};
+use super::shares::is_share_group;
 use super::{Error, RestoreOptions, Session};
 use crate::client::{self, admin::NewTopic};
 use crate::types::TopicId;
 use crate::types::restore::{LINEAGE_CONFIG, RESTORE_CONFIG};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// In force while a topic is loaded. Nothing expires or is compacted, the log start can be set,
 /// and an acknowledged batch is on disk.
@@ -68,6 +69,7 @@ impl<'a> Job<'a> {
         let brokers = i16::try_from(target.brokers.len()).unwrap_or(i16::MAX);
         let survey = self.survey().await?;
         self.check_groups().await?;
+        session.import_schemas(&self.snapshot.schemas, true).await?;
         concurrently(survey.missing.iter().map(|topic| {
             let mut configs = self.final_configs(topic);
             configs.insert(RESTORE_CONFIG.to_owned(), self.marker.clone());
@@ -154,14 +156,31 @@ impl<'a> Job<'a> {
         }))
     }
 
-    /// Offsets can be committed only for a group without members.
+    /// Offsets can be set only for a group of the same kind, without members.
     async fn check_groups(&self) -> Result<(), Error> {
-        let saved: BTreeSet<&String> = self.snapshot.groups.iter().map(|it| &it.name).collect();
+        let shared = self.snapshot.share_groups.iter().map(|it| (&it.name, true));
+        let saved: BTreeMap<&String, bool> =
+            self.snapshot.groups.iter().map(|it| (&it.name, false)).chain(shared).collect();
         let groups = self.session.list_groups().await?;
+        let other_kind =
+            groups.iter().filter(|it| saved.get(&it.group) == Some(&!is_share_group(it)));
+        let other_kind: Vec<&str> = other_kind.map(|it| it.group.as_str()).collect();
+        if !other_kind.is_empty() {
+            return Err(Error::refused(
+                format!(
+                    "groups of the backup are of another kind in the target: {}",
+                    listed(&other_kind)
+                ),
+                "delete these groups, then run this command again",
+            ));
+        }
+        if let Some(group) = self.snapshot.share_groups.first() {
+            self.session.read_share_group(&group.name).await?;
+        }
         let active: Vec<&str> = groups
             .iter()
             .filter(|it| !matches!(it.state.as_deref(), Some("Empty" | "Dead")))
-            .filter(|it| saved.contains(&it.group))
+            .filter(|it| saved.contains_key(&it.group))
             .map(|it| it.group.as_str())
             .collect();
         if active.is_empty() {

@@ -11,13 +11,14 @@ use super::session::{concurrently, offset_of};
 use super::transactions::warn_unless_atomic;
 use super::verify::{verify_snapshot, warn_of_pending, warn_unless_caught_up};
 use super::{Error, Session, Store};
-use crate::client;
+use crate::client::{self, group::coordinator::Coordinator};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::{TimestampMs, TopicId};
 use serde::Serialize;
 use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 
 /// How to restore.
 #[derive(Debug)]
@@ -30,6 +31,8 @@ pub(crate) struct RestoreOptions {
     pub(crate) topic_configs: Vec<(String, String)>,
     /// Leave out users, ACLs and quotas.
     pub(crate) without_access: bool,
+    /// Leave out the schema registry.
+    pub(crate) without_schemas: bool,
     /// Check the backup and the target, and change nothing.
     pub(crate) dry_run: bool,
 }
@@ -57,6 +60,9 @@ pub(crate) async fn restore(
     let mut snapshot = store.select(options.snapshot)?;
     if options.without_access {
         snapshot.access = Default::default();
+    }
+    if options.without_schemas {
+        snapshot.schemas.clear();
     }
     let marker = format!("{}:{}", snapshot.number, snapshot.id);
     let job = Job { session, snapshot: &snapshot, options, marker };
@@ -111,6 +117,7 @@ impl<'a> Job<'a> {
     async fn run(&self, store: &Store, plan: &Plan<'a>) -> Result<Vec<Loaded>, Error> {
         let session = self.session;
         session.restore_rights(&plan.access).await?;
+        session.import_schemas(&self.snapshot.schemas, false).await?;
         session.alter(&plan.configs, false).await?;
         let loading = self.create_topics(plan).await?;
         let topics: Vec<&Topic> = loading.iter().map(|(topic, _)| *topic).collect();
@@ -170,22 +177,25 @@ impl<'a> Job<'a> {
     /// Topics that are released already may have newer offsets, and are left alone.
     async fn commit_groups(&self, topics: &[&Topic]) -> Result<(), Error> {
         let session = self.session;
-        session.meter.begin("committing group offsets", self.snapshot.groups.len() as u64);
+        let count = self.snapshot.groups.len() + self.snapshot.share_groups.len();
+        session.meter.begin("committing group offsets", count as u64);
         let names: &BTreeSet<&String> = &topics.iter().map(|topic| &topic.name).collect();
         concurrently(self.snapshot.groups.iter().map(|group| async move {
             let offsets: Vec<_> =
                 group.offsets.iter().filter(|entry| names.contains(&entry.topic)).collect();
-            session.commit(&group.name, &offsets).await.map_err(|error| match error.code() {
-                Some(ErrorCode::UnknownMemberId) => Error::refused(
-                    format!("group '{}' got members during the restore", group.name),
-                    "stop these consumers, then run this command again",
-                ),
-                _ => error.into(),
-            })?;
+            let committed = session.commit(&group.name, &offsets).await;
+            committed.map_err(|error| explain_members(&group.name, error))?;
             session.meter.advance(1, 0);
             Ok::<(), Error>(())
         }))
         .await?;
+        for group in &self.snapshot.share_groups {
+            let coordinator = Coordinator::new(Arc::clone(&session.cluster), &group.name);
+            let saved = group.partitions.iter().filter(|entry| names.contains(&entry.topic));
+            let jobs = saved.map(|entry| session.restore_share(&coordinator, &group.name, entry));
+            concurrently(jobs).await.map_err(|error| explain_members(&group.name, error))?;
+            session.meter.advance(1, 0);
+        }
         Ok(())
     }
 
@@ -206,5 +216,15 @@ impl<'a> Job<'a> {
         if let Err(error) = session.retrying(Some(&[]), applied).await {
             session.meter.warn(format!("a broker may reject producers a little longer: {error}"));
         }
+    }
+}
+
+fn explain_members(group: &str, error: client::Error) -> Error {
+    match error.code() {
+        Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => Error::refused(
+            format!("group '{group}' got members during the restore"),
+            "stop these consumers, then run this command again",
+        ),
+        _ => error.into(),
     }
 }

@@ -4,7 +4,7 @@ use super::copy::{Copied, Copier, diverged};
 use super::format::{Index, Partition, Snapshot, Summary, Topic};
 use super::session::concurrently;
 use super::transactions::warn_unless_atomic;
-use super::{Error, Meter, Session, Store, access, cut};
+use super::{Error, Meter, Session, Store, cut};
 use crate::env::rng;
 use crate::limits::backup::{CHECKPOINT_MS, PASSES};
 use crate::types::{TimestampMs, TopicId};
@@ -22,6 +22,8 @@ pub(crate) struct BackupOptions {
     pub(crate) keep: Option<usize>,
     /// Leave out users, ACLs and quotas.
     pub(crate) without_access: bool,
+    /// Leave out the schema registry.
+    pub(crate) without_schemas: bool,
 }
 
 /// A finished backup.
@@ -79,7 +81,7 @@ pub(crate) async fn backup(
     let id = TopicId(rng::id_bytes()).to_string();
     let is_restricted = session.is_restricted().await;
     let (mut passes, mut copied_records, mut copied_bytes) = (0, 0, 0);
-    let snapshot = loop {
+    let mut snapshot = loop {
         let mut plan = Snapshot {
             number: index.snapshots.last().map_or(1, |last| last.number.saturating_add(1)),
             id: id.clone(),
@@ -91,8 +93,8 @@ pub(crate) async fn backup(
         plan.atomic &= !is_restricted;
         if !options.without_access {
             plan.access = session.read_access().await?;
-            plan.requires.extend((!plan.access.is_empty()).then(|| access::EXTENSION.to_owned()));
         }
+        plan.note_extensions();
         if let Some(base) = base.take() {
             inherit(&mut plan, base, store, meter);
         }
@@ -110,6 +112,10 @@ pub(crate) async fn backup(
         }
         base = Some(snapshot);
     };
+    if !options.without_schemas {
+        snapshot.schemas = session.read_schemas().await?;
+    }
+    snapshot.note_extensions();
     if is_restricted {
         let warning = "ACLs limit this principal; the snapshot holds only what it may describe";
         meter.warn(warning.to_owned());

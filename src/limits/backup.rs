@@ -59,3 +59,6 @@ pub(crate) const COPY_ATTEMPTS: u32 = 5;
 
 /// Bytes that a partition may read ahead of the rate limit to outrun compaction.
 pub(crate) const BURST_BYTES: usize = 64 * 1024 * 1024;
+
+/// Entries of the schema registry in one import request.
+pub(crate) const SCHEMA_ENTRIES_PER_REQUEST: usize = 1_000;

@@ -1,5 +1,7 @@
 //! `purlin cluster backup` and `restore`, between clusters of real processes.
 
+mod extensions;
+
 use crate::common::cluster::{Cluster, block_on};
 use crate::common::commands::{finish, purlin_at, well_text};
 use crate::common::direct::{self, Direct, PRODUCE_VERSION};

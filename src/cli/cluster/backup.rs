@@ -76,6 +76,9 @@ pub(super) struct TransferArgs {
     /// Leave out users, ACLs and quotas
     #[arg(long)]
     pub(super) without_access: bool,
+    /// Leave out the schema registry
+    #[arg(long)]
+    pub(super) without_schemas: bool,
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,
 }
@@ -135,8 +138,14 @@ fn progress_text(Progress { phase, done, total, bytes }: Progress, elapsed: Dura
 
 /// `2 topics, 6 partitions, 1 group, 900 records, 1.2 MB`.
 pub(super) fn contents(summary: &Summary) -> String {
-    let access = [(summary.users, "user"), (summary.acls, "ACL"), (summary.quotas, "quota")];
-    let access = access.into_iter().filter(|(count, _)| *count > 0);
+    let optional = [
+        (summary.share_groups, "share group"),
+        (summary.schemas, "schema"),
+        (summary.users, "user"),
+        (summary.acls, "ACL"),
+        (summary.quotas, "quota"),
+    ];
+    let optional = optional.into_iter().filter(|(count, _)| *count > 0);
     format!(
         "{}, {}, {}, {}, {}{}",
         counted(summary.topics, "topic"),
@@ -144,7 +153,7 @@ pub(super) fn contents(summary: &Summary) -> String {
         counted(summary.groups, "group"),
         counted(summary.records as usize, "record"),
         bytes_for_people(summary.bytes),
-        access.map(|(count, noun)| format!(", {}", counted(count, noun))).collect::<String>()
+        optional.map(|(count, noun)| format!(", {}", counted(count, noun))).collect::<String>()
     )
 }
 
@@ -161,6 +170,7 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), Failure> {
         full: args.full,
         keep: args.keep.map(|keep| keep as usize),
         without_access: args.transfer.without_access,
+        without_schemas: args.transfer.without_schemas,
     };
     let work = async |meter: &Meter<'_>| {
         let session = args.transfer.session(meter).await?;

@@ -47,6 +47,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
         replication_factor,
         topic_configs: configs,
         without_access: transfer.without_access,
+        without_schemas: transfer.without_schemas,
         dry_run,
     };
     let store = Store::for_reading(&dir)?;
