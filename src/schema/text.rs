@@ -31,7 +31,7 @@ pub(crate) fn text_of_file(bytes: &[u8]) -> Result<String, Error> {
 
 /// Decodes units of `width` bytes. The error holds the text before the first invalid one.
 fn wide(bytes: &[u8], width: usize, big_endian: bool) -> Result<String, String> {
-    let append = |unit: u32, byte: &u8| unit << 8 | u32::from(*byte);
+    let append = |unit: u32, byte: &u8| (unit << 8) | u32::from(*byte);
     let units = bytes.chunks_exact(width).map(|unit| {
         if big_endian { unit.iter().fold(0, append) } else { unit.iter().rev().fold(0, append) }
     });

@@ -1,7 +1,6 @@
 //! Seeded mutations of schemas, payloads and JSON. Nothing panics, and what is accepted is stable.
 
 use super::{body, parse, parse_with, protobuf::ORDER, reasons, round_trip, stored};
-use crate::env::rng::Seeded;
 use crate::schema::{Format, Framed, Level, Policy, imports, pretty, text_of_file};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -38,8 +37,12 @@ fn samples() -> [(Format, String, &'static str); 3] {
 
 /// Copies of `sample` with a few bytes changed, inserted, removed or repeated.
 fn mutations(sample: &[u8], count: usize) -> impl Iterator<Item = Vec<u8>> {
-    let mut rng = Seeded::new(crate::seed::get(44));
-    let mut below = move |bound: usize| rng.below(bound as u64) as usize;
+    // A pure module cannot use the generator in `env`.
+    let mut state = crate::seed::get(44);
+    let mut below = move |bound: usize| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 33) as usize % bound
+    };
     (0..count).map(move |_| {
         let mut data = sample.to_vec();
         for _ in 0..=below(2) {
