@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The result of one test.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Finding {
-    /// `file`, `source`, `sink`, `dead_letter` or `state`.
+    /// `file`, `source`, `sink`, `schemas`, `dead_letter` or `state`.
     pub(crate) part: &'static str,
     /// Whether the test passed.
     pub(crate) ok: bool,
@@ -27,8 +27,13 @@ impl Finding {
     /// That the pipeline file is valid.
     pub(crate) fn valid(pipeline: &Pipeline) -> Self {
         let (source, sink) = pipeline.route.summaries();
-        let transform = if pipeline.transform.is_some() { " -> jq" } else { "" };
-        let message = format!("{}: {source}{transform} -> {sink}", pipeline.name);
+        let steps = [
+            (pipeline.schemas.decodes(), " -> decode"),
+            (pipeline.transform.is_some(), " -> jq"),
+            (pipeline.schemas.encodes(), " -> encode"),
+        ];
+        let steps: String = steps.iter().filter(|step| step.0).map(|step| step.1).collect();
+        let message = format!("{}: {source}{steps} -> {sink}", pipeline.name);
         Self { part: "file", ok: true, message }
     }
 }
@@ -71,6 +76,7 @@ pub(crate) async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Fi
             add("sink", check_topic(cluster, &topic, |_| Ok(())).await);
         }
     }
+    add("schemas", pipeline.schemas.check(cluster).await);
     if let Some(name) = &pipeline.dead_letter {
         let topic = topics::plain(name, None);
         add("dead_letter", check_topic(cluster, &topic, writer::verify_dead_letters).await);

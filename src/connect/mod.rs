@@ -1,7 +1,8 @@
 //! Connectors: pipelines between topics, files and PostgreSQL, run as a client.
 //!
 //! `pipeline` parses a pipeline file, and `run` executes it. `connector` is the interface of a source
-//! or sink. Only standard Kafka APIs are used, so any compatible cluster works.
+//! or sink. Apart from the cluster's own schema registry, only standard Kafka APIs are used, so any
+//! compatible cluster works.
 
 mod connector;
 mod error;
@@ -18,6 +19,7 @@ mod record;
 mod registry;
 mod report;
 mod run;
+mod schemas;
 mod settings;
 mod store;
 mod topics;

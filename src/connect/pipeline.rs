@@ -4,6 +4,7 @@ use super::connector::{SinkConnector, SourceConnector};
 use super::error::Error;
 use super::jq;
 use super::registry::{self, Parse};
+use super::schemas::Schemas;
 use super::settings::{self, Settings};
 use super::store::STATE_TOPIC;
 use crate::limits::connect as limits;
@@ -20,6 +21,7 @@ pub(crate) struct Pipeline {
     pub(crate) name: String,
     pub(super) route: Route,
     pub(super) transform: Option<jq::Program>,
+    pub(super) schemas: Schemas,
     pub(super) dead_letter: Option<String>,
     pub(super) record_bytes_max: usize,
     pub(super) commit_interval: Duration,
@@ -70,6 +72,8 @@ impl Pipeline {
         let commit_interval = top.duration("commit_interval")?;
         let (source, transform) = (top.section("source")?, top.section("transform")?);
         let (sink, dead_letter) = (top.section("sink")?, top.section("dead_letter")?);
+        let (decode, encode) = (top.section("decode")?, top.section("encode")?);
+        let schema_registry = top.section("schema_registry")?;
         top.finish()?;
         let name = name.ok_or_else(|| top.missing("name", "name = \"errors\", before [source]"))?;
         check_name(&name).map_err(|cause| top.invalid("name", cause))?;
@@ -82,8 +86,15 @@ impl Pipeline {
         let mut source = source.ok_or_else(|| top.missing("source", "[source]"))?;
         let mut sink = sink.ok_or_else(|| top.missing("sink", "[sink]"))?;
         let route = parse_route(&mut source, &mut sink)?;
+        if encode.is_some() && route.topic_sink().is_none() {
+            return Err(top.invalid("encode", "needs a topic as the sink"));
+        }
+        if decode.is_some() && route.topics().is_empty() {
+            return Err(top.invalid("decode", "needs a topic as the source"));
+        }
         Ok(Self {
             name,
+            schemas: Schemas::parse(decode, encode, schema_registry)?,
             transform: transform.map(jq::Program::parse).transpose()?,
             dead_letter: dead_letter.map(|table| parse_dead_letter(table, &route)).transpose()?,
             route,
@@ -240,6 +251,9 @@ mod tests {
              [dead_letter]\ntopic = 'bad'\n",
             "name = 'c'\n[source]\ntype = 'postgres'\nurl = 'postgres://u@h/d'\n\
              password = 'hunter2'\ntables = ['a', 'b']\n[sink]\ntype = 'topic'\ntopic = 'x.{table}'\n",
+            "name = 'd'\n[source]\ntype = 'topic'\ntopic = 't'\n[sink]\ntype = 'topic'\ntopic = 'u'\n\
+             [decode]\nkey = true\n[encode]\nsubject = 's'\nversion = 2\n[schema_registry]\n\
+             url = 'http://h:1/p'\nuser_info = 'u:hunter2'\n",
         ];
         for sample in samples {
             assert_eq!(Pipeline::parse("p.toml", sample).err(), None);

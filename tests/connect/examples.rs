@@ -11,7 +11,7 @@ pub const SCENARIOS: &[Scenario] = &[
 ];
 
 /// Runs the first block after `heading`, and compares its output with the second.
-fn run(site: &Site, heading: &str) {
+pub fn run(site: &Site, heading: &str) {
     let page = include_str!("../../docs/using/CONNECTORS.md");
     let blocks: Vec<&str> = page.split_once(heading).unwrap().1.split("```").collect();
     let (script, expected) = (blocks[1].strip_prefix("sh\n"), blocks[3].strip_prefix("text\n"));

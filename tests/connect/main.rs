@@ -10,6 +10,7 @@ mod logs;
 mod pipeline_file;
 mod records;
 mod restore;
+mod schemas;
 mod secure;
 mod topics;
 

@@ -20,6 +20,7 @@ use super::jq::Transform;
 use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER};
 use super::record::Record;
 use super::report::{Report, State};
+use super::schemas::Codec;
 use super::store;
 use crate::client::{self, Cluster};
 use crate::env::shutdown::Shutdown;
@@ -177,7 +178,8 @@ impl Runner {
         }
         let transform = self.pipeline.transform.clone();
         let transform = transform.map(|jq| Transform::new(jq, self.pipeline.record_bytes_max));
-        let attempt = Attempt { runner: self, cluster, transform };
+        let codec = self.pipeline.schemas.open(cluster).await?;
+        let attempt = Attempt { runner: self, cluster, transform, codec, decoded: 0 };
         match &self.pipeline.route {
             Route::Import(from, to) => import::run(attempt, &**from, to, ownership).await,
             Route::Copy(from, to) => copy::run(attempt, from, to).await,
@@ -191,12 +193,44 @@ struct Attempt<'a> {
     runner: &'a Runner,
     cluster: &'a Arc<Cluster>,
     transform: Option<Transform>,
+    codec: Option<Codec<'a>>,
+    /// Records at the front of the input that are decoded, but not yet transformed.
+    decoded: usize,
 }
 
 impl Attempt<'_> {
     /// Takes records from the front of `input`, and returns their results. A bad record is returned
     /// with its fault.
     async fn process(&mut self, input: &mut VecDeque<Record>) -> Result<Vec<Record>, Error> {
+        let bytes_max = self.runner.pipeline.record_bytes_max;
+        let Some(codec) = &self.codec else { return self.transform(input).await };
+        // JSON can be much larger than its encoding, so only one batch is decoded at a time.
+        if self.decoded == 0 {
+            let mut bytes = 0;
+            for record in input.iter_mut() {
+                record.check_size(bytes_max);
+                codec.decode(record, bytes_max).await?;
+                (self.decoded, bytes) = (self.decoded + 1, bytes + record.bytes());
+                if bytes >= limits::BATCH_BYTES {
+                    break;
+                }
+            }
+        }
+        let mut batch: VecDeque<Record> = input.drain(..self.decoded).collect();
+        let mut output = self.transform(&mut batch).await?;
+        self.decoded = batch.len();
+        batch.into_iter().rev().for_each(|record| input.push_front(record));
+        if let Some(codec) = &self.codec {
+            for record in &mut output {
+                codec.encode(record);
+                record.check_size(bytes_max);
+            }
+        }
+        Ok(output)
+    }
+
+    /// The step of [`Self::process`] between decoding and encoding.
+    async fn transform(&mut self, input: &mut VecDeque<Record>) -> Result<Vec<Record>, Error> {
         let bytes_max = self.runner.pipeline.record_bytes_max;
         input.iter_mut().for_each(|record| record.check_size(bytes_max));
         let Some(transform) = &mut self.transform else { return Ok(std::mem::take(input).into()) };
