@@ -80,7 +80,7 @@ fn work(cluster: &Cluster, last: i64, is_done: fn(i64) -> bool) -> BTreeSet<i64>
 fn a_restored_share_group_gets_exactly_the_records_that_it_had_not_accepted() {
     let (source, target, dir) = (Cluster::start(1), Cluster::start(1), scratch("backup-"));
     source.create_topic("t", 1, 1, &[]);
-    text(&source, "group config workers share.auto.offset.reset=earliest");
+    text(&source, "group alter workers -c share.auto.offset.reset=earliest");
     produce(&source, "t", (0..20).map(|number| number.to_string()));
     assert_eq!(work(&source, 19, |offset| ![3, 10, 11].contains(&offset)).len(), 20);
     produce(&source, "t", ["20".to_owned()].into_iter());
