@@ -1,6 +1,6 @@
 //! Failed API requests: a status, a stable code, the cause and the next step.
 
-use crate::client;
+use crate::client::{self, schemas};
 use crate::jq;
 use crate::limits::console::{REQUEST_MS_MAX, SEARCHES_MAX};
 use crate::protocol::ErrorCode;
@@ -106,6 +106,19 @@ impl From<jq::Error> for Error {
         match error {
             jq::Error::Invalid(_) => Self::BadRequest(error.to_string()),
             jq::Error::Process(_) => Self::Unavailable(error.to_string()),
+        }
+    }
+}
+
+impl From<schemas::Error> for Error {
+    fn from(error: schemas::Error) -> Self {
+        let message = error.to_string();
+        match error {
+            _ if error.is_forbidden() => Self::Forbidden(message),
+            _ if error.is_not_found() => Self::NotFound(message),
+            schemas::Error::Absent => Self::NotFound(message),
+            schemas::Error::Refused { .. } => Self::BadRequest(message),
+            _ => Self::Unavailable(message),
         }
     }
 }

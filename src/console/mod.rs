@@ -30,6 +30,7 @@ use crate::metadata::Image;
 use crate::metadata::state::Endpoint;
 use crate::types::NodeId;
 use crate::types::health::Finding;
+use crate::types::queues::ClusterQueues;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
@@ -46,6 +47,9 @@ pub(crate) trait Host: Send + Sync {
 
     /// The node's own findings, for when the cluster cannot be asked.
     fn findings(&self) -> BoxFuture<'_, Vec<Finding>>;
+
+    /// The figures of all share groups, from their partitions' leaders. No ACLs are applied.
+    fn queues(&self) -> BoxFuture<'_, ClusterQueues>;
 }
 
 /// What the console uses of its node.
@@ -57,6 +61,13 @@ pub(crate) struct Local {
     /// Its Kafka listeners, as advertised.
     pub(crate) endpoints: Vec<Endpoint>,
     pub(crate) data_dir: PathBuf,
+}
+
+impl Local {
+    /// Whether a schema was ever stored in this cluster.
+    fn has_schemas(&self) -> bool {
+        self.image.topic_by_name(crate::coordinator::SCHEMAS_TOPIC).is_some()
+    }
 }
 
 /// The page, its assets and the API.

@@ -7,6 +7,7 @@ use super::login;
 use super::survey::{self, Disks};
 use crate::client::admin::health::Facts;
 use crate::client::cluster::Snapshot;
+use crate::client::schemas::Registry;
 use crate::client::{Admin, Cluster};
 use crate::limits::console::{METADATA_AGE_MS, SESSION_IDLE_MS, SESSIONS_MAX, SIZES_AGE_MS};
 use crate::security::trust::{AdminCaller, AdminLogin};
@@ -19,6 +20,7 @@ use tokio::sync::OnceCell;
 pub(super) struct Session {
     pub(super) cluster: Arc<Cluster>,
     pub(super) admin: Admin,
+    pub(super) registry: Registry,
     topics: Cached<Snapshot>,
     facts: Cached<Facts>,
     disks: Cached<Disks>,
@@ -67,6 +69,7 @@ impl Sessions {
             let cluster = login::connect(local, caller.login.as_ref()).await?;
             Ok::<_, Error>(Arc::new(Session {
                 admin: Admin::new(Arc::clone(&cluster)),
+                registry: Registry::through(&cluster),
                 cluster,
                 topics: Cached::default(),
                 facts: Cached::default(),

@@ -1,15 +1,20 @@
 //! The thread that serves API requests. The first request starts it.
 
+use super::cached::Cached;
 use super::error::Error;
 use super::searches::{Searches, Work};
 use super::session::Sessions;
 use super::{Host, api};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
-use crate::limits::console::{RECORD_READS_MAX, REQUEST_MS_MAX, REQUESTS_MAX, SESSION_IDLE_MS};
+use crate::limits::console::{
+    METADATA_AGE_MS, RECORD_READS_MAX, REQUEST_MS_MAX, REQUESTS_MAX, SESSION_IDLE_MS,
+};
+use crate::types::queues::ClusterQueues;
 use axum::extract::Request;
 use axum::response::Response;
 use futures::{FutureExt as _, StreamExt as _};
+use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -21,6 +26,16 @@ pub(super) struct Console {
     pub(super) sessions: Sessions,
     pub(super) record_reads: Semaphore,
     pub(super) searches: Searches,
+    queues: Cached<ClusterQueues>,
+}
+
+impl Console {
+    /// The same for all users, so each request must apply the ACLs.
+    pub(super) async fn queues(&self) -> Arc<ClusterQueues> {
+        let load = async { Ok::<_, Infallible>(self.host.queues().await) };
+        let Ok(queues) = self.queues.get(METADATA_AGE_MS, load).await;
+        queues
+    }
 }
 
 struct Job {
@@ -88,6 +103,7 @@ async fn serve(host: Arc<dyn Host>, mut jobs: mpsc::Receiver<Job>, mut shutdown:
         sessions: Sessions::default(),
         record_reads: Semaphore::new(RECORD_READS_MAX),
         searches: Searches::new(shutdown.clone()),
+        queues: Cached::default(),
     };
     let jobs = futures::stream::poll_fn(|context| jobs.poll_recv(context));
     let close_idle_sessions = async {

@@ -47,6 +47,9 @@ pub(crate) const FETCH_PARTITION_BYTES: usize = 128 * 1024;
 /// Milliseconds that a record request may spend on one leader.
 pub(crate) const RECORD_READ_MS_MAX: u64 = 8_000;
 
+/// Schemas whose subjects one record request or search remembers.
+pub(crate) const DECODED_SCHEMAS_MAX: usize = 1_000;
+
 /// Bytes of the body of a POST request.
 pub(crate) const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Bytes of a name or a config value in it: what a string in a Kafka request can hold.

@@ -7,6 +7,7 @@ use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::console::SAMPLE_MS;
 use crate::types::health::Finding;
+use crate::types::queues::ClusterQueues;
 use axum::Router;
 use futures::future::BoxFuture;
 use std::path::Path;
@@ -37,6 +38,15 @@ impl Host for Arc<Probes> {
             config: Arc::clone(&vitals.reconciler.config),
             endpoints: vitals.broker.registration.endpoints.clone(),
             data_dir: vitals.reconciler.logs_dir.parent().unwrap_or(Path::new(".")).to_owned(),
+        })
+    }
+
+    fn queues(&self) -> BoxFuture<'_, ClusterQueues> {
+        Box::pin(async move {
+            match self.vitals.get() {
+                Some(vitals) => vitals.delivery.cluster_figures().await,
+                None => ClusterQueues { partitions: Vec::new(), unreachable: Vec::new() },
+            }
         })
     }
 

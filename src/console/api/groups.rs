@@ -21,11 +21,13 @@ const OFFSET_FETCH_BY_NAME: i16 = 9;
 
 type Offsets = BTreeMap<TopicPartition, i64>;
 
-/// The groups that the caller may see, by name, and the coordinators that did not respond.
-async fn listing(
+/// The share groups or other groups that the caller may see, by name, and the coordinators that did
+/// not respond.
+pub(super) async fn listing(
     call: &Call<'_>,
     session: &Session,
     snapshot: &Snapshot,
+    are_shared: bool,
 ) -> (Vec<GroupListing>, Vec<NodeId>) {
     let nodes: Vec<NodeId> = snapshot.brokers.keys().copied().collect();
     let lists = nodes.iter().map(|node| survey::promptly(session.admin.groups_of(*node)));
@@ -36,8 +38,33 @@ async fn listing(
             None => missing.push(*node),
         }
     }
-    groups.retain(|name, _| call.may.allows(Operation::Describe, Resource::group(name)));
+    groups.retain(|name, one| {
+        (one.kind.as_deref() == Some("share")) == are_shared
+            && call.may.allows(Operation::Describe, Resource::group(name))
+    });
     (groups.into_values().collect(), missing)
+}
+
+/// One group of a [`listing`].
+pub(super) fn find(
+    groups: Vec<GroupListing>,
+    missing: &[NodeId],
+    id: &str,
+) -> Result<GroupListing, Error> {
+    groups.into_iter().find(|one| one.group == id).ok_or_else(|| match missing.first() {
+        Some(node) => Error::Unavailable(format!("node {node} does not list its groups")),
+        None => Error::NotFound("there is no such group".to_owned()),
+    })
+}
+
+pub(super) fn member_row(member: &GroupMember, partitions: usize) -> Value {
+    json!({
+        "id": member.id,
+        "instance_id": member.instance_id,
+        "client_id": member.client_id,
+        "host": member.host,
+        "partitions": partitions,
+    })
 }
 
 /// The committed offsets of each group whose coordinator responds.
@@ -125,7 +152,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let by_lag = params.choice("sort", &["name", "lag"])? == "lag";
     let session = call.session().await?;
     let snapshot = session.topics().await?;
-    let (mut groups, missing) = listing(call, &session, &snapshot).await;
+    let (mut groups, missing) = listing(call, &session, &snapshot, false).await;
     let matches = params.search();
     groups.retain(|one| matches(&one.group));
     let mut of_all = None;
@@ -153,7 +180,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
 pub(super) async fn of_topic(call: &Call<'_>, topic: &str) -> Result<String, Error> {
     let params = call.params(&["search", "skip", "limit"])?;
     let (session, snapshot, _) = topics::find(call, topic).await?;
-    let (mut groups, missing) = listing(call, &session, &snapshot).await;
+    let (mut groups, missing) = listing(call, &session, &snapshot, false).await;
     let matches = params.search();
     groups.retain(|one| matches(&one.group));
     if groups.len() > LAG_SORT_GROUPS_MAX {
@@ -179,7 +206,7 @@ pub(super) async fn of_topic(call: &Call<'_>, topic: &str) -> Result<String, Err
 }
 
 /// All members, or those that have partitions of `topic`.
-async fn member_count(
+pub(super) async fn member_count(
     session: &Session,
     group: &GroupListing,
     topic: Option<&str>,
@@ -201,13 +228,8 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     call.may.require(Operation::Describe, Resource::group(id), "describe this group")?;
     let session = call.session().await?;
     let snapshot = session.topics().await?;
-    let (groups, missing) = listing(call, &session, &snapshot).await;
-    let Some(listed) = groups.into_iter().find(|one| one.group == id) else {
-        return Err(match missing.first() {
-            Some(node) => Error::Unavailable(format!("node {node} does not list its groups")),
-            None => Error::NotFound("there is no such group".to_owned()),
-        });
-    };
+    let (groups, missing) = listing(call, &session, &snapshot, false).await;
+    let listed = find(groups, &missing, id)?;
     let mut info = session.admin.describe_group(id).await?;
     for member in &mut info.members {
         member.partitions.retain(|(topic, _)| call.may.see_topic(topic));
@@ -240,15 +262,7 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
             "member": owners.get(place).map(|member| &member.id),
         })
     });
-    let members = info.members.iter().map(|member| {
-        json!({
-            "id": member.id,
-            "instance_id": member.instance_id,
-            "client_id": member.client_id,
-            "host": member.host,
-            "partitions": member.partitions.len(),
-        })
-    });
+    let members = info.members.iter().map(|member| member_row(member, member.partitions.len()));
     to_json(&json!({
         "group": progress.summary(&listed[0], Some(info.members.len())),
         "assignor": Some(&info.assignor).filter(|name| !name.is_empty()),

@@ -7,6 +7,8 @@ mod groups;
 mod health;
 mod nodes;
 mod records;
+mod schemas;
+mod share_groups;
 mod topics;
 mod transactions;
 
@@ -106,6 +108,10 @@ async fn read(call: &Call<'_>, path: &[&str]) -> Result<String, Error> {
         ["topics", name, "groups"] => groups::of_topic(call, name).await,
         ["groups"] => groups::list(call).await,
         ["group"] => groups::show(call).await,
+        ["share-groups"] => share_groups::list(call).await,
+        ["share-group"] => share_groups::show(call).await,
+        ["subjects"] => schemas::list(call).await,
+        ["subject"] => schemas::show(call).await,
         ["transactions"] => transactions::list(call).await,
         ["transactions", "hanging"] => transactions::hanging(call).await,
         ["connectors"] => connectors::list(call).await,
@@ -129,11 +135,13 @@ fn info(call: &Call<'_>) -> Result<String, Error> {
         "bootstrap": listener.map(|endpoint| login::address(endpoint).to_string()),
         "user": call.caller.login.as_ref().map(|login| &login.user),
         "nodes": call.local.image.brokers().map(|broker| broker.id).collect::<Vec<_>>(),
+        "has_schemas": call.local.has_schemas(),
         "actions_refused": actions::check_enabled(call).err().map(|error| error.to_json()),
         "may": {
             "cluster": call.may.operations(Resource::CLUSTER),
             "see_topics": sees(ResourceType::Topic),
             "see_groups": sees(ResourceType::Group),
+            "see_schemas": sees(ResourceType::Subject),
             "see_transactions": sees(ResourceType::TransactionalId),
             "see_connectors": call.may.allows(Operation::Read, connectors),
             "create_topics": call.may.allows(Operation::Create, Resource::CLUSTER)

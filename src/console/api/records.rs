@@ -3,6 +3,7 @@
 //! A page is read forward from a position or backward from one. Its two cursors give the position
 //! of each partition before and after it, so paging neither skips nor repeats a record.
 
+mod decode;
 mod merge;
 mod read;
 pub(super) mod search;
@@ -17,6 +18,7 @@ use crate::limits::console::{
 };
 use crate::security::access::{Operation, Resource};
 use crate::types::NodeId;
+use decode::Decoding;
 use futures::future::join_all;
 use read::{Plan, Run};
 use serde_json::json;
@@ -123,7 +125,9 @@ pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
     };
     let budget_bytes = RECORD_BYTES_MAX / chosen.len().max(1);
     let field_bytes = field_bytes.unwrap_or(FIELD_BYTES_DEFAULT).min(budget_bytes / 3);
-    let plan = Plan { topic: name, seek: &seek, limit, isolation, field_bytes, budget_bytes };
+    let decoding = &Decoding::new(&call.local, &session.registry, &call.may);
+    let plan =
+        Plan { topic: name, seek: &seek, limit, isolation, field_bytes, budget_bytes, decoding };
 
     let mut by_leader: BTreeMap<NodeId, Vec<i32>> = BTreeMap::new();
     let mut failed: BTreeMap<i32, String> = BTreeMap::new();

@@ -9,6 +9,9 @@ export const caller = { info: null }
 /** @param {string} operation */
 export const mayOnCluster = (operation) => Boolean(caller.info?.may.cluster.includes(operation))
 
+/** The flag with which `consume` shows records as the console does. */
+export const decodeFlag = () => (caller.info?.has_schemas && caller.info.may.see_schemas ? ['--decode'] : [])
+
 /**
  * An option with its value, or nothing without one.
  * @param {string} flag

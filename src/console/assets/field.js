@@ -23,17 +23,20 @@ function bytesOf({ data, encoding }) {
  */
 export function preview(field, whenNull) {
   if (field === null) return muted(whenNull)
+  if (field.decoded) return printable(field.decoded.data.slice(0, PREVIEW_CHARACTERS))
   if (field.bytes === 0) return muted('empty')
   const start = field.data.slice(0, PREVIEW_CHARACTERS)
-  if (field.encoding === 'utf8') return printable(start)
-  return [tag('binary'), ' ', [...bytesOf({ ...field, data: start })].map(hex).join(' ')]
+  if (field.encoding === 'utf8' && !field.decode_error) return printable(start)
+  return [field.decode_error ? tag('not decoded', 'warn') : tag('binary'), ' ', [...bytesOf({ ...field, data: start })].map(hex).join(' ')]
 }
 
 /**
  * The ways to show a field, best first.
  * @param {Field} field
  */
-export function formsOf({ data, encoding, truncated }) {
+export function formsOf({ data, encoding, truncated, decoded, decode_error: error }) {
+  if (decoded) return ['Decoded', 'Hex']
+  if (error && encoding === 'utf8') return ['Hex', 'Text']
   if (encoding === 'base64') return ['Hex', 'Base64']
   try {
     if (!truncated && data.length <= JSON_CHARACTERS_MAX && typeof JSON.parse(data) === 'object') return ['JSON', 'Text', 'Hex']
@@ -80,6 +83,10 @@ function hexDump(all) {
  * @returns {Child}
  */
 export function inFull(field, form) {
+  if (form === 'Decoded' && field.decoded) {
+    const { truncated, data } = field.decoded
+    return inFull(field.decoded, truncated || data.length > JSON_CHARACTERS_MAX ? 'Text' : 'JSON')
+  }
   const content = form === 'JSON' ? highlighted(field.data) : form === 'Hex' ? hexDump(bytesOf(field)) : printableLines(field.data)
   return h('pre', {}, content)
 }

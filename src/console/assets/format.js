@@ -55,6 +55,9 @@ export function time(ms) {
 /** @param {string} text */
 export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1)
 
+/** @param {string} format as the registry names it */
+export const formatName = (format) => ({ AVRO: 'Avro', PROTOBUF: 'Protobuf', JSON: 'JSON Schema' })[format] ?? format
+
 // Control characters, and those that reorder or break the text around them.
 const UNPRINTABLE = /[\p{Cc}\u2028-\u202e\u2066-\u2069]/gu
 

@@ -13,7 +13,9 @@ import { nodesPage } from './pages/nodes.js'
 import { overviewPage } from './pages/overview.js'
 import { recordsPage } from './pages/records.js'
 import { replicasPage } from './pages/replicas.js'
+import { subjectPage, subjectsPage } from './pages/schemas.js'
 import { searchPage } from './pages/search.js'
+import { shareGroupPage, shareGroupsPage } from './pages/share-groups.js'
 import { topicPage, topicsPage } from './pages/topics.js'
 import { transactionsPage } from './pages/transactions.js'
 import { commandLine, empty, name, notice, status, toneOf } from './widgets.js'
@@ -27,7 +29,9 @@ const SECTIONS = [
   ['nodes', 'Nodes', () => mayOnCluster('Describe')],
   ['replicas', 'Replica map', () => mayOnCluster('Describe')],
   ['topics', 'Topics', (may) => may.see_topics || may.create_topics],
+  ['schemas', 'Schemas', (may) => may.see_schemas],
   ['groups', 'Consumer groups', (may) => may.see_groups],
+  ['share-groups', 'Share groups', (may) => may.see_groups],
   ['transactions', 'Transactions', (may) => may.see_transactions],
   ['connectors', 'Connectors', (may) => may.see_connectors],
   ['users', 'Users', () => mayOnCluster('Describe')],
@@ -49,6 +53,10 @@ const ROUTES = [
   [/^topics\/([\w.-]+)\/consumers$/, 'topics', consumersPage],
   [/^groups$/, 'groups', groupsPage],
   [/^group$/, 'groups', groupPage],
+  [/^share-groups$/, 'share-groups', shareGroupsPage],
+  [/^share-group$/, 'share-groups', shareGroupPage],
+  [/^schemas$/, 'schemas', subjectsPage],
+  [/^subject$/, 'schemas', subjectPage],
   [/^transactions$/, 'transactions', transactionsPage],
   [/^connectors$/, 'connectors', connectorsPage],
   [/^users$/, 'users', usersPage],

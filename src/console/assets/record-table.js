@@ -4,8 +4,8 @@
 import { get } from './api.js'
 import { h, icon } from './dom.js'
 import { formsOf, inFull, preview } from './field.js'
-import { bytes, count, printable, time } from './format.js'
-import { copyButton, muted, notice } from './widgets.js'
+import { bytes, count, formatName, printable, time } from './format.js'
+import { copyButton, muted, notice, subjectLink, tag } from './widgets.js'
 
 /** The server's limit. */
 const FIELD_BYTES_MAX = 2 * 1024 * 1024
@@ -70,12 +70,13 @@ export class RecordTable {
       forms[title] = form
       this.show()
     } }, form))
-    const canGrow = field.truncated && !forms.grown
+    const shown = (chosen === 'Decoded' && field.decoded) || field
+    const canGrow = shown.truncated && !forms.grown
     return h('section', {},
-      h('header', {}, h('h3', {}, title), muted(bytes(field.bytes), field.truncated && ', truncated'),
-        canGrow && h('button', { onclick: () => this.grow(record, forms) }, field.bytes > FIELD_BYTES_MAX ? 'Load more' : 'Load all'),
-        h('div', { class: 'segments push' }, buttons), copyButton(field.data, `Copy the ${title.toLowerCase()}`)),
-      inFull(field, chosen))
+      h('header', {}, h('h3', {}, title), muted(bytes(field.bytes), shown.truncated && ', truncated'),
+        canGrow && h('button', { onclick: () => this.grow(record, forms) }, shown.bytes > FIELD_BYTES_MAX ? 'Load more' : 'Load all'),
+        h('div', { class: 'segments push' }, buttons), copyButton(shown.data, `Copy the ${title.toLowerCase()}`)),
+      inFull(field, chosen), origin(field))
   }
 
   /**
@@ -97,6 +98,18 @@ export class RecordTable {
     }
     this.show()
   }
+}
+
+/**
+ * The schema that a field was decoded with, or why it was not.
+ * @param {Field} field
+ */
+function origin({ schema, decode_error: error }) {
+  if (error) return h('p', { class: 'origin' }, tag('not decoded', 'warn'), muted(printable(error)))
+  if (!schema) return null
+  const id = schema.id === null ? `GUID ${schema.guid}` : `id ${schema.id}`
+  return h('p', { class: 'origin' }, tag(formatName(schema.format), 'info'), schema.subject !== null && subjectLink(schema.subject, schema.version),
+    muted(schema.version === null ? id : `version ${schema.version}, ${id}`))
 }
 
 /** @param {TopicRecord} record */

@@ -9,8 +9,11 @@ export interface Paged<T> { total: number; skip: number; limit: number; items: T
 export interface Failure { code: string; message: string; next: string }
 export interface Info {
   node: number; cluster: string; version: string; commit: Maybe<string>; bootstrap: Maybe<string>; user: Maybe<string>
-  nodes: number[]; actions_refused: Maybe<Failure>
-  may: { cluster: string[]; see_topics: boolean; see_groups: boolean; see_transactions: boolean; see_connectors: boolean; create_topics: boolean }
+  nodes: number[]; has_schemas: boolean; actions_refused: Maybe<Failure>
+  may: {
+    cluster: string[]; see_topics: boolean; see_schemas: boolean; see_groups: boolean; see_transactions: boolean
+    see_connectors: boolean; create_topics: boolean
+  }
 }
 export interface Rights { operations: string[] }
 
@@ -52,7 +55,10 @@ export interface Partition {
 export interface TopicDetail { topic: Topic; partitions: Paged<Partition> }
 export interface Config { name: string; value: Maybe<string>; source: string; read_only: boolean; documentation: Maybe<string> }
 
-export interface Field { data: string; encoding: 'utf8' | 'base64'; bytes: number; truncated: boolean }
+export interface Field {
+  data: string; encoding: 'utf8' | 'base64'; bytes: number; truncated: boolean; decoded?: Field; decode_error?: string
+  schema?: { id: Maybe<number>; guid: Maybe<string>; format: string; subject: Maybe<string>; version: Maybe<number> }
+}
 export interface TopicRecord {
   partition: number; offset: number; timestamp: number; key: Maybe<Field>; value: Maybe<Field>
   headers: { key: Field; value: Maybe<Field> }[]; header_count: number
@@ -90,6 +96,26 @@ export interface GroupDetail {
     topic: string; partition: number; committed: Maybe<number>; end_offset: Maybe<number>
     lag: Maybe<number>; member: Maybe<string>
   }>
+}
+
+export interface QueueFigures {
+  backlog: Maybe<number>; in_flight: Maybe<number>; backing_off: Maybe<number>; dead_letters_waiting: Maybe<number>
+  oldest_age_ms: Maybe<number>; accepted: Maybe<number>; redeliveries: Maybe<number>; dead_letters: Maybe<number>; problem: Maybe<string>
+}
+export interface ShareGroup extends QueueFigures { id: string; state: Maybe<string>; coordinator: number; members: Maybe<number>; topics: string[] }
+export interface ShareGroups { groups: Paged<ShareGroup>; missing_nodes: number[] }
+export interface ShareGroupDetail {
+  group: ShareGroup; configs: Maybe<Record<string, Maybe<string>>>; members: GroupDetail['members']; missing_nodes: number[]
+  partitions: Paged<QueueFigures & { topic: string; partition: number; leader: number; start_offset: number }>
+}
+
+export interface Subject { name: string; deleted: boolean; version: Maybe<number>; id: Maybe<number>; format: Maybe<string> }
+export interface Subjects { subjects: Paged<Subject>; enabled: boolean; url: Maybe<string> }
+export interface DiffLine { change: 'same' | 'removed' | 'added'; text: string }
+export interface SubjectDetail {
+  name: string; versions: { version: number; deleted: boolean }[]; version_count: number; latest: Maybe<number>
+  compatibility: Maybe<string>; mode: Maybe<string>; diff: Maybe<DiffLine[]>
+  schema: { version: number; id: number; format: string; deleted: boolean; text: string; references: { name: string; subject: string; version: number }[] }
 }
 
 export interface Transaction {

@@ -1,8 +1,11 @@
 // The parts that pages share.
 
-/** @import { Child, Column, Paged, Tone, View } from './types' */
+/** @import { Child, Column, GroupDetail, Maybe, Paged, Tone, View } from './types' */
 import { h, icon } from './dom.js'
 import { UNKNOWN, count, printable, sentence, withQuery } from './format.js'
+
+/** Members shown of one group. */
+const MEMBERS_MAX = 500
 
 /** @type {Record<string, Tone>} */
 const TONES = {
@@ -47,6 +50,12 @@ export const topicLink = (topic) => name(topic, `#/topics/${encodeURIComponent(t
 
 /** @param {string} id */
 export const groupLink = (id) => name(id, withQuery('#/group', { id }))
+
+/**
+ * @param {string} subject
+ * @param {Maybe<number>} [version]
+ */
+export const subjectLink = (subject, version) => name(subject, withQuery('#/subject', { name: subject, version }))
 
 /**
  * The first few items, and how many more there are.
@@ -145,6 +154,17 @@ export function pagedTable(view, { items, total, skip, limit }, columns, whenEmp
   ]
   const pager = h('footer', {}, h('span', {}, `${range} of ${count(total)}`), h('div', { class: 'tools' }, buttons))
   return [table(items, columns, view), (total > limit || skip > 0) && pager]
+}
+
+/** @param {GroupDetail['members']} members */
+export function memberCard(members) {
+  const note = members.length > MEMBERS_MAX && muted(`The first ${MEMBERS_MAX} of ${count(members.length)}`)
+  return card('Members', note, members.length === 0 ? empty('No consumer is connected') : table(members.slice(0, MEMBERS_MAX), [
+    { title: 'Member', cell: (member) => [h('span', { class: 'mono' }, name(member.id)), member.instance_id && h('small', {}, 'Instance ', name(member.instance_id))] },
+    { title: 'Client', class: 'minor', cell: (member) => name(member.client_id) },
+    { title: 'Host', class: 'minor', cell: (member) => h('span', { class: 'mono' }, name(member.host)) },
+    { title: 'Partitions', class: 'number', cell: (member) => count(member.partitions) },
+  ]))
 }
 
 /**

@@ -1,6 +1,7 @@
 //! Reads the candidates for a page from the partitions of one leader.
 
 use super::Seek;
+use super::decode::Decoding;
 use super::shown::Record;
 use crate::client::consumer::{Isolation, Lookup};
 use crate::client::{Cluster, Consumer, ConsumerOptions, Error, StartAt};
@@ -33,6 +34,7 @@ pub(super) struct Plan<'a> {
     pub(super) field_bytes: usize,
     /// Bytes held per partition. One record is always held.
     pub(super) budget_bytes: usize,
+    pub(super) decoding: &'a Decoding<'a>,
 }
 
 /// A run that is being read.
@@ -150,7 +152,9 @@ impl Plan<'_> {
             let (_, partition) = batch.place();
             let Some(one) = all.get_mut(&partition) else { continue };
             for record in batch {
-                if !self.keep(one, Record::of(&record?, self.field_bytes)) {
+                let record = record?;
+                let parts = self.decoding.promptly(&record).await;
+                if !self.keep(one, Record::of(&record, parts, self.field_bytes)) {
                     consumer.stop_at(self.topic, partition, Offset(one.run.to));
                     break;
                 }

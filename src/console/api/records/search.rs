@@ -8,8 +8,11 @@ mod criteria;
 mod query;
 mod scan;
 
+use super::decode::Decoding;
+use crate::client::schemas::Registry;
 use crate::console::api::{Call, topics};
 use crate::console::error::Error;
+use crate::console::login::Permissions;
 use crate::console::{Local, fields, login};
 use crate::limits::console as limits;
 use crate::security::access::{Operation, Resource};
@@ -37,9 +40,10 @@ pub(in crate::console::api) async fn start(
     let query = Query::parse(topic, &fields::read(body).await?)?;
     let (lines, mut received) = mpsc::channel(limits::SEARCH_LINES_MAX);
     let (local, login) = (call.local.clone(), call.caller.login.clone());
+    let may = Permissions::of(&local, call.caller);
     let search = move || async move {
         tokio::select! {
-            () = run(&query, &local, login.as_ref(), &lines) => {}
+            () = run(&query, &local, login.as_ref(), &may, &lines) => {}
             () = lines.closed() => {}
         }
     };
@@ -52,10 +56,20 @@ pub(in crate::console::api) async fn start(
     Ok((kind, [("x-accel-buffering", "no")], body).into_response())
 }
 
-async fn run(query: &Query, local: &Local, login: Option<&AdminLogin>, lines: &Lines) {
-    let open = async { Scan::open(query, login::connect(local, login).await?).await };
-    let (mut scan, tally) = match open.await {
-        Ok((scan, tally)) => (scan, RefCell::new(tally)),
+async fn run(
+    query: &Query,
+    local: &Local,
+    login: Option<&AdminLogin>,
+    may: &Permissions,
+    lines: &Lines,
+) {
+    let open = async {
+        let cluster = login::connect(local, login).await?;
+        let decoding = Decoding::new(local, &Registry::through(&cluster), may);
+        Ok::<_, Error>((Scan::open(query, cluster).await?, decoding))
+    };
+    let (mut scan, tally, decoding) = match open.await {
+        Ok(((scan, tally), decoding)) => (scan, RefCell::new(tally), decoding),
         Err(error) => return drop(lines.try_send(Err(error))),
     };
     let report = async {
@@ -69,7 +83,7 @@ async fn run(query: &Query, local: &Local, login: Option<&AdminLogin>, lines: &L
         biased;
         () = report => return,
         () = sleep(Duration::from_millis(limits::SEARCH_MS_MAX)) => Ok("time_limit"),
-        outcome = scan.read(query, &tally, lines) => outcome,
+        outcome = scan.read(query, &decoding, &tally, lines) => outcome,
     };
     drop(scan);
     let last = json!({

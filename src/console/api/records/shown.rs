@@ -1,5 +1,6 @@
 //! A record as the API shows it. Fields are copied and truncated, so that it holds no batch.
 
+use super::decode::{Origin, Outcome, Parts};
 use crate::client::consumer::ConsumerRecord;
 use crate::limits::console::HEADERS_MAX;
 use base64::Engine as _;
@@ -32,6 +33,13 @@ struct Field {
     /// The size before truncation.
     bytes: usize,
     truncated: bool,
+    /// The field as JSON, if it was written with a schema.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded: Option<Box<Field>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema: Option<Box<Origin>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decode_error: Option<String>,
 }
 
 impl Field {
@@ -49,24 +57,45 @@ impl Field {
             Some(text) => (text.to_owned(), "utf8"),
             None => (STANDARD.encode(shown), "base64"),
         };
-        Self { data, encoding, bytes: all.len(), truncated }
+        let bytes = all.len();
+        Self { data, encoding, bytes, truncated, decoded: None, schema: None, decode_error: None }
+    }
+
+    fn with(mut self, outcome: Outcome, bytes_max: usize) -> Self {
+        match outcome {
+            Some(Ok((json, origin))) => {
+                self.decoded = Some(Box::new(Self::of(&json, bytes_max)));
+                self.schema = Some(Box::new(origin));
+            }
+            Some(Err(cause)) => self.decode_error = Some(cause),
+            None => {}
+        }
+        self
+    }
+
+    fn held_bytes(&self) -> usize {
+        let decoded = self.decoded.as_deref().map_or(0, Self::held_bytes);
+        let error = self.decode_error.as_ref().map_or(0, String::len);
+        size_of::<Self>() + self.data.len() + decoded + error
     }
 }
 
 impl Record {
-    /// The key, the value, and all headers together each get `field_bytes`.
-    pub(super) fn of(record: &ConsumerRecord, field_bytes: usize) -> Self {
+    /// The key, the value, their decoded forms, and all headers together each get `field_bytes`.
+    pub(super) fn of(record: &ConsumerRecord, parts: Parts, field_bytes: usize) -> Self {
         let header_bytes = field_bytes / (2 * record.headers.len().clamp(1, HEADERS_MAX));
         let headers = record.headers.iter().take(HEADERS_MAX).map(|header| Header {
             key: Field::of(&header.key, header_bytes),
             value: header.value.as_ref().map(|value| Field::of(value, header_bytes)),
         });
+        let field =
+            |bytes: &[u8], outcome| Field::of(bytes, field_bytes).with(outcome, field_bytes);
         Self {
             partition: record.partition,
             offset: record.offset.0,
             timestamp: record.timestamp.0,
-            key: record.key.as_ref().map(|key| Field::of(key, field_bytes)),
-            value: record.value.as_ref().map(|value| Field::of(value, field_bytes)),
+            key: record.key.as_ref().map(|key| field(key, parts.key)),
+            value: record.value.as_ref().map(|value| field(value, parts.value)),
             headers: headers.collect(),
             header_count: record.headers.len(),
         }
@@ -75,7 +104,7 @@ impl Record {
     pub(super) fn held_bytes(&self) -> usize {
         let of_headers = self.headers.iter().flat_map(|one| [Some(&one.key), one.value.as_ref()]);
         let fields = [self.key.as_ref(), self.value.as_ref()].into_iter().chain(of_headers);
-        fields.flatten().map(|field| size_of::<Field>() + field.data.len()).sum()
+        fields.flatten().map(Field::held_bytes).sum()
     }
 }
 

@@ -14,6 +14,7 @@ const RESOURCES = {
   Topic: { label: 'Topic', flag: '--topic', operations: ['Read', 'Write', 'Create', 'Delete', 'Alter', 'Describe', 'DescribeConfigs', 'AlterConfigs', 'All'] },
   Group: { label: 'Consumer group', flag: '--group', operations: ['Read', 'Delete', 'Describe', 'DescribeConfigs', 'AlterConfigs', 'All'] },
   TransactionalId: { label: 'Transactional id', flag: '--transactional-id', operations: ['Write', 'Describe', 'All'] },
+  Subject: { label: 'Schema subject', flag: '--subject', operations: ['Read', 'Write', 'Delete', 'Describe', 'DescribeConfigs', 'AlterConfigs', 'All'] },
   Cluster: { label: 'Cluster', flag: '--cluster', operations: ['Create', 'Delete', 'Alter', 'Describe', 'DescribeConfigs', 'AlterConfigs', 'ClusterAction', 'IdempotentWrite', 'All'] },
 }
 

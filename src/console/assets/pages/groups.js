@@ -1,16 +1,14 @@
 // Consumer groups and their lag.
 
-/** @import { Group, GroupDetail, Maybe, Page, Paged, Rights, View } from '../types' */
+/** @import { Group, GroupDetail, Maybe, Page, Paged, Rights, ShareGroups, View } from '../types' */
 import { resetOffsets } from '../actions/offsets.js'
 import { Chart } from '../chart.js'
 import { actionButton } from '../dialog.js'
 import { h, update } from '../dom.js'
 import { UNKNOWN, count, counted, short, withQuery } from '../format.js'
-import { card, empty, groupLink, meter, missingNodes, muted, name, pagedTable, passed, searchBox, some, stat, status, table, topicLink } from '../widgets.js'
+import { card, empty, groupLink, memberCard, meter, missingNodes, muted, name, pagedTable, passed, searchBox, some, stat, status, table, topicLink } from '../widgets.js'
+import { shareGroupColumns } from './share-groups.js'
 import { topicFrame } from './topics.js'
-
-/** Members shown of one group. */
-const MEMBERS_MAX = 500
 
 /**
  * A cell with a row's lag, relative to the largest among `rows`.
@@ -59,36 +57,29 @@ export function groupsPage(view) {
  */
 export function consumersPage(view, topic) {
   const { heading, tabs } = topicFrame(view, topic, 'Consumers')
-  const [gaps, list] = [h('div'), h('div')]
+  const [gaps, list, shared] = [h('div'), h('div'), h('div')]
   return {
     ...heading,
     command: () => [['group', 'list']],
-    body: [tabs, gaps, card(null, searchBox(view, 'Search groups'), list)],
+    body: [tabs, gaps, card(null, searchBox(view, 'Search groups'), list), shared],
     // This reads the offsets of every group.
     pause: () => 5000,
     async load() {
       /** @type {{ groups: Paged<Group>, missing_nodes: number[] }} */
       const { groups, missing_nodes: missing } = await view.get(`topics/${topic}/groups`, passed(view, 'search', 'skip'))
+      /** @type {ShareGroups} */
+      const { groups: queues } = await view.get('share-groups', { topic, sort: 'backlog', ...passed(view, 'search') })
       update(gaps, missingNodes(missing, 'groups'))
       update(list, pagedTable(view, groups, [
         { title: 'Group', cell: (group) => groupLink(group.id) },
         { title: 'State', cell: (group) => status(group.state) },
         { title: 'Members on this topic', class: 'number minor', cell: (group) => count(group.members) },
         { title: 'Lag', class: 'number', cell: lagCell(groups.items) },
-      ], empty('No group reads this topic', 'Consumers without a group are not listed.')))
+      ], empty(queues.total > 0 ? 'No consumer group reads this topic' : 'No group reads this topic', 'Consumers without a group are not listed.')))
+      const columns = shareGroupColumns(queues.items).filter(({ title }) => title !== 'Topics').map((column) => ({ ...column, sort: undefined }))
+      update(shared, queues.total > 0 && card('Share groups', null, table(queues.items, columns)))
     },
   }
-}
-
-/** @param {GroupDetail['members']} members */
-function memberCard(members) {
-  const note = members.length > MEMBERS_MAX && muted(`The first ${MEMBERS_MAX} of ${count(members.length)}`)
-  return card('Members', note, members.length === 0 ? empty('No consumer is connected') : table(members.slice(0, MEMBERS_MAX), [
-    { title: 'Member', cell: (member) => [h('span', { class: 'mono' }, name(member.id)), member.instance_id && h('small', {}, 'Instance ', name(member.instance_id))] },
-    { title: 'Client', class: 'minor', cell: (member) => name(member.client_id) },
-    { title: 'Host', class: 'minor', cell: (member) => h('span', { class: 'mono' }, name(member.host)) },
-    { title: 'Partitions', class: 'number', cell: (member) => count(member.partitions) },
-  ]))
 }
 
 /**

@@ -1,6 +1,7 @@
 // The record browser: seek, page, follow, and inspect.
 
 /** @import { Child, Maybe, Page, Query, Records, TopicDetail, TopicRecord, View } from '../types' */
+import { decodeFlag } from '../caller.js'
 import { h, update } from '../dom.js'
 import { counted, printable, time } from '../format.js'
 import { RecordTable, placeOf } from '../record-table.js'
@@ -123,7 +124,8 @@ class Browser {
     const offset = { earliest: 'earliest', offset: at, time: `@${at}` }[this.parameter('from')]
     const range = this.isLive ? [] : offset ? ['--offset', offset, '-n', String(PAGE_RECORDS), '-e'] : ['--offset', `-${PAGE_RECORDS}`, '-e']
     const filters = [...(this.partition ? ['-p', this.partition] : []), ...(this.isolation ? ['--read-uncommitted'] : [])]
-    return [['consume'], [this.topic], [...filters, ...range, '-o', 'jsonl']]
+    const isDecoded = this.records.some(({ key, value }) => key?.decoded || value?.decoded)
+    return [['consume'], [this.topic], [...(isDecoded ? decodeFlag() : []), ...filters, ...range, '-o', 'jsonl']]
   }
 
   /**

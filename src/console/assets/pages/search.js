@@ -2,7 +2,7 @@
 
 /** @import { Command, Maybe, Page, SearchLine, SearchProgress, TopicDetail, TopicRecord, View } from '../types' */
 import { ApiError, stream } from '../api.js'
-import { option } from '../caller.js'
+import { decodeFlag, option } from '../caller.js'
 import { h, update } from '../dom.js'
 import { choice, labelled, numberOf, textInput, tick, timeOf } from '../form.js'
 import { count, counted, printable, sentence, time } from '../format.js'
@@ -119,7 +119,7 @@ class Search {
     const { query } = this.view
     const [from, until] = ['from', 'until'].map((name) => query.has(name) ? `${query.get('range') === 'time' ? '@' : ''}${query.get(name)}` : null)
     return [['consume'], [this.topic], [
-      ...option('--filter', asFilter(query)), ...option('-p', query.get('partition')), ...option('--offset', from),
+      ...decodeFlag(), ...option('--filter', asFilter(query)), ...option('-p', query.get('partition')), ...option('--offset', from),
       ...(until ? option('--until', until) : ['-e']), ...(query.has('uncommitted') ? ['--read-uncommitted'] : []), '-o', 'jsonl',
     ]]
   }

@@ -33,7 +33,8 @@ impl Criteria {
         })
     }
 
-    pub(super) fn matches(&self, record: &ConsumerRecord) -> bool {
+    /// A key that was decoded to a JSON string also matches without its quotes.
+    pub(super) fn matches(&self, record: &ConsumerRecord, has_json_key: bool) -> bool {
         let equals = |wanted: &Option<String>, field: Option<&[u8]>| {
             wanted.as_ref().is_none_or(|wanted| field == Some(wanted.as_bytes()))
         };
@@ -47,7 +48,8 @@ impl Criteria {
                 || has(record.key.as_deref())
                 || record.headers.iter().any(|one| has(one.value.as_deref()))
         };
-        equals(&self.key, record.key.as_deref())
+        let unquoted = || serde_json::from_slice::<String>(record.key.as_deref()?).ok();
+        (equals(&self.key, record.key.as_deref()) || (has_json_key && unquoted() == self.key))
             && self.header.as_ref().is_none_or(has_header)
             && self.text.as_ref().is_none_or(has_text)
     }

@@ -3,6 +3,7 @@
 use super::query::Query;
 use crate::client::consumer::{ConsumerRecord, Lookup};
 use crate::client::{Cluster, Consumer, ConsumerOptions, StartAt};
+use crate::console::api::records::decode::Decoding;
 use crate::console::api::records::{Cursor, format_cursor, shown};
 use crate::console::error::Error;
 use crate::jq::{self, Filter};
@@ -130,20 +131,31 @@ impl Scan {
     pub(super) async fn read(
         &mut self,
         query: &Query,
+        decoding: &Decoding<'_>,
         tally: &RefCell<Tally>,
         lines: &Lines,
     ) -> Result<&'static str, Error> {
-        let found = Found { tally, lines, limit: query.limit };
+        let mut found =
+            Found { tally, lines, limit: query.limit, decoding, stored: BTreeMap::new() };
         while let Some(batch) = self.consumer.next().await? {
             let (partition, mut last, mut bytes) = (batch.place().1, None, 0);
             for record in batch {
                 let record = record?;
                 last = Some(record.offset);
                 bytes += 1 + jq::record_bytes(&record);
-                let is_done = match &mut self.filter {
-                    _ if !query.criteria.matches(&record) => false,
-                    Some(filter) => filter.offer(record) && found.drain(filter).await?,
-                    None => found.add(&record).await,
+                let parts = decoding.fully(&record).await?;
+                let (decoded, has_json_key) =
+                    (parts.applied_to(&record), matches!(parts.key, Some(Ok(_))));
+                let is_match =
+                    query.criteria.matches(decoded.as_ref().unwrap_or(&record), has_json_key);
+                let is_done = match (&mut self.filter, decoded) {
+                    _ if !is_match => false,
+                    (Some(filter), None) => filter.offer(record) && found.drain(filter).await?,
+                    (Some(filter), Some(decoded)) => {
+                        found.stored.insert(record.offset, record);
+                        filter.offer(decoded) && found.drain(filter).await?
+                    }
+                    (None, _) => found.add(&record).await?,
                 };
                 if is_done {
                     return Ok("limit");
@@ -173,21 +185,26 @@ struct Found<'a> {
     tally: &'a RefCell<Tally>,
     lines: &'a Lines,
     limit: usize,
+    decoding: &'a Decoding<'a>,
+    /// The records whose decoded forms were offered to the filter.
+    stored: BTreeMap<Offset, ConsumerRecord>,
 }
 
 impl Found<'_> {
-    async fn add(&self, record: &ConsumerRecord) -> bool {
-        let shown = shown::Record::of(record, limits::FIELD_BYTES_DEFAULT);
+    async fn add(&self, record: &ConsumerRecord) -> Result<bool, Error> {
+        let parts = self.decoding.fully(record).await?;
+        let shown = shown::Record::of(record, parts, limits::FIELD_BYTES_DEFAULT);
         send(self.lines, json!({ "record": shown })).await;
         let mut tally = self.tally.borrow_mut();
         tally.pass(record.partition, record.offset);
         tally.matched += 1;
-        tally.matched >= self.limit
+        Ok(tally.matched >= self.limit)
     }
 
-    async fn drain(&self, filter: &mut Filter) -> Result<bool, Error> {
+    async fn drain(&mut self, filter: &mut Filter) -> Result<bool, Error> {
         while let Some((record, is_match)) = filter.next().await? {
-            if is_match && self.add(&record).await {
+            let record = self.stored.remove(&record.offset).unwrap_or(record);
+            if is_match && self.add(&record).await? {
                 return Ok(true);
             }
             let mut tally = self.tally.borrow_mut();
@@ -197,6 +214,7 @@ impl Found<'_> {
                 tally.first_failure.get_or_insert_with(|| first.to_owned());
             }
         }
+        self.stored.clear();
         Ok(false)
     }
 }
