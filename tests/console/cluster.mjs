@@ -93,6 +93,11 @@ export class Cluster {
     return (await running).stdout
   }
 
+  /** Starts `purlin WORDS`, whose output nobody reads. */
+  background(words) {
+    return this.#spawn(words, ['ignore', 'pipe', 'inherit'])
+  }
+
   produce(topic, records, ...words) {
     return this.run(['produce', topic, '-q', '-i', 'jsonl', ...words], jsonl(records))
   }

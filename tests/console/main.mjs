@@ -3,16 +3,21 @@
 import { actionsAreOff, actionsWithLogins, actionsWithoutSecurity } from './actions.mjs'
 import { browser, cluster, logIn, step } from './browser.mjs'
 import { emptyCluster, everyPage, failures, largeCluster } from './pages.mjs'
+import { schemas, schemasAreOff, schemasWithLogins, secureNode } from './schemas.mjs'
 import { search } from './search.mjs'
+import { shareGroups } from './share-groups.mjs'
 
 await logIn()
-await step('three loaded nodes', async () => {
+const loaded = () => step('three loaded nodes', async () => {
   await cluster.start()
   await cluster.load()
 })
-const parts = process.argv[2] === 'large'
-  ? [largeCluster]
-  : [everyPage, search, actionsAreOff, failures, emptyCluster, actionsWithoutSecurity, actionsWithLogins]
-for (const part of parts) await part()
+const data = [secureNode, schemas, shareGroups, schemasWithLogins]
+const suites = {
+  pages: [loaded, everyPage, search, schemasAreOff, actionsAreOff, failures, emptyCluster, actionsWithoutSecurity, actionsWithLogins, ...data],
+  data,
+  large: [loaded, largeCluster],
+}
+for (const part of suites[process.argv[2]]) await part()
 await browser.close()
 process.exit(0)

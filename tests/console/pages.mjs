@@ -256,7 +256,7 @@ export async function emptyCluster() {
     await page.goto(await cluster.startDev())
     await shows('.verdict h2', 'Healthy')
     for (const [path, text] of [['topics', 'No topics'], ['groups', 'No consumer groups'], ['transactions', 'No transactions'], ['connectors', 'No pipelines'],
-      ['users', 'No users'], ['acls', 'No ACLs'], ['quotas', 'No quotas']]) {
+      ['schemas', 'No subjects'], ['share-groups', 'No share groups'], ['users', 'No users'], ['acls', 'No ACLs'], ['quotas', 'No quotas']]) {
       await open(path)
       await shows('.empty', text)
       await look(`empty-${path}`)

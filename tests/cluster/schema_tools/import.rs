@@ -1,0 +1,63 @@
+//! `purlin schema import`.
+
+use super::{NOTE, Shell, Site, record};
+use crate::common::http_get;
+use serde_json::{Value, json};
+
+fn contents(site: &Site) -> Vec<Value> {
+    let (status, body) = http_get(&site.address, "/schemas?deleted=true&subjectPrefix=:*:");
+    assert_eq!(status, 200, "{body}");
+    let mut all: Vec<Value> = serde_json::from_str(&body).unwrap();
+    for entry in &mut all {
+        entry.as_object_mut().unwrap().remove("ts");
+    }
+    all
+}
+
+fn fill(old: &Shell) {
+    old.write("1.avsc", record("Part", ""));
+    old.write("2.avsc", record("Part", NOTE));
+    old.write("whole.avsc", record("Whole", r#",{"name":"part","type":"Part"}"#));
+    // A gap in the ids, references against the order of names, and a schema that came back.
+    old.run(
+        r#"echo '"int"' | purlin schema register gone -; purlin schema delete gone --permanent
+           purlin schema register z-part 1.avsc; purlin schema register z-part 2.avsc
+           purlin schema register a-whole whole.avsc -r Part=z-part:2
+           purlin schema register retired whole.avsc -r Part=z-part:1
+           purlin schema delete retired; purlin schema delete z-part -v 1
+           purlin schema register back 1.avsc; purlin schema delete back; purlin schema register back 1.avsc
+           echo 'syntax = "proto3"; message M {}' | purlin schema register :.team:m -
+           purlin schema compatibility --set full; purlin schema compatibility z-part --set none"#,
+    );
+}
+
+#[test]
+fn a_registry_is_copied_with_its_ids_and_can_be_copied_again() {
+    let (source, target) = (Site::start(&[]), Site::start(&[]));
+    let (old, new) = (source.shell(), target.shell().with("OLD", source.url()));
+    fill(&old);
+    let planned = new.json("purlin schema import $OLD --dry-run");
+    assert_eq!(contents(&target), Vec::<Value>::new());
+    let done = new.json("purlin schema import $OLD --keep-import-mode");
+    assert_eq!((&done["copied"], &done["configs"]), (&planned["copied"], &json!(2)));
+    assert!(contents(&source).len() >= 6);
+    assert_eq!(contents(&target), contents(&source));
+    assert_eq!(new.json("purlin schema compatibility")["compatibility"], "FULL");
+    assert_eq!(new.json("purlin schema compatibility z-part")["compatibility"], "NONE");
+    new.ends(r#"echo '"float"' | purlin schema register early -"#, 1, &["schema mode"]);
+
+    old.run(r#"echo '"long"' | purlin schema register late -; purlin schema delete a-whole"#);
+    let again = new.json("purlin schema import $OLD");
+    let counts = ["copied", "deleted", "configs", "present"].map(|name| again[name].clone());
+    assert_eq!(counts, [json!(1), json!(1), json!(0), done["copied"].clone()]);
+    assert_eq!(contents(&target), contents(&source));
+
+    // Both now give their next id to different schemas.
+    let own = new.json(r#"echo '"float"' | purlin schema register own -"#);
+    assert_eq!(old.json(r#"echo '"double"' | purlin schema register other -"#)["id"], own["id"]);
+    old.run(r#"echo '"bytes"' | purlin schema register harmless -"#);
+    let before = contents(&target);
+    new.ends("purlin schema import $OLD", 1, &["nothing was copied", "'other'", "'own'"]);
+    assert_eq!(contents(&target), before);
+    assert_eq!(new.json("purlin schema mode")["mode"], "READWRITE");
+}

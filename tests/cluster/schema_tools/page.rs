@@ -1,0 +1,34 @@
+//! Runs the commands of docs/using/SCHEMAS.md, and compares their output.
+
+use super::{Shell, Site};
+
+const PAGE: &str = include_str!("../../../docs/using/SCHEMAS.md");
+
+/// Runs the `sh` and `console` blocks, and returns their number.
+fn follow(text: &str, shell: &Shell) -> usize {
+    let mut count = 0;
+    for block in text.split("```").skip(1).step_by(2) {
+        match block.split_once('\n').unwrap() {
+            ("sh", script) => drop(shell.run(script)),
+            ("console", session) => {
+                for step in format!("\n{session}").replace("\n> ", " ").split("\n$ ").skip(1) {
+                    let (line, expected) = step.split_once('\n').unwrap_or((step, ""));
+                    let output = shell.output(line);
+                    assert!(output.success, "{line}\n{}", output.all());
+                    assert_eq!(output.text().trim_end(), expected.trim_end(), "{line}");
+                }
+            }
+            _ => continue,
+        }
+        count += 1;
+    }
+    count
+}
+
+#[test]
+fn the_schemas_page_runs_as_written() {
+    let (first, second) = (Site::start(&[]), Site::start(&[]));
+    let (before, import) = PAGE.split_once("## Import a registry").unwrap();
+    assert!(follow(before, &first.shell()) >= 9);
+    assert_eq!(follow(import, &second.shell().with("OLD_REGISTRY", first.url())), 1);
+}
