@@ -49,7 +49,7 @@ pub(super) struct FileFlags {
         ignore_case = true,
         value_name = "FORMAT"
     )]
-    format: Option<FormatName>,
+    kind: Option<FormatName>,
     /// Where an Avro type, a Protobuf import or a JSON $ref is registered; may be repeated
     /// [default: as in the subject's latest version, or else the subject of that name]
     #[arg(short = 'r', long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = named)]
@@ -83,7 +83,7 @@ impl FileFlags {
         if text.trim().is_empty() {
             return Err(Failure::plain(format!("{name} is empty")));
         }
-        let format = match self.format {
+        let format = match self.kind {
             Some(FormatName::Avro) => Format::Avro,
             Some(FormatName::Protobuf) => Format::Protobuf,
             Some(FormatName::Json) => Format::Json,
