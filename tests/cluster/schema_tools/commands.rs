@@ -38,6 +38,9 @@ fn subjects_are_registered_compared_configured_and_deleted() {
     shell.ends(r#"purlin schema delete "$S""#, 1, &["schema mode"]);
     shell.ends(r#"purlin schema mode "$S" --reset"#, 0, &["READWRITE"]);
 
+    // `script` gives it a terminal.
+    let declined = r#"echo n | script -qec 'purlin schema delete "$S"' /dev/null"#;
+    shell.ends(declined, 1, &["with 3 versions?", "nothing was changed"]);
     shell.run(r#"purlin context add here -b "$PURLIN_BOOTSTRAP""#);
     shell.ends(r#"purlin schema delete "$S" -v latest"#, 0, &["context: here", "version 3"]);
     shell.ends(r#"purlin schema delete "$S" -v 3"#, 1, &["already deleted", "--permanent"]);
