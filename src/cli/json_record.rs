@@ -98,7 +98,8 @@ fn content(
     Ok((text.map(Content::Text), encoding))
 }
 
-fn id_value(id: SchemaId) -> Value {
+/// A number, or a GUID's text.
+pub(super) fn id_value(id: SchemaId) -> Value {
     match id {
         SchemaId::Id(number) => number.into(),
         SchemaId::Guid(guid) => guid.to_string().into(),

@@ -59,6 +59,8 @@ pub(super) struct FileFlags {
 pub(super) struct SchemaFile {
     pub(super) name: String,
     format: Format,
+    /// Whether neither a flag nor the extension names the format.
+    is_guessed: bool,
     text: String,
     references: Vec<Named>,
 }
@@ -83,13 +85,20 @@ impl FileFlags {
         if text.trim().is_empty() {
             return Err(Failure::plain(format!("{name} is empty")));
         }
+        let has_extension =
+            |wanted| path.extension().is_some_and(|it| it.eq_ignore_ascii_case(wanted));
+        let is_guessed =
+            self.kind.is_none() && !["avsc", "avro", "proto"].into_iter().any(has_extension);
         let format = match self.kind {
             Some(FormatName::Avro) => Format::Avro,
             Some(FormatName::Protobuf) => Format::Protobuf,
             Some(FormatName::Json) => Format::Json,
-            None => Format::guess(&name, &text),
+            None => match Format::guess(&name, &text) {
+                Format::Protobuf if has_extension("json") => Format::Json,
+                guess => guess,
+            },
         };
-        Ok(SchemaFile { name, format, text, references: self.references.clone() })
+        Ok(SchemaFile { name, format, is_guessed, text, references: self.references.clone() })
     }
 }
 
@@ -113,10 +122,19 @@ impl SchemaFile {
             Err(error) if error.is_forbidden() => Ok(None),
             result => result,
         };
-        let mut needed = schema::imports(self.format, &self.text);
+        let current = latest(subject).await?.map(|current| current.source);
+        // Avro and JSON Schema can look alike: `{"type": "string"}` is both.
+        let format = match (current.as_ref().map(|current| current.format), self.format) {
+            (Some(own @ (Format::Avro | Format::Json)), Format::Avro | Format::Json)
+                if self.is_guessed =>
+            {
+                own
+            }
+            _ => self.format,
+        };
+        let mut needed = schema::imports(format, &self.text);
         needed.retain(|name| references.iter().all(|given| given.name != *name));
-        let current = if needed.is_empty() { None } else { latest(subject).await? };
-        let earlier = current.map(|current| current.source.references).unwrap_or_default();
+        let earlier = current.map(|current| current.references).unwrap_or_default();
         for name in needed {
             let reference = match earlier.iter().find(|earlier| earlier.name == name) {
                 Some(earlier) => Some(earlier.clone()),
@@ -129,7 +147,7 @@ impl SchemaFile {
             };
             references.extend(reference);
         }
-        Ok(Source { format: self.format, text: self.text.as_str().into(), references })
+        Ok(Source { format, text: self.text.as_str().into(), references })
     }
 
     /// The failure of a request with this file's schema.
@@ -137,18 +155,18 @@ impl SchemaFile {
         if !matches!(error, Error::Invalid(_)) && error.code() != Some(Error::INVALID_SCHEMA) {
             return error.into();
         }
-        let cause = format!("{}, read as {}: {error}", self.name, self.format);
+        let cause = format!("{}, read as {}: {error}", self.name, source.format);
         let is_missing = |name: &String| source.references.iter().all(|given| given.name != *name);
-        match schema::imports(self.format, &self.text).into_iter().find(is_missing) {
-            Some(name) => Failure::new(
-                cause,
-                format!(
-                    "if another file defines {name}: purlin schema register {name} FILE; or name \
-                     its subject with --reference {name}=SUBJECT"
-                ),
-            ),
-            None => Failure::plain(cause),
-        }
+        let missing = schema::imports(source.format, &self.text).into_iter().find(is_missing);
+        let reference = missing.map(|name| {
+            format!(
+                "if another file defines {name}: purlin schema register {name} FILE; or name its \
+                 subject with --reference {name}=SUBJECT"
+            )
+        });
+        let kind = self.is_guessed.then(|| "--type, if the file has another format".to_owned());
+        let steps: Vec<String> = reference.into_iter().chain(kind).collect();
+        Failure::Failed { cause, next: (!steps.is_empty()).then(|| steps.join("; ")) }
     }
 }
 

@@ -3,6 +3,7 @@
 use super::file::{FileFlags, describe};
 use super::{Common, about, subject_name};
 use crate::cli::failure::Failure;
+use crate::cli::json_record::id_value;
 use crate::cli::output::printable;
 use crate::cli::progress::note;
 use crate::client::schemas::{Error, Registry, Selector, Version, optional};
@@ -153,6 +154,7 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
             let versions =
                 places.iter().map(|(name, at)| json!({ "subject": name, "version": at }));
             let result = json!({
+                "id": id_value(id),
                 "format": source.format,
                 "references": source.references,
                 "versions": versions.collect::<Vec<_>>(),
