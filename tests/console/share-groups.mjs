@@ -12,7 +12,7 @@ export async function shareGroups() {
     const jobs = Array.from({ length: 3 }, () => `${JSON.stringify({ value: 'x'.repeat(600000), timestamp: Date.now() - 330000 })}\n`)
     await run(['produce', 'jobs', '-q', '-i', 'jsonl'], jobs.join(''))
     await run(['consume', 'jobs', '--share', MARKUP.group, '--from-beginning', '-n', '1', '-f', '%o'])
-    await run(['group', 'alter', 'mailers', '-c', 'share.delivery.count.limit=7'])
+    await run(['group', 'alter', 'mailers', '-c', 'share.delivery.count.limit=7', '-c', 'share.record.lock.duration.ms=60000'])
     const worker = () => cluster.background(admin('consume', 'jobs', '--share', 'mailers', '--from-beginning', '-q'))
     const first = worker()
     await once(first.stdout, 'readable')

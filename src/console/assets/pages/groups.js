@@ -68,7 +68,7 @@ export function consumersPage(view, topic) {
       /** @type {{ groups: Paged<Group>, missing_nodes: number[] }} */
       const { groups, missing_nodes: missing } = await view.get(`topics/${topic}/groups`, passed(view, 'search', 'skip'))
       /** @type {ShareGroups} */
-      const { groups: queues } = await view.get('share-groups', { topic, sort: 'backlog', ...passed(view, 'search') })
+      const { groups: queues } = await view.get('share-groups', { topic, sort: 'backlog', limit: 500, ...passed(view, 'search') })
       update(gaps, missingNodes(missing, 'groups'))
       update(list, pagedTable(view, groups, [
         { title: 'Group', cell: (group) => groupLink(group.id) },

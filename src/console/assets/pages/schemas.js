@@ -19,7 +19,7 @@ const MODES = { READWRITE: 'Writable', READONLY: 'Read-only', IMPORT: 'Importing
  * @returns {Page}
  */
 export function subjectsPage(view) {
-  const [list, address] = [h('div'), h('span', { class: 'push' })]
+  const [list, address] = [h('div'), h('span', { class: 'address' })]
   return {
     title: 'Schemas',
     command: () => [['schema', 'list', ...(view.query.has('deleted') ? ['--deleted'] : [])]],
@@ -37,7 +37,7 @@ export function subjectsPage(view) {
       update(list, pagedTable(view, subjects, [
         { title: 'Subject', cell: title },
         { title: 'Format', cell: (one) => (one.format ? formatName(one.format) : UNKNOWN) },
-        { title: 'Latest version', class: 'number', cell: (one) => one.version ?? UNKNOWN },
+        { title: 'Version', class: 'number', cell: (one) => one.version ?? UNKNOWN },
         { title: 'Id', class: 'number minor', cell: (one) => one.id ?? UNKNOWN },
       ], none))
     },
