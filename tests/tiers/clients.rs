@@ -30,6 +30,8 @@ mod pipes;
 mod postgres;
 #[path = "../conformance/schema_oracles/mod.rs"]
 mod schema_oracles;
+#[path = "../cluster/schema_tools/python.rs"]
+mod schemas_page;
 #[path = "../common/seed.rs"]
 mod seed;
 #[path = "../conformance/serializers/mod.rs"]
