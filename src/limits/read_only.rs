@@ -21,6 +21,9 @@ pub(crate) const WATERMARKS_MS_MIN: u64 = 100;
 /// The pause between two records is at least this multiple of the time that collecting them took.
 pub(crate) const WATERMARKS_PAUSE_FACTOR: u32 = 100;
 
+/// That pause is at most one second, or one for every this many partitions.
+pub(crate) const WATERMARKS_PER_SECOND_MAX: u64 = 10_000;
+
 /// Milliseconds that the client waits for other brokers after metadata from a read-only node.
 pub(crate) const CLIENT_SEARCH_MS: u64 = 1_000;
 

@@ -9,6 +9,7 @@ use crate::kafka::{Outage, ReadOnly};
 use crate::limits::links::LEASELESS_WAIT_MS_MAX;
 use crate::limits::read_only::{
     CHECK_MS, PROBE_INTERVAL_MS, WATERMARKS_MS_MIN, WATERMARKS_PAUSE_FACTOR,
+    WATERMARKS_PER_SECOND_MAX,
 };
 use crate::metadata::Peers as _;
 use crate::rpc::Alive;
@@ -218,6 +219,8 @@ pub(super) async fn record_watermarks(vitals: Arc<Vitals>, mut shutdown: Shutdow
         let took;
         (written, took) = spawn::blocking("high watermarks", record).await.unwrap_or_default();
         // A contended lock must not postpone the next record for long.
-        pause = took.saturating_mul(WATERMARKS_PAUSE_FACTOR).clamp(pause_min, pause_min * 10);
+        let count = vitals.reconciler.table.len() as u64;
+        let pause_max = Duration::from_secs((count / WATERMARKS_PER_SECOND_MAX).max(1));
+        pause = took.saturating_mul(WATERMARKS_PAUSE_FACTOR).clamp(pause_min, pause_max);
     }
 }
