@@ -17,7 +17,6 @@ use std::convert::Infallible;
 
 /// A request to a shard of groups.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "the large variant is the common one")]
 pub(super) enum GroupRequest {
     Plain(Caller, Request, Option<Viewer>),
     /// TxnOffsetCommit of the given version. The response is [`Response::OffsetCommit`].

@@ -162,6 +162,9 @@ impl Shares {
         self: &Arc<Self>,
         group: &str,
     ) -> Result<Vec<(Progress, Option<i64>)>, Refusal> {
+        if group.is_empty() {
+            return Ok(Vec::new());
+        }
         self.check_group(group)?;
         let mut all: Vec<Progress> = Vec::new();
         let mut is_done = self.runtime.partition_of(group).is_none();
@@ -209,7 +212,14 @@ impl Shares {
         group: &Str,
         resets: Vec<Reset>,
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        self.ask(group, ShareRequest::Hold { group: group.clone(), creates: true }).await?;
+        // A request that names only unknown topics must not leave a group behind.
+        let creates = !resets.is_empty();
+        match self.ask(group, ShareRequest::Hold { group: group.clone(), creates }).await {
+            Err(refusal) if !creates && refusal.code == ErrorCode::GroupIdNotFound => {
+                return Ok(Vec::new());
+            }
+            held => held?,
+        };
         let name: Arc<str> = group.as_str().into();
         let created = self.ensure_topic().await;
         let reset = |reset: Reset| {

@@ -67,7 +67,13 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
         or (re.search(r"Configs\[(share|streams|errors)\..*Synonyms", one.path) and one.purlin is None)
     ),
     "Assignment interval and offloading": lambda one: bool(
-        re.search(r"Configs\[consumer\.assign(ment\.interval|or\.offload)", one.path)
+        re.search(r"Configs\[(consumer\.assignment\.interval|(consumer|share)\.assignor\.offload)", one.path)
+    ),
+    "Start offset after an acknowledgement": lambda one: (
+        one.api == "DescribeShareGroupOffsets"
+        and one.request["Groups"][0]["GroupId"].startswith("ShareDelivery")
+        and one.path.endswith("StartOffset")
+        and 0 <= one.kafka < one.purlin
     ),
     "Back-off and key order": lambda one: "Configs[purlin.share." in one.path,
     "`write.caching`": lambda one: "[write.caching]" in one.path,

@@ -61,7 +61,7 @@ class Sent:
 
     def receive(self) -> list[Message]:
         try:
-            return [merge_topics(client.receive(self.api, self.version)) for client in self.clients]
+            return [normalise(client.receive(self.api, self.version)) for client in self.clients]
         except TimeoutError as error:
             raise Diverged(f"no response to {self.api} v{self.version} {self.request}") from error
 
@@ -94,6 +94,25 @@ def values(message: Any, name: str) -> Iterator[Any]:
 
 def succeeded(response: Message) -> bool:
     return not any(values(response, "ErrorCode")) and "Closed" not in response
+
+
+def normalise(response: Message) -> Message:
+    return drop_unacquired(response) if "AcquisitionLockTimeoutMs" in response else merge_topics(response)
+
+
+def drop_unacquired(response: Message) -> Message:
+    """Removes what a member ignores: batches without an acquired record, and partitions with nothing to report."""
+
+    def is_acquired(batch: Message, ranges: list[Message]) -> bool:
+        first, last = batch["BaseOffset"], batch["BaseOffset"] + batch["LastOffsetDelta"]
+        return any(one["FirstOffset"] <= last and first <= one["LastOffset"] for one in ranges)
+
+    for topic in response["Responses"]:
+        for row in topic["Partitions"]:
+            if "Records" in row:
+                row["Records"] = [batch for batch in row["Records"] or [] if is_acquired(batch, row["AcquiredRecords"])]
+        topic["Partitions"] = [row for row in topic["Partitions"] if row.get("AcquiredRecords") != [] or not succeeded(row)]
+    return response | {"Responses": [topic for topic in response["Responses"] if topic["Partitions"]]}
 
 
 def merge_topics(response: Message) -> Message:

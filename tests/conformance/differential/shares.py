@@ -71,19 +71,25 @@ class ShareMembers(Shares):
     def steps(self) -> list[Callable[[], Any]]:
         self.start(1)
         self.epochs: dict[str, int] = {}
-        self.pair.epoch_lead = None
+        self.connections = {member: self.pair.connect(member) for member in ("first", "second", "third")}
         self.heartbeat("first", JOIN, [self.name])
         return [self.join, self.stay, self.stay, self.stay, self.leave, self.describe, self.manage, self.intrude]
 
+    def close(self) -> None:
+        for clients in getattr(self, "connections", {}).values():
+            for client in clients:
+                client.close()
+
     def member(self) -> str:
-        return self.mostly(self.pick("first", "second", "third"), "", "x" * 37)
+        return self.mostly(self.pick(*self.connections), "", "x" * 37)
 
     def subscription(self) -> list[str]:
         return self.mostly(self.pick([self.name], [self.name, self.name + "-missing"]), [self.name + "-missing"], [])
 
     def heartbeat(self, member: str, epoch: int, topics: list[str] | None) -> None:
         request = {"GroupId": self.name, "MemberId": member, "MemberEpoch": epoch, "SubscribedTopicNames": topics}
-        response = self.call("ShareGroupHeartbeat", request | {"RackId": self.pick(None, "rack")})
+        request["RackId"] = self.pick(None, "rack")
+        response = self.call("ShareGroupHeartbeat", request, on=self.connections.get(member))
         if succeeded(response):
             self.epochs[member] = response["MemberEpoch"]
 

@@ -319,7 +319,6 @@ impl Table {
             max_records: 1,
             topics: vec![msg!(share_fetch::ShareFetchTopic { topic_id, partitions })],
         });
-        self.check(&fetch, &rights(READ, READ));
         let batch = msg!(share_fetch::AcknowledgementBatch { acknowledge_types: vec![1] });
         let partitions = vec![msg!(share_acknowledge::ShareAcknowledgePartition {
             acknowledgement_batches: vec![batch]
@@ -337,6 +336,7 @@ impl Table {
             let row = &self.user.client.call(&close, version).responses[0].partitions[0];
             assert_eq!(row.error_code, ErrorCode::TopicAuthorizationFailed);
         }
+        self.check(&fetch, &rights(READ, READ));
     }
 
     fn transactions(&mut self) {

@@ -108,6 +108,8 @@ impl Groups {
         self.raise_share_epoch(step, name, true);
         if let Some(group) = self.share_group_mut(name).filter(|group| group.members.is_empty()) {
             group.assigned_at_ms = None;
+            let value = TargetValue { epoch: group.epoch, ..Default::default() };
+            self.write_share(step, name, &ShareRecord::Target(Some(value)));
         }
     }
 
