@@ -101,15 +101,26 @@ def normalise(response: Message) -> Message:
 
 
 def drop_unacquired(response: Message) -> Message:
-    """Removes what a member ignores: batches without an acquired record, and partitions with nothing to report."""
+    """Removes what a member ignores: batches without an acquired record, boundaries between
+    acquired ranges, and partitions with nothing to report."""
 
     def is_acquired(batch: Message, ranges: list[Message]) -> bool:
         first, last = batch["BaseOffset"], batch["BaseOffset"] + batch["LastOffsetDelta"]
         return any(one["FirstOffset"] <= last and first <= one["LastOffset"] for one in ranges)
 
+    def join(ranges: list[Message]) -> list[Message]:
+        joined = ranges[:1]
+        for one in ranges[1:]:
+            if (joined[-1]["LastOffset"] + 1, joined[-1]["DeliveryCount"]) == (one["FirstOffset"], one["DeliveryCount"]):
+                joined[-1]["LastOffset"] = one["LastOffset"]
+            else:
+                joined.append(one)
+        return joined
+
     for topic in response["Responses"]:
         for row in topic["Partitions"]:
             if "Records" in row:
+                row["AcquiredRecords"] = join(row["AcquiredRecords"])
                 row["Records"] = [batch for batch in row["Records"] or [] if is_acquired(batch, row["AcquiredRecords"])]
         topic["Partitions"] = [row for row in topic["Partitions"] if row.get("AcquiredRecords") != [] or not succeeded(row)]
     return response | {"Responses": [topic for topic in response["Responses"] if topic["Partitions"]]}

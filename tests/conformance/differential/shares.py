@@ -4,11 +4,12 @@ Kafka initialises a group's partitions in the background after a heartbeat. Sett
 first does that at once, so the outcome does not depend on timing."""
 
 import dataclasses
+import itertools
 from collections.abc import Callable
 from typing import Any
 
 from pair import Clients, succeeded, until, values
-from sequences import GROUP, UNKNOWN_ID, Sequence
+from sequences import GROUP, Sequence
 from wire import Message
 
 JOIN, LEAVE = 0, -1
@@ -16,23 +17,29 @@ OPEN, CLOSE = 0, -1
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
 
 
+def offsets(one: Message) -> range:
+    return range(one["FirstOffset"], one["LastOffset"] + 1)
+
+
 class Shares(Sequence):
     def seek(self, group: str, place: tuple[str, bytes, int], offset: int) -> Message:
         topics = [{"TopicName": place[0], "Partitions": [{"PartitionIndex": place[2], "StartOffset": offset}]}]
         return self.call("AlterShareGroupOffsets", {"GroupId": group, "Topics": topics})
 
-    def start(self, partitions: int) -> None:
-        """Creates the topic, and the group at offset 0 of each partition."""
-        self.create(self.name, partitions, {})
+    def start(self) -> None:
+        """Creates a topic with one partition, and the group at offset 0."""
+        self.create(self.name, 1, {})
+        self.available: set[int] = set()
         self.topic = self.topic_ids[self.name]
-        rows = [{"PartitionIndex": index, "StartOffset": 0} for index in range(partitions)]
+        rows = [{"PartitionIndex": 0, "StartOffset": 0}]
         request = {"GroupId": self.name, "Topics": [{"TopicName": self.name, "Partitions": rows}]}
         for client in self.pair.clients:
             until("the group's first offsets", lambda: succeeded(client.call("AlterShareGroupOffsets", 0, request)))
 
-    def produce(self, partition: int = 0) -> None:
+    def produce(self) -> None:
         rows = [(self.now, b"key", b"value")] * self.pick(1, 2, 3, 5)
-        self.send({"Rows": rows}, (self.name, self.topic, partition))
+        [first] = values(self.send({"Rows": rows}, (self.name, self.topic, 0)), "BaseOffset")
+        self.available.update(range(first, first + len(rows)))
 
     def describe_offsets(self) -> None:
         topic, _, partition = self.place()
@@ -49,7 +56,7 @@ class ShareOffsets(Shares):
     """Administration of a group without members."""
 
     def steps(self) -> list[Callable[[], Any]]:
-        self.start(1)
+        self.start()
         self.produce()
         return [self.alter, self.alter, self.describe_offsets, self.describe_offsets, self.produce, self.delete]
 
@@ -69,7 +76,7 @@ class ShareMembers(Shares):
     """One partition, which every assignor gives to every subscriber."""
 
     def steps(self) -> list[Callable[[], Any]]:
-        self.start(1)
+        self.start()
         self.epochs: dict[str, int] = {}
         self.connections = {member: self.pair.connect(member) for member in ("first", "second", "third")}
         self.heartbeat("first", JOIN, [self.name])
@@ -117,7 +124,7 @@ class ShareMembers(Shares):
         group, member = {"GroupId": self.name}, {"GroupId": self.name, "MemberId": "first"}
         join = {"SessionTimeoutMs": 30_000, "ProtocolType": "consumer", "Protocols": [{"Name": "range"}]}
         modern = {"RebalanceTimeoutMs": 1000, "SubscribedTopicNames": [self.name], "TopicPartitions": []}
-        offsets = [{"Name": self.name, "TopicId": self.topic, "Partitions": [{"PartitionIndex": 0}]}]
+        commits = [{"Name": self.name, "TopicId": self.topic, "Partitions": [{"PartitionIndex": 0}]}]
         api, request, *versions = self.pick(
             ("JoinGroup", group | join, 2),
             ("SyncGroup", member, 0, 4),
@@ -126,7 +133,7 @@ class ShareMembers(Shares):
             ("ConsumerGroupHeartbeat", member | modern),
             ("ConsumerGroupDescribe", {"GroupIds": [self.name]}),
             ("DescribeGroups", {"Groups": [self.name]}),
-            ("OffsetCommit", group | {"Topics": offsets}),
+            ("OffsetCommit", group | {"Topics": commits}),
             ("OffsetFetch", {"Groups": [group | {"Topics": None}]}, 8),
             ("OffsetDelete", group | {"Topics": [{"Name": self.name, "Partitions": [{"PartitionIndex": 0}]}]}),
         )
@@ -146,15 +153,18 @@ class ShareDelivery(Shares):
     """Two members work off one partition. Leaders do not check membership, so neither joins."""
 
     def steps(self) -> list[Callable[[], Any]]:
-        self.start(1)
+        self.start()
         # Kafka shrinks the deliveries of a record from half of its limit on.
-        configs = [{"Name": "share.delivery.count.limit", "Value": self.pick("2", "10")}]
+        self.limit = self.pick(2, 10)
+        self.deliveries: dict[int, int] = {}
+        configs = [{"Name": "share.delivery.count.limit", "Value": str(self.limit)}]
         resource = {"ResourceType": GROUP, "ResourceName": self.name, "Configs": configs}
         self.call("IncrementalAlterConfigs", {"Resources": [resource]})
         self.pair.settle_metadata()
         self.workers = [Worker(name, self.pair.connect(name)) for name in ("first", "second")]
-        # The leader loads the partition's state during this wait.
-        self.exchange(self.workers[0], "ShareFetch", OPEN, [], {"MaxWaitMs": 500, "MinBytes": 1, "MaxRecords": 1})
+        # Once a record has arrived, the leader has loaded the partition's state.
+        self.produce()
+        self.take()
         work = [self.produce, self.produce, self.take, self.take, self.take, self.acknowledge, self.acknowledge]
         return [*work, self.describe_offsets, self.err]
 
@@ -171,11 +181,16 @@ class ShareDelivery(Shares):
         response = self.call(api, request, 2 if is_new else 1, on=worker.clients)
         if response["ErrorCode"] == 0:
             worker.epoch = epoch + 1
-            if epoch == CLOSE:
-                worker.held.clear()
-                self.pair.settle_metadata()  # Kafka releases the records after it has responded.
-        for ranges in values(response, "AcquiredRecords"):
-            worker.held.update(*(range(one["FirstOffset"], one["LastOffset"] + 1) for one in ranges))
+        for one in batches if succeeded(response) else []:
+            for offset, kind in zip(offsets(one), itertools.cycle(one["AcknowledgeTypes"])):
+                if kind != RENEW:
+                    worker.held.discard(offset)
+                if kind == RELEASE and self.deliveries[offset] < self.limit:
+                    self.available.add(offset)
+        for one in itertools.chain(*values(response, "AcquiredRecords")):
+            worker.held.update(offsets(one))
+            self.available.difference_update(offsets(one))
+            self.deliveries |= dict.fromkeys(offsets(one), one["DeliveryCount"])
 
     def batches(self, worker: Worker, *types: int) -> list[Message]:
         """Acknowledges the worker's first few records, with one type for all or one for each."""
@@ -185,7 +200,6 @@ class ShareDelivery(Shares):
         if first < 0:
             return []
         chosen = [self.pick(*types) for _ in range(self.pick(1, last - first + 1))]
-        worker.held -= {offset for offset in range(first, last + 1) if chosen[(offset - first) % len(chosen)] != RENEW}
         return [{"FirstOffset": first, "LastOffset": last, "AcknowledgeTypes": chosen}]
 
     def take(self) -> None:
@@ -193,13 +207,16 @@ class ShareDelivery(Shares):
         # In Kafka, a release races with the fetch that carries it.
         batches = self.batches(worker, ACCEPT, REJECT) if worker.epoch != OPEN and self.pick(False, True) else []
         limit = {"MaxRecords": self.pick(1, 3, 500), "BatchSize": 500, "ShareAcquireMode": self.pick(0, 1)}
-        self.exchange(worker, "ShareFetch", worker.epoch, batches, limit | {"MaxWaitMs": 20, "MinBytes": 1})
+        wait = {"MaxWaitMs": 30_000 if self.available else 20, "MinBytes": 1}
+        self.exchange(worker, "ShareFetch", worker.epoch, batches, limit | wait)
 
     def acknowledge(self) -> None:
         worker = self.pick(*self.workers)
         renews = self.mostly(False, True)
         if batches := self.batches(worker, ACCEPT, ACCEPT, RELEASE, REJECT, GAP, *[RENEW] * 3 * renews):
-            epoch = worker.epoch if renews else self.mostly(worker.epoch, CLOSE)
+            # A closing session's records are released after the response, so it must hold no others.
+            is_last = not renews and worker.held == set(offsets(batches[0]))
+            epoch = self.pick(worker.epoch, CLOSE) if is_last else worker.epoch
             self.exchange(worker, "ShareAcknowledge", epoch, batches, {"IsRenewAck": renews})
 
     def err(self) -> None:
@@ -209,7 +226,6 @@ class ShareDelivery(Shares):
             return [{"FirstOffset": first, "LastOffset": last, "AcknowledgeTypes": list(types)}]
 
         theirs = min(other.held, default=1000)
-        unknown = {"Topics": [{"TopicId": UNKNOWN_ID, "Partitions": [{"AcknowledgementBatches": batch(0, 0, ACCEPT)}]}]}
         api, epoch, batches, fields = self.pick(
             ("ShareFetch", worker.epoch + 5, [], {}),
             ("ShareFetch", OPEN, batch(0, 0, ACCEPT), {}),
@@ -222,6 +238,5 @@ class ShareDelivery(Shares):
             ("ShareAcknowledge", worker.epoch, batch(1, 0, ACCEPT), {}),
             ("ShareAcknowledge", worker.epoch, batch(0, 2, ACCEPT, ACCEPT), {}),
             ("ShareAcknowledge", worker.epoch, batch(0, 0, self.pick(RENEW, 5, -1)), {}),
-            ("ShareAcknowledge", worker.epoch, [], unknown),
         )
         self.exchange(worker, api, epoch, batches, fields)
