@@ -136,3 +136,10 @@ impl Shares {
         lists.into_iter().flatten().collect()
     }
 }
+
+/// The state machine alone, for the simulation of delivery.
+#[cfg(test)]
+pub(crate) mod pure {
+    pub(crate) use super::api::{Operation, Outcome};
+    pub(crate) use super::store::{Batch, Store};
+}
