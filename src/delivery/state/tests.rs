@@ -1,1 +1,367 @@
+use super::*;
+use crate::limits::delivery::{KEYS_MAX, UNFINISHED_RECORDS_MAX};
+use crate::types::{PartitionIndex, TopicId};
+use AckKind::{Accept, Gap, Reject, Release, Renew};
+use std::collections::BTreeSet;
 
+const ANN: Owner = Owner(1);
+const BOB: Owner = Owner(2);
+const LOCK_MS: i64 = 30_000;
+
+const KAFKA: Policy = Policy {
+    lock_ms: LOCK_MS,
+    delivery_limit: 5,
+    locks_max: 2_000,
+    may_renew: true,
+    backoff_ms: 0,
+    backoff_ms_max: 300_000,
+    is_ordered: false,
+    has_dead_letters: false,
+};
+const ORDERED: Policy = Policy { is_ordered: true, ..KAFKA };
+
+fn offsets(range: Range<i64>) -> Range<Offset> {
+    Offset(range.start)..Offset(range.end)
+}
+
+/// A share-partition with a log and a clock.
+struct Fixture {
+    state: SharePartition,
+    /// The deliverable batches. Offsets between them are gaps.
+    log: Vec<Range<i64>>,
+    key_of: fn(i64) -> Option<u64>,
+    now_ms: i64,
+}
+
+impl Fixture {
+    fn new(policy: Policy, records: i64, batch: i64) -> Self {
+        Self::loaded(policy, records, batch, &[])
+    }
+
+    fn loaded(
+        policy: Policy,
+        records: i64,
+        batch: i64,
+        ranges: &[(Range<i64>, StoredState, u16)],
+    ) -> Self {
+        let range = |(range, state, deliveries): &(Range<i64>, StoredState, u16)| StoredRange {
+            offsets: offsets(range.clone()),
+            state: *state,
+            deliveries: *deliveries,
+        };
+        let stored =
+            Stored { start: Offset(0), ranges: ranges.iter().map(range).collect(), mark: None };
+        Self {
+            state: SharePartition::load(&stored, policy, Offset(records), 0),
+            log: (0..records / batch).map(|at| at * batch..(at + 1) * batch).collect(),
+            key_of: |_| None,
+            now_ms: 0,
+        }
+    }
+
+    fn take(&mut self, mut take: Take) -> Vec<(Range<i64>, u16)> {
+        while let Some(wanted) = self.state.wanted(&take) {
+            let keys_from = self.state.keys_wanted_from();
+            let first = self.log.partition_point(|batch| batch.end <= wanted.start.0);
+            let count = self.log[first..].partition_point(|batch| batch.start < wanted.end.0);
+            let batch = |batch: &Range<i64>| Batch {
+                offsets: offsets(batch.clone()),
+                is_deliverable: true,
+                keys: keys_from.map(|from| {
+                    let all = (batch.start.max(from.0)..batch.end).take(KEYS_MAX + 1);
+                    all.map(|at| (Offset(at), (self.key_of)(at))).collect()
+                }),
+            };
+            let batches: Vec<_> = self.log[first..].iter().take(count.max(1)).map(batch).collect();
+            if batches.is_empty() {
+                break;
+            }
+            self.state.acquire(&mut take, wanted.start, &batches, self.now_ms);
+        }
+        let range = |one: &Acquired| (one.offsets.start.0..one.offsets.end.0, one.deliveries);
+        take.acquired().iter().map(range).collect()
+    }
+
+    /// Takes exactly up to `count` records.
+    fn fetch(&mut self, owner: Owner, count: i64) -> Vec<(Range<i64>, u16)> {
+        self.take(Take::new(owner, count, true, true))
+    }
+
+    fn send(&mut self, owner: Owner, acks: &[(Range<i64>, AckKind)]) -> Result<bool, AckError> {
+        let acks: Vec<_> = acks.iter().map(|(at, kind)| (offsets(at.clone()), *kind)).collect();
+        self.state.acknowledge(owner, &acks, self.now_ms)
+    }
+
+    fn write(&mut self, is_stored: bool) -> Option<Stored> {
+        let written = self.state.begin_write();
+        self.state.end_write(is_stored);
+        written
+    }
+
+    fn ack(&mut self, owner: Owner, range: Range<i64>, kind: AckKind) {
+        assert_eq!(self.send(owner, &[(range, kind)]), Ok(true));
+        self.write(true);
+    }
+
+    fn wait(&mut self, ms: i64) {
+        self.now_ms += ms;
+        self.state.advance(self.now_ms, Offset(0));
+    }
+}
+
+#[test]
+fn a_fetch_is_rounded_up_to_a_batch_unless_its_limit_is_exact() {
+    let mut it = Fixture::new(KAFKA, 100, 10);
+    assert_eq!(it.take(Take::new(ANN, 15, false, true)), [(0..20, 1)]);
+    assert_eq!(it.fetch(BOB, 15), [(20..35, 1)]);
+    assert_eq!(it.take(Take::new(ANN, 1, false, true)), [(35..40, 1)]);
+}
+
+#[test]
+fn scenario_02_releases_and_expiries_use_up_the_deliveries() {
+    let mut it = Fixture::new(KAFKA, 1, 1);
+    for count in 1..=5 {
+        assert_eq!(it.fetch(ANN, 1), [(0..1, count)]);
+        match count % 3 {
+            0 => it.ack(ANN, 0..1, Release),
+            1 => it.wait(LOCK_MS),
+            _ => assert!(it.state.release_all(ANN)),
+        }
+    }
+    assert_eq!(it.fetch(ANN, 1), []);
+    assert_eq!(it.write(true).unwrap().start, Offset(1));
+    assert_eq!(it.state.start(), Offset(1));
+}
+
+#[test]
+fn scenario_03_one_bad_acknowledgement_voids_the_others() {
+    let mut it = Fixture::new(KAFKA, 10, 10);
+    it.fetch(ANN, 4);
+    it.fetch(BOB, 4);
+    let foreign = it.send(ANN, &[(0..2, Accept), (3..5, Accept)]);
+    assert_eq!(foreign, Err(AckError::NotAcquired(Offset(4))));
+    assert_eq!(it.send(BOB, &[(7..9, Accept)]), Err(AckError::PastEnd(Offset(8))));
+    assert!(!it.state.needs_write());
+    it.ack(ANN, 2..3, Accept);
+    assert_eq!(it.send(ANN, &[(2..3, Accept)]), Err(AckError::NotAcquired(Offset(2))));
+    it.ack(ANN, 0..2, Accept);
+    assert_eq!(it.send(BOB, &[(0..3, Reject)]), Ok(false), "below the start offset");
+    it.wait(LOCK_MS);
+    assert_eq!(it.send(ANN, &[(3..4, Accept)]), Err(AckError::NotAcquired(Offset(3))));
+}
+
+#[test]
+fn scenario_05_a_renewal_keeps_owner_and_count_and_stores_nothing() {
+    let mut it = Fixture::new(KAFKA, 2, 2);
+    it.fetch(ANN, 2);
+    it.wait(LOCK_MS - 1);
+    assert_eq!(it.send(ANN, &[(0..1, Renew)]), Ok(false));
+    it.wait(LOCK_MS - 1);
+    assert_eq!(it.fetch(BOB, 2), [(1..2, 2)]);
+    it.state.set_policy(Policy { may_renew: false, ..KAFKA });
+    assert_eq!(it.send(ANN, &[(0..1, Renew)]), Err(AckError::RenewDisabled));
+    it.wait(1);
+    assert_eq!(it.fetch(BOB, 2), [(0..1, 2)]);
+}
+
+#[test]
+fn scenario_08_a_failed_write_restores_the_lock_or_frees_the_record() {
+    let mut it = Fixture::new(KAFKA, 3, 3);
+    it.fetch(ANN, 3);
+    it.send(ANN, &[(0..1, Accept), (1..2, Release)]).unwrap();
+    assert_eq!(it.fetch(BOB, 3), [], "a release counts once it is stored");
+    it.write(false);
+    assert_eq!(it.state.counts(Offset(3)).acquired, 3);
+    let correction = it.write(true).unwrap();
+    let available =
+        StoredRange { offsets: offsets(0..2), state: StoredState::Available, deliveries: 0 };
+    assert_eq!(correction.ranges, [available]);
+    it.ack(ANN, 0..1, Accept);
+
+    it.send(ANN, &[(1..2, Accept)]).unwrap();
+    it.state.begin_write();
+    it.wait(LOCK_MS);
+    it.state.end_write(false);
+    it.wait(0);
+    assert_eq!(it.fetch(BOB, 3), [(1..3, 2)]);
+    assert_eq!(it.state.totals().accepted, 1);
+
+    it.send(BOB, &[(1..3, Accept)]).unwrap();
+    it.state.release_all(BOB);
+    it.write(false);
+    it.wait(0);
+    assert_eq!(it.fetch(ANN, 3), [(1..3, 3)], "the lock of an ended session does not return");
+}
+
+#[test]
+fn scenario_10_a_new_leader_fills_the_holes_of_a_batch() {
+    let stored = [
+        (2..4, StoredState::Finished, 0),
+        (5..6, StoredState::Available, 2),
+        (8..9, StoredState::Finished, 0),
+    ];
+    let mut it = Fixture::loaded(KAFKA, 12, 12, &stored);
+    assert_eq!(it.fetch(ANN, 3), [(0..2, 1), (4..5, 1)]);
+    assert_eq!(it.fetch(BOB, 4), [(5..6, 3), (6..8, 1), (9..10, 1)]);
+    assert_eq!(it.fetch(ANN, 9), [(10..12, 1)]);
+}
+
+#[test]
+fn state_beyond_the_end_of_a_truncated_log_is_disregarded() {
+    let mut it = Fixture::loaded(KAFKA, 4, 4, &[(2..9, StoredState::Finished, 0)]);
+    it.log.push(4..6);
+    assert_eq!(it.fetch(ANN, 9), [(0..2, 1), (4..6, 1)]);
+}
+
+#[test]
+fn scenario_11_a_full_window_still_redelivers() {
+    let mut it = Fixture::new(Policy { locks_max: 100, ..KAFKA }, 500, 10);
+    assert_eq!(it.fetch(ANN, 500), [(0..100, 1)]);
+    it.ack(ANN, 1..100, Accept);
+    assert_eq!(it.fetch(BOB, 500), []);
+    it.ack(ANN, 0..1, Release);
+    assert_eq!(it.fetch(BOB, 500), [(0..1, 2)]);
+    it.ack(BOB, 0..1, Accept);
+    assert_eq!(it.fetch(BOB, 500), [(100..200, 1)]);
+}
+
+#[test]
+fn scenario_13_a_poison_record_takes_no_other_with_it() {
+    let mut it = Fixture::new(Policy { has_dead_letters: true, ..KAFKA }, 500, 500);
+    let mut sizes = Vec::new();
+    loop {
+        let got = it.take(Take::new(ANN, 10_000, false, true));
+        let [(range, _)] = &got[..] else { break };
+        let is_poisoned = range.contains(&300);
+        sizes.extend(is_poisoned.then(|| range.end - range.start));
+        it.ack(ANN, range.clone(), if is_poisoned { Release } else { Accept });
+    }
+    assert_eq!(sizes, [500, 500, 500, 250, 1]);
+    assert_eq!(it.state.totals().accepted, 499);
+    let letter = DeadLetter { offset: Offset(300), deliveries: 5, cause: Cause::DeliveryLimit };
+    assert_eq!(it.state.dead_letters().collect::<Vec<_>>(), [letter]);
+}
+
+#[test]
+fn a_last_attempt_does_not_join_another_partitions_records() {
+    let mut it = Fixture::loaded(KAFKA, 4, 4, &[(0..2, StoredState::Available, 4)]);
+    assert_eq!(it.take(Take::new(ANN, 9, false, false)), []);
+    assert_eq!(it.take(Take::new(ANN, 9, false, true)), [(0..1, 5)]);
+}
+
+#[test]
+fn scenario_15_the_start_follows_the_log_but_waits_for_dead_letters() {
+    let mut it = Fixture::new(Policy { has_dead_letters: true, ..KAFKA }, 100, 10);
+    it.fetch(ANN, 10);
+    it.ack(ANN, 2..3, Reject);
+    assert!(it.state.advance(0, Offset(55)));
+    assert!(!it.state.advance(0, Offset(55)));
+    assert_eq!(it.send(ANN, &[(3..10, Accept)]), Ok(false));
+    it.write(true);
+    assert_eq!((it.state.start(), it.state.counts(Offset(100)).backlog), (Offset(2), 46));
+    assert_eq!(it.fetch(ANN, 5), [(55..60, 1)]);
+}
+
+#[test]
+fn scenario_16_offsets_without_a_batch_are_finished() {
+    let mut it = Fixture::new(Policy { has_dead_letters: true, ..KAFKA }, 30, 10);
+    it.fetch(ANN, 10);
+    it.ack(ANN, 0..10, Release);
+    it.log = vec![20..30, 1_000_000..1_000_001];
+    assert_eq!(it.fetch(ANN, 10), [(20..30, 1)]);
+    it.ack(ANN, 20..30, Gap);
+    assert_eq!(it.fetch(ANN, 10), [(1_000_000..1_000_001, 1)]);
+    it.write(true);
+    assert_eq!((it.state.start(), it.state.dead_letters().count()), (Offset(1_000_000), 0));
+}
+
+#[test]
+fn the_back_off_doubles_up_to_its_maximum() {
+    let policy = Policy { backoff_ms: 100, backoff_ms_max: 300, ..KAFKA };
+    let mut it = Fixture::new(policy, 1, 1);
+    it.fetch(ANN, 1);
+    for (count, wait_ms) in (2..).zip([100, 200, 300, 300]) {
+        if count == 3 {
+            it.wait(LOCK_MS)
+        } else {
+            it.ack(ANN, 0..1, Release)
+        }
+        assert_eq!(it.state.due_at_ms(), Some(it.now_ms + wait_ms));
+        it.wait(wait_ms - 1);
+        assert_eq!((it.fetch(ANN, 1), it.state.counts(Offset(1)).backing_off), (vec![], 1));
+        it.wait(1);
+        assert_eq!(it.fetch(ANN, 1), [(0..1, count)]);
+    }
+    let after_failover = Fixture::loaded(policy, 1, 1, &[(0..1, StoredState::Available, 2)]);
+    assert_eq!(after_failover.state.due_at_ms(), Some(200));
+}
+
+#[test]
+fn a_waiting_record_blocks_nothing_and_costs_two_ranges() {
+    let mut it = Fixture::new(Policy { backoff_ms: 100, ..KAFKA }, 1_000_000, 500);
+    it.fetch(ANN, 1);
+    it.ack(ANN, 0..1, Release);
+    while let [(range, 1)] = &it.fetch(ANN, 500)[..] {
+        it.ack(ANN, range.clone(), Accept);
+        assert_eq!(it.state.runs.iter().count(), 2);
+    }
+    assert_eq!(it.state.counts(Offset(1_000_000)).backlog, 1);
+}
+
+#[test]
+fn waiting_records_and_locks_are_bounded() {
+    let mut it = Fixture::new(Policy { backoff_ms: 100, ..KAFKA }, 100_000, 500);
+    while let [(range, 1)] = &it.fetch(ANN, 500)[..] {
+        it.ack(ANN, range.clone(), Release);
+    }
+    assert_eq!(it.state.counts(Offset(0)).backing_off, UNFINISHED_RECORDS_MAX.unsigned_abs());
+    it.wait(100);
+    assert_eq!(it.fetch(ANN, 100_000), [(0..2_000, 2)]);
+}
+
+#[test]
+fn a_key_has_one_record_in_flight_while_others_proceed() {
+    let mut it = Fixture::new(Policy { has_dead_letters: true, ..ORDERED }, 8, 4);
+    it.key_of =
+        |at| [Some(1), Some(1), Some(2), None, None, Some(2), Some(1), Some(3)][at as usize];
+    assert_eq!(it.fetch(ANN, 9), [(0..1, 1), (2..5, 1), (7..8, 1)]);
+    it.ack(ANN, 0..1, Release);
+    assert_eq!(it.fetch(BOB, 9), [(0..1, 2)]);
+    it.send(BOB, &[(0..1, Accept)]).unwrap();
+    assert_eq!(it.fetch(BOB, 9), [], "the accept is not stored yet");
+    it.write(true);
+    assert_eq!(it.fetch(BOB, 9), [(1..2, 1)]);
+    it.ack(ANN, 2..3, Reject);
+    assert_eq!(it.fetch(BOB, 9), [], "the dead letter is not written yet");
+    it.state.dead_lettered(&BTreeSet::from([Offset(2)]), Offset(1));
+    it.write(true);
+    assert_eq!(it.fetch(BOB, 9), [(5..6, 1)]);
+}
+
+#[test]
+fn a_hot_key_is_passed_within_the_look_ahead_and_no_further() {
+    let mut it = Fixture::new(ORDERED, 30_000, 30_000);
+    it.key_of = |at| Some(if at % 6_000 == 5_999 { at.unsigned_abs() } else { 0 });
+    assert_eq!(it.fetch(ANN, 500), [(0..1, 1), (5_999..6_000, 1)]);
+    assert_eq!(it.state.keys.as_ref().unwrap().len(), KEYS_MAX);
+    assert_eq!(it.fetch(ANN, 500), []);
+    assert_eq!(it.state.counts(Offset(30_000)).backlog, 30_000);
+}
+
+#[test]
+fn a_mark_is_usable_once_stored_and_goes_with_the_last_letter() {
+    let mut it = Fixture::new(Policy { has_dead_letters: true, ..KAFKA }, 2, 2);
+    it.fetch(ANN, 2);
+    it.send(ANN, &[(0..2, Reject)]).unwrap();
+    assert_eq!(it.state.dead_letters().count(), 0, "Archiving is stored first");
+    it.write(true);
+    let mark = Mark { topic: TopicId([1; 16]), partition: PartitionIndex(0), offset: Offset(7) };
+    it.state.set_mark(Some(mark));
+    it.write(false);
+    assert_eq!(it.state.mark(), Some((mark, false)));
+    it.write(true);
+    it.state.dead_lettered(&BTreeSet::from([Offset(1)]), Offset(9));
+    assert_eq!(it.state.mark(), Some((Mark { offset: Offset(9), ..mark }, true)));
+    it.state.dead_lettered(&BTreeSet::from([Offset(0)]), Offset(10));
+    assert_eq!(it.write(true), Some(Stored { start: Offset(2), ranges: vec![], mark: None }));
+}

@@ -1,0 +1,141 @@
+//! What members and readers of the dead-letter topic may see. Shares no code with delivery.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) type Verdict = Result<(), String>;
+
+/// A lock, as its owner knows it.
+#[derive(Debug, Clone, Copy)]
+struct Claim {
+    member: usize,
+    until_ms: i64,
+    /// Its acknowledgement has no response yet.
+    is_pending: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Judge {
+    is_ordered: bool,
+    /// The committed records, with their keys.
+    pub(super) records: BTreeMap<i64, Option<u64>>,
+    /// Records that retention or compaction has removed.
+    pub(super) removed: BTreeSet<i64>,
+    /// By leader and offset.
+    claims: BTreeMap<(usize, i64), Claim>,
+    /// An accept without a confirmation may take effect too.
+    accepted: BTreeSet<i64>,
+    /// The step in which an accept was first confirmed.
+    confirmed: BTreeMap<i64, u64>,
+    /// The step in which a record was first delivered.
+    delivered: BTreeMap<i64, u64>,
+    lettered: BTreeSet<i64>,
+}
+
+/// One record in the response to a fetch.
+pub(super) struct Delivery {
+    pub(super) leader: usize,
+    pub(super) member: usize,
+    pub(super) offset: i64,
+    /// The steps in which the fetch was sent and answered.
+    pub(super) asked_in: u64,
+    pub(super) step: u64,
+    pub(super) now_ms: i64,
+    pub(super) until_ms: i64,
+}
+
+impl Judge {
+    pub(super) fn new(is_ordered: bool) -> Self {
+        Self { is_ordered, ..Self::default() }
+    }
+
+    fn is_held(&self, leader: usize, offset: i64, now_ms: i64) -> bool {
+        self.claims.get(&(leader, offset)).is_some_and(|it| it.is_pending || it.until_ms > now_ms)
+    }
+
+    fn is_resolved(&self, offset: i64) -> bool {
+        [&self.accepted, &self.lettered, &self.removed].iter().any(|set| set.contains(&offset))
+    }
+
+    pub(super) fn deliver(&mut self, it: &Delivery) -> Verdict {
+        let Delivery { leader, member, offset, until_ms, .. } = *it;
+        let key = *self.records.get(&offset).ok_or(format!("{offset} is no committed record"))?;
+        if self.is_held(leader, offset, it.now_ms) {
+            return Err(format!("{offset} has two owners under one leader"));
+        }
+        if self.confirmed.get(&offset).is_some_and(|step| *step < it.asked_in) {
+            return Err(format!("{offset} returned after its accept was confirmed"));
+        }
+        if self.is_ordered && key.is_some() && !self.removed.contains(&offset) {
+            let same = self.records.iter().filter(|(at, other)| **at != offset && **other == key);
+            for (&other, _) in same {
+                let was_delivered = self.delivered.get(&other).is_some_and(|at| *at < it.asked_in);
+                if self.is_held(leader, other, it.now_ms) {
+                    return Err(format!("{offset} is in flight beside {other} of its key"));
+                } else if other < offset && !self.is_resolved(other) {
+                    return Err(format!("{offset} overtook {other} of its key"));
+                } else if other > offset && was_delivered && !self.removed.contains(&other) {
+                    return Err(format!("{offset} came after {other} of its key"));
+                }
+            }
+        }
+        self.delivered.entry(offset).or_insert(it.step);
+        self.claims.insert((leader, offset), Claim { member, until_ms, is_pending: false });
+        Ok(())
+    }
+
+    fn claim(&mut self, leader: usize, member: usize, offset: i64) -> Option<&mut Claim> {
+        self.claims.get_mut(&(leader, offset)).filter(|claim| claim.member == member)
+    }
+
+    pub(super) fn renew(&mut self, at: (usize, usize, i64), now_ms: i64, until_ms: i64) {
+        if let Some(claim) = self.claim(at.0, at.1, at.2).filter(|it| it.until_ms > now_ms) {
+            claim.until_ms = until_ms;
+        }
+    }
+
+    /// A leader has applied an acknowledgement of (leader, member, offset).
+    pub(super) fn acknowledge(&mut self, at: (usize, usize, i64), is_accept: bool, now_ms: i64) {
+        if let Some(claim) = self.claim(at.0, at.1, at.2).filter(|it| it.until_ms > now_ms) {
+            claim.is_pending = true;
+            self.accepted.extend(is_accept.then_some(at.2));
+        }
+    }
+
+    pub(super) fn confirm(&mut self, at: (usize, usize, i64), is_accept: bool, step: u64) {
+        if self.claim(at.0, at.1, at.2).is_some() {
+            self.claims.remove(&(at.0, at.2));
+        }
+        if is_accept {
+            self.confirmed.entry(at.2).or_insert(step);
+        }
+    }
+
+    pub(super) fn refuse(&mut self, at: (usize, usize, i64)) {
+        if let Some(claim) = self.claim(at.0, at.1, at.2) {
+            claim.is_pending = false;
+        }
+    }
+
+    pub(super) fn disconnect(&mut self, leader: usize, member: usize) {
+        let own =
+            self.claims.iter_mut().filter(|((at, _), it)| (*at, it.member) == (leader, member));
+        own.for_each(|(_, claim)| claim.until_ms = i64::MIN);
+    }
+
+    pub(super) fn dead_letter(&mut self, offset: i64) -> Verdict {
+        if !self.delivered.contains_key(&offset) {
+            return Err(format!("{offset} has a dead letter, but was never delivered"));
+        }
+        if !self.lettered.insert(offset) {
+            return Err(format!("{offset} has two dead letters"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(&self) -> Verdict {
+        match self.records.keys().find(|offset| !self.is_resolved(**offset)) {
+            Some(offset) => Err(format!("{offset} is neither accepted nor dead-lettered")),
+            None => Ok(()),
+        }
+    }
+}

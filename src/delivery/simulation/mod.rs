@@ -1,0 +1,59 @@
+//! Runs the state machines of delivery and of the store through crashes, leader changes, and calls
+//! that are lost, late or repeated. Deposed leaders keep running until the store fences them.
+//!
+//! `PURLIN_TEST_SEED` sets the first seed, and `PURLIN_SIMULATION_SECONDS` makes it a soak.
+
+mod judge;
+mod world;
+
+use crate::types::mutant::Planted;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use world::{RARE, World};
+
+const SEEDS: u64 = 300;
+
+#[test]
+fn every_record_is_finished_once_whatever_goes_wrong() {
+    let seconds = std::env::var("PURLIN_SIMULATION_SECONDS").ok();
+    let soak = seconds.map(|text| Duration::from_secs(text.parse().expect("whole seconds")));
+    let (began, first) = (Instant::now(), crate::seed::get(1));
+    let mut reached: BTreeMap<&str, u64> = RARE.iter().map(|name| (*name, 0)).collect();
+    let mut runs = 0;
+    while runs < SEEDS || soak.is_some_and(|soak| began.elapsed() < soak) {
+        let seed = first + runs;
+        let mut world = World::new(seed);
+        if let Err(violation) = world.run() {
+            panic!(
+                "{violation}\nagain: PURLIN_TEST_SEED={seed} cargo test --lib delivery::simulation"
+            );
+        }
+        for (name, count) in world.reached {
+            *reached.get_mut(name).expect("listed in RARE") += count;
+        }
+        runs += 1;
+    }
+    println!("{runs} seeds from {first} in {:.1?}: {reached:#?}", began.elapsed());
+    assert!(reached.values().all(|count| *count > 0), "a blind spot: {reached:?}");
+}
+
+#[test]
+fn every_planted_share_bug_is_found() {
+    let bugs = [
+        (Planted::ShareAcceptNotStored, "after its accept was confirmed"),
+        (Planted::ShareLockIgnored, "two owners"),
+        (Planted::ShareReleaseArchives, "neither accepted nor dead-lettered"),
+        (Planted::ShareKeyOrderIgnored, "of its key"),
+        (Planted::ShareRecoverySkipsHoles, "neither accepted nor dead-lettered"),
+        (Planted::DeadLetterSkipped, "neither accepted nor dead-lettered"),
+        (Planted::DeadLetterRepeated, "two dead letters"),
+    ];
+    for (bug, symptom) in bugs {
+        let shows = |seed: &u64| {
+            bug.with(|| World::new(*seed).run()).is_err_and(|violation| violation.contains(symptom))
+        };
+        let seed = (1..=SEEDS).find(shows);
+        println!("{}: seed {seed:?}", bug.name());
+        assert!(seed.is_some(), "no seed shows {}", bug.name());
+    }
+}

@@ -1,0 +1,520 @@
+//! One share-partition with its log, store, dead-letter partition, leaders and members. Leaders
+//! follow the shell's protocol, one step at a time, so that anything can happen between two steps.
+
+use super::super::state::{AckKind, Batch, Mark, Owner, Policy, SharePartition, Take, is_missing};
+use super::super::stored;
+use super::judge::{Delivery, Judge, Verdict};
+use crate::coordinator::group::{Topic, Topics};
+use crate::coordinator::share::pure::{self, Operation, Outcome, Store};
+use crate::coordinator::share::{Key, StateError, Token};
+use crate::env::rng::Seeded;
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+const TOPIC: TopicId = TopicId([1; 16]);
+const DEAD_LETTERS: TopicId = TopicId([2; 16]);
+const MEMBERS: usize = 3;
+const STEPS_WITH_FAULTS: u64 = 1_500;
+const STEPS_MAX: u64 = 100_000;
+
+/// States that the runs must reach.
+pub(super) const RARE: [&str; 7] = [
+    "a deposed leader is fenced",
+    "a failed write is applied later",
+    "a letter is found instead of written",
+    "a new leader finds dead letters due",
+    "a removed record is acknowledged",
+    "an acknowledgement is undone",
+    "an expired lock refuses an acknowledgement",
+];
+
+struct OneTopic;
+
+impl Topics for OneTopic {
+    fn by_name(&self, _: &str) -> Option<Topic> {
+        None
+    }
+
+    fn by_id(&self, id: TopicId) -> Option<Topic> {
+        Some(Topic { name: "jobs".into(), id, partition_count: 1 })
+    }
+
+    fn each_name(&self, _: &mut dyn FnMut(&str)) {}
+}
+
+fn key() -> Key {
+    Key { group: "workers".into(), topic: TOPIC, partition: PartitionIndex(0) }
+}
+
+/// A request that waits for a call to the store.
+enum Receipt {
+    Fetch { member: usize, asked_in: u64 },
+    Acks { member: usize, acks: Vec<(i64, AckKind)> },
+}
+
+struct Call {
+    id: u64,
+    is_write: bool,
+    receipts: Vec<Receipt>,
+}
+
+struct Leader {
+    state: SharePartition,
+    token: Token,
+    sequence: u64,
+    receipts: Vec<Receipt>,
+    call: Option<Call>,
+    /// The id of its call with dead letters.
+    deposit: Option<u64>,
+    /// Fetches that may take records: the member, and the step that it asked in.
+    confirmed: Vec<(usize, u64)>,
+    /// The offsets that each member has yet to acknowledge.
+    held: [BTreeSet<i64>; MEMBERS],
+}
+
+#[derive(Clone)]
+enum Message {
+    Store(Operation),
+    Stored(Result<(), StateError>),
+    Deposit { from: Offset, letters: Vec<Offset> },
+    Deposited { written: BTreeSet<Offset>, searched_to: Offset },
+}
+
+pub(super) struct World {
+    random: Seeded,
+    policy: Policy,
+    has_faults: bool,
+    step: u64,
+    now_ms: i64,
+    /// The batches, and whether each is deliverable.
+    log: Vec<(Range<i64>, bool)>,
+    log_start: i64,
+    log_end: i64,
+    store: Store,
+    store_log: Vec<(Bytes, Option<Bytes>)>,
+    /// `None` is a record of another source.
+    dead_letters: Vec<Option<Offset>>,
+    epoch: i32,
+    /// By the step that started them. The last one is current, unless it has crashed.
+    leaders: BTreeMap<usize, Leader>,
+    current: usize,
+    /// With the leader and the id of the call.
+    network: Vec<(usize, u64, Message)>,
+    judge: Judge,
+    pub(super) reached: BTreeMap<&'static str, u64>,
+}
+
+impl World {
+    pub(super) fn new(seed: u64) -> Self {
+        let mut random = Seeded::new(seed);
+        let policy = Policy {
+            lock_ms: 50 + 100 * random.below(4).cast_signed(),
+            delivery_limit: 2 + random.below(4) as u16,
+            locks_max: 4 + random.below(30).cast_signed(),
+            may_renew: true,
+            backoff_ms: if random.chance(50) { 10 } else { 0 },
+            backoff_ms_max: 60,
+            is_ordered: random.chance(50),
+            has_dead_letters: true,
+        };
+        let mut world = Self {
+            random,
+            policy,
+            has_faults: true,
+            step: 0,
+            now_ms: 0,
+            log: Vec::new(),
+            log_start: 0,
+            log_end: 0,
+            store: Store::default(),
+            store_log: Vec::new(),
+            dead_letters: Vec::new(),
+            epoch: 0,
+            leaders: BTreeMap::new(),
+            current: 0,
+            network: Vec::new(),
+            judge: Judge::new(policy.is_ordered),
+            reached: BTreeMap::new(),
+        };
+        world
+            .apply(Operation::Reset { key: key(), start: Some(Offset(0)), finished: vec![] })
+            .unwrap();
+        world
+    }
+
+    pub(super) fn run(&mut self) -> Verdict {
+        while self.has_faults || !self.is_drained() {
+            self.step += 1;
+            self.has_faults = self.step < STEPS_WITH_FAULTS;
+            if self.step > STEPS_MAX {
+                return Err("the backlog does not drain".to_owned());
+            }
+            self.step().map_err(|violation| format!("step {}: {violation}", self.step))?;
+        }
+        // Calls that arrive even now must change nothing.
+        while !self.network.is_empty() {
+            self.receive(0)?;
+        }
+        self.judge.finish()
+    }
+
+    fn is_drained(&self) -> bool {
+        self.leaders.get(&self.current).is_some_and(|it| it.state.start().0 == self.log_end)
+    }
+
+    fn below(&mut self, bound: usize) -> usize {
+        self.random.below(bound as u64) as usize
+    }
+
+    fn reach(&mut self, name: &'static str) {
+        *self.reached.entry(name).or_default() += 1;
+    }
+
+    fn apply(&mut self, operation: Operation) -> Result<Outcome, StateError> {
+        let mut batch = pure::Batch::default();
+        let outcome = self.store.apply(&OneTopic, operation, &mut batch);
+        self.store_log.extend(batch.records.into_iter().map(|record| (record.key, record.value)));
+        outcome
+    }
+
+    fn step(&mut self) -> Verdict {
+        if !self.leaders.contains_key(&self.current) {
+            self.elect();
+        }
+        let place = self.below(self.leaders.len());
+        let id = *self.leaders.keys().nth(place).unwrap();
+        let (now_ms, log_start) = (self.now_ms, Offset(self.log_start));
+        self.leader(id).state.advance(now_ms, log_start);
+        let member = self.below(MEMBERS);
+        match self.below(100) {
+            0..10 => {
+                let asked_in = self.step;
+                self.leader(id).receipts.push(Receipt::Fetch { member, asked_in });
+            }
+            10..22 => self.take(id)?,
+            22..40 => self.acknowledge(id, member),
+            40..52 => self.call_store(id),
+            52..60 => self.send_letters(id),
+            60..87 if !self.network.is_empty() => {
+                let place = self.below(self.network.len());
+                self.receive(place)?;
+            }
+            87..92 => self.now_ms += self.below(20) as i64,
+            92..95 if self.has_faults => self.produce(),
+            95.. if self.has_faults => self.fault(id, member),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn leader(&mut self, id: usize) -> &mut Leader {
+        self.leaders.get_mut(&id).unwrap()
+    }
+
+    fn elect(&mut self) {
+        // Otherwise the same node loads the share-partition again.
+        self.epoch += i32::from(self.random.chance(80));
+        let claim = Operation::Claim { key: key(), leader_epoch: LeaderEpoch(self.epoch) };
+        let Ok(Outcome::Claimed(claimed)) = self.apply(claim) else { panic!("no claim") };
+        let stored = stored::of_claim(&claimed, claimed.start.unwrap());
+        let state = SharePartition::load(&stored, self.policy, Offset(self.log_end), self.now_ms);
+        if state.dead_letters().next().is_some() {
+            self.reach("a new leader finds dead letters due");
+        }
+        self.current = self.step as usize;
+        let leader = Leader {
+            state,
+            token: claimed.token,
+            sequence: 0,
+            receipts: Vec::new(),
+            call: None,
+            deposit: None,
+            confirmed: Vec::new(),
+            held: Default::default(),
+        };
+        self.leaders.insert(self.current, leader);
+    }
+
+    fn produce(&mut self) {
+        let offsets = self.log_end..self.log_end + 1 + self.below(6) as i64;
+        let is_deliverable = self.random.chance(85);
+        for offset in offsets.clone().filter(|_| is_deliverable) {
+            let key = self.random.below(6).checked_sub(1);
+            self.judge.records.insert(offset, key);
+        }
+        self.log_end = offsets.end;
+        self.log.push((offsets, is_deliverable));
+    }
+
+    fn fault(&mut self, id: usize, member: usize) {
+        match self.below(100) {
+            0..6 => drop(self.leaders.remove(&id)),
+            6..14 if self.current != self.step as usize => self.elect(),
+            14..20 => {
+                self.store = Store::default();
+                for (key, value) in self.store_log.clone() {
+                    self.store.replay(key, value).unwrap();
+                }
+            }
+            20..40 => self.end_call(id, Err(StateError::Unavailable)),
+            40..52 => self.leader(id).deposit = None,
+            52..62 if !self.network.is_empty() => {
+                let place = self.below(self.network.len());
+                let (id, call, _) = self.network.remove(place);
+                self.time_out(id, call);
+            }
+            62..78 if !self.network.is_empty() => {
+                let place = self.below(self.network.len());
+                self.network.push(self.network[place].clone());
+            }
+            78..86 => {
+                let leader = self.leader(id);
+                leader.state.release_all(Owner(member as u64));
+                leader.held[member].clear();
+                self.judge.disconnect(id, member);
+            }
+            86..90 => self.now_ms += self.policy.lock_ms,
+            90..95 => self.dead_letters.push(None),
+            95 => {
+                let end = (self.log_start + self.below(20) as i64).min(self.log_end);
+                self.judge.removed.extend(self.log_start..end);
+                self.log_start = end;
+            }
+            // Compaction removes a batch or one record, but keeps the last batch.
+            96.. if self.log.len() > 1 => {
+                let place = self.below(self.log.len() - 1);
+                let offsets = self.log[place].0.clone();
+                if self.random.chance(50) {
+                    self.judge.removed.extend(offsets);
+                    self.log.remove(place);
+                } else {
+                    self.judge.removed.insert(offsets.start);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn time_out(&mut self, id: usize, call: u64) {
+        let Some(leader) = self.leaders.get_mut(&id) else { return };
+        leader.deposit.take_if(|deposit| *deposit == call);
+        if leader.call.as_ref().is_some_and(|it| it.id == call) {
+            self.end_call(id, Err(StateError::Unavailable));
+        }
+    }
+
+    fn read(&mut self, from: Offset, keys_from: Option<Offset>) -> Vec<Batch> {
+        let count = 1 + self.below(4);
+        let Judge { records, removed, .. } = &self.judge;
+        let batch = |(offsets, is_deliverable): &(Range<i64>, bool)| Batch {
+            offsets: Offset(offsets.start)..Offset(offsets.end),
+            is_deliverable: *is_deliverable,
+            keys: keys_from.map(|from| {
+                let all = records.range(offsets.clone());
+                let present = all.filter(|(at, _)| **at >= from.0 && !removed.contains(at));
+                present.map(|(at, key)| (Offset(*at), *key)).collect()
+            }),
+        };
+        self.log.iter().filter(|(offsets, _)| offsets.end > from.0).take(count).map(batch).collect()
+    }
+
+    fn take(&mut self, id: usize) -> Verdict {
+        let Some((member, asked_in)) = self.leader(id).confirmed.pop() else { return Ok(()) };
+        let (count, is_exact) = (1 + self.below(8) as i64, self.random.chance(50));
+        let mut take = Take::new(Owner(member as u64), count, is_exact, self.random.chance(90));
+        let (now_ms, step) = (self.now_ms, self.step);
+        while let Some(wanted) = self.leader(id).state.wanted(&take) {
+            if wanted.start.0 < self.log_start {
+                return Err(format!("a read at {} is below the log start", wanted.start));
+            }
+            let keys_from = self.leader(id).state.keys_wanted_from();
+            let batches = self.read(wanted.start, keys_from);
+            if batches.is_empty() {
+                break;
+            }
+            self.leader(id).state.acquire(&mut take, wanted.start, &batches, now_ms);
+        }
+        if is_exact && take.records() > count {
+            return Err(format!("{} records exceed the limit of {count}", take.records()));
+        }
+        let until_ms = now_ms + self.policy.lock_ms;
+        for offset in take.acquired().iter().flat_map(|it| it.offsets.start.0..it.offsets.end.0) {
+            let delivery =
+                Delivery { leader: id, member, offset, asked_in, step, now_ms, until_ms };
+            self.judge.deliver(&delivery)?;
+            self.leader(id).held[member].insert(offset);
+        }
+        Ok(())
+    }
+
+    fn acknowledge(&mut self, id: usize, member: usize) {
+        let mut acks = Vec::new();
+        for offset in self.leader(id).held[member].clone() {
+            let kind = match self.below(100) {
+                0..20 => continue,
+                _ if self.judge.removed.contains(&offset) => AckKind::Gap,
+                20..35 if self.has_faults => AckKind::Release,
+                35..50 if self.has_faults => AckKind::Reject,
+                50..55 => AckKind::Renew,
+                _ => AckKind::Accept,
+            };
+            acks.push((offset, kind));
+        }
+        let ranges = acks.iter().map(|(at, kind)| (Offset(*at)..Offset(at + 1), *kind));
+        let (ranges, now_ms): (Vec<_>, _) = (ranges.collect(), self.now_ms);
+        let leader = self.leader(id);
+        let result = leader.state.acknowledge(Owner(member as u64), &ranges, now_ms);
+        for (offset, _) in acks.iter().filter(|ack| result.is_err() || ack.1 != AckKind::Renew) {
+            leader.held[member].remove(offset);
+        }
+        let Ok(needs_write) = result else {
+            return self.reach("an expired lock refuses an acknowledgement");
+        };
+        for (offset, kind) in acks.clone() {
+            let at = (id, member, offset);
+            match kind {
+                AckKind::Renew => self.judge.renew(at, now_ms, now_ms + self.policy.lock_ms),
+                _ => self.judge.acknowledge(at, kind == AckKind::Accept, now_ms),
+            }
+            if kind == AckKind::Gap {
+                self.reach("a removed record is acknowledged");
+            }
+        }
+        acks.retain(|(_, kind)| *kind != AckKind::Renew);
+        let receipt = Receipt::Acks { member, acks };
+        if needs_write {
+            self.leader(id).receipts.push(receipt);
+        } else {
+            self.respond(id, receipt, true);
+        }
+    }
+
+    fn call_store(&mut self, id: usize) {
+        let call = self.step;
+        let leader = self.leader(id);
+        if leader.call.is_some() {
+            return;
+        }
+        let changes = leader.state.begin_write();
+        let operation = match &changes {
+            Some(changes) => {
+                leader.sequence += 1;
+                Operation::Write(stored::to_write(changes, key(), leader.token, leader.sequence))
+            }
+            None if leader.receipts.is_empty() => return,
+            None => Operation::Check { key: key(), token: leader.token },
+        };
+        let receipts = std::mem::take(&mut leader.receipts);
+        leader.call = Some(Call { id: call, is_write: changes.is_some(), receipts });
+        self.network.push((id, call, Message::Store(operation)));
+    }
+
+    fn end_call(&mut self, id: usize, result: Result<(), StateError>) {
+        let leader = self.leader(id);
+        let Some(call) = leader.call.take() else { return };
+        if call.is_write {
+            leader.state.end_write(result.is_ok());
+        }
+        for receipt in call.receipts {
+            self.respond(id, receipt, result.is_ok());
+        }
+        if result == Err(StateError::Fenced) {
+            self.leaders.remove(&id);
+            self.reach("a deposed leader is fenced");
+        }
+    }
+
+    fn respond(&mut self, id: usize, receipt: Receipt, is_ok: bool) {
+        match receipt {
+            Receipt::Fetch { member, asked_in } if is_ok => {
+                self.leader(id).confirmed.push((member, asked_in));
+            }
+            Receipt::Fetch { .. } => {}
+            Receipt::Acks { member, acks } => {
+                for (offset, kind) in acks {
+                    if is_ok {
+                        self.judge.confirm(
+                            (id, member, offset),
+                            kind == AckKind::Accept,
+                            self.step,
+                        );
+                    } else {
+                        self.judge.refuse((id, member, offset));
+                        self.leader(id).held[member].insert(offset);
+                        self.reach("an acknowledgement is undone");
+                    }
+                }
+            }
+        }
+    }
+
+    fn send_letters(&mut self, id: usize) {
+        let (call, count) = (self.step, 1 + self.below(4));
+        let end = Offset(self.dead_letters.len() as i64);
+        let leader = self.leader(id);
+        let letters: Vec<_> = leader.state.dead_letters().take(count).map(|it| it.offset).collect();
+        match leader.state.mark() {
+            _ if letters.is_empty() || leader.deposit.is_some() => {}
+            None => {
+                let mark = Mark { topic: DEAD_LETTERS, partition: PartitionIndex(0), offset: end };
+                leader.state.set_mark(Some(mark));
+            }
+            Some((_, false)) => {}
+            Some((mark, true)) => {
+                leader.deposit = Some(call);
+                self.network.push((id, call, Message::Deposit { from: mark.offset, letters }));
+            }
+        }
+    }
+
+    fn deposit(&mut self, from: Offset, letters: &[Offset]) -> Result<Message, String> {
+        let (from, end) = (from.0 as usize, self.dead_letters.len());
+        let to = if self.random.chance(10) { end.min(from + 2) } else { end };
+        let found: BTreeSet<_> = self.dead_letters[from..to].iter().flatten().copied().collect();
+        let mut written = found.clone();
+        if to < end {
+            return Ok(Message::Deposited { written, searched_to: Offset(to as i64) });
+        }
+        for &offset in letters {
+            if is_missing(&found, offset) {
+                self.judge.dead_letter(offset.0)?;
+                self.dead_letters.push(Some(offset));
+                written.insert(offset);
+            } else {
+                self.reach("a letter is found instead of written");
+            }
+        }
+        Ok(Message::Deposited { written, searched_to: Offset(self.dead_letters.len() as i64) })
+    }
+
+    fn receive(&mut self, place: usize) -> Verdict {
+        let (id, call, message) = self.network.remove(place);
+        let is_awaited = self.leaders.get(&id).is_some_and(|leader| {
+            leader.deposit == Some(call) || leader.call.as_ref().is_some_and(|it| it.id == call)
+        });
+        match message {
+            Message::Store(operation) => {
+                let before = self.store_log.len();
+                let result = self.apply(operation).map(drop);
+                if !is_awaited && self.store_log.len() > before {
+                    self.reach("a failed write is applied later");
+                }
+                self.network.push((id, call, Message::Stored(result)));
+            }
+            Message::Deposit { from, letters } => {
+                let response = self.deposit(from, &letters)?;
+                self.network.push((id, call, response));
+            }
+            _ if !is_awaited => {}
+            Message::Stored(result) => self.end_call(id, result),
+            Message::Deposited { written, searched_to } => {
+                let leader = self.leader(id);
+                leader.deposit = None;
+                leader.state.dead_lettered(&written, searched_to);
+            }
+        }
+        Ok(())
+    }
+}
