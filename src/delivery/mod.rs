@@ -44,7 +44,7 @@ use crate::metadata;
 use crate::metadata::state::configs::StaticConfigs;
 use crate::partition::{Partition, Table};
 use crate::types::{NodeId, PartitionIndex, TopicId};
-use state::Owner;
+use state::{Owner, Totals};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -67,12 +67,17 @@ pub(crate) struct Host {
 /// A queue, or `None` while it loads.
 type Slot = watch::Receiver<Option<Result<Arc<Queue>, Error>>>;
 
+/// The totals of closed queues, by group and topic.
+type Retired = BTreeMap<[String; 2], Totals>;
+
 /// The share-partitions that this node leads, and its share sessions.
 #[derive(Debug)]
 pub(crate) struct Delivery {
     host: Host,
     queues: Mutex<BTreeMap<Key, Slot>>,
     sessions: Mutex<sessions::Sessions>,
+    /// Kept while another queue of the same group and topic is open, so that their sum never falls.
+    retired: Arc<Mutex<Retired>>,
     /// Bounds the memory of decompressed batches.
     decoders: Arc<Semaphore>,
     deposits: Vec<tokio::sync::Mutex<()>>,
@@ -98,6 +103,7 @@ impl Delivery {
             host,
             queues: Mutex::default(),
             sessions: Mutex::default(),
+            retired: Arc::default(),
             decoders: Arc::new(Semaphore::new(DECODERS_MAX)),
             deposits: (0..DEAD_LETTER_LOCKS).map(|_| tokio::sync::Mutex::default()).collect(),
         })

@@ -2,6 +2,7 @@
 //! that their dead letters get written, and keeping the figures current.
 
 use super::queue::Queue;
+use super::state::Totals;
 use super::{Delivery, Error, is_over, lock};
 use crate::limits::delivery::{
     DISCOVERY_LOADS_MAX, DISCOVERY_MS, REFRESH_MS, SHARE_PARTITIONS_MAX,
@@ -11,6 +12,7 @@ use crate::protocol::records::BatchHeader;
 use crate::types::queues::QueueFigures;
 use crate::types::{NodeId, TimestampMs};
 use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -29,6 +31,7 @@ impl Delivery {
             loop {
                 sleep(Duration::from_millis(REFRESH_MS)).await;
                 lock(&self.queues).retain(|_, slot| !is_over(slot));
+                self.forget_retired();
                 for queue in self.all() {
                     // A queue that is no longer led closes itself here.
                     let _ = queue.refresh().await;
@@ -60,6 +63,24 @@ impl Delivery {
         }
     }
 
+    fn forget_retired(&self) {
+        if !lock(&self.retired).is_empty() {
+            let open: BTreeSet<_> = self.all().iter().map(|queue| queue.labels()).collect();
+            lock(&self.retired).retain(|labels, _| open.contains(labels));
+        }
+    }
+
+    /// The totals by group and topic, including those of partitions that have moved away.
+    pub(crate) fn totals(&self) -> BTreeMap<[String; 2], Totals> {
+        let retired = lock(&self.retired).clone();
+        let mut all = BTreeMap::new();
+        for queue in self.all() {
+            let before = |labels: &[String; 2]| retired.get(labels).copied().unwrap_or_default();
+            all.entry(queue.labels()).or_insert_with_key(before).add(queue.lock().state.totals());
+        }
+        all
+    }
+
     /// The figures of the share-partitions that this node leads. Takes no partition's lock.
     pub(crate) fn figures(&self) -> Vec<QueueFigures> {
         let now = self.host.clock.now();
@@ -73,6 +94,11 @@ impl Delivery {
 }
 
 impl Queue {
+    /// Its group and topic.
+    pub(super) fn labels(&self) -> [String; 2] {
+        [self.key.group.to_string(), self.partition.topic_partition().topic.to_string()]
+    }
+
     /// Reads the timestamp of the oldest unfinished record, if that has changed.
     async fn refresh(&self) -> Result<(), Error> {
         let offset = {

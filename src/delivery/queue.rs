@@ -2,7 +2,7 @@
 
 use super::state::{Ack, Owner, Policy, SharePartition};
 use super::waiters::{Waiters, Waiting};
-use super::{Delivery, Error, lock, read, stored};
+use super::{Delivery, Error, Retired, lock, read, stored};
 use crate::coordinator::share::{Key, Shares, Token};
 use crate::env::clock::Clock;
 use crate::metadata;
@@ -28,6 +28,7 @@ pub(crate) struct Queue {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) decoders: Arc<Semaphore>,
     metadata: metadata::Handle,
+    retired: Arc<Mutex<Retired>>,
     inner: Mutex<Inner>,
     is_closed: AtomicBool,
     /// Held while a fetch reads, so that members do not all read the same batches.
@@ -165,6 +166,7 @@ impl Queue {
             clock: Arc::clone(&host.clock),
             decoders: Arc::clone(&delivery.decoders),
             metadata: host.metadata.clone(),
+            retired: Arc::clone(&delivery.retired),
             inner: Mutex::new(inner),
             is_closed: AtomicBool::new(false),
             turn: tokio::sync::Mutex::default(),
@@ -199,7 +201,9 @@ impl Queue {
     pub(super) fn close(&self, error: Error) {
         let mut inner = self.lock();
         let error = inner.closed.get_or_insert(error).clone();
-        self.is_closed.store(true, Ordering::Release);
+        if !self.is_closed.swap(true, Ordering::AcqRel) {
+            lock(&self.retired).entry(self.labels()).or_default().add(inner.state.totals());
+        }
         for receipt in inner.receipts.drain(..) {
             drop(receipt.send(Err(error.clone())));
         }

@@ -256,6 +256,10 @@ impl Queue {
         sizes.learn(places.last().map_or(0, |place| place.end), &batches);
 
         let mut inner = self.current()?;
+        if inner.state.keys_wanted_from().zip(keys_from).is_some_and(|(now, then)| now < then) {
+            // Key order was switched off and on meanwhile, so these lists of keys are incomplete.
+            return Ok(true);
+        }
         let used = inner.state.acquire(take, offsets.start, &batches, self.clock.monotonic_ms());
         // The store's task sleeps no longer than its checks are apart.
         let expires_soon = inner.settings.lock_duration_ms.unsigned_abs() < CHECK_MS;

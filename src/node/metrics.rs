@@ -3,6 +3,7 @@
 //! Base units, low cardinality: what exists per partition is summed per topic.
 
 use super::admin::Vitals;
+use crate::delivery::state::Totals;
 use crate::env::disk_watch::SyncObserver;
 use crate::env::{spawn, usage};
 use crate::kafka;
@@ -239,12 +240,16 @@ fn share_groups(out: &mut Page, vitals: &Vitals) {
     let ages = ages.into_iter().map(|(row, ms)| (row, ms as f64 / 1000.0));
     let help = "Age of the oldest unfinished record, by its timestamp.";
     out.gauges("purlin_share_oldest_record_age_seconds", help, labels, ages);
+    let totals = vitals.delivery.totals();
+    let counts = |value: fn(&Totals) -> u64| {
+        largest(totals.iter().map(|(row, totals)| (row.clone(), value(totals))))
+    };
     let help = "Records that members have accepted.";
-    out.counters("purlin_share_accepted_records", help, labels, sums(|it| it.accepted));
+    out.counters("purlin_share_accepted_records", help, labels, counts(|it| it.accepted));
     let help = "Deliveries of a record after its first.";
-    out.counters("purlin_share_redeliveries", help, labels, sums(|it| it.redeliveries));
+    out.counters("purlin_share_redeliveries", help, labels, counts(|it| it.redelivered));
     let help = "Dead letters that were written.";
-    out.counters("purlin_share_dead_letters", help, labels, sums(|it| it.dead_letters));
+    out.counters("purlin_share_dead_letters", help, labels, counts(|it| it.dead_lettered));
 }
 
 /// What the background cleaner has done.

@@ -91,6 +91,14 @@ pub(crate) struct Totals {
     pub(crate) dead_lettered: u64,
 }
 
+impl Totals {
+    pub(crate) fn add(&mut self, other: Self) {
+        self.accepted += other.accepted;
+        self.redelivered += other.redelivered;
+        self.dead_lettered += other.dead_lettered;
+    }
+}
+
 /// Records by state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
