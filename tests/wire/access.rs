@@ -11,6 +11,7 @@ mod admin;
 mod leaks;
 mod newest;
 mod quotas;
+mod shares;
 mod table;
 
 use std::net::SocketAddr;

@@ -5,4 +5,4 @@ mod failures;
 mod offsets;
 mod protocol;
 mod reading;
-mod session;
+pub(crate) mod session;

@@ -30,7 +30,7 @@ fn alter(
 }
 
 /// A user with all rights on topics, and one quota.
-fn limited(key: &str, value: f64) -> User {
+pub(super) fn limited(key: &str, value: f64) -> User {
     let mut user = User::new();
     user.add(ALLOW, &[(ALL, TOPIC, "*")]);
     assert_eq!(alter(&mut user.admin, &[("user", Some(&user.name))], key, Some(value)), OK);

@@ -33,7 +33,7 @@ pub(super) const PRODUCE_V1: i16 = 11;
 pub(super) const PRODUCE_V2: i16 = 12;
 /// The same for EndTxn.
 pub(super) const END_V1: i16 = 4;
-pub(super) const END_V2: i16 = 5;
+pub(crate) const END_V2: i16 = 5;
 
 /// The node that these tests share. Other tests expect theirs to have no `__transaction_state`.
 pub(super) fn node() -> SocketAddr {
@@ -65,7 +65,7 @@ pub(super) fn settled(mut ask: impl FnMut() -> ErrorCode) -> ErrorCode {
     eventually(|| Some(ask()).filter(|code| !is_away(code)))
 }
 
-pub(super) struct Session {
+pub(crate) struct Session {
     pub(super) client: Client,
     pub(super) id: Str,
     pub(super) producer: (ProducerId, ProducerEpoch),
@@ -78,7 +78,7 @@ impl Session {
         Self::on(node(), 600_000)
     }
 
-    pub(super) fn on(address: SocketAddr, timeout_ms: i32) -> (Self, Topic) {
+    pub(crate) fn on(address: SocketAddr, timeout_ms: i32) -> (Self, Topic) {
         let mut session = Self::new(Client::connect(address), fresh_name("id").into(), timeout_ms);
         let topic = session.client.create("txn", 1, &[]);
         (session, topic)
@@ -163,7 +163,7 @@ impl Session {
     }
 
     /// Opens a version 2 transaction. The previous one's markers may take any time.
-    pub(super) fn begin(&mut self, topic: &Topic, value: &str) {
+    pub(crate) fn begin(&mut self, topic: &Topic, value: &str) {
         let is_busy = |code: &ErrorCode| code.is_retriable();
         let mut write = || Some(self.write(topic, PRODUCE_V2, 0, value)).filter(|it| !is_busy(it));
         assert_eq!(eventually(&mut write), OK);
@@ -185,7 +185,7 @@ impl Session {
     }
 
     /// Ends the transaction and waits for its markers.
-    pub(super) fn finish(&mut self, version: i16, commit: bool) {
+    pub(crate) fn finish(&mut self, version: i16, commit: bool) {
         assert_eq!(settled(|| self.end(version, commit)), OK);
         self.wait_for(if commit { "CompleteCommit" } else { "CompleteAbort" });
     }
