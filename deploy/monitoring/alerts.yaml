@@ -209,6 +209,24 @@ groups:
           summary: "A transaction blocks read_committed consumers on {{ $labels.instance }}"
           runbook: docs/operating/MONITORING.md#purlintransactionhanging
 
+      - alert: PurlinDeadLettersBlocked
+        expr: purlin_health_finding{code="dead_letters_blocked"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot write the dead letters of a share group"
+          runbook: docs/operating/MONITORING.md#purlindeadlettersblocked
+
+      - alert: PurlinQueueStalled
+        expr: max by (job, group, topic) (purlin_share_oldest_record_age_seconds) > 3600 unless sum by (job, group, topic) (rate(purlin_share_accepted_records_total[15m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Share group {{ $labels.group }} accepts no records of {{ $labels.topic }}, although some have waited for over an hour"
+          runbook: docs/operating/MONITORING.md#purlinqueuestalled
+
       - alert: PurlinDescriptorsLow
         expr: (process_open_fds - (purlin_log_files_open or 0 * process_open_fds)) / process_max_fds > 0.8 and on (job, instance) purlin_build_info
         for: 10m
@@ -236,7 +254,7 @@ groups:
           runbook: docs/operating/MONITORING.md#purlinpanic
 
       - alert: PurlinNodeUnhealthy
-        expr: purlin_health_finding{code!~"under_replicated|below_min_isr|offline|possible_loss|disk_.*|records_.*|committed_truncated|replica_failed|replica_diverged|replicas_disagree|clock_.*|transaction_hanging|node_replacing|replacement_.*|address_shared"} == 1
+        expr: purlin_health_finding{code!~"under_replicated|below_min_isr|offline|possible_loss|disk_.*|records_.*|committed_truncated|replica_failed|replica_diverged|replicas_disagree|clock_.*|transaction_hanging|dead_letters_blocked|node_replacing|replacement_.*|address_shared"} == 1
         for: 10m
         labels:
           severity: warning
