@@ -13,7 +13,6 @@ mod mutants;
 mod panics;
 #[path = "../common/seed.rs"]
 mod seed;
-mod share;
 #[path = "mod.rs"]
 mod simulation;
 mod state_runs;

@@ -1,1 +1,0 @@
-//! Share groups in the simulation.
