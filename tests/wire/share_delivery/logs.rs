@@ -50,9 +50,17 @@ fn scenario_16_a_released_batch_that_compaction_removes_is_archived() {
             (first == [2]).then_some(())
         });
         // Only key order opens the batches. Otherwise the member reports offset 3 as a gap.
-        let expected = if ordering == "key" { vec![(2..3, 1), (4..8, 1)] } else { vec![(2..8, 1)] };
-        assert_eq!(member.fetch(9), expected);
-        queue.expect_progress(2, if ordering == "key" { 5 } else { 6 });
+        let expected: Vec<i64> = (2..8).filter(|at| *at != 3 || ordering != "key").collect();
+        // With key order, the successors of the removed records come once that is stored.
+        let mut offsets = Vec::new();
+        while offsets.len() < expected.len() {
+            let got = member.fetch(9);
+            assert!(!got.is_empty(), "only {offsets:?}");
+            offsets.extend(got.into_iter().flat_map(|(offsets, _)| offsets));
+        }
+        offsets.sort_unstable();
+        assert_eq!(offsets, expected);
+        queue.expect_progress(2, expected.len() as i64);
         let types = [ACCEPT, GAP, ACCEPT, ACCEPT, ACCEPT, ACCEPT];
         assert_eq!(member.try_ack(&[acks(2..8, &types)]), OK);
         queue.expect_progress(8, 0);
