@@ -78,6 +78,8 @@ pub(crate) struct Delivery {
     sessions: Mutex<sessions::Sessions>,
     /// Kept while another queue of the same group and topic is open, so that their sum never falls.
     retired: Arc<Mutex<Retired>>,
+    /// When the store last refused something for lack of space, on the monotonic clock.
+    store_full_at_ms: Mutex<Option<i64>>,
     /// Bounds the memory of decompressed batches.
     decoders: Arc<Semaphore>,
     deposits: Vec<tokio::sync::Mutex<()>>,
@@ -104,6 +106,7 @@ impl Delivery {
             queues: Mutex::default(),
             sessions: Mutex::default(),
             retired: Arc::default(),
+            store_full_at_ms: Mutex::default(),
             decoders: Arc::new(Semaphore::new(DECODERS_MAX)),
             deposits: (0..DEAD_LETTER_LOCKS).map(|_| tokio::sync::Mutex::default()).collect(),
         })
@@ -140,6 +143,7 @@ impl Delivery {
         // In a task of its own, so that the load outlives the request that began it.
         drop(spawn::spawn("share-partition", async move {
             let result = Queue::load(&this, key, partition).await;
+            this.note(result.as_ref().err());
             sender.send_replace(Some(result.clone()));
             if let Ok(queue) = result {
                 queue.run(&this).await;

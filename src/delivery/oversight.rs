@@ -5,7 +5,7 @@ use super::queue::Queue;
 use super::state::Totals;
 use super::{Delivery, Error, is_over, lock};
 use crate::limits::delivery::{
-    DISCOVERY_LOADS_MAX, DISCOVERY_MS, REFRESH_MS, SHARE_PARTITIONS_MAX,
+    DISCOVERY_LOADS_MAX, DISCOVERY_MS, REFRESH_MS, SHARE_PARTITIONS_MAX, STORE_FULL_REPORT_MS,
 };
 use crate::partition::Isolation;
 use crate::protocol::records::BatchHeader;
@@ -85,6 +85,19 @@ impl Delivery {
     pub(crate) fn figures(&self) -> Vec<QueueFigures> {
         let now = self.host.clock.now();
         self.all().iter().map(|queue| queue.figures(self.host.node_id, now)).collect()
+    }
+
+    /// Remembers the errors of the store that no other finding explains.
+    pub(super) fn note(&self, error: Option<&Error>) {
+        if error == Some(&Error::StoreFull) {
+            *lock(&self.store_full_at_ms) = Some(self.host.clock.monotonic_ms());
+        }
+    }
+
+    /// Whether the store has recently refused something for lack of space.
+    pub(crate) fn is_store_full(&self) -> bool {
+        let now_ms = self.host.clock.monotonic_ms();
+        lock(&self.store_full_at_ms).is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)
     }
 
     /// Whether further share-partitions are refused.

@@ -188,7 +188,7 @@ impl Queue {
         let _closer = Closer(self);
         let mut stop = delivery.host.stop.clone();
         tokio::select! {
-            error = self.keep_stored() => self.close(error),
+            error = self.keep_stored(delivery) => self.close(error),
             () = self.write_dead_letters(delivery) => {}
             () = stop.wait() => {}
         }

@@ -5,7 +5,7 @@
 
 use super::queue::{Queue, Receipt};
 use super::state::Stored;
-use super::{Error, stored};
+use super::{Delivery, Error, stored};
 use crate::limits::delivery::{CHECK_MS, RETRY_MS};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
@@ -21,7 +21,7 @@ enum Step {
 
 impl Queue {
     /// Runs until the queue has to close, and returns why.
-    pub(super) async fn keep_stored(&self) -> Error {
+    pub(super) async fn keep_stored(&self, delivery: &Delivery) -> Error {
         // The load may have written the first.
         let mut sequence = 1;
         let mut called_at = Instant::now();
@@ -45,6 +45,7 @@ impl Queue {
                 None => self.shares.check(key, self.token).await,
             };
             let result = result.map_err(Error::from);
+            delivery.note(result.as_ref().err());
             self.end_call(changes.is_some(), &result, called_at);
             for receipt in receipts {
                 drop(receipt.send(result.clone()));

@@ -6,7 +6,7 @@ use crate::types::Offset;
 
 pub(super) fn of_claim(claimed: &Claimed, start: Offset) -> Stored {
     let range = |range: &Range| StoredRange {
-        offsets: range.first..range.last.next(),
+        offsets: range.first..Offset(range.last.0.saturating_add(1)),
         state: match range.state {
             RecordState::Available => StoredState::Available,
             RecordState::Archiving => StoredState::Archiving,

@@ -42,6 +42,8 @@ pub(crate) const DISCOVERY_MS: u64 = 5_000;
 pub(crate) const DISCOVERY_LOADS_MAX: usize = 64;
 /// Pause after a failed call to the store, or a read that found nothing.
 pub(crate) const RETRY_MS: u64 = 100;
+/// How long health reports that the store was full.
+pub(crate) const STORE_FULL_REPORT_MS: i64 = 60_000;
 /// Longest wait of a request for the store.
 pub(crate) const STORE_WAIT_MS: u64 = 12_000;
 

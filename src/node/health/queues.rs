@@ -26,5 +26,9 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
         );
         finding("share_partitions_exhausted", Impaired, message)
     });
-    blocked.into_iter().chain(full).collect()
+    let unstored = vitals.delivery.is_store_full().then(|| {
+        let message = "a coordinator cannot store more delivery state; delete unused share groups";
+        finding("share_state_full", Impaired, message)
+    });
+    [blocked, full, unstored].into_iter().flatten().collect()
 }
