@@ -1,3 +1,5 @@
+//! The state machine alone, with a log of ranges and a clock that the tests set.
+
 use super::*;
 use crate::limits::delivery::{KEYS_MAX, UNFINISHED_RECORDS_MAX};
 use crate::types::{PartitionIndex, TopicId};
