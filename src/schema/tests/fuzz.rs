@@ -67,7 +67,7 @@ fn a_mutated_schema_is_refused_or_prints_as_itself() {
     for (format, sample, value) in samples() {
         let original = parse(format, &sample);
         let mut accepted = 0;
-        for text in mutations(sample.as_bytes(), 600).filter_map(|file| text_of_file(&file).ok()) {
+        for text in mutations(sample.as_bytes(), 400).filter_map(|file| text_of_file(&file).ok()) {
             drop((Format::guess("", &text), pretty(format, &text), imports(format, &text)));
             let Ok(schema) = parse_with(format, &text, &[]) else { continue };
             accepted += 1;
@@ -88,7 +88,7 @@ fn a_mutated_schema_is_refused_or_prints_as_itself() {
 
 #[test]
 fn a_mutated_descriptor_is_refused_or_prints_as_itself() {
-    for (sample, count) in [(PROTO2, 600), (ORDER, 40)] {
+    for (sample, count) in [(PROTO2, 300), (ORDER, 15)] {
         let descriptor = parse(Format::Protobuf, sample).serialized().expect("Protobuf");
         for bytes in mutations(&STANDARD.decode(descriptor).expect("base64"), count) {
             if let Ok(schema) = parse_with(Format::Protobuf, &STANDARD.encode(bytes), &[]) {

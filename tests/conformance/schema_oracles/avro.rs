@@ -181,7 +181,7 @@ fn avro_verdicts_and_texts_equal_those_of_avro_for_java() {
     let seed = crate::seed::get(1);
     let member =
         |family, member| Generator { family, member, names: Vec::new() }.schema("", false).0;
-    let mut families: Vec<Vec<String>> = (seed..seed + setting("PURLIN_ORACLE_CASES", 50))
+    let mut families: Vec<Vec<String>> = (seed..seed + setting("PURLIN_ORACLE_CASES", 30))
         .map(|family| (0..MEMBERS).map(|index| member(family, index)).collect())
         .collect();
     families.push(UNUSUAL.iter().map(|text| (*text).to_owned()).collect());

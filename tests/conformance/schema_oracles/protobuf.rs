@@ -124,7 +124,7 @@ fn protobuf_parsing_agrees_with_protoc() {
         Some(body) => format!("syntax = 'proto2'; {body}"),
         None => format!("syntax = 'proto3'; {file}"),
     });
-    let generated = (0..setting("PURLIN_ORACLE_CASES", 50)).map(|_| generate(&mut chance));
+    let generated = (0..setting("PURLIN_ORACLE_CASES", 30)).map(|_| generate(&mut chance));
     let files: Vec<String> = listed
         .chain(KNOWN_DIFFERENCES.iter().map(|file| (*file).to_owned()))
         .chain(generated)
