@@ -112,6 +112,8 @@ pub(crate) struct Lock {
     expires: Instant,
 }
 
+type PartitionId = (TopicId, i32);
+
 /// A partition of one incarnation of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Partition {
@@ -146,7 +148,7 @@ pub struct ShareConsumer {
     renews_ready: bool,
     outcomes: Outcomes,
     /// Since when each partition has had retriable errors.
-    failing: BTreeMap<(TopicId, i32), Instant>,
+    failing: BTreeMap<PartitionId, Instant>,
     /// For the next poll.
     error: Option<Error>,
     wants_metadata: bool,
@@ -278,7 +280,7 @@ impl ShareConsumer {
     }
 
     /// A later acknowledgement of a record replaces one that is still pending.
-    pub(crate) fn acknowledge(&mut self, record: &ShareRecord, kind: AckKind) {
+    fn acknowledge(&mut self, record: &ShareRecord, kind: AckKind) {
         let session = self.sessions.get_mut(&record.lock.node);
         match session.filter(|session| session.id == record.lock.session) {
             Some(session) => session.pending.add(record.place(), record.offset, kind),
@@ -333,11 +335,11 @@ impl ShareConsumer {
     }
 
     /// Each assigned partition with its leader; or its id, if the metadata lacks it.
-    fn assigned(&self) -> Vec<Result<(Partition, Option<NodeId>), (TopicId, i32)>> {
+    fn assigned(&self) -> Vec<Result<(Partition, Option<NodeId>), PartitionId>> {
         let infos = self.options.topics.iter().filter_map(|name| self.caller.cluster.topic(name));
         let topics: BTreeMap<_, _> =
             infos.map(|info| (info.id, (Arc::<str>::from(info.name.as_str()), info))).collect();
-        let find = |&(topic_id, index): &(TopicId, i32)| {
+        let find = |&(topic_id, index): &PartitionId| {
             let (topic, info) = topics.get(&topic_id).ok_or((topic_id, index))?;
             let leader = info.partition(index).ok_or((topic_id, index))?.leader;
             Ok((Partition { topic_id, index, topic: topic.clone() }, leader))
@@ -510,7 +512,7 @@ impl ShareConsumer {
         }
     }
 
-    fn note_failure(&mut self, partition: (TopicId, i32), cause: &dyn std::fmt::Display) {
+    fn note_failure(&mut self, partition: PartitionId, cause: &dyn std::fmt::Display) {
         self.wants_metadata = true;
         let waited = self.failing.entry(partition).or_insert_with(Instant::now).elapsed();
         if waited >= Duration::from_millis(self.options.patience_ms) {

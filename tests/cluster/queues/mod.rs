@@ -1,1 +1,62 @@
 //! The share consumer and its commands.
+
+mod commands;
+mod consumer;
+
+use crate::common::cluster::Cluster;
+use crate::common::load::native;
+use purlin::client::{
+    Producer, ProducerOptions, ProducerRecord, ShareConsumer, ShareOptions, ShareRecord,
+};
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Writes one record per value to partition 0, each with the key `k`.
+async fn write(cluster: &Cluster, topic: &str, values: &[&str]) {
+    let client = native::connect(&cluster.bootstrap(), PATIENCE).await;
+    let producer = Producer::start(client, ProducerOptions::default()).await.expect("a producer");
+    for value in values {
+        let record = ProducerRecord::new(topic.into(), value.to_string());
+        let record = ProducerRecord { partition: Some(0), key: Some("k".into()), ..record };
+        producer.send(record).await.expect("sent");
+    }
+    assert_eq!(producer.close().await.first_error, None);
+}
+
+/// Joins the group that has the name of its topic.
+async fn join(cluster: &Cluster, name: &str) -> ShareConsumer {
+    let client = native::connect(&cluster.bootstrap(), PATIENCE).await;
+    ShareConsumer::join(client, ShareOptions::new(name, vec![name.into()])).await.expect("joined")
+}
+
+async fn take(consumer: &mut ShareConsumer, count: usize) -> Vec<ShareRecord> {
+    let (begun, mut records) = (Instant::now(), Vec::new());
+    while records.len() < count {
+        assert!(begun.elapsed() < PATIENCE, "only {records:?}");
+        records.extend(consumer.poll(Duration::from_millis(200)).await.expect("polled"));
+    }
+    assert_eq!(records.len(), count, "{records:?}");
+    records
+}
+
+/// Each record's value and delivery count.
+fn shown(records: &[ShareRecord]) -> Vec<String> {
+    let show = |record: &ShareRecord| {
+        let value = String::from_utf8_lossy(record.value.as_deref().unwrap_or_default());
+        format!("{value}/{}", record.delivery_count)
+    };
+    records.iter().map(show).collect()
+}
+
+fn wait_for_lag(cluster: &Cluster, group: &str, lag: i64) {
+    let begun = Instant::now();
+    loop {
+        let described = cluster.json(&format!("group describe {group}"));
+        if described[0]["lag"] == lag {
+            return;
+        }
+        assert!(begun.elapsed() < PATIENCE, "{described}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
