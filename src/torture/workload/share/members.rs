@@ -101,7 +101,9 @@ impl Member<'_> {
             self.commit(records.iter().map(|record| (record, Ack::Renew)).collect()).await;
             tokio::time::sleep(lock / 4).await;
         } else if !self.is_calm {
-            tokio::time::sleep(Duration::from_millis(self.chance.below(40))).await;
+            // Longer jobs let a second owner show.
+            let ms_max = if self.chance.chance(8) { 500 } else { 40 };
+            tokio::time::sleep(Duration::from_millis(self.chance.below(ms_max))).await;
         }
         let acks = records.iter().filter_map(|it| Some((it, self.decide(it)?))).collect();
         if self.misbehaves(4) {
