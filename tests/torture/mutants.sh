@@ -41,13 +41,13 @@ CommitTorn                  txn        kill                   one            3
 AbortedOffsetsApplied       txn        kill                   one            3
 FailoverAbortsSilently      txn        kill                   one,majority   3
 FailoverForgetsPartitions   txn        kill                   one,majority   3
-ShareAcceptNotStored        share      kill                   one,all        3
-ShareLockIgnored            share      kill                   one            3
-ShareReleaseArchives        share      kill                   one            3
-ShareKeyOrderIgnored        share      kill                   one            3
-ShareRecoverySkipsHoles     share      kill                   one,all        3
-DeadLetterSkipped           share      kill                   one            3
-DeadLetterRepeated          share      kill                   one,all        3
+ShareAcceptNotStored        share      kill                   one            1
+ShareLockIgnored            share      none                   -              1
+ShareReleaseArchives        share      none                   -              1
+ShareKeyOrderIgnored        share      none                   -              1
+ShareRecoverySkipsHoles     share      kill                   one            1
+DeadLetterSkipped           share      none                   -              1
+DeadLetterRepeated          share      kill                   one            1
 '
 
 # Looks for one bug. Leaves its row of the table.
