@@ -168,7 +168,7 @@ impl World {
             txn_refusal: None,
             stopped: AtomicBool::new(false),
         };
-        let cluster = world.cluster("torture").await?;
+        let cluster = world.patient_cluster().await?;
         let brokers: Vec<NodeId> = cluster.snapshot().brokers.keys().copied().collect();
         let replicas = i16::try_from(brokers.len().min(REPLICAS)).unwrap_or(1);
         world.load.replicas.get_or_insert(replicas);
@@ -294,6 +294,13 @@ impl World {
     /// A client of its own, with connections of its own.
     pub(super) async fn cluster(&self, client_id: &str) -> Result<Arc<Cluster>, Error> {
         self.cluster_via(0, client_id).await
+    }
+
+    /// For the setup before any fault, where a timeout ends the run and only means a slow machine.
+    async fn patient_cluster(&self) -> Result<Arc<Cluster>, Error> {
+        let usual = cluster_options(self.bootstrap.clone(), "torture");
+        let options = ClusterOptions { request_timeout_ms: 10 * PATIENCE_MS, ..usual };
+        Cluster::connect_with(options, self.security.clone()).await
     }
 
     /// As [`Self::cluster`], starting at another address of the bootstrap list.

@@ -118,7 +118,7 @@ impl Run {
 
     pub(super) async fn create(&self) -> Result<(), Error> {
         let (world, queue) = (&self.world, self.queue);
-        let admin = Admin::new(self.cluster().await?);
+        let admin = Admin::new(world.patient_cluster().await?);
         let mut jobs = KEEPS_ALL.to_vec();
         jobs.extend(world.can_spare_one().then_some(("min.insync.replicas", "2")));
         let mut dead = jobs.clone();
