@@ -82,10 +82,12 @@ fn a_secure_node_requires_tls_and_a_login_and_applies_acls_to_subjects() {
     let mut how = vec!["init", "--admin-password-file", &password, "--secure"];
     how.extend(["--schema-registry", &registry]);
     how.extend(settings.iter().flat_map(|setting| ["--set", setting.as_str()]));
-    let node = Node::start_at(Place::loopback(&folder.path().join("data")), &how, Vec::new());
+    let within = ["env", "PURLIN_LOG=warn,purlin::audit=info"].map(str::to_owned).into();
+    let place = Place { within, ..Place::loopback(&folder.path().join("data")) };
+    let node = Node::start_at(place, &how, Vec::new());
     let run = |line: &str| {
         let mut command = purlin();
-        command.args(line.split(' ')).arg("--command-config");
+        command.args(line.split(' ')).args(["--connect-timeout", "60", "--command-config"]);
         well_text(command.arg(node.data().join("admin.properties")))
     };
 

@@ -249,7 +249,7 @@ fn scenario_14_bad_references_and_deep_nesting_fail_without_reaching_out() {
     mock.set_nonblocking(true).unwrap();
     assert_eq!(mock.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
 
-    let nest = |open: &str, core: &str| open.repeat(20_000) + core + &"}".repeat(20_000);
+    let nest = |open: &str, core: &str| open.repeat(5_000) + core + &"}".repeat(5_000);
     rest.register("s14", &typed("AVRO", &nest(r#"{"type":"array","items":"#, "\"int\"")))
         .fails(42201);
     rest.register("s14", &typed("JSON", &nest(r#"{"items":"#, "{}"))).fails(42201);

@@ -6,6 +6,9 @@ mod rest;
 mod validation;
 
 use crate::harness::{Client, TestNode};
+use purlin::protocol::ErrorCode;
+use purlin::protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
+use purlin::protocol::messages::describe_acls::DescribeAclsRequest;
 use rest::{Answer, Rest};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -47,4 +50,36 @@ fn with(mut body: Value, more: Value) -> Value {
 
 fn referring(body: Value, name: &str, subject: &str, version: i32) -> Value {
     with(body, json!({ "references": [{ "name": name, "subject": subject, "version": version }] }))
+}
+
+#[test]
+fn kafkas_tools_do_not_see_acls_on_subjects() {
+    let settings = [("authorizer.class.name", "standard"), ("super.users", "User:ANONYMOUS")];
+    let node = TestNode::start(&settings);
+    let mut client = node.client();
+    let creations = vec![AclCreation {
+        resource_type: 100,
+        resource_name: "orders-value".into(),
+        resource_pattern_type: 3,
+        principal: "User:app".into(),
+        host: "*".into(),
+        operation: 3,
+        permission_type: 3,
+        ..Default::default()
+    }];
+    let created = client.call(&CreateAclsRequest { creations, ..Default::default() }, 3);
+    assert_eq!(created.results[0].error_code, ErrorCode::None);
+    let mut any = DescribeAclsRequest {
+        resource_type_filter: 1,
+        resource_name_filter: None,
+        pattern_type_filter: 1,
+        principal_filter: None,
+        host_filter: None,
+        operation: 1,
+        permission_type: 1,
+        ..Default::default()
+    };
+    assert_eq!(client.call(&any, 3).resources.len(), 0);
+    any.unknown_tagged_fields.push(10_401, bytes::Bytes::new());
+    assert_eq!(client.call(&any, 3).resources.len(), 1);
 }

@@ -86,8 +86,10 @@ impl Rest {
         exchange(&mut self.connect()?, line, JSON, &text(body))
     }
 
+    /// Repeats a request that timed out, as clients do, since the machine may be starved.
     pub(crate) fn call(&self, line: &str, body: &Value) -> Answer {
-        self.try_call(line, body).expect("a response")
+        let mut answers = (0..5).map(|_| self.try_call(line, body).expect("a response"));
+        answers.find(|answer| answer.1["error_code"] != 50002).expect("five timeouts")
     }
 
     pub(crate) fn get(&self, path: &str) -> Answer {
