@@ -1,3 +1,5 @@
+//! The state machine with its log, through deletion, compaction and export.
+
 use super::machine::SchemaShard;
 use super::*;
 use crate::coordinator::group::record::Encoded;
