@@ -44,7 +44,13 @@ impl Registry {
     /// The cluster's registry, or [`Error::Absent`].
     pub(crate) async fn of_cluster(cluster: &Arc<Cluster>) -> Result<Self, Error> {
         let registry = Self::through(cluster);
-        registry.url().await?;
+        // Every node gives its URL, or none; only a real read tells that there is no registry.
+        if registry.url().await?.is_none() {
+            match registry.source(SchemaId::Id(0)).await {
+                Ok(_) | Err(Error::Refused { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
         Ok(registry)
     }
 

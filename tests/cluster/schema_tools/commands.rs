@@ -78,6 +78,7 @@ fn references_are_found_by_name(shell: &Shell) {
     shell.ends("purlin schema register users user.json", 1, &["schema register name.json FILE"]);
     shell.run("purlin schema register name.json name.json --type json");
     assert_eq!(shell.json("purlin schema register users user.json")["format"], "JSON");
+    shell.run("purlin schema compatibility name.json --set none");
     // Also valid Avro, so the subject decides.
     shell.write("name.json", r#"{"type":"string"}"#);
     assert_eq!(shell.json("purlin schema register name.json name.json")["format"], "JSON");

@@ -2,12 +2,14 @@
 
 use super::{SMALL, Shell, Site};
 use crate::common::cluster::Cluster;
+use crate::common::commands::LIMIT;
 use crate::common::shell::Guard;
+use crate::common::{Node, try_http_get};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::process::Stdio;
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A registry that has one schema, and reports the head of each request in lower case.
 fn mock() -> (String, mpsc::Receiver<String>) {
@@ -76,17 +78,25 @@ fn a_login_goes_only_to_the_registry_that_it_is_for() {
     assert_eq!(sent(&format!("{saved} --schema-registry $OTHER")), None);
 }
 
+/// The URL that a node's console shows: that of the first node that responds.
+fn registry_url(node: &Node) -> String {
+    let begun = Instant::now();
+    loop {
+        let (_, body) = try_http_get(&node.ready().admin, "/api/v1/subjects").unwrap_or_default();
+        let subjects: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
+        if let Some(url) = subjects["url"].as_str() {
+            return url.to_owned();
+        }
+        assert!(begun.elapsed() < LIMIT, "no URL: {body}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
 #[test]
 fn a_consumer_fetches_new_schemas_after_its_node_is_killed() {
     let flags = [&["--schema-registry", "127.0.0.1:0"], &SMALL[..]].concat();
     let mut cluster = Cluster::start_with(3, &flags);
     let shell = Shell::new(&cluster.bootstrap());
-    let url = |index: usize| {
-        let (_, body) = cluster.nodes()[index].admin_get("/api/v1/subjects");
-        let subjects: serde_json::Value = serde_json::from_str(&body).unwrap();
-        subjects["url"].as_str().expect(&body).to_owned()
-    };
-    let urls = format!("{},{}", url(0), url(1));
     shell.run(
         r#"purlin topic create t -p 1 -r 3
            echo '"int"' | purlin schema register one -; echo 1 | purlin produce t --schema one"#,
@@ -96,13 +106,16 @@ fn a_consumer_fetches_new_schemas_after_its_node_is_killed() {
     let (sender, lines) = mpsc::channel();
     let output = BufReader::new(consumer.0.stdout.take().unwrap());
     std::thread::spawn(move || output.lines().try_for_each(|line| sender.send(line.unwrap())));
-    let next = || lines.recv_timeout(Duration::from_secs(120)).unwrap();
+    let next = || lines.recv_timeout(LIMIT).unwrap();
     assert_eq!(next(), "1");
 
+    let dead = registry_url(&cluster.nodes()[1]);
     cluster.nodes_mut()[0].kill_nine();
+    shell.run(r#"echo '"string"' | purlin schema register two -"#);
+    let live = registry_url(&cluster.nodes()[1]);
+    assert_ne!(dead, live);
     shell.run(&format!(
-        r#"echo '"string"' | purlin schema register two - --schema-registry {urls}
-           echo '"2"' | purlin produce t --schema two"#
+        r#"echo '"2"' | purlin produce t --schema two --schema-registry {dead},{live}"#
     ));
     assert_eq!(next(), "\"2\"");
 }
