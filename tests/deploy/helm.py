@@ -82,7 +82,7 @@ class Pod:
             shutil.rmtree(self.root / volume["name"], ignore_errors=True)
             (self.root / volume["name"]).mkdir()
             for name, content in release.files(volume).items():
-                (self.root / volume["name"] / name).write_bytes(content)
+                (self.root / volume["name"] / name).write_bytes(content.replace(b"0.0.0.0", address(ordinal).encode()))
         for container in spec.get("initContainers", []):
             assert self.run(container).wait(STOP_SECONDS) == 0, f"the init container of {self.name} failed"
         (self.container,) = spec["containers"]
