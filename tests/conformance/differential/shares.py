@@ -23,7 +23,9 @@ def offsets(one: Message) -> range:
 
 class Shares(Sequence):
     def seek(self, group: str, place: tuple[str, bytes, int], offset: int) -> Message:
-        topics = [{"TopicName": place[0], "Partitions": [{"PartitionIndex": place[2], "StartOffset": offset}]}]
+        # In Kafka, a reset of only unknown partitions still creates the group.
+        rows = [{"PartitionIndex": index, "StartOffset": offset} for index in sorted({0, place[2]})]
+        topics = [{"TopicName": place[0], "Partitions": rows}]
         return self.call("AlterShareGroupOffsets", {"GroupId": group, "Topics": topics})
 
     def start(self) -> None:
@@ -45,7 +47,8 @@ class Shares(Sequence):
         topic, _, partition = self.place()
         topics = self.pick(None, [{"TopicName": topic, "Partitions": [partition]}])
         group = self.mostly(self.name, self.name + "-missing", "")
-        self.call("DescribeShareGroupOffsets", {"Groups": [{"GroupId": group, "Topics": topics}]})
+        # With topics, an empty group id is an internal error in Kafka.
+        self.call("DescribeShareGroupOffsets", {"Groups": [{"GroupId": group, "Topics": topics if group else None}]})
 
     def describe(self) -> None:
         request = {"GroupIds": [self.mostly(self.name, self.name + "-missing", "")]}
