@@ -44,8 +44,9 @@ class Shares(Sequence):
         self.available.update(range(first, first + len(rows)))
 
     def describe_offsets(self) -> None:
-        topic, _, partition = self.place()
-        topics = self.pick(None, [{"TopicName": topic, "Partitions": [partition]}])
+        # Kafka can take 30 s to describe a partition that does not exist.
+        topic = self.place()[0]
+        topics = self.pick(None, [{"TopicName": topic, "Partitions": [0]}])
         group = self.mostly(self.name, self.name + "-missing", "")
         # With topics, an empty group id is an internal error in Kafka.
         self.call("DescribeShareGroupOffsets", {"Groups": [{"GroupId": group, "Topics": topics if group else None}]})
