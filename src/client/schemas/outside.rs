@@ -34,7 +34,7 @@ enum Key {
     Token,
     Ca,
     Certificate,
-    PrivateKey,
+    Private,
     /// Tells Java where the login is; the other keys imply it.
     LoginSource,
 }
@@ -51,7 +51,7 @@ impl Key {
             ("url", true) => Self::Url,
             ("ssl.ca.location", true) => Self::Ca,
             ("ssl.certificate.location", true) => Self::Certificate,
-            ("ssl.key.location", true) => Self::PrivateKey,
+            ("ssl.key.location", true) => Self::Private,
             _ => return None,
         })
     }
@@ -75,7 +75,7 @@ impl Outside {
             Key::Token => self.token = value,
             Key::Ca => self.ca = path(),
             Key::Certificate => self.certificate = path(),
-            Key::PrivateKey => self.key = path(),
+            Key::Private => self.key = path(),
             Key::LoginSource => {}
         }
         Ok(true)

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 fn mock() -> (String, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let (sender, heads) = mpsc::channel();
+    let (sender, heads) = mpsc::sync_channel(64);
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
@@ -103,7 +103,7 @@ fn a_consumer_fetches_new_schemas_after_its_node_is_killed() {
     );
     let mut consumer = shell.command("exec purlin consume t --from-beginning --decode -n 2");
     let mut consumer = Guard(consumer.stdout(Stdio::piped()).spawn().unwrap());
-    let (sender, lines) = mpsc::channel();
+    let (sender, lines) = mpsc::sync_channel(64);
     let output = BufReader::new(consumer.0.stdout.take().unwrap());
     std::thread::spawn(move || output.lines().try_for_each(|line| sender.send(line.unwrap())));
     let next = || lines.recv_timeout(LIMIT).unwrap();
