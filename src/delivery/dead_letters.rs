@@ -55,6 +55,7 @@ impl From<Error> for Failure {
 /// One batch of letters in the making.
 struct Packer {
     source: Source,
+    source_id: TopicId,
     due: VecDeque<DeadLetter>,
     batch: BatchBuilder,
     bytes_max: usize,
@@ -69,7 +70,7 @@ impl Packer {
     /// Adds the next letter. If the batch is full, the rest is left for the next call.
     fn add(&mut self, copy: Record) {
         let Some(due) = self.due.pop_front() else { return };
-        let Record { key, value, headers, .. } = self.source.letter(due, copy);
+        let Record { key, value, headers, .. } = self.source.letter(self.source_id, due, copy);
         let bytes = record_bytes(key.as_deref(), value.as_deref(), &headers);
         let total = self.batch.estimated_bytes() + bytes;
         if BatchHeader::SIZE + bytes > self.bytes_max {
@@ -213,8 +214,14 @@ impl Queue {
         };
         let had_due = !due.is_empty();
         let batch = BatchBuilder::new(Compression::None);
-        let mut packer =
-            Packer { source: self.source(), due, batch, bytes_max, oversized: Oversized::new() };
+        let mut packer = Packer {
+            source: self.source(),
+            source_id: self.key.topic,
+            due,
+            batch,
+            bytes_max,
+            oversized: Oversized::new(),
+        };
         if config.copies_record {
             packer = self.copy_records(packer).await?;
         } else {

@@ -3,7 +3,7 @@
 use super::state::{Cause, DeadLetter};
 use crate::protocol::records::{BatchError, Header, Record, decode_records};
 use crate::protocol::records::{BatchHeader, Compression};
-use crate::types::{Offset, TopicPartition};
+use crate::types::{Offset, TopicId, TopicPartition};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +14,8 @@ const OFFSET: &str = "__dlq.errors.offset";
 const GROUP: &str = "__dlq.errors.group";
 const DELIVERY_COUNT: &str = "__dlq.errors.delivery.count";
 const MESSAGE: &str = "__dlq.errors.message";
+/// Not in Kafka. It tells the source from a later topic of the same name.
+const TOPIC_ID: &str = "__dlq.errors.topic.id";
 
 /// The share-partition that a letter comes from.
 #[derive(Debug, Clone, Hash, Serialize, Deserialize)]
@@ -24,7 +26,7 @@ pub(super) struct Source {
 
 impl Source {
     /// The letter for a record. `copy` is the record itself, or empty.
-    pub(super) fn letter(&self, due: DeadLetter, mut copy: Record) -> Record {
+    pub(super) fn letter(&self, topic_id: TopicId, due: DeadLetter, mut copy: Record) -> Record {
         let message = match due.cause {
             Cause::Rejected => "Offset rejected by client.",
             Cause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
@@ -36,6 +38,7 @@ impl Source {
             (GROUP, self.group.clone()),
             (DELIVERY_COUNT, due.deliveries.to_string()),
             (MESSAGE, message.to_owned()),
+            (TOPIC_ID, topic_id.to_string()),
         ];
         copy.headers.retain(|header| !header.key.starts_with(PREFIX.as_bytes()));
         copy.headers.extend(own.map(|(key, value)| Header {

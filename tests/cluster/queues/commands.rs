@@ -1,6 +1,6 @@
 //! `purlin group` with share groups.
 
-use super::{join, shown, take, wait_for_lag, write};
+use super::{join, shown, take, wait_for_lag, write, write_to};
 use crate::common::cluster::{Cluster, block_on};
 use serde_json::{Value, json};
 
@@ -12,6 +12,32 @@ fn fails(cluster: &Cluster, line: &str, with: &str) {
 fn columns(rows: &Value, names: &[&str]) -> Value {
     let row = |row: &Value| names.iter().map(|name| row[name].clone()).collect::<Value>();
     rows.as_array().expect("rows").iter().map(row).collect()
+}
+
+/// Configures the group `name` with the dead-letter topic `dlq.NAME`.
+fn with_dead_letters(cluster: &Cluster, name: &str, copies: bool) {
+    let enabled = [("errors.deadletterqueue.group.enable", "true")];
+    cluster.create_topic(&format!("dlq.{name}"), 1, 1, &enabled);
+    cluster.output(&format!(
+        "group alter {name} -c share.auto.offset.reset=earliest \
+         -c errors.deadletterqueue.topic.name=dlq.{name} \
+         -c errors.deadletterqueue.copy.record.enable={copies}"
+    ));
+}
+
+/// Rejects the only record of the topic `name`, and waits for its dead letter.
+fn reject_one(cluster: &Cluster, name: &str) {
+    block_on(async {
+        let mut member = join(cluster, name).await;
+        let records = take(&mut member, 1).await;
+        member.reject(&records[0]);
+        member.close().await.into_result().expect("confirmed");
+    });
+    cluster.output(&format!("consume dlq.{name} --from-beginning -n 1"));
+}
+
+fn redriven(cluster: &Cluster, group: &str) -> Value {
+    columns(&cluster.json(&format!("group redrive {group}")), &["sent", "missing"])
 }
 
 #[test]
@@ -111,4 +137,24 @@ fn dead_letters_go_back_once_with_or_without_a_copy() {
     assert_eq!(redrive("plain"), json!([["plain", 1, 1, 0]]));
     assert_eq!(cluster.output("consume plain -e -q"), "b\nc\nb\nc\nc\n");
     assert_eq!(cluster.output("consume payments -e -q"), "");
+}
+
+#[test]
+fn a_redrive_into_a_recreated_topic_sends_copies_and_no_other_records() {
+    let cluster = Cluster::start(1);
+    for (name, copies, partition, rows, records) in [
+        ("plain", false, 0, json!([[0, 1]]), "new\n"),
+        ("copied", true, 1, json!([[1, 0]]), "new\nold\n"),
+    ] {
+        cluster.create_topic(name, 2, 1, &[]);
+        with_dead_letters(&cluster, name, copies);
+        block_on(write_to(&cluster, name, partition, &["old"]));
+        reject_one(&cluster, name);
+        cluster.output(&format!("topic delete {name}"));
+        cluster.create_topic(name, 1, 1, &[]);
+        block_on(write(&cluster, name, &["new"]));
+        cluster.output(&format!("group seek {name} --to latest --topic {name}"));
+        assert_eq!(redriven(&cluster, name), rows);
+        assert_eq!(cluster.output(&format!("consume {name} -e -q")), records);
+    }
 }

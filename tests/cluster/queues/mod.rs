@@ -14,11 +14,15 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Writes one record per value to partition 0, each with the key `k`.
 async fn write(cluster: &Cluster, topic: &str, values: &[&str]) {
+    write_to(cluster, topic, 0, values).await;
+}
+
+async fn write_to(cluster: &Cluster, topic: &str, partition: i32, values: &[&str]) {
     let client = native::connect(&cluster.bootstrap(), PATIENCE).await;
     let producer = Producer::start(client, ProducerOptions::default()).await.expect("a producer");
     for value in values {
         let record = ProducerRecord::new(topic.into(), value.to_string());
-        let record = ProducerRecord { partition: Some(0), key: Some("k".into()), ..record };
+        let record = ProducerRecord { partition: Some(partition), key: Some("k".into()), ..record };
         producer.send(record).await.expect("sent");
     }
     assert_eq!(producer.close().await.first_error, None);

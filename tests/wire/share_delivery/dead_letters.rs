@@ -73,6 +73,7 @@ fn rejected_and_exhausted_records_become_letters_with_kafkas_headers() {
             format!("group={}", queue.group),
             format!("delivery.count={count}"),
             format!("message=Offset {message}."),
+            format!("topic.id={}", queue.topic.id),
         ]
         .map(|line| format!("__dlq.errors.{line}"))
     };

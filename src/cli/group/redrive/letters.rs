@@ -3,7 +3,7 @@
 use crate::client::admin::TopicPartition;
 use crate::client::consumer::{ConsumerRecord, Isolation, OffsetQuery, list_offsets};
 use crate::client::{Cluster, Consumer, ConsumerOptions, Error, ProducerRecord, StartAt};
-use crate::types::Offset;
+use crate::types::{Offset, TimestampMs, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -15,7 +15,10 @@ const READ_THROUGH_MAX: i64 = 1_000;
 
 pub(super) struct Letter {
     pub(super) source: TopicPartition,
+    /// None in Kafka's dead letters.
+    source_id: Option<String>,
     offset: Offset,
+    written_at: TimestampMs,
     /// What to send back. None if the dead letter has no copy.
     pub(super) record: Option<ProducerRecord>,
 }
@@ -34,9 +37,18 @@ impl Letter {
         let source: TopicPartition =
             (header("topic")?.to_owned(), header("partition")?.parse().ok()?);
         let offset = Offset(header("offset")?.parse().ok()?);
+        let (source_id, written_at) = (header("topic.id").map(str::to_owned), record.timestamp);
         record.headers.retain(|header| !header.key.starts_with(PREFIX));
         let is_copy = record.key.is_some() || record.value.is_some() || !record.headers.is_empty();
-        Some(Self { record: is_copy.then(|| addressed(&source, record)), source, offset })
+        let record = is_copy.then(|| addressed(&source, record));
+        Some(Self { source, source_id, offset, written_at, record })
+    }
+
+    /// Whether `found`, which has the letter's offset, is its record, and not one of a later topic
+    /// of that name. A restore changes the topic's id too, but keeps the timestamps.
+    fn stands_for(&self, topic: TopicId, found: &ConsumerRecord) -> bool {
+        self.source_id.as_ref().is_none_or(|id| *id == topic.to_string())
+            || found.timestamp.0 <= self.written_at.0
     }
 }
 
@@ -47,16 +59,27 @@ fn addressed((topic, partition): &TopicPartition, record: ConsumerRecord) -> Pro
     ProducerRecord { topic, partition, timestamp_ms: None, key, value, headers }
 }
 
-/// Reads the records of dead letters without a copy from their sources, as far as those have them.
+/// Fits the letters to their topics as those are now. Reads the records of letters without a copy,
+/// as far as the topics have them.
 pub(super) async fn fill_in(cluster: &Arc<Cluster>, letters: &mut [Letter]) -> Result<(), Error> {
     let mut wanted: BTreeMap<TopicPartition, BTreeSet<Offset>> = BTreeMap::new();
-    for letter in letters.iter().filter(|letter| letter.record.is_none()) {
-        wanted.entry(letter.source.clone()).or_default().insert(letter.offset);
+    for letter in letters.iter() {
+        let offsets = wanted.entry(letter.source.clone()).or_default();
+        offsets.extend(letter.record.is_none().then_some(letter.offset));
     }
     for (source, offsets) in wanted {
-        let found = read(cluster, &source, offsets).await?;
-        for letter in letters.iter_mut().filter(|it| it.record.is_none() && it.source == source) {
-            letter.record = found.get(&letter.offset).map(|it| addressed(&source, it.clone()));
+        let topic = cluster.require_topic(&source.0).await?;
+        if topic.partition(source.1).is_none() {
+            // The topic was created again with fewer partitions, so the partitioner chooses one.
+            let own = letters.iter_mut().filter(|it| it.source == source);
+            own.filter_map(|it| it.record.as_mut()).for_each(|record| record.partition = None);
+        } else if !offsets.is_empty() {
+            let found = read(cluster, &source, offsets).await?;
+            for letter in letters.iter_mut().filter(|it| it.record.is_none() && it.source == source)
+            {
+                let record = found.get(&letter.offset).filter(|it| letter.stands_for(topic.id, it));
+                letter.record = record.map(|it| addressed(&source, it.clone()));
+            }
         }
     }
     Ok(())
@@ -68,9 +91,6 @@ async fn read(
     mut wanted: BTreeSet<Offset>,
 ) -> Result<BTreeMap<Offset, ConsumerRecord>, Error> {
     let mut found = BTreeMap::new();
-    if cluster.require_topic(topic).await?.partition(*partition).is_none() {
-        return Ok(found);
-    }
     // The group may have read uncommitted records.
     let (isolation, partitions) = (Isolation::ReadUncommitted, [*partition]);
     let offsets = |query| list_offsets(cluster, topic, &partitions, query, isolation);
