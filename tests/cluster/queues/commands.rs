@@ -158,3 +158,23 @@ fn a_redrive_into_a_recreated_topic_sends_copies_and_no_other_records() {
         assert_eq!(cluster.output(&format!("consume {name} -e -q")), records);
     }
 }
+
+#[test]
+fn a_redrive_stops_at_a_letter_that_it_may_not_or_cannot_send() {
+    let acls =
+        ["--set=authorizer.class.name=standard", "--set=allow.everyone.if.no.acl.found=true"];
+    let cluster = Cluster::start_with(1, &acls);
+    cluster.create_topic("jobs", 1, 1, &[]);
+    with_dead_letters(&cluster, "jobs", true);
+    block_on(write(&cluster, "jobs", &[&"x".repeat(2000)]));
+    reject_one(&cluster, "jobs");
+
+    let denial = "--user ANONYMOUS --deny --operation all --topic jobs";
+    cluster.output(&format!("acl add {denial}"));
+    fails(&cluster, "group redrive jobs", "topic 'jobs': TOPIC_AUTHORIZATION_FAILED");
+    cluster.output(&format!("acl remove {denial}"));
+    cluster.output("topic alter jobs -c max.message.bytes=1000");
+    fails(&cluster, "group redrive jobs", "raise the topic's max.message.bytes");
+    cluster.output("topic alter jobs -c max.message.bytes=10000");
+    assert_eq!(redriven(&cluster, "jobs"), json!([[1, 0]]));
+}

@@ -73,8 +73,8 @@ struct Redrive {
     /// None in a dry run.
     producer: Option<TransactionalProducer>,
     rows: BTreeMap<TopicPartition, Row>,
-    /// Dead letters of the group that name another topic.
-    foreign: usize,
+    /// The number of the group's dead letters that name each other topic.
+    foreign: BTreeMap<String, usize>,
 }
 
 pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
@@ -95,9 +95,9 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
     };
     cluster.require_topic(&from).await?;
     let sources = admin.share_offsets(&group).await?.into_keys().map(|(topic, _)| topic).collect();
-    let rows = BTreeMap::new();
+    let (rows, foreign) = (BTreeMap::new(), BTreeMap::new());
     let mut redrive =
-        Redrive { cluster, admin, group, from, sources, producer: None, rows, foreign: 0 };
+        Redrive { cluster, admin, group, from, sources, producer: None, rows, foreign };
     if !args.dry_run {
         // This fences another run, and settles its transaction before the position is read.
         let options = TransactionOptions::new(redrive.name());
@@ -197,9 +197,15 @@ impl Redrive {
         partition: i32,
         next: Offset,
     ) -> Result<(), Failure> {
-        let count = chunk.len();
+        for (topic, _) in chunk.iter().map(|letter| &letter.source) {
+            if !self.sources.contains(topic) {
+                if !self.foreign.contains_key(topic) {
+                    check_visible(&self.cluster, topic).await?;
+                }
+                *self.foreign.entry(topic.clone()).or_default() += 1;
+            }
+        }
         chunk.retain(|letter| self.sources.contains(&letter.source.0));
-        self.foreign += count - chunk.len();
         letters::fill_in(&self.cluster, &mut chunk).await?;
         let mut records = Vec::new();
         for Letter { source, record, .. } in chunk {
@@ -219,7 +225,13 @@ impl Redrive {
         let Err(error) = transact(producer, records, &position).await else { return Ok(()) };
         // Otherwise the next run or the timeout aborts it.
         let _ = producer.abort().await;
-        Err(Failure::new(error.to_string(), "run the command again; it continues where it stopped"))
+        let remedy = match error.cause().and_then(Error::code) {
+            Some(ErrorCode::MessageTooLarge) => "raise the topic's max.message.bytes, and ",
+            Some(code) if !code.is_retriable() => "remove the cause, and ",
+            _ => "",
+        };
+        let advice = format!("{remedy}run the command again; it continues where it stopped");
+        Err(Failure::new(error.to_string(), advice))
     }
 
     fn total(&self, of: fn(&Row) -> usize) -> usize {
@@ -235,15 +247,31 @@ impl Redrive {
                 counted(missing, "dead letter")
             ));
         }
-        if self.foreign > 0 {
-            let letters = counted(self.foreign, "dead letter");
-            warn(&format!("skipped {letters} of topics that group '{group}' does not consume"));
+        for (topic, count) in &self.foreign {
+            let letters = counted(*count, "dead letter");
+            warn(&format!(
+                "skipped {letters} of '{topic}', which group '{group}' does not consume"
+            ));
         }
         let rows: Vec<&Row> = self.rows.values().collect();
         output.list(&rows, || match rows.as_slice() {
             [] => Ok(format!("group '{group}' has no new dead letters\n")),
             rows => table(&["topic", "partition", "dead_letters", "sent", "missing"], rows),
         })
+    }
+}
+
+/// ACLs hide a topic from the group's offsets too. Its letters must not pass for foreign ones,
+/// because no later run would return to them.
+async fn check_visible(cluster: &Cluster, topic: &str) -> Result<(), Error> {
+    match cluster.require_topic(topic).await {
+        Ok(_) | Err(Error::UnknownTopic { .. }) => Ok(()),
+        Err(error)
+            if error.code().is_some_and(|code| code != ErrorCode::TopicAuthorizationFailed) =>
+        {
+            Ok(())
+        }
+        Err(error) => Err(error),
     }
 }
 
