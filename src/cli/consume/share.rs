@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a poll waits before `--exit-at-end` looks at the group's progress.
+/// How long a poll waits, and how often `--exit-at-end` looks at the group's progress.
 const POLL: Duration = Duration::from_millis(500);
 
 /// How often accepts are sent while a slow reader holds up the records of one poll.
@@ -165,14 +165,12 @@ impl Queue {
     }
 
     async fn print_all(&mut self, sink: &mut Sink) -> Result<(), Failure> {
+        let mut looked = Instant::now();
         while !sink.is_full() {
             // Each record that is fetched in vain uses up one of its deliveries.
             let wanted = sink.wanted().and_then(|count| usize::try_from(count).ok());
             self.consumer.set_records_max(wanted.unwrap_or(usize::MAX).min(self.records_max));
             let records = self.consumer.poll(POLL).await?;
-            if records.is_empty() && self.is_at_end().await? {
-                break;
-            }
             let (mut committed, mut locked) = (Instant::now(), Instant::now());
             for (index, one) in records.iter().enumerate() {
                 match sink.print_now(one.record.clone()).await? {
@@ -194,6 +192,13 @@ impl Queue {
                 }
             }
             self.unconfirmed.add(&self.consumer.commit().await);
+            // While producers go on, no poll may ever be empty.
+            if records.is_empty() || looked.elapsed() >= POLL {
+                if self.is_at_end().await? {
+                    break;
+                }
+                looked = Instant::now();
+            }
         }
         Ok(())
     }

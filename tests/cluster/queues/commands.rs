@@ -3,6 +3,9 @@
 use super::{join, shown, take, wait_for_lag, write, write_to};
 use crate::common::cluster::{Cluster, block_on};
 use serde_json::{Value, json};
+use std::io::Write as _;
+use std::process::Stdio;
+use std::time::Duration;
 
 fn fails(cluster: &Cluster, line: &str, with: &str) {
     let said = cluster.command(&line.split(' ').collect::<Vec<_>>()).expect_err(line);
@@ -177,4 +180,27 @@ fn a_redrive_stops_at_a_letter_that_it_may_not_or_cannot_send() {
     fails(&cluster, "group redrive jobs", "raise the topic's max.message.bytes");
     cluster.output("topic alter jobs -c max.message.bytes=10000");
     assert_eq!(redriven(&cluster, "jobs"), json!([[1, 0]]));
+}
+
+#[test]
+fn a_share_consumer_exits_at_the_end_while_producers_go_on() {
+    let cluster = Cluster::start(1);
+    cluster.create_topic("jobs", 1, 1, &[]);
+    block_on(write(&cluster, "jobs", &["first"]));
+    let mut produce =
+        crate::common::commands::purlin_at(&cluster.bootstrap(), &["produce", "jobs"]);
+    let mut producer = produce.stdin(Stdio::piped()).spawn().expect("started");
+    let mut input = producer.stdin.take().expect("a pipe");
+    let feeder = std::thread::spawn(move || {
+        while input.write_all(b"more\n").is_ok() {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    });
+    cluster.output("consume jobs --from-beginning -n 2");
+    let printed =
+        cluster.command(&["consume", "jobs", "--share", "jobs", "--from-beginning", "-e"]);
+    producer.kill().expect("killed");
+    producer.wait().expect("ended");
+    feeder.join().expect("no panic");
+    assert!(printed.expect("it exits").starts_with("first\nmore\n"));
 }
