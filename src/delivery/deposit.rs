@@ -54,6 +54,10 @@ impl From<partition::Error> for Failure {
             partition::Error::Append(AppendError::DiskFull(_) | AppendError::Failed(_)) => {
                 Self::Transient(error.to_string())
             }
+            // The batch's own message only counts the bad records.
+            partition::Error::Append(AppendError::InvalidRecord { message, records }) => {
+                Self::Refused(records.into_iter().next().map_or(message, |first| first.message))
+            }
             partition::Error::Append(_) => Self::Refused(error.to_string()),
             _ => Self::Transient(error.to_string()),
         }

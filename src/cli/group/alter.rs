@@ -7,6 +7,7 @@ use crate::cli::output::Output;
 use crate::cli::topic::pair;
 use crate::client::Admin;
 use crate::client::admin::ConfigChange;
+use crate::protocol::ErrorCode;
 use serde::Serialize;
 
 /// Flags of `group alter`.
@@ -57,7 +58,16 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
         let near = did_you_mean(key, names());
         return Err(Failure::plain(format!("groups have no config '{key}'{near}")));
     }
-    admin.alter_group_configs(group, &changes, false).await.map_err(changed(group))?;
+    match admin.alter_group_configs(group, &changes, false).await {
+        // The usual hint is about topic configs.
+        Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => {
+            return Err(Failure::new(
+                error.to_string(),
+                "docs/using/QUEUES.md, for the configs of share groups",
+            ));
+        }
+        result => result.map_err(changed(group))?,
+    }
     let altered = Altered { group, configs: changes.iter().map(ConfigChange::name).collect() };
     args.output.done(&altered, &format!("group '{group}' is altered"))
 }

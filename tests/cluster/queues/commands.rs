@@ -50,6 +50,7 @@ fn share_groups_are_listed_described_moved_and_deleted() {
     block_on(write(&cluster, "jobs", &["a", "b", "c"]));
     cluster.output("group alter jobs -c share.delivery.count.limit=3");
     fails(&cluster, "group alter jobs -c share.delivery.count.limit=99", "at most 10");
+    fails(&cluster, "group alter jobs -c purlin.share.ordering=KEY", "try: docs/using/QUEUES.md");
     fails(&cluster, "group alter jobs -d share.delivery.limit", "did you mean");
     cluster.output("group seek jobs --share --to 1 --topic jobs");
     let listed = columns(&cluster.json("group list"), &["group", "type", "partitions", "lag"]);

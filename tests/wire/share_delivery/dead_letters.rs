@@ -111,6 +111,20 @@ fn a_record_waits_until_the_topic_can_take_its_letter() {
 }
 
 #[test]
+fn health_says_why_a_compacted_topic_refuses_a_letter() {
+    let compacted = [ENABLED, ("cleanup.policy", "compact")];
+    let dead = Client::connect(node().0).create("dlq.compacted", 1, &compacted);
+    let mut queue = Queue::new(&[(TOPIC_NAME, &dead.name)]);
+    queue.fill(1, 1);
+    let mut member = queue.member();
+    assert_eq!(member.fetch(9), [(0..1, 1)]);
+    member.ack(0..1, REJECT);
+    expect_blocked(node().1, &queue, "a record of a compacted topic needs a key");
+    configure(&mut queue.client, 2, &dead.name, &[("cleanup.policy", "delete")]);
+    queue.expect_progress(1, 0);
+}
+
+#[test]
 fn scenario_22_letters_are_split_to_fit_and_an_oversized_one_waits() {
     let limit = ("max.message.bytes", "20000");
     let dead = Client::connect(node().0).create("dlq.small", 1, &[ENABLED, limit]);
