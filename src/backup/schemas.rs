@@ -12,7 +12,7 @@ pub(super) const EXTENSION: &str = "schemas";
 
 /// How many entries are versions of a subject.
 pub(super) fn version_count(entries: &[Value]) -> usize {
-    entries.iter().filter(|entry| entry.get("schema").is_some()).count()
+    entries.iter().filter(|entry| entry.get("version").is_some()).count()
 }
 
 fn explain(error: schemas::Error) -> Error {
