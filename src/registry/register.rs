@@ -3,6 +3,7 @@
 use super::forward::timed_out;
 use super::leader::{Bundle, Task, from_json};
 use super::read::{Item, no_schema};
+use super::route::Op;
 use crate::coordinator::schemas::subject::{Name, context_of, qualify};
 use crate::coordinator::schemas::{
     Basis, Change, Config, Content, Error, Mode, Outcome, Registration, Selector, Store,
@@ -147,7 +148,10 @@ impl Task<'_> {
             let basis = Basis::new(store, subject, targets);
             Ok((Bundle::new(store, context, Arc::new(content))?, basis))
         })?;
-        let normalize = self.route.flag("normalize") || basis.config.normalize == Some(true);
+        // An imported schema keeps its form, because records can name it by its GUID.
+        let is_import = is_known && matches!(self.route.op, Op::Register(_));
+        let normalize =
+            self.route.flag("normalize") || (!is_import && basis.config.normalize == Some(true));
         let parse = move || {
             let schema = bundle.parse_as(!is_known)?;
             let form = |normalize| {
@@ -156,7 +160,15 @@ impl Task<'_> {
                 let content = Content { schema, references, ..Content::clone(&bundle.content) };
                 (content.guid(), Arc::new(content))
             };
-            let forms = if normalize { vec![form(true), form(false)] } else { vec![form(false)] };
+            // A normalized text has another plain form: that of proto2 gains a `syntax` line.
+            let is_normal = schema.stored(true) == bundle.content.source();
+            let forms = if normalize || (is_normal && is_known) {
+                vec![form(true), form(false)]
+            } else if is_normal {
+                vec![form(false), form(true)]
+            } else {
+                vec![form(false)]
+            };
             Ok(Candidate { schema, forms, basis })
         };
         self.work.parsing.run(parse).await

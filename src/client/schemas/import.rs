@@ -5,7 +5,7 @@
 //! client can take an id that is yet to come.
 
 use super::error::optional;
-use super::{Config, Error, Mode, Registry, Version};
+use super::{Config, Error, Mode, Registry, Version, beside, context};
 use crate::limits::schema_client::{IMPORT_BYTES_MAX, READS_MAX};
 use futures::{StreamExt as _, TryStreamExt as _};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,18 +20,26 @@ pub(crate) struct Contents {
     versions: BTreeMap<Place, Version>,
     /// `None` is the registry's own.
     configs: BTreeMap<Option<String>, Config>,
+    subjects: usize,
 }
 
 impl Contents {
     pub(crate) async fn read(registry: &Registry) -> Result<Self, Error> {
-        let configs = BTreeMap::from([(None, registry.config(None).await?)]);
-        let mut contents = Self { versions: BTreeMap::new(), configs };
+        let mut configs = BTreeMap::from([(None, registry.config(None).await?)]);
+        let names = registry.subjects(true).await?;
+        let mut contexts: BTreeSet<String> = names.iter().map(|name| beside(name, "")).collect();
+        contexts.remove("");
+        for scope in contexts {
+            let config = registry.config(Some(&scope)).await?;
+            configs.insert(Some(scope), config);
+        }
+        let mut contents = Self { versions: BTreeMap::new(), configs, subjects: names.len() };
         let read = |subject: String| async move {
             let versions = optional(registry.history(&subject).await)?.unwrap_or_default();
             let config = registry.config(Some(&subject)).await?;
             Ok::<_, Error>((subject, versions, config))
         };
-        let subjects = futures::stream::iter(registry.subjects(true).await?);
+        let subjects = futures::stream::iter(names);
         let mut subjects = subjects.map(read).buffer_unordered(READS_MAX);
         let mut bytes = 0;
         while let Some((subject, versions, config)) = subjects.try_next().await? {
@@ -49,7 +57,7 @@ impl Contents {
     }
 
     pub(crate) fn subjects(&self) -> usize {
-        self.configs.len() - 1
+        self.subjects
     }
 }
 
@@ -67,11 +75,6 @@ pub(crate) struct Plan {
     pub(crate) skipped: Vec<String>,
     /// Ids and versions that mean something else in the target.
     pub(crate) conflicts: Vec<String>,
-}
-
-/// The context of a subject, which has ids of its own; empty for the default one.
-fn context(subject: &str) -> &str {
-    subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map_or("", |(name, _)| name)
 }
 
 fn owner(scope: &Option<String>) -> String {
@@ -189,13 +192,8 @@ fn ordered(mut waiting: BTreeMap<Place, Version>) -> Vec<Version> {
         let subject = &version.subject;
         let earlier = (subject.clone(), i32::MIN)..(subject.clone(), version.version);
         let earlier = waiting.range(earlier).next().map(|(place, _)| place.clone());
-        // A reference without a context is in that of its subject.
-        let references = version.source.references.iter().map(|one| {
-            match (context(subject), one.subject.starts_with(":.")) {
-                ("", _) | (_, true) => (one.subject.clone(), one.version),
-                (own, false) => (format!(":.{own}:{}", one.subject), one.version),
-            }
-        });
+        let references = version.source.references.iter();
+        let references = references.map(|one| (beside(subject, &one.subject), one.version));
         let needed = earlier.into_iter().chain(references).find_map(|place| waiting.remove(&place));
         match needed {
             Some(needed) => stack.extend([version, needed]),

@@ -27,6 +27,19 @@ use std::fmt;
 use std::sync::Arc;
 use transport::{Route, Transport};
 
+/// The context of a subject, which has ids of its own; empty for the default one.
+fn context(subject: &str) -> &str {
+    subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map_or("", |(name, _)| name)
+}
+
+/// The subject that a schema of `owner` means by `name`: without a context, it is in the owner's.
+pub(crate) fn beside(owner: &str, name: &str) -> String {
+    match (context(owner), name.starts_with(":.")) {
+        ("", _) | (_, true) => name.to_owned(),
+        (own, false) => format!(":.{own}:{name}"),
+    }
+}
+
 /// One registry. Clones share connections and the cache of parsed schemas.
 #[derive(Clone)]
 pub(crate) struct Registry {

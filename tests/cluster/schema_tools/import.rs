@@ -61,3 +61,21 @@ fn a_registry_is_copied_with_its_ids_and_can_be_copied_again() {
     assert_eq!(contents(&target), before);
     assert_eq!(new.json("purlin schema mode")["mode"], "READWRITE");
 }
+
+#[test]
+fn an_import_keeps_guids_and_the_configs_of_contexts() {
+    let (source, target) = (Site::start(&[]), Site::start(&[]));
+    let (old, new) = (source.shell(), target.shell().with("OLD", source.url()));
+    old.write("m.proto", "package p; message M { optional int32 b = 2; optional int32 a = 1; }");
+    old.run(
+        "purlin schema register normal m.proto --normalize
+         purlin schema register :.team:plain m.proto
+         purlin schema compatibility :.team: --set none",
+    );
+    let again = "purlin schema show normal | purlin schema register normal - --type protobuf";
+    assert_eq!(old.json(again)["created"], false);
+    new.run("purlin schema compatibility --normalize true");
+    assert_eq!(new.json("purlin schema import $OLD")["subjects"], 2);
+    assert_eq!(contents(&target), contents(&source));
+    assert_eq!(new.json("purlin schema compatibility :.team:plain")["compatibility"], "NONE");
+}
