@@ -2,7 +2,7 @@
 
 use super::about;
 use crate::cli::failure::Failure;
-use crate::client::schemas::{Error, Registry, Selector, optional};
+use crate::client::schemas::{Error, Registry, Selector, beside, optional};
 use crate::limits::schema::TEXT_BYTES_MAX;
 use crate::schema::{self, Format, Reference, Source};
 use std::io::Read;
@@ -110,10 +110,11 @@ impl SchemaFile {
         subject: &str,
     ) -> Result<Source, Failure> {
         let mut references = Vec::new();
-        for Named { name, subject, version } in &self.references {
-            let found = registry.version(subject, *version, false).await;
-            let version = about(registry, subject, found).await?.version;
-            references.push(Reference { name: name.clone(), subject: subject.clone(), version });
+        for Named { name, subject: given, version } in &self.references {
+            let other = beside(subject, given);
+            let found = registry.version(&other, *version, false).await;
+            let version = about(registry, &other, found).await?.version;
+            references.push(Reference { name: name.clone(), subject: given.clone(), version });
         }
         // A user may have the right to register, and none to read.
         let latest = async |subject: &str| match optional(
@@ -136,10 +137,11 @@ impl SchemaFile {
         needed.retain(|name| references.iter().all(|given| given.name != *name));
         let earlier = current.map(|current| current.references).unwrap_or_default();
         for name in needed {
+            let other = beside(subject, &name);
             let reference = match earlier.iter().find(|earlier| earlier.name == name) {
                 Some(earlier) => Some(earlier.clone()),
-                None if name == subject => None,
-                None => (latest(&name).await?).map(|it| Reference {
+                None if other == subject => None,
+                None => (latest(&other).await?).map(|it| Reference {
                     name,
                     subject: it.subject,
                     version: it.version,

@@ -182,8 +182,8 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
 }
 
 /// The schema as this client prints it, so that two registries' layouts do not count as a change.
-async fn reprinted(registry: &Registry, source: Source) -> Source {
-    registry.parse(&source).await.map_or(source, |schema| schema.stored(false))
+async fn reprinted(registry: &Registry, subject: &str, source: Source) -> Source {
+    registry.parse(subject, &source).await.map_or(source, |schema| schema.stored(false))
 }
 
 pub(super) async fn diff(args: DiffArgs) -> Result<(), Failure> {
@@ -195,7 +195,8 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), Failure> {
         Some(file) => {
             let old = find(&registry, subject, args.old.unwrap_or(Selector::Latest)).await?;
             let source = file.source(&registry, subject).await?;
-            let new = registry.parse_new(&source).await.map_err(|it| file.failure(&source, it))?;
+            let new = registry.parse_new(subject, &source).await;
+            let new = new.map_err(|it| file.failure(&source, it))?;
             (old, new.stored(false), file.name)
         }
         None => {
@@ -206,11 +207,11 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), Failure> {
             };
             let new_label = label(&new);
             let old = find(&registry, subject, old).await?;
-            (old, reprinted(&registry, new.source).await, new_label)
+            (old, reprinted(&registry, subject, new.source).await, new_label)
         }
     };
     let old_label = label(&old);
-    let lines = schema::diff(&reprinted(&registry, old.source).await, &new);
+    let lines = schema::diff(&reprinted(&registry, subject, old.source).await, &new);
     let differs = lines.iter().any(|line| line.change != Change::Same);
     let result = json!({ "old": old_label, "new": new_label, "differs": differs, "lines": lines });
     args.common.output.one(&result, |_| {

@@ -87,7 +87,7 @@ pub(super) async fn check(args: CheckArgs) -> Result<(), Failure> {
         result => args.number.is_none() && result.is_err_and(|error| error.is_not_found()),
     };
     let reasons = match is_new {
-        true => registry.parse_new(&source).await.map(|_| Vec::new()),
+        true => registry.parse_new(subject, &source).await.map(|_| Vec::new()),
         false => registry.incompatibilities(subject, args.number, &source).await,
     };
     let reasons = match reasons {

@@ -137,7 +137,7 @@ impl Encoder {
         message: Option<&str>,
     ) -> Result<Self, Error> {
         let version = registry.version(subject, version, false).await?;
-        let schema = registry.parse(&version.source).await?;
+        let schema = registry.parse(subject, &version.source).await?;
         let path = message.map(|name| schema.message_path(name)).transpose();
         let path = path.map_err(|error| Error::Invalid(error.to_string()))?;
         Ok(Self { schema, id: version.id, path: path.unwrap_or_default() })

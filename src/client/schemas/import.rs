@@ -175,11 +175,12 @@ async fn is_same(target: &Registry, new: &Version, held: &Version) -> Result<boo
     if new.source == held.source {
         return Ok(true);
     }
-    let normal = async |version: &Version| match target.parse(&version.source).await {
-        Ok(schema) => Ok(Some(schema.stored(true))),
-        Err(Error::Invalid(_)) => Ok(None),
-        Err(error) => Err(error),
-    };
+    let normal =
+        async |version: &Version| match target.parse(&version.subject, &version.source).await {
+            Ok(schema) => Ok(Some(schema.stored(true))),
+            Err(Error::Invalid(_)) => Ok(None),
+            Err(error) => Err(error),
+        };
     Ok(normal(new).await?.zip(normal(held).await?).is_some_and(|(new, held)| new == held))
 }
 

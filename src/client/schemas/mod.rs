@@ -81,31 +81,43 @@ impl Registry {
         Self { transport: Arc::new(Transport::new(route)), cache: Arc::default() }
     }
 
-    /// Parses a registered schema, with its references from this registry.
-    pub(crate) async fn parse(&self, source: &Source) -> Result<Schema, Error> {
-        Ok(self.parse_weighed(source, false).await?.0)
+    /// Parses a schema of `subject`, with its references from this registry.
+    pub(crate) async fn parse(&self, subject: &str, source: &Source) -> Result<Schema, Error> {
+        Ok(self.parse_weighed(subject, source, false).await?.0)
     }
 
     /// The same for a schema that is yet to be registered, for which the rules are stricter.
-    pub(crate) async fn parse_new(&self, source: &Source) -> Result<Schema, Error> {
-        Ok(self.parse_weighed(source, true).await?.0)
+    pub(crate) async fn parse_new(&self, subject: &str, source: &Source) -> Result<Schema, Error> {
+        Ok(self.parse_weighed(subject, source, true).await?.0)
     }
 
     /// Also returns the bytes of all texts.
-    async fn parse_weighed(&self, source: &Source, is_new: bool) -> Result<(Schema, usize), Error> {
+    async fn parse_weighed(
+        &self,
+        owner: &str,
+        source: &Source,
+        is_new: bool,
+    ) -> Result<(Schema, usize), Error> {
         let mut known: BTreeMap<Reference, Source> = BTreeMap::new();
         let mut wanted = source.references.clone();
         // The parser bounds the number and size of references, so it sees each round.
         loop {
             for reference in std::mem::take(&mut wanted) {
                 let version = Selector::Number(reference.version);
-                let found = self.version(&reference.subject, version, true).await;
-                let found = found.map_err(|error| match error.is_not_found() {
+                let found = self.version(&beside(owner, &reference.subject), version, true).await;
+                let mut found = found.map_err(|error| match error.is_not_found() {
                     true => Error::Invalid(
                         schema::Error::MissingReference(reference.clone()).to_string(),
                     ),
                     false => error,
                 })?;
+                // Its own references are relative to its own context.
+                for nested in &mut found.source.references {
+                    if reference.subject.starts_with(":.") && !nested.subject.starts_with(":.") {
+                        let own = context(&reference.subject);
+                        nested.subject = format!(":.{own}:{}", nested.subject);
+                    }
+                }
                 known.insert(reference, found.source);
             }
             let (source, sources) = (source.clone(), known.clone());
@@ -133,7 +145,7 @@ impl Registry {
         if let Some(cached) = self.cache.get(id) {
             return cached;
         }
-        let loaded = async { self.parse_weighed(&self.source(id).await?, false).await };
+        let loaded = async { self.parse_weighed("", &self.source(id).await?, false).await };
         match loaded.await {
             Ok((schema, bytes)) => {
                 self.cache.insert(id, schema.clone(), bytes);

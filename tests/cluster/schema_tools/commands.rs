@@ -53,6 +53,7 @@ fn subjects_are_registered_compared_configured_and_deleted() {
     assert_eq!(shell.json("purlin schema list --deleted"), json!([]));
 
     references_are_found_by_name(&shell);
+    references_stay_in_their_context(&shell);
     files_are_read_as_people_save_them(&shell);
 }
 
@@ -82,6 +83,20 @@ fn references_are_found_by_name(shell: &Shell) {
     // Also valid Avro, so the subject decides.
     shell.write("name.json", r#"{"type":"string"}"#);
     assert_eq!(shell.json("purlin schema register name.json name.json")["format"], "JSON");
+}
+
+/// The default context has a subject `parts` too, with two versions and other fields.
+fn references_stay_in_their_context(shell: &Shell) {
+    shell.write("own.avsc", record("shop.Part", r#",{"name":"own","type":"int"}"#));
+    shell.run("purlin schema register :.team:parts own.avsc");
+    let whole = shell.json("purlin schema register :.team:whole whole.avsc -r shop.Part=parts");
+    assert_eq!(whole["references"][0]["version"], 1);
+    shell.run("purlin schema register :.team:shop.Part own.avsc");
+    shell.run("purlin schema register :.team:by-name whole.avsc");
+    shell.write("line.json", r#"{"id":1,"part":{"id":2,"own":3}}"#);
+    for subject in [":.team:whole", ":.team:by-name"] {
+        shell.run(&format!("purlin produce team --create --schema {subject} < line.json"));
+    }
 }
 
 fn files_are_read_as_people_save_them(shell: &Shell) {
