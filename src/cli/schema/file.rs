@@ -5,6 +5,7 @@ use crate::cli::failure::Failure;
 use crate::client::schemas::{Error, Registry, Selector, beside, optional};
 use crate::limits::schema::TEXT_BYTES_MAX;
 use crate::schema::{self, Format, Reference, Source};
+use serde_json::Value;
 use std::io::Read;
 use std::path::Path;
 
@@ -65,6 +66,18 @@ pub(super) struct SchemaFile {
     references: Vec<Named>,
 }
 
+/// The jq filter that extracts a schema from a saved request or response. As JSON Schema, such an
+/// object is valid, and accepts every value.
+fn envelope(text: &str) -> Option<&'static str> {
+    let root: Value = serde_json::from_str(text).ok()?;
+    let is_schema =
+        ["type", "$schema", "$ref", "properties"].iter().any(|key| root.get(*key).is_some());
+    if root["schema"].is_string() && !is_schema {
+        return Some(".schema");
+    }
+    root.as_str().filter(|inner| inner.contains(['{', '"'])).map(|_| ".")
+}
+
 impl FileFlags {
     /// `-` is stdin.
     pub(super) fn read(&self, path: &Path) -> Result<SchemaFile, Failure> {
@@ -89,6 +102,14 @@ impl FileFlags {
             |wanted| path.extension().is_some_and(|it| it.eq_ignore_ascii_case(wanted));
         let is_guessed =
             self.kind.is_none() && !["avsc", "avro", "proto"].into_iter().any(has_extension);
+        if self.kind.is_none()
+            && let Some(filter) = envelope(&text)
+        {
+            return Err(Failure::new(
+                format!("{name} holds a schema in a JSON string, as a registry's API does"),
+                format!("extract it with jq -r {filter}; or --type, to read the file as it is"),
+            ));
+        }
         let format = match self.kind {
             Some(FormatName::Avro) => Format::Avro,
             Some(FormatName::Protobuf) => Format::Protobuf,
@@ -165,6 +186,16 @@ impl SchemaFile {
                 "if another file defines {name}: purlin schema register {name} FILE; or name its \
                  subject with --reference {name}=SUBJECT"
             )
+        });
+        let is_implied = |one: &&Reference| self.references.iter().all(|it| it.name != one.name);
+        let reference = reference.or_else(|| {
+            let implied = source.references.iter().find(is_implied)?;
+            Some(format!(
+                "{}; if it needs a newer one: --reference {}={}",
+                describe(implied),
+                implied.name,
+                implied.subject
+            ))
         });
         let kind = self.is_guessed.then(|| "--type, if the file has another format".to_owned());
         let steps: Vec<String> = reference.into_iter().chain(kind).collect();

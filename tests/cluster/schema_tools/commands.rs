@@ -71,6 +71,8 @@ fn references_are_found_by_name(shell: &Shell) {
     let at = |version| json!([{ "name": "shop.Part", "subject": "parts", "version": version }]);
     assert_eq!(references("purlin schema register whole whole2.avsc"), at(1));
     assert_eq!(references("purlin schema register whole whole2.avsc -r shop.Part=parts:2"), at(2));
+    shell.write("typo.avsc", whole(r#",{"name":"more","type":{"type":"array"}}"#));
+    shell.ends("purlin schema register whole typo.avsc", 1, &["--reference shop.Part=parts"]);
     shell.ends("purlin schema delete parts", 1, &["refer to it"]);
 
     shell.write("name.json", r#"{"type":"string","maxLength":3}"#);
@@ -112,6 +114,10 @@ fn files_are_read_as_people_save_them(shell: &Shell) {
     shell.ends("purlin schema register m bad.proto", 1, &["bad.proto", "line 4"]);
     shell.write("bad.avsc", "{\n\"type\": \"long\"\n\"doc\": \"\"\n}");
     shell.ends("purlin schema check new bad.avsc", 1, &["bad.avsc", "line 3"]);
+    shell.run("purlin schema show m -o json > saved.json");
+    shell.ends("purlin schema register new saved.json", 1, &["jq -r .schema"]);
+    shell.write("quoted.avsc", json!(record("A", "")).to_string());
+    shell.ends("purlin schema register new quoted.avsc", 1, &["jq -r .;"]);
 }
 
 #[test]
