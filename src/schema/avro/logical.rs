@@ -3,8 +3,9 @@
 use super::model::{Binary, Temporal, Type};
 use crate::limits::schema::DECIMAL_DIGITS_MAX;
 use crate::schema::document::Node;
+use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
-use jiff::{SignedDuration, Timestamp};
+use jiff::fmt::temporal::Pieces;
 use num_bigint::BigInt;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
@@ -69,12 +70,12 @@ impl Temporal {
         }
     }
 
-    /// The value in ISO 8601. `None` outside the years 1 to 9998, where it stays a number.
+    /// The value in ISO 8601. `None` outside the years 1 to 9999, where it stays a number.
     pub(super) fn format(self, value: i64) -> Option<String> {
         let nanos = i128::from(value) * self.unit_nanos();
         let seconds = i64::try_from(nanos / 1_000_000_000).ok()?;
         let since = SignedDuration::new(seconds, (nanos % 1_000_000_000) as i32);
-        let moment = EPOCH.checked_add(since).ok().filter(|at| (1..9999).contains(&at.year()))?;
+        let moment = EPOCH.checked_add(since).ok().filter(|at| at.year() >= 1)?;
         Some(match self {
             Temporal::Date => moment.date().to_string(),
             Temporal::Time(_) if (0..DAY_NANOS).contains(&nanos) => moment.time().to_string(),
@@ -87,12 +88,17 @@ impl Temporal {
     /// The value for a text in ISO 8601. The error says what was expected.
     pub(super) fn parse(self, text: &str) -> Result<i64, &'static str> {
         let since_epoch = |moment: DateTime| moment.duration_since(EPOCH).as_nanos();
+        // `jiff::Timestamp` ends before 9999-12-31, which databases use for "no end".
+        let instant = Pieces::parse(text).ok().and_then(|pieces| {
+            let offset = i128::from(pieces.to_numeric_offset()?.seconds()) * 1_000_000_000;
+            Some(since_epoch(pieces.date().to_datetime(pieces.time()?)) - offset)
+        });
         // The parsers of local values would drop an offset silently.
-        let local = text.parse::<Timestamp>().is_err();
+        let local = instant.is_none();
         let nanos = match self {
             Temporal::Date => text.parse().ok().filter(|_| local).map(since_epoch),
             Temporal::LocalTimestamp(_) => text.parse().ok().filter(|_| local).map(since_epoch),
-            Temporal::Timestamp(_) => text.parse().ok().map(Timestamp::as_nanosecond),
+            Temporal::Timestamp(_) => instant,
             Temporal::Time(_) => text
                 .parse::<Time>()
                 .ok()

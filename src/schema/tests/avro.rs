@@ -149,6 +149,8 @@ fn values_survive_a_round_trip() {
         (fixed(8, r#""logicalType":"decimal","precision":9"#), &[r#""-129""#, r#""128""#]),
         (logical("bytes", "big-decimal"), &[r#""1.500""#, r#""-7e3""#]),
         (logical("int", "date"), &[r#""1969-12-31""#, r#""2024-02-29""#, "2147483647"]),
+        (logical("int", "date"), &[r#""0001-01-01""#, r#""9999-12-31""#, "2932897"]),
+        (logical("long", "timestamp-micros"), &[r#""9999-12-31T23:59:59.999999Z""#]),
         (logical("int", "time-millis"), &[r#""23:59:59.999""#, "-1"]),
         (logical("long", "time-micros"), &[r#""00:00:00.000001""#]),
         (
