@@ -44,14 +44,18 @@ impl Protobuf {
         let root = document::parse(text).map_err(Error::Payload)?;
         guarded(Error::Payload, || {
             let mut deserializer = serde_json::Deserializer::from_str(text);
-            let message =
-                DynamicMessage::deserialize(descriptor, &mut deserializer).map_err(|e| {
-                    let mismatch = Mismatch::new(document::without_position(&e));
+            let message = DynamicMessage::deserialize(descriptor.clone(), &mut deserializer)
+                .map_err(|e| {
+                    let mut reason = document::without_position(&e);
                     // An unknown name is reported before its value, where the previous field ends.
                     if e.to_string().starts_with("unrecognized field") {
-                        return mismatch;
+                        if path.is_empty() && self.file.messages().nth(1).is_some() {
+                            let name = descriptor.full_name();
+                            _ = write!(reason, "; no message was named, so the value is a {name}");
+                        }
+                        return Mismatch::new(reason);
                     }
-                    root.locate(offset_of(text, e.line(), e.column()), mismatch)
+                    root.locate(offset_of(text, e.line(), e.column()), Mismatch::new(reason))
                 })?;
             check_required(&message, &self.required)?;
             Ok(message.encode_to_vec())

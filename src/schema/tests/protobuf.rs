@@ -256,3 +256,9 @@ fn values_survive_a_round_trip() {
     fails(schema.encode(b"{}", &[]), "field d: it is required");
     fails(schema.validate(&body(&[])), "field d: it is required");
 }
+
+#[test]
+fn an_unknown_field_names_the_message_that_was_assumed() {
+    let schema = parse(Protobuf, &proto3("message A {} message B { int32 n = 1; }"));
+    fails(schema.encode(br#"{"n":1}"#, &[]), "no message was named, so the value is a p.A");
+}
