@@ -256,6 +256,8 @@ impl Member {
             (_, code) if code.is_retriable() => self.failed(now_ms, error),
             (Stage::Leaving { for_good: true }, _) => self.stage = Stage::Left,
             (Stage::Leaving { for_good: false }, _) => self.join_again(),
+            // A join creates the group, unless the name belongs to one of another kind.
+            (Stage::Joining, ErrorCode::GroupIdNotFound) => self.stage = Stage::Refused(error),
             (_, ErrorCode::None) => self.accepted(now_ms, open.tells, answer),
             (
                 _,

@@ -65,6 +65,7 @@ fn share_groups_are_listed_described_moved_and_deleted() {
         let partitions = columns(&group["partitions"], &["start_offset", "lag", "members"]);
         assert_eq!(partitions, json!([[1, 1, 1]]), "{group}");
         assert_eq!(group["members"][0]["member"], member.member_id());
+        fails(&cluster, "consume jobs -g jobs", "is a share group");
         assert_eq!(group["configs"], json!([{"key": "share.delivery.count.limit", "value": "3"}]));
         let table = cluster.output("group describe jobs");
         assert!(
