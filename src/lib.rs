@@ -9,6 +9,7 @@
 
 mod backup;
 pub mod bench;
+mod bucket;
 pub mod cli;
 pub mod client;
 pub mod config;

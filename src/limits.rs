@@ -7,6 +7,7 @@
 pub(crate) mod access;
 pub(crate) mod audit;
 pub(crate) mod backup;
+pub(crate) mod bucket;
 pub(crate) mod connect;
 pub(crate) mod console;
 pub(crate) mod delivery;

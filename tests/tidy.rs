@@ -25,6 +25,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("config", &["types", "limits", "env", "security"]),
     ("schema", &["types", "limits"]),
     // Floor 1.
+    ("bucket", &["types", "limits", "env"]),
     ("log", &["types", "limits", "env", "protocol", "metrics"]),
     ("rpc", &["types", "limits", "env", "protocol", "metrics", "security"]),
     // Floor 2.
@@ -166,7 +167,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "schema",
         ],
     ),
-    ("backup", &["types", "limits", "env", "protocol", "security", "client", "schema"]),
+    ("backup", &["types", "limits", "env", "protocol", "security", "client", "schema", "bucket"]),
     ("bench", &["types", "limits", "env", "protocol", "plot", "client"]),
     // rpc: its relays read who calls.
     (
@@ -177,7 +178,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "cli",
         &[
             "types", "limits", "env", "protocol", "security", "config", "log", "metadata",
-            "client", "node", "backup", "bench", "jq", "connect", "torture", "schema",
+            "client", "node", "backup", "bench", "jq", "connect", "torture", "schema", "bucket",
         ],
     ),
     ("main", &["cli"]),
@@ -207,6 +208,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "jq",
             "connect",
             "backup",
+            "bucket",
             "bench",
             "torture",
             "cli",

@@ -1,14 +1,19 @@
 //! Writing and reading chunk files, one batch at a time.
 
 use super::format::Chunk;
+use super::store::Files;
 use super::{Error, Store};
+use crate::bucket::Bucket;
 use crate::env::disk::{Disk, DiskFile, OpenMode};
-use crate::env::rng;
-use crate::limits::backup::{CHUNK_BYTES, CHUNK_MS, READ_BYTES};
+use crate::env::{rng, spawn};
+use crate::limits::backup::{
+    BUCKET_CHUNK_BYTES, BUCKET_READ_BYTES, CHUNK_BYTES, CHUNK_MS, READ_BYTES,
+};
 use crate::limits::storage::STORED_BATCH_BYTES_MAX;
 use crate::protocol::records::{BatchError, BatchHeader};
 use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use bytes::{Bytes, BytesMut};
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,11 +23,24 @@ pub(super) fn record_count(header: &BatchHeader) -> u64 {
     if header.is_control() { 0 } else { u64::from(header.record_count.unsigned_abs()) }
 }
 
+#[derive(Debug)]
+enum Sink {
+    File {
+        disk: Arc<dyn Disk>,
+        file: Arc<dyn DiskFile>,
+    },
+    /// Sent whole, because the parts of an interrupted upload would stay, and be billed.
+    Object {
+        bucket: Bucket,
+        name: String,
+        buffer: Vec<u8>,
+    },
+}
+
 /// A chunk file that no manifest names yet.
 #[derive(Debug)]
 pub(super) struct ChunkWriter {
-    disk: Arc<dyn Disk>,
-    file: Arc<dyn DiskFile>,
+    sink: Sink,
     path: PathBuf,
     chunk: Chunk,
     opened: Instant,
@@ -46,14 +64,29 @@ impl ChunkWriter {
             max_timestamp: TimestampMs::NONE,
         };
         let path = store.chunk_path(topic, partition, &chunk);
-        let file = store.disk.open(&path, OpenMode::CreateNew).map_err(Error::io(&path))?;
-        Ok(Self { disk: Arc::clone(&store.disk), file, path, chunk, opened: Instant::now() })
+        let sink = match &store.files {
+            Files::Directory(directory) => {
+                let disk = Arc::clone(&directory.disk);
+                let file = disk.open(&path, OpenMode::CreateNew).map_err(Error::io(&path))?;
+                Sink::File { disk, file }
+            }
+            Files::Remote(remote) => {
+                let (bucket, name) = (remote.bucket.clone(), remote.name(&path));
+                Sink::Object { bucket, name, buffer: Vec::new() }
+            }
+        };
+        Ok(Self { sink, path, chunk, opened: Instant::now() })
     }
 
     /// Appends whole batches, given with their headers.
     pub(super) fn append(&mut self, headers: &[BatchHeader], bytes: &[u8]) -> Result<(), Error> {
         let chunk = &mut self.chunk;
-        self.file.write_all_at(bytes, chunk.bytes).map_err(Error::io(&self.path))?;
+        match &mut self.sink {
+            Sink::File { file, .. } => {
+                file.write_all_at(bytes, chunk.bytes).map_err(Error::io(&self.path))?;
+            }
+            Sink::Object { buffer, .. } => buffer.extend_from_slice(bytes),
+        }
         chunk.bytes += bytes.len() as u64;
         chunk.crc32c = crc32c::crc32c_append(chunk.crc32c, bytes);
         for header in headers {
@@ -66,23 +99,51 @@ impl ChunkWriter {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.chunk.bytes >= CHUNK_BYTES || self.opened.elapsed() >= Duration::from_millis(CHUNK_MS)
+        let limit = match self.sink {
+            Sink::File { .. } => CHUNK_BYTES,
+            Sink::Object { .. } => BUCKET_CHUNK_BYTES,
+        };
+        self.chunk.bytes >= limit || self.opened.elapsed() >= Duration::from_millis(CHUNK_MS)
     }
 
-    /// Makes the file and its name durable. Blocks.
-    pub(super) fn finish(self) -> Result<Chunk, Error> {
-        self.file.sync_data().map_err(Error::io(&self.path))?;
-        if let Some(dir) = self.path.parent() {
-            self.disk.sync_dir(dir).map_err(Error::io(dir))?;
+    /// Makes the file and its name durable.
+    pub(super) async fn finish(self) -> Result<Chunk, Error> {
+        let result = match self.sink {
+            Sink::File { disk, file } => {
+                let dir = self.path.parent().unwrap_or(&self.path).to_owned();
+                let sync = move || file.sync_data().and_then(|()| disk.sync_dir(&dir));
+                let panicked = || Error::Interrupted("syncing a file failed".to_owned());
+                spawn::blocking("sync a chunk", sync).await.ok_or_else(panicked)?
+            }
+            Sink::Object { bucket, name, buffer } => bucket.put(&name, buffer.into()).await,
+        };
+        result.map(|()| self.chunk).map_err(Error::io(&self.path))
+    }
+}
+
+#[derive(Debug)]
+enum Source<'a> {
+    File(Arc<dyn DiskFile>),
+    Object { bucket: &'a Bucket, name: String },
+}
+
+impl Source<'_> {
+    async fn len(&self) -> io::Result<u64> {
+        match self {
+            Self::File(file) => file.len(),
+            Self::Object { bucket, name } => bucket
+                .head(name)
+                .await?
+                .map(|it| it.bytes)
+                .ok_or_else(|| ErrorKind::NotFound.into()),
         }
-        Ok(self.chunk)
     }
 }
 
 /// Reads a chunk file and checks it against its manifest entry.
 #[derive(Debug)]
 pub(super) struct ChunkReader<'a> {
-    file: Arc<dyn DiskFile>,
+    source: Source<'a>,
     path: PathBuf,
     chunk: &'a Chunk,
     buffer: BytesMut,
@@ -93,26 +154,34 @@ pub(super) struct ChunkReader<'a> {
 }
 
 impl<'a> ChunkReader<'a> {
-    pub(super) fn open(
-        store: &Store,
+    pub(super) async fn open(
+        store: &'a Store,
         topic: TopicId,
         partition: i32,
         chunk: &'a Chunk,
     ) -> Result<Self, Error> {
         let path = store.chunk_path(topic, partition, chunk);
-        let file = store.disk.open(&path, OpenMode::Read).map_err(Error::reading(&path))?;
-        let length = file.len().map_err(Error::io(&path))?;
+        let source = match &store.files {
+            Files::Directory(directory) => {
+                let file = directory.disk.open(&path, OpenMode::Read);
+                Source::File(file.map_err(Error::reading(&path))?)
+            }
+            Files::Remote(remote) => {
+                Source::Object { bucket: &remote.bucket, name: remote.name(&path) }
+            }
+        };
+        let length = source.len().await.map_err(Error::reading(&path))?;
         if length != chunk.bytes {
             let cause = format!("the file has {length} bytes instead of {}", chunk.bytes);
             return Err(Error::corrupt(&path, cause));
         }
         let buffer = BytesMut::new();
-        Ok(Self { file, path, chunk, buffer, position: 0, crc32c: 0, next: chunk.first })
+        Ok(Self { source, path, chunk, buffer, position: 0, crc32c: 0, next: chunk.first })
     }
 
     /// The next batch with a valid checksum. Only `None` confirms the file's own checksum.
-    pub(super) fn next_batch(&mut self) -> Result<Option<(BatchHeader, Bytes)>, Error> {
-        self.fill(BatchHeader::SIZE)?;
+    pub(super) async fn next_batch(&mut self) -> Result<Option<(BatchHeader, Bytes)>, Error> {
+        self.fill(BatchHeader::SIZE).await?;
         if self.buffer.is_empty() {
             if self.crc32c != self.chunk.crc32c || self.next != self.chunk.next {
                 return Err(Error::corrupt(&self.path, "the checksum does not match"));
@@ -120,7 +189,7 @@ impl<'a> ChunkReader<'a> {
             return Ok(None);
         }
         let length = BatchHeader::parse(&self.buffer).map_err(|e| self.corrupt(&e))?.total_bytes();
-        self.fill(length.min(STORED_BATCH_BYTES_MAX))?;
+        self.fill(length.min(STORED_BATCH_BYTES_MAX)).await?;
         let header = BatchHeader::parse_checked(&self.buffer).map_err(|e| self.corrupt(&e))?;
         if header.base_offset < self.next
             || header.last_offset_delta < 0
@@ -138,17 +207,25 @@ impl<'a> ChunkReader<'a> {
     }
 
     /// Reads until the buffer has `wanted` bytes or the file ends.
-    fn fill(&mut self, wanted: usize) -> Result<(), Error> {
+    async fn fill(&mut self, wanted: usize) -> Result<(), Error> {
         let have = self.buffer.len();
-        if have >= wanted {
+        let left = usize::try_from(self.chunk.bytes - self.position).unwrap_or(usize::MAX);
+        if have >= wanted || left == 0 {
             return Ok(());
         }
-        let left = usize::try_from(self.chunk.bytes - self.position).unwrap_or(usize::MAX);
-        self.buffer.resize(have + (wanted - have).max(READ_BYTES).min(left), 0);
-        let read = self.file.read_at(&mut self.buffer[have..], self.position);
-        let count = read.map_err(Error::io(&self.path))?;
-        self.buffer.truncate(have + count);
-        self.position += count as u64;
+        match &self.source {
+            Source::File(file) => {
+                self.buffer.resize(have + (wanted - have).max(READ_BYTES).min(left), 0);
+                let read = file.read_at(&mut self.buffer[have..], self.position);
+                self.buffer.truncate(have + read.map_err(Error::io(&self.path))?);
+            }
+            Source::Object { bucket, name } => {
+                let count = (wanted - have).max(BUCKET_READ_BYTES).min(left);
+                let read = bucket.get_range(name, self.position..self.position + count as u64);
+                self.buffer.extend_from_slice(&read.await.map_err(Error::reading(&self.path))?);
+            }
+        }
+        self.position += (self.buffer.len() - have) as u64;
         self.crc32c = crc32c::crc32c_append(self.crc32c, &self.buffer[have..]);
         Ok(())
     }

@@ -8,7 +8,6 @@ use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session, Store};
 use crate::client;
 use crate::env::clock::{Clock as _, SystemClock};
-use crate::env::spawn;
 use crate::limits::backup::{BURST_BYTES, CATCH_UP_ROUNDS, COPY_ATTEMPTS, REQUEST_BYTES};
 use crate::protocol::records::{BatchError, BatchHeader, BatchIter};
 use crate::types::mutant::Planted;
@@ -134,7 +133,7 @@ impl<'a> Copier<'a> {
     pub(super) async fn run(
         mut self,
         taken_ms: TimestampMs,
-        publish: impl Fn(&Partition) -> Result<(), Error>,
+        publish: impl AsyncFn(&Partition) -> Result<(), Error>,
     ) -> Result<Copied, Error> {
         let mut end_ms = taken_ms;
         for _ in 0..COPY_ATTEMPTS {
@@ -145,7 +144,7 @@ impl<'a> Copier<'a> {
             if self.is_consistent(horizon) || self.is_still_in_source().await? {
                 self.close_chunk().await?;
                 (self.partition.read_ms, self.partition.read_epoch) = (end_ms, None);
-                publish(&self.partition)?;
+                publish(&self.partition).await?;
                 self.session.throttle(self.burst.unwrap_or(0)).await;
                 self.copied.extended = self.partition.end > self.cut;
                 return Ok(self.copied);
@@ -160,7 +159,7 @@ impl<'a> Copier<'a> {
     async fn catch_up(
         &mut self,
         end_ms: &mut TimestampMs,
-        publish: &impl Fn(&Partition) -> Result<(), Error>,
+        publish: &impl AsyncFn(&Partition) -> Result<(), Error>,
     ) -> Result<Option<Offset>, Error> {
         let mut horizon = None;
         for round in 0..CATCH_UP_ROUNDS {
@@ -185,7 +184,7 @@ impl<'a> Copier<'a> {
 
     async fn copy_to_end(
         &mut self,
-        publish: &impl Fn(&Partition) -> Result<(), Error>,
+        publish: &impl AsyncFn(&Partition) -> Result<(), Error>,
     ) -> Result<(), Error> {
         loop {
             let offset = Some(self.position).filter(|position| *position < self.partition.end);
@@ -217,7 +216,7 @@ impl<'a> Copier<'a> {
                 // A resumed run does not know of the gaps so far.
                 let latest = if self.gaps.is_some() { self.source.latest().await? } else { None };
                 if self.is_consistent(latest.and_then(|latest| latest.horizon)) {
-                    publish(&self.partition)?;
+                    publish(&self.partition).await?;
                 }
             }
         }
@@ -353,9 +352,7 @@ impl<'a> Copier<'a> {
 
     async fn close_chunk(&mut self) -> Result<(), Error> {
         if let Some(writer) = self.writer.take() {
-            let chunk = spawn::blocking("sync a chunk", move || writer.finish()).await;
-            let panicked = || Error::Interrupted("syncing a file failed".to_owned());
-            self.partition.chunks.push(chunk.ok_or_else(panicked)??);
+            self.partition.chunks.push(writer.finish().await?);
         }
         self.partition.copied = self.position;
         Ok(())

@@ -7,7 +7,7 @@ use super::configs::Described;
 use super::format::{Configs, Partition, Resource, Snapshot, Topic};
 use super::session::{Bound, Offsets, offset_of};
 use super::transactions::TRANSACTIONS_TOPIC;
-use super::{Error, Session};
+use super::{Error, Session, TopicFilter};
 use crate::client::{self, cluster::TopicInfo};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::backup::CUT_ATTEMPTS;
@@ -47,10 +47,10 @@ impl From<Described> for TopicConfigs {
 }
 
 /// A snapshot without number, id or records.
-pub(super) async fn cut(session: &Session<'_>) -> Result<Snapshot, Error> {
+pub(super) async fn cut(session: &Session<'_>, filter: &TopicFilter) -> Result<Snapshot, Error> {
     let mut attempts = 1;
     loop {
-        let (snapshot, has_all_partitions) = try_cut(session).await?;
+        let (snapshot, has_all_partitions) = try_cut(session, filter).await?;
         if has_all_partitions {
             return Ok(snapshot);
         }
@@ -63,11 +63,15 @@ pub(super) async fn cut(session: &Session<'_>) -> Result<Snapshot, Error> {
     }
 }
 
+fn is_wanted(topic: &TopicInfo, filter: &TopicFilter) -> bool {
+    !topic.internal && filter.includes(&topic.name)
+}
+
 /// Also returns whether the snapshot has every partition that exists afterwards.
-async fn try_cut(session: &Session<'_>) -> Result<(Snapshot, bool), Error> {
+async fn try_cut(session: &Session<'_>, filter: &TopicFilter) -> Result<(Snapshot, bool), Error> {
     let taken_ms = SystemClock.now();
     let listed = session.retrying(Some(&[]), async || session.admin.all_topics().await).await?;
-    let infos: Vec<_> = listed.topics.into_values().filter(|topic| !topic.internal).collect();
+    let infos: Vec<_> = listed.topics.into_values().filter(|it| is_wanted(it, filter)).collect();
     let names: Vec<&str> = infos.iter().map(|topic| topic.name.as_str()).collect();
     let topic_configs = session.describe(Resource::Topic, &names, TopicConfigs::from).await?;
     if let Some((name, _)) = topic_configs.iter().find(|(_, c)| c.own.contains_key(RESTORE_CONFIG))
@@ -81,7 +85,7 @@ async fn try_cut(session: &Session<'_>) -> Result<(Snapshot, bool), Error> {
     let listed = session.list_groups().await?;
     let groups = session.read_groups(&listed).await?;
     let share_groups = session.read_share_groups(&listed).await?;
-    let read = async || read_bounds(session, &infos, &topic_configs, taken_ms).await;
+    let read = async || read_bounds(session, filter, &infos, &topic_configs, taken_ms).await;
     let Bounds { topics, atomic, has_all_partitions } = session.retrying(None, read).await?;
     let mut snapshot =
         Snapshot { taken_ms, atomic, configs, topics, groups, share_groups, ..Default::default() };
@@ -99,6 +103,7 @@ struct Bounds {
 
 async fn read_bounds(
     session: &Session<'_>,
+    filter: &TopicFilter,
     infos: &[Arc<TopicInfo>],
     configs: &BTreeMap<String, TopicConfigs>,
     now: TimestampMs,
@@ -123,8 +128,9 @@ async fn read_bounds(
         }
     }
     let saved: BTreeMap<_, _> = topics.iter().map(|it| (it.id, it.partitions.len())).collect();
-    let has_all_partitions =
-        current.values().all(|it| it.internal || saved.get(&it.id) == Some(&it.partitions.len()));
+    let has_all_partitions = current
+        .values()
+        .all(|it| !is_wanted(it, filter) || saved.get(&it.id) == Some(&it.partitions.len()));
     // A transaction may have written to a partition that is not saved.
     let atomic =
         between_commits && (has_all_partitions || !current.contains_key(TRANSACTIONS_TOPIC));

@@ -13,7 +13,7 @@ pub(crate) enum Error {
     /// The cluster changed in a way that needs another run.
     #[error("{0}")]
     Interrupted(String),
-    /// The file system failed.
+    /// The file system or the object store failed.
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
     /// A file of the backup is missing, or is not what was written.
@@ -40,6 +40,7 @@ impl Error {
     pub(super) fn reading(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| match source.kind() {
             io::ErrorKind::NotFound => Self::corrupt(path, "the file is missing"),
+            io::ErrorKind::FileTooLarge => Self::corrupt(path, "the file is too large"),
             _ => Self::io(path)(source),
         }
     }

@@ -17,6 +17,24 @@ const MAGIC: &str = "purlin-backup";
 const VERSION: u32 = 1;
 const EXTENSIONS: [&str; 3] = [access::EXTENSION, shares::EXTENSION, schemas::EXTENSION];
 
+/// The names of a backup's files.
+pub(super) mod layout {
+    pub(in crate::backup) const INDEX: &str = "index";
+    pub(in crate::backup) const PENDING: &str = "pending";
+    pub(in crate::backup) const LOCK: &str = "lock";
+    pub(in crate::backup) const TEMPORARY: &str = "manifest.tmp";
+    pub(in crate::backup) const SNAPSHOTS: &str = "snapshots";
+    pub(in crate::backup) const RECORDS: &str = "records";
+
+    pub(in crate::backup) fn is_manifest(name: &str) -> bool {
+        name.parse::<u32>().is_ok()
+    }
+
+    pub(in crate::backup) fn is_chunk(name: &str) -> bool {
+        name.ends_with(".log")
+    }
+}
+
 /// Config values by key.
 pub(super) type Configs = BTreeMap<String, String>;
 
@@ -50,6 +68,9 @@ pub(super) struct Snapshot {
     /// The run read on where compaction had overtaken it. Release 1691147 did not.
     #[serde(default)]
     pub(super) caught_up: bool,
+    /// The run's `--topic` patterns. Empty if it saved every topic.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) selected: Vec<String>,
     /// Extensions that a reader must know.
     pub(super) requires: Vec<String>,
     pub(super) configs: Vec<ResourceConfigs>,

@@ -46,8 +46,8 @@ impl Loader<'_> {
         let mut rewriter = Rewriter::new(partition.start, restored);
         // Restored chunks are read too, to find the transactions that they leave open.
         for chunk in &partition.chunks {
-            let mut reader = ChunkReader::open(store, self.topic.id, self.index, chunk)?;
-            while let Some((header, batch)) = reader.next_batch()? {
+            let mut reader = ChunkReader::open(store, self.topic.id, self.index, chunk).await?;
+            while let Some((header, batch)) = reader.next_batch().await? {
                 if rewriter.buffered() + batch.len() > self.session.request_bytes() {
                     loaded.sent_bytes += self.send(rewriter.take()).await?;
                 }

@@ -28,7 +28,7 @@ impl<'a> Meter<'a> {
         Self { observer, progress, warnings, omitted }
     }
 
-    pub(super) fn begin(&self, phase: &'static str, total: u64) {
+    pub(crate) fn begin(&self, phase: &'static str, total: u64) {
         self.progress.set(Progress { phase, total, ..Progress::default() });
         self.advance(0, 0);
     }

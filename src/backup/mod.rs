@@ -1,18 +1,19 @@
 //! Backup and restore of a running cluster, as an ordinary client (docs/operating/BACKUP.md).
 //!
-//! A directory holds snapshots. Each is a manifest that names immutable chunk files, most of which
+//! A directory or bucket holds snapshots. Each is a manifest that names immutable chunk files, most of which
 //! it shares with the snapshot before it.
 //!
 //! Invariants:
 //! - A snapshot exists only once all of its files are durable.
 //! - A restore changes nothing before it has verified the whole snapshot and checked the target.
-//! - Memory holds the manifest and a bounded number of requests, never a whole chunk.
+//! - Memory holds the manifest and a bounded number of requests.
 
 mod access;
 mod chunk;
 mod configs;
 mod copy;
 mod cut;
+mod directory;
 mod error;
 mod format;
 mod gaps;
@@ -21,9 +22,11 @@ mod lineage;
 mod load;
 mod meter;
 mod plan;
+mod remote;
 mod restore;
 mod rewrite;
 mod schemas;
+mod selection;
 mod session;
 mod shares;
 mod source;
@@ -36,6 +39,7 @@ pub(crate) use error::Error;
 pub(crate) use format::Summary;
 pub(crate) use meter::{Meter, Progress};
 pub(crate) use restore::{RestoreOptions, restore};
+pub(crate) use selection::TopicFilter;
 pub(crate) use session::Session;
 pub(crate) use store::Store;
 pub(crate) use take::{BackupOptions, backup};

@@ -134,7 +134,7 @@ impl<'a> Job<'a> {
         }
         Err(Error::refused(
             format!("the target already has topics of the backup: {}", listed(&unmarked)),
-            "restore into a new cluster, or delete these topics first",
+            "restore into a new cluster, delete these topics first, or choose with --topic and --as",
         ))
     }
 
@@ -188,7 +188,7 @@ impl<'a> Job<'a> {
         }
         Err(Error::refused(
             format!("groups of the backup have members in the target: {}", listed(&active)),
-            "stop these consumers, then run this command again",
+            "stop these consumers, or add --without-groups; then run this command again",
         ))
     }
 

@@ -4,13 +4,13 @@
 //! say how far it is. Every step can be repeated.
 
 use super::configs::{describe_request, described};
-use super::format::{Resource, Summary, Topic};
+use super::format::{Resource, Snapshot, Summary, Topic};
 use super::load::{Loaded, Loader};
 use super::plan::{Job, Plan, listed};
 use super::session::{concurrently, offset_of};
 use super::transactions::warn_unless_atomic;
 use super::verify::{verify_snapshot, warn_of_pending, warn_unless_caught_up};
-use super::{Error, Session, Store};
+use super::{Error, Session, Store, TopicFilter};
 use crate::client::{self, group::coordinator::Coordinator};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
@@ -29,6 +29,12 @@ pub(crate) struct RestoreOptions {
     pub(crate) replication_factor: Option<i16>,
     /// Set on every topic, over the saved configs.
     pub(crate) topic_configs: Vec<(String, String)>,
+    /// The topics to restore.
+    pub(crate) topics: TopicFilter,
+    /// A new name for the one selected topic.
+    pub(crate) rename: Option<String>,
+    /// Leave out group offsets.
+    pub(crate) without_groups: bool,
     /// Leave out users, ACLs and quotas.
     pub(crate) without_access: bool,
     /// Leave out the schema registry.
@@ -57,20 +63,14 @@ pub(crate) async fn restore(
     store: &Store,
     options: &RestoreOptions,
 ) -> Result<RestoreReport, Error> {
-    let mut snapshot = store.select(options.snapshot)?;
-    if options.without_access {
-        snapshot.access = Default::default();
-    }
-    if options.without_schemas {
-        snapshot.schemas.clear();
-    }
+    let snapshot = selected(store, options).await?;
     let marker = format!("{}:{}", snapshot.number, snapshot.id);
     let job = Job { session, snapshot: &snapshot, options, marker };
     // Verifying may take hours: report a conflict before, and look again after.
     job.plan().await?;
-    verify_snapshot(store, &snapshot, session.meter, &mut HashSet::new())?;
+    verify_snapshot(store, &snapshot, session.meter, &mut HashSet::new()).await?;
     let plan = job.plan().await?;
-    warn_of_pending(store, session.meter);
+    warn_of_pending(store, session.meter).await;
     job.warn(&plan);
     let loaded = if options.dry_run { Vec::new() } else { job.run(store, &plan).await? };
     Ok(RestoreReport {
@@ -83,10 +83,41 @@ pub(crate) async fn restore(
     })
 }
 
+/// The part of a snapshot that the options ask for.
+async fn selected(store: &Store, options: &RestoreOptions) -> Result<Snapshot, Error> {
+    let mut snapshot = store.select(options.snapshot).await?;
+    options.topics.narrow(store, &mut snapshot).await?;
+    if let Some(name) = &options.rename {
+        let [topic] = &mut snapshot.topics[..] else {
+            let names: Vec<&str> = snapshot.topics.iter().map(|it| it.name.as_str()).collect();
+            let cause = format!("--as renames one topic, but --topic matches {}", listed(&names));
+            return Err(Error::refused(cause, "one --topic, with the whole name"));
+        };
+        topic.name.clone_from(name);
+    }
+    if options.without_groups || options.rename.is_some() {
+        (snapshot.groups, snapshot.share_groups) = Default::default();
+    }
+    if options.without_access {
+        snapshot.access = Default::default();
+    }
+    if options.without_schemas {
+        snapshot.schemas.clear();
+    }
+    Ok(snapshot)
+}
+
 impl<'a> Job<'a> {
     fn warn(&self, plan: &Plan<'_>) {
         let meter = self.session.meter;
         plan.warnings.iter().for_each(|warning| meter.warn(warning.clone()));
+        if self.options.topics.is_all() && !self.snapshot.selected.is_empty() {
+            let patterns: Vec<&str> = self.snapshot.selected.iter().map(String::as_str).collect();
+            meter.warn(format!(
+                "the snapshot was taken of these topics only: {}",
+                listed(&patterns)
+            ));
+        }
         let names = |filter: &dyn Fn(&Topic) -> bool| -> Vec<&str> {
             let topics = self.snapshot.topics.iter().filter(|topic| filter(topic));
             topics.map(|topic| topic.name.as_str()).collect()
@@ -134,7 +165,10 @@ impl<'a> Job<'a> {
         }))
         .await?;
 
-        session.restore_lineage(&topics).await?;
+        // A copy under another name continues no topic: the original may live on.
+        if self.options.rename.is_none() {
+            session.restore_lineage(&topics).await?;
+        }
         self.commit_groups(&topics).await?;
         session.restore_quotas(&plan.access).await?;
         session.meter.begin("opening the topics", 0);

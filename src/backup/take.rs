@@ -1,15 +1,15 @@
 //! A backup run: cut a snapshot, reuse what the directory has, copy the rest, commit.
 
 use super::copy::{Copied, Copier, diverged};
-use super::format::{Index, Partition, Snapshot, Summary, Topic};
+use super::format::{Chunk, Index, Partition, Snapshot, Summary, Topic};
 use super::session::concurrently;
 use super::transactions::warn_unless_atomic;
-use super::{Error, Meter, Session, Store, cut};
+use super::{Error, Meter, Session, Store, TopicFilter, cut};
 use crate::env::rng;
 use crate::limits::backup::{CHECKPOINT_MS, PASSES};
 use crate::types::{TimestampMs, TopicId};
 use serde::Serialize;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -20,6 +20,8 @@ pub(crate) struct BackupOptions {
     pub(crate) full: bool,
     /// Snapshots to keep, including the new one. `None` keeps all.
     pub(crate) keep: Option<usize>,
+    /// The topics to save.
+    pub(crate) topics: TopicFilter,
     /// Leave out users, ACLs and quotas.
     pub(crate) without_access: bool,
     /// Leave out the schema registry.
@@ -40,27 +42,31 @@ pub(crate) struct BackupReport {
 /// The snapshot under construction, checkpointed as partitions advance.
 struct Pending<'a> {
     store: &'a Store,
-    snapshot: Snapshot,
-    checkpoint_due: Instant,
+    snapshot: RefCell<Snapshot>,
+    /// `None` while a checkpoint is being written.
+    checkpoint_due: Cell<Option<Instant>>,
 }
 
 impl Pending<'_> {
-    fn update(&mut self, topic: usize, index: usize, partition: &Partition) -> Result<(), Error> {
-        self.snapshot.topics[topic].partitions[index] = partition.clone();
-        if Instant::now() >= self.checkpoint_due { self.checkpoint() } else { Ok(()) }
+    async fn update(&self, topic: usize, index: usize, partition: &Partition) -> Result<(), Error> {
+        self.snapshot.borrow_mut().topics[topic].partitions[index] = partition.clone();
+        let is_due = self.checkpoint_due.get().is_some_and(|due| Instant::now() >= due);
+        if is_due { self.checkpoint().await } else { Ok(()) }
     }
 
-    fn checkpoint(&mut self) -> Result<(), Error> {
+    async fn checkpoint(&self) -> Result<(), Error> {
+        self.checkpoint_due.set(None);
         let begun = Instant::now();
-        self.store.checkpoint(&self.snapshot)?;
+        let snapshot = self.snapshot.borrow().clone();
+        self.store.checkpoint(&snapshot).await?;
         // Checkpoints of a large manifest take at most a tenth of the time.
         let pause = (begun.elapsed() * 10).max(Duration::from_millis(CHECKPOINT_MS));
-        self.checkpoint_due = Instant::now() + pause;
+        self.checkpoint_due.set(Some(Instant::now() + pause));
         Ok(())
     }
 }
 
-/// Adds a snapshot of the cluster to the directory.
+/// Adds a snapshot of the cluster to the backup.
 pub(crate) async fn backup(
     session: &Session<'_>,
     store: &Store,
@@ -70,11 +76,11 @@ pub(crate) async fn backup(
     meter.begin("reading metadata", 0);
     let describe = async || session.admin.describe_cluster().await;
     let cluster = session.retrying(Some(&[]), describe).await?.id;
-    let mut index = store.index_for(&cluster)?;
-    let interrupted = store.pending(&index).filter(|pending| pending.full || !options.full);
+    let mut index = store.index_for(&cluster).await?;
+    let interrupted = store.pending(&index).await.filter(|pending| pending.full || !options.full);
     let resumed = interrupted.is_some();
     let mut base = match interrupted {
-        None if !options.full => newest(store, &index, meter)?,
+        None if !options.full => newest(store, &index, meter).await?,
         base => base,
     };
     let full = options.full || base.as_ref().is_none_or(|base| resumed && base.full);
@@ -88,15 +94,20 @@ pub(crate) async fn backup(
             cluster: cluster.clone(),
             full,
             caught_up: true,
-            ..cut::cut(session).await?
+            selected: options.topics.patterns(),
+            ..cut::cut(session, &options.topics).await?
         };
+        if let Some(pattern) = options.topics.unmatched(&plan) {
+            let cause = format!("the cluster has no topic that matches '{pattern}'");
+            return Err(Error::refused(cause, "purlin topic list"));
+        }
         plan.atomic &= !is_restricted;
         if !options.without_access {
             plan.access = session.read_access().await?;
         }
         plan.note_extensions();
         if let Some(base) = base.take() {
-            inherit(&mut plan, base, store, meter);
+            inherit(&mut plan, base, store, meter).await?;
         }
         store.prepare(&plan)?;
         let (mut snapshot, copied) = copy_all(session, store, &plan).await?;
@@ -120,27 +131,41 @@ pub(crate) async fn backup(
         let warning = "ACLs limit this principal; the snapshot holds only what it may describe";
         meter.warn(warning.to_owned());
     }
-    store.commit(&mut index, &snapshot, options.keep)?;
+    store.commit(&mut index, &snapshot, options.keep).await?;
     warn_unless_atomic(&snapshot, meter);
-    if let Err(error) = store.sweep(&index) {
+    if let Err(error) = store.sweep(&index).await {
         meter.warn(format!("unused files were not removed: {error}"));
     }
     Ok(BackupReport { summary: snapshot.summary(), copied_records, copied_bytes, resumed })
 }
 
-fn newest(store: &Store, index: &Index, meter: &Meter<'_>) -> Result<Option<Snapshot>, Error> {
-    match index.snapshots.last().map(|entry| store.snapshot(entry)).transpose() {
+async fn newest(
+    store: &Store,
+    index: &Index,
+    meter: &Meter<'_>,
+) -> Result<Option<Snapshot>, Error> {
+    let Some(entry) = index.snapshots.last() else { return Ok(None) };
+    match store.snapshot(entry).await {
         Err(error @ Error::Corrupt { .. }) => {
             meter.warn(format!("{error}; everything was copied again"));
             Ok(None)
         }
-        result => result,
+        result => result.map(Some),
     }
 }
 
 /// Takes over the chunks of `base` that are still within their logs. Topics are matched by id, so
 /// a recreated topic starts afresh.
-pub(super) fn inherit(plan: &mut Snapshot, base: Snapshot, store: &Store, meter: &Meter<'_>) {
+pub(super) async fn inherit(
+    plan: &mut Snapshot,
+    base: Snapshot,
+    store: &Store,
+    meter: &Meter<'_>,
+) -> Result<(), Error> {
+    let sizes = store.sizes(&base).await?;
+    let exists = |topic, index, chunk: &Chunk| {
+        sizes.get(&store.chunk_path(topic, index, chunk)) == Some(&chunk.bytes)
+    };
     let mut saved: BTreeMap<TopicId, Topic> =
         base.topics.into_iter().map(|topic| (topic.id, topic)).collect();
     for topic in &mut plan.topics {
@@ -153,7 +178,7 @@ pub(super) fn inherit(plan: &mut Snapshot, base: Snapshot, store: &Store, meter:
             old.chunks.retain(|chunk| chunk.next > partition.start);
             if old.copied > partition.end {
                 meter.warn(diverged(&topic.name, index));
-            } else if !old.chunks.iter().all(|chunk| store.has_chunk(topic.id, index, chunk)) {
+            } else if !old.chunks.iter().all(|chunk| exists(topic.id, index, chunk)) {
                 meter.warn(format!(
                     "files of {}-{index} are missing or truncated; it was copied again",
                     topic.name
@@ -163,6 +188,7 @@ pub(super) fn inherit(plan: &mut Snapshot, base: Snapshot, store: &Store, meter:
             }
         }
     }
+    Ok(())
 }
 
 /// Returns the complete snapshot, and what was copied of all partitions together.
@@ -173,32 +199,31 @@ async fn copy_all(
 ) -> Result<(Snapshot, Copied), Error> {
     let missing = plan.partitions().map(|(_, _, it)| it.end.since(it.copied).unsigned_abs());
     session.meter.begin("copying", missing.sum());
-    let mut pending = Pending { store, snapshot: plan.clone(), checkpoint_due: Instant::now() };
-    pending.checkpoint()?;
-    let pending = RefCell::new(pending);
+    let pending = Pending { store, snapshot: plan.clone().into(), checkpoint_due: None.into() };
+    pending.checkpoint().await?;
     let shared = &pending;
     let jobs = plan.topics.iter().enumerate().flat_map(|(place, topic)| {
         (0..).zip(&topic.partitions).map(move |(index, partition): (i32, _)| async move {
-            let publish = |state: &Partition| {
-                shared.borrow_mut().update(place, index.unsigned_abs() as usize, state)
+            let publish = async |state: &Partition| {
+                shared.update(place, index.unsigned_abs() as usize, state).await
             };
             let copier = Copier::new(session, store, (topic, index, partition));
             copier.run(plan.taken_ms, publish).await.map(|copied| (topic, copied))
         })
     });
     let result = concurrently(jobs).await;
-    let mut pending = pending.into_inner();
-    let results = result.inspect_err(|_| {
+    if result.is_err() {
         // The first error is the one to report; without this checkpoint a resume copies more.
-        let _ = pending.checkpoint();
-    })?;
+        let _ = pending.checkpoint().await;
+    }
+    let results = result?;
 
     let deleted = results.iter().filter(|(_, copied)| copied.deleted);
     let deleted: BTreeSet<&String> = deleted.map(|(topic, _)| &topic.name).collect();
     for name in &deleted {
         session.meter.warn(format!("topic '{name}' was deleted during the backup"));
     }
-    let mut snapshot = pending.snapshot;
+    let mut snapshot = pending.snapshot.take();
     snapshot.topics.retain(|topic| !deleted.contains(&topic.name));
     snapshot.fit_groups();
     let mut all = Copied::default();

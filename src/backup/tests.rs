@@ -1,4 +1,4 @@
-//! The format, the directory under power loss, and the pure steps of copying and restoring.
+//! The format, the directory under power loss, the bucket under faults, and the pure steps of copying and restoring.
 
 use super::chunk::{ChunkReader, ChunkWriter};
 use super::copy::select;
@@ -7,6 +7,7 @@ use super::gaps::{Gaps, Origin};
 use super::rewrite::Rewriter;
 use super::take::inherit;
 use super::{Error, Meter, Store, verify};
+use crate::bucket::faulty::{Fault, Server};
 use crate::env::disk::{Disk as _, OpenMode};
 use crate::env::disk_memory::MemoryDisk;
 use crate::env::rng::Seeded;
@@ -21,6 +22,7 @@ use crate::types::{
 use bytes::Bytes;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 const TOPIC: TopicId = TopicId([7; 16]);
 
@@ -73,7 +75,7 @@ fn range(start: i64, end: i64) -> Partition {
 }
 
 fn store_on(disk: &MemoryDisk) -> Store {
-    Store::unlocked(Arc::new(disk.clone()), Path::new("/b"))
+    Store::on_disk(Arc::new(disk.clone()), Path::new("/b"))
 }
 
 fn new_disk() -> MemoryDisk {
@@ -84,39 +86,39 @@ fn new_disk() -> MemoryDisk {
 }
 
 /// Commits snapshot `number` with one new chunk of four records, as a run with `--keep 1` does.
-fn add_snapshot(store: &Store, number: u32) -> Result<Snapshot, Error> {
+async fn add_snapshot(store: &Store, number: u32) -> Result<Snapshot, Error> {
     let first = i64::from(number) * 4;
-    let mut index = store.index_for("c")?;
+    let mut index = store.index_for("c").await?;
     let mut snapshot = snapshot(number, range(first, first + 4));
     store.prepare(&snapshot)?;
-    store.checkpoint(&snapshot)?;
+    store.checkpoint(&snapshot).await?;
     let bytes = [data(first, 1, false), data(first + 2, 1, false)].concat();
     let mut writer = ChunkWriter::create(store, TOPIC, 0, Offset(first))?;
     writer.append(&headers(&bytes), &bytes)?;
     let partition = &mut snapshot.topics[0].partitions[0];
-    partition.chunks.push(writer.finish()?);
+    partition.chunks.push(writer.finish().await?);
     partition.copied = partition.end;
-    store.commit(&mut index, &snapshot, Some(1))?;
-    store.sweep(&index).map(|()| snapshot)
+    store.commit(&mut index, &snapshot, Some(1)).await?;
+    store.sweep(&index).await.map(|()| snapshot)
 }
 
-fn verified(store: &Store) -> Result<Vec<u32>, Error> {
-    let summaries = verify(store, None, &Meter::new(&|_| {}))?;
+async fn verified(store: &Store) -> Result<Vec<u32>, Error> {
+    let summaries = verify(store, None, &Meter::new(&|_| {})).await?;
     Ok(summaries.iter().map(|summary| summary.snapshot).collect())
 }
 
-#[test]
-fn a_power_loss_at_any_step_leaves_the_old_or_the_new_snapshot() {
+#[tokio::test]
+async fn a_power_loss_at_any_step_leaves_the_old_or_the_new_snapshot() {
     let original = new_disk();
-    add_snapshot(&store_on(&original), 1).unwrap();
+    add_snapshot(&store_on(&original), 1).await.unwrap();
     for step in 0.. {
         let mut finished = false;
         for seed in crate::seed::range(0..4) {
             let disk = original.fork();
             disk.cut_power_at(disk.changes() + step);
-            finished = add_snapshot(&store_on(&disk), 2).is_ok();
+            finished = add_snapshot(&store_on(&disk), 2).await.is_ok();
             disk.crash(seed);
-            let found = verified(&store_on(&disk)).unwrap();
+            let found = verified(&store_on(&disk)).await.unwrap();
             assert!(found == [2] || (found == [1] && !finished), "step {step}: {found:?}");
         }
         if finished {
@@ -126,31 +128,95 @@ fn a_power_loss_at_any_step_leaves_the_old_or_the_new_snapshot() {
     }
 }
 
-#[test]
-fn every_flipped_bit_and_every_truncation_is_refused() {
+fn store_in(server: &Server, fault: Fault) -> Store {
+    Store::in_bucket(server.client(fault), Path::new("s3://bucket/b"))
+}
+
+/// A whole run on a bucket. It takes the next number, and returns it.
+async fn run_in(server: &Server, fault: Fault) -> Result<u32, Error> {
+    let mut store = store_in(server, fault);
+    store.open_for_writing().await?;
+    let number = store.index_for("c").await?.snapshots.last().map_or(1, |last| last.number + 1);
+    let result = add_snapshot(&store, number).await;
+    store.close().await;
+    result.map(|_| number)
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_of_the_bucket_at_any_request_leaves_a_snapshot_and_the_next_run_cleans_up() {
+    let original = Server::default();
+    run_in(&original, Fault::LoseResponses).await.unwrap();
+    for request in 0.. {
+        let server = original.fork();
+        let finished = run_in(&server, Fault::FailFrom(request)).await.is_ok();
+        let found = verified(&store_in(&server, Fault::None)).await.unwrap();
+        assert!(found == [2] || (found == [1] && !finished), "request {request}: {found:?}");
+
+        let next = run_in(&server, Fault::None).await.unwrap();
+        assert_eq!(verified(&store_in(&server, Fault::None)).await.unwrap(), [next]);
+        let client = server.client(Fault::None);
+        let objects = futures::StreamExt::count(client.list("").unwrap()).await;
+        assert_eq!(objects, 4, "the lock, the index, a manifest and a chunk");
+        if finished {
+            assert!(request > 20, "the outage was not injected");
+            break;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_run_never_damages_the_run_that_took_its_lock() {
+    let original = Server::default();
+    run_in(&original, Fault::None).await.unwrap();
+    let (minute, mut deposed) = (Duration::from_secs(60), 0);
+    for (first, second) in (0..40).flat_map(|first| (0..70).map(move |second| (first, second))) {
+        let server = original.fork();
+        // The first run wakes up while the second is paused, or after it has ended.
+        let later = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            run_in(&server, Fault::PauseAt(second, minute * 2)).await
+        };
+        let (early, late) = tokio::join!(run_in(&server, Fault::PauseAt(first, minute)), later);
+        deposed += usize::from(matches!(early, Err(Error::Locked { .. })));
+        let found = verified(&store_in(&server, Fault::None)).await;
+        let found = found.unwrap_or_else(|error| panic!("requests {first}, {second}: {error}"));
+        assert!(
+            early.as_ref().ok() != late.as_ref().ok() || early.is_err(),
+            "both took one number"
+        );
+        assert!(early.into_iter().chain(late).all(|number| number <= found[0]));
+    }
+    assert!(deposed > 0, "no run lost its lock");
+}
+
+#[tokio::test]
+async fn every_flipped_bit_and_every_truncation_is_refused() {
     let original = new_disk();
-    let saved = add_snapshot(&store_on(&original), 1).unwrap();
+    let saved = add_snapshot(&store_on(&original), 1).await.unwrap();
     let chunk = store_on(&original).chunk_path(TOPIC, 0, &saved.topics[0].partitions[0].chunks[0]);
     for path in [Path::new("/b/index"), Path::new("/b/snapshots/000001"), &chunk] {
         for byte in 0..original.open(path, OpenMode::Read).unwrap().len().unwrap() {
             for bit in 0..8 {
                 let disk = original.fork();
                 disk.flip_bit(path, byte, bit);
-                assert!(verified(&store_on(&disk)).is_err(), "{path:?}, byte {byte}, bit {bit}");
+                assert!(
+                    verified(&store_on(&disk)).await.is_err(),
+                    "{path:?}, byte {byte}, bit {bit}"
+                );
             }
             let disk = original.fork();
             disk.open(path, OpenMode::Write).unwrap().set_len(byte).unwrap();
-            assert!(verified(&store_on(&disk)).is_err(), "{path:?} truncated to {byte}");
+            assert!(verified(&store_on(&disk)).await.is_err(), "{path:?} truncated to {byte}");
         }
     }
-    assert_eq!(verified(&store_on(&original)).unwrap(), [1]);
+    assert_eq!(verified(&store_on(&original)).await.unwrap(), [1]);
 }
 
-#[test]
-fn random_input_never_panics_a_parser() {
+#[tokio::test]
+async fn random_input_never_panics_a_parser() {
     let disk = new_disk();
     let store = store_on(&disk);
-    let saved = add_snapshot(&store, 1).unwrap();
+    let saved = add_snapshot(&store, 1).await.unwrap();
     let chunk = &saved.topics[0].partitions[0].chunks[0];
     let file = disk.open(&store.chunk_path(TOPIC, 0, chunk), OpenMode::Write).unwrap();
     let batches = [data(4, 1, false), data(6, 1, false)].concat();
@@ -171,9 +237,12 @@ fn random_input_never_panics_a_parser() {
             assert_eq!(headers(&bytes[selection.range]), selection.headers);
         }
         file.write_all_at(&bytes, 0).unwrap();
-        let mut reader = ChunkReader::open(&store, TOPIC, 0, chunk).unwrap();
-        let read = std::iter::from_fn(|| reader.next_batch().transpose()).all(|it| it.is_ok());
-        assert_eq!(read, bytes == batches);
+        let mut reader = ChunkReader::open(&store, TOPIC, 0, chunk).await.unwrap();
+        let mut read = reader.next_batch().await;
+        while let Ok(Some(_)) = read {
+            read = reader.next_batch().await;
+        }
+        assert_eq!(read.is_ok(), bytes == batches);
 
         let body = mutate(&json, b"0189-\"{}[],e");
         let header = format!("purlin-backup 1 {:08x}\n", crc32c::crc32c(&body));
@@ -196,33 +265,33 @@ fn unknown_fields_are_ignored_and_required_extensions_are_refused() {
     assert!(matches!(error, Error::TooNew { .. }), "{error}");
 }
 
-#[test]
-fn a_numbered_snapshot_is_readable_without_the_index() {
+#[tokio::test]
+async fn a_numbered_snapshot_is_readable_without_the_index() {
     let disk = new_disk();
-    let saved = add_snapshot(&store_on(&disk), 1).unwrap();
+    let saved = add_snapshot(&store_on(&disk), 1).await.unwrap();
     disk.remove_file(Path::new("/b/index")).unwrap();
-    assert!(store_on(&disk).select(None).is_err());
-    assert_eq!(store_on(&disk).select(Some(1)).unwrap(), saved);
+    assert!(store_on(&disk).select(None).await.is_err());
+    assert_eq!(store_on(&disk).select(Some(1)).await.unwrap(), saved);
 }
 
-#[test]
-fn only_chunks_that_still_fit_the_log_are_inherited() {
+#[tokio::test]
+async fn only_chunks_that_still_fit_the_log_are_inherited() {
     let store = store_on(&new_disk());
-    let base = add_snapshot(&store, 1).unwrap();
-    let inherited = |start, end, id| {
+    let base = add_snapshot(&store, 1).await.unwrap();
+    let inherited = async |start, end, id| {
         let mut plan = snapshot(2, range(start, end));
         plan.topics[0].id = id;
         let meter = Meter::new(&|_| {});
-        inherit(&mut plan, base.clone(), &store, &meter);
+        inherit(&mut plan, base.clone(), &store, &meter).await.unwrap();
         let partition = &plan.topics[0].partitions[0];
         (partition.copied.0, partition.chunks.len(), meter.warnings().len())
     };
-    assert_eq!(inherited(4, 20, TOPIC), (8, 1, 0), "appended");
-    assert_eq!(inherited(7, 20, TOPIC), (8, 1, 0), "retention within the chunk");
-    assert_eq!(inherited(9, 20, TOPIC), (9, 0, 0), "retention past the chunk");
-    assert_eq!(inherited(2, 20, TOPIC), (2, 0, 0), "an earlier log start");
-    assert_eq!(inherited(4, 6, TOPIC), (4, 0, 1), "truncated");
-    assert_eq!(inherited(4, 20, TopicId([8; 16])), (4, 0, 0), "recreated");
+    assert_eq!(inherited(4, 20, TOPIC).await, (8, 1, 0), "appended");
+    assert_eq!(inherited(7, 20, TOPIC).await, (8, 1, 0), "retention within the chunk");
+    assert_eq!(inherited(9, 20, TOPIC).await, (9, 0, 0), "retention past the chunk");
+    assert_eq!(inherited(2, 20, TOPIC).await, (2, 0, 0), "an earlier log start");
+    assert_eq!(inherited(4, 6, TOPIC).await, (4, 0, 1), "truncated");
+    assert_eq!(inherited(4, 20, TopicId([8; 16])).await, (4, 0, 0), "recreated");
 }
 
 #[test]

@@ -3,31 +3,37 @@
 use super::chunk::ChunkReader;
 use super::format::{Partition, Snapshot, Summary, Topic};
 use super::plan::listed;
+use super::session::concurrently;
 use super::{Error, Meter, Store};
 use std::collections::HashSet;
 use std::path::PathBuf;
 
 /// Reads the snapshot's chunks, except those in `verified`, and adds them there.
-pub(super) fn verify_snapshot(
+pub(super) async fn verify_snapshot(
     store: &Store,
     snapshot: &Snapshot,
     meter: &Meter<'_>,
     verified: &mut HashSet<PathBuf>,
 ) -> Result<(), Error> {
     meter.begin("verifying", snapshot.summary().bytes);
-    for (topic, index, partition) in snapshot.partitions() {
-        for chunk in &partition.chunks {
-            if !verified.insert(store.chunk_path(topic.id, index, chunk)) {
+    let chunks = snapshot.partitions().flat_map(|(topic, index, partition)| {
+        partition.chunks.iter().map(move |chunk| (topic.id, index, chunk))
+    });
+    let jobs = chunks.map(|(topic, index, chunk)| {
+        let is_new = verified.insert(store.chunk_path(topic, index, chunk));
+        async move {
+            if !is_new {
                 meter.advance(chunk.bytes, 0);
-                continue;
+                return Ok(());
             }
-            let mut reader = ChunkReader::open(store, topic.id, index, chunk)?;
-            while let Some((_, batch)) = reader.next_batch()? {
+            let mut reader = ChunkReader::open(store, topic, index, chunk).await?;
+            while let Some((_, batch)) = reader.next_batch().await? {
                 meter.advance(batch.len() as u64, batch.len() as u64);
             }
+            Ok(())
         }
-    }
-    Ok(())
+    });
+    concurrently(jobs).await.map(drop)
 }
 
 /// Warns of compacted topics that a backup of release 1691147 may have saved incompletely.
@@ -53,30 +59,32 @@ pub(super) fn warn_unless_caught_up(snapshot: &Snapshot, meter: &Meter<'_>) {
 }
 
 /// Warns if a run after the newest snapshot did not finish.
-pub(super) fn warn_of_pending(store: &Store, meter: &Meter<'_>) {
-    if let Some(pending) = store.index().ok().and_then(|index| store.pending(&index)) {
+pub(super) async fn warn_of_pending(store: &Store, meter: &Meter<'_>) {
+    if let Ok(index) = store.index().await
+        && let Some(pending) = store.pending(&index).await
+    {
         meter.warn(format!("snapshot {} is incomplete, and was ignored", pending.number));
     }
 }
 
 /// Checks one snapshot, or all of them, oldest first. Needs no cluster.
-pub(crate) fn verify(
+pub(crate) async fn verify(
     store: &Store,
     number: Option<u32>,
     meter: &Meter<'_>,
 ) -> Result<Vec<Summary>, Error> {
-    let selected = store.select(number)?.number;
+    let selected = store.select(number).await?.number;
     let numbers = match number {
         Some(_) => vec![selected],
-        None => store.index()?.snapshots.iter().map(|entry| entry.number).collect(),
+        None => store.index().await?.snapshots.iter().map(|entry| entry.number).collect(),
     };
-    warn_of_pending(store, meter);
-    let mut verified = HashSet::new();
-    let check = |number| {
-        let snapshot = store.select(Some(number))?;
-        verify_snapshot(store, &snapshot, meter, &mut verified)?;
+    warn_of_pending(store, meter).await;
+    let (mut verified, mut summaries) = (HashSet::new(), Vec::new());
+    for number in numbers {
+        let snapshot = store.select(Some(number)).await?;
+        verify_snapshot(store, &snapshot, meter, &mut verified).await?;
         warn_unless_caught_up(&snapshot, meter);
-        Ok(snapshot.summary())
-    };
-    numbers.into_iter().map(check).collect()
+        summaries.push(snapshot.summary());
+    }
+    Ok(summaries)
 }

@@ -32,6 +32,7 @@ mod logging;
 mod node;
 mod output;
 mod partition;
+mod paths;
 mod pipeline;
 mod produce;
 mod progress;
@@ -134,7 +135,7 @@ enum Command {
 /// Parses the process's arguments and runs the command.
 #[must_use]
 pub fn run() -> ExitCode {
-    let parsed = match Purlin::try_parse() {
+    let parsed = match paths::parse::<Purlin>() {
         Ok(parsed) => parsed,
         Err(error) => {
             // Help and version go to stdout and are no failure; a closed pipe is none either.

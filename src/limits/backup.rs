@@ -12,6 +12,12 @@ pub(crate) const SEGMENTS_PER_REQUEST: usize = 16;
 /// A chunk file is closed at this size. An interrupted backup loses its open chunks.
 pub(crate) const CHUNK_BYTES: u64 = 64 * 1024 * 1024;
 
+/// In a bucket, a chunk is closed at this size. It waits in memory, and is sent in one request.
+pub(crate) const BUCKET_CHUNK_BYTES: u64 = 16 * 1024 * 1024;
+
+/// Bytes that are read from a chunk in a bucket at a time.
+pub(crate) const BUCKET_READ_BYTES: usize = 8 * 1024 * 1024;
+
 /// A chunk file is also closed at this age, so that a slow backup can resume.
 pub(crate) const CHUNK_MS: u64 = 10_000;
 

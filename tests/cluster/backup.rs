@@ -1,6 +1,7 @@
 //! `purlin cluster backup` and `restore`, between clusters of real processes.
 
 mod extensions;
+mod selection;
 
 use crate::common::cluster::{Cluster, block_on};
 use crate::common::commands::{finish, purlin_at, well_text};
@@ -780,11 +781,17 @@ fn an_abort_marker_that_expires_between_snapshots_still_hides_its_records() {
 fn a_url_never_becomes_a_local_directory() {
     let dir = scratch("backup-");
     for verb in ["backup", "backup --verify", "restore"] {
-        for url in ["s3://bucket/prod", "s3:/bucket", "HTTPS://host/a", "file:///backups"] {
+        for url in ["sftp://host/prod", "s3:/bucket", "HTTPS://host/a", "ops@host:/backups"] {
             let mut command = command("127.0.0.1:1", &format!("cluster {verb} {url}"));
             let output = finish(command.current_dir(dir.path()));
             assert!(output.code == 2 && output.all().contains("is a URL"), "{}", output.all());
         }
+    }
+    for line in ["node init --data-dir", "bench --dir", "produce t"] {
+        let mut command = crate::common::purlin();
+        let output =
+            finish(command.args(line.split(' ')).arg("sftp://host").current_dir(dir.path()));
+        assert!(output.code == 2 && output.all().contains("is a URL"), "{}", output.all());
     }
     assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 0);
     for local in ["./s3://bucket", "prod-12:30/a", "a/b://c"] {

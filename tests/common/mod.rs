@@ -76,7 +76,9 @@ pub fn command_of(binary: &Path, within: &[String]) -> Command {
         None => Command::new(binary),
     };
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("PURLIN_") && name != "PURLIN_LOG" {
+        let prefixes = ["PURLIN_", "AWS_", "AZURE_", "GOOGLE_"];
+        if prefixes.iter().any(|it| name.to_string_lossy().starts_with(it)) && name != "PURLIN_LOG"
+        {
             command.env_remove(name);
         }
     }

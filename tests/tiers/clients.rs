@@ -1,6 +1,8 @@
 //! The `clients` tier: tests that need librdkafka or other third-party software, and scale tests.
 //! Run it with `tests/tier clients`.
 
+#[path = "../cluster/bucket.rs"]
+mod bucket;
 #[path = "../common/mod.rs"]
 mod common;
 #[path = "../cluster/compaction.rs"]

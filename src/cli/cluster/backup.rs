@@ -1,7 +1,10 @@
 //! `purlin cluster backup`, and what it shares with `restore`.
 
 use super::ClusterArgs;
-use crate::backup::{self, BackupOptions, Error, Meter, Progress, Session, Store, Summary};
+use crate::backup::{
+    self, BackupOptions, Error, Meter, Progress, Session, Store, Summary, TopicFilter,
+};
+use crate::bucket::{ConnectOptions, Location};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, printable, table};
 use crate::cli::progress::{StatusLine, note};
@@ -10,7 +13,6 @@ use crate::env::clock::{Clock as _, SystemClock};
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use serde::Serialize;
 use std::cell::Cell;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 const RUN_AGAIN: &str = "purlin cluster health; then run this command again, and it resumes";
@@ -21,9 +23,9 @@ const DRAW_INTERVAL: Duration = Duration::from_millis(100);
 /// Flags of `cluster backup`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct BackupArgs {
-    /// The backup directory: new, empty, or holding earlier backups of this cluster
-    #[arg(value_parser = local_directory())]
-    dir: PathBuf,
+    /// A directory, or a URL such as s3://bucket/prefix: new, empty, or holding earlier backups of this cluster
+    #[arg(value_parser = location())]
+    dir: Location,
     /// Copy every record again instead of reusing earlier snapshots' files
     #[arg(long)]
     full: bool,
@@ -31,7 +33,7 @@ pub(in crate::cli) struct BackupArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
     /// Take no backup; check every byte of the existing snapshots and list them
-    #[arg(long, conflicts_with_all = ["full", "keep", "max_rate"])]
+    #[arg(long, conflicts_with_all = ["full", "keep", "max_rate", "topics"])]
     verify: bool,
     /// With --verify, check only this snapshot
     #[arg(long, value_name = "N", requires = "verify")]
@@ -40,33 +42,19 @@ pub(in crate::cli) struct BackupArgs {
     transfer: TransferArgs,
 }
 
-/// Refuses a URL, which would otherwise become a directory such as `s3:/bucket`.
-pub(super) fn local_directory() -> impl TypedValueParser<Value = PathBuf> {
-    const STORES: [&str; 7] = ["s3", "gs", "b2", "azure", "swift", "sftp", "rclone"];
-    PathBufValueParser::new().try_map(|path| {
-        let text = path.to_string_lossy().into_owned();
-        // `s3:/bucket` is what remains of a URL after a tool has normalised it as a path.
-        let scheme = text.trim_start().split_once(":/").map(|(scheme, _)| scheme);
-        let is_scheme = |scheme: &&str| {
-            scheme.starts_with(|letter: char| letter.is_ascii_alphabetic())
-                && scheme.chars().all(|it| it.is_ascii_alphanumeric() || "+-.:".contains(it))
-        };
-        // The forms of scp and restic. Earlier releases made such a directory, which still opens.
-        let first = text.trim_start().split('/').next().and_then(|first| first.split_once(':'));
-        let is_remote = first.is_some_and(|(place, _)| {
-            STORES.contains(&place) || (place.contains('@') && scheme == Some(place))
-        });
-        if scheme.filter(is_scheme).is_some() || (is_remote && !path.exists()) {
-            return Err("this is a URL, and a backup is a local directory; mount the store or \
-                        copy the directory, or begin a local path with ./");
-        }
-        Ok(path)
-    })
+pub(super) fn location() -> impl TypedValueParser<Value = Location> {
+    PathBufValueParser::new().try_map(Location::parse)
 }
 
 /// Flags of both `backup` and `restore`.
 #[derive(Debug, clap::Args)]
 pub(super) struct TransferArgs {
+    /// Only this topic, or those that match a pattern such as 'orders-*'; may be repeated
+    #[arg(short = 't', long = "topic", value_name = "TOPIC", value_delimiter = ',')]
+    topics: Vec<glob::Pattern>,
+    /// Without keys for the bucket, ask the cloud's metadata service for this machine's credentials
+    #[arg(long)]
+    instance_credentials: bool,
     /// Limit the transfer to this many bytes per second
     #[arg(long, value_name = "BYTES", value_parser = crate::cli::units::bytes::<u64>(1024..=u64::MAX))]
     max_rate: Option<u64>,
@@ -84,6 +72,18 @@ pub(super) struct TransferArgs {
 }
 
 impl TransferArgs {
+    pub(super) fn topics(&self) -> TopicFilter {
+        TopicFilter(self.topics.clone())
+    }
+
+    pub(super) fn store(&self, location: &Location) -> Result<Store, Error> {
+        let options = ConnectOptions {
+            instance_credentials: self.instance_credentials,
+            retry_timeout: Duration::from_secs(self.retry_timeout.into()),
+        };
+        Store::at(location, options)
+    }
+
     pub(super) async fn session<'a>(&self, meter: &'a Meter<'a>) -> Result<Session<'a>, Failure> {
         let retry_timeout = Duration::from_secs(self.retry_timeout.into());
         Ok(Session::new(self.cluster.connect.cluster().await?, meter, retry_timeout, self.max_rate))
@@ -159,22 +159,28 @@ pub(super) fn contents(summary: &Summary) -> String {
 
 pub(super) async fn run(args: BackupArgs) -> Result<(), Failure> {
     let output = &args.transfer.cluster.output;
+    let mut store = args.transfer.store(&args.dir)?;
     if args.verify {
-        let store = Store::for_reading(&args.dir)?;
+        store.open_for_reading().await?;
         let work = async |meter: &Meter<'_>| {
-            Ok(Verified { snapshots: backup::verify(&store, args.snapshot, meter)? })
+            Ok(Verified { snapshots: backup::verify(&store, args.snapshot, meter).await? })
         };
         return with_progress(output, work, Verified::as_text).await;
     }
     let options = BackupOptions {
         full: args.full,
         keep: args.keep.map(|keep| keep as usize),
+        topics: args.transfer.topics(),
         without_access: args.transfer.without_access,
         without_schemas: args.transfer.without_schemas,
     };
     let work = async |meter: &Meter<'_>| {
         let session = args.transfer.session(meter).await?;
-        Ok(backup::backup(&session, &Store::for_writing(&args.dir)?, &options).await?)
+        meter.begin("taking the lock", 0);
+        store.open_for_writing().await?;
+        let report = backup::backup(&session, &store, &options).await;
+        store.close().await;
+        Ok(report?)
     };
     with_progress(output, work, |report| {
         Ok(format!(

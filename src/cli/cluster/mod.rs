@@ -29,9 +29,9 @@ pub(super) enum ClusterCommand {
     /// Show and change broker settings while the cluster runs
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Add an incremental snapshot of topics, records and group offsets to a directory
+    /// Add an incremental snapshot of topics, records and group offsets to a directory or bucket
     Backup(backup::BackupArgs),
-    /// Load a backup into a new cluster, with the original offsets
+    /// Load a backup, or some of its topics, with the original offsets
     Restore(restore::RestoreArgs),
     /// Even out replicas, bytes and leaders over the nodes
     Rebalance(rebalance::RebalanceArgs),

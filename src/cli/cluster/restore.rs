@@ -1,19 +1,20 @@
 //! `purlin cluster restore`.
 
-use super::backup::{TransferArgs, contents, local_directory, with_progress};
-use crate::backup::{self, Meter, RestoreOptions, Store};
+use super::backup::{TransferArgs, contents, location, with_progress};
+use crate::backup::{self, Meter, RestoreOptions};
+use crate::bucket::Location;
 use crate::cli::failure::Failure;
 use crate::cli::output::printable;
 use crate::cli::text::counted;
+use crate::types::TopicName;
 use crate::types::restore::RESTORE_CONFIG;
-use std::path::PathBuf;
 
 /// Flags of `cluster restore`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct RestoreArgs {
-    /// The directory that `purlin cluster backup` wrote
-    #[arg(value_parser = local_directory())]
-    dir: PathBuf,
+    /// The directory or URL that `purlin cluster backup` wrote
+    #[arg(value_parser = location())]
+    dir: Location,
     /// The snapshot to restore [default: the newest]
     #[arg(long, value_name = "N")]
     snapshot: Option<u32>,
@@ -23,11 +24,21 @@ pub(in crate::cli) struct RestoreArgs {
     /// A config for every topic, instead of the saved value; may be repeated
     #[arg(short = 'c', long = "config", value_name = "KEY=VALUE", value_parser = topic_config)]
     configs: Vec<(String, String)>,
+    /// Restore the one selected topic under this name, without group offsets
+    #[arg(long = "as", value_name = "NAME", requires = "topics", value_parser = topic_name)]
+    rename: Option<String>,
+    /// Leave out the offsets of consumer groups and share groups
+    #[arg(long)]
+    without_groups: bool,
     /// Check the backup and the cluster, and change nothing
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     transfer: TransferArgs,
+}
+
+fn topic_name(text: &str) -> Result<String, String> {
+    TopicName::new(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
 }
 
 fn topic_config(text: &str) -> Result<(String, String), String> {
@@ -41,16 +52,29 @@ fn topic_config(text: &str) -> Result<(String, String), String> {
 }
 
 pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
-    let RestoreArgs { dir, snapshot, replication_factor, configs, dry_run, transfer } = args;
+    let RestoreArgs {
+        dir,
+        snapshot,
+        replication_factor,
+        configs,
+        rename,
+        without_groups,
+        dry_run,
+        transfer,
+    } = args;
     let options = RestoreOptions {
         snapshot,
         replication_factor,
         topic_configs: configs,
+        topics: transfer.topics(),
+        rename,
+        without_groups,
         without_access: transfer.without_access,
         without_schemas: transfer.without_schemas,
         dry_run,
     };
-    let store = Store::for_reading(&dir)?;
+    let mut store = transfer.store(&dir)?;
+    store.open_for_reading().await?;
     transfer.cluster.connect.show_context()?;
     let work = async |meter: &Meter<'_>| {
         Ok(backup::restore(&transfer.session(meter).await?, &store, &options).await?)

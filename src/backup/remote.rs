@@ -1,0 +1,114 @@
+//! The files of a backup in a bucket.
+//!
+//! A run can lose its lease while it is paused. It therefore looks at what it will replace or
+//! remove first, and checks the lease afterwards: what it saw then belongs to no later run.
+
+use super::Error;
+use super::format::layout::{LOCK, PENDING, RECORDS, SNAPSHOTS, is_chunk, is_manifest};
+use crate::bucket::{Bucket, Lease};
+use crate::limits::backup::MANIFEST_BYTES_MAX;
+use crate::types::TopicId;
+use bytes::Bytes;
+use futures::TryStreamExt as _;
+use std::collections::{HashMap, HashSet};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+#[derive(Debug)]
+pub(super) struct Remote {
+    pub(super) bucket: Bucket,
+    /// The URL, so that errors name whole URLs as they name whole paths.
+    root: PathBuf,
+    lease: Option<Lease>,
+}
+
+impl Remote {
+    pub(super) fn new(bucket: Bucket, root: &Path) -> Self {
+        Self { bucket, root: root.to_owned(), lease: None }
+    }
+
+    /// The object's name under the prefix.
+    pub(super) fn name(&self, path: &Path) -> String {
+        path.strip_prefix(&self.root).unwrap_or(path).to_string_lossy().into_owned()
+    }
+
+    fn in_use(&self) -> Error {
+        Error::Locked { path: self.root.clone(), holder: "another backup".to_owned() }
+    }
+
+    pub(super) async fn lock(&mut self) -> Result<(), Error> {
+        let lease = Lease::acquire(&self.bucket, LOCK).await.map_err(Error::io(&self.root))?;
+        self.lease = Some(lease.ok_or_else(|| self.in_use())?);
+        Ok(())
+    }
+
+    pub(super) async fn unlock(self) {
+        if let Some(lease) = self.lease {
+            lease.release().await;
+        }
+    }
+
+    async fn check_lease(&self) -> Result<(), Error> {
+        match &self.lease {
+            Some(lease) if lease.is_held().await.map_err(Error::io(&self.root))? => Ok(()),
+            _ => Err(self.in_use()),
+        }
+    }
+
+    /// Whether the prefix holds no data.
+    pub(super) async fn is_unused(&self) -> io::Result<bool> {
+        let mut objects = self.bucket.list("")?;
+        while let Some(object) = objects.try_next().await? {
+            // A folder that was made in a cloud's console is an empty object.
+            if object.name != LOCK && object.bytes > 0 {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether there is such an object, or one below it.
+    pub(super) async fn exists(&self, name: &str) -> io::Result<bool> {
+        // The listing comes first: unlike the response to HEAD, its errors have a text.
+        Ok(self.bucket.list(name)?.try_next().await?.is_some()
+            || self.bucket.head(name).await?.is_some())
+    }
+
+    pub(super) async fn read(&self, path: &Path) -> io::Result<Bytes> {
+        let found = self.bucket.get(&self.name(path), MANIFEST_BYTES_MAX).await?;
+        found.map(|(bytes, _)| bytes).ok_or_else(|| ErrorKind::NotFound.into())
+    }
+
+    pub(super) async fn replace(&self, path: &Path, bytes: Bytes) -> Result<(), Error> {
+        let name = self.name(path);
+        let old = self.bucket.head(&name).await.map_err(Error::io(path))?;
+        self.check_lease().await?;
+        let written = self.bucket.put_if(&name, bytes, old.map(|old| old.version)).await;
+        written.map_err(Error::io(path))?.map(drop).ok_or_else(|| self.in_use())
+    }
+
+    /// The size of every object below `directory`.
+    pub(super) async fn sizes(&self, directory: &str) -> Result<HashMap<PathBuf, u64>, Error> {
+        let list = async {
+            let objects = self.bucket.list(directory)?;
+            objects.map_ok(|it| (self.root.join(it.name), it.bytes)).try_collect().await
+        };
+        list.await.map_err(Error::io(&self.root))
+    }
+
+    /// Removes the checkpoint, and the manifests and chunks that are not needed.
+    pub(super) async fn sweep(&self, needed: &HashSet<PathBuf>) -> Result<(), Error> {
+        let is_ours = |name: &String| match name.split('/').collect::<Vec<_>>()[..] {
+            [SNAPSHOTS, file] => is_manifest(file),
+            [RECORDS, topic, file] => TopicId::parse(topic).is_some() && is_chunk(file),
+            _ => false,
+        };
+        let mut unneeded = vec![PENDING.to_owned()];
+        for directory in [SNAPSHOTS, RECORDS] {
+            let paths = self.sizes(directory).await?.into_keys().filter(|it| !needed.contains(it));
+            unneeded.extend(paths.map(|path| self.name(&path)).filter(is_ours));
+        }
+        self.check_lease().await?;
+        self.bucket.remove(&unneeded).await.map_err(Error::io(&self.root))
+    }
+}
