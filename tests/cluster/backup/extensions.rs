@@ -35,7 +35,7 @@ fn scenario_16_every_id_in_a_restored_record_resolves_to_the_same_schema() {
     register(&source, "t-value", &["a", "b"]);
     produce(&source, "t --schema t-value", [r#"{"a":2,"b":3}"#.to_owned()].into_iter());
     text(&source, "schema delete t-value --version 1 --yes");
-    text(&source, "schema compatibility t-value FULL");
+    text(&source, "schema compatibility t-value --set FULL");
     let highest = register(&source, "gone", &["gone"]);
     text(&source, "schema delete gone --yes");
     text(&source, "schema delete gone --permanent --yes");
