@@ -39,7 +39,7 @@ pub(in crate::kafka) async fn handle(
             Some(_) if common::is_internal(&topic.name) => rows.push(row(
                 &topic.name,
                 ErrorCode::InvalidPartitions,
-                Some("groups are found by the number of partitions of this topic, so it cannot change"),
+                Some("state is found by the number of partitions of an internal topic, so it cannot change"),
             )),
             Some(_) if !request.validate_only && !admit(broker, call, topic) => rows.push(row(
                 &topic.name,
