@@ -23,7 +23,7 @@ pub(crate) const CLOCK_ALONE_MS: i64 = 30_000;
 pub(crate) const STEP_BYTES: u64 = 1024 * 1024;
 
 /// What a record of a compacted log counts beyond its size, for the cost of hashing it alone.
-pub(crate) const RECORD_COST_BYTES: u64 = 512;
+pub(crate) const RECORD_COST_BYTES: u64 = 1024;
 
 /// What the background audit counts for the calls that open and close a partition.
 pub(crate) const PARTITION_COST_BYTES: u64 = 256 * 1024;
