@@ -139,7 +139,7 @@ fn values_survive_a_round_trip() {
     let fixed =
         |size: u8, rest: &str| format!(r#"{{"type":"fixed","name":"F","size":{size},{rest}}}"#);
     let uuid = r#""123e4567-e89b-12d3-a456-426614174000""#;
-    let cases: [(String, &[&str]); 18] = [
+    let cases: [(String, &[&str]); 20] = [
         (r#""long""#.into(), &["9223372036854775807", "-9223372036854775808", "9007199254740993"]),
         (r#""double""#.into(), &["0.1", "-0.0", "1e300", r#""NaN""#, r#""-Infinity""#]),
         (r#""float""#.into(), &["0.1", "3.4028235e38"]),
