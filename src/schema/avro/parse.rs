@@ -48,8 +48,9 @@ impl Parser {
     /// The full names that `text` uses, but does not define.
     pub(super) fn undefined(text: &str) -> Vec<String> {
         let mut parser = Parser { undefined: Some(BTreeSet::new()), ..Parser::default() };
-        let parsed = parser.add(text, false).is_ok();
-        let names = parser.undefined.filter(|_| parsed).unwrap_or_default();
+        // Names before a fault count, or the first of them would be reported in place of that fault.
+        let _ = parser.add(text, false);
+        let names = parser.undefined.unwrap_or_default();
         names.into_iter().filter(|name| !parser.names.contains_key(name)).collect()
     }
 
