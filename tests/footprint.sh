@@ -3,6 +3,7 @@
 # Exits with 1 if either is over its bound. Mapped code has no bound, because the kernel can evict it.
 #
 #     tests/footprint.sh [BINARY]        without one, a release binary is built
+#     tests/footprint.sh BINARY debug    leaves out the time, whose bound is for optimised code
 #
 # Time is the best of five starts: the bound is on the program, not on what else the machine does.
 set -euo pipefail
@@ -75,7 +76,8 @@ row() { # name, shown value, shown bound, value, bound
 mb() { awk -v bytes="$1" 'BEGIN { printf "%.1f MB", bytes / 1e6 }'; }
 ms() { awk -v us="$1" 'BEGIN { printf "%.0f ms", us / 1e3 }'; }
 printf '%-34s %12s %12s\n' what is bound
-row "ready on a fresh directory, best of $starts" "$(ms "$best_us")" "$(ms $ready_us_max)" "$best_us" $ready_us_max
+[[ ${2:-} == debug ]] ||
+    row "ready on a fresh directory, best of $starts" "$(ms "$best_us")" "$(ms $ready_us_max)" "$best_us" $ready_us_max
 row "anonymous after ${idle_s} s idle" "$(mb "$idle_bytes")" "$(mb $idle_bytes_max)" "$idle_bytes" $idle_bytes_max
 printf '%-34s %12s\n' "resident, with mapped code" "$(mb $((resident_kib * 1024)))" "binary" "$(mb "$binary_bytes")" \
     "threads" "$threads" "open descriptors" "$descriptors"
