@@ -27,7 +27,7 @@ pub(super) struct Job<'a> {
     pub(super) session: &'a Session<'a>,
     pub(super) snapshot: &'a Snapshot,
     pub(super) options: &'a RestoreOptions,
-    /// The value of `purlin.restore`: the snapshot's number and id.
+    /// The value of `purlin.restore`: the snapshot's number and id, and the id of a renamed topic.
     pub(super) marker: String,
 }
 
@@ -117,9 +117,12 @@ impl<'a> Job<'a> {
                 Some(marker) if *marker != self.marker => {
                     let number = marker.split(':').next().unwrap_or_default();
                     return Err(Error::refused(
-                        format!("topic '{}' is being restored from another snapshot", topic.name),
                         format!(
-                            "resume that restore with --snapshot {number}, or delete its topics"
+                            "topic '{}' is being restored from another snapshot or topic",
+                            topic.name
+                        ),
+                        format!(
+                            "resume that restore with --snapshot {number} and its other flags, or delete its topics"
                         ),
                     ));
                 }

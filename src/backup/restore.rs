@@ -64,7 +64,11 @@ pub(crate) async fn restore(
     options: &RestoreOptions,
 ) -> Result<RestoreReport, Error> {
     let snapshot = selected(store, options).await?;
-    let marker = format!("{}:{}", snapshot.number, snapshot.id);
+    let mut marker = format!("{}:{}", snapshot.number, snapshot.id);
+    // A renamed topic's name does not say which records it is being loaded with.
+    if let (Some(_), Some(topic)) = (&options.rename, snapshot.topics.first()) {
+        marker = format!("{marker}:{}", topic.id);
+    }
     let job = Job { session, snapshot: &snapshot, options, marker };
     // Verifying may take hours: report a conflict before, and look again after.
     job.plan().await?;

@@ -1,6 +1,6 @@
 //! Choosing topics for a backup or a restore.
 
-use super::format::Snapshot;
+use super::format::{Index, Snapshot};
 use super::{Error, Store};
 use glob::Pattern;
 
@@ -42,6 +42,28 @@ impl TopicFilter {
             snapshot.topics.retain(|topic| self.includes(&topic.name));
             snapshot.fit_groups();
             (snapshot.access, snapshot.configs) = Default::default();
+        }
+        Ok(())
+    }
+
+    /// Refuses to let a snapshot of some topics displace one that was taken of others.
+    pub(super) async fn check_keep(
+        &self,
+        store: &Store,
+        index: &Index,
+        keep: usize,
+    ) -> Result<(), Error> {
+        let dropped = index.snapshots.iter().rev().skip(keep.saturating_sub(1));
+        for entry in dropped.filter(|_| !self.is_all()) {
+            if store.snapshot(entry).await?.selected != self.patterns() {
+                return Err(Error::refused(
+                    format!(
+                        "--keep would delete snapshot {}, which was taken of other topics",
+                        entry.number
+                    ),
+                    "another directory for these topics",
+                ));
+            }
         }
         Ok(())
     }

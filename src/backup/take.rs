@@ -77,6 +77,9 @@ pub(crate) async fn backup(
     let describe = async || session.admin.describe_cluster().await;
     let cluster = session.retrying(Some(&[]), describe).await?.id;
     let mut index = store.index_for(&cluster).await?;
+    if let Some(keep) = options.keep {
+        options.topics.check_keep(store, &index, keep).await?;
+    }
     let interrupted = store.pending(&index).await.filter(|pending| pending.full || !options.full);
     let resumed = interrupted.is_some();
     let mut base = match interrupted {

@@ -139,7 +139,9 @@ fn a_backup_in_a_bucket_survives_a_kill_and_an_outage_and_restores_records_group
 
     // Only the backup's own files are removed.
     server.request("PUT", "/prod/records/notes", "mine").expect("written");
-    server.report(&source, &format!("{backup} --topic orders --keep 1"));
+    source.output("topic delete big --yes");
+    wait_for("the topic is gone", || !source.output("topic list").contains("big"));
+    server.report(&source, &format!("{backup} --keep 1"));
     let chunks = server.chunks();
     assert_eq!((chunks.len(), is_saved("records/notes").as_deref()), (2, Some("mine")));
 
@@ -149,10 +151,13 @@ fn a_backup_in_a_bucket_survives_a_kill_and_an_outage_and_restores_records_group
     assert_refused(&mut verify(), "the file has 5 bytes");
     server.request("DELETE", &chunk, "").expect("removed");
     assert_refused(&mut verify(), "the file is missing");
-    assert_eq!(server.report(&source, &format!("{backup} --topic orders --keep 1"))["records"], 3);
+    assert_eq!(server.report(&source, &format!("{backup} --keep 1"))["records"], 3);
     well_text(&mut verify());
 
-    assert_refused(verify().env("AWS_SECRET_ACCESS_KEY", "a-wrong-secret"), "403");
+    assert_refused(
+        verify().env("AWS_SECRET_ACCESS_KEY", "a-wrong-secret"),
+        ": SignatureDoesNotMatch: ",
+    );
     assert_refused(&mut server.command(&source, "backup s3://bucket"), "is not empty");
     assert_refused(&mut server.command(&source, "backup s3://absent/prod"), "NoSuchBucket");
     assert_refused(&mut server.command(&target, backup), "holds a backup of cluster");

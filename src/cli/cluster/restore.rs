@@ -38,6 +38,9 @@ pub(in crate::cli) struct RestoreArgs {
 }
 
 fn topic_name(text: &str) -> Result<String, String> {
+    if text.starts_with("__") {
+        return Err("names that start with __ are for internal topics".to_owned());
+    }
     TopicName::new(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
 }
 

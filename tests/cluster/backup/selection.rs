@@ -1,6 +1,8 @@
 //! `--topic` and `--as`.
 
-use super::{assert_refused, command, numbered, produce, records, report, text, topics, wait_for};
+use super::{
+    assert_refused, command, numbered, produce, records, report, spawn, text, topics, wait_for,
+};
 use crate::common::cluster::Cluster;
 use crate::common::scratch;
 use crate::common::shell::Guard;
@@ -64,4 +66,24 @@ fn a_backup_of_some_topics_says_so_when_it_is_restored() {
     let restored = report(&target, "restore", dir.path());
     assert!(restored["warnings"].to_string().contains("only: 'a-*', 'c'"), "{restored}");
     assert_eq!(topics(&target), ["a-1", "a-2", "c"]);
+    assert_refused(&source, "backup --topic b --keep 1", dir.path(), "would delete snapshot 1");
+    report(&source, "backup --topic a-* --topic c --keep 1", dir.path());
+}
+
+#[test]
+fn an_interrupted_rename_resumes_only_with_the_same_topic() {
+    let (cluster, dir) = (Cluster::start(1), scratch("backup-"));
+    for (topic, count) in [("large", 3_000), ("small", 3)] {
+        cluster.create_topic(topic, 1, 1, &[]);
+        produce(&cluster, topic, numbered(0..count));
+    }
+    report(&cluster, "backup", dir.path());
+    let slow = spawn(&cluster, "restore --topic large --as copy --max-rate 1024", dir.path());
+    wait_for("the topic is created", || topics(&cluster).len() == 3);
+    drop(slow);
+    assert_refused(&cluster, "restore --topic small --as copy", dir.path(), "is being restored");
+    assert_eq!(report(&cluster, "restore --topic large --as copy", dir.path())["resumed"], true);
+    assert_eq!(records(&cluster, "copy").len(), 3_000);
+    let internal = ["cluster", "restore", "--topic", "small", "--as", "__consumer_offsets", "dir"];
+    assert!(cluster.command(&internal).expect_err("refused").contains("for internal topics"));
 }
