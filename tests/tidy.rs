@@ -234,9 +234,12 @@ const PURE: &[&str] = &[
 /// Paths that only `env` may name, and who else may, with the reason.
 const DOORS: &[(&[&str], &[&str])] = &[
     // The settings file is read before there is a node; the commands read and write users' files; torture
-    // writes its results, and damages the files of its own nodes. Connectors and certificates are users' files.
+    // writes its results, and damages the files of its own nodes. Connectors, certificates and keys are users' files.
     // A jq process opens its pipes as files.
-    (&["std", "fs"], &["env", "config", "cli", "torture", "connect", "jq", "security", "build"]),
+    (
+        &["std", "fs"],
+        &["env", "config", "cli", "torture", "connect", "jq", "security", "bucket", "build"],
+    ),
     (&["tokio", "fs"], &["env", "config", "cli"]),
     // The interface of a FUSE file system names the type; nobody there asks what time it is.
     (&["std", "time", "SystemTime"], &["env", "torture"]),

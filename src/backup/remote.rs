@@ -84,7 +84,11 @@ impl Remote {
         let old = self.bucket.head(&name).await.map_err(Error::io(path))?;
         self.check_lease().await?;
         let written = self.bucket.put_if(&name, bytes, old.map(|old| old.version)).await;
-        written.map_err(Error::io(path))?.map(drop).ok_or_else(|| self.in_use())
+        if written.map_err(Error::io(path))?.is_some() {
+            return Ok(());
+        }
+        self.check_lease().await?;
+        Err(Error::io(path)(io::Error::other("something else has changed this object")))
     }
 
     /// The size of every object below `directory`.

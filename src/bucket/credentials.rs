@@ -3,15 +3,13 @@
 //! Without credentials, `object_store` asks the cloud's metadata service. So they are checked here.
 
 use super::location::{BucketUrl, Provider};
-use crate::env::disk::{Disk as _, OpenMode, RealDisk};
 use crate::limits::bucket::{BACKOFF_MS_MAX, CONNECT_MS, REQUEST_MS, SECRET_FILE_BYTES_MAX};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 use std::collections::BTreeMap;
-use std::io;
-use std::path::Path;
+use std::io::{self, Read as _};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,14 +43,13 @@ fn key_of<K: FromStr>(name: &str) -> Option<K> {
 }
 
 fn read_secret(path: &str) -> io::Result<String> {
-    let file = RealDisk.open(Path::new(path), OpenMode::Read)?;
-    let length = file.len()?;
-    if length > SECRET_FILE_BYTES_MAX {
+    let mut text = String::new();
+    // It may be a pipe, which has no length.
+    let count =
+        std::fs::File::open(path)?.take(SECRET_FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
+    if count as u64 > SECRET_FILE_BYTES_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
-    let mut bytes = vec![0; length as usize];
-    let count = file.read_at(&mut bytes, 0)?;
-    let text = str::from_utf8(&bytes[..count]).map_err(io::Error::other)?;
     match text.trim_start_matches('\u{feff}').trim() {
         "" => Err(io::Error::other("the file is empty")),
         text => Ok(text.to_owned()),
@@ -167,11 +164,19 @@ impl Settings {
         let mut is_plain = false;
         for (name, value) in &self.values {
             if is_endpoint(name) && !name.contains("FABRIC") {
-                let uri = value.parse::<ureq::http::Uri>().ok().filter(|it| it.host().is_some());
-                match uri.as_ref().and_then(|uri| uri.scheme_str()) {
+                let url = url::Url::parse(value).ok().filter(|url| {
+                    let has_login = !url.username().is_empty() || url.password().is_some();
+                    let uri = value.parse::<ureq::http::Uri>();
+                    !has_login && uri.is_ok_and(|uri| uri.host().is_some())
+                });
+                match url.as_ref().map(url::Url::scheme) {
                     Some("http") => is_plain = true,
                     Some("https") => {}
-                    _ => return Err(format!("{name} must be a URL with https:// or http://")),
+                    _ => {
+                        return Err(format!(
+                            "{name} must be https://HOST[:PORT] or http://HOST[:PORT]"
+                        ));
+                    }
                 }
             }
         }

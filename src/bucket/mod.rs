@@ -91,7 +91,7 @@ impl Bucket {
         if !text.contains(&cause) {
             text = format!("{text}: {cause}");
         }
-        io::Error::new(kind, redacted(text, &self.secrets))
+        io::Error::new(kind, redacted(summary(&text).unwrap_or(text), &self.secrets))
     }
 
     /// `None` if there is no such object.
@@ -169,6 +169,12 @@ impl Bucket {
         }
         Ok(())
     }
+}
+
+/// The code and message of a store's error document, which can be long.
+fn summary(text: &str) -> Option<String> {
+    let element = |name: &str| Some(text.split_once(name)?.1.split_once("</")?.0.to_owned());
+    Some(format!("{}: {}", element("<Code>")?, element("<Message>")?))
 }
 
 /// One short line without the secrets.

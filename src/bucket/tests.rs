@@ -99,6 +99,8 @@ fn plain_http_needs_an_endpoint_that_says_so() {
     assert_eq!(is_plain("AWS_ENDPOINT_URL=https://host"), Ok(false));
     assert_eq!(is_plain("AWS_ENDPOINT_URL=http://host:9000/"), Ok(true));
     assert!(is_plain("AWS_ENDPOINT_URL=host:9000").is_err());
+    assert!(is_plain("AWS_ENDPOINT_URL=http://host:230070").is_err());
+    assert!(!is_plain("AWS_ENDPOINT_URL=http://me:secret@host").unwrap_err().contains("secret"));
 }
 
 #[tokio::test]

@@ -231,7 +231,9 @@ impl From<Error> for Failure {
         let next = match &error {
             Error::Cluster(error) if !error.is_retriable() => return Self::plain(cause),
             Error::Cluster(_) | Error::Interrupted(_) => RUN_AGAIN,
-            Error::Io { .. } => "fix the cause; then run this command again, and it resumes",
+            Error::Io { .. } => {
+                "fix the cause; then run this command again, and a backup or restore resumes"
+            }
             Error::Corrupt { .. } => {
                 "another copy of the backup, or an earlier --snapshot; \
                  purlin cluster backup --full takes a new one"
