@@ -69,9 +69,13 @@ impl SharePartition {
             }
         });
         self.runs.tidy();
-        if !self.runs.iter().any(|run| matches!(run.state, State::Archiving(_))) {
+        let archiving = || self.runs.iter().filter(|run| matches!(run.state, State::Archiving(_)));
+        // A successor can write the letter of a record whose write is still unanswered here. The
+        // next search must find that letter again.
+        let is_needed = archiving().any(|run| written.range(run.offsets.clone()).next().is_some());
+        if archiving().next().is_none() {
             self.set_mark(None);
-        } else if let Some(mark) = &mut self.mark {
+        } else if let Some(mark) = self.mark.as_mut().filter(|_| !is_needed) {
             mark.offset = searched_to;
         }
     }

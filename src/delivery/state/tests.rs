@@ -367,3 +367,19 @@ fn a_mark_is_usable_once_stored_and_goes_with_the_last_letter() {
     it.state.dead_lettered(&BTreeSet::from([Offset(0)]), Offset(10));
     assert_eq!(it.write(true), Some(Stored { start: Offset(2), ranges: vec![], mark: None }));
 }
+
+#[test]
+fn a_mark_stays_below_a_successors_letter_for_a_record_that_is_being_stored() {
+    let mut it = Fixture::new(Policy { has_dead_letters: true, ..KAFKA }, 2, 2);
+    let mark = Mark { topic: TopicId([1; 16]), partition: PartitionIndex(0), offset: Offset(7) };
+    it.fetch(ANN, 2);
+    it.send(ANN, &[(0..1, Reject)]).unwrap();
+    it.state.set_mark(Some(mark));
+    it.write(true);
+    it.send(ANN, &[(1..2, Reject)]).unwrap();
+    it.state.begin_write();
+    it.state.dead_lettered(&BTreeSet::from([Offset(0), Offset(1)]), Offset(9));
+    it.state.end_write(true);
+    assert_eq!(it.state.dead_letters().count(), 1);
+    assert_eq!(it.state.mark(), Some((mark, true)));
+}
