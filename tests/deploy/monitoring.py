@@ -81,10 +81,12 @@ def start_cluster(work):
 
 
 def use(run, bootstrap):
-    """Causes a little of everything that the dashboard shows."""
+    """Causes a little of everything that the dashboard and the alerts use."""
     run("produce orders", given="x" * 150_000 + "\n")
     run("produce orders --transactional-id import", given="committed\n")
     run("consume orders --group billing --exit-at-end")
+    run("group alter workers -c share.auto.offset.reset=earliest")
+    run("consume orders --share workers -n 1")
     run("topic create orders", fails=True)
     run("topic list -X sasl.password=wrong", fails=True)
     run("topic create denied -X sasl.username=prometheus -X sasl.password=scrape-password", fails=True)
