@@ -1,14 +1,20 @@
 """The disks that brokers are measured on. Loop devices need root."""
 
+import concurrent.futures
 import contextlib
+import errno
+import mmap
 import os
 import pathlib
 import subprocess
+import tempfile
 import time
 
 import machine
 
 LOOP_BYTES = 3_000_000_000
+#: Of the disk's own rate: files that are written at once, and the bytes between two syncs of one.
+WRITERS, SYNCED_BYTES = 4, 4 << 20
 
 
 def device(folder):
@@ -20,6 +26,33 @@ def device(folder):
 def writes(folder):
     """Write requests that the folder's device has completed."""
     return int((device(folder) / "stat").read_text().split()[4])
+
+
+def synced_mb_per_s(folder: pathlib.Path, seconds: float) -> float:
+    """The rate of large appends, each followed by fdatasync: buffered or direct, whichever is faster."""
+    # Direct writes need aligned memory.
+    block = mmap.mmap(-1, SYNCED_BYTES)
+    block.write(os.urandom(SYNCED_BYTES))
+
+    def append(path: str, flags: int, end: float) -> int:
+        with open(os.open(path, os.O_WRONLY | os.O_CREAT | flags), "wb", buffering=0) as file:
+            while time.monotonic() < end:
+                file.write(block)
+                os.fdatasync(file.fileno())
+            return file.tell()
+
+    rates = []
+    # Freeing the first files would slow the second pass.
+    with tempfile.TemporaryDirectory(dir=folder) as files, concurrent.futures.ThreadPoolExecutor(WRITERS) as pool:
+        for flags in (0, os.O_DIRECT):
+            began = time.monotonic()
+            jobs = [pool.submit(append, f"{files}/{flags}-{at}", flags, began + seconds / 2) for at in range(WRITERS)]
+            try:
+                rates.append(sum(job.result() for job in jobs) / 1e6 / (time.monotonic() - began))
+            except OSError as error:
+                if not flags or error.errno != errno.EINVAL:
+                    raise
+    return max(rates)
 
 
 def describe(folder):

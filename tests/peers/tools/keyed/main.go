@@ -1,9 +1,10 @@
 // The client of tests/peers/run: one franz-go producer of keyed 1 KiB records with acks=all, or one
-// consumer. It prints "start" when the measurement begins, and one JSON object when it ends.
+// consumer. It prints "start" when the measurement begins, "end" when it ends, and then one JSON object.
 package main
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -33,6 +35,11 @@ var (
 
 const recordBytes, bufferBytes = 1024, 32 << 20
 
+// The key of a record that is followed: when it was due, and its number.
+const stampedKeyBytes = 16
+
+var launched = time.Now()
+
 func check(err error) {
 	if err != nil {
 		log.Fatal(err)
@@ -45,20 +52,54 @@ func connect(options ...kgo.Opt) *kgo.Client {
 	return client
 }
 
-// consume reads until it has that many records, or the context ends.
-func consume(ctx context.Context, records int) int {
+// consume passes records to `each` until that returns false.
+func consume(ctx context.Context, each func(*kgo.Record, time.Time) bool) {
 	client := connect(kgo.ConsumeTopics(*topic))
 	defer client.Close()
-	count := 0
-	for count < records && ctx.Err() == nil {
-		count += client.PollFetches(ctx).NumRecords()
+	for ctx.Err() == nil {
+		records, now := client.PollFetches(ctx).RecordIter(), time.Now()
+		for !records.Done() {
+			if !each(records.Next(), now) {
+				return
+			}
+		}
 	}
-	return count
+}
+
+// follow returns the end-to-end latencies of the records that were due during the measurement. Their
+// number arrives on `total`; waiting for all of them keeps the slowest in the result.
+func follow(ctx context.Context, total <-chan int) []time.Duration {
+	var latencies []time.Duration
+	var count atomic.Int64
+	ctx, stop := context.WithCancel(ctx)
+	go func() {
+		for wanted := int64(<-total); count.Load() < wanted && ctx.Err() == nil; {
+			time.Sleep(10 * time.Millisecond)
+		}
+		stop()
+	}()
+	consume(ctx, func(record *kgo.Record, now time.Time) bool {
+		if len(record.Key) == stampedKeyBytes {
+			due := time.Unix(0, int64(binary.BigEndian.Uint64(record.Key)))
+			// An earlier run may have used the topic.
+			if due.After(launched) {
+				latencies = append(latencies, now.Sub(due))
+				count.Add(1)
+			}
+		}
+		return true
+	})
+	return latencies
+}
+
+func p99Ms(latencies []time.Duration) float64 {
+	sort.Slice(latencies, func(a, b int) bool { return latencies[a] < latencies[b] })
+	return latencies[(len(latencies)*99+99)/100-1].Seconds() * 1000
 }
 
 // produce returns the ack latencies of the records that were acknowledged during the measurement.
-// At a fixed rate, latency counts from when a record was due.
-func produce(ctx context.Context) []time.Duration {
+// At a fixed rate, latency counts from when a record was due. It also returns how many records it stamped.
+func produce(ctx context.Context) (latencies []time.Duration, stamped int) {
 	client := connect(kgo.DefaultProduceTopic(*topic), kgo.ProducerLinger(*linger),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
 		kgo.MaxBufferedRecords(bufferBytes/recordBytes), kgo.MetadataMinAge(100*time.Millisecond))
@@ -68,11 +109,12 @@ func produce(ctx context.Context) []time.Duration {
 	check(client.ProduceSync(ctx, &kgo.Record{Value: value}).FirstErr())
 
 	var lock sync.Mutex
-	var latencies []time.Duration
 	began := time.Now()
 	start := began.Add(*warmUp)
 	end := start.Add(*length)
 	time.AfterFunc(*warmUp, func() { fmt.Println("start") })
+	ended := make(chan struct{})
+	time.AfterFunc(*warmUp+*length, func() { fmt.Println("end"); close(ended) })
 	for sent := 0; ; sent++ {
 		due := time.Now()
 		if *rate > 0 {
@@ -83,6 +125,11 @@ func produce(ctx context.Context) []time.Duration {
 			break
 		}
 		record := &kgo.Record{Key: strconv.AppendInt(nil, int64(sent), 10), Value: value}
+		if *tail && due.After(start) {
+			key := binary.BigEndian.AppendUint64(make([]byte, 0, stampedKeyBytes), uint64(due.UnixNano()))
+			record.Key = binary.BigEndian.AppendUint64(key, uint64(sent))
+			stamped++
+		}
 		client.Produce(ctx, record, func(_ *kgo.Record, err error) {
 			check(err)
 			if now := time.Now(); now.After(start) && now.Before(end) {
@@ -93,7 +140,10 @@ func produce(ctx context.Context) []time.Duration {
 		})
 	}
 	check(client.Flush(ctx))
-	return latencies
+	if *write == 0 {
+		<-ended
+	}
+	return latencies, stamped
 }
 
 func main() {
@@ -101,31 +151,40 @@ func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), *warmUp+*length+2*time.Minute)
 	defer cancel()
 	if *read > 0 {
-		if count := consume(ctx, *read); count < *read {
+		count := 0
+		consume(ctx, func(*kgo.Record, time.Time) bool { count++; return count < *read })
+		if count < *read {
 			log.Fatalf("read %d of %d records", count, *read)
 		}
 		return
 	}
-	tailed := make(chan int, 1)
-	tailing, stop := context.WithCancel(ctx)
-	defer stop()
+	total, followed := make(chan int, 1), make(chan []time.Duration, 1)
 	if *tail {
-		go func() { tailed <- consume(tailing, 1<<62) }()
+		go func() { followed <- follow(ctx, total) }()
 	}
-	latencies := produce(ctx)
+	latencies, stamped := produce(ctx)
 	if *write > 0 {
 		return
 	}
 	if len(latencies) == 0 {
 		log.Fatal("nothing was acknowledged during the measurement")
 	}
-	if stop(); *tail && <-tailed < len(latencies) {
-		log.Fatal("the consumer fell behind")
-	}
-	sort.Slice(latencies, func(a, b int) bool { return latencies[a] < latencies[b] })
-	check(json.NewEncoder(os.Stdout).Encode(map[string]float64{
+	outcome := map[string]float64{
 		"records":  float64(len(latencies)),
 		"mb_per_s": float64(len(latencies)*recordBytes) / 1e6 / length.Seconds(),
-		"p99_ms":   latencies[(len(latencies)*99+99)/100-1].Seconds() * 1000,
-	}))
+		"p99_ms":   p99Ms(latencies),
+	}
+	if *tail {
+		total <- stamped
+		delays := <-followed
+		if stamped == 0 || len(delays) != stamped {
+			log.Fatalf("the consumer got %d of %d records", len(delays), stamped)
+		}
+		outcome["end_to_end_ms"] = p99Ms(delays)
+		// Its reads would be missing from the brokers' cost.
+		if outcome["end_to_end_ms"] > float64((*warmUp + *length).Milliseconds()) {
+			log.Fatal("the consumer fell behind")
+		}
+	}
+	check(json.NewEncoder(os.Stdout).Encode(outcome))
 }
