@@ -83,10 +83,12 @@ fn workload_names() -> PossibleValuesParser {
     )
 }
 
-/// Whether the swarm of this seed has the fault. `kill` is in each, so that none is empty.
+/// Whether the swarm of this seed has the fault. `kill` is in each, so that none is empty. So is
+/// `bucket`, if the run has one.
 fn is_in_swarm(name: &str, seed: u64) -> bool {
     let own = u64::from(crc32c::crc32c(name.as_bytes())) << 32;
-    name == FaultKind::Kill.name() || rng::Seeded::new(seed ^ own).chance(50)
+    [FaultKind::Kill.name(), Scenario::Bucket.name()].contains(&name)
+        || rng::Seeded::new(seed ^ own).chance(50)
 }
 
 /// Flags of `torture`.
@@ -100,6 +102,7 @@ fn is_in_swarm(name: &str, seed: u64) -> bool {
     sudo purlin torture --workload txn --nodes 3 --time 300\n  \
     sudo purlin torture --workload state --faults swarm --nodes 3 --rate 300 --time 300\n  \
     sudo purlin torture --workload share --nodes 3 --time 300\n  \
+    sudo purlin torture --tiered --workload state,share --faults swarm --nodes 3 --rate 300\n  \
     purlin torture --cluster broker1:9092 --time 60\n  \
     purlin torture check torture-7/history.jsonl\n\n\
     Exit codes: 0 nothing wrong was found, 1 something was, 2 misuse, 3 it could not tell."
@@ -121,6 +124,9 @@ pub(super) struct TortureArgs {
     /// Start a secure cluster: TLS on all ports, logins, and the authoriser
     #[arg(long, conflicts_with = "cluster")]
     secure: bool,
+    /// Give the nodes a bucket in memory, and tier the topics that are not compacted
+    #[arg(long, conflicts_with = "cluster")]
+    tiered: bool,
     /// The workloads [default: all but state and share]
     #[arg(long, value_name = "WORKLOAD,…", value_delimiter = ',', value_parser = workload_names())]
     workload: Vec<String>,
@@ -374,6 +380,14 @@ impl TortureArgs {
         self.workload.iter().any(|name| name == STATE)
     }
 
+    /// The flag that a composed fault needs, unless it is given.
+    fn missing_flag(&self, scenario: Scenario) -> Option<String> {
+        if scenario == Scenario::Bucket && !self.tiered {
+            return Some("--tiered".to_owned());
+        }
+        (scenario.needs_state() && !self.has_state()).then(|| format!("--workload {STATE}"))
+    }
+
     /// The usual faults that a run did not have, for whatever reason: it says nothing about them.
     fn not_injected(&self, verdict: &Verdict) -> String {
         if self.cluster.is_some() || self.faults.iter().any(|name| name == NONE) {
@@ -381,7 +395,7 @@ impl TortureArgs {
         }
         let usual = FaultKind::ALL.iter().filter(|kind| kind.is_usual()).map(|kind| kind.name());
         let scenarios = Scenario::value_variants().iter().filter(|scenario| scenario.is_usual());
-        let scenarios = scenarios.filter(|scenario| self.has_state() || !scenario.needs_state());
+        let scenarios = scenarios.filter(|scenario| self.missing_flag(**scenario).is_none());
         let names = usual.chain(scenarios.map(|scenario| scenario.name()));
         let missing: Vec<&str> =
             names.filter(|name| !verdict.injected.contains_key(*name)).collect();
@@ -438,16 +452,14 @@ impl TortureArgs {
         scenarios.retain(|scenario| {
             let is_drawn = has(COMPOSED) || has(SWARM) && is_in_swarm(scenario.name(), seed);
             has(scenario.name())
-                || is_drawn && scenario.is_usual() && (has_state || !scenario.needs_state())
+                || is_drawn && scenario.is_usual() && self.missing_flag(*scenario).is_none()
         });
         if has_state && scenarios.contains(&Scenario::NodeDeath) {
             let text = format!("node-death changes the node ids; leave --workload {STATE} out");
             return Err(Failure::Usage(text));
         }
-        let lacks = |scenario: Scenario| {
-            let lacks_state = scenario.needs_state() && !has_state;
-            scenario.lacks(own).or_else(|| lacks_state.then(|| format!("--workload {STATE}")))
-        };
+        let lacks =
+            |scenario: Scenario| scenario.lacks(own).or_else(|| self.missing_flag(scenario));
         if !scenarios.is_empty() && !self.target.is_empty() {
             let text = "composed faults choose their own nodes; leave --target out";
             return Err(Failure::Usage(text.to_owned()));
@@ -463,6 +475,7 @@ impl TortureArgs {
             has_share,
             binary: self.binary.as_ref().map(resolve).transpose()?,
             is_secure: self.secure,
+            is_tiered: self.tiered,
             ..Extras::default()
         })
     }

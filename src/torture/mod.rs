@@ -11,6 +11,7 @@
 //! | `workload` | what clients do |
 //! | `nemesis` | what goes wrong, and its mending |
 //! | `site` | the processes; [`network`] or `relay` between them, [`disk`] below them |
+//! | `s3` | the bucket of a run with tiered storage |
 //! | `report` | the summary and the page |
 //!
 //! Invariants:
@@ -28,6 +29,8 @@ mod nemesis;
 pub mod network;
 mod relay;
 pub mod report;
+#[allow(dead_code, reason = "the cluster tests use the rest")]
+mod s3;
 mod site;
 mod workload;
 
@@ -51,6 +54,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use workload::share::{self, Share};
 use workload::state::{self, State, Swarm, Tools};
+use workload::tier::Tiering;
 use workload::{Load, REPLICAS, Recorder, World};
 
 /// Why a run did not come to a judgement.
@@ -156,6 +160,8 @@ pub(crate) struct Extras {
     pub(crate) security: crate::client::Security,
     /// Whether the run's own cluster is secure.
     pub(crate) is_secure: bool,
+    /// Whether the run's own cluster has a bucket, and tiers its topics.
+    pub(crate) is_tiered: bool,
 }
 
 /// Settings of the nodes of a run: members of groups that fall silent are missed, logs compacted and the
@@ -216,7 +222,10 @@ pub(crate) async fn run_with(
     });
     let share = extras.has_share.then(|| Share::draw(options.seed));
     share.iter().flat_map(|share| share.describe()).for_each(|line| tell(&line));
+    let tiering = extras.is_tiered.then(|| Tiering::draw(options.seed));
+    tiering.iter().for_each(|tiering| tell(&format!("{tiering:?}")));
     let load = Load {
+        tiering,
         state,
         share,
         workloads: options.workloads.clone(),
@@ -351,10 +360,13 @@ fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan
     let of_state = extras.has_state.then(|| Swarm::draw(options.seed).node_settings());
     let of_share = share::NODE_SETTINGS.iter().filter(|_| extras.has_share);
     let usual = usual.chain(of_share.map(|setting| (*setting).to_owned()));
+    let of_tiers = extras.is_tiered.then(|| Tiering::draw(options.seed).node_settings());
+    let usual = usual.chain(of_tiers.into_iter().flatten());
     let settings = usual.chain(of_state.into_iter().flatten()).chain(own.settings.iter().cloned());
     let mutant = own.mutant.iter().map(|name| ("PURLIN_MUTANT".to_owned(), name.clone()));
     Ok(site::Plan {
         binary: extras.binary.clone().map_or_else(std::env::current_exe, Ok)?,
+        has_bucket: extras.is_tiered,
         has_delays: extras.scenarios.contains(&Scenario::Latency),
         folder: options.folder.clone(),
         nodes: own.nodes,
@@ -459,6 +471,7 @@ async fn drive(
     }
     let queues = share::Run::all(world).into_iter().map(|queue| queue.finish(patience));
     futures::future::join_all(queues).await;
+    world.expect_uploads().await;
     if let Some(nemesis) = nemesis {
         go_on(world, nemesis.look_again().await)?;
     }

@@ -48,6 +48,9 @@ ShareKeyOrderIgnored        share      none                   -              1
 ShareRecoverySkipsHoles     share      kill                   one            1
 DeadLetterSkipped           share      none                   -              1
 DeadLetterRepeated          share      kill                   one            1
+EvictedBeforeUpload         state      bucket                 -              1
+RemoteAbortsDropped         state      bucket                 -              1
+LiveObjectsSwept            state      bucket                 -              1
 '
 
 # Looks for one bug. Leaves its row of the table.
@@ -55,6 +58,7 @@ look_for() {
     local bug=$1 workload=$2 faults=$3 whom=$4 nodes=$5 try dir status found="" first=0 aim=()
     # Composed faults choose their own nodes.
     [[ $whom == - ]] || aim=(--target "$whom")
+    [[ $faults != *bucket* ]] || aim+=(--tiered)
     for ((try = 1; try <= tries; try++)); do
         dir=$work/$bug-$try status=0
         "$binary" torture --mutant "$bug" --workload "$workload" --faults "$faults" "${aim[@]}" \

@@ -168,3 +168,12 @@ fn every_replica_shows_one_history_after_an_old_copy_returns() {
     assert!(code == 0 && said.contains("faults: live-rollback"), "{said}");
     assert!(said.contains("rare states reached:") && !said.contains(" 0  audit passed"), "{said}");
 }
+
+#[test]
+fn tiered_topics_stay_writable_and_whole_through_a_bucket_fault() {
+    let (code, said) = three_nodes("--tiered --workload state --faults bucket --time 5");
+    assert!(code == 0 && said.contains("faults: bucket"), "{said}");
+    for state in ["  remote records read\n", "  uploads caught up\n"] {
+        assert!(said.contains(state) && !said.contains(&format!(" 0{state}")), "{said}");
+    }
+}

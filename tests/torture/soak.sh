@@ -33,6 +33,8 @@ plans=(
     "state|--workload state --faults swarm --nodes 3"
     "state, composed|--workload state --faults composed --nodes 4"
     "state, secure|--workload state --faults swarm --nodes 3 --secure"
+    "tiered|--tiered --workload state,share --faults swarm --nodes 3"
+    "tiered, single faults|--tiered --faults all,bucket --nodes 3"
 )
 mapfile -t plans < <(printf '%s\n' "${plans[@]}" | grep -E "^[^|]*(${PURLIN_ONLY:-.*})[^|]*\|")
 ((${#plans[@]})) || { echo "no plan matches PURLIN_ONLY=${PURLIN_ONLY:-}" >&2 && exit 2; }

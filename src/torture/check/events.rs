@@ -9,6 +9,9 @@ pub(in crate::torture) const STATE: &str = "state";
 /// The name of a mark whose text names a rare state that the run has reached.
 pub(in crate::torture) const REACHED: &str = "reached";
 
+/// The rare state that every run with a bucket reaches.
+pub(in crate::torture) const TIERED: &str = "tiered topic created";
+
 /// A partition of one incarnation of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::torture) struct Place {
@@ -25,6 +28,8 @@ pub(in crate::torture) type Row = (i64, u64, u64, bool);
 #[serde(rename_all = "snake_case")]
 pub(in crate::torture) enum Source {
     Follower,
+    /// A follower of a tiered partition, from the local start.
+    Local,
     Leader,
     /// Any replica, after the last write.
     Final,
@@ -42,6 +47,21 @@ pub(in crate::torture) struct Reading {
     pub(in crate::torture) start: i64,
     pub(in crate::torture) end: i64,
     pub(in crate::torture) records: Vec<Row>,
+}
+
+/// What a tiered partition's leader reported, as the model's `TierRead` defines it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::torture) struct TierOffsets {
+    pub(in crate::torture) place: Place,
+    pub(in crate::torture) node: i32,
+    pub(in crate::torture) leader_epoch: i32,
+    pub(in crate::torture) began: i64,
+    pub(in crate::torture) log_start: i64,
+    pub(in crate::torture) local_start: i64,
+    pub(in crate::torture) pending: i64,
+    pub(in crate::torture) tiered: i64,
+    pub(in crate::torture) stable: i64,
+    pub(in crate::torture) later_log_start: i64,
 }
 
 /// A request, a response or a reading. A request without a response is indeterminate.
@@ -94,6 +114,15 @@ pub(in crate::torture) enum Event {
         offset: Option<i64>,
     },
     Read(Reading),
+    ReadUncommitted(Reading),
+    Tier(TierOffsets),
+    /// A look-up by time, with the offsets and timestamps of records to judge it by.
+    Sought {
+        place: Place,
+        timestamp: i64,
+        found: i64,
+        records: Vec<(i64, i64)>,
+    },
     /// A restored snapshot. Each reading ends at the first transaction that the restore aborted.
     Restored {
         atomic: bool,

@@ -28,7 +28,7 @@ pub(super) mod share;
 mod state;
 
 pub(super) use availability::{HEALTH, HealthSample, SERVING, STALL_MAX};
-pub(super) use events::{Event, Place, REACHED, Reading, Row, STATE, Source};
+pub(super) use events::{Event, Place, REACHED, Reading, Row, STATE, Source, TIERED, TierOffsets};
 pub(super) use service::{
     ALL, AUDIT_ALARM, BAD_BACKUP, CORRUPT_READ, DOUBT, DOWN, RESET, RUN, STRANDED, UNFENCED,
     UNHEALTHY, UNREAD, UNREADABLE, UNSYNCED, WATCHED, injection, is_done,

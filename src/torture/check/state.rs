@@ -1,8 +1,9 @@
 //! Replays the entries of the workload `state` into the reference model, and counts rare states.
 
-use super::events::{Event, Place, REACHED, Reading, Row, STATE, Source};
+use super::events::{Event, Place, REACHED, Reading, Row, STATE, Source, TIERED};
 use super::{Anomaly, Verdict, share};
 use crate::torture::history::{Action, Op};
+use crate::torture::model::tier::{Seek, TierRead};
 use crate::torture::model::{
     Commit, Kind, Model, OffsetRead, Outcome, Partition, Policy, Reach, Seen, View, Write,
 };
@@ -32,6 +33,31 @@ const EXPECTED: [&str; 20] = [
     "write indeterminate",
 ];
 
+/// The same in a run with a bucket.
+const EXPECTED_TIERED: [&str; 21] = [
+    "bucket fault hit a DELETE",
+    "bucket fault hit a GET",
+    "bucket fault hit a LIST",
+    "bucket fault hit a PUT",
+    "bucket request met a delay",
+    "bucket request met a flipped bit",
+    "bucket request met a hang",
+    "bucket request met a lost response",
+    "bucket request met a truncated download",
+    "bucket request met status 403",
+    "bucket request met status 503",
+    "existing topic tiered",
+    "local part of a follower read",
+    "queue waited for remote records",
+    "remote aborted records skipped",
+    "remote record found by time",
+    "remote records deleted",
+    "remote records expired",
+    "remote records read",
+    "remote records read uncommitted",
+    "uploads caught up",
+];
+
 /// The anomalies that readings can show.
 const COVERED: [Anomaly; 9] = [
     Anomaly::LostWrite,
@@ -56,6 +82,10 @@ fn anomaly_of(kind: Kind) -> Anomaly {
         Kind::Resurrected | Kind::StartRegressed => Anomaly::StaleRead,
         Kind::Stale => Anomaly::Unseen,
         Kind::WrongGroupOffset => Anomaly::CommitRegress,
+        Kind::EvictedEarly => Anomaly::LostWrite,
+        Kind::UploadedEarly => Anomaly::AbortedRead,
+        Kind::TierRegressed => Anomaly::StaleRead,
+        Kind::WrongSeek => Anomaly::InconsistentOffsets,
     }
 }
 
@@ -83,6 +113,9 @@ struct Replay {
     writes: BTreeMap<u64, Written>,
     views: Vec<View>,
     offset_reads: Vec<OffsetRead>,
+    uncommitted: Vec<View>,
+    tier_reads: Vec<TierRead>,
+    seeks: Vec<Seek>,
     /// The entry and the source of each observer.
     observers: BTreeMap<String, (u64, Source)>,
     /// The entries, readings and later records of snapshots that claim whole transactions.
@@ -147,6 +180,31 @@ impl Replay {
                 self.offset_reads.push(read);
             }
             Event::Read(reading) => self.add_view(op, &reading),
+            Event::ReadUncommitted(reading) => {
+                let view = self.view(op, &reading);
+                self.uncommitted.push(view);
+            }
+            Event::Tier(offsets) => {
+                let read = TierRead {
+                    observer: self.observer(op, &format!("node {}", offsets.node), Source::Leader),
+                    partition: partition(&offsets.place),
+                    leader_epoch: offsets.leader_epoch,
+                    began: offsets.began,
+                    log_start: offsets.log_start,
+                    local_start: offsets.local_start,
+                    pending: offsets.pending,
+                    tiered: offsets.tiered,
+                    stable: offsets.stable,
+                    later_log_start: offsets.later_log_start,
+                    ended: now,
+                };
+                self.tier_reads.push(read);
+            }
+            Event::Sought { place, timestamp, found, records } => {
+                let observer = self.observer(op, "the leader", Source::Leader);
+                let partition = partition(&place);
+                self.seeks.push(Seek { observer, partition, timestamp, found, records });
+            }
             Event::Restored { atomic, readings, later } => {
                 readings.iter().for_each(|reading| self.add_view(op, reading));
                 self.atomic.extend(atomic.then_some((op.index, readings, later)));
@@ -162,14 +220,20 @@ impl Replay {
     }
 
     fn add_view(&mut self, op: &Op, reading: &Reading) {
+        let view = self.view(op, reading);
+        self.views.push(view);
+    }
+
+    fn view(&mut self, op: &Op, reading: &Reading) -> View {
         let seen = |&(offset, id, key, tombstone): &Row| Seen { offset, id, key, tombstone };
         let (reach, snapshot) = match reading.source {
             Source::Follower => (Reach::Lagging, false),
+            Source::Local => (Reach::Local, false),
             Source::Leader => (Reach::Stable, false),
             Source::Final => (Reach::Final, true),
             Source::Backup => (Reach::Stable, true),
         };
-        let view = View {
+        View {
             observer: self.observer(op, &reading.observer, reading.source),
             partition: partition(&reading.place),
             began: reading.began,
@@ -179,8 +243,7 @@ impl Replay {
             reach,
             snapshot,
             records: reading.records.iter().map(seen).collect(),
-        };
-        self.views.push(view);
+        }
     }
 
     fn judge(mut self, verdict: &mut Verdict) {
@@ -196,9 +259,15 @@ impl Replay {
         for read in self.offset_reads {
             self.model.observe_offset(read);
         }
+        let mut all = self.model.verdict();
+        all.extend(self.uncommitted.iter().filter_map(|view| self.model.judge_uncommitted(view)));
+        all.extend(self.seeks.iter().filter_map(Seek::judge));
+        for (index, read) in self.tier_reads.iter().enumerate() {
+            all.extend(self.model.judge_tier(read, &self.tier_reads[..index]));
+        }
         // A wrong replica stays wrong, and is read many times.
         let mut reported = BTreeSet::new();
-        for found in self.model.verdict() {
+        for found in all {
             let observer = self.observers.get(&found.observer);
             let is_backup = observer.is_some_and(|(_, source)| *source == Source::Backup);
             if reported.insert((found.kind, found.partition.topic.clone(), is_backup)) {
@@ -226,12 +295,15 @@ impl Replay {
     }
 }
 
-/// How often the run reached each rare state, for people. Empty without `state` and `share`.
+/// How often the run reached each rare state, for people. Empty if it counts none.
 pub(crate) fn rare_states(ops: &[Op]) -> String {
     let workloads = [(STATE, &EXPECTED[..]), (share::SHARE, &share::EXPECTED[..])];
     let expected = workloads.into_iter().filter(|(name, _)| marks(ops, name).next().is_some());
     let mut counts: BTreeMap<&str, usize> =
         expected.flat_map(|(_, states)| states).map(|name| (*name, 0)).collect();
+    if marks(ops, REACHED).any(|(_, name)| name == TIERED) {
+        counts.extend(EXPECTED_TIERED.map(|name| (name, 0)));
+    }
     if counts.is_empty() {
         return String::new();
     }

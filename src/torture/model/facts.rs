@@ -65,6 +65,8 @@ pub(crate) struct Seen {
 pub(crate) enum Reach {
     /// A follower: both its log start and its end may lag.
     Lagging,
+    /// A follower of a tiered partition: it shows nothing about the records before its start.
+    Local,
     /// A read from the leader that may stop early. Its log start is current.
     Prefix,
     /// Also holds everything acknowledged before it began, up to a transaction that may be open.
@@ -142,6 +144,14 @@ pub(crate) enum Kind {
     TornTransaction,
     /// A group's offset was never committed, or was overwritten.
     WrongGroupOffset,
+    /// The local start is not between the log start and the first pending upload.
+    EvictedEarly,
+    /// The tier reaches past the last stable offset.
+    UploadedEarly,
+    /// The last tiered offset went back.
+    TierRegressed,
+    /// A look-up by time skipped a record, or found one that is too old.
+    WrongSeek,
 }
 
 /// The first violation of one kind in one view.

@@ -94,7 +94,7 @@ impl Model {
             let write = &entry.write;
             let age = view.ended.saturating_sub(write.timestamp);
             let expired = ledger.policy.retention.is_some_and(|retention| age >= retention);
-            if offset < view.start && (offset < deleted || expired) {
+            if offset < view.start && (offset < deleted || expired || view.reach == Reach::Local) {
                 return None;
             }
             let kind = if offset < view.start { Kind::DeletedEarly } else { Kind::Lost };
@@ -171,7 +171,7 @@ impl Model {
         let open = open.map(|entry| entry.offset.unwrap_or(view.end));
         let open = open.filter(|at| *at >= view.end || view.end == view.start);
         let limit = match view.reach {
-            Reach::Lagging | Reach::Prefix => return None,
+            Reach::Lagging | Reach::Local | Reach::Prefix => return None,
             Reach::Stable => open.min().unwrap_or(i64::MAX).max(view.end),
             Reach::Final => i64::MAX,
         };
@@ -201,7 +201,7 @@ fn regressed_start(ledger: &Ledger, view: &View) -> Option<(Kind, String)> {
     let before = ledger.starts.iter().filter(|(_, at)| *at < view.began);
     let reported = before.map(|(offset, _)| *offset).max()?;
     let detail = format!("it starts at {}, but a client was told {reported}", view.start);
-    (view.reach != Reach::Lagging && view.start < reported)
+    (!matches!(view.reach, Reach::Lagging | Reach::Local) && view.start < reported)
         .then_some((Kind::StartRegressed, detail))
 }
 

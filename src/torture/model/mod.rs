@@ -13,6 +13,7 @@ mod groups;
 mod judge;
 #[cfg(test)]
 mod tests;
+pub(crate) mod tier;
 
 pub(crate) use facts::{
     Anomaly, Commit, Kind, OffsetRead, Outcome, Partition, Policy, Reach, Seen, Time, View, Write,

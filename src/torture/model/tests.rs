@@ -1,5 +1,6 @@
 //! Each anomaly is planted once, beside the nearest history that is allowed.
 
+use super::tier::{Seek, TierRead};
 use super::*;
 
 const COMPACTED: Policy = Policy { compaction: Some(100), retention: None, duplicates: false };
@@ -256,4 +257,70 @@ fn a_group_offset_is_the_latest_commit() {
     assert!(!allowed(&model, Some(4), 52) && allowed(&model, Some(3), 52));
     model.committed(1, 55);
     assert!(allowed(&model, Some(4), 56) && !allowed(&model, Some(3), 56));
+}
+
+#[test]
+fn a_tier_holds_only_stable_records_and_all_that_were_evicted() {
+    let mut model = acknowledged(Policy::default(), &[write(0, 0), write(1, 1), within(9, 2)]);
+    model.committed(9, 20);
+    let good = TierRead {
+        observer: "leader".to_owned(),
+        partition: partition(0),
+        leader_epoch: 1,
+        began: 10,
+        log_start: 0,
+        local_start: 1,
+        pending: 2,
+        tiered: 1,
+        stable: 2,
+        later_log_start: 0,
+        ended: 10,
+    };
+    let judge = |change: fn(&mut TierRead)| {
+        let mut read = TierRead { began: 11, ended: 11, ..good.clone() };
+        change(&mut read);
+        model.judge_tier(&read, std::slice::from_ref(&good)).map(|anomaly| anomaly.kind)
+    };
+    assert_eq!(judge(|it| it.local_start = 2), None);
+    assert_eq!(judge(|it| it.local_start = 3), Some(Kind::EvictedEarly));
+    assert_eq!(judge(|it| it.log_start = 2), Some(Kind::EvictedEarly));
+    assert_eq!(judge(|it| it.pending = -1), Some(Kind::EvictedEarly));
+    assert_eq!(judge(|it| it.stable = 1), Some(Kind::UploadedEarly));
+    assert_eq!(judge(|it| (it.tiered, it.stable) = (2, 4)), Some(Kind::UploadedEarly));
+    assert_eq!(judge(|it| (it.tiered, it.stable, it.ended) = (2, 4, 20)), None);
+    assert_eq!(judge(|it| it.tiered = 0), Some(Kind::TierRegressed));
+    assert_eq!(judge(|it| (it.tiered, it.leader_epoch) = (0, 0)), None);
+}
+
+#[test]
+fn only_a_followers_local_part_may_start_after_the_log() {
+    let writes = [write(0, 0), write(1, 1), write(2, 2)];
+    let judge = |reach, shown: &[Write]| {
+        let view = View { start: 1, reach, ..view(3, shown) };
+        kinds(acknowledged(Policy::default(), &writes).observe(view))
+    };
+    assert_eq!(judge(Reach::Local, &writes[1..]), []);
+    assert_eq!(judge(Reach::Local, &writes[2..]), [Kind::Lost]);
+    assert_eq!(judge(Reach::Stable, &writes[1..]), [Kind::DeletedEarly]);
+}
+
+#[test]
+fn an_uncommitted_read_shows_aborted_records_too() {
+    let [plain, aborted] = [write(0, 0), within(9, 1)];
+    let mut model = acknowledged(Policy::default(), &[plain, aborted]);
+    model.aborted(9);
+    let judge = |shown: &[Write]| model.judge_uncommitted(&view(3, shown)).map(|it| it.kind);
+    assert_eq!(judge(&[plain, aborted]), None);
+    assert_eq!(judge(&[plain]), Some(Kind::Lost));
+    assert_eq!(judge(&[aborted, plain]), Some(Kind::Disordered));
+    assert_eq!(judge(&[plain, aborted, write(2, 2)]), Some(Kind::Phantom));
+}
+
+#[test]
+fn a_seek_finds_the_first_record_that_is_new_enough() {
+    let is_allowed = |found| {
+        let (observer, records) = ("leader".to_owned(), vec![(0, 10), (1, 30), (2, 20)]);
+        Seek { observer, partition: partition(0), timestamp: 20, found, records }.judge().is_none()
+    };
+    assert_eq!([-1, 0, 1, 2].map(is_allowed), [false, false, true, false]);
 }

@@ -3,7 +3,7 @@
 //! Invariants, which keep a run inside the fault model:
 //! - Storage faults of all scenarios of a run hit the same node, because corruption can stay
 //!   undetected for a long time.
-//! - A scenario starts on a healthy cluster, and no other fault overlaps it.
+//! - A scenario starts on a healthy cluster, and only a fault of the bucket overlaps it.
 //! - Stored data is lost only if every replica was in sync when the outage began.
 
 use super::minority::Isolated;
@@ -35,9 +35,15 @@ impl Nemesis {
             tell(&format!("{name}: left out: {reason}"));
             return Ok(());
         }
+        // The last two have deadlines for reads or for health, which need the bucket.
+        if !matches!(scenario, Scenario::Bucket | Scenario::IsolatedMinority | Scenario::NodeDeath)
+        {
+            self.overlap_bucket_fault(tell);
+        }
         let (mut isolated, mut cut) = (None, None);
         let Some(what) = self.inject(scenario, &mut isolated, &mut cut).await? else {
             tell(&format!("{name}: left out: replicas are missing"));
+            self.heal_bucket();
             return Ok(());
         };
         self.recorder.fault(name, &what, true);
@@ -80,6 +86,10 @@ impl Nemesis {
             Scenario::NodeDeath => {
                 self.expect_service(&fault).await;
                 self.replace_node(&fault).await?;
+            }
+            Scenario::Bucket if self.bucket.is_outage => {
+                self.expect_service(&fault).await;
+                self.expect_finding("remote", &fault).await;
             }
             Scenario::WrongClock => {
                 self.expect_service(&fault).await;
@@ -161,6 +171,7 @@ impl Nemesis {
             Scenario::OutageDelete => self.delete_during_outage().await?,
             Scenario::WrongClock => self.skew_clock()?,
             Scenario::WrongSettings => self.misconfigure().await?,
+            Scenario::Bucket => self.break_bucket(),
             Scenario::NodeDeath => return self.destroy_node().await,
             Scenario::NodeLoss => self.lose_node().await?,
             Scenario::IsolatedMinority => {

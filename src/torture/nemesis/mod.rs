@@ -12,6 +12,7 @@
 //!
 //! Must never: break what is not part of the run.
 
+mod bucket;
 mod composed;
 mod corrupt;
 mod death;
@@ -77,6 +78,7 @@ pub(super) struct Nemesis {
     drained: Vec<usize>,
     /// Patterns of broken links that were not drawn yet.
     patterns: Vec<links::Pattern>,
+    bucket: bucket::BucketFaults,
 }
 
 /// What may go wrong.
@@ -130,6 +132,7 @@ impl Nemesis {
             plan,
             drained: Vec::new(),
             patterns: Vec::new(),
+            bucket: bucket::BucketFaults::default(),
         }
     }
 
@@ -159,6 +162,7 @@ impl Nemesis {
                 self.compose(scenario, tell).await?;
                 continue;
             }
+            self.overlap_bucket_fault(tell);
             let mut broken = Vec::new();
             for place in 0..count {
                 self.chance = self.chance_of(round, 1 + place);
@@ -186,6 +190,7 @@ impl Nemesis {
             self.look_for_the_fallen().await?;
             // Only now: a node may need all that was broken to be ready.
             self.site.all_ready().await?;
+            self.heal_bucket();
             self.undo_drains().await?;
             workload::ask_settled(&self.world).await;
             for one in ended {
@@ -609,6 +614,7 @@ impl Nemesis {
 
     async fn lift_all(&mut self) -> Result<(), Error> {
         self.look_for_the_fallen().await?;
+        self.heal_bucket();
         self.site.links.heal()?;
         let numbers = self.site.numbers();
         for number in &numbers {

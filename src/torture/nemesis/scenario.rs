@@ -42,6 +42,8 @@ pub(crate) enum Scenario {
     WrongClock,
     /// One node has other retention or cleanup defaults; health must report it
     WrongSettings,
+    /// Requests to the bucket fail, hang or return corrupt data, also during other faults; writes must continue
+    Bucket,
     /// One node is lost for good and a new one joins; the cluster must heal by itself (only by name)
     NodeDeath,
 }
@@ -68,6 +70,7 @@ impl Scenario {
             Self::OutageDelete => "outage-delete",
             Self::WrongClock => "wrong-clock",
             Self::WrongSettings => "wrong-settings",
+            Self::Bucket => "bucket",
             Self::NodeDeath => "node-death",
         }
     }
@@ -111,7 +114,7 @@ impl Scenario {
 
     /// The requirement that this cluster does not meet, if any.
     pub(crate) fn lacks(self, own: &Own) -> Option<String> {
-        if own.nodes < 3 && self != Self::BootKill {
+        if own.nodes < 3 && !matches!(self, Self::BootKill | Self::Bucket) {
             return Some("3 nodes".to_owned());
         }
         self.basis().lacks(own)

@@ -7,10 +7,12 @@
 //!
 //! Must never: outlive the run. Dropping the site kills every process that it started.
 
+mod bucket;
 mod links;
 mod process;
 mod secure;
 
+pub(super) use bucket::access_key;
 pub(super) use links::Links;
 pub(super) use process::{Node, State};
 pub(super) use secure::Secrets;
@@ -18,6 +20,7 @@ pub(super) use secure::Secrets;
 use super::disk::{Cut, FileSystem, PowerDisk};
 use super::network::{self, Network};
 use super::relay::Relays;
+use super::s3;
 use super::workload::state::FOLDERS;
 use std::fs;
 use std::io;
@@ -51,6 +54,8 @@ pub(super) struct Plan {
     pub(super) binary: PathBuf,
     /// Whether links can be delayed. That takes relays, also inside namespaces.
     pub(super) has_delays: bool,
+    /// Whether the nodes get a bucket. It is on loopback, so that takes relays too.
+    pub(super) has_bucket: bool,
     /// Arguments of every node.
     pub(super) settings: Vec<String>,
     /// Variables of every node.
@@ -73,6 +78,7 @@ pub(super) struct Site {
     /// Before the disks: no process may have a file open when those go.
     pub(super) nodes: Vec<Node>,
     pub(super) links: Links,
+    pub(super) bucket: Option<s3::Server>,
     disks: Vec<PowerDisk>,
     plan: Plan,
 }
@@ -84,11 +90,12 @@ impl Site {
             network::enable_loopback()?;
         }
         // One more than there are nodes: for one that joins later.
-        let links = match plan.is_apart && !plan.has_delays {
+        let links = match plan.is_apart && !plan.has_delays && !plan.has_bucket {
             true => Links::Apart(Network::new(plan.nodes + 1)?),
             false => Links::Relayed(Relays::new(plan.nodes + 1).await?),
         };
-        let mut site = Self { nodes: Vec::new(), links, disks: Vec::new(), plan };
+        let bucket = plan.has_bucket.then(s3::Server::start).transpose()?;
+        let mut site = Self { nodes: Vec::new(), links, bucket, disks: Vec::new(), plan };
         for number in 1..=site.plan.nodes {
             site.add(number).await?;
         }
@@ -106,6 +113,7 @@ impl Site {
         let mut variables = self.clock_variables(number)?;
         variables.extend(self.plan.variables.iter().cloned());
         variables.extend(self.plan.secrets.iter().flat_map(Secrets::variables));
+        variables.extend(self.bucket_variables(number));
         let node = Node::new(number, &self.plan, data, &self.links);
         let mut node = node.with(&self.plan.settings, &variables);
         node.launch(&how)?;
@@ -292,6 +300,7 @@ impl Site {
     /// Ends the nodes and leaves what they stored below `node-N`, for people to look at.
     pub(super) fn lay_out(mut self) -> io::Result<()> {
         self.end_nodes();
+        self.save_bucket()?;
         std::mem::take(&mut self.disks).into_iter().try_for_each(PowerDisk::lay_out)
     }
 
@@ -316,7 +325,7 @@ pub(super) fn clear(folder: &Path) -> io::Result<()> {
             fs::remove_file(entry.path())?;
             continue;
         }
-        if FOLDERS.iter().any(|name| entry.file_name() == *name) {
+        if FOLDERS.iter().chain([&bucket::FOLDER]).any(|name| entry.file_name() == *name) {
             fs::remove_dir_all(entry.path())?;
             continue;
         }

@@ -43,6 +43,8 @@ pub(in crate::torture) struct Node {
     pub(in crate::torture) data: PathBuf,
     /// Whether it runs in a namespace of its own.
     is_apart: bool,
+    /// Whether it uses the run's bucket, and must reach no other.
+    has_bucket: bool,
     /// Listeners: kafka, rpc, admin.
     listeners: [String; 3],
     /// What clients and other nodes are told instead, if there are relays.
@@ -73,6 +75,7 @@ impl Node {
             state: State::Down,
             data,
             is_apart: relay.is_none(),
+            has_bucket: plan.has_bucket,
             listeners: ports.map(|port| format!("{home}:{port}")),
             relays: relay.map(|host| [kafka, rpc].map(|port| format!("{host}:{port}"))),
             folder: plan.folder.clone(),
@@ -126,7 +129,9 @@ impl Node {
         };
         // What is set for this command is not meant for its nodes.
         for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("PURLIN_") && name != "PURLIN_LOG" {
+            let text = name.to_string_lossy();
+            let is_replaced = self.has_bucket && text.starts_with("AWS_");
+            if is_replaced || text.starts_with("PURLIN_") && name != "PURLIN_LOG" {
                 command.env_remove(name);
             }
         }

@@ -14,6 +14,7 @@
 //! | `share` | share groups work off queues, with retries and dead letters |
 //! | `compact` | the last value of each key of a compacted topic |
 //! | `metadata`, `topics` | settings are written, topics made and deleted, and every node is asked |
+//! | `tier` | limits and offsets of tiered topics, for all workloads |
 //! | `watch` | questions beside: high watermarks, committed offsets |
 //! | `probe` | writes to every partition during a minority fault |
 //! | `minority` | clients and direct reads of nodes that are isolated from the majority |
@@ -35,6 +36,7 @@ mod queue;
 mod recorder;
 pub(super) mod share;
 pub(super) mod state;
+pub(super) mod tier;
 mod topics;
 mod txn;
 mod watch;
@@ -102,6 +104,8 @@ pub(super) struct Load {
     pub(super) state: Option<Arc<state::State>>,
     /// Set if the workload `share` runs too.
     pub(super) share: Option<Arc<share::Share>>,
+    /// Set if topics are tiered.
+    pub(super) tiering: Option<tier::Tiering>,
     /// Records a second, all senders together.
     pub(super) rate: u64,
     /// Processes that send and read.
@@ -200,6 +204,7 @@ impl World {
         for number in 0..self.load.topics {
             let least = self.min_isr(number).to_string();
             let mut configs = KEEPS_ALL.to_vec();
+            configs.extend(self.tier_configs());
             configs.extend(self.can_spare_one().then_some(("min.insync.replicas", least.as_str())));
             self.create(admin, self.topic(number), self.load.partitions, &configs).await?;
         }

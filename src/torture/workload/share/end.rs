@@ -24,6 +24,8 @@ impl Run {
         if let Err(what) = finished {
             let what = format!("queue {}: {what}", self.queue.number);
             self.world.recorder.fault(UNREADABLE, what, true);
+        } else if self.is_tiered() {
+            self.world.expect_uploaded(&self.name(), PARTITIONS).await;
         }
     }
 

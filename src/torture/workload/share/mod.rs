@@ -6,6 +6,7 @@ mod end;
 mod members;
 mod writers;
 
+use super::tier::{LOCAL_START, Leader};
 use super::{KEEPS_ALL, REST, World};
 use crate::client::admin::ConfigChange;
 use crate::client::consumer::ConsumerRecord;
@@ -123,6 +124,7 @@ impl Run {
         jobs.extend(world.can_spare_one().then_some(("min.insync.replicas", "2")));
         let mut dead = jobs.clone();
         dead.push(("errors.deadletterqueue.group.enable", "true"));
+        dead.extend(world.tier_configs());
         if queue.is_compacted {
             jobs.retain(|(key, _)| *key != "cleanup.policy");
             jobs.extend([
@@ -130,6 +132,8 @@ impl Run {
                 ("segment.ms", "1000"),
                 ("min.cleanable.dirty.ratio", "0.01"),
             ]);
+        } else {
+            jobs.extend(world.tier_configs());
         }
         world.create(&admin, self.name(), PARTITIONS.unsigned_abs(), &jobs).await?;
         // Both source partitions write to one partition, whose leader is often another node.
@@ -161,8 +165,33 @@ impl Run {
         for partition in 0..PARTITIONS {
             running.push(spawn::spawn("torture epochs", self.clone().watch(partition)));
         }
+        if self.is_tiered() {
+            running.push(spawn::spawn("torture tiers", self.clone().watch_tier()));
+        }
         running.extend((0..MEMBERS).map(|_| spawn::spawn("torture worker", self.clone().work())));
         running
+    }
+
+    fn is_tiered(&self) -> bool {
+        self.world.load.tiering.is_some() && !self.queue.is_compacted
+    }
+
+    /// Counts how often the group's first unfinished record is only in the bucket.
+    async fn watch_tier(self) {
+        while !self.world.is_over() {
+            if self.starts_remotely().await == Some(true) {
+                self.reached("queue waited for remote records");
+            }
+            tokio::time::sleep(5 * WATCH_EVERY).await;
+        }
+    }
+
+    async fn starts_remotely(&self) -> Option<bool> {
+        let (cluster, name) = (self.cluster().await.ok()?, self.name());
+        let leader = Leader::of(&cluster, &name, 0).await.ok()?;
+        let local_start = leader.offset(LOCAL_START).await.ok()?;
+        let offsets = Admin::new(cluster).share_offsets(&name).await.ok()?;
+        Some(offsets.values().next()?.start?.0 < local_start)
     }
 
     /// Notes who leads a partition in which epoch, since a fetch does not tell.

@@ -132,7 +132,7 @@ impl Run {
             };
             let id = TopicId::parse(&saved.id).ok_or("a topic id is invalid")?;
             let restored = cluster.require_topic(&name).await?;
-            let original = Topic { role, name, id };
+            let original = Topic { role, name, id, is_tiered: false };
             let topic = Topic { id: restored.id, ..original.clone() };
             for (index, partition) in (0..).zip(&saved.partitions) {
                 let place = original.place(index);

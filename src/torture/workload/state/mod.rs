@@ -9,6 +9,7 @@ mod operator;
 mod readers;
 mod scan;
 mod swarm;
+mod tiers;
 mod writers;
 
 pub(in crate::torture) use commands::{FOLDERS, Tools};
@@ -60,6 +61,8 @@ struct Topic {
     role: Role,
     name: String,
     id: TopicId,
+    /// Whether it is tiered, or will be during the run.
+    is_tiered: bool,
 }
 
 impl Topic {
@@ -125,8 +128,9 @@ impl Run {
 
     async fn create(&self, admin: &Admin, role: Role) -> Result<(), Error> {
         let swarm = &self.state.swarm;
+        let tiering = self.world.load.tiering.filter(|_| !role.is_compacted());
         // Logs that keep all their segments roll less often.
-        let scale = if role == Role::Log { 4 } else { 1 };
+        let scale = if role == Role::Log && tiering.is_none() { 4 } else { 1 };
         let mut configs = vec![
             ("segment.bytes", (swarm.segment_bytes * scale).to_string()),
             ("segment.ms", (swarm.segment_ms * scale).to_string()),
@@ -139,6 +143,9 @@ impl Run {
             Role::Expiring => Some(("retention.ms", RETENTION_MS.to_string())),
             Role::Log => None,
         });
+        if let Some(tiering) = tiering.filter(|it| role != Role::Log || !it.is_enabled_late) {
+            configs.extend(tiering.configs().map(|(key, value)| (key, value.to_owned())));
+        }
         let new = NewTopic {
             name: self.name(role),
             partitions: Some(PARTITIONS),
@@ -146,7 +153,7 @@ impl Run {
             configs: configs.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
         };
         let id = admin.create_topic(&new, false).await?.id;
-        let topic = Topic { role, id, name: new.name };
+        let topic = Topic { role, id, name: new.name, is_tiered: tiering.is_some() };
         let delete_retention_ms = swarm.delete_retention_ms.cast_signed();
         for index in 0..PARTITIONS {
             self.note(&Event::Created {
@@ -181,6 +188,13 @@ impl Run {
         if self.has(Feature::Backups) {
             running.push(spawn::spawn("torture backups", self.clone().back_up_often()));
         }
+        if let Some(tiering) = self.world.load.tiering {
+            running.push(spawn::spawn("torture tiers", self.clone().watch_tiers()));
+            running.push(spawn::spawn("torture seeks", self.clone().seek_often()));
+            if tiering.is_enabled_late {
+                running.push(spawn::spawn("torture tiers", self.clone().enable_late(tiering)));
+            }
+        }
         running
     }
 
@@ -189,6 +203,9 @@ impl Run {
         if !self.write_everywhere(Instant::now() + patience).await {
             let what = "a partition of the workload State accepts no writes after all faults";
             self.world.recorder.fault(UNREADABLE, what, true);
+        }
+        for topic in self.tiered_topics() {
+            self.world.expect_uploaded(&topic.name, PARTITIONS).await;
         }
         if let Err(error) = self.read_everything(patience).await {
             self.world.recorder.fault(UNREADABLE, error, true);

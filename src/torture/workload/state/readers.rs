@@ -1,6 +1,7 @@
 //! Reads every replica and every group, during the run and after it.
 
 use super::super::REST;
+use super::super::tier::{LOCAL_START, Leader};
 use super::scan::{Replica, Scan};
 use super::{PARTITIONS, Role, Run, Topic};
 use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
@@ -113,9 +114,17 @@ impl Run {
             let end = offset(cluster, &place, OffsetQuery::Latest, Isolation::ReadUncommitted);
             bounds.end = end.await.map_err(text)?;
         }
+        let mut local_start = bounds.start;
+        if topic.is_tiered {
+            let leader = Leader::of(cluster, &topic.name, index).await.map_err(text)?;
+            local_start = leader.offset(LOCAL_START).await.map_err(text)?;
+        }
+        // Only the leader serves remote records.
+        let is_local = |node| topic.is_tiered && info.leader != Some(node);
         let mut scans = Vec::new();
         for node in info.replicas.clone() {
-            let bounds = bounds.clone();
+            let start = if is_local(node) { local_start } else { bounds.start };
+            let bounds = start..bounds.end;
             scans.push(async move {
                 let scan = match Replica::on(cluster, node, topic, index).await {
                     Ok(replica) => replica.scan(&bounds).await,
@@ -151,7 +160,12 @@ impl Run {
             } else {
                 Source::Follower
             };
-            self.count_rare_states(topic, &place, &scan);
+            let source = if is_local(node) { Source::Local } else { source };
+            if source != Source::Local {
+                self.count_rare_states(topic, &place, &scan, local_start);
+            } else if scan.start > bounds.start && !scan.records.is_empty() {
+                self.reached("local part of a follower read");
+            }
             let Scan { start, mut end, mut records, .. } = scan;
             if source == Source::Leader {
                 // A later fetch may end anywhere after the last stable offset that was current.
@@ -165,7 +179,13 @@ impl Run {
         result
     }
 
-    fn count_rare_states(&self, topic: &Topic, place: &Place, scan: &Scan) {
+    fn count_rare_states(&self, topic: &Topic, place: &Place, scan: &Scan, local_start: i64) {
+        if scan.start < local_start {
+            self.reached("remote records read");
+        }
+        if scan.aborts.range(scan.start..).next().is_some_and(|(at, _)| *at < local_start) {
+            self.reached("remote aborted records skipped");
+        }
         scan.reached.iter().for_each(|state| self.reached(state));
         if scan.start > 0 {
             self.reached("log start advanced");

@@ -20,12 +20,17 @@ const FETCH_BYTES: i32 = 1 << 20;
 /// How often a compacted log is read again, for two reads that agree.
 const ATTEMPTS: usize = 4;
 
+/// Fetches in a row that may be empty while remote records are downloaded.
+const COLD_FETCHES_MAX: usize = 6;
+
 /// The committed records of `start..end`.
 #[derive(Debug, Default)]
 pub(super) struct Scan {
     pub(super) start: i64,
     pub(super) end: i64,
     pub(super) records: Vec<Row>,
+    /// The offset and the timestamp of each record.
+    pub(super) timestamps: Vec<(i64, i64)>,
     /// The first offset of each aborted transaction, by the offset of its marker.
     pub(super) aborts: BTreeMap<i64, i64>,
     /// The rare states that it met.
@@ -37,6 +42,7 @@ pub(super) struct Replica<'a> {
     connection: Connection,
     topic: &'a Topic,
     index: i32,
+    isolation: Isolation,
 }
 
 impl<'a> Replica<'a> {
@@ -46,7 +52,13 @@ impl<'a> Replica<'a> {
         topic: &'a Topic,
         index: i32,
     ) -> Result<Self, Error> {
-        Ok(Self { connection: cluster.broker(node).await?, topic, index })
+        let connection = cluster.broker(node).await?;
+        Ok(Self { connection, topic, index, isolation: Isolation::ReadCommitted })
+    }
+
+    /// Also reads the records of aborted transactions.
+    pub(super) fn uncommitted(self) -> Self {
+        Self { isolation: Isolation::ReadUncommitted, ..self }
     }
 
     /// Reads up to the replica's last stable offset. `bounds` are those of the leader.
@@ -80,13 +92,15 @@ impl<'a> Replica<'a> {
         let mut scan = Scan { start, end: start, ..Scan::default() };
         let is_held = data.last_stable_offset < data.high_watermark;
         scan.reached.extend(is_held.then_some("read held by a transaction"));
+        let mut empty = 0;
         while scan.end < stable {
             let offset = Offset(scan.end);
             scan.add(&data).map_err(|cause| {
                 let (topic, partition) = (self.topic.name.clone(), self.index);
                 Error::Corrupt { topic, partition, offset, cause }
             })?;
-            if scan.end == offset.0 {
+            empty = if scan.end == offset.0 { empty + 1 } else { 0 };
+            if empty > COLD_FETCHES_MAX || empty > 0 && !self.topic.is_tiered {
                 let why = Some("it serves nothing below its last stable offset");
                 return Err(Error::refused(self.what(), ErrorCode::OffsetNotAvailable, why));
             }
@@ -117,7 +131,7 @@ impl<'a> Replica<'a> {
         };
         let request = FetchRequest {
             max_bytes: FETCH_BYTES,
-            isolation_level: Isolation::ReadCommitted.to_i8(),
+            isolation_level: self.isolation.to_i8(),
             topics: vec![topic],
             ..FetchRequest::default()
         };
@@ -168,6 +182,8 @@ impl Scan {
                     self.reached.insert("aborted records skipped");
                 } else if offset >= self.start {
                     self.records.push(row(offset, &record));
+                    self.timestamps
+                        .push((offset, header.base_timestamp.0 + record.timestamp_delta));
                 }
             }
             self.end = self.end.max(header.next_offset().0);

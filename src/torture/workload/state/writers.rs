@@ -278,6 +278,7 @@ impl Run {
             let role = match chance.below(4) {
                 0 => Role::Log,
                 1 => Role::Mixed,
+                2 if self.world.load.tiering.is_some() => Role::Log,
                 _ => Role::Table,
             };
             let (topic, index) = (self.topic(role)?, partition(chance));

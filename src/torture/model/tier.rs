@@ -1,0 +1,117 @@
+//! The rules for tiered partitions.
+//!
+//! Local retention is no part of a [`super::Policy`], so the rules for views already forbid it to
+//! move the log start or to hide a record. These are judged once all facts and views are known.
+
+use super::{Anomaly, Kind, Ledger, Model, Partition, Time, View};
+use std::collections::BTreeMap;
+
+/// The offsets that one leader reported, asked for in the order of the fields. Each only rises,
+/// so an earlier one can be compared with a later one.
+#[derive(Debug, Clone)]
+pub(crate) struct TierRead {
+    pub(crate) observer: String,
+    pub(crate) partition: Partition,
+    pub(crate) leader_epoch: i32,
+    pub(crate) began: Time,
+    pub(crate) log_start: i64,
+    pub(crate) local_start: i64,
+    /// The first offset that is not uploaded; -1 before the first upload.
+    pub(crate) pending: i64,
+    /// The last offset that is uploaded; -1 before the first upload.
+    pub(crate) tiered: i64,
+    pub(crate) stable: i64,
+    pub(crate) later_log_start: i64,
+    pub(crate) ended: Time,
+}
+
+/// A look-up of the first record at or after a timestamp.
+#[derive(Debug, Clone)]
+pub(crate) struct Seek {
+    pub(crate) observer: String,
+    pub(crate) partition: Partition,
+    pub(crate) timestamp: i64,
+    /// -1 for none.
+    pub(crate) found: i64,
+    /// Offsets and timestamps of some records that the log held before and after the look-up.
+    pub(crate) records: Vec<(i64, i64)>,
+}
+
+fn anomaly(observer: &str, partition: &Partition, (kind, detail): (Kind, String)) -> Anomaly {
+    Anomaly { kind, observer: observer.to_owned(), partition: partition.clone(), detail }
+}
+
+impl Seek {
+    pub(crate) fn judge(&self) -> Option<Anomaly> {
+        let Self { timestamp, found, .. } = *self;
+        let (offset, time) =
+            self.records.iter().find(|&&(offset, time)| match time >= timestamp {
+                true => found < 0 || offset < found,
+                false => offset == found,
+            })?;
+        let detail = format!("time {timestamp} gave offset {found}, but {offset} has time {time}");
+        Some(anomaly(&self.observer, &self.partition, (Kind::WrongSeek, detail)))
+    }
+}
+
+impl Model {
+    /// Judges `read`, also against the `earlier` ones.
+    pub(crate) fn judge_tier(&self, read: &TierRead, earlier: &[TierRead]) -> Option<Anomaly> {
+        let TierRead { log_start, local_start, pending, tiered, stable, .. } = *read;
+        // A deposed leader may not know of later uploads.
+        let is_ahead = |other: &&TierRead| {
+            other.tiered > tiered
+                && other.ended < read.began
+                && other.leader_epoch <= read.leader_epoch
+                && other.partition == read.partition
+        };
+        let end = if pending < 0 { read.later_log_start } else { pending };
+        let finding = if !(log_start..=end).contains(&local_start) {
+            (Kind::EvictedEarly, format!("local start {local_start} is not in {log_start}..={end}"))
+        } else if tiered >= stable {
+            (Kind::UploadedEarly, format!("{tiered} is uploaded, but {stable} is not stable"))
+        } else if let Some(open) = self.uploaded_while_open(read) {
+            (Kind::UploadedEarly, format!("{tiered} is uploaded, but {open} is undecided"))
+        } else {
+            let before = earlier.iter().find(is_ahead)?.tiered;
+            (Kind::TierRegressed, format!("the tiered offset went from {before} to {tiered}"))
+        };
+        Some(anomaly(&read.observer, &read.partition, finding))
+    }
+
+    /// An uploaded offset whose transaction went on to commit after the read.
+    fn uploaded_while_open(&self, read: &TierRead) -> Option<i64> {
+        let ledger = self.partitions.get(&read.partition)?;
+        ledger.offsets.range(..=read.tiered).find_map(|(offset, id)| {
+            let transaction = ledger.writes.get(id)?.write.transaction;
+            self.committed_since(transaction)?;
+            (!self.may_be_committed(transaction, read.ended)).then_some(*offset)
+        })
+    }
+
+    /// Judges what a `read_uncommitted` reader saw of a partition that is not compacted.
+    pub(crate) fn judge_uncommitted(&self, view: &View) -> Option<Anomaly> {
+        let finding = uncommitted_fault(self.partitions.get(&view.partition)?, view)?;
+        Some(anomaly(&view.observer, &view.partition, finding))
+    }
+}
+
+fn uncommitted_fault(ledger: &Ledger, view: &View) -> Option<(Kind, String)> {
+    let mut shown = BTreeMap::new();
+    for seen in &view.records {
+        let fault = |kind| Some((kind, format!("write {} is at offset {}", seen.id, seen.offset)));
+        let Some(entry) = ledger.writes.get(&seen.id).filter(|it| it.write.key == seen.key) else {
+            return fault(Kind::Phantom);
+        };
+        if shown.last_key_value().is_some_and(|(last, _)| *last >= seen.offset) {
+            return fault(Kind::Disordered);
+        }
+        if entry.offset.is_some_and(|known| known != seen.offset) {
+            return fault(Kind::Diverged);
+        }
+        shown.insert(seen.offset, seen.id);
+    }
+    let mut known = ledger.offsets.range(view.start..view.end.max(view.start));
+    let (offset, id) = known.find(|(offset, id)| shown.get(*offset) != Some(*id))?;
+    Some((Kind::Lost, format!("an uncommitted read lacks write {id} at offset {offset}")))
+}

@@ -1,0 +1,98 @@
+//! Faults of the bucket, alone and during other faults.
+//!
+//! Invariant: the bucket keeps what it has stored. Only requests and responses go wrong.
+
+use super::{Nemesis, Scenario, take};
+use crate::env::rng::Seeded;
+use crate::torture::check::REACHED;
+use crate::torture::s3::Action;
+use crate::torture::site::access_key;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+const ACTIONS: [(&str, Action); 7] = [
+    ("status 503", Action::Status(503)),
+    ("status 403", Action::Status(403)),
+    ("a hang", Action::Hang),
+    ("a delay", Action::Delay(Duration::from_millis(700))),
+    ("a lost response", Action::LoseResponse),
+    ("a truncated download", Action::Truncate),
+    ("a flipped bit", Action::FlipBit),
+];
+
+/// The chance that another fault comes with one of the bucket, in percent.
+const OVERLAP_CHANCE: u64 = 50;
+
+/// The state of the bucket's faults.
+#[derive(Debug, Default)]
+pub(super) struct BucketFaults {
+    /// Each action is drawn once before any is repeated.
+    deck: Vec<(&'static str, Action)>,
+    /// Describes the one that accompanies another fault.
+    overlapping: Option<String>,
+    /// Whether the last one failed every upload.
+    pub(super) is_outage: bool,
+}
+
+impl Nemesis {
+    /// Starts a fault and describes it.
+    pub(super) fn break_bucket(&mut self) -> String {
+        let chance = &mut self.chance;
+        if self.bucket.deck.is_empty() {
+            self.bucket.deck = ACTIONS.to_vec();
+        }
+        let (name, action) = take(&mut self.bucket.deck, chance);
+        let node = chance.chance(30).then(|| take(&mut self.site.numbers(), chance));
+        let percent = if chance.chance(65) { 100 } else { 30 };
+        let is_download = matches!(action, Action::Truncate | Action::FlipBit);
+        // Stops an upload after each of its steps.
+        let part = match chance.chance(40) && !is_download {
+            true => take(&mut vec![".data", ".index", "/heads/"], chance),
+            false => "",
+        };
+        self.bucket.is_outage =
+            matches!(action, Action::Status(_)) && node.is_none() && percent == 100;
+
+        let (key, recorder) = (node.map(access_key), Arc::clone(&self.recorder));
+        let state = Mutex::new((Seeded::new(chance.next_u64()), BTreeSet::new()));
+        let bucket = self.site.bucket.as_ref().expect("invariant: this fault needs a bucket");
+        bucket.set_rule(move |request| {
+            let (chance, methods) = &mut *state.lock().unwrap_or_else(PoisonError::into_inner);
+            let is_hit = key.as_ref().is_none_or(|key| *key == request.access_key)
+                && request.key.contains(part)
+                && (!is_download || request.method == "GET")
+                && chance.chance(percent);
+            if is_hit && methods.is_empty() {
+                recorder.fault(REACHED, format!("bucket request met {name}"), true);
+            }
+            if is_hit && methods.insert(request.method) {
+                recorder.fault(REACHED, format!("bucket fault hit a {}", request.method), true);
+            }
+            if is_hit { action } else { Action::Serve }
+        });
+        let who = node.map_or("all nodes".to_owned(), |number| format!("node {number}"));
+        let objects = if part.is_empty() { "all" } else { part };
+        format!("{who}: {name} in {percent} % of the requests for {objects} objects")
+    }
+
+    /// In a run with bucket faults, may start one that lasts until [`Self::heal_bucket`].
+    pub(super) fn overlap_bucket_fault(&mut self, tell: &mut impl FnMut(&str)) {
+        if self.plan.scenarios.contains(&Scenario::Bucket) && self.chance.chance(OVERLAP_CHANCE) {
+            let (name, what) = (Scenario::Bucket.name(), self.break_bucket());
+            self.recorder.fault(name, &what, true);
+            tell(&format!("{name}, during the next fault: {what}"));
+            self.bucket.overlapping = Some(what);
+        }
+    }
+
+    /// Requests that hung take effect now, even those of leaders that are long gone.
+    pub(super) fn heal_bucket(&mut self) {
+        if let Some(bucket) = &self.site.bucket {
+            bucket.set_rule(|_| Action::Serve);
+        }
+        if let Some(what) = self.bucket.overlapping.take() {
+            self.recorder.fault(Scenario::Bucket.name(), what, false);
+        }
+    }
+}

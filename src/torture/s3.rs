@@ -1,0 +1,364 @@
+//! An S3 server in memory, on loopback, that injects faults.
+//!
+//! It serves the requests of tiered storage. All bucket names mean the same bucket, and signatures
+//! are not checked. Tests include this file by path, so it imports nothing from the crate.
+
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead, BufReader, Read as _, Write as _};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::Builder;
+use std::time::Duration;
+
+const CONNECTIONS_MAX: usize = 512;
+const HEAD_BYTES_MAX: u64 = 64 << 10;
+const BODY_BYTES_MAX: usize = 256 << 20;
+/// Smaller than S3's, so that short runs need several pages.
+const PAGE_KEYS: usize = 100;
+
+/// What a rule sees of a request.
+#[derive(Debug)]
+pub(crate) struct Request {
+    /// `GET`, `HEAD`, `PUT`, `LIST`, or `DELETE`, also for a bulk delete.
+    pub(crate) method: &'static str,
+    /// Without the bucket's name. The prefix of a listing, or the first key of a bulk delete.
+    pub(crate) key: String,
+    pub(crate) access_key: String,
+}
+
+/// What becomes of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Action {
+    Serve,
+    Delay(Duration),
+    /// Fails without effect.
+    Status(u16),
+    /// Waits for the next rule and then takes effect, even if the client has gone.
+    Hang,
+    /// Takes effect, and closes the connection instead of responding.
+    LoseResponse,
+    /// Closes the connection halfway through the body of a GET.
+    Truncate,
+    /// Flips one bit in the body of a GET.
+    FlipBit,
+}
+
+/// Requests that arrived, and the bytes of those that took effect.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Counts {
+    /// By [`Request::method`].
+    pub(crate) requests: BTreeMap<&'static str, u64>,
+    pub(crate) uploaded_bytes: u64,
+    pub(crate) downloaded_bytes: u64,
+}
+
+type Rule = Arc<dyn Fn(&Request) -> Action + Send + Sync>;
+
+#[derive(Default)]
+struct State {
+    objects: BTreeMap<String, Bytes>,
+    counts: Counts,
+    rule: Option<Rule>,
+    rule_version: u64,
+    connections: BTreeMap<usize, Arc<TcpStream>>,
+    is_stopped: bool,
+}
+
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    rule_changed: Condvar,
+}
+
+/// Serves until it is dropped.
+pub(crate) struct Server {
+    address: SocketAddr,
+    shared: Arc<Shared>,
+}
+
+impl std::fmt::Debug for Server {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_tuple("Server").field(&self.address).finish()
+    }
+}
+
+impl Server {
+    pub(crate) fn start() -> io::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let server = Self { address: listener.local_addr()?, shared: Arc::default() };
+        let shared = Arc::clone(&server.shared);
+        Builder::new().name("s3".to_owned()).spawn(move || shared.accept(&listener))?;
+        Ok(server)
+    }
+
+    /// A client's environment. Rules tell clients apart by `access_key`.
+    pub(crate) fn variables(&self, access_key: &str) -> Vec<(&'static str, String)> {
+        vec![
+            ("AWS_ACCESS_KEY_ID", access_key.to_owned()),
+            ("AWS_SECRET_ACCESS_KEY", "unchecked-secret".to_owned()),
+            ("AWS_REGION", "us-east-1".to_owned()),
+            ("AWS_ENDPOINT_URL", format!("http://{}", self.address)),
+            ("NO_PROXY", self.address.ip().to_string()),
+        ]
+    }
+
+    /// Also releases the requests that hang.
+    pub(crate) fn set_rule(&self, rule: impl Fn(&Request) -> Action + Send + Sync + 'static) {
+        let mut state = self.shared.lock();
+        state.rule = Some(Arc::new(rule));
+        state.rule_version += 1;
+        self.shared.rule_changed.notify_all();
+    }
+
+    pub(crate) fn objects(&self) -> BTreeMap<String, Bytes> {
+        self.shared.lock().objects.clone()
+    }
+
+    pub(crate) fn put(&self, key: &str, bytes: Bytes) {
+        self.shared.lock().objects.insert(key.to_owned(), bytes);
+    }
+
+    pub(crate) fn remove(&self, key: &str) {
+        self.shared.lock().objects.remove(key);
+    }
+
+    pub(crate) fn counts(&self) -> Counts {
+        self.shared.lock().counts.clone()
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let mut state = self.shared.lock();
+        state.is_stopped = true;
+        for stream in state.connections.values() {
+            let _ = stream.shutdown(Shutdown::Both);
+        }
+        drop(state);
+        self.set_rule(|_| Action::Serve);
+        // Wakes the thread that accepts.
+        let _ = TcpStream::connect(self.address);
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn accept(self: Arc<Self>, listener: &TcpListener) {
+        for (id, stream) in listener.incoming().enumerate() {
+            let mut state = self.lock();
+            if state.is_stopped {
+                return;
+            }
+            let has_room = state.connections.len() < CONNECTIONS_MAX;
+            let Some(stream) = stream.ok().filter(|_| has_room).map(Arc::new) else { continue };
+            let (shared, served) = (Arc::clone(&self), Arc::clone(&stream));
+            let thread = Builder::new().name("s3".to_owned()).spawn(move || {
+                // Clients are killed in the middle of requests.
+                let _ = shared.serve(&served);
+                shared.lock().connections.remove(&id);
+            });
+            if thread.is_ok() {
+                state.connections.insert(id, stream);
+            }
+        }
+    }
+
+    /// Asks the rule, and waits for as long as it says.
+    fn decide(&self, request: &Request) -> Action {
+        let mut state = self.lock();
+        *state.counts.requests.entry(request.method).or_default() += 1;
+        let (rule, version) = (state.rule.clone(), state.rule_version);
+        drop(state);
+        let action = rule.map_or(Action::Serve, |rule| rule(request));
+        match action {
+            Action::Delay(time) => std::thread::sleep(time),
+            Action::Hang => {
+                drop(self.rule_changed.wait_while(self.lock(), |it| it.rule_version == version));
+            }
+            _ => {}
+        }
+        action
+    }
+
+    fn serve(&self, mut stream: &TcpStream) -> io::Result<()> {
+        stream.set_nodelay(true)?;
+        let mut reader = BufReader::new(stream);
+        while let Some(call) = Call::read(&mut reader) {
+            let action = self.decide(&call.request);
+            let Response { status, headers, body } = match action {
+                Action::Status(status) => Response::error(status),
+                _ => self.lock().apply(&call),
+            };
+            if action == Action::LoseResponse {
+                break;
+            }
+            let length = body.len();
+            let head = format!("HTTP/1.1 {status} S3\r\ncontent-length: {length}\r\n{headers}\r\n");
+            stream.write_all(head.as_bytes())?;
+            match (call.request.method, action) {
+                ("HEAD", _) => {}
+                ("GET", Action::Truncate) => return stream.write_all(&body[..length / 2]),
+                ("GET", Action::FlipBit) if length > 0 => {
+                    let mut damaged = body.to_vec();
+                    let bit = crc32c::crc32c(&body) as usize % (length * 8);
+                    damaged[bit / 8] ^= 1 << (bit % 8);
+                    stream.write_all(&damaged)?;
+                }
+                _ => stream.write_all(&body)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A whole request.
+struct Call {
+    request: Request,
+    query: BTreeMap<String, String>,
+    headers: BTreeMap<String, String>,
+    body: Bytes,
+}
+
+impl Call {
+    /// `None` at the end of the stream, or for a request that this server does not know.
+    fn read(reader: &mut impl BufRead) -> Option<Self> {
+        let mut lines = reader.take(HEAD_BYTES_MAX).lines();
+        let first = lines.next()?.ok()?;
+        let mut headers = BTreeMap::new();
+        while let Some((name, value)) = lines.next()?.ok()?.split_once(':') {
+            headers.insert(name.to_ascii_lowercase(), value.trim().to_owned());
+        }
+        let length = headers.get("content-length").map_or(Some(0), |it| it.parse().ok());
+        let mut body = vec![0; length.filter(|it| *it <= BODY_BYTES_MAX)?];
+        reader.read_exact(&mut body).ok()?;
+
+        let mut words = first.split(' ');
+        let (verb, target) = (words.next()?, words.next()?);
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let query: BTreeMap<_, _> =
+            url::form_urlencoded::parse(query.as_bytes()).into_owned().collect();
+        let key = path.splitn(3, '/').nth(2).unwrap_or_default();
+        let key = percent_encoding::percent_decode_str(key).decode_utf8_lossy().into_owned();
+        let (method, key) = match verb {
+            "GET" if key.is_empty() => ("LIST", query.get("prefix").cloned().unwrap_or_default()),
+            "POST" if query.contains_key("delete") => ("DELETE", listed_keys(&body).next()?),
+            _ => (["GET", "HEAD", "PUT", "DELETE"].into_iter().find(|it| *it == verb)?, key),
+        };
+        let credential = headers.get("authorization")?.split_once("Credential=")?.1;
+        let access_key = credential.split('/').next()?.to_owned();
+        let request = Request { method, key, access_key };
+        Some(Self { request, query, headers, body: body.into() })
+    }
+}
+
+/// The keys of a bulk delete. No key of a tier needs escaping in XML.
+fn listed_keys(body: &[u8]) -> impl Iterator<Item = String> {
+    let parts = str::from_utf8(body).unwrap_or_default().split("<Key>");
+    parts.filter_map(|part| Some(part.split_once("</Key>")?.0.to_owned()))
+}
+
+struct Response {
+    status: u16,
+    headers: String,
+    body: Bytes,
+}
+
+impl Response {
+    fn xml(status: u16, root: &str, content: &str) -> Self {
+        Self { status, headers: String::new(), body: format!("<{root}>{content}</{root}>").into() }
+    }
+
+    fn error(status: u16) -> Self {
+        let code = match status {
+            403 => "AccessDenied",
+            404 => "NoSuchKey",
+            416 => "InvalidRange",
+            501 => "NotImplemented",
+            503 => "SlowDown",
+            _ => "InternalError",
+        };
+        let content = format!("<Code>{code}</Code><Message>status {status}</Message>");
+        Self::xml(status, "Error", &content)
+    }
+}
+
+fn etag_header(object: &[u8]) -> String {
+    format!("etag: \"{:08x}\"\r\n", crc32c::crc32c(object))
+}
+
+impl State {
+    fn apply(&mut self, call: &Call) -> Response {
+        let key = &call.request.key;
+        match call.request.method {
+            "PUT" if call.headers.keys().any(|it| it.starts_with("if-")) => Response::error(501),
+            "PUT" => {
+                self.counts.uploaded_bytes += call.body.len() as u64;
+                self.objects.insert(key.clone(), call.body.clone());
+                Response { status: 200, headers: etag_header(&call.body), body: Bytes::new() }
+            }
+            "DELETE" => {
+                let mut content = String::new();
+                for key in listed_keys(&call.body).skip(1).chain([key.clone()]) {
+                    self.objects.remove(&key);
+                    content += &format!("<Deleted><Key>{key}</Key></Deleted>");
+                }
+                Response::xml(200, "DeleteResult", &content)
+            }
+            "LIST" => self.list(key, &call.query),
+            _ => self.get(call),
+        }
+    }
+
+    fn get(&mut self, call: &Call) -> Response {
+        let Some(object) = self.objects.get(&call.request.key) else { return Response::error(404) };
+        let mut found =
+            Response { status: 200, headers: etag_header(object), body: object.clone() };
+        let range = call.headers.get("range");
+        if let Some((first, last)) = range.and_then(|it| it.strip_prefix("bytes=")?.split_once('-'))
+        {
+            let size = object.len();
+            let end = last.parse().map_or(size, |last: usize| size.min(last.saturating_add(1)));
+            let Some(start) = first.parse().ok().filter(|start: &usize| *start < end) else {
+                return Response::error(416);
+            };
+            found.status = 206;
+            found.headers += &format!("content-range: bytes {start}-{}/{size}\r\n", end - 1);
+            found.body = object.slice(start..end);
+        }
+        if call.request.method == "GET" {
+            self.counts.downloaded_bytes += found.body.len() as u64;
+        }
+        found
+    }
+
+    fn list(&self, prefix: &str, query: &BTreeMap<String, String>) -> Response {
+        let after = query.get("continuation-token").or(query.get("start-after"));
+        // A name with a size is an object, and one without is a common prefix.
+        let entries = self.objects.iter().filter_map(|(key, object)| {
+            let rest = key.strip_prefix(prefix)?;
+            let cut = query.get("delimiter").and_then(|it| Some(rest.find(it)? + it.len()));
+            let whole = (key.as_str(), Some(object.len()));
+            Some(cut.map_or(whole, |cut| (&key[..prefix.len() + cut], None)))
+        });
+        let entries: BTreeSet<_> =
+            entries.filter(|(name, _)| after.is_none_or(|after| *name > after.as_str())).collect();
+        let mut content = String::new();
+        for (name, size) in entries.iter().take(PAGE_KEYS) {
+            content += &match size {
+                Some(size) => format!(
+                    "<Contents><Key>{name}</Key><Size>{size}</Size>\
+                     <LastModified>2020-01-01T00:00:00Z</LastModified></Contents>"
+                ),
+                None => format!("<CommonPrefixes><Prefix>{name}</Prefix></CommonPrefixes>"),
+            };
+        }
+        if let Some((last, _)) = entries.iter().nth(PAGE_KEYS - 1) {
+            content += &format!("<NextContinuationToken>{last}</NextContinuationToken>");
+        }
+        Response::xml(200, "ListBucketResult", &content)
+    }
+}

@@ -1,0 +1,29 @@
+//! The bucket of a run with tiered storage.
+
+use super::Site;
+use std::{fs, io};
+
+/// The directory that gets the objects after a finding.
+pub(super) const FOLDER: &str = "bucket";
+
+/// How the bucket tells a node from the others.
+pub(in crate::torture) fn access_key(number: usize) -> String {
+    format!("torture-node-{number}")
+}
+
+impl Site {
+    pub(super) fn bucket_variables(&self, number: usize) -> Vec<(String, String)> {
+        let variables = self.bucket.iter().flat_map(|it| it.variables(&access_key(number)));
+        variables.map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+
+    pub(super) fn save_bucket(&self) -> io::Result<()> {
+        let folder = self.plan.folder.join(FOLDER);
+        for (key, bytes) in self.bucket.iter().flat_map(|bucket| bucket.objects()) {
+            fs::create_dir_all(&folder)?;
+            // Flat, so that no key leads out of the directory.
+            fs::write(folder.join(key.replace('/', "+")), bytes)?;
+        }
+        Ok(())
+    }
+}

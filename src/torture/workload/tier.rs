@@ -1,0 +1,154 @@
+//! What all workloads need for tiered topics: limits, offsets, and the wait for the last uploads.
+
+use super::{REST, World};
+use crate::client::connection::Connection;
+use crate::client::consumer::Isolation;
+use crate::client::{Cluster, Error};
+use crate::env::rng::Seeded;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use crate::torture::check::{REACHED, TIERED, UNHEALTHY};
+use crate::types::{LeaderEpoch, NodeId, PartitionIndex};
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+/// The special timestamps of ListOffsets.
+pub(super) const LATEST: i64 = -1;
+pub(super) const LOG_START: i64 = -2;
+pub(super) const LOCAL_START: i64 = -4;
+pub(super) const LAST_TIERED: i64 = -5;
+pub(super) const FIRST_PENDING: i64 = -6;
+
+/// How long a topic's uploads may take to catch up, once nothing is broken or written.
+const CATCH_UP_MAX: Duration = Duration::from_secs(60);
+
+/// The choices of one run.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::torture) struct Tiering {
+    local_retention: (&'static str, &'static str),
+    upload_interval_ms: u64,
+    sweep_interval_ms: u64,
+    /// Whether `state` tiers its unlimited topic only when that has records.
+    pub(super) is_enabled_late: bool,
+}
+
+impl Tiering {
+    pub(in crate::torture) fn draw(seed: u64) -> Self {
+        let mut chance = Seeded::new(seed.rotate_left(29));
+        Self {
+            local_retention: match chance.below(3) {
+                0 => ("local.retention.bytes", "1"),
+                1 => ("local.retention.bytes", "2048"),
+                _ => ("local.retention.ms", "1000"),
+            },
+            upload_interval_ms: 500 << chance.below(4),
+            sweep_interval_ms: 1_000 << chance.below(3),
+            is_enabled_late: chance.chance(50),
+        }
+    }
+
+    pub(in crate::torture) fn node_settings(self) -> [String; 5] {
+        [
+            "purlin.remote.url=s3://bucket/torture".to_owned(),
+            "purlin.remote.cache.bytes=1048576".to_owned(),
+            "log.retention.check.interval.ms=500".to_owned(),
+            format!("purlin.remote.upload.interval.ms={}", self.upload_interval_ms),
+            format!("purlin.remote.sweep.interval.ms={}", self.sweep_interval_ms),
+        ]
+    }
+
+    pub(super) fn configs(self) -> [(&'static str, &'static str); 2] {
+        [("remote.storage.enable", "true"), self.local_retention]
+    }
+}
+
+/// A partition's leader. Its look-ups fail once it knows of a later epoch.
+pub(super) struct Leader<'a> {
+    connection: Connection,
+    topic: &'a str,
+    index: i32,
+    pub(super) node: NodeId,
+    pub(super) epoch: LeaderEpoch,
+}
+
+impl<'a> Leader<'a> {
+    pub(super) async fn of(cluster: &Cluster, topic: &'a str, index: i32) -> Result<Self, Error> {
+        cluster.require_topic(topic).await?;
+        let missing = || Error::refused(topic.to_owned(), ErrorCode::LeaderNotAvailable, None);
+        let (node, epoch) = cluster.leader(topic, index).ok_or_else(missing)?;
+        Ok(Self { connection: cluster.broker(node).await?, topic, index, node, epoch })
+    }
+
+    pub(super) async fn offset(&self, timestamp: i64) -> Result<i64, Error> {
+        self.look_up(timestamp, Isolation::ReadUncommitted).await
+    }
+
+    pub(super) async fn stable_offset(&self) -> Result<i64, Error> {
+        self.look_up(LATEST, Isolation::ReadCommitted).await
+    }
+
+    async fn look_up(&self, timestamp: i64, isolation: Isolation) -> Result<i64, Error> {
+        let partitions = vec![ListOffsetsPartition {
+            partition_index: PartitionIndex(self.index),
+            current_leader_epoch: self.epoch,
+            timestamp,
+            ..Default::default()
+        }];
+        let topic = ListOffsetsTopic { name: self.topic.into(), partitions, ..Default::default() };
+        let request = ListOffsetsRequest {
+            replica_id: NodeId::NONE,
+            isolation_level: isolation.to_i8(),
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let response = self.connection.call(&request).await?;
+        match response.topics.first().and_then(|topic| topic.partitions.first()) {
+            Some(row) if row.error_code.is_ok() => Ok(row.offset.0),
+            row => {
+                let code = row.map_or(ErrorCode::UnknownTopicOrPartition, |row| row.error_code);
+                Err(Error::refused(format!("{}-{}", self.topic, self.index), code, None))
+            }
+        }
+    }
+}
+
+impl World {
+    /// Configs that tier a new topic with small segments. Empty in a run without a bucket.
+    pub(super) fn tier_configs(&self) -> Vec<(&'static str, &'static str)> {
+        let Some(tiering) = self.load.tiering else { return Vec::new() };
+        self.recorder.fault(REACHED, TIERED, true);
+        [tiering.configs(), [("segment.bytes", "65536"), ("segment.ms", "1000")]].concat()
+    }
+
+    /// Requires that the topics of the keys are uploaded to their ends.
+    pub(in crate::torture) async fn expect_uploads(&self) {
+        for topic in self.topics().iter().filter(|_| self.load.tiering.is_some()) {
+            self.expect_uploaded(topic, self.load.partitions.cast_signed()).await;
+        }
+    }
+
+    pub(super) async fn expect_uploaded(&self, topic: &str, partitions: i32) {
+        let (until, mut index) = (Instant::now() + CATCH_UP_MAX, 0);
+        while index < partitions {
+            match self.pending(topic, index).await {
+                Ok(offsets) if offsets.is_empty() => index += 1,
+                _ if Instant::now() < until => tokio::time::sleep(3 * REST).await,
+                left => {
+                    let left = left.map_or_else(|it| it.to_string(), |it| format!("{it:?} wait"));
+                    let what = format!("uploads of {topic}-{index} do not catch up: {left}");
+                    return self.recorder.fault(UNHEALTHY, what, true);
+                }
+            }
+        }
+        self.recorder.fault(REACHED, "uploads caught up", true);
+    }
+
+    async fn pending(&self, topic: &str, index: i32) -> Result<Range<i64>, Error> {
+        let cluster = self.cluster("torture-tier").await?;
+        let leader = Leader::of(&cluster, topic, index).await?;
+        let first = leader.offset(FIRST_PENDING).await?.max(leader.offset(LOG_START).await?);
+        Ok(first..leader.stable_offset().await?)
+    }
+}
