@@ -81,6 +81,15 @@ def purlin(binary):
     return os.fspath(pathlib.Path(binary).resolve())
 
 
+def go_tool(name):
+    """Compiles one of the Go programs in tools/."""
+    need("go", "golang-go")
+    program = TARGET / "peers" / name
+    subprocess.run(["env", "CGO_ENABLED=0", "go", "build", "-o", program, f"./{name}"],
+                   cwd=ROOT / "tests/peers/tools", check=True)
+    return program
+
+
 @contextlib.contextmanager
 def single_node(binary, *flags):
     """A new node on loopback. Yields its scratch directory, and the fields of its `ready` line with its `pid`."""
