@@ -1,10 +1,13 @@
 //! What everyone else reads: the applied state at one index, unchanging.
 
-use super::state::configs::{ConfigLayers, ConfigResource, StaticConfigs, TopicConfig, defaults};
+use super::state::configs::{
+    ConfigLayers, ConfigResource, StaticConfigs, TopicConfig, defaults, tier,
+};
 use super::state::{Broker, Partition, State, Topic, record};
 use crate::env::spawn;
 use crate::limits::METADATA_DEPARTED_LISTED_MS;
 use crate::types::restore::RESTORE_CONFIG;
+use crate::types::tier::{TierConfig, TierSettings};
 use crate::types::{ClusterId, NodeId, TopicId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -205,5 +208,25 @@ impl Image {
         statics: &StaticConfigs,
     ) -> TopicConfig {
         self.in_force(Some(topic), node_id, statics, TopicConfig::effective)
+    }
+
+    /// Whether the topic has `remote.storage.enable`.
+    pub(crate) fn is_tiered(&self, topic: &Topic) -> bool {
+        tier::is_tiered(&self.state, &topic.name)
+    }
+
+    /// `None` unless the topic is tiered.
+    pub(crate) fn tier_config(
+        &self,
+        topic: &Topic,
+        node_id: NodeId,
+        statics: &StaticConfigs,
+    ) -> Option<TierConfig> {
+        self.is_tiered(topic).then(|| self.in_force(Some(topic), node_id, statics, tier::config))
+    }
+
+    /// The broker configs of tiering on a node, with the URL of the cluster.
+    pub(crate) fn tier_settings(&self, node_id: NodeId, statics: &StaticConfigs) -> TierSettings {
+        tier::settings(&self.state, &self.config_layers(None, node_id, statics))
     }
 }

@@ -1,6 +1,7 @@
 //! The settings of a node process: loading them, saving them, and reloading them on SIGHUP.
 
 mod ineffective;
+pub(super) mod remote;
 
 use super::reconcile::Reconciler;
 use super::{DERIVED, Error, secure};
@@ -11,7 +12,9 @@ use crate::env::disk::RealDisk;
 use crate::env::spawn;
 use crate::log::replace_small;
 use crate::metadata;
-use crate::metadata::state::configs::{BROKER_CONFIGS, ConfigDef, DISK_TIMEOUT, TOPIC_CONFIGS};
+use crate::metadata::state::configs::{
+    BROKER_CONFIGS, ConfigDef, DISK_TIMEOUT, TOPIC_CONFIGS, tier,
+};
 use crate::security::trust::store;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,7 +22,7 @@ use std::sync::Arc;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Settings that are read at each use, besides the defaults of topic configs.
-const RELOADABLE: [&str; 18] = [
+const RELOADABLE: [&str; 22] = [
     "auto.create.topics.enable",
     "default.replication.factor",
     "delete.topic.enable",
@@ -38,6 +41,10 @@ const RELOADABLE: [&str; 18] = [
     crate::types::rebalance::DISK_CAPACITY_CONFIG,
     crate::types::rebalance::DISK_THRESHOLD_CONFIG,
     crate::types::rebalance::NODE_TIMEOUT_CONFIG,
+    tier::COPY_RATE,
+    tier::FETCH_RATE,
+    tier::SWEEP_INTERVAL,
+    tier::UPLOAD_INTERVAL,
 ];
 
 /// Whether a reload applies a change of this setting.
@@ -72,17 +79,22 @@ fn read(flags: &NodeFlags) -> Sources {
 
 /// The settings that `node start` would use. Changes nothing, and needs no data directory.
 pub(crate) fn inspect(flags: &NodeFlags, is_secure: bool) -> Resolved {
-    warn_of_ineffective(
-        with_known_keys(|known| read(flags).merge(StartMode::Start, known)),
-        is_secure,
-    )
+    let merged = with_known_keys(|known| read(flags).merge(StartMode::Start, known));
+    let mut resolved = reviewed(merged, is_secure);
+    // The service may have variables that this process lacks.
+    let unusable = remote::unusable(&resolved);
+    resolved.problems.warnings.extend(unusable.map(|error| error.to_string()));
+    resolved
 }
 
-fn warn_of_ineffective(mut resolved: Resolved, is_secure: bool) -> Resolved {
+/// Adds the problems that no single definition shows.
+fn reviewed(mut resolved: Resolved, is_secure: bool) -> Resolved {
     let dir = &resolved.config.data_dir;
     let is_secure = is_secure || (!dir.as_os_str().is_empty() && store::is_secure(dir));
     let warnings = ineffective::warnings(&resolved, is_secure);
     resolved.problems.warnings.extend(warnings);
+    resolved.problems.errors.extend(remote::invalid(&resolved));
+    resolved.problems.errors.extend(remote::url_as_data_dir(&resolved));
     resolved
 }
 
@@ -101,10 +113,12 @@ pub(crate) fn serve(
         Some(dir) if or_start && super::holds_node(&dir)? => StartMode::Start,
         _ => mode,
     };
-    let Resolved { config, to_save, problems, .. } = warn_of_ineffective(
+    let mut resolved = reviewed(
         with_known_keys(|known| sources.resolve(mode, known)),
         security.asks_for_security(),
     );
+    resolved.problems.errors.extend(remote::unusable(&resolved));
+    let Resolved { config, to_save, problems, .. } = resolved;
     problems.log()?;
     let (data_dir, running) = (config.data_dir.clone(), config.values());
     let root = data_dir.clone();

@@ -11,7 +11,7 @@ use crate::types::version::Feature;
 use crate::types::{NodeId, TopicId};
 use std::collections::BTreeMap;
 
-const INTERNAL_TOPICS: [&str; 4] =
+pub(crate) const INTERNAL_TOPICS: [&str; 4] =
     ["__consumer_offsets", "__purlin_schemas", "__share_group_state", "__transaction_state"];
 
 /// The replicas on each node, during one command. They are counted only near the limit.

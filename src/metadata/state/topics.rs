@@ -175,12 +175,7 @@ fn check_configs(
         ));
     }
     let change = ConfigChange::Replace(given.to_vec());
-    configs::changed(
-        state.metadata_version(),
-        &ConfigResource::Topic(name.clone()),
-        &ConfigMap::new(),
-        &change,
-    )
+    configs::changed(state, &ConfigResource::Topic(name.clone()), &ConfigMap::new(), &change)
 }
 
 fn placed_partitions(

@@ -4,13 +4,13 @@ use super::definitions;
 use crate::config::{ListenerConfig, NodeConfig, Resolved, split_listener_key};
 use crate::limits;
 use crate::limits::login::JWKS_REFRESH_MS_MIN;
-use crate::metadata::state::configs::TOPIC_CONFIGS;
+use crate::metadata::state::configs::{TOPIC_CONFIGS, tier};
 use crate::security::login::{Location, Protocol};
 use crate::security::tls::ClientAuth;
 use crate::types::audit;
 
 /// Accepted for the sake of Kafka's tools and templates.
-const UNUSED: [&str; 29] = [
+const UNUSED: [&str; 25] = [
     "compression.lz4.level",
     "controlled.shutdown.enable",
     "group.share.assignors",
@@ -20,11 +20,7 @@ const UNUSED: [&str; 29] = [
     "log.flush.interval.messages",
     "log.flush.interval.ms",
     "log.flush.scheduler.interval.ms",
-    "log.local.retention.bytes",
-    "log.local.retention.ms",
     "log.preallocate",
-    "log.remote.copy.lag.bytes",
-    "log.remote.copy.lag.ms",
     "log.roll.jitter.hours",
     "log.roll.jitter.ms",
     "log.segment.delete.delay.ms",
@@ -182,6 +178,9 @@ impl<'a> Check<'a> {
             let keys = keys.join(", ");
             self.warnings
                 .push(format!("these Kafka settings are accepted, but have no effect: {keys}"));
+        }
+        if self.has(tier::SYSTEM_ENABLE, "true") && self.given(tier::URL).is_none() {
+            self.no_effect(tier::SYSTEM_ENABLE, "only purlin.remote.url turns tiered storage on");
         }
         for (switch, off, prefix) in SWITCHED {
             if self.has(switch, off) {

@@ -4,6 +4,7 @@
 //! stand behind topic configs. Some of these change nothing here, and their text says so.
 
 use super::definition::{ConfigDef, ConfigKind, Dynamic, Valid};
+use super::tier;
 use super::topic::{CLEANUP_POLICIES, COMPRESSION_TYPES, RECORD_BYTES_UNLIMITED};
 use crate::limits::PAGE_WINDOW_BYTES;
 use crate::security::access::AUTHORIZERS;
@@ -312,6 +313,16 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "Disk usage at which a node sheds replicas; -1 turns that off. If not set: 85 in new clusters, -1 in those upgraded from before metadata version 8."),
     define(crate::types::rebalance::NODE_TIMEOUT_CONFIG, Long, None, Valid::AtLeast(-1), ClusterWide,
         "Milliseconds that a node is down before its replicas and its vote go to other nodes; -1 turns that off. If not set: 900000 in new clusters, -1 in those upgraded from before metadata version 8."),
+    define(tier::CACHE_BYTES, Long, Some("268435456"), Valid::AtLeast(1_048_576), ReadOnly,
+        "Bytes of memory for records that were downloaded from the object store."),
+    define(tier::INSTANCE_CREDENTIALS, Boolean, Some("false"), Valid::Any, ReadOnly,
+        "Whether a node without keys for the object store asks the metadata service of its machine or container."),
+    define(tier::SWEEP_INTERVAL, Long, Some("21600000"), Valid::AtLeast(100), ClusterWide,
+        "Milliseconds between two searches for orphaned objects in the object store."),
+    define(tier::UPLOAD_INTERVAL, Long, Some("300000"), Valid::AtLeast(100), ClusterWide,
+        "Milliseconds after which a tiered partition uploads its new records, however few they are."),
+    define(tier::URL, Text, None, Valid::Any, ReadOnly,
+        "The object store of tiered topics: an s3://, gs://, az:// or file:/// URL. The one that most nodes have applies to all."),
     define("purlin.sasl.plain.without.tls.enable", Boolean, Some("false"), Valid::Any, ReadOnly,
         "Whether SASL_PLAINTEXT listeners may offer PLAIN, which sends passwords unencrypted."),
     define("purlin.schema.registry.advertised.url", Text, None, Valid::Any, ReadOnly,
@@ -326,6 +337,12 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "The release that this broker runs. Set by the broker."),
     define("queued.max.requests", Int, Some("500"), FROM_1, ReadOnly,
         "Requests that may wait. Accepted, but has no effect."),
+    define(tier::COPY_RATE, Long, Some(NEVER), FROM_1, ClusterWide,
+        "Bytes a second that each node may upload to the object store."),
+    define(tier::FETCH_RATE, Long, Some(NEVER), FROM_1, ClusterWide,
+        "Bytes a second that each node may download from the object store."),
+    define(tier::SYSTEM_ENABLE, Boolean, None, Valid::Any, ReadOnly,
+        "Not needed: purlin.remote.url turns tiered storage on. A node that has the URL refuses false."),
     define("replica.fetch.max.bytes", Int, Some("1048576"), FROM_0, ReadOnly,
         "Bytes per partition that a follower asks for. Accepted, but has no effect."),
     define("replica.lag.time.max.ms", Long, Some("30000"), Valid::Any, ReadOnly,

@@ -8,9 +8,9 @@ use super::super::validated::{ConfigUpdate, conflict};
 use super::definition::{ConfigDef, ConfigKind, Dynamic};
 use super::effective::{broker_definition, topic_definition};
 use super::shared::SHARED;
-use super::{ConfigResource, GATED, defaults, effects, value};
+use super::{ConfigResource, GATED, defaults, effects, tier, value};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
-use crate::types::version::{Feature, MetadataVersion};
+use crate::types::version::Feature;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -97,7 +97,7 @@ fn altered(
 ) -> Result<ConfigMap, Refusal> {
     let empty = ConfigMap::new();
     let current = state.configs(resource).unwrap_or(&empty);
-    let configs = changed(state.metadata_version(), resource, current, change)?;
+    let configs = changed(state, resource, current, change)?;
     // As in Kafka, what is wrong with the configs is reported before what is wrong with the name.
     check_exists(state, resource).map(|()| configs)
 }
@@ -117,11 +117,12 @@ fn check_exists(state: &State, resource: &ConfigResource) -> Result<(), Refusal>
 
 /// What is set after a change; refused as a whole if any part of it is wrong.
 pub(in super::super) fn changed(
-    version: MetadataVersion,
+    state: &State,
     resource: &ConfigResource,
     current: &ConfigMap,
     change: &ConfigChange,
 ) -> Result<ConfigMap, Refusal> {
+    let version = state.metadata_version();
     let next = merged(current, change, |name| definition(resource, name))?;
     for (name, value) in &next {
         if current.get(name) != Some(value) {
@@ -133,6 +134,9 @@ pub(in super::super) fn changed(
         }
     }
     check_together(resource, &next)?;
+    if let ConfigResource::Topic(name) = resource {
+        tier::check(state, name, current, &next)?;
+    }
     if version.supports(Feature::Schemas) {
         check_stays_compacted(resource, current, &next)?;
     }
@@ -173,8 +177,8 @@ pub(super) fn merged(
         ConfigChange::Incremental(_) => current.clone(),
         // Clients do not see a node's publication, so they cannot repeat it.
         ConfigChange::Replace(_) => {
-            let hidden = current.get_key_value(defaults::PUBLISHED);
-            hidden.map(|(name, value)| (name.clone(), value.clone())).into_iter().collect()
+            let hidden = defaults::HIDDEN.iter().filter_map(|name| current.get_key_value(*name));
+            hidden.map(|(name, value)| (name.clone(), value.clone())).collect()
         }
     };
     match change {
@@ -259,7 +263,7 @@ fn apply_op(
 fn definition(resource: &ConfigResource, name: &str) -> Result<&'static ConfigDef, Refusal> {
     let (found, of) = match resource {
         ConfigResource::Topic(_) => (topic_definition(name), "topic"),
-        ConfigResource::Broker(_) if name == defaults::PUBLISHED => {
+        ConfigResource::Broker(_) if defaults::HIDDEN.contains(&name) => {
             (Some(&defaults::DEFINITION), "broker")
         }
         ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {

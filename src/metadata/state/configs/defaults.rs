@@ -8,9 +8,9 @@ use super::super::command::{
     AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind,
 };
 use super::super::model::{ConfigMap, State};
-use super::ConfigResource;
 use super::definition::{ConfigDef, ConfigKind, Dynamic, Valid};
 use super::effective::{ConfigLayers, StaticConfigs};
+use super::{ConfigResource, remote_url};
 use crate::types::NodeId;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
@@ -18,6 +18,9 @@ use std::collections::BTreeMap;
 
 /// The broker config that holds a publication, as `KEY=VALUE;…`.
 pub(super) const PUBLISHED: &str = "purlin.published.defaults";
+
+/// The broker configs that only their node sets.
+pub(crate) const HIDDEN: [&str; 3] = [PUBLISHED, remote_url::OWN, remote_url::INHERITED];
 
 pub(super) static DEFINITION: ConfigDef = ConfigDef {
     name: PUBLISHED,
@@ -36,11 +39,13 @@ pub(crate) const TRANSACTIONAL_ID_EXPIRATION: &str = "transactional.id.expiratio
 const POLICY: &str = "log.cleanup.policy";
 
 /// The compared broker configs, each with the topic config that it is the default of.
-const SETTINGS: [(&str, Option<&str>); 9] = [
+const SETTINGS: [(&str, Option<&str>); 11] = [
     ("log.cleaner.delete.retention.ms", Some("delete.retention.ms")),
     ("log.cleaner.max.compaction.lag.ms", Some("max.compaction.lag.ms")),
     ("log.cleaner.min.compaction.lag.ms", Some("min.compaction.lag.ms")),
     (POLICY, Some("cleanup.policy")),
+    ("log.local.retention.bytes", Some("local.retention.bytes")),
+    ("log.local.retention.ms", Some("local.retention.ms")),
     ("log.retention.bytes", Some("retention.bytes")),
     ("log.retention.ms", Some("retention.ms")),
     (OFFSETS_RETENTION, None),
@@ -97,12 +102,23 @@ fn layers<'a>(state: &'a State, node: NodeId, statics: &'a StaticConfigs) -> Con
 /// The command that publishes a node's settings, unless the metadata has them or is too old.
 pub(crate) fn publication(state: &State, node: NodeId, statics: &StaticConfigs) -> Option<Command> {
     let text = encode(statics);
-    let is_due = state.metadata_version().supports(Feature::ReplicaAudit)
+    let version = state.metadata_version();
+    let mut wanted = vec![(PUBLISHED, Some(text.as_str()))];
+    if version.supports(Feature::Tiering) {
+        wanted.extend(remote_url::publication(state, statics));
+    }
+    let stored = |name: &str| Some(dynamic(state, node)?.get(name)?.as_str());
+    wanted.retain(|(name, value)| stored(name) != *value);
+    let is_due = version.supports(Feature::ReplicaAudit)
         && state.broker(node).is_some()
-        && published(state, node) != Some(&text);
+        && !wanted.is_empty();
     is_due.then(|| {
-        let set = ConfigOp { name: PUBLISHED.into(), kind: ConfigOpKind::Set, value: Some(text) };
-        let change = ConfigChange::Incremental(vec![set]);
+        let op = |(name, value): (&str, Option<&str>)| ConfigOp {
+            name: name.into(),
+            kind: if value.is_some() { ConfigOpKind::Set } else { ConfigOpKind::Delete },
+            value: value.map(str::to_owned),
+        };
+        let change = ConfigChange::Incremental(wanted.into_iter().map(op).collect());
         let resources = vec![ConfigAlteration { resource: ConfigResource::Broker(node), change }];
         Command::AlterConfigs(AlterConfigs { resources, validate_only: false })
     })
@@ -158,6 +174,18 @@ pub(crate) fn broker_layer(
     Some(layer)
 }
 
+/// Reads a topic's configs over the published defaults that apply, which no one node decides.
+pub(super) fn in_cluster<T>(
+    state: &State,
+    topic: &ConfigMap,
+    read: impl FnOnce(&ConfigLayers<'_>) -> T,
+) -> T {
+    let any = state.brokers().find_map(|it| Some((it.id, decode(published(state, it.id)?))));
+    let (node, statics) = any.unwrap_or((NodeId(-1), StaticConfigs::default()));
+    let (own, kept) = (layers(state, node, &statics), broker_layer(state, node, &statics));
+    read(&ConfigLayers { topic: Some(topic), broker: kept.as_ref().or(own.broker), ..own })
+}
+
 /// The largest value that any node has published for a numeric broker config; 0 if none has.
 pub(crate) fn largest(state: &State, name: &str) -> i64 {
     if Planted::LocalDefaultsDelete.is_active() {
@@ -167,7 +195,7 @@ pub(crate) fn largest(state: &State, name: &str) -> i64 {
     state.brokers().filter_map(|broker| value(broker.id)).max().unwrap_or(0)
 }
 
-fn has_policy(list: &str, policy: &str) -> bool {
+pub(super) fn has_policy(list: &str, policy: &str) -> bool {
     list.split(',').any(|entry| entry.trim().eq_ignore_ascii_case(policy))
 }
 
@@ -181,7 +209,8 @@ fn normalised(name: &str, value: &str) -> String {
     if name == POLICY {
         return policies(|policy| has_policy(value, policy));
     }
-    value.trim().parse::<i64>().unwrap_or(-1).max(-1).to_string()
+    let unlimited = if name.starts_with("log.local.") { -2 } else { -1 };
+    value.trim().parse::<i64>().ok().filter(|count| *count >= 0).unwrap_or(unlimited).to_string()
 }
 
 /// Combines two normalised values. A cleanup policy applies only if both have it.

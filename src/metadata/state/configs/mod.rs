@@ -7,8 +7,10 @@ mod definition;
 mod effective;
 mod effects;
 pub(crate) mod named;
+pub(crate) mod remote_url;
 pub(crate) mod share;
 mod shared;
+pub(crate) mod tier;
 mod topic;
 pub(crate) mod validation;
 mod value;
@@ -75,6 +77,13 @@ pub(super) const GATED: &[(&str, Feature)] = &[
     (validation::MODE, Feature::Schemas),
     (validation::VALUE_STRATEGY, Feature::Schemas),
     (validation::VALUE_VALIDATION, Feature::Schemas),
+    (remote_url::INHERITED, Feature::Tiering),
+    (remote_url::OWN, Feature::Tiering),
+    (tier::COPY_RATE, Feature::Tiering),
+    (tier::DELETE_ATTACHED, Feature::Tiering),
+    (tier::FETCH_RATE, Feature::Tiering),
+    (tier::SWEEP_INTERVAL, Feature::Tiering),
+    (tier::UPLOAD_INTERVAL, Feature::Tiering),
 ];
 
 /// Whose configs.

@@ -3,7 +3,7 @@
 use super::definition::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
 use super::effective::ConfigLayers;
 use super::shared::SharedConfig;
-use super::validation;
+use super::{tier, validation};
 
 /// A broker config in the same unit.
 const fn same(name: &'static str) -> Synonym {
@@ -88,6 +88,14 @@ pub(super) static INTERNAL_TOPIC_CONFIGS: &[ConfigDef] = &[
             "Overrides segment.bytes.",
         )
     },
+    define(
+        tier::DELETE_ATTACHED,
+        Boolean,
+        "false",
+        Valid::Any,
+        &[],
+        "Whether retention also deletes the objects that a restore attached from another cluster.",
+    ),
     define(super::RESTORE, Text, "", Valid::Any, &[], "Marks a topic that a restore is filling."),
     define(
         super::LINEAGE,
@@ -224,8 +232,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "-2",
         Valid::AtLeast(-2),
         &[same("log.local.retention.bytes")],
-        "With remote storage, the bytes to keep locally; -2 follows retention.bytes. Remote storage \
-         is not offered, so this changes nothing.",
+        "Bytes that a tiered partition keeps on local disks; -2 follows retention.bytes.",
     ),
     define(
         "local.retention.ms",
@@ -233,8 +240,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "-2",
         Valid::AtLeast(-2),
         &[same("log.local.retention.ms")],
-        "With remote storage, the milliseconds to keep locally; -2 follows retention.ms. Remote \
-         storage is not offered, so this changes nothing.",
+        "Milliseconds that a tiered partition keeps records on local disks; -2 follows retention.ms.",
     ),
     define(
         "max.compaction.lag.ms",
@@ -327,7 +333,8 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "-1",
         Valid::AtLeast(-1),
         &[same("log.remote.copy.lag.bytes")],
-        "Accepted, without effect: remote storage is not supported.",
+        "Newer bytes after which a segment is uploaded, unless remote.copy.lag.ms is reached \
+         first; 0 for no delay, -1 follows local.retention.bytes.",
     ),
     define(
         "remote.copy.lag.ms",
@@ -335,7 +342,8 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "0",
         Valid::AtLeast(-1),
         &[same("log.remote.copy.lag.ms")],
-        "Accepted, without effect: remote storage is not supported.",
+        "Age at which a segment is uploaded, unless remote.copy.lag.bytes is reached first; 0 for \
+         no delay, -1 follows local.retention.ms.",
     ),
     define(
         "remote.log.copy.disable",
@@ -343,7 +351,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "false",
         Valid::Any,
         &[],
-        "Stops copying to remote storage, which is not offered.",
+        "Stops the uploads of a tiered topic. Its remote records stay readable.",
     ),
     define(
         "remote.log.delete.on.disable",
@@ -351,15 +359,15 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "false",
         Valid::Any,
         &[],
-        "Deletes remote data when remote storage, which is not offered, is disabled.",
+        "Allows turning off remote.storage.enable, which deletes the remote records.",
     ),
     define(
         "remote.storage.enable",
         Boolean,
         "false",
-        Valid::OneOf(&["false"]),
+        Valid::Any,
         &[],
-        "Remote storage is not supported: only 'false' is accepted.",
+        "Whether the topic is tiered: its records are uploaded to purlin.remote.url.",
     ),
     define(
         "retention.bytes",
@@ -495,7 +503,8 @@ impl TopicConfig {
         let int = |name: &str| clamp(number(&read(name)));
         Self {
             delete: has_policy("delete"),
-            compact: has_policy("compact"),
+            // The default policy can change after a topic was tiered.
+            compact: has_policy("compact") && !tier::is_enabled(layers.topic),
             delete_retention_ms: long("delete.retention.ms"),
             index_interval_bytes: int("index.interval.bytes"),
             compaction_lag_ms_max: long("max.compaction.lag.ms"),

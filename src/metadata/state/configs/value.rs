@@ -162,7 +162,7 @@ mod tests {
             ("compression.type", "brotli", "it is one of"),
             ("compression.gzip.level", "0", "it is at least 1"),
             ("compression.lz4.level", "18", "it is at most 17"),
-            ("remote.storage.enable", "true", "it is one of false"),
+            ("remote.storage.enable", "on", "it is true or false"),
             ("leader.replication.throttled.replicas", "0-1", "it is '*'"),
         ] {
             let error = check_topic(name, value).expect_err(name);

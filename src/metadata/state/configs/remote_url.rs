@@ -1,0 +1,66 @@
+//! The cluster's `purlin.remote.url`: the one that most nodes have in their settings.
+//!
+//! Each node publishes its setting beside its [defaults](super::defaults). A node without one
+//! publishes the URL that it inherited, so that tiered topics outlive the nodes that had it.
+
+use super::super::model::State;
+use super::ConfigResource;
+use super::effective::StaticConfigs;
+use super::tier::{self, URL};
+use crate::types::NodeId;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// The hidden broker config that holds a node's own setting.
+pub(super) const OWN: &str = "purlin.published.remote.url";
+/// The hidden broker config of a node without the setting.
+pub(super) const INHERITED: &str = "purlin.published.remote.url.inherited";
+
+/// The nodes that have each URL, in the order of their ids.
+pub(crate) type Votes<'a> = BTreeMap<&'a str, Vec<NodeId>>;
+
+fn votes<'a>(state: &'a State, key: &str) -> Votes<'a> {
+    let mut votes = Votes::new();
+    for broker in state.brokers() {
+        let configs = state.configs(&ConfigResource::Broker(broker.id));
+        if let Some(url) = configs.and_then(|it| it.get(key)) {
+            votes.entry(url).or_default().push(broker.id);
+        }
+    }
+    votes
+}
+
+fn winner(votes: Votes<'_>) -> Option<&str> {
+    let rank = |ids: &[NodeId]| (ids.len(), Reverse(ids.iter().min().copied()));
+    votes.into_iter().max_by_key(|(_, ids)| rank(ids)).map(|(url, _)| url)
+}
+
+/// The URLs that nodes have in their own settings.
+pub(crate) fn configured(state: &State) -> Votes<'_> {
+    votes(state, OWN)
+}
+
+/// The URL that applies on every node. In a tie, the lowest node id decides.
+pub(crate) fn in_force(state: &State) -> Option<&str> {
+    winner(configured(state)).or_else(|| winner(votes(state, INHERITED)))
+}
+
+/// A node's own setting. A final slash makes no other URL.
+pub(super) fn own(statics: &StaticConfigs) -> Option<&str> {
+    let url = statics.0.get(URL)?.trim();
+    let bare = url.strip_suffix('/').filter(|it| !it.ends_with('/')).unwrap_or(url);
+    (!bare.is_empty()).then_some(bare)
+}
+
+/// The hidden configs that a node with these settings should have.
+pub(super) fn publication<'a>(
+    state: &'a State,
+    statics: &'a StaticConfigs,
+) -> [(&'static str, Option<&'a str>); 2] {
+    let own = own(statics);
+    let is_needed = || {
+        !configured(state).is_empty()
+            || state.topics().any(|topic| tier::is_tiered(state, &topic.name))
+    };
+    [(OWN, own), (INHERITED, in_force(state).filter(|_| own.is_none() && is_needed()))]
+}

@@ -1,0 +1,71 @@
+//! Checks the settings of tiered storage. Sends no request, so an outage never stops a start.
+
+use crate::bucket::{Bucket, ConnectOptions, Location, url_scheme};
+use crate::config::{Error, Resolved};
+use crate::limits::CONFIG_VALUE_BYTES_MAX;
+use crate::metadata::state::configs::tier::{INSTANCE_CREDENTIALS, SYSTEM_ENABLE, URL};
+use std::time::Duration;
+
+const EXPECTED: &str =
+    "expected s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///PATH";
+
+fn url(resolved: &Resolved) -> Option<&str> {
+    resolved.config.broker.get(URL).filter(|url| !url.is_empty())
+}
+
+fn has(resolved: &Resolved, key: &str, value: &str) -> bool {
+    resolved.config.broker.get(key).is_some_and(|it| it.eq_ignore_ascii_case(value))
+}
+
+fn bad_value(resolved: &Resolved, key: &str, value: &str, reason: String) -> Error {
+    let source_name = resolved.settings.get(key).map(|it| it.source_name.clone());
+    let (key, value) = (key.to_owned(), value.escape_debug().to_string());
+    Error::BadValue { key, value, source_name: source_name.unwrap_or_default(), reason }
+}
+
+/// What is wrong with the settings themselves.
+pub(super) fn invalid(resolved: &Resolved) -> Option<Error> {
+    let url = url(resolved)?;
+    let is_valid = url_scheme(url).is_some()
+        && url.len() <= CONFIG_VALUE_BYTES_MAX
+        && !url.contains(['?', '#'])
+        && Location::parse(url.into()).is_ok();
+    if !is_valid {
+        let (shown, advice) = if url.contains(['@', '?', '=']) {
+            ("(hidden)", "; keys, region and endpoint come from environment variables")
+        } else if url.contains('#') {
+            (url, "; put the comment on a line of its own")
+        } else {
+            (url, "")
+        };
+        return Some(bad_value(resolved, URL, shown, format!("{EXPECTED}{advice}")));
+    }
+    has(resolved, SYSTEM_ENABLE, "false").then(|| {
+        let reason = format!("{URL} turns tiered storage on; remove one of the two");
+        bad_value(resolved, SYSTEM_ENABLE, "false", reason)
+    })
+}
+
+/// `s3://bucket` in a file or variable would become the directory `s3:/bucket`. One that an earlier
+/// release has created still opens.
+pub(super) fn url_as_data_dir(resolved: &Resolved) -> Option<Error> {
+    let dir = &resolved.config.data_dir;
+    let scheme = url_scheme(dir.to_str()?).filter(|_| !dir.exists())?;
+    let reason = format!("it must be a local path; an object store belongs in {URL}");
+    Some(bad_value(resolved, "data-dir", &format!("{scheme}://…"), reason))
+}
+
+/// Why this process cannot use a valid URL with the variables that it has.
+pub(super) fn unusable(resolved: &Resolved) -> Option<Error> {
+    let url = url(resolved).filter(|_| invalid(resolved).is_none())?;
+    let instance_credentials = has(resolved, INSTANCE_CREDENTIALS, "true");
+    let options = ConnectOptions { instance_credentials, retry_timeout: Duration::ZERO };
+    let cause = Bucket::open(url, options).err()?;
+    Some(bad_value(resolved, URL, url, with_setting(&cause)))
+}
+
+/// Names the setting where a bucket's error suggests instance credentials.
+pub(in crate::node) fn with_setting(cause: &str) -> String {
+    let advice = "allow instance credentials";
+    cause.replace(advice, &format!("{advice} with {INSTANCE_CREDENTIALS}=true"))
+}
