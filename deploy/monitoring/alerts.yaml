@@ -227,6 +227,24 @@ groups:
           summary: "Share group {{ $labels.group }} accepts no records of {{ $labels.topic }}, although some have waited for over an hour"
           runbook: docs/operating/MONITORING.md#purlinqueuestalled
 
+      - alert: PurlinUploadsLagging
+        expr: max by (job, instance) (purlin_remote_upload_lag_seconds) > 300
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Uploads of {{ $labels.instance }} to the object store are over 5 minutes late"
+          runbook: docs/operating/MONITORING.md#purlinuploadslagging
+
+      - alert: PurlinRemoteUnreadable
+        expr: purlin_remote_unreadable_partitions > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot read the remote records of {{ $value }} partitions"
+          runbook: docs/operating/MONITORING.md#purlinremoteunreadable
+
       - alert: PurlinDescriptorsLow
         expr: (process_open_fds - (purlin_log_files_open or 0 * process_open_fds)) / process_max_fds > 0.8 and on (job, instance) purlin_build_info
         for: 10m
@@ -254,7 +272,7 @@ groups:
           runbook: docs/operating/MONITORING.md#purlinpanic
 
       - alert: PurlinNodeUnhealthy
-        expr: purlin_health_finding{code!~"under_replicated|below_min_isr|offline|possible_loss|disk_.*|records_.*|committed_truncated|replica_failed|replica_diverged|replicas_disagree|clock_.*|transaction_hanging|dead_letters_blocked|node_replacing|replacement_.*|address_shared"} == 1
+        expr: purlin_health_finding{code!~"under_replicated|below_min_isr|offline|possible_loss|disk_.*|records_.*|committed_truncated|replica_failed|replica_diverged|replicas_disagree|clock_.*|transaction_hanging|dead_letters_blocked|node_replacing|replacement_.*|address_shared|remote_upload_lagging|remote_unreadable"} == 1
         for: 10m
         labels:
           severity: warning

@@ -29,3 +29,6 @@ pub(crate) const DISK_HEADROOM_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Producers per partition whose rejected batch is remembered.
 pub(crate) const REJECTED_PRODUCERS_MAX: usize = 1_000;
+
+/// Milliseconds for which an upload may be due before it counts as lagging.
+pub(crate) const UPLOAD_LAG_MS_MAX: u64 = 300_000;

@@ -11,6 +11,7 @@ use crate::limits::metrics::SERIES_MAX;
 use crate::log::WalStats;
 use crate::metadata::state::Partition;
 use crate::metrics::{self, Page, Recorder};
+use crate::tiering::{PartitionStatus, Status};
 use crate::types::NodeId;
 use crate::types::health::{Finding, Impact, is_ready};
 use crate::types::queues::QueueFigures;
@@ -61,6 +62,7 @@ pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
     audit(&mut out, vitals);
     groups(&mut out, vitals);
     share_groups(&mut out, vitals);
+    tiering(&mut out, &vitals.tiering.status());
     replication(&mut out, vitals);
     metadata(&mut out, vitals);
     super::rebalance::metrics(&mut out, vitals);
@@ -250,6 +252,52 @@ fn share_groups(out: &mut Page, vitals: &Vitals) {
     out.counters("purlin_share_redeliveries", help, labels, counts(|it| it.redelivered));
     let help = "Dead letters that were written.";
     out.counters("purlin_share_dead_letters", help, labels, counts(|it| it.dead_lettered));
+}
+
+/// The object store, and the tiered partitions that this node leads.
+fn tiering(out: &mut Page, Status { url, problem, partitions, counts, .. }: &Status) {
+    if url.is_none() && partitions.is_empty() {
+        return;
+    }
+    let rows = |value: fn(&PartitionStatus) -> u64, join: fn(u64, u64) -> u64| {
+        let mut rows: BTreeMap<[String; 1], u64> = BTreeMap::new();
+        for partition in partitions {
+            let row = rows.entry([partition.name.topic.to_string()]).or_default();
+            *row = join(*row, value(partition));
+        }
+        largest(rows)
+    };
+    let sums = |value| rows(value, u64::saturating_add);
+    let help = "Bytes of records in the object store, by topic; on their leaders.";
+    out.gauges("purlin_remote_bytes", help, ["topic"], sums(|it| it.remote_bytes));
+    let help = "Bytes of tiered partitions that are not uploaded.";
+    out.gauges("purlin_remote_upload_lag_bytes", help, ["topic"], sums(|it| it.lag_bytes));
+    let lags =
+        rows(|it| it.lag_ms, u64::max).into_iter().map(|(row, ms)| (row, ms as f64 / 1000.0));
+    let help = "The longest time for which an upload has been due.";
+    out.gauges("purlin_remote_upload_lag_seconds", help, ["topic"], lags);
+    let failing = partitions.iter().filter(|it| it.problem.is_some()).count();
+    let help = "Led partitions whose uploads or remote expiry fail.";
+    out.gauge("purlin_remote_failing_partitions", help, failing);
+    let unreadable = partitions.iter().filter(|it| it.unreadable.is_some()).count();
+    let help = "Led partitions with remote records that could not be read.";
+    out.gauge("purlin_remote_unreadable_partitions", help, unreadable);
+    let help = "0 while this node cannot open the object store, or find its cluster there.";
+    out.flag("purlin_remote_bucket_usable", help, problem.is_none());
+    let requests = [
+        ("delete", counts.deletes),
+        ("get", counts.gets),
+        ("list", counts.lists),
+        ("put", counts.puts),
+    ];
+    let requests = requests.map(|(kind, count)| ([kind.to_owned()], count));
+    out.counters("purlin_remote_requests", "Requests to the object store.", ["kind"], requests);
+    out.counter("purlin_remote_errors", "Failed requests to the object store.", counts.errors);
+    out.counter("purlin_remote_uploaded_bytes", "Bytes uploaded.", counts.uploaded_bytes);
+    out.counter("purlin_remote_downloaded_bytes", "Bytes downloaded.", counts.downloaded_bytes);
+    let help = "Bytes of remote records that were served to readers.";
+    out.counter("purlin_remote_served_bytes", help, counts.served_bytes);
+    out.gauge("purlin_remote_cache_bytes", "Memory that holds downloads.", counts.cache_bytes);
 }
 
 /// What the background cleaner has done.

@@ -77,3 +77,32 @@ tests:
             exp_annotations:
               summary: 1 disks of purlin are above their threshold, and shed nothing
               runbook: docs/operating/MONITORING.md#purlindiskcrowded
+
+  - name: late uploads and unreadable remote records raise their own alerts, and a short outage none
+    interval: 1m
+    input_series:
+      - { series: 'purlin_remote_upload_lag_seconds{job="purlin", instance="1", topic="a"}', values: 0+60x20 0x10 }
+      - { series: 'purlin_remote_upload_lag_seconds{job="purlin", instance="1", topic="b"}', values: 0+60x20 0x10 }
+      - { series: 'purlin_remote_upload_lag_seconds{job="purlin", instance="2", topic="a"}', values: 0x12 0+60x7 0x10 }
+      - { series: 'purlin_remote_unreadable_partitions{job="purlin", instance="1"}', values: 2x20 0x10 }
+      - { series: 'purlin_remote_unreadable_partitions{job="purlin", instance="2"}', values: 0x19 1 0x10 }
+      - { series: 'purlin_health_finding{job="purlin", instance="1", code="remote_upload_lagging"}', values: 1x20 }
+      - { series: 'purlin_health_finding{job="purlin", instance="1", code="remote_unreadable"}', values: 1x20 }
+    alert_rule_test:
+      - { eval_time: 20m, alertname: PurlinNodeUnhealthy }
+      - eval_time: 20m
+        alertname: PurlinUploadsLagging
+        exp_alerts:
+          - exp_labels: { job: purlin, instance: "1", severity: warning }
+            exp_annotations:
+              summary: Uploads of 1 to the object store are over 5 minutes late
+              runbook: docs/operating/MONITORING.md#purlinuploadslagging
+      - { eval_time: 22m, alertname: PurlinUploadsLagging }
+      - eval_time: 20m
+        alertname: PurlinRemoteUnreadable
+        exp_alerts:
+          - exp_labels: { job: purlin, instance: "1", severity: critical }
+            exp_annotations:
+              summary: 1 cannot read the remote records of 2 partitions
+              runbook: docs/operating/MONITORING.md#purlinremoteunreadable
+      - { eval_time: 22m, alertname: PurlinRemoteUnreadable }

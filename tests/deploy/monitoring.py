@@ -73,7 +73,7 @@ def start_cluster(work):
              f'mount -t tmpfs -o size={DISK_MIB}m tmpfs "$0"; exec "$@"', work / "disk"]
     nodes = []
     for number, folder in enumerate([work / "1", work / "2", work / "disk/3"], start=1):
-        how = ["join", "--seed", nodes[0].ready["rpc"]] if nodes else ["init"]
+        how = ["join", "--seed", nodes[0].ready["rpc"]] if nodes else ["init", f"--set=purlin.remote.url=file://{work}/bucket"]
         ports = [f"--{port}=127.0.0.1:0" for port in ("kafka", "rpc", "admin")]
         nodes.append(Node(f"node {number}", ["node", *how, "--data-dir", folder, *ports], work / f"{number}.log", environment,
                           small if number == 3 else ()))
@@ -123,7 +123,7 @@ def main(work):
     run(f"user create prometheus --password-file {work}/purlin-password")
     run("acl add --user prometheus --operation describe --cluster")
     (work / "purlin-ca.pem").write_text(run("node ca show --pem"))
-    run("topic create orders -p 1 -r 3")
+    run("topic create orders -p 1 -r 3 -c remote.storage.enable=true")
     run("quota set --user admin producer_byte_rate=10000")
     prometheus = Prometheus(work, targets)
     use(run, bootstrap)

@@ -48,7 +48,7 @@ pub(in crate::node) fn findings<F: Fetchers>(
 }
 
 /// `log.retention.ms=-1 (-1 on nodes 1,2,3; 604800000 on node 4)`.
-fn describe(Difference { name, nodes, kept }: &Difference) -> String {
+pub(super) fn describe(Difference { name, nodes, kept }: &Difference) -> String {
     let shown = |value: &str| if value.is_empty() { "none".to_owned() } else { value.to_owned() };
     let one = |(value, ids): (&String, &Vec<NodeId>)| {
         let noun = if ids.len() == 1 { "node" } else { "nodes" };

@@ -2,6 +2,7 @@
 
 pub(super) mod activity;
 mod audit;
+mod catalog;
 pub(super) mod disk_monitor;
 mod disk_state;
 pub(super) mod expiry;
@@ -9,6 +10,7 @@ mod links;
 pub(super) mod metadata_check;
 pub(super) mod partitions;
 mod queues;
+mod remote;
 mod transactions;
 
 use super::admin::Vitals;
@@ -175,6 +177,8 @@ async fn assess(vitals: &Arc<Vitals>) -> (Vec<Finding>, Vec<String>) {
         all.extend(expiry::findings(&*vitals.reconciler, &vitals.metadata.image(), &vitals.clock));
         all.extend(audit::findings(vitals));
         all.extend(queues::findings(vitals));
+        all.extend(catalog::findings(vitals));
+        all.extend(remote::findings(vitals));
         all.extend(super::advertise::findings(vitals));
         all.extend(super::rebalance::findings(vitals));
     }

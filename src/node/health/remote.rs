@@ -1,0 +1,107 @@
+//! Findings about tiered storage. None makes a node unready: local writes and reads go on.
+
+use super::super::admin::Vitals;
+use super::super::settings::remote::with_setting;
+use super::partitions::listing;
+use super::{expiry, finding};
+use crate::limits::health::UPLOAD_LAG_MS_MAX;
+use crate::metadata::state::State;
+use crate::metadata::state::configs::defaults::Difference;
+use crate::metadata::state::configs::remote_url;
+use crate::metadata::state::configs::tier::URL;
+use crate::tiering::{PartitionStatus, Status};
+use crate::types::health::Finding;
+use crate::types::health::Impact::{Degraded, Impaired, Notice};
+
+pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
+    let mut all = of_status(&vitals.tiering.status());
+    all.extend(differing_urls(vitals.metadata.image().state()));
+    all
+}
+
+fn of_status(status: &Status) -> Vec<Finding> {
+    let unusable = status.problem.as_deref().map(|cause| {
+        let message = format!(
+            "it cannot use {}, so it uploads nothing: {}; check {URL}, and this node's \
+             credentials and endpoint",
+            status.url.as_deref().unwrap_or("an object store"),
+            with_setting(cause)
+        );
+        finding("remote_unusable", Degraded, message)
+    });
+    // Causes are long and mostly the same, so only the first is shown.
+    let caused = |code, impact, what, cause: fn(&PartitionStatus) -> Option<&String>, next| {
+        let all = || status.partitions.iter().filter_map(|it| Some((&it.name, cause(it)?)));
+        let (name, first) = all().next()?;
+        let names = all().map(|(name, _)| name.to_string()).collect();
+        listing(code, impact, what, names, &format!("{name} reports: {first}; {next}"))
+    };
+    let failing = caused(
+        "remote_upload_failing",
+        Degraded,
+        "uploads or remote expiry fail, so records stay on the local disks",
+        |it| it.problem.as_ref(),
+        "check the object store and this node's permissions, and watch the free disk space",
+    );
+    let unreadable = caused(
+        "remote_unreadable",
+        Impaired,
+        "remote records cannot be read",
+        |it| it.unreadable.as_ref(),
+        "check the object store; restore a lost object, or skip its records with `purlin topic \
+         delete-records`",
+    );
+    let is_late = |it: &&PartitionStatus| it.lag_ms > UPLOAD_LAG_MS_MAX && it.problem.is_none();
+    let late = status.partitions.iter().filter(is_late);
+    let lagging = listing(
+        "remote_upload_lagging",
+        Degraded,
+        "uploads do not keep up, so records stay on the local disks",
+        late.map(|it| format!("{} ({} bytes, {} s)", it.name, it.lag_bytes, it.lag_ms / 1000))
+            .collect(),
+        "check remote.log.manager.copy.max.bytes.per.second and the bandwidth to the object store",
+    );
+    let uploads = if unusable.is_some() { [unusable, None] } else { [failing, lagging] };
+    uploads.into_iter().chain([unreadable]).flatten().collect()
+}
+
+fn differing_urls(state: &State) -> Option<Finding> {
+    let votes = Some(remote_url::configured(state)).filter(|votes| votes.len() > 1)?;
+    let nodes = votes.into_iter().map(|(url, ids)| (url.to_owned(), ids)).collect();
+    let kept = remote_url::in_force(state)?.to_owned();
+    let message = format!(
+        "the nodes name different object stores, and the most common one applies: {}; restart the \
+         wrong nodes with the right URL",
+        expiry::describe(&Difference { name: URL, nodes, kept })
+    );
+    Some(finding("remote_url_differs", Notice, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{PartitionIndex, TopicName, TopicPartition};
+
+    #[test]
+    fn late_uploads_are_reported_once_by_their_deepest_cause() {
+        let codes = |lag_ms, of_partition: Option<&str>, of_node: Option<&str>| {
+            let topic = TopicName::new("t").expect("a valid name");
+            let partitions = vec![PartitionStatus {
+                name: TopicPartition { topic, partition: PartitionIndex(0) },
+                remote_bytes: 0,
+                lag_bytes: 1,
+                lag_ms,
+                problem: of_partition.map(str::to_owned),
+                unreadable: None,
+            }];
+            let problem = of_node.map(str::to_owned);
+            let status = Status { url: None, problem, partitions, counts: Default::default() };
+            of_status(&status).into_iter().map(|it| it.code).collect::<Vec<_>>().join(" ")
+        };
+        let late = UPLOAD_LAG_MS_MAX + 1;
+        assert_eq!(codes(UPLOAD_LAG_MS_MAX, None, None), "");
+        assert_eq!(codes(late, None, None), "remote_upload_lagging");
+        assert_eq!(codes(late, Some("403"), None), "remote_upload_failing");
+        assert_eq!(codes(late, Some("403"), Some("403")), "remote_unusable");
+    }
+}
