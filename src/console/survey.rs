@@ -9,6 +9,7 @@ use crate::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use crate::protocol::{Request, Str};
+use crate::types::tier_usage::{TIER_USAGE_TAG, TierUsage};
 use crate::types::{NodeId, PartitionIndex};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,10 +70,13 @@ pub(super) struct Disks {
     pub(super) nodes: BTreeMap<NodeId, NodeDisk>,
     /// The size of each partition's largest replica.
     pub(super) partitions: ByPartition<i64>,
+    /// Of the partitions that are tiered.
+    pub(super) tiers: ByPartition<TierUsage>,
 }
 
 pub(super) async fn disks(cluster: &Cluster) -> Disks {
-    let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
+    let mut request = DescribeLogDirsRequest { topics: None, ..Default::default() };
+    request.unknown_tagged_fields.push(TIER_USAGE_TAG, Default::default());
     let nodes: Vec<NodeId> = cluster.snapshot().brokers.into_keys().collect();
     let responses = join_all(nodes.iter().map(|node| ask(cluster, *node, &request))).await;
     let mut disks = Disks::default();
@@ -87,6 +91,11 @@ pub(super) async fn disks(cluster: &Cluster) -> Disks {
                     disk.log_bytes += one.partition_size;
                     let size = sizes.entry(one.partition_index.0).or_default();
                     *size = one.partition_size.max(*size);
+                    let usage = one.unknown_tagged_fields.get(TIER_USAGE_TAG);
+                    if let Some(usage) = usage.and_then(|it| TierUsage::decode(it)) {
+                        let tiers = disks.tiers.topic_mut(&topic.name);
+                        tiers.entry(one.partition_index.0).or_default().merge(usage);
+                    }
                 }
             }
         }

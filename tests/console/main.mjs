@@ -6,13 +6,14 @@ import { emptyCluster, everyPage, failures, largeCluster } from './pages.mjs'
 import { schemas, schemasAreOff, schemasWithLogins, secureNode } from './schemas.mjs'
 import { search } from './search.mjs'
 import { shareGroups } from './share-groups.mjs'
+import { tiers } from './tiers.mjs'
 
 await logIn()
 const loaded = () => step('three loaded nodes', async () => {
   await cluster.start()
   await cluster.load()
 })
-const data = [secureNode, schemas, shareGroups, schemasWithLogins]
+const data = [secureNode, schemas, shareGroups, tiers, schemasWithLogins]
 const suites = {
   pages: [loaded, everyPage, search, schemasAreOff, actionsAreOff, failures, emptyCluster, actionsWithoutSecurity, actionsWithLogins, ...data],
   data,

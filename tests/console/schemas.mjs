@@ -34,7 +34,8 @@ export async function schemasAreOff() {
 export async function secureNode() {
   await step('a secure node with a registry', async () => {
     await replaceCluster()
-    await cluster.startNode(1, ['--secure', '--schema-registry', '127.0.0.1:0', '--set', 'offsets.topic.num.partitions=1'])
+    const tiering = [`--set=purlin.remote.url=file://${cluster.folder}/bucket`, '--set=purlin.remote.upload.interval.ms=100']
+    await cluster.startNode(1, ['--secure', '--schema-registry', '127.0.0.1:0', '--set', 'offsets.topic.num.partitions=1', ...tiering])
     copyFileSync(join(cluster.folder, 'node-1/admin.properties'), join(cluster.folder, 'client.properties'))
     await Promise.all(['olga', 'ann'].map((user) => run(['user', 'create', user, '--password-file', '-'], PASSWORD)))
     await Promise.all([

@@ -7,6 +7,7 @@ use crate::client::Admin;
 use crate::client::admin::{ConfigEntry, Resource};
 use crate::client::cluster::{Cluster, PartitionInfo, TopicInfo};
 use crate::types::NodeId;
+use crate::types::tier_usage::TierUsage;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -53,7 +54,10 @@ struct PartitionRow {
     pinned: bool,
     log_start_offset: Option<i64>,
     log_end_offset: Option<i64>,
+    /// On the leader's disk.
     bytes: Option<i64>,
+    #[serde(flatten)]
+    tiers: Option<TierUsage>,
 }
 
 #[derive(Serialize)]
@@ -111,11 +115,13 @@ async fn partition_rows(
 ) -> Result<Vec<PartitionRow>, Failure> {
     let offsets = admin.offsets(&topic.name).await?;
     let mut sizes: BTreeMap<(i32, i32), i64> = BTreeMap::new();
+    let mut tiers: BTreeMap<i32, TierUsage> = BTreeMap::new();
     for node in cluster.snapshot().brokers.keys() {
         // Sizes are a courtesy: a broker that does not tell them leaves a gap.
-        for ((name, partition), usage) in admin.usage(*node).await.unwrap_or_default() {
-            if name == topic.name {
-                sizes.insert((partition, node.0), usage.bytes);
+        for (partition, bytes, usage) in admin.topic_usage(*node, topic).await.unwrap_or_default() {
+            *sizes.entry((partition, node.0)).or_default() += bytes;
+            if let Some(usage) = usage {
+                tiers.entry(partition).or_default().merge(usage);
             }
         }
     }
@@ -144,6 +150,7 @@ async fn partition_rows(
             log_start_offset: range.map(|(start, _)| start.0),
             log_end_offset: range.map(|(_, end)| end.0),
             bytes: leader.and_then(|leader| sizes.get(&(index, leader)).copied()),
+            tiers: tiers.get(&index).copied(),
         }
     };
     Ok(topic.partitions.iter().enumerate().map(row).collect())
@@ -172,6 +179,17 @@ fn describe_as_text(description: &Description, all: bool) -> Result<String, Fail
     }
     columns.extend(["log_start_offset", "log_end_offset", "bytes"]);
     text.push_str(&table(&columns, &description.partitions)?);
+    if description.partitions.iter().any(|row| row.tiers.is_some()) {
+        let columns = [
+            "partition",
+            "local_start_offset",
+            "remote_end_offset",
+            "remote_bytes",
+            "pending_bytes",
+        ];
+        text.push_str("\ntiered storage (BYTES above is the local size)\n");
+        text.push_str(&table(&columns, &description.partitions)?);
+    }
     if !description.configs.is_empty() {
         text.push('\n');
         let columns: &[&str] =

@@ -4,13 +4,15 @@ mod rebalance;
 
 use super::{Admin, ClusterBroker, check, left_out, moved};
 use crate::client::Error;
-use crate::client::cluster::Purpose;
+use crate::client::cluster::{Purpose, TopicInfo};
 use crate::limits::CLIENT_PAGES_MAX;
 use crate::protocol::Str;
 use crate::protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
-use crate::protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+use crate::protocol::messages::describe_log_dirs::{
+    DescribableLogDirTopic, DescribeLogDirsRequest,
+};
 use crate::protocol::messages::describe_quorum::{
     DescribeQuorumRequest, PartitionData, ReplicaState, TopicData,
 };
@@ -21,6 +23,7 @@ use crate::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartiti
 use crate::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use crate::protocol::messages::unregister_broker::UnregisterBrokerRequest;
 use crate::types::rebalance::PLANNED_TAG;
+use crate::types::tier_usage::{TIER_USAGE_TAG, TierUsage};
 use crate::types::{LeaderEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeMap;
 
@@ -159,6 +162,28 @@ impl Admin {
             }
         }
         Ok(usage)
+    }
+
+    /// The local bytes of a topic's replicas on one broker, and their tiers if it reports any.
+    pub(crate) async fn topic_usage(
+        &self,
+        node: NodeId,
+        topic: &TopicInfo,
+    ) -> Result<Vec<(i32, i64, Option<TierUsage>)>, Error> {
+        let partitions = (0..).take(topic.partitions.len()).map(PartitionIndex).collect();
+        let topic = Str::from(topic.name.as_str());
+        let topics = Some(vec![DescribableLogDirTopic { topic, partitions, ..Default::default() }]);
+        let mut request = DescribeLogDirsRequest { topics, ..Default::default() };
+        request.unknown_tagged_fields.push(TIER_USAGE_TAG, Default::default());
+        let response =
+            self.cluster.connection(node, Purpose::Control).await?.call(&request).await?;
+        check(format!("the data directories of broker {node}"), response.error_code, None)?;
+        let topics = response.results.iter().flat_map(|directory| &directory.topics);
+        let usage = topics.flat_map(|topic| &topic.partitions).map(|one| {
+            let tiers = one.unknown_tagged_fields.get(TIER_USAGE_TAG);
+            (one.partition_index.0, one.partition_size, tiers.and_then(|it| TierUsage::decode(it)))
+        });
+        Ok(usage.collect())
     }
 
     /// The partitions of a topic with ELR and offline replicas.

@@ -6,6 +6,7 @@ use crate::client::cluster::{PartitionInfo, Snapshot, TopicInfo};
 use crate::console::session::Session;
 use crate::console::survey::{self, Bounds, ByPartition, Disks};
 use crate::security::access::{Operation, Resource};
+use crate::types::tier_usage::TierUsage;
 use serde::Serialize;
 use serde_json::json;
 use std::cmp::Reverse;
@@ -43,6 +44,9 @@ struct Summary<'a> {
     state: State,
     unhealthy_partitions: usize,
     bytes: Option<i64>,
+    /// `None` unless it is tiered.
+    remote_bytes: Option<u64>,
+    pending_bytes: Option<u64>,
     records: Option<i64>,
     end_offset_sum: Option<i64>,
 }
@@ -50,6 +54,9 @@ struct Summary<'a> {
 impl<'a> Summary<'a> {
     fn of(topic: &'a TopicInfo, disks: &Disks) -> Self {
         let states = || topic.partitions.iter().map(State::of);
+        let total = |bytes: fn(&TierUsage) -> Option<u64>| {
+            disks.tiers.of_topic(&topic.name).map(bytes).reduce(|sum, one| Some(sum? + one?))?
+        };
         Self {
             name: &topic.name,
             id: topic.id.to_string(),
@@ -59,6 +66,8 @@ impl<'a> Summary<'a> {
             state: states().max().unwrap_or(State::Offline),
             unhealthy_partitions: states().filter(|state| *state != State::Healthy).count(),
             bytes: disks.partitions.of_topic(&topic.name).copied().reduce(|sum, one| sum + one),
+            remote_bytes: total(|it| it.remote_bytes),
+            pending_bytes: total(|it| it.pending_bytes),
             records: None,
             end_offset_sum: None,
         }
@@ -138,6 +147,7 @@ pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
     all.retain(|(_, one)| !only_unhealthy || State::of(one) != State::Healthy);
     let partitions = params.page(all)?.map(|(number, one)| {
         let bounds = bounds.get(name, number).copied().unwrap_or_default();
+        let tiers = disks.tiers.get(name, number).copied().unwrap_or_default();
         json!({
             "partition": number,
             "state": State::of(one),
@@ -149,6 +159,10 @@ pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
             "start_offset": bounds.start,
             "end_offset": bounds.end,
             "bytes": disks.partitions.get(name, number),
+            "local_start_offset": tiers.local_start_offset,
+            "remote_end_offset": tiers.remote_end_offset,
+            "remote_bytes": tiers.remote_bytes,
+            "pending_bytes": tiers.pending_bytes,
         })
     });
     to_json(&json!({ "topic": summary, "partitions": partitions }))

@@ -47,10 +47,12 @@ export interface Replicas { nodes: number[]; topics: Paged<{ topic: string; repl
 export interface Topic {
   name: string; id: string; internal: boolean; partitions: number; replication_factor: number; state: string
   unhealthy_partitions: number; bytes: Maybe<number>; records: Maybe<number>; end_offset_sum: Maybe<number>
+  remote_bytes: Maybe<number>; pending_bytes: Maybe<number>
 }
 export interface Partition {
   partition: number; state: string; leader: Maybe<number>; leader_epoch: number; replicas: number[]; isr: number[]
   offline: number[]; start_offset: Maybe<number>; end_offset: Maybe<number>; bytes: Maybe<number>
+  local_start_offset: Maybe<number>; remote_end_offset: Maybe<number>; remote_bytes: Maybe<number>; pending_bytes: Maybe<number>
 }
 export interface TopicDetail { topic: Topic; partitions: Paged<Partition> }
 export interface Config { name: string; value: Maybe<string>; source: string; read_only: boolean; documentation: Maybe<string> }

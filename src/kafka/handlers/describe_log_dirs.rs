@@ -4,12 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::kafka::dispatch::{Broker, Call};
+use crate::metadata::Image;
 use crate::partition::Partition;
 use crate::protocol::messages::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use crate::protocol::{ErrorCode, Str};
+use crate::types::TopicPartition;
+use crate::types::tier_usage::{TIER_USAGE_TAG, TierUsage};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -24,12 +27,20 @@ pub(in crate::kafka) async fn handle(
             .flat_map(|topic| topic.partitions.iter().map(|index| (&*topic.topic, *index)))
             .collect()
     });
+    let image = context.metadata.image();
+    let pending = request.unknown_tagged_fields.get(TIER_USAGE_TAG).map(|_| pending_bytes(broker));
     let mut by_topic: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for partition in context.partitions.all() {
         let name = partition.topic_partition();
         let key = (name.topic.as_str(), name.partition);
         if wanted.as_ref().is_none_or(|wanted| wanted.contains(&key)) {
-            by_topic.entry(name.topic.as_str().to_owned()).or_default().push(row(&partition));
+            let mut row = row(&partition);
+            if let Some(pending) = &pending
+                && let Some(usage) = tier_usage(&image, name, pending.get(name).copied())
+            {
+                row.unknown_tagged_fields.push(TIER_USAGE_TAG, usage.encode().into());
+            }
+            by_topic.entry(name.topic.as_str().to_owned()).or_default().push(row);
         }
     }
     let topics = by_topic.into_iter().map(|(name, partitions)| DescribeLogDirsTopic {
@@ -64,4 +75,25 @@ fn row(partition: &Partition) -> DescribeLogDirsPartition {
         offset_lag,
         ..Default::default()
     }
+}
+
+/// The bytes that are not uploaded, of the tiered partitions that this node leads.
+fn pending_bytes(broker: &Broker) -> BTreeMap<TopicPartition, u64> {
+    let led = broker.hooks.tiering.iter().flat_map(|tiering| tiering.status().partitions);
+    led.map(|it| (it.name, it.lag_bytes)).collect()
+}
+
+fn tier_usage(
+    image: &Image,
+    name: &TopicPartition,
+    pending_bytes: Option<u64>,
+) -> Option<TierUsage> {
+    let topic = image.topic_by_name(name.topic.as_str()).filter(|it| image.is_tiered(it))?;
+    let bounds = topic.bounds(name.partition);
+    Some(TierUsage {
+        local_start_offset: Some(bounds.log_start.0),
+        remote_end_offset: bounds.pointer().map(|it| it.end.0),
+        remote_bytes: Some(bounds.pointer().map_or(0, |it| it.bytes)),
+        pending_bytes,
+    })
 }

@@ -1,13 +1,15 @@
 // The topic list, a topic's partitions, and what the pages of a topic share.
 
-/** @import { Maybe, Page, Paged, Partition, Rights, Topic, TopicDetail, View } from '../types' */
+/** @import { Column, Maybe, Page, Paged, Partition, Rights, Topic, TopicDetail, View } from '../types' */
 import { addPartitions, createTopic, deleteTopic, produce } from '../actions/topics.js'
 import { caller, mayOnCluster } from '../caller.js'
 import { Chart } from '../chart.js'
 import { actionButton } from '../dialog.js'
 import { h, update } from '../dom.js'
 import { bytes, count, short, withQuery } from '../format.js'
-import { card, checkbox, empty, muted, pagedTable, passed, searchBox, stat, status, tag, toneOf, topicLink } from '../widgets.js'
+import { card, checkbox, empty, muted, pagedTable, passed, searchBox, stat, status, table, tag, toneOf, topicLink } from '../widgets.js'
+
+const isTiered = (/** @type {Topic} */ topic) => topic.remote_bytes !== null
 
 function none() {
   if (caller.info?.user && !mayOnCluster('Describe')) return empty('No topics that you may see', 'Ask an administrator for an ACL on the topics that you need.')
@@ -28,13 +30,15 @@ export function topicsPage(view) {
     async load() {
       /** @type {{ topics: Paged<Topic> }} */
       const { topics } = await view.get('topics', passed(view, 'search', 'internal', 'sort', 'skip'))
+      const hasTiers = topics.items.some(isTiered)
       update(list, pagedTable(view, topics, [
-        { title: 'Topic', sort: 'name', cell: (topic) => h('span', { class: 'inline' }, topicLink(topic.name), topic.internal && tag('internal')) },
+        { title: 'Topic', sort: 'name', cell: (topic) => h('span', { class: 'inline' }, topicLink(topic.name), topic.internal && tag('internal'), isTiered(topic) && tag('tiered')) },
         { title: 'State', sort: 'state', cell: (topic) => status(topic.state) },
         { title: 'Partitions', sort: 'partitions', class: 'number minor', cell: (topic) => count(topic.partitions) },
         { title: 'Replication', class: 'number minor', cell: (topic) => topic.replication_factor },
         { title: 'Records', class: 'number minor', cell: (topic) => count(topic.records) },
-        { title: 'Size', sort: 'bytes', class: 'number minor', cell: (topic) => bytes(topic.bytes) },
+        { title: hasTiers ? 'Local size' : 'Size', sort: 'bytes', class: 'number minor', cell: (topic) => bytes(topic.bytes) },
+        ...(hasTiers ? [{ title: 'Remote size', class: 'number minor', cell: (/** @type {Topic} */ topic) => bytes(topic.remote_bytes) }] : []),
         { title: '', class: 'number', cell: (topic) => h('a', { href: `#/topics/${topic.name}/records` }, 'Browse') },
       ], none()))
     },
@@ -81,9 +85,21 @@ function summary(topic) {
     stat('Partitions', count(topic.partitions), `replication factor ${topic.replication_factor}`),
     stat('Need attention', count(affected), affected ? `worst: ${topic.state.replace('_', '-')}` : 'all replicas in sync', affected ? toneOf(topic.state) : 'plain'),
     stat('Records', count(topic.records), 'offsets retained'),
-    stat('Size', bytes(topic.bytes), 'of one copy'),
+    stat(isTiered(topic) ? 'Local size' : 'Size', bytes(topic.bytes), 'of one copy'),
+    isTiered(topic) && stat('Remote size', bytes(topic.remote_bytes), 'in the object store'),
+    isTiered(topic) && stat('Pending', bytes(topic.pending_bytes), 'not uploaded yet'),
   ]
 }
+
+/** @type {Column<Partition>[]} */
+const TIER_COLUMNS = [
+  { title: 'Partition', cell: (one) => h('strong', {}, one.partition) },
+  { title: 'Local start', class: 'number minor', cell: (one) => count(one.local_start_offset) },
+  { title: 'Uploaded up to', class: 'number minor', cell: (one) => count(one.remote_end_offset) },
+  { title: 'Local size', class: 'number minor', cell: (one) => bytes(one.bytes) },
+  { title: 'Remote size', class: 'number', cell: (one) => bytes(one.remote_bytes) },
+  { title: 'Pending', class: 'number', cell: (one) => bytes(one.pending_bytes) },
+]
 
 /**
  * @param {View} view
@@ -92,14 +108,15 @@ function summary(topic) {
  */
 export function topicPage(view, name) {
   const { heading, tabs, missing } = topicFrame(view, name, 'Partitions')
-  const [stats, list, grow] = [h('div', { class: 'stats' }), h('div'), h('span')]
+  const [stats, list, grow, tiers] = [h('div', { class: 'stats' }), h('div'), h('span'), h('div')]
+  const tierCard = card('Tiered storage', null, tiers)
   const chart = new Chart('Records written', (value) => `${short(value)}/s`, view.closed)
   /** @type {{ at: number, sum: Maybe<number> }} */
   let last = { at: 0, sum: null }
   return {
     ...heading,
     command: () => [['topic', 'describe'], [name]],
-    body: [tabs, h('div', { class: 'split' }, stats, chart.element), card('Partitions', [checkbox(view, 'unhealthy', 'Only those that need attention'), grow], list)],
+    body: [tabs, h('div', { class: 'split' }, stats, chart.element), card('Partitions', [checkbox(view, 'unhealthy', 'Only those that need attention'), grow], list), tierCard],
     async load() {
       /** @type {TopicDetail} */
       const { topic, partitions } = await view.get(`topics/${name}`, passed(view, 'unhealthy', 'skip'))
@@ -118,9 +135,11 @@ export function topicPage(view, name) {
         { title: 'Leader epoch', class: 'number minor', cell: (one) => count(one.leader_epoch) },
         { title: 'Start offset', class: 'number minor', cell: (one) => count(one.start_offset) },
         { title: 'End offset', class: 'number', cell: (one) => count(one.end_offset) },
-        { title: 'Size', class: 'number minor', cell: (one) => bytes(one.bytes) },
+        { title: isTiered(topic) ? 'Local size' : 'Size', class: 'number minor', cell: (one) => bytes(one.bytes) },
         { title: '', class: 'number minor', cell: ({ partition }) => h('a', { href: withQuery(`#/topics/${name}/records`, { partition }) }, 'Browse') },
       ], empty('Every partition is healthy')))
+      tierCard.hidden = !isTiered(topic) || !partitions.items.length
+      update(tiers, !tierCard.hidden && table(partitions.items, TIER_COLUMNS))
     },
   }
 }
