@@ -59,6 +59,19 @@ class Api(http.server.BaseHTTPRequestHandler):
         pass
 
 
+class Store(http.server.BaseHTTPRequestHandler):
+    """An object store that notes each read, and denies it."""
+
+    reads = []
+
+    def do_GET(self):
+        self.reads.append((self.path, self.headers["Authorization"]))
+        self.send_error(403)
+
+    def log_message(self, *_):
+        pass
+
+
 def start_api(work):
     subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=api", "-addext",
                     "subjectAltName=IP:127.0.0.1", "-keyout", work / "api.key", "-out", work / "api.crt"], check=True, capture_output=True)
@@ -100,6 +113,8 @@ class Pod:
     def environment(self, container):
         fields = {"metadata.name": self.name, "spec.nodeName": f"worker-{self.ordinal}", f"metadata.labels['{ZONE}']": zone(self.ordinal)}
         given = {one["name"]: one.get("value") or fields[one["valueFrom"]["fieldRef"]["fieldPath"]] for one in container["env"]}
+        for source in container.get("envFrom", []):
+            given = {name: base64.b64decode(data).decode() for name, data in self.release.secrets[source["secretRef"]["name"]].items()} | given
         return {"PATH": os.environ["PATH"], **{name: self.localize(container, value) for name, value in given.items()}}
 
     def run(self, container):
@@ -180,10 +195,19 @@ def manifests():
         found = render({"external": {"enabled": True, "domain": "example.test", **external}})
         policies = [found["Service", f"purlin-{ordinal}-external"]["spec"].get("externalTrafficPolicy") for ordinal in range(3)]
         assert policies == [policy] * 3, (external, policies)
+    # Rendered only: such a pod would ask a metadata service.
+    identity = {"iam.gke.io/gcp-service-account": "purlin@example.test"}
+    found = render({"tieredStorage": {"url": "gs://logs", "instanceCredentials": True}, "serviceAccount": {"annotations": identity},
+                    "podLabels": {"team": "logs"}})
+    assert found["ServiceAccount", "purlin"]["metadata"]["annotations"] == identity
+    assert found["StatefulSet", "purlin"]["spec"]["template"]["metadata"]["labels"] == labels | {"team": "logs"}
+    assert '"purlin.remote.instance.credentials" = true' in found["ConfigMap", "purlin"]["data"]["purlin.toml"]
+    assert "remote" not in render({"tieredStorage": None, "serviceAccount": None})["ConfigMap", "purlin"]["data"]["purlin.toml"]
     chart = YAML(typ="safe").load(CHART / "Chart.yaml")
     version = re.search(r'^version = "(.*)"', (DEPLOY.parent / "Cargo.toml").read_text(), re.MULTILINE)[1]
     assert chart["version"] == chart["appVersion"] == version, f"the chart is not at version {version}"
-    for values, cause in [({"replica": 5}, "replica"), ({"external": {"enabled": True}}, "external.domain")]:
+    for values, cause in [({"replica": 5}, "replica"), ({"external": {"enabled": True}}, "external.domain"),
+                          ({"tieredStorage": {"url": "logs/prod"}}, "tieredStorage")]:
         done = helm("template", "purlin", values=values)
         assert done.returncode != 0 and cause in done.stderr, done.stderr
     print("helm: lint passes, and wrong values are rejected by name")
@@ -243,11 +267,18 @@ def lifecycle(work):
 
 
 def single(work):
-    release = Release(work, {"replicas": 1, "security": {"enabled": False}, "rack": {"source": "podLabel"}})
+    store = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Store)
+    threading.Thread(target=store.serve_forever, daemon=True).start()
+    tiers = {"url": "s3://logs/prod", "region": "eu-north-1", "endpoint": f"http://127.0.0.1:{store.server_port}", "existingSecret": "keys"}
+    release = Release(work, {"replicas": 1, "security": {"enabled": False}, "rack": {"source": "podLabel"}, "tieredStorage": tiers})
+    release.secrets["keys"] = {"AWS_ACCESS_KEY_ID": base64.b64encode(b"key-id"), "AWS_SECRET_ACCESS_KEY": base64.b64encode(b"test-secret")}
     release.start()
     assert [row["rack"] for row in release.json("node list")] == ["a"]
+    eventually("a request to the object store", lambda: Store.reads)
+    path, signature = Store.reads[0]
+    assert path.startswith("/logs/prod/") and re.search(r"=key-id/\d+/eu-north-1/", signature), Store.reads
     release.stop()
-    print("helm: one pod without security, with its rack from a pod label")
+    print("helm: one pod without security, with its rack from a pod label and its bucket's keys from a Secret")
 
 
 manifests()

@@ -61,6 +61,22 @@ storage:
   # Empty for the default class.
   className: ""
 
+# The object store of topics with remote.storage.enable=true.
+tieredStorage:
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. Empty turns it off.
+  url: ""
+  # For S3. The endpoint is needed only for other stores than Amazon's.
+  region: ""
+  endpoint: ""
+  # A Secret whose keys become variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  existingSecret: ""
+  # Without keys, ask the metadata service of the pod or its machine.
+  instanceCredentials: false
+
+serviceAccount:
+  # For a cloud identity, such as eks.amazonaws.com/role-arn.
+  annotations: {}
+
 resources:
   requests:
     cpu: "1"
@@ -72,6 +88,7 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
 extraEnv: []
 
 # Seconds for a restarted pod to catch up before a rolling update takes the next one.

@@ -26,6 +26,7 @@ spec:
   template:
     metadata:
       labels: {{- include "purlin.selector" . | nindent 8 }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
         checksum/config: {{ include "purlin.config" . | sha256sum | quote }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
@@ -137,7 +138,17 @@ spec:
             - name: PURLIN_COMMAND_CONFIG
               value: /var/lib/purlin/data/admin.properties
             {{- end }}
+            {{- with (.Values.tieredStorage).region }}
+            - { name: AWS_REGION, value: {{ . | quote }} }
+            {{- end }}
+            {{- with (.Values.tieredStorage).endpoint }}
+            - { name: AWS_ENDPOINT_URL, value: {{ . | quote }} }
+            {{- end }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- with (.Values.tieredStorage).existingSecret }}
+          envFrom:
+            - secretRef: { name: {{ . | quote }} }
+          {{- end }}
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: rpc, containerPort: 9192 }
