@@ -18,3 +18,13 @@ pub(crate) const JSON_DEPTH_MAX: usize = 256;
 pub(crate) const CAUSE_CHARS_MAX: usize = 200;
 /// Bytes read of the last output of a jq process that has ended.
 pub(crate) const STDERR_BYTES_MAX: u64 = 1_000;
+/// Bytes of the largest record that a shortcut rejects. On a larger one, jq might exceed its limits.
+pub(crate) const SHORTCUT_RECORD_BYTES_MAX: usize = 1024 * 1024;
+/// Work of a shortcut, as scans of the whole record.
+pub(crate) const SHORTCUT_SCANS_MAX: usize = 128;
+/// Bytes that one of its steps counts for, besides those that it scans.
+pub(crate) const SHORTCUT_STEP_BYTES: usize = 32;
+/// Nesting of its expression. Each level takes up to four of the 128 that serde_json parses.
+pub(crate) const SHORTCUT_NESTING_MAX: usize = 24;
+/// Steps that it has on the stack.
+pub(crate) const SHORTCUT_DEPTH_MAX: usize = 96;

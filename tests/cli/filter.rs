@@ -69,9 +69,9 @@ fn a_filter_sees_every_field_and_failures_are_counted() {
     }
 }
 
-/// A look-up is decided without jq where possible. `. | FILTER` never is.
+/// A record is rejected without jq where possible, but never by a filter with a definition.
 #[test]
-fn a_look_up_has_the_same_outcome_as_jq() {
+fn a_shortcut_has_the_same_outcome_as_jq() {
     let values = [
         r#"{"a":7}"#,
         r#" { "b" : [1, {"a": 7}], "a" : 8 } "#,
@@ -133,11 +133,14 @@ fn a_look_up_has_the_same_outcome_as_jq() {
         ".headers.h == \"007\"",
         "select(.value.a == 8) | .value.b",
         ".value.a == 7 and error",
+        ".value.a | startswith(\"x\")",
+        ".value.a * 2 > 15",
+        "any(.value.b[]?; .a? >= 7)",
     ] {
         let direct = offsets(&broker, &["-e", "--filter", filter]);
         assert_eq!(
             direct,
-            offsets(&broker, &["-e", "--filter", &format!(". | {filter}")]),
+            offsets(&broker, &["-e", "--filter", &format!("def f: .; {filter}")]),
             "{filter}"
         );
         assert!(!direct.0.is_empty() || filter.ends_with("error"), "{filter}");

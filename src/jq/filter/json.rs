@@ -11,17 +11,29 @@ pub(super) fn valid(text: &[u8]) -> Option<&[u8]> {
     (space(text, end) == text.len()).then(|| &text[start..end])
 }
 
-/// The JSON of `.NAME`, which is `null` for a missing member. `None` if the text is not a JSON
+/// The JSON of `.NAME`, if there is such a member. `None` if the text is not a JSON
 /// object, or has an escaped name that might be this one.
-pub(super) fn member<'a>(text: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
-    let (mut found, mut is_certain) = (&b"null"[..], true);
+pub(super) fn member<'a>(text: &'a [u8], name: &[u8]) -> Option<Option<&'a [u8]>> {
+    let (mut found, mut is_certain) = (None, true);
     let end = object(text, space(text, 0), 0, |key, value| {
         is_certain &= key.len() < name.len() || !key.contains(&b'\\');
         if key == name {
-            found = value;
+            found = Some(value);
         }
     })?;
     (is_certain && space(text, end) == text.len()).then_some(found)
+}
+
+/// Passes each element of a valid array to `each`, until that returns `None`.
+pub(super) fn elements<'a>(
+    array: &'a [u8],
+    mut each: impl FnMut(&'a [u8]) -> Option<()>,
+) -> Option<()> {
+    let element = |at| {
+        let end = value(array, at, 1)?;
+        each(&array[at..end]).map(|()| end)
+    };
+    items(array, 0, 0, b']', element).map(drop)
 }
 
 #[inline]

@@ -63,7 +63,7 @@ fn judge_all(filter: &Compiled, request: Bytes, sandbox: &mut Sandbox) -> Vec<u8
     response
 }
 
-fn judge(filter: &Compiled, record: Val) -> Result<bool, String> {
+pub(super) fn judge(filter: &Compiled, record: Val) -> Result<bool, String> {
     for result in program::evaluate(filter, record, &[]) {
         if !matches!(result?, Val::Null | Val::Bool(false)) {
             return Ok(true);
@@ -86,7 +86,7 @@ pub(super) fn encode(record: &ConsumerRecord, request: &mut Vec<u8>) {
 }
 
 /// The next record of a request, as the filter sees it.
-fn input(request: &mut Fields) -> Option<Val> {
+pub(super) fn input(request: &mut Fields) -> Option<Val> {
     let name = |name: &'static str| Val::utf8_str(name);
     let mut record = Map::with_capacity_and_hasher(6, Default::default());
     record.insert(name("key"), parsed(request.field()?));

@@ -1,0 +1,246 @@
+//! Evaluates an expression on one record. `None` means that only jq can tell.
+//!
+//! It runs outside the jq process, so its work is bounded by a multiple of the record's size. It
+//! evaluates at least what jq would, and thus misses none of its errors.
+
+use super::expression::{Expression, Needle, Step};
+use super::value::{Kind, Value};
+use crate::client::consumer::ConsumerRecord;
+use crate::jq::filter::json;
+use crate::limits::jq::{SHORTCUT_DEPTH_MAX, SHORTCUT_SCANS_MAX, SHORTCUT_STEP_BYTES};
+use std::cell::Cell;
+
+/// Takes each result.
+type Emit<'a> = &'a mut dyn FnMut(Value<'_>) -> Option<()>;
+
+pub(super) struct Evaluation<'a> {
+    record: &'a ConsumerRecord,
+    bytes_left: Cell<usize>,
+    depth: Cell<usize>,
+}
+
+impl<'a> Evaluation<'a> {
+    pub(super) fn new(record: &'a ConsumerRecord, bytes: usize) -> Self {
+        let bytes_left = Cell::new(SHORTCUT_SCANS_MAX * (bytes + 4 * SHORTCUT_STEP_BYTES));
+        Self { record, bytes_left, depth: Cell::new(0) }
+    }
+
+    fn charge(&self, bytes: usize) -> Option<()> {
+        self.bytes_left.set(self.bytes_left.get().checked_sub(SHORTCUT_STEP_BYTES + bytes)?);
+        Some(())
+    }
+
+    #[inline]
+    fn nested(&self, input: Value<'_>, work: impl FnOnce() -> Option<()>) -> Option<()> {
+        let depth = self.depth.replace(self.depth.get() + 1);
+        self.charge(input.size()).filter(|()| depth < SHORTCUT_DEPTH_MAX)?;
+        work().map(|()| self.depth.set(depth))
+    }
+
+    pub(super) fn run(
+        &self,
+        expression: &Expression,
+        input: Value<'_>,
+        emit: Emit<'_>,
+    ) -> Option<()> {
+        self.nested(input, || match expression {
+            Expression::Path(steps) => self.walk(steps, input, emit),
+            Expression::Pipe(both) => {
+                self.run(&both[0], input, &mut |it| self.run(&both[1], it, emit))
+            }
+            Expression::Sequence(terms) => {
+                terms.iter().try_for_each(|it| self.run(it, input, emit))
+            }
+            Expression::If(parts) => self.run(&parts[0], input, &mut |test| {
+                self.run(&parts[if test.is_true() { 1 } else { 2 }], input, emit)
+            }),
+            Expression::Compare(both, outcomes) => self.run(&both[0], input, &mut |left| {
+                self.run(&both[1], input, &mut |right| {
+                    self.charge(right.size())?;
+                    emit(Value::Bool(outcomes[(left.compare(right)? as isize + 1) as usize]))
+                })
+            }),
+            Expression::Calculate(both, operator) => self.run(&both[0], input, &mut |left| {
+                self.run(&both[1], input, &mut |right| emit(left.calculate(*operator, right)?))
+            }),
+            Expression::Alternative(both) => {
+                let mut has_result = false;
+                self.run(&both[0], input, &mut |it| {
+                    has_result |= it.is_true();
+                    if it.is_true() { emit(it) } else { Some(()) }
+                })?;
+                if has_result { Some(()) } else { self.run(&both[1], input, emit) }
+            }
+            Expression::Logic { stop, terms } => self.logic(*stop, terms, input, emit),
+            Expression::Quantifier { stop, results } => {
+                let mut is_found = false;
+                self.run(results, input, &mut |it| {
+                    is_found |= it.is_true() == *stop;
+                    Some(())
+                })?;
+                emit(Value::Bool(is_found == *stop))
+            }
+            _ => self.apply(expression, input, emit),
+        })
+    }
+
+    /// Leaves operands with several results to jq, so that a long chain needs no recursion.
+    fn logic(
+        &self,
+        stop: bool,
+        terms: &[Expression],
+        input: Value<'_>,
+        emit: Emit<'_>,
+    ) -> Option<()> {
+        for term in terms {
+            let mut result = None;
+            self.run(term, input, &mut |it| result.replace(it.is_true()).is_none().then_some(()))?;
+            match result {
+                None => return Some(()),
+                Some(result) if result == stop => return emit(Value::Bool(stop)),
+                Some(_) => {}
+            }
+        }
+        emit(Value::Bool(!stop))
+    }
+
+    /// The expressions that contain no others.
+    fn apply(&self, expression: &Expression, input: Value<'_>, emit: Emit<'_>) -> Option<()> {
+        use Expression as E;
+        match (expression, input) {
+            (E::Null, _) => emit(Value::Null),
+            (E::Bool(value), _) => emit(Value::Bool(*value)),
+            (E::Integer(number), _) => emit(Value::Integer(*number)),
+            (E::Float(bits), _) => emit(Value::Float(f64::from_bits(*bits))),
+            (E::Text(text), _) => emit(Value::Text(text.as_bytes())),
+            (E::Find(needles), Value::Text(text)) => emit(Value::Bool(self.find(needles, text)?)),
+            (E::Has(name), Value::Headers) => emit(Value::Bool(self.header(name)?.is_some())),
+            (E::Has(name), Value::Object(text)) => {
+                emit(Value::Bool(json::member(text, name.as_bytes())?.is_some()))
+            }
+            (E::Only(kind), _) if *kind != input.kind() => Some(()),
+            (E::Only(_), _)
+            | (E::ToString, Value::Text(_))
+            | (E::ToNumber, Value::Integer(_) | Value::Float(_)) => emit(input),
+            (E::ToString, Value::Integer(number)) => {
+                emit(Value::Text(number.to_string().as_bytes()))
+            }
+            (E::ToNumber, Value::Text(text)) => emit(Value::number(json::valid(text)?)?),
+            (E::Type, _) => emit(Value::Text(input.kind().name().as_bytes())),
+            (E::Length, _) => emit(Value::Integer(length(input)?.try_into().ok()?)),
+            (E::Case { is_upper: true }, Value::Text(text)) => {
+                emit(Value::Text(&text.to_ascii_uppercase()))
+            }
+            (E::Case { is_upper: false }, Value::Text(text)) => {
+                emit(Value::Text(&text.to_ascii_lowercase()))
+            }
+            _ => None,
+        }
+    }
+
+    fn find(&self, needles: &[Needle], text: &[u8]) -> Option<bool> {
+        let text = str::from_utf8(text).ok()?;
+        self.charge((text.len() + SHORTCUT_STEP_BYTES).saturating_mul(needles.len()))?;
+        Some(needles.iter().any(|needle| match (needle.at_start, needle.at_end) {
+            (true, true) => text == needle.text,
+            (true, false) => text.starts_with(&needle.text),
+            (false, true) => text.ends_with(&needle.text),
+            (false, false) => text.len() >= needle.text.len() && text.contains(&needle.text),
+        }))
+    }
+
+    /// The value of the last header with this name, if there is one.
+    fn header(&self, name: &str) -> Option<Option<&[u8]>> {
+        let headers = &self.record.headers;
+        self.charge(headers.len() * (1 + name.len()))?;
+        let found = headers.iter().rfind(|header| header.key == name.as_bytes());
+        Some(found.map(|header| header.value.as_deref().unwrap_or(b"null")))
+    }
+
+    fn walk(&self, steps: &[(Step, bool)], input: Value<'_>, emit: Emit<'_>) -> Option<()> {
+        let [(step, is_optional), rest @ ..] = steps else { return emit(input) };
+        let record = self.record;
+        self.nested(input, || match (step, input) {
+            (Step::Name(name), Value::Record) => match name.as_str() {
+                "value" => self.walk_field(rest, record.value.as_deref(), emit),
+                "key" => self.walk_field(rest, record.key.as_deref(), emit),
+                "headers" => self.walk(rest, Value::Headers, emit),
+                "partition" => self.walk(rest, Value::Integer(record.partition.into()), emit),
+                "offset" => self.walk(rest, Value::Integer(record.offset.0), emit),
+                "timestamp" => self.walk(rest, Value::Integer(record.timestamp.0), emit),
+                _ => None,
+            },
+            (Step::Name(name), Value::Headers) => self.walk_field(rest, self.header(name)?, emit),
+            (Step::Name(name), Value::Object(text)) => {
+                self.walk_json(rest, json::member(text, name.as_bytes())?, emit)
+            }
+            (Step::Each, Value::Array(text)) => {
+                json::elements(text, |element| self.walk_json(rest, Some(element), emit))
+            }
+            (Step::Index(index), Value::Array(text)) => {
+                let (mut places, mut found) = (0.., None);
+                json::elements(text, |element| {
+                    found = found.or((places.next()? == *index).then_some(element));
+                    Some(())
+                })?;
+                self.walk_json(rest, found, emit)
+            }
+            (Step::Name(_) | Step::Index(_), Value::Null) => self.walk(rest, input, emit),
+            // The step fails, unless it is on an object.
+            _ => (*is_optional && input.kind() != Kind::Object).then_some(()),
+        })
+    }
+
+    /// A key, value or header, which is a string unless it is JSON.
+    fn walk_field(
+        &self,
+        steps: &[(Step, bool)],
+        field: Option<&[u8]>,
+        emit: Emit<'_>,
+    ) -> Option<()> {
+        let Some(text) = field else { return self.walk(steps, Value::Null, emit) };
+        self.charge(text.len())?;
+        // One scan both validates the text and finds the member.
+        if let [(Step::Name(name), _), rest @ ..] = steps
+            && let Some(member) = json::member(text, name.as_bytes())
+        {
+            return self.walk_json(rest, member, emit);
+        }
+        match json::valid(text) {
+            None => self.walk(steps, Value::Text(text), emit),
+            valid => self.walk_json(steps, valid, emit),
+        }
+    }
+
+    /// A valid JSON value, or a missing one.
+    fn walk_json(&self, steps: &[(Step, bool)], text: Option<&[u8]>, emit: Emit<'_>) -> Option<()> {
+        let text = text.unwrap_or(b"null");
+        let unescaped: String;
+        let value = match text {
+            [b'"', inner @ .., b'"'] if !inner.contains(&b'\\') => Value::Text(inner),
+            [b'"', ..] => {
+                unescaped = serde_json::from_slice(text).ok()?;
+                Value::Text(unescaped.as_bytes())
+            }
+            [b'{', ..] => Value::Object(text),
+            [b'[', ..] => Value::Array(text),
+            b"null" => Value::Null,
+            b"true" | b"false" => Value::Bool(text == b"true"),
+            _ => Value::number(text)?,
+        };
+        self.walk(steps, value, emit)
+    }
+}
+
+fn length(value: Value<'_>) -> Option<usize> {
+    match value {
+        Value::Null => Some(0),
+        Value::Text(text) => Some(str::from_utf8(text).ok()?.chars().count()),
+        Value::Array(text) => {
+            let mut counter = 0..;
+            json::elements(text, |_| counter.next().map(drop))?;
+            Some(counter.start)
+        }
+        _ => None,
+    }
+}

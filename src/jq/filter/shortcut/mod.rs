@@ -1,0 +1,37 @@
+//! Rejects records without running jq.
+//!
+//! jaq spends most of its time building values. A shortcut evaluates the common part of the language
+//! on the record's own bytes, and rejects a record only where jq would neither match it nor fail on
+//! it. All other records go to jq, so only jq ever reports a match or a failure.
+
+mod evaluate;
+mod expression;
+#[cfg(test)]
+mod tests;
+mod value;
+
+use super::record_bytes;
+use crate::client::consumer::ConsumerRecord;
+use crate::limits::jq::SHORTCUT_RECORD_BYTES_MAX;
+use evaluate::Evaluation;
+use expression::Expression;
+use serde::{Deserialize, Serialize};
+use value::Value;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Shortcut(Expression);
+
+impl Shortcut {
+    /// Parses without a limit on recursion, so it runs in the jq process.
+    pub(super) fn of(code: &str) -> Option<Self> {
+        let term = jaq_core::load::parse(code, |parser| parser.term())?;
+        Expression::of(&term, 0).map(Self)
+    }
+
+    pub(super) fn rejects(&self, record: &ConsumerRecord) -> bool {
+        let bytes = record_bytes(record);
+        let mut is_false = |result: Value<'_>| (!result.is_true()).then_some(());
+        bytes <= SHORTCUT_RECORD_BYTES_MAX
+            && Evaluation::new(record, bytes).run(&self.0, Value::Record, &mut is_false).is_some()
+    }
+}
