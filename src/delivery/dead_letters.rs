@@ -6,7 +6,7 @@
 use super::deposit::{Deposit, Deposited, Failure};
 use super::letter::Source;
 use super::queue::Queue;
-use super::state::{DeadLetter, Mark};
+use super::state::{DeadLetter, Mark, Route};
 use super::{Delivery, Error, decode};
 use crate::env::rng;
 use crate::limits::DECOMPRESSED_BYTES_MAX;
@@ -159,37 +159,44 @@ impl Queue {
         delivery: &Delivery,
         oversized: &mut Oversized,
     ) -> Result<Progress, Failure> {
-        let (config, mark) = {
+        let config = {
             let inner = self.current()?;
             let is_due = inner.state.dead_letters().next().is_some();
             let config = inner.settings.dead_letters.clone().filter(|_| is_due);
             let Some(config) = config else { return Ok(Progress::Done) };
-            (config, inner.state.mark())
+            config
         };
         let target = delivery.target(&config).await?;
-        match mark {
-            Some((_, false)) => Ok(Progress::Waits),
-            Some((mark, true)) if mark.topic == target.id => {
+        let route = self.lock().state.route(target.id);
+        match route {
+            Route::Wait => {
+                self.work.notify_one();
+                Ok(Progress::Waits)
+            }
+            Route::Send(mark) => {
                 self.send_letters(delivery, &config, &target, mark, oversized).await
             }
-            // The group has another topic now. The old one may have some of the letters.
-            Some((mark, true)) => {
-                let exists = delivery.host.metadata.image().topic_by_id(mark.topic).is_some();
+            Route::Leave(mark) => {
+                let exists = delivery.current_image().await?.topic_by_id(mark.topic).is_some();
                 if !exists || self.deposit(delivery, mark, Bytes::new()).await?.is_complete {
                     self.set_mark(None);
                 }
                 Ok(Progress::Made)
             }
-            None => {
+            Route::Choose => {
                 let count = i32::try_from(target.partitions).unwrap_or(i32::MAX).max(1);
                 let (topic, partition) = (target.id, PartitionIndex(self.key.partition.0 % count));
-                let batch = Bytes::new();
-                let probe = Deposit { source: self.source(), topic, partition, from: None, batch };
+                let probe = self.probe(topic, partition);
                 let offset = delivery.deposit(probe).await?.searched_to;
-                self.set_mark(Some(Mark { topic, partition, offset }));
+                self.set_mark(Some(Mark { topic, partition, offset, is_sealed: false }));
                 Ok(Progress::Waits)
             }
         }
+    }
+
+    fn probe(&self, topic: TopicId, partition: PartitionIndex) -> Deposit {
+        let (source, owner) = (self.source(), (self.key.clone(), self.token));
+        Deposit { source, owner, topic, partition, from: None, is_last: false, batch: Bytes::new() }
     }
 
     fn set_mark(&self, mark: Option<Mark>) {
@@ -257,9 +264,11 @@ impl Queue {
             // Retention has deleted these.
             packer.add_bare(log_start);
             let Some(next) = packer.next_offset() else { break };
-            let read = self.read(next, READ_BYTES_MAX, true, Isolation::ReadUncommitted).await?;
-            next_offset(&read.bytes).ok_or(Error::Unavailable)?;
-            let add = move || packer.add_copies(&read.bytes).map(|()| packer);
+            let request = self.request(next, READ_BYTES_MAX, true, Isolation::ReadUncommitted);
+            let found = self.partition.read_loaded(request).await?;
+            let batches = self.partition.load(found.records).await?;
+            next_offset(&batches).ok_or(Error::Unavailable)?;
+            let add = move || packer.add_copies(&batches).map(|()| packer);
             packer = decode(&self.decoders, add).await?;
         }
         Ok(packer)
@@ -272,11 +281,12 @@ impl Queue {
         mark: Mark,
         batch: Bytes,
     ) -> Result<Deposited, Failure> {
-        let Mark { topic, partition, offset } = mark;
-        let deposit =
-            Deposit { source: self.source(), topic, partition, from: Some(offset), batch };
+        let (from, is_last) = (Some(mark.offset), mark.is_sealed);
+        let deposit = Deposit { from, is_last, batch, ..self.probe(mark.topic, mark.partition) };
         let result = delivery.deposit(deposit).await?;
-        self.lock().state.dead_lettered(&result.written, result.searched_to);
+        let mut inner = self.lock();
+        inner.state.archive(&result.finished);
+        inner.state.dead_lettered(&result.written, result.searched_to);
         self.work.notify_one();
         Ok(result)
     }

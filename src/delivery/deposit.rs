@@ -2,14 +2,18 @@
 //!
 //! The search and the append happen under one lock per source, and in one leader epoch. The search
 //! covers the uncommitted end of the log too, so a repeated or late call appends nothing.
+//!
+//! Between the two, the store confirms that the letters are still due here. So none of them is in
+//! another topic, and none was deleted before the search: that needs its record to be finished.
 
-use super::Delivery;
 use super::letter::Source;
 use super::state::is_missing;
+use super::{Delivery, Error, decode};
+use crate::coordinator::share::{Key, Range, Token};
 use crate::limits::delivery::{DEAD_LETTER_COMMIT_MS, DEAD_LETTER_SCAN_BYTES_MAX, READ_BYTES_MAX};
 use crate::log::AppendError;
 use crate::partition::{self, Isolation, Offsets, Partition, ReadRequest, next_offset};
-use crate::protocol::records::{BatchBuilder, BatchError, BatchIter, Compression};
+use crate::protocol::records::{BatchBuilder, BatchError, Compression};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,10 +25,13 @@ use tokio::time::{Instant, timeout_at};
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Deposit {
     pub(super) source: Source,
+    pub(super) owner: (Key, Token),
     pub(super) topic: TopicId,
     pub(super) partition: PartitionIndex,
     /// Where to begin the search. `None` only asks for the high watermark.
     pub(super) from: Option<Offset>,
+    /// The source is leaving this partition, and relies on the letters that are not found.
+    pub(super) is_last: bool,
     /// One batch of letters, or none.
     pub(super) batch: Bytes,
 }
@@ -34,6 +41,8 @@ pub(super) struct Deposited {
     /// The source's replicated letters: all from the search's start up to `searched_to`, and those
     /// that this call appended.
     pub(super) written: BTreeSet<Offset>,
+    /// Records of the batch that got no letter, because the store has them as finished.
+    pub(super) finished: BTreeSet<Offset>,
     pub(super) searched_to: Offset,
     /// False if the search has to go on. Nothing was appended then.
     pub(super) is_complete: bool,
@@ -72,12 +81,13 @@ impl From<BatchError> for Failure {
 
 impl Delivery {
     pub(super) async fn deposit_here(&self, deposit: Deposit) -> Result<Deposited, Failure> {
-        let Deposit { source, topic, partition, from, batch } = deposit;
+        let Deposit { source, owner, topic, partition, from, is_last, batch } = deposit;
         let partition =
             self.host.partitions.by_id(topic, partition).ok_or(partition::Error::NotLeader)?;
         let Some(from) = from else {
             let searched_to = partition.led_offsets(LeaderEpoch::NONE)?.high_watermark;
-            return Ok(Deposited { written: BTreeSet::new(), searched_to, is_complete: true });
+            let (written, finished) = Default::default();
+            return Ok(Deposited { written, finished, searched_to, is_complete: true });
         };
         let deadline = || Instant::now() + Duration::from_millis(DEAD_LETTER_COMMIT_MS);
         let until = deadline();
@@ -85,13 +95,20 @@ impl Delivery {
         let _turn = turn.map_err(|_| partition::Error::Timeout)?;
         let offsets = partition.led_offsets(LeaderEpoch::NONE)?;
         partition.drained(&offsets, until).await?;
-        let mut result = search(&partition, &source, from, &offsets).await?;
+        if is_last {
+            self.check_end_is_final(&partition, offsets.leader_epoch).await?;
+        }
+        let mut result = search(self, &partition, &source, from, &offsets).await?;
         if !result.is_complete || batch.is_empty() {
             return Ok(result);
         }
 
         let mut letters = source.letters_in(&batch)?;
+        let due = self.host.shares.due_letters(owner.0, owner.1, topic).await;
+        let due = due.map_err(Error::from)?;
         letters.retain(|(offset, _)| is_missing(&result.written, *offset));
+        result.finished = letters.iter().map(|it| it.0).filter(|at| !is_due(&due, *at)).collect();
+        letters.retain(|(offset, _)| !result.finished.contains(offset));
         if letters.is_empty() {
             return Ok(result);
         }
@@ -112,6 +129,21 @@ impl Delivery {
         Ok(result)
     }
 
+    /// Fails if another leader, earlier or later, may have letters that this one lacks.
+    async fn check_end_is_final(
+        &self,
+        partition: &Partition,
+        epoch: LeaderEpoch,
+    ) -> Result<(), Failure> {
+        let image = self.current_image().await?;
+        let decided = image.partition(partition.topic_partition());
+        let is_final = decided.is_some_and(|it| it.leader_epoch == epoch)
+            && partition.have_candidates_fetched(epoch);
+        is_final
+            .then_some(())
+            .ok_or_else(|| Failure::Transient("its leader is changing".to_owned()))
+    }
+
     fn lock_of(&self, source: &Source) -> &tokio::sync::Mutex<()> {
         let mut hasher = DefaultHasher::new();
         source.hash(&mut hasher);
@@ -119,8 +151,14 @@ impl Delivery {
     }
 }
 
+pub(super) fn is_due(ranges: &[Range], offset: Offset) -> bool {
+    let place = ranges.partition_point(|range| range.last < offset);
+    ranges.get(place).is_some_and(|range| range.first <= offset)
+}
+
 /// Finds the source's letters up to `offsets.log_end`, which is committed.
 async fn search(
+    delivery: &Delivery,
     partition: &Partition,
     source: &Source,
     from: Offset,
@@ -128,6 +166,7 @@ async fn search(
 ) -> Result<Deposited, Failure> {
     let mut at = from.max(offsets.log_start).min(offsets.log_end);
     let (mut written, mut bytes_read) = (BTreeSet::new(), 0);
+    let until = Instant::now() + Duration::from_millis(DEAD_LETTER_COMMIT_MS);
     while at < offsets.log_end && bytes_read < DEAD_LETTER_SCAN_BYTES_MAX {
         let request = ReadRequest {
             offset: at,
@@ -136,13 +175,22 @@ async fn search(
             isolation: Isolation::ReadUncommitted,
             current_leader_epoch: offsets.leader_epoch,
         };
-        let bytes = partition.load(partition.read(request)?.records).await?;
-        for batch in BatchIter::new(&bytes) {
-            let letters = source.letters_in(&bytes.slice_ref(batch?.1))?;
-            written.extend(letters.into_iter().map(|(offset, _)| offset));
-        }
+        let found = match timeout_at(until, partition.read_loaded(request)).await {
+            Ok(found) => found?,
+            // The download goes on, for the next call.
+            Err(_) if bytes_read > 0 => break,
+            Err(_) => return Err(Error::Downloading.into()),
+        };
+        let bytes = partition.load(found.records).await?;
         at = next_offset(&bytes).ok_or(partition::Error::OffsetNotAvailable)?;
         bytes_read += bytes.len();
+        let source = source.clone();
+        written.extend(decode(&delivery.decoders, move || source.offsets_in(&bytes)).await?);
     }
-    Ok(Deposited { written, searched_to: at, is_complete: at >= offsets.log_end })
+    Ok(Deposited {
+        written,
+        finished: BTreeSet::new(),
+        searched_to: at,
+        is_complete: at >= offsets.log_end,
+    })
 }

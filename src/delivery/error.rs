@@ -20,6 +20,8 @@ pub(crate) enum Error {
     /// Try again soon. The outcome of a write is unknown.
     #[error("the delivery state is not available now; try again")]
     Unavailable,
+    #[error("records are being downloaded from the bucket; try again")]
+    Downloading,
     #[error("the coordinator cannot store more delivery state; delete unused share groups")]
     StoreFull,
     #[error(

@@ -1,8 +1,10 @@
 //! The format of a dead letter (KIP-1191).
 
 use super::state::{Cause, DeadLetter};
-use crate::protocol::records::{BatchError, Header, Record, decode_records};
-use crate::protocol::records::{BatchHeader, Compression};
+use crate::limits::DECOMPRESSED_BYTES_MAX;
+use crate::protocol::records::{
+    BatchError, BatchHeader, BatchIter, Header, Record, decode_records,
+};
 use crate::types::{Offset, TopicId, TopicPartition};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -61,15 +63,25 @@ impl Source {
         (0..i64::MAX).contains(&offset).then_some(Offset(offset))
     }
 
+    /// The offsets that this source's letters stand for. Their topic may have compressed them.
+    pub(super) fn offsets_in(&self, batches: &Bytes) -> Result<Vec<Offset>, BatchError> {
+        let mut offsets = Vec::new();
+        for batch in BatchIter::new(batches) {
+            let letters = self.letters_in(&batches.slice_ref(batch?.1))?;
+            offsets.extend(letters.into_iter().map(|(offset, _)| offset));
+        }
+        Ok(offsets)
+    }
+
     /// This source's letters in a batch, each with the offset that it stands for.
     pub(super) fn letters_in(&self, batch: &Bytes) -> Result<Vec<(Offset, Record)>, BatchError> {
         let header = BatchHeader::parse(batch)?;
-        // Nodes write letters uncompressed and without a producer id, so this batch is a client's.
-        if header.has_producer() || header.compression()? != Compression::None {
+        // Nodes write letters without a producer id, so this batch is a client's.
+        if header.has_producer() {
             return Ok(Vec::new());
         }
         let mut letters = Vec::new();
-        for record in decode_records(batch, batch.len())? {
+        for record in decode_records(batch, DECOMPRESSED_BYTES_MAX)? {
             let record = record?;
             letters.extend(self.offset_of(&record).map(|offset| (offset, record)));
         }

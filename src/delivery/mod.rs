@@ -2,7 +2,8 @@
 //!
 //! [`state`] decides about one share-partition. A [`Queue`] is its shell on the leader: `read` feeds
 //! it batches, `store` keeps the coordinator's copy current, and `dead_letters` sends what is given
-//! up to `deposit`, on the dead-letter partition's leader. `sessions` knows the members.
+//! up to `deposit`, on the dead-letter partition's leader. `holds` keeps a letter from deletion while
+//! a search may need it. `sessions` knows the members.
 //!
 //! Invariants:
 //! - A queue lasts for one leader epoch and one token of the store.
@@ -14,6 +15,7 @@
 mod dead_letters;
 mod deposit;
 mod error;
+mod holds;
 mod letter;
 mod oversight;
 mod peers;
@@ -28,6 +30,7 @@ mod stored;
 mod waiters;
 
 pub(crate) use error::Error;
+pub(crate) use holds::DeadLetterTopics;
 pub(crate) use peers::Peers;
 pub(crate) use queue::Queue;
 pub(crate) use read::{Limits, Taken};
@@ -64,7 +67,7 @@ pub(crate) struct Host {
     pub(crate) stop: Shutdown,
 }
 
-/// A queue, or `None` while it loads.
+/// A queue, or `None` while it loads. Nobody waits for a load that is [`Error::Downloading`].
 type Slot = watch::Receiver<Option<Result<Arc<Queue>, Error>>>;
 
 /// The totals of closed queues, by group and topic.
@@ -95,7 +98,8 @@ fn loaded(slot: &Slot) -> Option<Arc<Queue>> {
 
 /// Whether the slot's task has ended or is about to.
 fn is_over(slot: &Slot) -> bool {
-    slot.has_changed().is_err() || (slot.borrow().is_some() && loaded(slot).is_none())
+    let is_loading = matches!(*slot.borrow(), None | Some(Err(Error::Downloading)));
+    slot.has_changed().is_err() || (!is_loading && loaded(slot).is_none())
 }
 
 impl Delivery {
@@ -142,7 +146,8 @@ impl Delivery {
         let (this, key) = (Arc::clone(self), key.clone());
         // In a task of its own, so that the load outlives the request that began it.
         drop(spawn::spawn("share-partition", async move {
-            let result = Queue::load(&this, key, partition).await;
+            let on_download = || drop(sender.send_replace(Some(Err(Error::Downloading))));
+            let result = Queue::load(&this, key, partition, on_download).await;
             this.note(result.as_ref().err());
             sender.send_replace(Some(result.clone()));
             if let Ok(queue) = result {

@@ -5,7 +5,8 @@ use super::queue::Queue;
 use super::state::Totals;
 use super::{Delivery, Error, is_over, lock};
 use crate::limits::delivery::{
-    DISCOVERY_LOADS_MAX, DISCOVERY_MS, REFRESH_MS, SHARE_PARTITIONS_MAX, STORE_FULL_REPORT_MS,
+    AGE_DOWNLOAD_MS, DISCOVERY_LOADS_MAX, DISCOVERY_MS, REFRESH_MS, SHARE_PARTITIONS_MAX,
+    STORE_FULL_REPORT_MS,
 };
 use crate::partition::Isolation;
 use crate::protocol::records::BatchHeader;
@@ -43,6 +44,7 @@ impl Delivery {
             () = stop.wait() => {}
             () = discovering => {}
             () = refreshing => {}
+            () = self.keep_settling() => {}
         }
     }
 
@@ -126,7 +128,19 @@ impl Queue {
             }
             offset
         };
-        let read = self.read(offset, 0, true, Isolation::ReadUncommitted).await?;
+        let (is_remote, now_ms) = (self.partition.is_remote(offset), self.clock.monotonic_ms());
+        // An idle group follows retention, and would otherwise download every block on its way out.
+        let is_recent =
+            self.lock().oldest_downloaded_at_ms.is_some_and(|at| now_ms - at < AGE_DOWNLOAD_MS);
+        if is_remote && is_recent {
+            return Ok(());
+        }
+        let read = self.read(offset, 0, true, Isolation::ReadUncommitted).await;
+        if read.as_ref().is_ok_and(|read| read.bytes.is_empty()) {
+            return Err(Error::Downloading);
+        }
+        self.lock().oldest_downloaded_at_ms = is_remote.then_some(now_ms);
+        let read = read?;
         let header = BatchHeader::parse(&read.bytes)?;
         let first = if header.has_delete_horizon() {
             header.max_timestamp

@@ -5,13 +5,14 @@ use super::waiters::{Waiters, Waiting};
 use super::{Delivery, Error, Retired, lock, read, stored};
 use crate::coordinator::share::{Key, Shares, Token};
 use crate::env::clock::Clock;
+use crate::limits::delivery::SEARCH_RETRY_MS;
 use crate::metadata;
 use crate::metadata::state::configs::share::{OffsetReset, ShareSettings};
 use crate::partition::{Isolation, OffsetSpec, Offsets, Partition};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 /// Gets the outcome of the next call to the store.
@@ -55,6 +56,8 @@ pub(super) struct Inner {
     pub(super) closed: Option<Error>,
     /// The oldest unfinished offset when it was last read, and its batch's timestamp.
     pub(super) oldest: Option<(Offset, TimestampMs)>,
+    /// When `oldest` was last read from the bucket, unless a fetch has read since.
+    pub(super) oldest_downloaded_at_ms: Option<i64>,
     /// Why dead letters wait.
     pub(super) problem: Option<String>,
 }
@@ -107,6 +110,7 @@ async fn first_offset(
     settings: &ShareSettings,
     epoch: LeaderEpoch,
     now: TimestampMs,
+    on_download: impl FnOnce(),
 ) -> Result<Offset, Error> {
     let isolation = isolation(settings);
     let spec = match settings.offset_reset {
@@ -118,7 +122,17 @@ async fn first_offset(
     };
     // First, so that a record that arrives during the search is not skipped.
     let end = partition.list_offset(OffsetSpec::Latest, isolation, epoch).await?.offset;
-    let found = partition.list_offset(spec, isolation, epoch).await?.offset;
+    let may_download = matches!(spec, OffsetSpec::Timestamp(_))
+        && partition.is_remote(partition.led_offsets(epoch)?.log_start);
+    if may_download {
+        on_download();
+    }
+    let found = partition.list_offset(spec, isolation, epoch).await;
+    if may_download && found.is_err() {
+        // The next fetch starts another load, which costs a write to the store.
+        tokio::time::sleep(Duration::from_millis(SEARCH_RETRY_MS)).await;
+    }
+    let found = found?.offset;
     Ok(if found == Offset::NONE { end } else { found })
 }
 
@@ -128,6 +142,7 @@ impl Queue {
         delivery: &Delivery,
         key: Key,
         partition: Arc<Partition>,
+        on_download: impl FnOnce(),
     ) -> Result<Arc<Self>, Error> {
         let host = &delivery.host;
         let began = Instant::now();
@@ -138,7 +153,9 @@ impl Queue {
         let settings = host.shares.settings(&key.group);
         let start = match claimed.start {
             Some(start) => start,
-            None => first_offset(&partition, &settings, epoch, host.clock.now()).await?,
+            None => {
+                first_offset(&partition, &settings, epoch, host.clock.now(), on_download).await?
+            }
         };
         let stored = stored::of_claim(&claimed, start);
         if claimed.start.is_none() {
@@ -155,6 +172,7 @@ impl Queue {
             confirmed_at: began,
             closed: None,
             oldest: None,
+            oldest_downloaded_at_ms: None,
             problem: None,
         };
         Ok(Arc::new(Self {

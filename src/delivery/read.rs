@@ -170,7 +170,7 @@ impl Queue {
         })
     }
 
-    fn request(
+    pub(super) fn request(
         &self,
         offset: Offset,
         bytes_max: usize,
@@ -180,7 +180,7 @@ impl Queue {
         ReadRequest { offset, bytes_max, at_least_one, isolation, current_leader_epoch: self.epoch }
     }
 
-    /// Reads committed batches from `offset` on.
+    /// Reads committed batches from `offset` on. Remote ones are missing until they are downloaded.
     pub(super) async fn read(
         &self,
         offset: Offset,
@@ -241,7 +241,8 @@ impl Queue {
         let at_least_one = may_exceed || bytes_max < bytes_left;
         let read = self.read(offsets.start, bytes_max, at_least_one, isolation).await?;
         let bytes = read.bytes.clone();
-        if bytes.is_empty() && at_least_one {
+        // The end of a download wakes the fetch.
+        if bytes.is_empty() && at_least_one && !self.partition.is_remote(offsets.start) {
             // Compaction or retention has replaced the segment meanwhile.
             return Err(Error::Unavailable);
         }
@@ -256,6 +257,7 @@ impl Queue {
         sizes.learn(places.last().map_or(0, |place| place.end), &batches);
 
         let mut inner = self.current()?;
+        inner.oldest_downloaded_at_ms = None;
         if inner.state.keys_wanted_from().zip(keys_from).is_some_and(|(now, then)| now < then) {
             // Key order was switched off and on meanwhile, so these lists of keys are incomplete.
             return Ok(true);

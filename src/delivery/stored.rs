@@ -14,7 +14,12 @@ pub(super) fn of_claim(claimed: &Claimed, start: Offset) -> Stored {
         },
         deliveries: range.deliveries,
     };
-    let mark = |DeadLetterMark { topic, partition, offset }| Mark { topic, partition, offset };
+    let mark = |DeadLetterMark { topic, partition, offset, is_sealed }| Mark {
+        topic,
+        partition,
+        offset,
+        is_sealed,
+    };
     Stored {
         start,
         ranges: claimed.ranges.iter().map(range).collect(),
@@ -33,7 +38,12 @@ pub(super) fn to_write(stored: &Stored, key: Key, token: Token, sequence: u64) -
         },
         deliveries: range.deliveries,
     };
-    let mark = |Mark { topic, partition, offset }| DeadLetterMark { topic, partition, offset };
+    let mark = |Mark { topic, partition, offset, is_sealed }| DeadLetterMark {
+        topic,
+        partition,
+        offset,
+        is_sealed,
+    };
     let ranges = stored.ranges.iter().map(range).collect();
     Write { key, token, sequence, start: stored.start, ranges, mark: stored.mark.map(mark) }
 }

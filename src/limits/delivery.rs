@@ -36,6 +36,10 @@ pub(crate) const MEMORY_WAIT_MS: u64 = 1_000;
 pub(crate) const CHECK_MS: u64 = 5_000;
 /// How often the figures of share-partitions are brought up to date.
 pub(crate) const REFRESH_MS: u64 = 1_000;
+/// Pause between two downloads that serve only the age of the oldest record.
+pub(crate) const AGE_DOWNLOAD_MS: i64 = 300_000;
+/// Pause after the bucket failed a search for a group's first offset.
+pub(crate) const SEARCH_RETRY_MS: u64 = 2_000;
 /// How often a leader looks for share-partitions that no client asks for.
 pub(crate) const DISCOVERY_MS: u64 = 5_000;
 /// Share-partitions that a leader loads at once without a client.
@@ -67,6 +71,10 @@ pub(crate) const DEAD_LETTER_CALL_MS: u64 = 10_000;
 pub(crate) const DEAD_LETTER_RETRY_MS_MAX: u64 = 2_000;
 /// A failure that may pass by itself becomes a health finding after this long.
 pub(crate) const DEAD_LETTER_GRACE_MS: i64 = 10_000;
+/// How often a node finds out which dead letters may be deleted.
+pub(crate) const HOLDS_MS: u64 = 5_000;
+/// How long it waits for the store, or for the current metadata.
+pub(crate) const HOLDS_CALL_MS: u64 = 4_000;
 /// Deadline of a call for another node's figures.
 pub(crate) const FIGURES_CALL_MS: u64 = 2_000;
 

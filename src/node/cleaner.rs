@@ -7,6 +7,7 @@
 use super::audit::Sessions;
 use super::history;
 use super::reconcile::Reconciler;
+use crate::delivery::DeadLetterTopics;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::{CLEANER_BACKOFF_MS_DEFAULT, COMPACT_KEYS_BYTES_DEFAULT};
@@ -108,7 +109,14 @@ fn take_turn(
             settings.enabled && throttle.pass(bytes, stopping)
         };
         let expiry = history::expiry(&metadata.image(), &partition);
-        match partition.compact_with(settings.keys_bytes_max, expiry, &mut pace) {
+        let held_from =
+            DeadLetterTopics::of(&metadata.image(), reconciler.node, &reconciler.statics)
+                .held_from(&partition);
+        if held_from.is_some() {
+            // It may stay due for as long as it is held.
+            set_aside.insert(place_of(&partition));
+        }
+        match partition.compact_below(held_from, settings.keys_bytes_max, expiry, &mut pace) {
             Ok(Some(done)) => {
                 compacted_any = true;
                 counts.cleaner_rounds.add_one();

@@ -74,7 +74,19 @@ impl Partition {
         expiry: Expiry,
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Option<Compacted>, Error> {
+        self.compact_below(None, keys_bytes_max, expiry, pace)
+    }
+
+    /// As [`Self::compact_with`], but leaves the records from `held_from` on alone.
+    pub(crate) fn compact_below(
+        &self,
+        held_from: Option<Offset>,
+        keys_bytes_max: usize,
+        expiry: Expiry,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Option<Compacted>, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(None) };
+        let stable = held_from.map_or(stable, |from| from.min(stable));
         let allowance = Allowance { stable, keys_bytes_max };
         let expiry = match expiry {
             Expiry::Below(limit) if !self.lock().may_expire_below(limit) => Expiry::Deferred,

@@ -1,19 +1,44 @@
-//! What the delivery of share groups needs of a partition, each within one leader epoch.
+//! What the delivery of share groups needs of a partition.
 
 use super::{Acks, Appended, Error, Offsets, Partition};
 use crate::log::Origin;
-use crate::types::LeaderEpoch;
+use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
+use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::time::Instant;
 
+/// Not stored: a replica that has just opened holds all its dead letters.
+#[derive(Debug, Default)]
+pub(super) struct Settled(AtomicI64);
+
 impl Partition {
+    /// No share group will search for a dead letter below this offset.
+    pub(crate) fn settled_offset(&self) -> Offset {
+        Offset(self.settled.0.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_settled_offset(&self, offset: Offset) {
+        self.settled.0.store(offset.0, Ordering::Relaxed);
+    }
+
+    /// Whether every replica that could be elected has fetched in `epoch`, and so has truncated the
+    /// records that this leader lacks.
+    pub(crate) fn have_candidates_fetched(&self, epoch: LeaderEpoch) -> bool {
+        let inner = self.lock();
+        inner.replica.leader().filter(|leader| leader.epoch() == epoch).is_some_and(|leader| {
+            leader.followers().all(|(node, progress)| {
+                progress.end.is_some() || !(inner.isr.contains(&node) || inner.elr.contains(&node))
+            })
+        })
+    }
+
     /// The offsets, if this node leads in `epoch`, or in any if that is negative.
     pub(crate) fn led_offsets(&self, epoch: LeaderEpoch) -> Result<Offsets, Error> {
         let inner = self.lock();
         let log = inner.led_log(epoch)?;
         let high_watermark = inner.replica.high_watermark();
         Ok(Offsets {
-            log_start: log.log_start_offset(),
+            log_start: inner.log_start(log),
             last_stable: log.last_stable_offset(high_watermark),
             high_watermark,
             flushed: log.flushed_offset(),

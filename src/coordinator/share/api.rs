@@ -3,6 +3,7 @@
 
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Bytes that a range takes at most, in memory or encoded.
@@ -51,7 +52,12 @@ pub(crate) struct DeadLetterMark {
     pub(crate) topic: TopicId,
     pub(crate) partition: PartitionIndex,
     pub(crate) offset: Offset,
+    /// No further letter may be written there.
+    pub(crate) is_sealed: bool,
 }
+
+/// By dead-letter partition, the lowest offset that a search may still need.
+pub(crate) type Holds = BTreeMap<(TopicId, PartitionIndex), Offset>;
 
 /// The right to write one share-partition. A shard never issues a token twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,6 +156,14 @@ pub(crate) enum Operation {
         group: Arc<str>,
         after: Option<(TopicId, PartitionIndex)>,
     },
+    /// Reads the ranges in Archiving, if the owner may write their letters to this topic now.
+    DueLetters {
+        key: Key,
+        token: Token,
+        topic: TopicId,
+    },
+    /// Reads the shard's [`Holds`]. It belongs to no group.
+    Holds,
 }
 
 /// The outcome of an operation that succeeded.
@@ -159,6 +173,8 @@ pub(crate) enum Outcome {
     Unfinished,
     Claimed(Claimed),
     Described { rows: Vec<Progress>, is_last: bool },
+    DueLetters(Vec<Range>),
+    Holds(Holds),
 }
 
 impl Operation {
@@ -170,7 +186,9 @@ impl Operation {
             Self::Claim { key, .. }
             | Self::Write(Write { key, .. })
             | Self::Check { key, .. }
+            | Self::DueLetters { key, .. }
             | Self::Reset { key, .. } => &key.group,
+            Self::Holds => "",
         }
     }
 
@@ -197,6 +215,8 @@ impl Outcome {
         match self {
             Self::Done | Self::Unfinished => 0,
             Self::Claimed(claimed) => ROW_BYTES + claimed.ranges.len() * RANGE_BYTES,
+            Self::DueLetters(ranges) => ranges.len() * RANGE_BYTES,
+            Self::Holds(holds) => holds.len() * ROW_BYTES,
             Self::Described { rows, .. } => rows.iter().map(Progress::bytes).sum(),
         }
     }

@@ -104,7 +104,7 @@ impl Shares {
         timeout_at(deadline, attempts).await.unwrap_or(Err(StateError::Unavailable))
     }
 
-    async fn submit(
+    pub(super) async fn submit(
         self: &Arc<Self>,
         shard: PartitionIndex,
         operation: Operation,

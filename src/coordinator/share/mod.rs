@@ -21,7 +21,8 @@ mod tests;
 
 pub(crate) use admin::{Refusal, Reset};
 pub(crate) use api::{
-    Claimed, DeadLetterMark, Key, Listed, Progress, Range, RecordState, StateError, Token, Write,
+    Claimed, DeadLetterMark, Holds, Key, Listed, Progress, Range, RecordState, StateError, Token,
+    Write,
 };
 pub(super) use calls::ShareCall;
 
@@ -36,7 +37,7 @@ use crate::limits::share::{RANGES_MAX, SEGMENT_BYTES};
 use crate::metadata::state::configs::StaticConfigs;
 use crate::metadata::state::configs::share::ShareSettings;
 use crate::types::version::Feature;
-use crate::types::{LeaderEpoch, NodeId};
+use crate::types::{LeaderEpoch, NodeId, TopicId};
 use api::{Operation, Outcome};
 use futures::future::join_all;
 use std::collections::BTreeSet;
@@ -125,6 +126,32 @@ impl Shares {
     /// Verifies that `token` still owns the share-partition.
     pub(crate) async fn check(self: &Arc<Self>, key: Key, token: Token) -> Result<(), StateError> {
         self.run(Operation::Check { key, token }).await.map(drop)
+    }
+
+    /// The ranges whose dead letters the owner may write to `topic`, in ascending order.
+    pub(crate) async fn due_letters(
+        self: &Arc<Self>,
+        key: Key,
+        token: Token,
+        topic: TopicId,
+    ) -> Result<Vec<Range>, StateError> {
+        match self.run(Operation::DueLetters { key, token, topic }).await? {
+            Outcome::DueLetters(ranges) => Ok(ranges),
+            _ => Err(StateError::Unavailable),
+        }
+    }
+
+    /// The holds of each shard, if all respond. The caller bounds the wait.
+    pub(crate) async fn holds(self: &Arc<Self>) -> Option<Vec<Holds>> {
+        let image = self.runtime.local.metadata.image();
+        let Some(topic) = image.topic_by_name(SHARE_STATE_TOPIC) else { return Some(Vec::new()) };
+        let calls: Vec<_> =
+            topic.partitions().map(|(shard, _)| self.submit(shard, Operation::Holds)).collect();
+        let holds = |outcome| match outcome {
+            Ok(Outcome::Holds(holds)) => Some(holds),
+            _ => None,
+        };
+        join_all(calls).await.into_iter().map(holds).collect()
     }
 
     /// The share-partitions whose partitions this node leads, from the shards that respond.

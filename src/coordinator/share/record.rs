@@ -77,6 +77,8 @@ schema! {
         partition: PartitionIndex, 0..;
         /// The offset.
         offset: Offset, 0..;
+        /// Whether the group is leaving this topic.
+        is_sealed: bool, 0.., tag 0;
     }
 }
 
@@ -153,13 +155,13 @@ impl RangeLayout {
 }
 
 impl From<DeadLetterMark> for MarkLayout {
-    fn from(DeadLetterMark { topic, partition, offset }: DeadLetterMark) -> Self {
-        Self { topic, partition, offset, ..Default::default() }
+    fn from(DeadLetterMark { topic, partition, offset, is_sealed }: DeadLetterMark) -> Self {
+        Self { topic, partition, offset, is_sealed, ..Default::default() }
     }
 }
 
 impl From<MarkLayout> for DeadLetterMark {
-    fn from(MarkLayout { topic, partition, offset, .. }: MarkLayout) -> Self {
-        Self { topic, partition, offset }
+    fn from(MarkLayout { topic, partition, offset, is_sealed, .. }: MarkLayout) -> Self {
+        Self { topic, partition, offset, is_sealed }
     }
 }

@@ -2,8 +2,8 @@
 //! replay gives the same state, with or without compaction.
 
 use super::api::{
-    Claimed, DeadLetterMark, Key, Listed, Operation, Outcome, Progress, RANGE_BYTES, ROW_BYTES,
-    Range, RecordState, StateError, Token, Write,
+    Claimed, DeadLetterMark, Holds, Key, Listed, Operation, Outcome, Progress, RANGE_BYTES,
+    ROW_BYTES, Range, RecordState, StateError, Token, Write,
 };
 use super::ranges::overlay;
 use super::record::{self, Count, KeyLayout, Malformed, RangeLayout, StateValue, read_value};
@@ -91,6 +91,10 @@ impl TopicState {
 }
 
 impl Stored {
+    fn archiving(&self) -> impl Iterator<Item = Range> {
+        self.ranges.iter().copied().filter(|range| range.state == RecordState::Archiving)
+    }
+
     fn bytes(&self) -> usize {
         ROW_BYTES + self.ranges.len() * RANGE_BYTES
     }
@@ -155,6 +159,18 @@ impl Store {
             }
             Operation::Delete { group, topic } => self.delete(&group, topic, batch)?,
             Operation::Describe { group, after } => self.describe(topics, &group, after),
+            Operation::DueLetters { key, token, topic } => {
+                let stored = self.owned(&key, token)?;
+                if stored.mark.is_none_or(|it| it.topic != topic || it.is_sealed) {
+                    return Err(StateError::Fenced);
+                }
+                self.write_last_token(batch);
+                Outcome::DueLetters(stored.archiving().collect())
+            }
+            Operation::Holds => {
+                self.write_last_token(batch);
+                Outcome::Holds(self.holds())
+            }
         };
         // Responses are bounded together with the records.
         batch.bytes += outcome.bytes();
@@ -199,9 +215,25 @@ impl Store {
             Claimed { token, start: old.start, ranges: old.ranges.clone(), mark: old.mark };
         self.snapshot(key, Stored { token, leader_epoch, sequence: 0, ..old }, batch)?;
         self.last_token = token.0;
-        let value = Count { count: token.0, ..Default::default() };
-        batch.push(KeyLayout::default().with(record::TOKENS, &value));
+        self.write_last_token(batch);
         Ok(Outcome::Claimed(claimed))
+    }
+
+    /// Also makes a read linearizable without a lease: a deposed shard cannot commit the record.
+    fn write_last_token(&self, batch: &mut Batch) {
+        let value = Count { count: self.last_token, ..Default::default() };
+        batch.push(KeyLayout::default().with(record::TOKENS, &value));
+    }
+
+    fn holds(&self) -> Holds {
+        let mut holds = Holds::new();
+        for stored in self.topics.values().flat_map(|topic| topic.partitions.values()) {
+            if let Some(mark) = stored.mark.filter(|_| stored.archiving().next().is_some()) {
+                let lowest = holds.entry((mark.topic, mark.partition)).or_insert(mark.offset);
+                *lowest = mark.offset.min(*lowest);
+            }
+        }
+        holds
     }
 
     fn owned(&self, key: &Key, token: Token) -> Result<&Stored, StateError> {
@@ -374,8 +406,7 @@ impl Store {
                     continue;
                 };
                 let key = Key { group: Arc::clone(group), topic: *topic, partition: *partition };
-                let has_archiving =
-                    stored.ranges.iter().any(|it| it.state == RecordState::Archiving);
+                let has_archiving = stored.archiving().next().is_some();
                 listed.push(Listed { key, start, has_archiving });
             }
         }

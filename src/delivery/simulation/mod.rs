@@ -9,7 +9,7 @@ mod world;
 use crate::types::mutant::Planted;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-use world::{RARE, World};
+use world::{Defence, RARE, World};
 
 const SEEDS: u64 = 300;
 
@@ -55,5 +55,19 @@ fn every_planted_share_bug_is_found() {
         let seed = (1..=SEEDS).find(shows);
         println!("{}: seed {seed:?}", bug.name());
         assert!(seed.is_some(), "no seed shows {}", bug.name());
+    }
+}
+
+#[test]
+fn a_letter_repeats_without_any_one_of_its_defences() {
+    for defence in [Defence::Hold, Defence::Fence, Defence::Seal] {
+        let repeats = |seed: &u64| {
+            let mut world = World::new(*seed);
+            world.omitted = Some(defence);
+            world.run().is_err_and(|violation| violation.contains("two dead letters"))
+        };
+        let seed = (1..=10 * SEEDS).find(repeats);
+        println!("without {defence:?}: seed {seed:?}");
+        assert!(seed.is_some(), "no seed needs {defence:?}");
     }
 }

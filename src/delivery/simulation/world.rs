@@ -1,7 +1,10 @@
-//! One share-partition with its log, store, dead-letter partition, leaders and members. Leaders
+//! One share-partition with its log, store, dead-letter topics, leaders and members. Leaders
 //! follow the shell's protocol, one step at a time, so that anything can happen between two steps.
 
-use super::super::state::{AckKind, Batch, Mark, Owner, Policy, SharePartition, Take, is_missing};
+use super::super::deposit::is_due;
+use super::super::state::{
+    AckKind, Batch, Mark, Owner, Policy, Route, SharePartition, Take, is_missing,
+};
 use super::super::stored;
 use super::judge::{Delivery, Judge, Verdict};
 use crate::coordinator::group::{Topic, Topics};
@@ -14,13 +17,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 const TOPIC: TopicId = TopicId([1; 16]);
-const DEAD_LETTERS: TopicId = TopicId([2; 16]);
+const DEAD_LETTERS: [TopicId; 2] = [TopicId([2; 16]), TopicId([3; 16])];
 const MEMBERS: usize = 3;
 const STEPS_WITH_FAULTS: u64 = 1_500;
 const STEPS_MAX: u64 = 100_000;
 
 /// States that the runs must reach.
-pub(super) const RARE: [&str; 7] = [
+pub(super) const RARE: [&str; 11] = [
+    "a deletion is held back",
+    "a late letter is refused",
+    "a letter is deleted",
+    "a letter is found in a former topic",
     "a deposed leader is fenced",
     "a failed write is applied later",
     "a letter is found instead of written",
@@ -29,6 +36,24 @@ pub(super) const RARE: [&str; 7] = [
     "an acknowledgement is undone",
     "an expired lock refuses an acknowledgement",
 ];
+
+/// What a run can leave out, to show that it is needed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Defence {
+    /// Deletions wait for the marks.
+    Hold,
+    /// The store confirms each deposit.
+    Fence,
+    /// A mark is sealed before its last search.
+    Seal,
+}
+
+#[derive(Default)]
+struct DeadLetterLog {
+    /// `None` is a deleted letter, or a record of another source.
+    letters: Vec<Option<Offset>>,
+    settled: usize,
+}
 
 struct OneTopic;
 
@@ -66,6 +91,8 @@ struct Leader {
     sequence: u64,
     receipts: Vec<Receipt>,
     call: Option<Call>,
+    /// The dead-letter topic in its metadata, which may be stale.
+    destination: TopicId,
     /// The id of its call with dead letters.
     deposit: Option<u64>,
     /// Fetches that may take records: the member, and the step that it asked in.
@@ -78,8 +105,17 @@ struct Leader {
 enum Message {
     Store(Operation),
     Stored(Result<(), StateError>),
-    Deposit { from: Offset, letters: Vec<Offset> },
-    Deposited { written: BTreeSet<Offset>, searched_to: Offset },
+    Deposit {
+        token: Token,
+        mark: Mark,
+        letters: Vec<Offset>,
+    },
+    Deposited {
+        written: BTreeSet<Offset>,
+        finished: BTreeSet<Offset>,
+        searched_to: Offset,
+        has_left: bool,
+    },
 }
 
 pub(super) struct World {
@@ -94,14 +130,17 @@ pub(super) struct World {
     log_end: i64,
     store: Store,
     store_log: Vec<(Bytes, Option<Bytes>)>,
-    /// `None` is a record of another source.
-    dead_letters: Vec<Option<Offset>>,
+    dead_letters: BTreeMap<TopicId, DeadLetterLog>,
+    destination: TopicId,
     epoch: i32,
     /// By the step that started them. The last one is current, unless it has crashed.
     leaders: BTreeMap<usize, Leader>,
     current: usize,
     /// With the leader and the id of the call.
     network: Vec<(usize, u64, Message)>,
+    /// Deposits that arrive long after their calls have timed out.
+    delayed: Vec<(usize, u64, Message)>,
+    pub(super) omitted: Option<Defence>,
     judge: Judge,
     pub(super) reached: BTreeMap<&'static str, u64>,
 }
@@ -130,11 +169,14 @@ impl World {
             log_end: 0,
             store: Store::default(),
             store_log: Vec::new(),
-            dead_letters: Vec::new(),
+            dead_letters: DEAD_LETTERS.map(|id| (id, DeadLetterLog::default())).into(),
+            destination: DEAD_LETTERS[0],
             epoch: 0,
             leaders: BTreeMap::new(),
             current: 0,
             network: Vec::new(),
+            delayed: Vec::new(),
+            omitted: None,
             judge: Judge::new(policy.is_ordered),
             reached: BTreeMap::new(),
         };
@@ -154,6 +196,7 @@ impl World {
             self.step().map_err(|violation| format!("step {}: {violation}", self.step))?;
         }
         // Calls that arrive even now must change nothing.
+        self.network.append(&mut self.delayed);
         while !self.network.is_empty() {
             self.receive(0)?;
         }
@@ -197,6 +240,7 @@ impl World {
             22..40 => self.acknowledge(id, member),
             40..52 => self.call_store(id),
             52..60 => self.send_letters(id),
+            60..64 if self.has_faults => self.disturb_dead_letters(id),
             60..87 if !self.network.is_empty() => {
                 let place = self.below(self.network.len());
                 self.receive(place)?;
@@ -230,6 +274,7 @@ impl World {
             sequence: 0,
             receipts: Vec::new(),
             call: None,
+            destination: self.destination,
             deposit: None,
             confirmed: Vec::new(),
             held: Default::default(),
@@ -276,7 +321,7 @@ impl World {
                 self.judge.disconnect(id, member);
             }
             86..90 => self.now_ms += self.policy.lock_ms,
-            90..95 => self.dead_letters.push(None),
+            90..95 => self.dead_log(self.destination).letters.push(None),
             95 => {
                 let end = (self.log_start + self.below(20) as i64).min(self.log_end);
                 self.judge.removed.extend(self.log_start..end);
@@ -450,43 +495,103 @@ impl World {
         }
     }
 
-    fn send_letters(&mut self, id: usize) {
-        let (call, count) = (self.step, 1 + self.below(4));
-        let end = Offset(self.dead_letters.len() as i64);
-        let leader = self.leader(id);
-        let letters: Vec<_> = leader.state.dead_letters().take(count).map(|it| it.offset).collect();
-        match leader.state.mark() {
-            _ if letters.is_empty() || leader.deposit.is_some() => {}
-            None => {
-                let mark = Mark { topic: DEAD_LETTERS, partition: PartitionIndex(0), offset: end };
-                leader.state.set_mark(Some(mark));
+    fn dead_log(&mut self, topic: TopicId) -> &mut DeadLetterLog {
+        self.dead_letters.get_mut(&topic).unwrap()
+    }
+
+    fn disturb_dead_letters(&mut self, id: usize) {
+        let topic = DEAD_LETTERS[self.below(2)];
+        match self.below(10) {
+            0..2 => self.destination = topic,
+            2..4 => self.leader(id).destination = self.destination,
+            4..6 => {
+                let end = self.dead_log(topic).letters.len();
+                let Ok(Outcome::Holds(holds)) = self.apply(Operation::Holds) else { panic!() };
+                let mark = holds.get(&(topic, PartitionIndex(0)));
+                let mark = mark.filter(|_| self.omitted != Some(Defence::Hold));
+                self.dead_log(topic).settled = mark.map_or(end, |at| end.min(at.0 as usize));
+                if self.dead_log(topic).settled < end {
+                    self.reach("a deletion is held back");
+                }
             }
-            Some((_, false)) => {}
-            Some((mark, true)) => {
-                leader.deposit = Some(call);
-                self.network.push((id, call, Message::Deposit { from: mark.offset, letters }));
+            // Retention deletes from the start, and compaction anywhere.
+            6..8 => {
+                let settled = self.dead_log(topic).settled;
+                let from = self.below(2) * self.below(settled + 1);
+                let letters = self.dead_log(topic).letters[from..settled].iter_mut();
+                if letters.filter_map(Option::take).count() > 0 {
+                    self.reach("a letter is deleted");
+                }
             }
+            _ => self.network.extend(self.delayed.pop()),
         }
     }
 
-    fn deposit(&mut self, from: Offset, letters: &[Offset]) -> Result<Message, String> {
-        let (from, end) = (from.0 as usize, self.dead_letters.len());
-        let to = if self.random.chance(10) { end.min(from + 2) } else { end };
-        let found: BTreeSet<_> = self.dead_letters[from..to].iter().flatten().copied().collect();
-        let mut written = found.clone();
-        if to < end {
-            return Ok(Message::Deposited { written, searched_to: Offset(to as i64) });
+    fn send_letters(&mut self, id: usize) {
+        let (call, count) = (self.step, 1 + self.below(4));
+        let (topic, seals) = (self.leader(id).destination, self.omitted != Some(Defence::Seal));
+        let offset = Offset(self.dead_log(topic).letters.len() as i64);
+        let leader = self.leader(id);
+        let letters: Vec<_> = leader.state.dead_letters().take(count).map(|it| it.offset).collect();
+        if letters.is_empty() || leader.deposit.is_some() {
+            return;
         }
+        let route = match leader.state.mark() {
+            Some((mark, true)) if !seals && mark.topic != topic => Route::Leave(mark),
+            _ => leader.state.route(topic),
+        };
+        let (mark, letters) = match route {
+            Route::Choose => {
+                let mark = Mark { topic, partition: PartitionIndex(0), offset, is_sealed: false };
+                return leader.state.set_mark(Some(mark));
+            }
+            Route::Wait => return,
+            Route::Send(mark) => (mark, letters),
+            Route::Leave(mark) => (mark, Vec::new()),
+        };
+        let message = (id, call, Message::Deposit { token: leader.token, mark, letters });
+        if self.has_faults && self.random.chance(50) {
+            self.delayed.push(message);
+        } else {
+            self.leader(id).deposit = Some(call);
+            self.network.push(message);
+        }
+    }
+
+    fn deposit(&mut self, token: Token, mark: Mark, letters: &[Offset]) -> Result<Message, String> {
+        let topic = mark.topic;
+        let (from, end) = (mark.offset.0 as usize, self.dead_log(topic).letters.len());
+        let to = if self.random.chance(10) { end.min(from + 2) } else { end };
+        let searched = &self.dead_log(topic).letters[from..to];
+        let mut written: BTreeSet<_> = searched.iter().flatten().copied().collect();
+        if mark.is_sealed && !written.is_empty() {
+            self.reach("a letter is found in a former topic");
+        }
+        let mut finished = BTreeSet::new();
+        if to < end {
+            let searched_to = Offset(to as i64);
+            return Ok(Message::Deposited { written, finished, searched_to, has_left: false });
+        }
+        let due = match self.apply(Operation::DueLetters { key: key(), token, topic }) {
+            Ok(Outcome::DueLetters(due)) => Some(due),
+            _ => None,
+        };
         for &offset in letters {
-            if is_missing(&found, offset) {
+            if !is_missing(&written, offset) {
+                self.reach("a letter is found instead of written");
+            } else if due.as_ref().is_some_and(|due| is_due(due, offset))
+                || self.omitted == Some(Defence::Fence)
+            {
                 self.judge.dead_letter(offset.0)?;
-                self.dead_letters.push(Some(offset));
+                self.dead_log(topic).letters.push(Some(offset));
                 written.insert(offset);
             } else {
-                self.reach("a letter is found instead of written");
+                finished.extend(due.is_some().then_some(offset));
+                self.reach("a late letter is refused");
             }
         }
-        Ok(Message::Deposited { written, searched_to: Offset(self.dead_letters.len() as i64) })
+        let searched_to = Offset(self.dead_log(topic).letters.len() as i64);
+        Ok(Message::Deposited { written, finished, searched_to, has_left: letters.is_empty() })
     }
 
     fn receive(&mut self, place: usize) -> Verdict {
@@ -503,16 +608,20 @@ impl World {
                 }
                 self.network.push((id, call, Message::Stored(result)));
             }
-            Message::Deposit { from, letters } => {
-                let response = self.deposit(from, &letters)?;
+            Message::Deposit { token, mark, letters } => {
+                let response = self.deposit(token, mark, &letters)?;
                 self.network.push((id, call, response));
             }
             _ if !is_awaited => {}
             Message::Stored(result) => self.end_call(id, result),
-            Message::Deposited { written, searched_to } => {
+            Message::Deposited { written, finished, searched_to, has_left } => {
                 let leader = self.leader(id);
                 leader.deposit = None;
+                leader.state.archive(&finished);
                 leader.state.dead_lettered(&written, searched_to);
+                if has_left {
+                    leader.state.set_mark(None);
+                }
             }
         }
         Ok(())

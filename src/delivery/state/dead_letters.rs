@@ -3,6 +3,9 @@
 //! Before any letter is sent, a *mark* is stored: a committed offset of the dead-letter partition.
 //! Every copy that any leader writes for a record in Archiving thus lies at or above the mark. The
 //! dead-letter partition's leader searches from there, and appends only the missing letters.
+//!
+//! To change the destination, the mark is stored as sealed, which stops all calls that are still on
+//! their way. A last search then finds every letter that the old destination will ever have.
 
 use super::SharePartition;
 use super::runs::{Cause, Durability, State};
@@ -16,6 +19,19 @@ pub(crate) struct Mark {
     pub(crate) topic: TopicId,
     pub(crate) partition: PartitionIndex,
     pub(crate) offset: Offset,
+    pub(crate) is_sealed: bool,
+}
+
+/// The next step towards the group's dead-letter topic.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Route {
+    /// Set a mark in that topic.
+    Choose,
+    /// Until the mark is stored.
+    Wait,
+    Send(Mark),
+    /// Search to the end, and then clear the mark.
+    Leave(Mark),
 }
 
 /// A record whose letter is due.
@@ -51,24 +67,45 @@ impl SharePartition {
         self.mark.map(|mark| (mark, self.mark_durability == Durability::Stored))
     }
 
-    /// Chooses a destination. An earlier one must have been searched to its end, or be gone.
+    /// Seals a mark that is not in `topic`.
+    pub(crate) fn route(&mut self, topic: TopicId) -> Route {
+        match self.mark() {
+            None => Route::Choose,
+            Some((_, false)) => Route::Wait,
+            Some((mark, true)) if mark.is_sealed => Route::Leave(mark),
+            Some((mark, true)) if mark.topic == topic => Route::Send(mark),
+            Some((mark, true)) => {
+                self.set_mark(Some(Mark { is_sealed: true, ..mark }));
+                Route::Wait
+            }
+        }
+    }
+
+    /// Chooses a destination. An earlier one must be sealed and searched to its end, or be gone.
     pub(crate) fn set_mark(&mut self, mark: Option<Mark>) {
         self.mark = mark;
         self.mark_durability = Durability::Unwritten;
     }
 
-    /// Finishes the records whose letters are replicated. `written` has all letters of this
-    /// share-partition from the mark up to `searched_to`.
-    pub(crate) fn dead_lettered(&mut self, written: &BTreeSet<Offset>, searched_to: Offset) {
-        let ranges: Vec<_> = written.iter().map(|offset| (*offset..offset.next(), ())).collect();
-        let totals = &mut self.totals;
+    /// Finishes records in Archiving, and counts them. One has no letter if an earlier accept, which
+    /// failed and was undone here, took effect in the store after all.
+    pub(crate) fn archive(&mut self, offsets: &BTreeSet<Offset>) -> u64 {
+        let ranges: Vec<_> = offsets.iter().map(|offset| (*offset..offset.next(), ())).collect();
+        let mut count = 0;
         self.runs.update(&ranges, |run, ()| {
             if matches!(run.state, State::Archiving(_)) && run.undo.is_none() {
                 run.change(State::Finished);
-                totals.dead_lettered += 1;
+                count += 1;
             }
         });
         self.runs.tidy();
+        count
+    }
+
+    /// Finishes the records whose letters are replicated. `written` has all letters of this
+    /// share-partition from the mark up to `searched_to`.
+    pub(crate) fn dead_lettered(&mut self, written: &BTreeSet<Offset>, searched_to: Offset) {
+        self.totals.dead_lettered += self.archive(written);
         let archiving = || self.runs.iter().filter(|run| matches!(run.state, State::Archiving(_)));
         // A successor can write the letter of a record whose write is still unanswered here. The
         // next search must find that letter again.
@@ -76,6 +113,7 @@ impl SharePartition {
         if archiving().next().is_none() {
             self.set_mark(None);
         } else if let Some(mark) = self.mark.as_mut().filter(|_| !is_needed) {
+            self.has_mark_moved |= mark.offset != searched_to;
             mark.offset = searched_to;
         }
     }

@@ -24,7 +24,7 @@ mod tests;
 
 pub(crate) use acknowledge::{Ack, AckError, AckKind};
 pub(crate) use acquire::{Acquired, Batch, Take};
-pub(crate) use dead_letters::{DeadLetter, Mark, is_missing};
+pub(crate) use dead_letters::{DeadLetter, Mark, Route, is_missing};
 pub(crate) use persist::{Stored, StoredRange, StoredState};
 pub(crate) use runs::{Cause, Owner};
 
@@ -120,6 +120,8 @@ pub(crate) struct SharePartition {
     mark: Option<Mark>,
     /// Of the mark's destination. Its offset may lag in the store, which only lengthens a search.
     mark_durability: Durability,
+    /// Its offset has moved. The stored one holds back deletions, so it should follow.
+    has_mark_moved: bool,
     totals: Totals,
 }
 

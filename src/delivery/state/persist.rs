@@ -70,12 +70,14 @@ impl SharePartition {
             log_start: Offset::ZERO,
             mark: stored.mark,
             mark_durability: Durability::Stored,
+            has_mark_moved: false,
             totals: Totals::default(),
         }
     }
 
     pub(crate) fn needs_write(&self) -> bool {
         self.mark_durability == Durability::Unwritten
+            || self.has_mark_moved
             || self.runs.iter().any(|run| run.durability == Durability::Unwritten)
     }
 
@@ -87,6 +89,7 @@ impl SharePartition {
         if self.mark_durability == Durability::Unwritten {
             self.mark_durability = Durability::Writing;
         }
+        self.has_mark_moved = false;
         let start = self.oldest();
         let mut ranges: Vec<StoredRange> = Vec::new();
         for run in self.runs.iter_mut().filter(|run| run.durability == Durability::Unwritten) {

@@ -357,7 +357,12 @@ fn a_mark_is_usable_once_stored_and_goes_with_the_last_letter() {
     it.send(ANN, &[(0..2, Reject)]).unwrap();
     assert_eq!(it.state.dead_letters().count(), 0, "Archiving is stored first");
     it.write(true);
-    let mark = Mark { topic: TopicId([1; 16]), partition: PartitionIndex(0), offset: Offset(7) };
+    let mark = Mark {
+        topic: TopicId([1; 16]),
+        partition: PartitionIndex(0),
+        offset: Offset(7),
+        is_sealed: false,
+    };
     it.state.set_mark(Some(mark));
     it.write(false);
     assert_eq!(it.state.mark(), Some((mark, false)));
@@ -371,7 +376,12 @@ fn a_mark_is_usable_once_stored_and_goes_with_the_last_letter() {
 #[test]
 fn a_mark_stays_below_a_successors_letter_for_a_record_that_is_being_stored() {
     let mut it = Fixture::new(Policy { has_dead_letters: true, ..KAFKA }, 2, 2);
-    let mark = Mark { topic: TopicId([1; 16]), partition: PartitionIndex(0), offset: Offset(7) };
+    let mark = Mark {
+        topic: TopicId([1; 16]),
+        partition: PartitionIndex(0),
+        offset: Offset(7),
+        is_sealed: false,
+    };
     it.fetch(ANN, 2);
     it.send(ANN, &[(0..1, Reject)]).unwrap();
     it.state.set_mark(Some(mark));

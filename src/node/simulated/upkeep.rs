@@ -62,7 +62,7 @@ impl Upkeep {
     /// One retention pass. Returns the log starts to propose.
     #[must_use]
     pub fn retain(&self, has_lease: bool) -> Vec<AdvanceBounds> {
-        history::retain(&self.reconciler.table, &self.image, has_lease)
+        history::retain(&self.reconciler, &self.image, has_lease)
     }
 
     /// The compaction horizons to propose before a turn of the cleaner.

@@ -10,8 +10,11 @@ macro_rules! msg {
 }
 
 mod dead_letters;
+mod exactly_once;
 mod failover;
+mod limits;
 mod locks;
 mod logs;
 mod sessions;
 pub(crate) mod support;
+mod tiered;

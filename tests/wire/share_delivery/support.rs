@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use purlin::config::{HostPort, NodeConfig, StartMode};
 use purlin::node::{self, RunningNode};
+use purlin::protocol::messages::alter_share_group_offsets::AlterSharePartition;
 use purlin::protocol::messages::share_acknowledge::{
     ShareAcknowledgeRequest, ShareAcknowledgedPartition,
 };
@@ -37,6 +38,7 @@ pub(crate) type Got = Vec<(Range<i64>, i16)>;
 
 pub(super) fn start(dir: &Path, seed: Option<&RunningNode>, more: &[(&str, &str)]) -> RunningNode {
     let mode = if seed.is_some() { StartMode::Join } else { StartMode::Init };
+    let mode = if dir.join("lock").exists() { StartMode::Start } else { mode };
     let mut config = NodeConfig::new(mode, dir.to_owned());
     let at = |port| HostPort { host: "127.0.0.1".to_owned(), port };
     (config.kafka, config.rpc, config.admin) = (at(0), at(0), at(0));
@@ -89,6 +91,31 @@ pub(super) fn configure(client: &mut Client, kind: i8, name: &str, configs: &[(&
     let request = msg!(incremental_alter_configs::IncrementalAlterConfigsRequest { resources });
     let row = client.call(&request, 1).responses.remove(0);
     assert_eq!(row.error_code, OK, "{row:?}");
+}
+
+pub(super) fn delete_records(
+    client: &mut Client,
+    topic: &Topic,
+    upto: i64,
+    timeout_ms: i32,
+) -> ErrorCode {
+    let partitions = vec![msg!(delete_records::DeleteRecordsPartition { offset: Offset(upto) })];
+    let name = topic.name.clone();
+    let topics = vec![msg!(delete_records::DeleteRecordsTopic { name, partitions })];
+    let request = msg!(delete_records::DeleteRecordsRequest { topics, timeout_ms });
+    client.call(&request, 2).topics[0].partitions[0].error_code
+}
+
+/// ListOffsets of partition 0.
+pub(super) fn offset_at(client: &mut Client, topic: &Topic, timestamp: i64) -> i64 {
+    let partitions = vec![msg!(list_offsets::ListOffsetsPartition { timestamp })];
+    let name = topic.name.clone();
+    let topics = vec![msg!(list_offsets::ListOffsetsTopic { name, partitions })];
+    let request = msg!(list_offsets::ListOffsetsRequest { topics });
+    eventually(|| {
+        let row = client.call(&request, 9).topics[0].partitions.remove(0);
+        (row.error_code == OK).then_some(row.offset.0)
+    })
 }
 
 /// One batch with these keys. The empty one stands for none.
@@ -160,13 +187,15 @@ impl Queue {
     }
 
     pub(super) fn seek(&mut self, start: i64) {
-        let partition =
-            msg!(alter_share_group_offsets::AlterSharePartition { start_offset: Offset(start) });
+        self.reset(vec![AlterSharePartition { start_offset: Offset(start), ..Default::default() }]);
+    }
+
+    pub(super) fn reset(&mut self, partitions: Vec<AlterSharePartition>) {
         let request = msg!(alter_share_group_offsets::AlterShareGroupOffsetsRequest {
             group_id: self.group.clone(),
             topics: vec![msg!(alter_share_group_offsets::AlterShareTopic {
                 topic_name: self.topic.name.clone(),
-                partitions: vec![partition],
+                partitions,
             })],
         });
         eventually(|| {
@@ -188,12 +217,7 @@ impl Queue {
     }
 
     pub(super) fn delete_records(&mut self, upto: i64) {
-        let partitions =
-            vec![msg!(delete_records::DeleteRecordsPartition { offset: Offset(upto) })];
-        let name = self.topic.name.clone();
-        let topics = vec![msg!(delete_records::DeleteRecordsTopic { name, partitions })];
-        let request = msg!(delete_records::DeleteRecordsRequest { topics, timeout_ms: 30_000 });
-        assert_eq!(self.client.call(&request, 2).topics[0].partitions[0].error_code, OK);
+        assert_eq!(delete_records(&mut self.client, &self.topic, upto, 30_000), OK);
     }
 
     /// Waits until the stored start offset and lag are these.

@@ -33,12 +33,16 @@ pub(super) struct Slot {
     has_records: bool,
     /// Nothing will wake the fetch for this partition.
     needs_poll: bool,
+    /// Why the last read failed. It does not end the fetch, or clients would spin through an outage
+    /// of the bucket.
+    unreadable: Option<Error>,
 }
 
 impl Slot {
     /// Finds out whether the partition has records that this node may deliver.
     async fn prepare(&mut self, scope: &Scope<'_>, wake: &Arc<Notify>) {
         (self.has_records, self.needs_poll) = (false, false);
+        self.unreadable = None;
         // On every look, so that a revoked ACL also reaches a fetch that waits.
         if let Err(refusal) = scope.resolve(self.id) {
             self.outcome = Some(Err(refusal));
@@ -85,7 +89,7 @@ impl Slot {
     /// Clients take a coordinator's error in a fetch for fatal, so the fetch tries again itself.
     fn fail(&mut self, scope: &Scope<'_>, error: Error) {
         match error {
-            Error::Unavailable => self.needs_poll = true,
+            Error::Unavailable | Error::Downloading => self.needs_poll = true,
             error => self.outcome = Some(Err(scope.refusal(self.id, error))),
         }
     }
@@ -104,6 +108,7 @@ pub(super) async fn acquire(scope: &Scope<'_>, wish: &Wish) -> (Vec<Slot>, Optio
         queue: None,
         has_records: false,
         needs_poll: false,
+        unreadable: None,
     };
     let mut slots: Vec<Slot> = scope.member.partitions.iter().map(slot).collect();
     let wake = Arc::new(Notify::new());
@@ -134,7 +139,12 @@ pub(super) async fn acquire(scope: &Scope<'_>, wish: &Wish) -> (Vec<Slot>, Optio
         }
         let _ = timeout_at(until, wake.notified()).await;
     }
-    slots.iter_mut().for_each(|slot| slot.queue = None);
+    for slot in &mut slots {
+        slot.queue = None;
+        if let Some(error) = slot.unreadable.take() {
+            slot.fail(scope, error);
+        }
+    }
     (slots, lease)
 }
 
@@ -178,6 +188,9 @@ async fn take(scope: &Scope<'_>, wish: &Wish, slots: &mut [Slot], wake: &Notify)
             }
             Ok(taken) if taken.has_more => wake.notify_one(),
             Ok(_) => {}
+            Err(error @ Error::Storage(_)) => {
+                (slot.unreadable, slot.needs_poll) = (Some(error), true)
+            }
             Err(error) => slot.fail(scope, error),
         }
     }

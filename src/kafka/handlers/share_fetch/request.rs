@@ -67,7 +67,7 @@ impl From<delivery::Error> for Refusal {
         let code = match error {
             E::NotLeader | E::Fenced => ErrorCode::NotLeaderOrFollower,
             E::NoState => ErrorCode::UnknownTopicOrPartition,
-            E::Unavailable => ErrorCode::CoordinatorNotAvailable,
+            E::Unavailable | E::Downloading => ErrorCode::CoordinatorNotAvailable,
             // Clients log this one with its message, and go on.
             E::StoreFull | E::TooManyQueues => ErrorCode::UnknownServerError,
             E::Storage(_) => ErrorCode::KafkaStorageError,

@@ -118,11 +118,10 @@ impl Layers<'_> {
 
     fn dead_letters(&self) -> Option<DeadLetters> {
         let topic = self.text(DEAD_LETTER_TOPIC).filter(|name| !name.is_empty())?;
-        let prefix = self.broker.broker_value(DEAD_LETTER_PREFIX).unwrap_or_default();
         Some(DeadLetters {
             topic: topic.to_owned(),
             copies_record: self.flag(DEAD_LETTER_COPY).unwrap_or(false),
-            prefix: prefix.trim().to_owned(),
+            prefix: dead_letter_prefix(self.broker),
             auto_create: self.broker.broker_flag(DEAD_LETTER_CREATE).unwrap_or(false),
         })
     }
@@ -198,9 +197,18 @@ fn check_not_reserved(topic: &str) -> Result<(), String> {
 
 /// Whether the topic sets [`DEAD_LETTER_TOPIC_FLAG`].
 pub(crate) fn accepts_dead_letters(state: &State, topic: &TopicName) -> bool {
-    let configs = state.configs(&ConfigResource::Topic(topic.clone()));
-    let flag = configs.and_then(|configs| configs.get(DEAD_LETTER_TOPIC_FLAG));
-    flag.is_some_and(|flag| flag.trim().eq_ignore_ascii_case("true"))
+    dead_letter_flag(state, topic) == Some(true)
+}
+
+/// The topic's own value of [`DEAD_LETTER_TOPIC_FLAG`].
+pub(crate) fn dead_letter_flag(state: &State, topic: &TopicName) -> Option<bool> {
+    let flag = state.configs(&ConfigResource::Topic(topic.clone()))?.get(DEAD_LETTER_TOPIC_FLAG)?;
+    Some(flag.trim().eq_ignore_ascii_case("true"))
+}
+
+/// What the name of a dead-letter topic must start with.
+pub(crate) fn dead_letter_prefix(broker: &ConfigLayers<'_>) -> String {
+    broker.broker_value(DEAD_LETTER_PREFIX).unwrap_or_default().trim().to_owned()
 }
 
 /// Checks the share configs that differ between `before` and `after`. Their types are checked.
