@@ -119,7 +119,7 @@ impl World {
     pub(super) fn tier_configs(&self) -> Vec<(&'static str, &'static str)> {
         let Some(tiering) = self.load.tiering else { return Vec::new() };
         self.recorder.fault(REACHED, TIERED, true);
-        [tiering.configs(), [("segment.bytes", "65536"), ("segment.ms", "1000")]].concat()
+        [tiering.configs(), [("segment.bytes", "65536"), ("segment.ms", "3000")]].concat()
     }
 
     /// Requires that the topics of the keys are uploaded to their ends.

@@ -38,9 +38,11 @@ const MEMBERS: usize = 3;
 /// Between two questions for a partition's leader epoch.
 const WATCH_EVERY: Duration = Duration::from_millis(300);
 
+pub(super) const SHORT_LOCKS: &str = "group.share.min.record.lock.duration.ms=1000";
+
 /// Settings of every node: short locks and sessions, and internal topics that roll and compact.
 pub(in crate::torture) const NODE_SETTINGS: [&str; 8] = [
-    "group.share.min.record.lock.duration.ms=1000",
+    SHORT_LOCKS,
     "group.share.min.heartbeat.interval.ms=1000",
     "group.share.heartbeat.interval.ms=1000",
     "group.share.min.session.timeout.ms=6000",

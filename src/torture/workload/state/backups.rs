@@ -1,6 +1,6 @@
 //! Takes backups under load, restores each snapshot into a new node, and reads it there.
 
-use super::super::cluster_options;
+use super::super::{cluster_options, share};
 use super::readers::bounds;
 use super::scan::Replica;
 use super::{Role, Run, Topic};
@@ -80,7 +80,10 @@ impl Run {
             self.reached("backup was incremental");
         }
         let number = report["snapshot"].as_u64().unwrap_or_default();
-        let (_node, address) = match tools.start_target().await {
+        // By default, a node rejects the short locks of the restored share groups.
+        let settings: &[&str] =
+            if self.world.load.share.is_some() { &[share::SHORT_LOCKS] } else { &[] };
+        let (_node, address) = match tools.start_target(settings).await {
             Ok(target) => target,
             Err(error) => {
                 let what = format!("snapshot {number} was not restored: {error}");
@@ -91,6 +94,10 @@ impl Run {
         let target = address.to_string();
         let mut words = vec!["cluster", "restore", &folder, "-b", &target];
         words.extend(["-c", "retention.ms=-1", "-c", "min.insync.replicas=1"]);
+        if self.world.load.tiering.is_some() {
+            // The new node has no bucket.
+            words.extend(["-c", "remote.storage.enable=false"]);
+        }
         let done = tools.run("restore", &words).await;
         let mut options = cluster_options(vec![address], "torture-state");
         // No fault touches this node, so only a busy machine delays it.

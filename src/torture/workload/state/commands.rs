@@ -121,7 +121,7 @@ impl Tools {
     }
 
     /// Starts a new cluster of one node, which does not compact: it shows a backup as it is.
-    pub(super) async fn start_target(&self) -> io::Result<(Running, Address)> {
+    pub(super) async fn start_target(&self, settings: &[&str]) -> io::Result<(Running, Address)> {
         let data = self.folder.join(WORK).join("data");
         if data.exists() {
             fs::remove_dir_all(&data)?;
@@ -131,6 +131,7 @@ impl Tools {
         words.extend(["--kafka", any, "--rpc", any, "--admin", any]);
         words.extend(["--set", "log.cleaner.enable=false"]);
         words.extend(["--set", "offsets.topic.num.partitions=1"]);
+        words.extend(settings.iter().flat_map(|setting| ["--set", *setting]));
         let mut running = self.spawn("node", &words, false)?;
         let begun = Instant::now();
         while begun.elapsed() < COMMAND_MAX && running.0.try_wait()?.is_none() {
