@@ -29,11 +29,14 @@ fn findings_and_metrics_appear_and_clear() {
     site.wait_tiered(9);
     site.cluster.wait_healthy();
 
-    fs::rename(&bucket, &away).unwrap();
+    // Only the topic's objects fail. A failure of the whole bucket may show as `remote_unusable`.
+    let only_entry = |dir| fs::read_dir(dir).unwrap().next().unwrap().unwrap().path();
+    let objects = only_entry(only_entry(bucket).join("topics"));
+    fs::rename(&objects, &away).unwrap();
     // A write in flight may create the directory again.
     eventually("a file", || {
-        let _ = fs::remove_dir_all(&bucket);
-        fs::write(&bucket, "").ok()
+        let _ = fs::remove_dir_all(&objects);
+        fs::write(&objects, "").ok()
     });
     site.write(9..10);
     eventually("a failed read", || (!site.leader().fetch("t", 0).error_code.is_ok()).then_some(()));
@@ -47,10 +50,10 @@ fn findings_and_metrics_appear_and_clear() {
     assert_eq!(row["local_start_offset"], site.offset(LOCAL));
     assert!(site.cluster.output("topic describe t").contains("REMOTE BYTES  PENDING BYTES"));
 
-    // In one step, so that no upload finds an empty bucket.
+    // In one step, so that no upload finds an empty directory.
     let link = folder.path().join("link");
     std::os::unix::fs::symlink(&away, &link).unwrap();
-    fs::rename(&link, &bucket).unwrap();
+    fs::rename(&link, &objects).unwrap();
     site.cluster.wait_healthy();
     faults.iter().for_each(|name| wait_for_metric(&site.cluster, name, |it| it == 0));
     site.assert_log(0..10);
