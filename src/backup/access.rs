@@ -11,7 +11,7 @@ use crate::env::rng;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_transactions::DescribeTransactionsRequest;
 use crate::security::access::{
-    Acl, AclFilter, Entity, QuotaKind, ScramCredential, ScramMechanism, check_user_name,
+    Acl, AclFilter, Entity, QuotaKind, Rules, ScramCredential, ScramMechanism, check_user_name,
 };
 use crate::types::TopicId;
 use base64::Engine as _;
@@ -62,6 +62,15 @@ pub(super) struct Additions<'a> {
 }
 
 impl Access {
+    pub(super) fn of_rules(rules: &Rules) -> Self {
+        let credentials = rules.credentials().map(|(user, by, it)| Credential::new(user, by, it));
+        Self {
+            credentials: credentials.collect(),
+            acls: rules.acls().iter().map(|acl| Acl::clone(acl)).collect(),
+            quotas: Quotas::group(rules.quotas().map(|(of, kind, rate)| (of, kind, rate.get()))),
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -90,6 +99,11 @@ impl Access {
 }
 
 impl Credential {
+    fn new(user: &str, mechanism: ScramMechanism, stored: &ScramCredential) -> Self {
+        let (mechanism, keys) = (mechanism.name().to_owned(), BASE64.encode(stored.export()));
+        Self { user: user.to_owned(), mechanism, iterations: stored.iterations, keys }
+    }
+
     fn parse(&self) -> Result<(&str, ScramMechanism, ScramCredential), String> {
         check_user_name(&self.user)?;
         let invalid = || format!("the credential of user {:?} is invalid", self.user);
@@ -103,6 +117,18 @@ impl Credential {
 }
 
 impl Quotas {
+    fn group<'a>(rates: impl Iterator<Item = (&'a Entity, QuotaKind, f64)>) -> Vec<Self> {
+        let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for (entity, kind, rate) in rates {
+            all.entry(entity).or_default().insert(kind.key().to_owned(), rate);
+        }
+        let all = all.into_iter().map(|(entity, values)| {
+            let parts = entity.parts().map(|(key, name)| (key.to_owned(), name.map(str::to_owned)));
+            Self { entity: parts.collect(), values }
+        });
+        all.collect()
+    }
+
     fn parse(&self) -> Result<QuotaChange, String> {
         let entity =
             Entity::from_parts(self.entity.iter().map(|(k, name)| (&**k, name.as_deref())))?;
@@ -152,21 +178,11 @@ impl Session<'_> {
             self.meter
                 .warn("this cluster does not export passwords; users were not saved".to_owned());
         }
-        let credentials = users.into_iter().filter_map(|it| {
-            let (mechanism, keys) =
-                (it.mechanism.name().to_owned(), BASE64.encode(it.stored?.export()));
-            Some(Credential { user: it.user, mechanism, iterations: it.iterations, keys })
-        });
-        let quotas = quotas.chunk_by(|a, b| a.entity == b.entity).filter_map(|own| {
-            let parts = own.first()?.entity.parts();
-            Some(Quotas {
-                entity: parts
-                    .map(|(key, name)| (key.to_owned(), name.map(str::to_owned)))
-                    .collect(),
-                values: own.iter().map(|it| (it.kind.key().to_owned(), it.rate.get())).collect(),
-            })
-        });
-        Ok(Access { credentials: credentials.collect(), acls, quotas: quotas.collect() })
+        let credentials = users
+            .iter()
+            .filter_map(|it| Some(Credential::new(&it.user, it.mechanism, it.stored.as_ref()?)));
+        let quotas = Quotas::group(quotas.iter().map(|it| (&it.entity, it.kind, it.rate.get())));
+        Ok(Access { credentials: credentials.collect(), acls, quotas })
     }
 
     /// Listings silently omit what a principal may not describe. An unused name tells whether it may

@@ -18,10 +18,10 @@ use std::sync::Arc;
 
 /// Saved with the topic when a broker's settings supply them. Brokers with other settings would
 /// delete restored records.
-const RETENTION_KEYS: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
+pub(crate) const RETENTION_KEYS: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 
 /// Not saved, because they name brokers of the source.
-const THROTTLE_KEYS: [&str; 2] =
+pub(super) const THROTTLE_KEYS: [&str; 2] =
     ["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"];
 
 struct TopicConfigs {

@@ -87,7 +87,7 @@ pub(super) struct Snapshot {
 /// A kind of resource with configs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Resource {
+pub(crate) enum Resource {
     Topic,
     /// The defaults of all brokers.
     Cluster,

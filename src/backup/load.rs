@@ -12,7 +12,8 @@ use crate::protocol::messages::delete_records::{
 use crate::protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use crate::protocol::records::BatchIter;
 use crate::protocol::{ErrorCode, Str};
-use crate::types::restore::RESTORE_TAG;
+use crate::types::restore::{ATTACH_TAG, RESTORE_TAG};
+use crate::types::tier::Attachment;
 use crate::types::{Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 
@@ -71,11 +72,11 @@ impl Loader<'_> {
     }
 
     /// Returns the size of the batches once they are committed.
-    async fn send(&self, batches: Vec<u8>) -> Result<u64, client::Error> {
+    pub(super) async fn send(&self, batches: Vec<u8>) -> Result<u64, client::Error> {
         let bytes = batches.len();
         let mut parts = vec![Bytes::from(batches)];
         while let Some(mut part) = parts.pop().filter(|part| !part.is_empty()) {
-            let Err(error) = self.produce(part.clone()).await else { continue };
+            let Err(error) = self.produce(part.clone(), None).await else { continue };
             // The broker bounds the segments that one request creates.
             let sizes: Vec<usize> =
                 BatchIter::new(&part).flatten().map(|(_, it)| it.len()).collect();
@@ -89,7 +90,16 @@ impl Loader<'_> {
         Ok(bytes as u64)
     }
 
-    async fn produce(&self, batches: Bytes) -> Result<(), client::Error> {
+    /// Has the leader serve the offsets below the attachment's end from the source's objects.
+    pub(super) async fn attach(&self, attachment: &Attachment) -> Result<(), client::Error> {
+        self.produce(Bytes::new(), Some(attachment)).await
+    }
+
+    async fn produce(
+        &self,
+        batches: Bytes,
+        attachment: Option<&Attachment>,
+    ) -> Result<(), client::Error> {
         let data = PartitionProduceData {
             index: PartitionIndex(self.index),
             records: Some(batches),
@@ -107,6 +117,10 @@ impl Loader<'_> {
             ..Default::default()
         };
         request.unknown_tagged_fields.push(RESTORE_TAG, Bytes::from(self.marker.to_owned()));
+        if let Some(attachment) = attachment {
+            let json = serde_json::to_vec(attachment).expect("invariant: plain data encodes");
+            request.unknown_tagged_fields.push(ATTACH_TAG, json.into());
+        }
         let produce = async || {
             let (node, _) = self.session.leader(&self.topic.name, self.index)?;
             let response = self.session.call(node, &request).await?;

@@ -32,13 +32,15 @@ mod shares;
 mod source;
 mod store;
 mod take;
+pub(crate) mod tier;
 mod transactions;
 mod verify;
 
+pub(crate) use cut::RETENTION_KEYS;
 pub(crate) use error::Error;
-pub(crate) use format::Summary;
+pub(crate) use format::{Resource, Summary};
 pub(crate) use meter::{Meter, Progress};
-pub(crate) use restore::{RestoreOptions, restore};
+pub(crate) use restore::{RestoreOptions, RestoreReport, restore};
 pub(crate) use selection::TopicFilter;
 pub(crate) use session::Session;
 pub(crate) use store::Store;

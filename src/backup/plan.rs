@@ -6,8 +6,11 @@ use super::session::{Bound, Offsets, concurrently, offset_of};
 use super::shares::is_share_group;
 use super::{Error, RestoreOptions, Session};
 use crate::client::{self, admin::NewTopic};
+use crate::env::rng;
+use crate::protocol::ErrorCode;
 use crate::types::TopicId;
 use crate::types::restore::{LINEAGE_CONFIG, RESTORE_CONFIG};
+use crate::types::tier::ATTACH_MARKER;
 use std::collections::BTreeMap;
 
 /// In force while a topic is loaded. Nothing expires or is compacted, the log start can be set,
@@ -19,6 +22,15 @@ const LOADING_CONFIGS: [(&str, &str); 4] = [
     ("write.caching", "false"),
 ];
 
+/// Without uploads, the local retention must follow the suspended total one.
+const LOADING_WITHOUT_UPLOADS: [(&str, &str); 2] =
+    [("local.retention.bytes", "-2"), ("local.retention.ms", "-2")];
+
+pub(super) const TIERED_CONFIG: &str = "remote.storage.enable";
+
+/// The next step for a target without an object store.
+pub(super) const NEEDS_BUCKET: &str = "start the target's nodes with --set purlin.remote.url=URL";
+
 /// Names that an error lists.
 const LISTED_MAX: usize = 5;
 
@@ -27,7 +39,8 @@ pub(super) struct Job<'a> {
     pub(super) session: &'a Session<'a>,
     pub(super) snapshot: &'a Snapshot,
     pub(super) options: &'a RestoreOptions,
-    /// The value of `purlin.restore`: the snapshot's number and id, and the id of a renamed topic.
+    /// For [`topic_marker`]: the snapshot's number and id, and the id of a renamed topic; or the
+    /// cluster of a tier.
     pub(super) marker: String,
 }
 
@@ -59,6 +72,50 @@ pub(super) fn listed(names: &[&str]) -> String {
     }
 }
 
+pub(super) fn is_true(value: &str) -> bool {
+    value.trim().eq_ignore_ascii_case("true")
+}
+
+pub(super) fn has_flag(configs: &Configs, key: &str) -> bool {
+    configs.get(key).is_some_and(|value| is_true(value))
+}
+
+/// A topic's `purlin.restore`. In a live tier, a name may mean another topic by the next run.
+pub(super) fn topic_marker(marker: &str, topic: &Topic) -> String {
+    match marker.starts_with(ATTACH_MARKER) {
+        true => format!("{marker}:{}", topic.id),
+        false => marker.to_owned(),
+    }
+}
+
+fn loading_configs(own: &Configs) -> Configs {
+    let is_frozen = has_flag(own, TIERED_CONFIG) && has_flag(own, "remote.log.copy.disable");
+    let all = LOADING_CONFIGS.iter().chain(LOADING_WITHOUT_UPLOADS.iter().filter(|_| is_frozen));
+    all.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect()
+}
+
+impl Session<'_> {
+    /// Refuses a target that would reject every tiered topic.
+    pub(super) async fn require_bucket(&self, user: &str, next: &str) -> Result<(), Error> {
+        let mut configs = loading_configs(&Configs::new());
+        configs.insert(TIERED_CONFIG.to_owned(), true.to_string());
+        let probe = NewTopic {
+            name: format!("purlin-restore-{}", TopicId(rng::id_bytes())),
+            partitions: Some(1),
+            replication_factor: Some(1),
+            configs: configs.into_iter().collect(),
+        };
+        match self.retrying(Some(&[]), async || self.admin.create_topic(&probe, true).await).await {
+            Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => Err(Error::refused(
+                format!("{user} needs a target with purlin.remote.url, at metadata version 8"),
+                next,
+            )),
+            // Validating the real topics reports any other obstacle.
+            _ => Ok(()),
+        }
+    }
+}
+
 impl<'a> Job<'a> {
     /// Refuses a conflicting target, and has the brokers validate every topic and config.
     pub(super) async fn plan(&self) -> Result<Plan<'a>, Error> {
@@ -68,11 +125,17 @@ impl<'a> Job<'a> {
         let target = session.retrying(Some(&[]), describe).await?;
         let brokers = i16::try_from(target.brokers.len()).unwrap_or(i16::MAX);
         let survey = self.survey().await?;
+        let is_tiered = |topic: &&&Topic| has_flag(&self.final_configs(topic), TIERED_CONFIG);
+        if let Some(topic) = survey.missing.iter().find(is_tiered) {
+            let next =
+                format!("{NEEDS_BUCKET}, or add -c {TIERED_CONFIG}=false to use only its disks");
+            session.require_bucket(&format!("the tiered topic '{}'", topic.name), &next).await?;
+        }
         self.check_groups().await?;
         session.import_schemas(&self.snapshot.schemas, true).await?;
         concurrently(survey.missing.iter().map(|topic| {
             let mut configs = self.final_configs(topic);
-            configs.insert(RESTORE_CONFIG.to_owned(), self.marker.clone());
+            configs.insert(RESTORE_CONFIG.to_owned(), topic_marker(&self.marker, topic));
             let topic = self.new_topic(topic, brokers, configs);
             session
                 .retrying(Some(&[]), async move || session.admin.create_topic(&topic, true).await)
@@ -114,15 +177,19 @@ impl<'a> Job<'a> {
             let is_smaller = info.partitions.len() < topic.partitions.len();
             resized |= is_smaller;
             match marker {
-                Some(marker) if *marker != self.marker => {
-                    let number = marker.split(':').next().unwrap_or_default();
+                Some(marker) if *marker != topic_marker(&self.marker, topic) => {
+                    let first = |text: &str| text.split(':').next().unwrap_or_default().to_owned();
+                    let source = match marker.strip_prefix(ATTACH_MARKER) {
+                        Some(rest) => format!("the tier of cluster {}", first(rest)),
+                        None => format!("--snapshot {}", first(marker)),
+                    };
                     return Err(Error::refused(
                         format!(
                             "topic '{}' is being restored from another snapshot or topic",
                             topic.name
                         ),
                         format!(
-                            "resume that restore with --snapshot {number} and its other flags, or delete its topics"
+                            "resume that restore with {source} and its other flags, or delete its topics"
                         ),
                     ));
                 }
@@ -243,16 +310,17 @@ impl<'a> Job<'a> {
     /// The topic as it is created: marked, and with the configs for loading.
     pub(super) fn marked_topic(&self, topic: &Topic, brokers: i16) -> NewTopic {
         let mut configs = self.final_configs(topic);
-        configs.extend(LOADING_CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
-        configs.insert(RESTORE_CONFIG.to_owned(), self.marker.clone());
+        configs.extend(loading_configs(&configs));
+        configs.insert(RESTORE_CONFIG.to_owned(), topic_marker(&self.marker, topic));
         self.new_topic(topic, brokers, configs)
     }
 
     /// The change that gives a loaded topic its own configs, and opens it to producers.
     pub(super) fn release(&self, topic: &Topic) -> Change {
-        let temporary = LOADING_CONFIGS.iter().map(|(key, _)| *key).chain([RESTORE_CONFIG]);
-        let mut values: BTreeMap<_, _> = temporary.map(|key| (key.to_owned(), None)).collect();
-        values.extend(self.final_configs(topic).into_iter().map(|(key, value)| (key, Some(value))));
+        let configs = self.final_configs(topic);
+        let temporary = loading_configs(&configs).into_keys().chain([RESTORE_CONFIG.to_owned()]);
+        let mut values: BTreeMap<_, _> = temporary.map(|key| (key, None)).collect();
+        values.extend(configs.into_iter().map(|(key, value)| (key, Some(value))));
         let values = values.into_iter().collect();
         Change { resource: Resource::Topic, name: topic.name.clone(), values }
     }

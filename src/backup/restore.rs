@@ -6,8 +6,9 @@
 use super::configs::{describe_request, described};
 use super::format::{Resource, Snapshot, Summary, Topic};
 use super::load::{Loaded, Loader};
-use super::plan::{Job, Plan, listed};
+use super::plan::{Job, Plan, listed, topic_marker};
 use super::session::{concurrently, offset_of};
+use super::tier::{Attachments, TierReport};
 use super::transactions::warn_unless_atomic;
 use super::verify::{verify_snapshot, warn_of_pending, warn_unless_caught_up};
 use super::{Error, Session, Store, TopicFilter};
@@ -55,6 +56,15 @@ pub(crate) struct RestoreReport {
     /// An interrupted run was continued.
     pub(crate) resumed: bool,
     pub(crate) dry_run: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tier: Option<TierReport>,
+}
+
+/// Where the records are.
+#[derive(Clone, Copy)]
+pub(super) enum Origin<'a> {
+    Backup(&'a Store),
+    Tier(&'a Attachments<'a>),
 }
 
 /// Loads a snapshot into the cluster.
@@ -63,7 +73,9 @@ pub(crate) async fn restore(
     store: &Store,
     options: &RestoreOptions,
 ) -> Result<RestoreReport, Error> {
-    let snapshot = selected(store, options).await?;
+    let mut snapshot = store.select(options.snapshot).await?;
+    options.topics.narrow(store, &mut snapshot).await?;
+    apply_options(&mut snapshot, options)?;
     let mut marker = format!("{}:{}", snapshot.number, snapshot.id);
     // A renamed topic's name does not say which records it is being loaded with.
     if let (Some(_), Some(topic)) = (&options.rename, snapshot.topics.first()) {
@@ -76,21 +88,16 @@ pub(crate) async fn restore(
     let plan = job.plan().await?;
     warn_of_pending(store, session.meter).await;
     job.warn(&plan);
-    let loaded = if options.dry_run { Vec::new() } else { job.run(store, &plan).await? };
-    Ok(RestoreReport {
-        summary: snapshot.summary(),
-        sent_bytes: loaded.iter().map(|it| it.sent_bytes).sum(),
-        aborted_transactions: loaded.iter().map(|it| it.aborted_transactions).sum(),
-        resumed: !plan.survey.loading.is_empty(),
-        target_cluster: plan.target_cluster,
-        dry_run: options.dry_run,
-    })
+    warn_unless_atomic(&snapshot, session.meter);
+    warn_unless_caught_up(&snapshot, session.meter);
+    job.finish(Origin::Backup(store), plan).await
 }
 
-/// The part of a snapshot that the options ask for.
-async fn selected(store: &Store, options: &RestoreOptions) -> Result<Snapshot, Error> {
-    let mut snapshot = store.select(options.snapshot).await?;
-    options.topics.narrow(store, &mut snapshot).await?;
+/// Renames the selected topic, and drops what the options leave out.
+pub(super) fn apply_options(
+    snapshot: &mut Snapshot,
+    options: &RestoreOptions,
+) -> Result<(), Error> {
     if let Some(name) = &options.rename {
         let [topic] = &mut snapshot.topics[..] else {
             let names: Vec<&str> = snapshot.topics.iter().map(|it| it.name.as_str()).collect();
@@ -108,11 +115,11 @@ async fn selected(store: &Store, options: &RestoreOptions) -> Result<Snapshot, E
     if options.without_schemas {
         snapshot.schemas.clear();
     }
-    Ok(snapshot)
+    Ok(())
 }
 
 impl<'a> Job<'a> {
-    fn warn(&self, plan: &Plan<'_>) {
+    pub(super) fn warn(&self, plan: &Plan<'_>) {
         let meter = self.session.meter;
         plan.warnings.iter().for_each(|warning| meter.warn(warning.clone()));
         if self.options.topics.is_all() && !self.snapshot.selected.is_empty() {
@@ -145,11 +152,28 @@ impl<'a> Job<'a> {
                 listed(&expired)
             ));
         }
-        warn_unless_atomic(self.snapshot, meter);
-        warn_unless_caught_up(self.snapshot, meter);
     }
 
-    async fn run(&self, store: &Store, plan: &Plan<'a>) -> Result<Vec<Loaded>, Error> {
+    /// Carries out the plan, unless this is a dry run.
+    pub(super) async fn finish(
+        &self,
+        origin: Origin<'_>,
+        plan: Plan<'a>,
+    ) -> Result<RestoreReport, Error> {
+        let dry_run = self.options.dry_run;
+        let loaded = if dry_run { Vec::new() } else { self.run(origin, &plan).await? };
+        Ok(RestoreReport {
+            summary: self.snapshot.summary(),
+            sent_bytes: loaded.iter().map(|it| it.sent_bytes).sum(),
+            aborted_transactions: loaded.iter().map(|it| it.aborted_transactions).sum(),
+            resumed: !plan.survey.loading.is_empty(),
+            target_cluster: plan.target_cluster,
+            dry_run,
+            tier: None,
+        })
+    }
+
+    async fn run(&self, origin: Origin<'_>, plan: &Plan<'a>) -> Result<Vec<Loaded>, Error> {
         let session = self.session;
         session.restore_rights(&plan.access).await?;
         session.import_schemas(&self.snapshot.schemas, false).await?;
@@ -158,13 +182,22 @@ impl<'a> Job<'a> {
         let topics: Vec<&Topic> = loading.iter().map(|(topic, _)| *topic).collect();
         let ends = self.ends(&topics).await?;
 
-        session.meter.begin("restoring", self.snapshot.summary().bytes);
-        let (marker, ends) = (self.marker.as_str(), &ends);
+        let (summary, ends) = (self.snapshot.summary(), &ends);
+        match origin {
+            Origin::Backup(_) => session.meter.begin("restoring", summary.bytes),
+            Origin::Tier(_) => session.meter.begin("attaching", summary.partitions as u64),
+        }
         let loaded = concurrently(loading.iter().flat_map(|&(topic, target_id)| {
             (0..).zip(&topic.partitions).map(move |(index, partition)| async move {
                 let restored = offset_of(ends, &topic.name, index)?;
+                let marker = &topic_marker(&self.marker, topic);
                 let loader = Loader { session, marker, topic, target_id, index };
-                loader.run(store, partition, restored).await
+                match origin {
+                    Origin::Backup(store) => loader.run(store, partition, restored).await,
+                    Origin::Tier(tier) => {
+                        tier.load(&loader, restored).await.inspect(|_| session.meter.advance(1, 0))
+                    }
+                }
             })
         }))
         .await?;

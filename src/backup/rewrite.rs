@@ -40,6 +40,13 @@ impl Rewriter {
         Self { start, restored, ..Self::default() }
     }
 
+    /// Begins with empty batches from the target's log end up to `end`.
+    pub(super) fn filled(restored: Offset, end: Offset) -> Self {
+        let mut rewriter = Self { restored, next: restored.min(end), ..Self::default() };
+        rewriter.fill(end);
+        rewriter
+    }
+
     /// Adds the next saved batch, whose checksum was verified.
     pub(super) fn push(&mut self, header: &BatchHeader, batch: &[u8]) {
         let in_transaction = header.is_transactional() && header.has_producer();
@@ -72,19 +79,30 @@ impl Rewriter {
     pub(super) fn finish(&mut self, end: Offset) -> usize {
         self.fill(end);
         let open = std::mem::take(&mut self.open);
-        let abort = ControlRecord { kind: ControlKind::Abort, coordinator_epoch: 0 };
         for (id, (epoch, timestamp)) in &open {
-            let mut builder = BatchBuilder::new(Compression::None);
-            builder.set_position(self.next, LeaderEpoch::NONE);
-            builder.set_producer(*id, *epoch, Sequence::NONE);
-            builder.set_transactional(true);
-            builder.set_control(true);
-            builder.append(*timestamp, Some(&abort.key()), Some(&abort.value()), &[]);
-            let marker = builder.build();
-            let header = BatchHeader::parse(&marker).expect("invariant: it was just built");
-            self.emit(&header, &marker[BatchHeader::SIZE..]);
+            self.mark(*id, *epoch, ControlKind::Abort, *timestamp);
         }
         open.len()
+    }
+
+    /// Adds the marker that ends a producer's transaction.
+    pub(super) fn mark(
+        &mut self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+        kind: ControlKind,
+        timestamp: TimestampMs,
+    ) {
+        let record = ControlRecord { kind, coordinator_epoch: 0 };
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.set_position(self.next, LeaderEpoch::NONE);
+        builder.set_producer(ProducerId(id.0 | RESTORED_PRODUCER_MIN.0), epoch, Sequence::NONE);
+        builder.set_transactional(true);
+        builder.set_control(true);
+        builder.append(timestamp, Some(&record.key()), Some(&record.value()), &[]);
+        let marker = builder.build();
+        let header = BatchHeader::parse(&marker).expect("invariant: it was just built");
+        self.emit(&header, &marker[BatchHeader::SIZE..]);
     }
 
     /// Bytes of output that were not taken yet.

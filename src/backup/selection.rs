@@ -38,12 +38,17 @@ impl TopicFilter {
             };
             return Err(Error::refused(cause, next));
         }
+        self.retain(snapshot);
+        Ok(())
+    }
+
+    /// As [`Self::narrow`], whether or not every pattern matches.
+    pub(super) fn retain(&self, snapshot: &mut Snapshot) {
         if !self.is_all() {
             snapshot.topics.retain(|topic| self.includes(&topic.name));
             snapshot.fit_groups();
             (snapshot.access, snapshot.configs) = Default::default();
         }
-        Ok(())
     }
 
     /// Refuses to let a snapshot of some topics displace one that was taken of others.

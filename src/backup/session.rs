@@ -24,6 +24,7 @@ pub(super) const BROKER_TIMEOUT_MS: i32 = 10_000;
 /// A bound of a partition's committed records.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Bound {
+    LocalStart = -4,
     Start = -2,
     HighWatermark = -1,
 }

@@ -4,7 +4,7 @@ use super::Session;
 use super::format::Topic;
 use super::session::{Bound, check, offset_of, omitted};
 use crate::client::Error;
-use crate::limits::backup::TOPIC_MISSES;
+use crate::limits::backup::{COLD_FETCH_WAIT_MS, TOPIC_MISSES};
 use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use crate::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -179,7 +179,13 @@ impl<'a> Source<'a> {
             partitions: vec![partition],
             ..Default::default()
         };
-        let request = FetchRequest { max_bytes, topics: vec![topic], ..Default::default() };
+        let request = FetchRequest {
+            max_wait_ms: COLD_FETCH_WAIT_MS,
+            min_bytes: 1,
+            max_bytes,
+            topics: vec![topic],
+            ..Default::default()
+        };
         let response = self.session.call(node, &request).await?;
         check(response.error_code, None, || self.what())?;
         let row = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
@@ -190,7 +196,7 @@ impl<'a> Source<'a> {
             return offset_of(&starts, name, self.index).map(Fetched::OutOfRange);
         }
         check(row.error_code, None, || self.what())?;
-        // A new leader's high watermark may lag for a moment.
+        // No records is no gap: a new leader's high watermark may lag, or a download goes on.
         let high_watermark = row.high_watermark;
         let batches = row.records.filter(|bytes| !bytes.is_empty());
         batches

@@ -24,6 +24,7 @@
 mod batch;
 mod changes;
 mod error;
+mod export;
 pub mod group;
 mod groups;
 mod loader;

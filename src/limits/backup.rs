@@ -68,3 +68,35 @@ pub(crate) const BURST_BYTES: usize = 64 * 1024 * 1024;
 
 /// Entries of the schema registry in one import request.
 pub(crate) const SCHEMA_ENTRIES_PER_REQUEST: usize = 1_000;
+
+/// How long a fetch waits for the broker to download remote records, before it is repeated.
+pub(crate) const COLD_FETCH_WAIT_MS: i32 = 500;
+
+/// Reads of a catalog or head that a live cluster keeps replacing.
+pub(crate) const LIVE_READ_ATTEMPTS: u32 = 8;
+
+/// A cluster that wrote to its bucket more recently may be alive: twice the default upload interval.
+pub(crate) const SOURCE_SILENCE_MS: i64 = 600_000;
+
+/// Time between two updates of the catalog, unless the upload interval is shorter.
+pub(crate) const CATALOG_LOOK_MS: u64 = 5_000;
+
+/// The pause after an update is at least this multiple of its working time.
+pub(crate) const CATALOG_PAUSE_FACTOR: u32 = 10;
+
+/// The longest such pause.
+pub(crate) const CATALOG_PAUSE_MS_MAX: u64 = 60_000;
+
+/// How long the catalog waits for a page of offsets or schemas.
+pub(crate) const CATALOG_CALL_MS: u64 = 2_000;
+
+/// How long it waits for a shard that is loading.
+pub(crate) const CATALOG_LOAD_WAIT_MS: u64 = 20;
+
+/// Bytes of offsets that it reads under a shard's lock at a time.
+pub(crate) const CATALOG_PAGE_BYTES: usize = 256 * 1024;
+
+/// Time without a complete update after which the catalog counts as stale.
+pub(crate) const CATALOG_STALE_MS: u64 = 60_000;
+
+const _: () = assert!(CATALOG_LOOK_MS <= CATALOG_PAUSE_MS_MAX);

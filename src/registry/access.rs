@@ -35,6 +35,12 @@ impl Caller {
         }
     }
 
+    /// The node itself.
+    pub(super) fn node() -> Self {
+        let address = IpAddr::from([0; 4]);
+        Self { policy: None, user: String::new(), address, listener: Arc::default() }
+    }
+
     pub(super) fn rights(&self, metadata: &metadata::Handle) -> Rights {
         Rights(self.policy.clone().map(|policy| {
             let (principal, listener) = (Principal::user(&self.user), Arc::clone(&self.listener));

@@ -10,6 +10,7 @@
 //! Invariant: parsing and comparing run on the blocking pool, a few at a time, without a lock.
 
 mod access;
+mod catalog;
 mod forward;
 pub(crate) mod http;
 mod leader;

@@ -9,6 +9,9 @@ pub(crate) const RESTORE_CONFIG: &str = "purlin.restore";
 /// The tagged field that makes a Produce request a restore. It repeats the config's value.
 pub(crate) const RESTORE_TAG: u32 = 10_001;
 
+/// Beside [`RESTORE_TAG`], in a request without records: an `Attachment` as JSON.
+pub(crate) const ATTACH_TAG: u32 = 10_003;
+
 /// Restored transactions have producer ids from here up, which no cluster allocates.
 pub(crate) const RESTORED_PRODUCER_MIN: ProducerId = ProducerId(1 << 62);
 

@@ -1,6 +1,7 @@
 //! `purlin cluster backup`, and what it shares with `restore`.
 
 use super::ClusterArgs;
+use crate::backup::tier::Tier;
 use crate::backup::{
     self, BackupOptions, Error, Meter, Progress, Session, Store, Summary, TopicFilter,
 };
@@ -77,11 +78,14 @@ impl TransferArgs {
     }
 
     pub(super) fn store(&self, location: &Location) -> Result<Store, Error> {
-        let options = ConnectOptions {
+        Store::at(location, self.bucket_options())
+    }
+
+    pub(super) fn bucket_options(&self) -> ConnectOptions {
+        ConnectOptions {
             instance_credentials: self.instance_credentials,
             retry_timeout: Duration::from_secs(self.retry_timeout.into()),
-        };
-        Store::at(location, options)
+        }
     }
 
     pub(super) async fn session<'a>(&self, meter: &'a Meter<'a>) -> Result<Session<'a>, Failure> {
@@ -138,6 +142,12 @@ fn progress_text(Progress { phase, done, total, bytes }: Progress, elapsed: Dura
 
 /// `2 topics, 6 partitions, 1 group, 900 records, 1.2 MB`.
 pub(super) fn contents(summary: &Summary) -> String {
+    let records = counted(summary.records as usize, "record");
+    contents_with(summary, &format!("{records}, {}", bytes_for_people(summary.bytes)))
+}
+
+/// As [`contents`], with another text for the records.
+pub(super) fn contents_with(summary: &Summary, records: &str) -> String {
     let optional = [
         (summary.share_groups, "share group"),
         (summary.schemas, "schema"),
@@ -147,12 +157,10 @@ pub(super) fn contents(summary: &Summary) -> String {
     ];
     let optional = optional.into_iter().filter(|(count, _)| *count > 0);
     format!(
-        "{}, {}, {}, {}, {}{}",
+        "{}, {}, {}, {records}{}",
         counted(summary.topics, "topic"),
         counted(summary.partitions, "partition"),
         counted(summary.groups, "group"),
-        counted(summary.records as usize, "record"),
-        bytes_for_people(summary.bytes),
         optional.map(|(count, noun)| format!(", {}", counted(count, noun))).collect::<String>()
     )
 }
@@ -177,6 +185,7 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), Failure> {
     let work = async |meter: &Meter<'_>| {
         let session = args.transfer.session(meter).await?;
         meter.begin("taking the lock", 0);
+        Tier::refuse_backup(&args.dir, args.transfer.bucket_options()).await?;
         store.open_for_writing().await?;
         let report = backup::backup(&session, &store, &options).await;
         store.close().await;

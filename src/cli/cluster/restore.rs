@@ -1,18 +1,19 @@
 //! `purlin cluster restore`.
 
-use super::backup::{TransferArgs, contents, location, with_progress};
-use crate::backup::{self, Meter, RestoreOptions};
+use super::backup::{TransferArgs, contents, contents_with, location, with_progress};
+use crate::backup::tier::{self, Tier};
+use crate::backup::{self, Error, Meter, RestoreOptions, RestoreReport};
 use crate::bucket::Location;
 use crate::cli::failure::Failure;
 use crate::cli::output::printable;
-use crate::cli::text::counted;
+use crate::cli::text::{bytes_for_people, counted};
 use crate::types::TopicName;
 use crate::types::restore::RESTORE_CONFIG;
 
 /// Flags of `cluster restore`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct RestoreArgs {
-    /// The directory or URL that `purlin cluster backup` wrote
+    /// The directory or URL that `purlin cluster backup` wrote, or a lost cluster's purlin.remote.url
     #[arg(value_parser = location())]
     dir: Location,
     /// The snapshot to restore [default: the newest]
@@ -77,27 +78,44 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
         dry_run,
     };
     let mut store = transfer.store(&dir)?;
-    store.open_for_reading().await?;
+    let tier = match store.open_for_reading().await {
+        Err(no_backup @ Error::Refused { .. }) => {
+            Some(Tier::at(&dir, transfer.bucket_options()).await?.ok_or(no_backup)?)
+        }
+        opened => opened.map(|()| None)?,
+    };
     transfer.cluster.connect.show_context()?;
     let work = async |meter: &Meter<'_>| {
-        Ok(backup::restore(&transfer.session(meter).await?, &store, &options).await?)
+        let session = transfer.session(meter).await?;
+        Ok(match &tier {
+            Some(tier) => Box::pin(tier::restore(&session, tier, &options)).await?,
+            None => backup::restore(&session, &store, &options).await?,
+        })
     };
-    with_progress(&transfer.cluster.output, work, |report| {
-        let (number, contents) = (report.summary.snapshot, contents(&report.summary));
-        let target = printable(&report.target_cluster);
-        if report.dry_run {
-            return Ok(format!(
-                "snapshot {number} can be restored into cluster {target}: {contents}\n\
-                 nothing was changed\n"
-            ));
+    with_progress(&transfer.cluster.output, work, |report| Ok(as_text(report))).await
+}
+
+fn as_text(report: &RestoreReport) -> String {
+    let (summary, target) = (&report.summary, printable(&report.target_cluster));
+    let (source, contents) = match &report.tier {
+        None => (format!("snapshot {}", summary.snapshot), contents(summary)),
+        Some(tier) => {
+            let records = format!("{} in the bucket", bytes_for_people(tier.attached_bytes));
+            (format!("cluster {}", summary.source_cluster), contents_with(summary, &records))
         }
-        let verb = if report.resumed { "resumed and restored" } else { "restored" };
-        let mut text = format!("{verb} snapshot {number} into cluster {target}: {contents}\n");
-        if report.aborted_transactions > 0 {
-            let count = counted(report.aborted_transactions, "open transaction");
-            text += &format!("aborted {count}, counted per partition\n");
-        }
-        Ok(text)
-    })
-    .await
+    };
+    let notes = report.tier.iter().flat_map(|tier| &tier.notes);
+    let notes: String = notes.map(|note| format!("- {}\n", printable(note))).collect();
+    if report.dry_run {
+        return format!(
+            "{source} can be restored into cluster {target}: {contents}\n{notes}nothing was changed\n"
+        );
+    }
+    let verb = if report.resumed { "resumed and restored" } else { "restored" };
+    let mut text = format!("{verb} {source} into cluster {target}: {contents}\n{notes}");
+    if report.aborted_transactions > 0 {
+        let count = counted(report.aborted_transactions, "open transaction");
+        text += &format!("aborted {count}, counted per partition\n");
+    }
+    text
 }

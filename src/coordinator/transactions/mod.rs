@@ -270,6 +270,9 @@ impl Transactions {
                 PeerRequest::Enlist(asked) => {
                     Payload::encode(&this.enlist_here(asked).await.map_err(ErrorCode::to_i16))
                 }
+                PeerRequest::Offsets { shard, from } => {
+                    Payload::encode(&this.markers.groups.export_page(shard, &from).await)
+                }
                 PeerRequest::Share(call) => this.shares.serve_peer(call).await,
                 PeerRequest::WriteMarkers { marker, partitions } => {
                     let writes = partitions.iter().map(|name| this.write_marker(&marker, name));

@@ -1,5 +1,6 @@
 //! Calls between the coordinators of different nodes.
 
+use super::Transactions;
 use super::attempts::Attempt;
 use crate::coordinator::share::ShareCall;
 use crate::coordinator::simulated::Surroundings;
@@ -9,7 +10,8 @@ use crate::limits::txn::{PEER_CALL_MS, PEER_CALLS_MAX};
 use crate::metadata::Image;
 use crate::partition::Marker;
 use crate::rpc::{Payload, Pool};
-use crate::types::{LeaderEpoch, NodeId, TopicPartition};
+use crate::types::positions::{OffsetsCursor, OffsetsPage};
+use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicPartition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -35,6 +37,9 @@ pub(super) enum PeerRequest {
     },
     /// Needs `Feature::ShareGroups`.
     Share(ShareCall),
+    /// From the controller to a group coordinator. The response is `Option<OffsetsPage>`. Needs
+    /// `Feature::Tiering`.
+    Offsets { shard: PartitionIndex, from: OffsetsCursor },
 }
 
 /// Adds partitions to a transaction, or verifies that they were added.
@@ -110,6 +115,20 @@ impl Network {
             Self::Rpc(rpc) => run_on(&rpc.data, work).await,
             Self::Simulated(_) => Some(work.await),
         }
+    }
+}
+
+impl Transactions {
+    /// A page of the offsets in another node's shard.
+    pub(in crate::coordinator) async fn offsets_from(
+        &self,
+        node: NodeId,
+        shard: PartitionIndex,
+        from: OffsetsCursor,
+    ) -> Option<OffsetsPage> {
+        let (image, request) =
+            (self.runtime.local.metadata.image(), PeerRequest::Offsets { shard, from });
+        self.markers.network.as_ref()?.call(&image, node, &request).await?
     }
 }
 

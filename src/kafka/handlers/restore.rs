@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use tokio::time::Instant;
+use futures::future::BoxFuture;
+use tokio::time::{Instant, timeout_at};
 
 use super::common;
 use crate::kafka::connection::Outcome;
@@ -20,11 +21,15 @@ use crate::partition::{Appended, Partition};
 use crate::protocol::messages::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::security::access::{Operation, Resource};
-use crate::types::restore::RESTORE_TAG;
+use crate::protocol::{ApiKey, ErrorCode, Str};
+use crate::security::access::{Operation, Resource, audit};
+use crate::types::restore::{ATTACH_TAG, RESTORE_TAG};
+use crate::types::tier::{ATTACH_MARKER, Attachment};
 use crate::types::version::Feature;
 use crate::types::{Offset, TopicName, TopicPartition};
+
+/// The rest of an accepted request. An attachment appends nothing.
+type Pending = BoxFuture<'static, Result<Option<Appended>, ProduceFailure>>;
 
 fn restore_id(request: &ProduceRequest) -> Option<&[u8]> {
     request.unknown_tagged_fields.get(RESTORE_TAG).map(|id| &id[..])
@@ -48,20 +53,21 @@ pub(super) fn check_writable(image: &Image, topic: &TopicName) -> Result<(), Pro
     Err(failure(ErrorCode::PolicyViolation, message))
 }
 
-/// Appends at once, and responds when the batches are committed.
+/// Appends at once, and responds when the batches or the attachment are committed.
 pub(super) fn handle(broker: &Broker, call: &Call, request: ProduceRequest) -> Outcome {
-    let appended = append(broker, call, &request);
     let wait_ms = request.timeout_ms.clamp(0, limits::PRODUCE_WAIT_MS_MAX).unsigned_abs();
     let deadline = Instant::now() + Duration::from_millis(u64::from(wait_ms));
+    let pending = admit(broker, call, &request).and_then(|(partition, batches)| {
+        match request.unknown_tagged_fields.get(ATTACH_TAG) {
+            None => append(broker, call, partition, batches, deadline),
+            Some(json) => {
+                attach(broker, call, partition, attachment(&request, json, batches)?, deadline)
+            }
+        }
+    });
     let call = call.clone();
     let later = async move {
-        let result = match appended {
-            Ok((partition, appended)) => match partition.committed(&appended, deadline).await {
-                Ok(()) => Ok(appended),
-                Err(error) => Err(errors::produce_failure(&error, call.version)),
-            },
-            Err(failure) => Err(failure),
-        };
+        let result = async { pending?.await }.await;
         let throttle_time_ms = call.quotas.throttle_time_ms();
         let response = ProduceResponse { throttle_time_ms, ..respond(&request, &result) };
         call.answer::<ProduceRequest>(&response)
@@ -69,11 +75,12 @@ pub(super) fn handle(broker: &Broker, call: &Call, request: ProduceRequest) -> O
     Outcome::Later(later.boxed())
 }
 
-fn append(
+/// The request's partition and batches.
+fn admit<'a>(
     broker: &Broker,
     call: &Call,
-    request: &ProduceRequest,
-) -> Result<(Arc<Partition>, Appended), ProduceFailure> {
+    request: &'a ProduceRequest,
+) -> Result<(Arc<Partition>, &'a [u8]), ProduceFailure> {
     let image = broker.context.metadata.image();
     let enabled = image.state().metadata_version().require(Feature::Restore, "a restore");
     enabled.map_err(|message| failure(ErrorCode::UnsupportedVersion, message))?;
@@ -100,7 +107,16 @@ fn append(
     }
     let name = TopicPartition::new(name.clone(), data.index);
     let partition = common::hosted(&broker.context, &image, &name)?;
-    let batches = data.records.as_deref().unwrap_or_default();
+    Ok((partition, data.records.as_deref().unwrap_or_default()))
+}
+
+fn append(
+    broker: &Broker,
+    call: &Call,
+    partition: Arc<Partition>,
+    batches: &[u8],
+    deadline: Instant,
+) -> Result<Pending, ProduceFailure> {
     let appended = partition.restore(batches).map_err(|error| {
         match errors::produce_failure(&error, call.version) {
             ProduceFailure { code: code @ ErrorCode::RecordListTooLarge, .. } => {
@@ -110,13 +126,79 @@ fn append(
         }
     })?;
     Metrics::add(&broker.context.metrics.produce_bytes, batches.len() as u64);
-    common::count_produced(&name.topic, &appended, batches.len() as u64);
-    Ok((partition, appended))
+    common::count_produced(&partition.topic_partition().topic, &appended, batches.len() as u64);
+    let version = call.version;
+    Ok(Box::pin(async move {
+        let committed = partition.committed(&appended, deadline).await;
+        committed.map(|()| Some(appended)).map_err(|error| errors::produce_failure(&error, version))
+    }))
 }
 
-fn respond(request: &ProduceRequest, result: &Result<Appended, ProduceFailure>) -> ProduceResponse {
+fn attachment(
+    request: &ProduceRequest,
+    json: &[u8],
+    batches: &[u8],
+) -> Result<Attachment, ProduceFailure> {
+    let is_from_tier =
+        restore_id(request).is_some_and(|id| id.starts_with(ATTACH_MARKER.as_bytes()));
+    let parsed = serde_json::from_slice::<Attachment>(json).ok();
+    parsed.filter(|it| is_from_tier && batches.is_empty() && it.end > Offset::ZERO).ok_or_else(
+        || {
+            let message =
+                "an attachment must be valid, without records, and for a restore from a tier";
+            failure(ErrorCode::InvalidRequest, message.to_owned())
+        },
+    )
+}
+
+fn attach(
+    broker: &Broker,
+    call: &Call,
+    partition: Arc<Partition>,
+    attachment: Attachment,
+    deadline: Instant,
+) -> Result<Pending, ProduceFailure> {
+    // The broker reads any topic of any cluster with its own credentials.
+    if !call.access.may(Operation::Alter, Resource::CLUSTER) {
+        let message = "a restore from a tier needs Alter on the cluster".to_owned();
+        return Err(failure(ErrorCode::ClusterAuthorizationFailed, message));
+    }
+    let metadata = broker.context.metadata.clone();
+    let enabled = metadata.image().state().metadata_version().require(Feature::Tiering, "a tier");
+    enabled.map_err(|message| failure(ErrorCode::UnsupportedVersion, message))?;
+    let tiering = broker.hooks.tiering.clone().ok_or(ErrorCode::UnsupportedVersion)?;
+    let call = call.clone();
+    Ok(Box::pin(async move {
+        let attached = timeout_at(deadline, tiering.attach(&partition, &attachment)).await;
+        attached.map_err(|_| ErrorCode::RequestTimedOut)?.map_err(|error| {
+            match error.is_retriable() {
+                true => failure(ErrorCode::KafkaStorageError, error.to_string()),
+                false => failure(ErrorCode::PolicyViolation, error.to_string()),
+            }
+        })?;
+        let (image, name) = (metadata.image(), partition.topic_partition());
+        let topic = image.topic_by_id(partition.topic_id()).ok_or(ErrorCode::UnknownTopicId)?;
+        // The caller fits the groups to the end that it asked for.
+        if topic.bounds(name.partition).pointer().map(|it| it.end) != Some(attachment.end) {
+            let message = "another run has attached the partition; run the restore again";
+            return Err(failure(ErrorCode::PolicyViolation, message.to_owned()));
+        }
+        let Attachment { cluster, topic, .. } = attachment;
+        let change = format!("attach topic {topic} of cluster {cluster} to {name}");
+        audit::changed(&call.session, ApiKey::Produce.name(), &change);
+        Ok(None)
+    }))
+}
+
+fn respond(
+    request: &ProduceRequest,
+    result: &Result<Option<Appended>, ProduceFailure>,
+) -> ProduceResponse {
     let row = |index| match result {
-        Ok(appended) => PartitionProduceResponse {
+        Ok(None) => {
+            PartitionProduceResponse { index, base_offset: Offset::NONE, ..Default::default() }
+        }
+        Ok(Some(appended)) => PartitionProduceResponse {
             index,
             base_offset: appended.base_offset,
             log_start_offset: appended.log_start_offset,

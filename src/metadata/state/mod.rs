@@ -41,6 +41,7 @@ mod sweep;
 mod topics;
 pub(crate) mod validated;
 
+pub(crate) use capacity::INTERNAL_TOPICS;
 pub use command::{
     AdmitNode, AllocateProducerIds, AlterConfigs, AlterPartitions, AlterReassignments,
     ChangeFencing, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind,

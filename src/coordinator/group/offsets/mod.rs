@@ -14,11 +14,13 @@
 //! | `pending` | offsets of open transactions |
 //! | `commit` | OffsetCommit and TxnOffsetCommit |
 //! | `fetch` | OffsetFetch |
+//! | `export` | all offsets, for the catalog of tiered storage |
 //! | `delete` | OffsetDelete, and the end of a group |
 //! | `sweep` | offsets that expired or whose topic is gone, and groups that have nothing left |
 
 mod commit;
 mod delete;
+mod export;
 mod fetch;
 #[cfg(test)]
 mod life;

@@ -1,0 +1,72 @@
+//! Continuing an interrupted restore, although a live source may have moved on since.
+
+use super::contents::Key;
+use crate::backup::format::{Configs, Resource, Snapshot, Topic};
+use crate::backup::plan::topic_marker;
+use crate::backup::session::{Bound, offset_of};
+use crate::backup::{Error, Session};
+use crate::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
+use crate::types::{Offset, PartitionIndex, TopicId};
+use std::collections::BTreeSet;
+
+/// Cuts the snapshot back to what an earlier run has fixed. Returns the attached partitions.
+pub(super) async fn fit_to_target(
+    session: &Session<'_>,
+    snapshot: &mut Snapshot,
+    marker: &str,
+) -> Result<BTreeSet<Key>, Error> {
+    let target = session.retrying(Some(&[]), async || session.admin.all_topics().await).await?;
+    let names = snapshot.topics.iter().map(|topic| topic.name.as_str());
+    let existing: Vec<&str> = names.filter(|name| target.topics.contains_key(*name)).collect();
+    let markers = session
+        .describe(Resource::Topic, &existing, |mut it| it.own.remove(RESTORE_CONFIG))
+        .await?;
+    let (mut attached, mut unmarked, mut is_resumed) = (BTreeSet::new(), Vec::new(), false);
+    for topic in &mut snapshot.topics {
+        match (markers.get(&topic.name), target.topics.get(&topic.name)) {
+            (Some(None), _) => unmarked.push(Topic { configs: Configs::new(), ..topic.clone() }),
+            (Some(Some(found)), Some(info)) if *found == topic_marker(marker, topic) => {
+                is_resumed = true;
+                topic.partitions.truncate(info.partitions.len());
+                attached.extend(keep_attached_ends(session, topic).await?);
+            }
+            _ => {}
+        }
+    }
+    if is_resumed {
+        let released = released(session, unmarked).await?;
+        snapshot.topics.retain(|topic| !released.contains(&topic.id));
+    }
+    snapshot.fit_groups();
+    Ok(attached)
+}
+
+/// In a marked topic only attaching moves the local start, to the attached end.
+async fn keep_attached_ends(session: &Session<'_>, topic: &mut Topic) -> Result<Vec<Key>, Error> {
+    let (name, count) = (topic.name.as_str(), topic.partitions.len());
+    let partitions = || (0..).take(count).map(|index| (name, index));
+    let read = async || session.offsets(partitions(), Bound::LocalStart).await;
+    let local_starts = session.retrying(Some(&[name]), read).await?;
+    let mut attached = Vec::new();
+    for (index, partition) in (0..).zip(&mut topic.partitions) {
+        let end = offset_of(&local_starts, name, index)?;
+        if end > Offset::ZERO {
+            (partition.start, partition.end) = (partition.start.min(end), end);
+            attached.push((topic.id, PartitionIndex(index)));
+        }
+    }
+    Ok(attached)
+}
+
+/// The topics that the earlier run had finished, as their lineage in the target tells.
+async fn released(
+    session: &Session<'_>,
+    mut topics: Vec<Topic>,
+) -> Result<BTreeSet<TopicId>, Error> {
+    session.save_lineage(&mut topics).await?;
+    let continued = topics.iter().filter_map(|topic| {
+        let nearest = Ancestor::parse_all(topic.configs.get(LINEAGE_CONFIG)?).first()?.id;
+        (nearest == topic.id).then_some(nearest)
+    });
+    Ok(continued.collect())
+}

@@ -1,0 +1,148 @@
+//! Reads the positions of all groups of the cluster, for the catalog of tiered storage.
+//!
+//! It creates no topic and needs no login. A node or shard that does not respond costs one timeout.
+
+use super::group::Groups;
+use super::runtime::Runtime;
+use super::{Coordinators, OFFSETS_TOPIC};
+use crate::limits::backup::{CATALOG_CALL_MS, CATALOG_LOAD_WAIT_MS};
+use crate::limits::share::SURVEY_MS_MAX;
+use crate::types::positions::{OffsetsCursor, OffsetsPage, Positions, SharePosition};
+use crate::types::{NodeId, PartitionIndex};
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout};
+
+/// What could be read.
+#[derive(Debug, Default)]
+pub(crate) struct Export {
+    pub(crate) positions: Positions,
+    /// The time that it took, without timeouts.
+    pub(crate) busy: Duration,
+    unread_shards: BTreeSet<PartitionIndex>,
+    unread_share_groups: BTreeSet<String>,
+}
+
+impl Export {
+    pub(crate) fn is_complete(&self) -> bool {
+        self.unread_shards.is_empty() && self.unread_share_groups.is_empty()
+    }
+
+    /// Whether the group may have positions that this lacks.
+    pub(crate) fn lacks(&self, coordinators: &Coordinators, group: &str) -> bool {
+        self.unread_share_groups.contains(group)
+            || coordinators.partition_of(group).is_some_and(|it| self.unread_shards.contains(&it))
+    }
+
+    /// Adds parts that were read concurrently.
+    fn merge(&mut self, parts: Vec<Self>) {
+        self.busy += parts.iter().map(|part| part.busy).max().unwrap_or_default();
+        for part in parts {
+            self.positions.offsets.extend(part.positions.offsets);
+            self.positions.shares.extend(part.positions.shares);
+            self.unread_shards.extend(part.unread_shards);
+            self.unread_share_groups.extend(part.unread_share_groups);
+        }
+    }
+}
+
+impl Runtime<Groups> {
+    /// `None` unless this node has the shard loaded.
+    pub(super) async fn export_page(
+        &self,
+        shard: PartitionIndex,
+        from: &OffsetsCursor,
+    ) -> Option<OffsetsPage> {
+        let loaded = timeout(Duration::from_millis(CATALOG_LOAD_WAIT_MS), self.loaded_shard(shard));
+        loaded.await.ok()?.ok()?.inspect(|groups| groups.export(from))
+    }
+}
+
+impl Coordinators {
+    /// Needs `Feature::Tiering`.
+    pub(crate) async fn export(&self) -> Export {
+        let (mut all, mut by_leader) = (Export::default(), BTreeMap::<_, Vec<_>>::new());
+        let image = self.groups.local.metadata.image();
+        let shards = image.topic_by_name(OFFSETS_TOPIC).into_iter().flat_map(|it| it.partitions());
+        for (shard, state) in shards {
+            match state.leader {
+                Some(leader) => by_leader.entry(leader).or_default().push(shard),
+                None => all.unread_shards.extend([shard]),
+            }
+        }
+        all.merge(join_all(by_leader.iter().map(|(node, led)| self.export_node(*node, led))).await);
+
+        let mut by_shard = BTreeMap::<_, Vec<_>>::new();
+        for group in std::mem::take(&mut all.unread_share_groups) {
+            by_shard.entry(self.shares.runtime.partition_of(&group)).or_default().push(group);
+        }
+        all.merge(join_all(by_shard.values().map(|groups| self.export_shares(groups))).await);
+        all
+    }
+
+    /// Reads the offsets, and only the names of share groups.
+    async fn export_node(&self, node: NodeId, shards: &[PartitionIndex]) -> Export {
+        let mut part = Export::default();
+        part.unread_shards.extend(shards);
+        for shard in shards {
+            let begun = Instant::now();
+            let Ok(pages) = self.export_shard(node, *shard).await else { break };
+            let Some(pages) = pages else { continue };
+            for page in pages {
+                part.unread_share_groups.extend(page.share_groups);
+                for (group, rows) in page.offsets {
+                    part.positions.offsets.entry(group).or_default().extend(rows);
+                }
+            }
+            part.unread_shards.remove(shard);
+            part.busy += begun.elapsed();
+        }
+        part
+    }
+
+    /// All pages or none.
+    async fn export_shard(
+        &self,
+        node: NodeId,
+        shard: PartitionIndex,
+    ) -> Result<Option<Vec<OffsetsPage>>, Elapsed> {
+        let (mut pages, mut next) = (Vec::new(), Some(OffsetsCursor::default()));
+        while let Some(from) = next {
+            let page = if node == self.groups.local.node_id {
+                self.groups.export_page(shard, &from).await
+            } else {
+                let call = self.transactions.offsets_from(node, shard, from);
+                timeout(Duration::from_millis(CATALOG_CALL_MS), call).await?
+            };
+            let Some(mut page) = page else { return Ok(None) };
+            next = page.next.take();
+            pages.push(page);
+        }
+        Ok(Some(pages))
+    }
+
+    /// Reads groups of one state shard.
+    async fn export_shares(&self, groups: &[String]) -> Export {
+        let mut part = Export::default();
+        part.unread_share_groups.extend(groups.iter().cloned());
+        let limit = Duration::from_millis(CATALOG_CALL_MS + SURVEY_MS_MAX);
+        for group in groups {
+            let begun = Instant::now();
+            let Ok(rows) = timeout(limit, self.shares.progress(group)).await else { break };
+            let Ok(rows) = rows else { continue };
+            // Without a lag, it may have waited for a partition's leader.
+            if rows.iter().all(|(row, lag)| row.start.is_none() || lag.is_some()) {
+                part.busy += begun.elapsed();
+            }
+            let rows = rows.into_iter().filter_map(|(row, _)| {
+                let (topic_id, partition, finished) = (row.topic, row.partition, row.finished);
+                Some(SharePosition { topic_id, partition, start: row.start?, finished })
+            });
+            part.positions.shares.insert(group.clone(), rows.collect());
+            part.unread_share_groups.remove(group);
+        }
+        part
+    }
+}

@@ -1,0 +1,43 @@
+//! All offsets of a shard, in pages that each hold its lock only briefly.
+
+use super::store::OFFSET_BYTES;
+use super::{Group, Groups};
+use crate::limits::backup::CATALOG_PAGE_BYTES;
+use crate::protocol::Str;
+use crate::types::positions::{CommittedOffset, OffsetsCursor, OffsetsPage};
+
+impl Groups {
+    /// Leaves out the offsets of open transactions.
+    pub(in crate::coordinator) fn export(&self, from: &OffsetsCursor) -> OffsetsPage {
+        let (mut page, mut bytes) = (OffsetsPage::default(), 0);
+        let resume = from.after.as_ref().map(|(topic, partition)| (Str::from(topic), *partition));
+        for (name, state) in self.groups.range::<Str, _>(Str::from(&from.group)..) {
+            let group = name.to_string();
+            if bytes >= CATALOG_PAGE_BYTES {
+                page.next = Some(OffsetsCursor { group, after: None });
+                break;
+            }
+            bytes += OFFSET_BYTES + group.len();
+            if matches!(state, Group::Share(_)) {
+                page.share_groups.push(group);
+                continue;
+            }
+            let after = resume.as_ref().filter(|_| group == from.group);
+            let rows = page.offsets.entry(group.clone()).or_default();
+            for (topic, partition, committed) in self.offsets.store.of_group(name, after) {
+                let (topic_id, offset) = (committed.topic_id, committed.offset);
+                let (topic, metadata) = (topic.to_string(), committed.metadata().to_string());
+                bytes += OFFSET_BYTES + topic.len() + metadata.len();
+                let after = (bytes >= CATALOG_PAGE_BYTES).then(|| (topic.clone(), partition));
+                if offset.0 >= 0 {
+                    rows.push(CommittedOffset { topic, topic_id, partition, offset, metadata });
+                }
+                if after.is_some() {
+                    page.next = Some(OffsetsCursor { group, after });
+                    return page;
+                }
+            }
+        }
+        page
+    }
+}

@@ -1,0 +1,67 @@
+//! The part of the catalog that the metadata has.
+
+use crate::backup::tier::catalog::{Catalog, CatalogTopic};
+use crate::backup::{RETENTION_KEYS, Resource};
+use crate::metadata::Image;
+use crate::metadata::state::configs::named::Named;
+use crate::metadata::state::configs::{ConfigLayers, ConfigResource, StaticConfigs};
+use crate::metadata::state::{ConfigMap, INTERNAL_TOPICS, Topic};
+use crate::types::NodeId;
+use crate::types::tier::TopicFacts;
+
+/// Topics, configs, users, ACLs and quotas.
+pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> Catalog {
+    let state = image.state();
+    let retention = |layers: &ConfigLayers<'_>| {
+        ConfigMap::from(RETENTION_KEYS.map(|key| (key.to_owned(), layers.topic_value(key))))
+    };
+    let (own, unset) = (image.config_layers(None, node, statics), StaticConfigs::default());
+    let restorable = retention(&ConfigLayers { broker: None, statics: &unset, ..own });
+    // As in a backup, what only the nodes' settings supply is saved with each topic. As in a head,
+    // a tiered topic always has its retention.
+    let in_force = image.in_force(None, node, statics, retention);
+    let (mut untiered, mut tiered) = (in_force.clone(), in_force);
+    untiered.retain(|key, value| restorable.get(key) != Some(value));
+    tiered.remove("cleanup.policy");
+
+    let topics = image.topics().filter(|it| !INTERNAL_TOPICS.contains(&it.name.as_str()));
+    let topics = topics.map(|it| {
+        let mut configs = if image.is_tiered(it) { &tiered } else { &untiered }.clone();
+        let set = state.configs(&ConfigResource::Topic(it.name.clone()));
+        configs.extend(set.cloned().unwrap_or_default());
+        (it.id.to_string(), topic(it, configs))
+    });
+    let mut catalog = Catalog::new(topics.collect(), state.access());
+
+    let mut values = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
+    if !values.is_empty() {
+        let shown = own.describe_broker();
+        values.retain(|key, _| shown.iter().any(|it| it.name == key && !it.sensitive));
+    }
+    catalog.add_configs(Resource::Cluster, "", values);
+    for named in state.named_resources() {
+        let resource = match named {
+            Named::Group(_) => Resource::Group,
+            Named::ClientMetrics(_) => Resource::ClientMetrics,
+        };
+        let values = state.named_configs(named).cloned().unwrap_or_default();
+        catalog.add_configs(resource, named.name(), values);
+    }
+    catalog
+}
+
+fn topic(topic: &Topic, configs: ConfigMap) -> CatalogTopic {
+    let tiers = topic.partitions().filter_map(|(it, _)| Some((it.0, topic.bounds(it).tier?)));
+    let (uploaded, retired): (Vec<_>, Vec<_>) = tiers.partition(|(_, it)| it.pointer.is_some());
+    CatalogTopic {
+        facts: TopicFacts {
+            name: topic.name.to_string(),
+            created: topic.created_at,
+            partitions: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
+            replication_factor: topic.replication_factor(),
+            configs,
+        },
+        uploaded: uploaded.into_iter().map(|(index, _)| index).collect(),
+        retired: retired.into_iter().map(|(index, tier)| (index, tier.generation)).collect(),
+    }
+}

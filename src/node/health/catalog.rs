@@ -1,0 +1,18 @@
+//! The finding of a controller that cannot keep the catalog in the bucket current.
+
+use super::super::admin::Vitals;
+use super::finding;
+use crate::limits::backup::CATALOG_STALE_MS;
+use crate::types::health::{Finding, Impact};
+use std::time::Duration;
+
+pub(super) fn findings(vitals: &Vitals) -> Option<Finding> {
+    let limit = Duration::from_millis(CATALOG_STALE_MS);
+    let (age, cause) = vitals.catalog.get().filter(|(age, _)| *age > limit)?;
+    let message = format!(
+        "the catalog in the object store is {} s behind, so a restore would bring older offsets, \
+         configs or users: {cause}; check the object store, and the leaders of internal topics",
+        age.as_secs()
+    );
+    Some(finding("remote_catalog_stale", Impact::Degraded, message))
+}
