@@ -2,6 +2,7 @@
 
 mod extensions;
 mod selection;
+mod tier;
 
 use crate::common::cluster::{Cluster, block_on};
 use crate::common::commands::{finish, purlin_at, well_text};

@@ -1,12 +1,16 @@
 //! Backup and restore with a real S3 server, SeaweedFS, on loopback.
 
-use crate::common::cluster::Cluster;
+use crate::common::cluster::{Cluster, block_on};
 use crate::common::commands::{finish, purlin_at, well_text};
+use crate::common::load::native;
 use crate::common::ports::Ports;
 use crate::common::shell::{Guard, run};
-use crate::common::{scratch, send_signal};
-use rustix::process::Signal;
+use crate::common::{binary, scratch, send_signal};
+use purlin::client::{ProducerRecord, TransactionOptions, TransactionalProducer};
+use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
+use std::collections::BTreeMap;
+use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -70,7 +74,10 @@ impl Server {
     /// `purlin cluster LINE`.
     fn command(&self, cluster: &Cluster, line: &str) -> Command {
         let words: Vec<&str> = ["cluster"].into_iter().chain(line.split(' ')).collect();
-        let mut command = purlin_at(&cluster.bootstrap(), &words);
+        self.with_keys(purlin_at(&cluster.bootstrap(), &words))
+    }
+
+    fn with_keys(&self, mut command: Command) -> Command {
         command.env("AWS_ACCESS_KEY_ID", KEY_ID).env("AWS_SECRET_ACCESS_KEY", SECRET);
         command.env("AWS_ENDPOINT_URL", &self.endpoint).env("NO_PROXY", "127.0.0.1");
         command
@@ -161,4 +168,100 @@ fn a_backup_in_a_bucket_survives_a_kill_and_an_outage_and_restores_records_group
     assert_refused(&mut server.command(&source, "backup s3://bucket"), "is not empty");
     assert_refused(&mut server.command(&source, "backup s3://absent/prod"), "NoSuchBucket");
     assert_refused(&mut server.command(&target, backup), "holds a backup of cluster");
+}
+
+/// Ends a script together with the nodes that it has started.
+struct Script(Guard);
+
+impl Drop for Script {
+    fn drop(&mut self) {
+        let _ = kill_process_group(Pid::from_child(&self.0.0), Signal::KILL);
+    }
+}
+
+#[test]
+fn the_walk_through_destroys_three_nodes_and_resumes_a_group_on_a_new_cluster() {
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operating/TIER_RESTORE.md");
+    let page = std::fs::read_to_string(page).expect("the page");
+    let blocks = page.split("```").filter_map(|block| block.strip_prefix("sh\n"));
+    // Only the ports are replaced, by free ones.
+    let ports: [Ports; 4] = std::array::from_fn(|_| Ports::reserve());
+    let written = (0..4).flat_map(|node| [9092, 9192, 9644].map(|it| (it + node).to_string()));
+    let free: BTreeMap<_, _> = written.zip(ports.iter().flat_map(|it| it.addresses(""))).collect();
+    let words = blocks.flat_map(|block| block.split_inclusive([' ', ':', '\n']));
+    let replaced = words.map(|word| match free.get(word.trim_end()) {
+        Some(port) => word.replace(word.trim_end(), &port[1..]),
+        None => word.to_owned(),
+    });
+
+    let (server, dir) = (Server::start(), scratch("walk-through-"));
+    let path =
+        format!("{}:{}", binary().parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let mut shell = Command::new("bash");
+    shell.args(["-euc", &replaced.collect::<String>()]).env_clear().env("PATH", path);
+    let log = std::fs::File::create(dir.path().join("output")).expect("a file");
+    shell.current_dir(dir.path()).process_group(0).stdin(Stdio::null());
+    shell.stdout(log.try_clone().expect("a file")).stderr(log);
+    let mut script = Script(Guard(server.with_keys(shell).spawn().expect("bash runs")));
+    wait_for("the script ends", || script.0.0.try_wait().expect("a child").is_some());
+    let output = std::fs::read_to_string(dir.path().join("output")).expect("text");
+    println!("{output}");
+    assert!(script.0.0.wait().expect("a child").success() && output.contains("every record, once"));
+}
+
+/// The latest committed value of each key of `t`, and the number of records.
+fn table(cluster: &Cluster) -> (BTreeMap<String, Value>, usize) {
+    let text = cluster.output("consume t --from-beginning -e -q -o jsonl");
+    let records = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+    (records.map(|it| (it["key"].to_string(), it["value"].clone())).collect(), text.lines().count())
+}
+
+#[test]
+fn a_backup_in_a_bucket_follows_a_failover_and_keeps_a_compacted_transactional_table() {
+    let flags = ["--set=log.cleaner.backoff.ms=20", "--set=transaction.state.log.num.partitions=1"];
+    let (server, mut source) = (Server::start(), Cluster::start_with(3, &flags));
+    let compacted =
+        [("cleanup.policy", "compact"), ("segment.ms", "50"), ("min.cleanable.dirty.ratio", "0")];
+    source.create_topic("t", 1, 3, &compacted);
+    let write = |value: &str, keys: u32| {
+        block_on(async {
+            let cluster = native::connect(&source.bootstrap(), LIMIT).await;
+            let options = TransactionOptions::new("writer".to_owned());
+            let mut producer = TransactionalProducer::init(cluster, options).await.expect("ready");
+            producer.begin().await.expect("begun");
+            for key in 0..keys {
+                let mut record = ProducerRecord::new("t".into(), format!("{value:10000}"));
+                record.key = Some(key.to_string().into());
+                producer.send(record).await.expect("sent").wait().await.expect("stored");
+            }
+            match value {
+                "aborted" => producer.abort().await.expect("aborted"),
+                _ => producer.commit().await.expect("committed"),
+            }
+        });
+    };
+    write("first", 30);
+    write("aborted", 5);
+    server.report(&source, "backup s3://bucket/prod");
+    write("second", 20);
+    wait_for("compaction", || {
+        write("aborted", 2);
+        table(&source).1 == 30
+    });
+
+    let leader = source.view().expect("metadata")[&("t".to_owned(), 0)].leader.expect("a leader");
+    let mut slow = server.command(&source, "backup s3://bucket/prod --max-rate 50000");
+    let mut slow = Guard(slow.stdout(Stdio::null()).spawn().expect("the binary runs"));
+    wait_for("a checkpoint", || server.request("GET", "/prod/pending", "").is_some());
+    source.node(leader).kill_nine();
+    assert!(slow.0.try_wait().expect("a child").is_none(), "the backup ended too early");
+    wait_for("the backup ends", || slow.0.try_wait().expect("a child").is_some());
+    assert!(slow.0.wait().expect("a child").success());
+
+    let target = Cluster::start(1);
+    assert_eq!(server.report(&target, "restore s3://bucket/prod")["snapshot"], 2);
+    let (restored, _) = table(&target);
+    let count = |value| restored.values().filter(|it| it.to_string().contains(value)).count();
+    assert_eq!(["first", "second", "aborted"].map(count), [10, 20, 0]);
+    assert!(restored == table(&source).0);
 }

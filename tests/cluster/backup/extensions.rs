@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 const REGISTRY: [&str; 2] = ["--schema-registry", "127.0.0.1:0"];
 
 /// Registers a record with these optional fields, and returns its id.
-fn register(cluster: &Cluster, subject: &str, fields: &[&str]) -> i64 {
+pub(super) fn register(cluster: &Cluster, subject: &str, fields: &[&str]) -> i64 {
     let field = |name| json!({ "name": name, "type": "long", "default": 0 });
     let fields: Vec<Value> = fields.iter().map(field).collect();
     let dir = scratch("backup-schema-");
@@ -58,7 +58,7 @@ fn scenario_16_every_id_in_a_restored_record_resolves_to_the_same_schema() {
 
 /// Fetches until the record at `last` has come, accepts those that `is_done` selects, and returns
 /// the offsets of all.
-fn work(cluster: &Cluster, last: i64, is_done: fn(i64) -> bool) -> BTreeSet<i64> {
+pub(super) fn work(cluster: &Cluster, last: i64, is_done: fn(i64) -> bool) -> BTreeSet<i64> {
     block_on(async {
         let connected = native::connect(&cluster.bootstrap(), LIMIT).await;
         let options = ShareOptions::new("workers", vec!["t".to_owned()]);
