@@ -29,10 +29,12 @@ pub mod partition;
 pub mod plot;
 pub mod protocol;
 mod registry;
+mod remote;
 pub mod replica;
 pub mod rpc;
 mod schema;
 mod security;
+mod tiering;
 pub mod torture;
 pub mod types;
 

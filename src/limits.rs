@@ -22,6 +22,7 @@ pub(crate) mod read_only;
 pub(crate) mod rebalance;
 pub(crate) mod recovery;
 pub(crate) mod registry;
+pub(crate) mod remote;
 pub(crate) mod schema;
 pub(crate) mod schema_client;
 pub(crate) mod share;

@@ -26,13 +26,17 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("schema", &["types", "limits"]),
     // Floor 1.
     ("bucket", &["types", "limits", "env"]),
+    ("remote", &["types", "limits", "env", "protocol", "bucket"]),
     ("log", &["types", "limits", "env", "protocol", "metrics"]),
     ("rpc", &["types", "limits", "env", "protocol", "metrics", "security"]),
     // Floor 2.
     ("replica", &["types", "limits"]),
     (
         "partition",
-        &["types", "limits", "env", "protocol", "metrics", "config", "log", "rpc", "replica"],
+        &[
+            "types", "limits", "env", "protocol", "metrics", "config", "log", "rpc", "replica",
+            "remote",
+        ],
     ),
     // Floor 3.
     (
@@ -73,6 +77,21 @@ const ARROWS: &[(&str, &[&str])] = &[
             "coordinator",
         ],
     ),
+    (
+        "tiering",
+        &[
+            "types",
+            "limits",
+            "env",
+            "metrics",
+            "bucket",
+            "remote",
+            "log",
+            "partition",
+            "metadata",
+            "delivery",
+        ],
+    ),
     ("delivery::state", &["types", "limits"]),
     // Floor 5.
     (
@@ -91,6 +110,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "coordinator",
             "schema",
             "delivery",
+            "tiering",
         ],
     ),
     ("client", &["types", "limits", "env", "protocol", "security", "schema"]),
@@ -132,6 +152,9 @@ const ARROWS: &[(&str, &[&str])] = &[
             "kafka",
             "client",
             "console",
+            "backup",
+            "bucket",
+            "tiering",
             "schema",
             "delivery",
             "registry",
@@ -167,7 +190,10 @@ const ARROWS: &[(&str, &[&str])] = &[
             "schema",
         ],
     ),
-    ("backup", &["types", "limits", "env", "protocol", "security", "client", "schema", "bucket"]),
+    (
+        "backup",
+        &["types", "limits", "env", "protocol", "security", "client", "schema", "bucket", "remote"],
+    ),
     ("bench", &["types", "limits", "env", "protocol", "plot", "client"]),
     // rpc: its relays read who calls.
     (
@@ -209,6 +235,8 @@ const ARROWS: &[(&str, &[&str])] = &[
             "connect",
             "backup",
             "bucket",
+            "remote",
+            "tiering",
             "bench",
             "torture",
             "cli",

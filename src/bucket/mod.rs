@@ -20,6 +20,7 @@ use crate::limits::bucket::ERROR_CHARS_MAX;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
+use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion};
 use std::fmt;
@@ -64,6 +65,21 @@ impl Bucket {
         let secrets: Arc<[String]> = settings.secrets().into();
         let store = settings.build(url, options).map_err(|cause| redacted(cause, &secrets))?;
         Ok(Self { store, prefix: url.prefix.clone(), secrets })
+    }
+
+    /// As [`Self::connect`], also for a `file://` URL. A directory has no conditional updates.
+    pub(crate) fn open(url: &str, options: ConnectOptions) -> Result<Self, String> {
+        match Location::parse(url.into())? {
+            Location::Bucket(url) => Self::connect(&url, options),
+            Location::Directory(path) if url_scheme(url).is_some() => {
+                let prefix = Key::from_absolute_path(path).map_err(|error| error.to_string())?;
+                let store = LocalFileSystem::new().with_fsync(true).with_automatic_cleanup(true);
+                Ok(Self { store: Arc::new(store), prefix, secrets: Arc::default() })
+            }
+            Location::Directory(_) => {
+                Err("expected a URL that begins with s3://, gs://, az:// or file:///".to_owned())
+            }
+        }
     }
 
     fn key(&self, name: &str) -> io::Result<Key> {
@@ -121,7 +137,12 @@ impl Bucket {
 
     /// For names that are never used for other content, so that the request can be repeated.
     pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {
-        let result = self.store.put(&self.key(name)?, bytes.into()).await;
+        self.put_chunks(name, vec![bytes]).await
+    }
+
+    /// As [`Self::put`], without joining the content first.
+    pub(crate) async fn put_chunks(&self, name: &str, chunks: Vec<Bytes>) -> io::Result<()> {
+        let result = self.store.put(&self.key(name)?, chunks.into_iter().collect()).await;
         result.map(drop).map_err(|it| self.explain(it))
     }
 
@@ -155,6 +176,13 @@ impl Bucket {
     pub(crate) fn list(&self, directory: &str) -> io::Result<BoxStream<'_, io::Result<Object>>> {
         let listed = self.store.list(Some(&self.key(directory)?));
         Ok(listed.map_ok(|meta| self.object(meta)).map_err(|it| self.explain(it)).boxed())
+    }
+
+    /// The names of the directories in `directory`.
+    pub(crate) async fn directories(&self, directory: &str) -> io::Result<Vec<String>> {
+        let listed = self.store.list_with_delimiter(Some(&self.key(directory)?)).await;
+        let found = listed.map_err(|it| self.explain(it))?.common_prefixes;
+        Ok(found.iter().filter_map(Key::filename).map(str::to_owned).collect())
     }
 
     /// An object that is already gone is no error.

@@ -20,6 +20,8 @@ pub(crate) struct Hooks {
     pub(crate) trust: Option<Arc<dyn crate::security::trust::control::Handler>>,
     /// Serves share groups.
     pub(crate) delivery: Option<Arc<crate::delivery::Delivery>>,
+    /// Attaches the tiers of restored topics.
+    pub(crate) tiering: Option<Arc<crate::tiering::Tiering>>,
 }
 
 /// The source of the node's health report, and of audits on demand.

@@ -66,6 +66,7 @@ mod space;
 mod survey;
 mod sync_costs;
 mod tail;
+mod tier;
 mod truncate;
 mod txn_index;
 mod txn_rebuild;
@@ -94,6 +95,7 @@ pub(crate) use repair::RepairJob;
 pub(crate) use restore::RestoredBatches;
 pub use shared::{Integrity, Shared, SharedBounds};
 pub use survey::Redundancy;
+pub(crate) use tier::Position;
 pub(crate) use validate::Incoming;
 pub(crate) use wal::{DIR as WAL_DIR, WalBounds, WalStats};
 

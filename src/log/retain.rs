@@ -6,6 +6,7 @@ use super::core::{Log, Removed};
 use super::error::Error;
 use super::files::FileKind;
 use super::segment::Segment;
+use crate::types::tier::Retention;
 use crate::types::{Offset, TimestampMs};
 use std::sync::atomic::Ordering;
 
@@ -62,8 +63,19 @@ impl Log {
         if !self.config.delete {
             return Ok(self.start);
         }
-        let too_old = self.segments_too_old(now, high_watermark)?;
-        let count = too_old.max(self.segments_too_many(high_watermark));
+        let limit = Retention { ms: self.config.retention_ms, bytes: self.config.retention_bytes };
+        self.start_within(limit, now, high_watermark)
+    }
+
+    /// As [`Self::retention_start`], for another limit.
+    pub(crate) fn start_within(
+        &self,
+        limit: Retention,
+        now: TimestampMs,
+        high_watermark: Offset,
+    ) -> Result<Offset, Error> {
+        let too_old = self.segments_too_old(limit.ms, now, high_watermark)?;
+        let count = too_old.max(self.segments_too_many(limit.bytes, high_watermark));
         Ok(self.segments.get(count).map_or(self.end, Segment::base).max(self.start))
     }
 
@@ -112,9 +124,14 @@ impl Log {
         self.segment_end(place) <= high_watermark
     }
 
-    fn segments_too_old(&self, now: TimestampMs, high_watermark: Offset) -> Result<usize, Error> {
+    fn segments_too_old(
+        &self,
+        ms: i64,
+        now: TimestampMs,
+        high_watermark: Offset,
+    ) -> Result<usize, Error> {
         let mut count = 0;
-        if self.config.retention_ms < 0 || !self.clock.is_trusted() {
+        if ms < 0 || !self.clock.is_trusted() {
             return Ok(count);
         }
         for (place, segment) in self.segments.iter().enumerate() {
@@ -130,7 +147,7 @@ impl Log {
             }
             // Without timestamps, the time since the segment was made or the log was opened.
             let newest = if newest > TimestampMs::NONE { newest } else { segment.created };
-            let old = now.since(newest).0 > self.config.retention_ms;
+            let old = now.since(newest).0 > ms;
             if !old || !self.may_go(place, high_watermark) {
                 break;
             }
@@ -139,8 +156,8 @@ impl Log {
         Ok(count)
     }
 
-    fn segments_too_many(&self, high_watermark: Offset) -> usize {
-        let Ok(bytes_max) = u64::try_from(self.config.retention_bytes) else {
+    fn segments_too_many(&self, bytes: i64, high_watermark: Offset) -> usize {
+        let Ok(bytes_max) = u64::try_from(bytes) else {
             return 0;
         };
         let mut beyond = self.size_bytes().saturating_sub(bytes_max);

@@ -6,7 +6,7 @@
 
 use super::core::Log;
 use super::error::Error;
-use super::files::{FileKind, path_of};
+use super::files::{FileKind, path_of, replace_small};
 use super::retain::remove_segment;
 use super::segment::Segment;
 use super::txn_index;
@@ -117,16 +117,21 @@ impl Log {
     /// # Errors
     /// Those of the disk, which fail the log.
     pub fn reset_to(&mut self, offset: Offset) -> Result<(), Error> {
+        self.restart_at(offset, &[])
+    }
+
+    /// As [`Self::reset_to`], with the producers of a snapshot, unless that is empty.
+    pub(crate) fn restart_at(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
         self.check_failure()?;
         self.begin_move()?;
         self.settle_replaced()?;
-        let reset = self.drop_all(offset).and_then(|()| self.settle_damage());
+        let reset = self.drop_all(offset, snapshot).and_then(|()| self.settle_damage());
         self.or_fail(reset)?;
         self.record_flushed();
         Ok(())
     }
 
-    fn drop_all(&mut self, offset: Offset) -> Result<(), Error> {
+    fn drop_all(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
         self.change_durable(|_| None)?;
         // First of all, or a crash in between could leave producers whose batches are gone.
         self.remove_snapshots(|_| true)?;
@@ -135,9 +140,17 @@ impl Log {
         if offset < self.end && first.is_some_and(|first| offset > first) {
             self.cut_from(offset)?;
         }
+        let rows = super::producers::decode(snapshot).unwrap_or_default();
+        let path = path_of(&self.dir, offset, FileKind::Snapshot);
+        // Before the old segments go: nobody sends it again to a log that starts here.
+        let save_snapshot = |log: &Self| match rows.is_empty() {
+            true => Ok(()),
+            false => replace_small(&*log.disk, &path, snapshot).map_err(Error::io(&path)),
+        };
         // There is a segment to come back to at every moment: the fresh one is durable before the
         // others go.
         if first == Some(offset) {
+            save_snapshot(self)?;
             self.remove_back_to(1)?;
             self.active().cut(0, offset)?;
             self.cut_txn_index(offset)?;
@@ -146,6 +159,7 @@ impl Log {
             let fresh = Segment::create(&self.disk, &self.shared, &self.dir, offset, now)
                 .and_then(|fresh| self.disk.sync_dir(&self.dir).map(|()| fresh))
                 .map_err(Error::io(&self.dir))?;
+            save_snapshot(self)?;
             if first.is_some_and(|first| first > offset) {
                 self.remove_back_to(0)?;
             }
@@ -165,6 +179,7 @@ impl Log {
         self.flush_limit = self.flush_limit.map(|_| Offset(i64::MIN));
         self.epochs.clear(offset);
         self.producers = super::producers::Producers::default();
+        rows.into_iter().for_each(|row| self.producers.restore(row, self.clock.now()));
         self.tail.truncate(Offset(i64::MIN));
         Ok(())
     }

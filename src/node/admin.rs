@@ -20,6 +20,7 @@ use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::kafka;
 use crate::metadata;
+use crate::tiering::{self, Tiering};
 use crate::types::NodeId;
 use crate::types::health::{Finding, Impact, is_ready};
 use axum::Router;
@@ -58,6 +59,8 @@ pub(super) struct Vitals {
     pub(super) broker: Arc<Broker>,
     pub(super) coordinators: Arc<Coordinators>,
     pub(super) delivery: Arc<Delivery>,
+    pub(super) tiering: Arc<Tiering>,
+    pub(super) catalog: super::catalog::Backlog,
     pub(super) auditor: Arc<Auditor>,
     pub(super) clock: Arc<CheckedClock>,
     pub(super) links: Arc<super::links::Monitor>,
@@ -79,7 +82,17 @@ impl Vitals {
         let metadata = broker.metadata.clone();
         let phase = AtomicU8::new(Phase::Starting as u8);
         let lags = Arc::default();
+        let tiering = Tiering::new(tiering::Host {
+            node_id: broker.node_id(),
+            metadata: metadata.clone(),
+            partitions: Arc::clone(&reconciler.table),
+            clock: Arc::clone(&reconciler.clock),
+            statics: Arc::clone(&reconciler.statics),
+            config: Arc::clone(&reconciler.config),
+        });
         Self {
+            tiering,
+            catalog: Default::default(),
             phase,
             started,
             kafka: Arc::default(),

@@ -3,6 +3,8 @@
 //! A leader proposes, the metadata quorum commits, and every replica adopts (decision 050). The
 //! synchronous steps are shared with the simulation.
 
+use super::reconcile::Reconciler;
+use crate::delivery::DeadLetterTopics;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
@@ -18,17 +20,17 @@ use tokio::time::Instant;
 
 /// Applies retention at each interval, until the shutdown.
 pub(super) async fn run_retention(
-    table: Arc<Table>,
+    reconciler: Arc<Reconciler>,
     metadata: metadata::Handle,
     interval: Duration,
     mut shutdown: Shutdown,
 ) {
     while super::maintenance::sleep(interval, &mut shutdown).await {
-        let (partitions, handle) = (Arc::clone(&table), metadata.clone());
-        let decide = move || retain(&partitions, &handle.image(), !handle.may_be_fenced());
+        let (node, handle) = (Arc::clone(&reconciler), metadata.clone());
+        let decide = move || retain(&node, &handle.image(), !handle.may_be_fenced());
         let commands = spawn::blocking("retention", decide).await.unwrap_or_default();
         if commit(&metadata, commands, &mut shutdown).await {
-            let (partitions, image) = (Arc::clone(&table), metadata.image());
+            let (partitions, image) = (Arc::clone(&reconciler.table), metadata.image());
             spawn::blocking("retention", move || adopt(&partitions, &image)).await;
         }
     }
@@ -66,7 +68,12 @@ async fn commit(
 
 /// One retention pass: removes what was decided earlier, and returns this leader's new decisions.
 /// Before the metadata holds log starts, a leader with a lease deletes at once.
-pub(super) fn retain(table: &Table, image: &Image, has_lease: bool) -> Vec<AdvanceBounds> {
+pub(super) fn retain<P>(
+    node: &Reconciler<P>,
+    image: &Image,
+    has_lease: bool,
+) -> Vec<AdvanceBounds> {
+    let (table, letters) = (&node.table, DeadLetterTopics::of(image, node.node, &node.statics));
     adopt(table, image);
     let mut advances = Vec::new();
     for partition in table.all().iter().filter(|one| has_lease && one.is_leader()) {
@@ -75,10 +82,17 @@ pub(super) fn retain(table: &Table, image: &Image, has_lease: bool) -> Vec<Advan
             continue;
         }
         let (topic_id, index) = (partition.topic_id(), partition.topic_partition().partition);
+        // Its retention spans both tiers, and waits for uploads.
+        if image.topic_by_id(topic_id).is_none_or(|topic| image.is_tiered(topic)) {
+            continue;
+        }
         match partition.retention_start() {
-            Ok(wanted) => advances.extend(
-                wanted.map(|(start, epoch)| Advance::log_start(topic_id, index, epoch, start)),
-            ),
+            Ok(Some((start, epoch))) => {
+                let start = letters.held_from(partition).map_or(start, |from| from.min(start));
+                let is_new = start > bounds(image, partition).log_start;
+                advances.extend(is_new.then(|| Advance::log_start(topic_id, index, epoch, start)));
+            }
+            Ok(None) => {}
             Err(error) => report(partition, Err(error)),
         }
     }

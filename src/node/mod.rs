@@ -12,6 +12,7 @@ mod admin;
 mod advertise;
 mod audit;
 mod broker;
+mod catalog;
 mod changes;
 mod cleaner;
 mod clock;

@@ -302,6 +302,11 @@ impl Startup {
         vitals.registry.get_or_init(|| registry);
         let monitoring = outage::monitor(Arc::clone(&vitals), stop_background.clone());
         tasks.push(self.spawn_control("quorum monitor", monitoring));
+        tasks.push({
+            // Before the node is ready, because read-only mode reads from the bucket too.
+            let _inside = self.data.enter();
+            spawn::spawn("tiering", Arc::clone(&vitals.tiering).run(stop_background.clone()))
+        });
         let node = (broker.node_id(), metadata.clone());
         let maintaining = self.listeners.maintain(node, stop_background.clone());
         tasks.push(self.spawn_control("listeners", maintaining));
@@ -630,6 +635,7 @@ impl Startup {
             reporter: Some(Arc::<Vitals>::clone(&parts.vitals)),
             trust: upkeep.map(|upkeep| upkeep as _),
             delivery: Some(Arc::clone(&parts.vitals.delivery)),
+            tiering: Some(Arc::clone(&parts.vitals.tiering)),
         };
         let mut accepts = parts.vitals.outage.accepts_clients.subscribe();
         let serving = {
@@ -669,7 +675,7 @@ impl Startup {
         let stop = || parts.stop_background.clone();
         let broker = &parts.reconciler.config;
         let retain = super::history::run_retention(
-            Arc::clone(&parts.reconciler.table),
+            Arc::clone(&parts.reconciler),
             parts.metadata.clone(),
             Duration::from_millis(broker.retention_check_interval_ms()),
             stop(),
@@ -785,6 +791,8 @@ impl Launched {
             parts.tasks.push(spawn::spawn("groups", overseeing));
             let delivering = Arc::clone(&parts.vitals.delivery).oversee();
             parts.tasks.push(spawn::spawn("share-partitions", delivering));
+            let (vitals, stop) = (Arc::clone(&parts.vitals), parts.stop_background.clone());
+            parts.tasks.push(spawn::spawn("catalog", super::catalog::maintain(vitals, stop)));
         }
         // Another listener may advertise a port that only a host or a load balancer forwards.
         let first = startup.listeners.first_advertised().clone();

@@ -217,7 +217,8 @@ impl Inner {
                     let aftermath = self.step(Input::Appended { end });
                     Aftermath { followers: true, ..aftermath }
                 };
-                (Ok(answer(&done, leader_epoch)), aftermath)
+                let log_start_offset = self.history.start_below(done.log_start_offset);
+                (Ok(Appended { log_start_offset, ..answer(&done, leader_epoch) }), aftermath)
             }
             Err(AppendError::Failed(reason)) => {
                 let aftermath = self.fail(&reason);

@@ -28,12 +28,7 @@ impl Partition {
     /// As [`Self::read`] in any role, without a leader epoch check. An offset outside the committed
     /// prefix gives [`Error::NotLeader`], since another replica may hold it.
     pub(crate) fn read_known(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
-        let inner = self.lock();
-        let log = inner.readable_log()?;
-        if !(log.log_start_offset()..=inner.replica.high_watermark()).contains(&request.offset) {
-            return Err(Error::NotLeader);
-        }
-        inner.read(log, request)
+        Ok(self.read_tiers(Inner::admit_known, request)?.0)
     }
 
     /// As [`Self::list_offset`] in any role. A result that later records could change gives
@@ -49,16 +44,14 @@ impl Partition {
             let log = inner.readable_log()?;
             match spec {
                 OffsetSpec::Latest | OffsetSpec::MaxTimestamp => Err(Error::OffsetNotAvailable),
-                OffsetSpec::Timestamp(_) => {
-                    let found = inner.find_offset(log, spec, isolation)?;
-                    (found != ListedOffset::NOTHING)
-                        .then_some(found)
-                        .ok_or(Error::OffsetNotAvailable)
-                }
-                _ => inner.find_offset(log, spec, isolation),
+                _ => Ok((inner.find_offset(log, spec, isolation)?, inner.evicted(log))),
             }
         };
-        spawn::blocking("offset without a quorum", look_up).await.unwrap_or(Err(Error::NotLeader))
+        let local = spawn::blocking("offset without a quorum", look_up).await;
+        match (spec, self.search_evicted(spec, local.ok_or(Error::NotLeader)??).await?) {
+            (OffsetSpec::Timestamp(_), ListedOffset::NOTHING) => Err(Error::OffsetNotAvailable),
+            (_, found) => Ok(found),
+        }
     }
 
     /// Looks up a position in this replica's own log, for tools that compare replicas. As in Kafka,
@@ -123,6 +116,12 @@ impl Partition {
 }
 
 impl Inner {
+    fn admit_known(&self, request: &ReadRequest) -> Result<&Log, Error> {
+        let log = self.readable_log()?;
+        let known = self.log_start(log)..=self.replica.high_watermark();
+        known.contains(&request.offset).then_some(log).ok_or(Error::NotLeader)
+    }
+
     fn readable_log(&self) -> Result<&Log, Error> {
         self.copied_log(LeaderEpoch::NONE)
     }

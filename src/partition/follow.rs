@@ -136,6 +136,17 @@ impl Partition {
         asked: Offset,
         answer: LeaderAnswer,
     ) -> Result<Took, FollowError> {
+        self.follow_leader(leader_epoch, asked, answer, Bytes::new())
+    }
+
+    /// As [`Self::append_from_leader`]. A log that has to restart gets the producers of `seed`.
+    pub(super) fn follow_leader(
+        &self,
+        leader_epoch: LeaderEpoch,
+        asked: Offset,
+        answer: LeaderAnswer,
+        seed: Bytes,
+    ) -> Result<Took, FollowError> {
         let mut inner = self.lock();
         let before = inner.replica.log().start;
         let only_watermark = matches!(
@@ -143,7 +154,7 @@ impl Partition {
             LeaderAnswer::Records { log_start, records, .. } if records.is_empty() && *log_start <= before
         );
         let take = move || {
-            let (result, aftermath) = inner.take_answer(leader_epoch, asked, answer);
+            let (result, aftermath) = inner.take_answer(leader_epoch, asked, answer, seed);
             let start_moved = inner.replica.log().start != before;
             drop(inner);
             self.finish(aftermath);
@@ -163,6 +174,7 @@ impl Inner {
         leader_epoch: LeaderEpoch,
         asked: Offset,
         answer: LeaderAnswer,
+        seed: Bytes,
     ) -> (Result<Took, FollowError>, Aftermath) {
         let log = match (&self.failure, &self.log) {
             (Some(reason), _) => return stopped(reason),
@@ -175,11 +187,9 @@ impl Inner {
             }
             LeaderAnswer::Diverging { epoch, end, log_start } => {
                 let local = log.epoch_end_offset(epoch);
-                (Answer::Diverging { epoch, end, log_start, local }, Bytes::new())
+                (Answer::Diverging { epoch, end, log_start, local }, seed)
             }
-            LeaderAnswer::OutOfRange { start, end } => {
-                (Answer::OutOfRange { start, end }, Bytes::new())
-            }
+            LeaderAnswer::OutOfRange { start, end } => (Answer::OutOfRange { start, end }, seed),
         };
         // If the leader rejects the log up to its damage, it rejects the whole log too.
         let is_rejected =
@@ -277,8 +287,9 @@ impl Inner {
         }
         let saved = at_risk.map_or(Ok(()), |(from, reason)| log.quarantine_from(from, reason));
         let diverges = !matches!(order, Order::CopyAfresh { .. }) && to < log.log_end_offset();
+        let seed: &[u8] = if matches!(order, Order::Restart { .. }) { records } else { &[] };
         let cut = saved
-            .and_then(|()| if is_reset { log.reset_to(to) } else { log.truncate_to(to) })
+            .and_then(|()| if is_reset { log.restart_at(to, seed) } else { log.truncate_to(to) })
             // A tail that was lost after divergent records was divergent too.
             .and_then(|()| if diverges { log.forget_missing_tail() } else { Ok(()) });
         if let Err(error) = cut {

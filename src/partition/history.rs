@@ -24,6 +24,24 @@ pub(super) struct History {
 }
 
 impl History {
+    pub(super) fn bounds(&self) -> &LogBounds {
+        &self.bounds
+    }
+
+    /// The log start over both tiers, for a replica with this local start.
+    pub(super) fn start_below(&self, local: Offset) -> Offset {
+        self.bounds.pointer().map_or(local, |_| self.bounds.start().min(local))
+    }
+
+    /// The end of the remote tier, if `log` lacks its last record or has another one there. Only an
+    /// unclean election lets such a log lead.
+    fn uploaded_beyond(&self, log: &Log) -> Option<Offset> {
+        let pointer = self.bounds.pointer()?;
+        let is_same = pointer.end <= log.log_end_offset()
+            && log.epoch_for_offset(pointer.end.plus(-1)) == Some(pointer.last_epoch);
+        (!is_same).then_some(pointer.end)
+    }
+
     pub(super) fn log_start(&self) -> Offset {
         self.bounds.log_start
     }
@@ -64,8 +82,12 @@ impl Partition {
     /// Notes what the metadata says. The log start takes effect with the next leader epoch, or with
     /// [`Self::adopt_log_start`]; this call does not touch the disk.
     pub(crate) fn set_bounds(&self, bounds: LogBounds) {
-        let mut inner = self.lock();
-        inner.history.bounds = inner.history.bounds.merged(bounds);
+        let wake = {
+            let known = &mut self.lock().history.bounds;
+            let before = std::mem::replace(known, known.merged(bounds));
+            before.tier.is_some() && before.start() != known.start()
+        };
+        self.finish(Aftermath { wake, ..Aftermath::default() });
     }
 
     /// Deletes the records below the decided log start. May wait for the disk.
@@ -94,7 +116,8 @@ impl Partition {
         let inner = self.lock();
         let Ok(log) = inner.led_log(LeaderEpoch::NONE) else { return Ok(None) };
         let start = log.retention_start(now, inner.replica.high_watermark())?;
-        let is_new = start > inner.history.bounds.log_start;
+        // The local start says nothing about a remote tier.
+        let is_new = start > inner.history.log_start() && inner.history.bounds.pointer().is_none();
         Ok(is_new.then_some((start, inner.replica.leader_epoch())))
     }
 
@@ -158,7 +181,9 @@ impl Inner {
         // Above its high watermark, a follower or a deposed leader may hold records that were never
         // committed. A log start above them would acknowledge them.
         let limit = if is_elected { Offset(i64::MAX) } else { self.replica.high_watermark() };
-        let start = self.history.bounds.log_start.min(limit);
+        let elected = self.log.as_ref().filter(|_| is_elected);
+        let uploaded = elected.and_then(|log| self.history.uploaded_beyond(log));
+        let start = self.history.bounds.log_start.max(uploaded.unwrap_or_default()).min(limit);
         let is_usable = self.failure.is_none() && !self.ending;
         let Some(log) = self.log.as_mut().filter(|log| is_usable && log.log_start_offset() < start)
         else {

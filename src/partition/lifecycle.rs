@@ -146,6 +146,8 @@ impl Partition {
             watchers: Watchers::default(),
             sessions: Sessions::default(),
             ahead: Ahead::default(),
+            tiers: Default::default(),
+            settled: Default::default(),
             flusher: options.flusher,
             clock: options.clock,
             notices: options.notices,

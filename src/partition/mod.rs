@@ -37,7 +37,9 @@ pub mod serve;
 mod share;
 mod supply;
 mod table;
+mod tiers;
 mod transactions;
+mod upload;
 mod waiters;
 
 pub use append::{Acks, Appended};
@@ -53,6 +55,7 @@ pub use read::{Isolation, ReadAnswer, ReadRequest, Records};
 pub use supply::{ReplicaAnswer, ReplicaFetch, ReplicaRecords};
 pub use table::Table;
 pub(crate) use transactions::{Marker, TxnGuard};
+pub(crate) use upload::LocalLog;
 pub use waiters::WatchGuard;
 
 use crate::env::clock::Clock;
@@ -104,6 +107,8 @@ pub struct Partition {
     changes: Arc<changes::Changes>,
     sessions: Sessions,
     ahead: ahead::Ahead,
+    tiers: tiers::Tiers,
+    settled: share::Settled,
     flusher: Flusher,
     clock: Arc<dyn Clock>,
     notices: Arc<dyn Notices>,

@@ -1,5 +1,6 @@
 //! Positions: the offsets of a partition, look-up by time and by epoch, DeleteRecords.
 
+use super::tiers::Evicted;
 use super::{Error, Inner, Isolation, Partition};
 use crate::env::spawn;
 use crate::log::{Log, TimestampedOffset};
@@ -33,12 +34,11 @@ pub enum OffsetSpec {
     Latest,
     /// -3: the record with the largest timestamp (KIP-734).
     MaxTimestamp,
-    /// -4: the first offset on this node's own disk (KIP-405); the log start, as nothing is
-    /// tiered.
+    /// -4: the first offset on this node's own disk (KIP-405).
     EarliestLocal,
-    /// -5: the last offset that was tiered (KIP-1005); nothing is tiered.
+    /// -5: the last offset that was tiered (KIP-1005).
     LatestTiered,
-    /// -6: the first offset that waits to be tiered (KIP-1023); nothing is tiered.
+    /// -6: the first offset that waits to be tiered (KIP-1023).
     EarliestPendingUpload,
     /// The first record with this timestamp or a later one.
     Timestamp(TimestampMs),
@@ -102,7 +102,7 @@ impl Partition {
         let log = inner.log.as_ref().ok_or(Error::NotLeader)?;
         let high_watermark = inner.replica.high_watermark();
         Ok(Offsets {
-            log_start: log.log_start_offset(),
+            log_start: inner.log_start(log),
             last_stable: log.last_stable_offset(high_watermark),
             high_watermark,
             flushed: log.flushed_offset(),
@@ -129,9 +129,10 @@ impl Partition {
                 let partition = Arc::clone(self);
                 let look =
                     move || partition.lock().list_offset(spec, isolation, current_leader_epoch);
-                spawn::blocking("offset by time", look).await.unwrap_or(Err(Error::NotLeader))
+                let local = spawn::blocking("offset by time", look).await;
+                self.search_evicted(spec, local.ok_or(Error::NotLeader)??).await
             }
-            _ => self.lock().list_offset(spec, isolation, current_leader_epoch),
+            _ => Ok(self.lock().list_offset(spec, isolation, current_leader_epoch)?.0),
         }
     }
 
@@ -171,7 +172,8 @@ impl Partition {
     pub(crate) fn deletion(&self, upto: Offset) -> Result<(Offset, LeaderEpoch), Error> {
         let inner = self.lock();
         let wanted = inner.deletable_upto(&self.name, upto)?;
-        Ok((wanted.max(inner.replica.log().start), inner.replica.leader_epoch()))
+        let start = inner.history.start_below(inner.replica.log().start);
+        Ok((wanted.max(start), inner.replica.leader_epoch()))
     }
 
     fn delete_records_now(&self, upto: Offset) -> Result<Offset, Error> {
@@ -225,14 +227,14 @@ impl Inner {
         spec: OffsetSpec,
         isolation: Isolation,
         current_leader_epoch: LeaderEpoch,
-    ) -> Result<ListedOffset, Error> {
+    ) -> Result<(ListedOffset, Option<Evicted>), Error> {
         let log = self.led_log(current_leader_epoch)?;
         if matches!(spec, OffsetSpec::Latest | OffsetSpec::MaxTimestamp | OffsetSpec::Timestamp(_))
             && !self.replica.knows_high_watermark()
         {
             return Err(Error::OffsetNotAvailable);
         }
-        self.find_offset(log, spec, isolation)
+        Ok((self.find_offset(log, spec, isolation)?, self.evicted(log)))
     }
 
     /// Looks up a position below the local high watermark.
@@ -247,13 +249,16 @@ impl Inner {
             Isolation::ReadUncommitted => high_watermark,
             Isolation::ReadCommitted => log.last_stable_offset(high_watermark),
         };
+        let uploaded = self.history.bounds().pointer().map(|pointer| pointer.end);
+        let at =
+            |offset: Option<Offset>| offset.map_or(ListedOffset::NOTHING, |it| self.at(log, it));
         match spec {
-            OffsetSpec::Earliest | OffsetSpec::EarliestLocal => {
-                Ok(self.at(log, log.log_start_offset()))
-            }
+            OffsetSpec::Earliest => Ok(self.at(log, self.log_start(log))),
+            OffsetSpec::EarliestLocal => Ok(self.at(log, log.log_start_offset())),
             OffsetSpec::Latest => Ok(self.at(log, readable_to)),
-            OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => {
-                Ok(ListedOffset::NOTHING)
+            OffsetSpec::LatestTiered => Ok(at(uploaded.map(|end| end.plus(-1)))),
+            OffsetSpec::EarliestPendingUpload => {
+                Ok(at(uploaded.map(|end| end.max(self.log_start(log)))))
             }
             OffsetSpec::MaxTimestamp => Ok(log.max_timestamp(readable_to)?.into()),
             OffsetSpec::Timestamp(target) => {
@@ -265,7 +270,11 @@ impl Inner {
     /// A bare position: without a timestamp, with its own epoch. The offset after the last record
     /// belongs to the current epoch.
     fn at(&self, log: &Log, offset: Offset) -> ListedOffset {
-        let own = if offset < log.log_end_offset() { log.epoch_for_offset(offset) } else { None };
+        let own = match self.history.bounds().pointer() {
+            Some(pointer) if offset < log.log_start_offset() => Some(pointer.epoch_at(offset)),
+            _ if offset < log.log_end_offset() => log.epoch_for_offset(offset),
+            _ => None,
+        };
         ListedOffset {
             offset,
             timestamp: TimestampMs::NONE,

@@ -86,20 +86,7 @@ impl Partition {
     /// As [`Self::read`]; on a follower, [`Error::OffsetNotAvailable`] above its high watermark:
     /// the leader may well have that offset, so it is not out of range.
     pub fn read_from_any(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
-        let inner = self.lock();
-        if inner.replica.follower().is_none() {
-            drop(inner);
-            return self.read(request);
-        }
-        let log = inner.copied_log(request.current_leader_epoch)?;
-        let (start, end) = (log.log_start_offset(), log.log_end_offset());
-        if request.offset < start {
-            return Err(Error::OffsetOutOfRange { asked: request.offset, start, end });
-        }
-        if request.offset > inner.replica.high_watermark() {
-            return Err(Error::OffsetNotAvailable);
-        }
-        inner.read(log, request)
+        Ok(self.read_tiers(Inner::admit_any, request)?.0)
     }
 
     /// As [`Self::epoch_end_offset`], of this replica's own log, leader or not (KIP-392).
@@ -132,7 +119,7 @@ impl Partition {
         let inner = self.lock();
         let leader = inner.replica.leader()?;
         let is_near = |node: NodeId| racks.get(&node).is_some_and(|its| its == rack);
-        if rack.is_empty() || is_near(self.node) {
+        if rack.is_empty() || is_near(self.node) || offset < inner.replica.log().start {
             return None;
         }
         let near = leader.followers().filter_map(|(node, progress)| {
@@ -146,20 +133,15 @@ impl Partition {
     }
 
     /// Reads whole batches from `request.offset` on. Never waits for the disk's contents: what is
-    /// not in the tail cache comes back as [`Records::Cold`].
+    /// not in the tail cache comes back as [`Records::Cold`]. Records of the remote tier are
+    /// missing until they are downloaded, which wakes the watchers.
     ///
     /// # Errors
     /// [`Error::NotLeader`], [`Error::FencedEpoch`], [`Error::UnknownEpoch`], [`Error::Storage`],
     /// and [`Error::OffsetOutOfRange`] only below the log start or above the log end. Between high
     /// watermark and log end the answer is empty.
     pub fn read(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
-        let inner = self.lock();
-        let log = inner.led_log(request.current_leader_epoch)?;
-        let (start, end) = (log.log_start_offset(), log.log_end_offset());
-        if request.offset < start || request.offset > end {
-            return Err(Error::OffsetOutOfRange { asked: request.offset, start, end });
-        }
-        inner.read(log, request)
+        Ok(self.read_tiers(Inner::admit_led, request)?.0)
     }
 
     /// The bytes of a read, from the disk if need be; checksums are verified there. Empty when
@@ -231,6 +213,34 @@ pub(crate) fn next_offset(batches: &Bytes) -> Option<Offset> {
 }
 
 impl Inner {
+    pub(super) fn admit_led(&self, request: &ReadRequest) -> Result<&Log, Error> {
+        let log = self.led_log(request.current_leader_epoch)?;
+        let (start, end) = (self.log_start(log), log.log_end_offset());
+        if request.offset < start || request.offset > end {
+            return Err(Error::OffsetOutOfRange { asked: request.offset, start, end });
+        }
+        Ok(log)
+    }
+
+    fn admit_any(&self, request: &ReadRequest) -> Result<&Log, Error> {
+        if self.replica.follower().is_none() {
+            return self.admit_led(request);
+        }
+        let log = self.copied_log(request.current_leader_epoch)?;
+        let (start, end) = (self.log_start(log), log.log_end_offset());
+        if request.offset < start {
+            return Err(Error::OffsetOutOfRange { asked: request.offset, start, end });
+        }
+        // A follower may not have heard yet that remote records are deleted.
+        if request.offset < log.log_start_offset() {
+            return Err(Error::NotLeader);
+        }
+        if request.offset > self.replica.high_watermark() {
+            return Err(Error::OffsetNotAvailable);
+        }
+        Ok(log)
+    }
+
     /// Reads below the high watermark.
     pub(super) fn read(&self, log: &Log, request: ReadRequest) -> Result<ReadAnswer, Error> {
         let high_watermark = self.replica.high_watermark();
@@ -279,7 +289,7 @@ impl Inner {
             records,
             high_watermark,
             last_stable_offset,
-            log_start_offset: log.log_start_offset(),
+            log_start_offset: self.log_start(log),
             aborted,
             leader_epoch: self.replica.leader_epoch(),
         })

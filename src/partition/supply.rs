@@ -92,7 +92,7 @@ impl Partition {
     /// [`Error::NotLeader`], [`Error::Storage`].
     pub fn low_watermark(&self, replicas: &[NodeId]) -> Result<Offset, Error> {
         let inner = self.lock();
-        let own = inner.led_log(LeaderEpoch::NONE)?.log_start_offset();
+        let own = inner.log_start(inner.led_log(LeaderEpoch::NONE)?);
         let epoch = inner.replica.leader_epoch();
         let others = replicas.iter().filter(|id| **id != self.node);
         let starts = others.map(|id| match inner.follower_starts.get(id) {

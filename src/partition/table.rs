@@ -1,6 +1,7 @@
 //! The partitions that live on this node.
 
 use super::Partition;
+use crate::remote::Remote;
 use crate::types::{PartitionIndex, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -14,6 +15,7 @@ pub struct Table {
     inner: RwLock<Inner>,
     /// Counts the insertions, for those who wait for one.
     version: watch::Sender<u64>,
+    remote: Arc<Remote>,
 }
 
 #[derive(Debug, Default)]
@@ -34,7 +36,12 @@ impl Table {
     /// An empty table.
     #[must_use]
     pub fn new() -> Self {
-        Self { inner: RwLock::default(), version: watch::Sender::new(0) }
+        Self { inner: RwLock::default(), version: watch::Sender::new(0), remote: Arc::default() }
+    }
+
+    /// Where its partitions read their remote tiers.
+    pub(crate) fn remote(&self) -> &Remote {
+        &self.remote
     }
 
     /// The partition of that name.
@@ -75,6 +82,7 @@ impl Table {
 
     /// Adds a partition; returns the one of an older topic id that had the name.
     pub fn insert(&self, partition: Arc<Partition>) -> Option<Arc<Partition>> {
+        partition.tiers.remote.get_or_init(|| Arc::clone(&self.remote));
         let name = partition.topic_partition().clone();
         let replaced = {
             let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);

@@ -96,7 +96,9 @@ pub struct Fetched {
     /// How many of the answer's record bytes belong to this partition.
     pub record_bytes: u32,
     /// The logs differ: the largest epoch of the leader that is not above the follower's last one,
-    /// and where that epoch ends at the leader. No records come with it.
+    /// and where that epoch ends at the leader. No records come with it. For a tiered partition,
+    /// the bytes are a producer snapshot as of `log_start`, and an unknown epoch means that the
+    /// follower is out of range.
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// The follower's end as the leader counts it, where the follower is in neither the maximal
     /// ISR nor the ELR: what it has above that is needed by nobody, and if it is damaged it may be

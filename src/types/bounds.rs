@@ -1,6 +1,7 @@
 //! The offsets below which a partition's replicas may discard records (decision 050).
 
 use super::Offset;
+use super::tier::{Pointer, Tier};
 use serde::{Deserialize, Serialize};
 
 /// The tagged field of ListOffsets that requests a [`Horizon`], and carries one per partition.
@@ -9,24 +10,42 @@ pub(crate) const HORIZON_TAG: u32 = 10_002;
 /// Decided once for all replicas, and stored in the metadata. Neither offset ever decreases.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct LogBounds {
-    /// Records below this are deleted.
+    /// Replicas hold no records below this. Unless the remote tier has them, they are deleted.
     pub(crate) log_start: Offset,
     /// The compaction horizon: a replica may have dropped tombstones and markers below this.
     pub(crate) horizon: Offset,
+    /// Stored in a record of its own.
+    #[serde(skip)]
+    pub(crate) tier: Option<Tier>,
 }
 
 impl LogBounds {
-    /// The higher of each offset.
+    /// The higher of each offset, and the later tier.
     pub(crate) fn merged(self, other: Self) -> Self {
+        let age = |tier: &Tier| (tier.generation, tier.start, tier.evicted_max_timestamp);
         Self {
             log_start: self.log_start.max(other.log_start),
             horizon: self.horizon.max(other.horizon),
+            tier: self.tier.into_iter().chain(other.tier).max_by_key(age),
         }
+    }
+
+    pub(crate) fn pointer(&self) -> Option<Pointer> {
+        self.tier?.pointer
+    }
+
+    pub(crate) fn generation(&self) -> u64 {
+        self.tier.map_or(0, |tier| tier.generation)
+    }
+
+    /// The log start offset over both tiers.
+    pub(crate) fn start(&self) -> Offset {
+        self.tier.filter(|tier| tier.pointer.is_some()).map_or(self.log_start, |tier| tier.start)
     }
 
     /// An offset that the partition has certainly committed up to.
     pub(crate) fn committed(self) -> Offset {
-        self.log_start.max(self.horizon)
+        self.log_start.max(self.horizon).max(self.pointer().map_or(Offset::ZERO, |it| it.end))
     }
 }
 

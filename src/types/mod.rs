@@ -19,9 +19,12 @@ pub mod mutant;
 mod names;
 mod offsets;
 pub(crate) mod queues;
+pub(crate) mod positions;
 pub(crate) mod rebalance;
 pub(crate) mod registry;
 pub(crate) mod restore;
+pub(crate) mod tier;
+pub(crate) mod tier_usage;
 mod time;
 pub mod version;
 

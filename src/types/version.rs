@@ -60,6 +60,8 @@ pub enum Feature {
     ShareGroups,
     /// The schema registry, and topics that validate records.
     Schemas,
+    /// Topics that keep their older records in an object store.
+    Tiering,
 }
 
 impl Feature {
@@ -81,7 +83,8 @@ impl Feature {
             | Self::ReplicaAudit
             | Self::SelfHealing
             | Self::ShareGroups
-            | Self::Schemas => 8,
+            | Self::Schemas
+            | Self::Tiering => 8,
         })
     }
 }

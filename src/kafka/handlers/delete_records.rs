@@ -32,10 +32,12 @@ pub(in crate::kafka) async fn handle(
 ) -> DeleteRecordsResponse {
     let image = broker.context.metadata.image();
     let deadline = common::admin_deadline(request.timeout_ms);
-    let check = |topic: &DeleteRecordsTopic| -> Vec<_> {
-        topic.partitions.iter().map(|asked| check(broker, &image, &topic.name, asked)).collect()
-    };
-    let checked: Vec<_> = request.topics.iter().map(check).collect();
+    let mut checks = Vec::new();
+    for DeleteRecordsTopic { name, partitions, .. } in &request.topics {
+        let checked = partitions.iter().map(|asked| check(broker, &image, name, asked));
+        checks.push(join_all(checked.map(|checked| released(broker, checked, deadline))));
+    }
+    let checked = join_all(checks).await;
     let valid: Vec<_> = checked.iter().flatten().flatten().collect();
     let decided = decide(broker, &image, &valid, deadline).await;
     let rows = request.topics.iter().zip(checked).map(|(topic, checked)| {
@@ -93,6 +95,19 @@ fn check(
     Ok(Deletion { partition, upto, leader_epoch })
 }
 
+/// Waits until no share group needs a dead letter among the records.
+async fn released(
+    broker: &Broker,
+    checked: Result<Deletion, ErrorCode>,
+    deadline: Instant,
+) -> Result<Deletion, ErrorCode> {
+    let deletion = checked?;
+    let Some(delivery) = &broker.hooks.delivery else { return Ok(deletion) };
+    let deadline = deadline.max(Instant::now() + Duration::from_millis(CONTROL_CALL_MS_MAX));
+    let may_delete = delivery.may_delete(&deletion.partition, deletion.upto, deadline).await;
+    may_delete.then_some(deletion).ok_or(ErrorCode::RequestTimedOut)
+}
+
 /// Commits the new log starts, so that no later leader serves the records again. Returns whether
 /// the metadata holds them; before it can, a leader with a lease decides alone.
 async fn decide(
@@ -111,7 +126,7 @@ async fn decide(
     }
     let mut advances = Vec::new();
     for deletion in deletions {
-        if deletion.bounds(image).is_some_and(|bounds| bounds.log_start < deletion.upto) {
+        if deletion.bounds(image).is_some_and(|bounds| bounds.start() < deletion.upto) {
             let Deletion { partition, upto, leader_epoch } = deletion;
             let index = partition.topic_partition().partition;
             advances.push(Advance::log_start(partition.topic_id(), index, *leader_epoch, *upto));
@@ -136,7 +151,7 @@ async fn delete(
     if decided? {
         // The controller skips the decision of a deposed leader.
         let bounds = deletion.bounds(&context.metadata.image());
-        let bounds = bounds.filter(|bounds| bounds.log_start >= wanted);
+        let bounds = bounds.filter(|bounds| bounds.start() >= wanted);
         partition.set_bounds(bounds.ok_or(ErrorCode::NotLeaderOrFollower)?);
         let partition = Arc::clone(partition);
         spawn::blocking("delete records", move || partition.adopt_log_start()).await;

@@ -99,6 +99,8 @@ struct Row {
     endpoint: Option<NodeAddress>,
     /// The partition's byte limit, if it has more readable records than were returned.
     backlog: Option<usize>,
+    /// Whether its records have yet to come from the bucket.
+    is_loading: bool,
     /// The replica that was read and its change count from before, until it is watched.
     source: Option<(Arc<Partition>, ChangeCount)>,
 }
@@ -112,7 +114,7 @@ impl Row {
             high_watermark: Offset::NONE,
             ..Default::default()
         };
-        Self { data, endpoint: None, backlog: None, source: None }
+        Self { data, endpoint: None, backlog: None, is_loading: false, source: None }
     }
 
     fn record_bytes(&self) -> usize {
@@ -231,7 +233,14 @@ async fn fetch(
     pass.refer_idle(&reader);
     let is_long = u64::from(wait_ms) > limits::read_only::END_LINGER_MS;
     let yields = is_long && !read_only::is_without_quorum(broker);
-    while !pass.is_enough(bytes_min) && Instant::now() < deadline {
+    let load_deadline = Instant::now() + Duration::from_millis(limits::remote::FETCH_WAIT_MS);
+    loop {
+        // A client that asks for no wait would otherwise spin until the download ends.
+        let is_loading = !limits.is_over_quota && pass.has_only_downloads();
+        let deadline = if is_loading { deadline.max(load_deadline) } else { deadline };
+        if pass.is_enough(bytes_min.max(is_loading.into())) || Instant::now() >= deadline {
+            break;
+        }
         let all_watched = pass.watch();
         let poll = Instant::now() + common::UNWATCHED_LOOK;
         let until = if all_watched { deadline } else { deadline.min(poll) };

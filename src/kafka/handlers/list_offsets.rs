@@ -1,11 +1,16 @@
 //! ListOffsets: positions by name (start, end …) or by time (KIP-79, KIP-734).
 
 use std::collections::HashMap;
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use tokio::time::{Instant, timeout_at};
 
 use super::common;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::kafka::read_only::{self, Mode};
+use crate::limits::remote::{LOAD_WAIT_MS, LOOKUPS_MAX};
 use crate::metadata::Image;
 use crate::partition::{Isolation, ListedOffset, OffsetSpec};
 use crate::protocol::ErrorCode;
@@ -36,19 +41,32 @@ pub(in crate::kafka) async fn handle(
         }
     }
     let wants_horizon = request.unknown_tagged_fields.get(HORIZON_TAG).is_some();
+    let wait_ms = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
+    let deadline = Instant::now() + Duration::from_millis(wait_ms.unwrap_or(LOAD_WAIT_MS));
+    let asked = request.topics.iter().flat_map(|it| it.partitions.iter().map(move |one| (it, one)));
+    let (image, times_asked) = (&*image, &times_asked);
+    let look_ups = stream::iter(asked).map(|(topic, asked)| async move {
+        if times_asked.get(&(&*topic.name, asked.partition_index)) > Some(&1) {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        let listing = look_up(broker, call, image, &topic.name, asked, isolation);
+        if !is_tiered(image, &topic.name, asked) {
+            return listing.await;
+        }
+        timeout_at(deadline, listing).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
+    });
+    // Only requests to the bucket gain from running side by side.
+    let has_tiers = (request.topics.iter())
+        .any(|it| it.partitions.iter().any(|one| is_tiered(image, &it.name, one)));
+    let mut look_ups = look_ups.buffered(if has_tiers { LOOKUPS_MAX } else { 1 }).boxed();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
-            let repeated = times_asked.get(&(&*topic.name, partition.partition_index)) > Some(&1);
-            let listed = if repeated {
-                Err(ErrorCode::InvalidRequest)
-            } else {
-                look_up(broker, call, &image, &topic.name, partition, isolation).await
-            };
+            let listed = look_ups.next().await.expect("invariant: one result for each partition");
             let mut row = row(partition.partition_index, listed);
             if wants_horizon && listed.is_ok() && image.state().holds_bounds() {
-                add_horizon(broker, &image, &topic.name, &mut row);
+                add_horizon(broker, image, &topic.name, &mut row);
             }
             partitions.push(row);
         }
@@ -56,6 +74,10 @@ pub(in crate::kafka) async fn handle(
         topics.push(ListOffsetsTopicResponse { name, partitions, ..Default::default() });
     }
     ListOffsetsResponse { topics, ..Default::default() }
+}
+
+fn is_tiered(image: &Image, name: &str, asked: &ListOffsetsPartition) -> bool {
+    image.topic_by_name(name).is_some_and(|it| it.bounds(asked.partition_index).pointer().is_some())
 }
 
 /// For backups, which must know whether compaction has overtaken them.

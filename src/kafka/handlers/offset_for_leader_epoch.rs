@@ -1,9 +1,14 @@
 //! OffsetForLeaderEpoch: where an epoch ends, for consumers that look for truncation (KIP-320).
 
+use std::time::Duration;
+
+use tokio::time::Instant;
+
 use super::common;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::kafka::read_only::Mode;
+use crate::limits::remote::FETCH_WAIT_MS;
 use crate::metadata::Image;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_for_leader_epoch::{
@@ -19,25 +24,28 @@ pub(in crate::kafka) async fn handle(
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let image = broker.context.metadata.image();
-    let topics = request.topics.into_iter().map(|topic| {
-        let row = |asked: &OffsetForLeaderPartition| row(broker, call, &image, &topic.topic, asked);
-        OffsetForLeaderTopicResult {
-            partitions: topic.partitions.iter().map(row).collect(),
-            topic: topic.topic.clone(),
-            ..Default::default()
+    let deadline = Instant::now() + Duration::from_millis(FETCH_WAIT_MS);
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for asked in &topic.partitions {
+            let found = look_up(broker, call, &image, &topic.topic, asked, deadline).await;
+            partitions.push(row(asked, found));
         }
-    });
-    OffsetForLeaderEpochResponse { topics: topics.collect(), ..Default::default() }
+        topics.push(OffsetForLeaderTopicResult {
+            partitions,
+            topic: topic.topic,
+            ..Default::default()
+        });
+    }
+    OffsetForLeaderEpochResponse { topics, ..Default::default() }
 }
 
 fn row(
-    broker: &Broker,
-    call: &Call,
-    image: &Image,
-    name: &str,
     asked: &OffsetForLeaderPartition,
+    found: Result<(LeaderEpoch, Offset), ErrorCode>,
 ) -> EpochEndOffset {
-    match look_up(broker, call, image, name, asked) {
+    match found {
         Ok((leader_epoch, end_offset)) => EpochEndOffset {
             partition: asked.partition,
             leader_epoch,
@@ -50,12 +58,13 @@ fn row(
     }
 }
 
-fn look_up(
+async fn look_up(
     broker: &Broker,
     call: &Call,
     image: &Image,
     name: &str,
     asked: &OffsetForLeaderPartition,
+    deadline: Instant,
 ) -> Result<(LeaderEpoch, Offset), ErrorCode> {
     let partition = common::hosted_by_name(&broker.context, image, name, asked.partition)?;
     if let Some(mode) = Mode::of(broker, call).filter(|mode| mode.covers(&partition)) {
@@ -70,7 +79,8 @@ fn look_up(
         // Whoever leads by now may have more: the client would take that for lost.
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    partition
+    let local = partition
         .epoch_end_offset(asked.current_leader_epoch, asked.leader_epoch)
-        .map_err(|error| errors::partition_code(&error))
+        .map_err(|error| errors::partition_code(&error))?;
+    Ok(partition.epoch_end_in_tiers(asked.leader_epoch, local, deadline).await)
 }

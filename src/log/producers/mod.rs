@@ -11,7 +11,7 @@ mod fencing;
 mod snapshot;
 mod stored;
 
-pub(super) use snapshot::{decode, encode};
+pub(super) use snapshot::{decode, encode, encode_below};
 pub(super) use stored::Stored;
 
 use super::config::{ActiveProducer, Origin};
@@ -345,6 +345,9 @@ impl Producers {
         producer.coordinator_epoch = row.coordinator_epoch;
         producer.timestamp = row.timestamp;
         producer.transaction_start = row.transaction_start;
+        // A leader's snapshot for a new replica has a row for each batch of the window.
+        producer.batches = self.by_id.remove(&row.id).map(|it| it.batches).unwrap_or_default();
+        producer.batches.truncate(limits::PRODUCER_BATCHES_KEPT - 1);
         producer.batches.extend(row.last);
         if let Some(first) = row.transaction_start {
             self.open.insert(first, row.id);

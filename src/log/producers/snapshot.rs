@@ -9,6 +9,7 @@
 //! Only the last batch of each producer is kept; -1 stands for none.
 
 use super::{Producers, Seen};
+use crate::limits::remote::SEED_BATCHES_MAX;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 const VERSION: i16 = 1;
@@ -28,11 +29,42 @@ pub(in crate::log) struct Row {
 
 /// The file's bytes.
 pub(in crate::log) fn encode(producers: &Producers) -> Vec<u8> {
+    encode_rows(producers.iter().map(|(id, producer)| Row {
+        id,
+        epoch: producer.epoch,
+        coordinator_epoch: producer.coordinator_epoch,
+        timestamp: producer.timestamp,
+        transaction_start: producer.transaction_start,
+        last: producer.batches.back().copied(),
+    }))
+}
+
+/// A snapshot of the latest remembered batches below `start`, one to a row. `None` without any.
+pub(in crate::log) fn encode_below(producers: &Producers, start: Offset) -> Option<Vec<u8>> {
+    let rows = producers.iter().flat_map(|(id, producer)| {
+        let wanted = producer.aborted_upto..start;
+        let batches = producer.batches.iter().filter(move |it| wanted.contains(&it.last_offset));
+        batches.map(move |seen| Row {
+            id,
+            epoch: producer.epoch,
+            coordinator_epoch: -1,
+            timestamp: seen.timestamp,
+            transaction_start: None,
+            last: Some(*seen),
+        })
+    });
+    let mut rows: Vec<Row> = rows.collect();
+    rows.sort_unstable_by_key(|row| row.last.map(|seen| seen.last_offset));
+    let oldest = rows.len().saturating_sub(SEED_BATCHES_MAX);
+    (!rows.is_empty()).then(|| encode_rows(rows.drain(oldest..)))
+}
+
+fn encode_rows(producers: impl Iterator<Item = Row>) -> Vec<u8> {
     let mut rows = Vec::new();
     let mut count: i32 = 0;
-    for (id, producer) in producers.iter() {
+    for producer in producers {
         count += 1;
-        let last = producer.batches.back();
+        let Row { id, last, .. } = producer;
         let sequence = last.map_or(Sequence::NONE, |seen| seen.last_sequence);
         let offset = last.map_or(Offset::NONE, |seen| seen.last_offset);
         let delta = last.map_or(0, |seen| seen.last_offset.since(seen.first_offset));

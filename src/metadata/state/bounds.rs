@@ -1,12 +1,14 @@
-//! The command that advances log starts and compaction horizons (decision 050). It is stored in the
-//! Raft log, so the order of fields is a format.
+//! The command that advances log starts, compaction horizons (decision 050) and remote tiers
+//! (decision 080). It is stored in the Raft log, so the order of fields is a format.
 
 use super::delta::Delta;
 use super::model::{State, Topic};
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
 use crate::types::bounds::LogBounds;
+use crate::types::mutant::Planted;
+use crate::types::tier::{Pointer, Tier};
 use crate::types::version::Feature;
-use crate::types::{LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TopicId};
+use crate::types::{LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// The decisions of one leader node. Repeating it changes nothing.
@@ -23,13 +25,27 @@ pub(crate) struct Advance {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Bound {
+pub(crate) enum Bound {
+    /// Of both tiers.
     LogStart(Offset),
     /// With the partition state in which every replica had flushed up to it.
     Horizon(Offset, PartitionEpoch),
+    /// With a timestamp that no record before it exceeds.
+    LocalStart(Offset, TimestampMs),
+    /// Replaces the manifest of this generation, or gives up the remote tier.
+    Pointer(u64, Option<Pointer>),
 }
 
 impl Advance {
+    pub(crate) fn new(
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        leader_epoch: LeaderEpoch,
+        bound: Bound,
+    ) -> Self {
+        Self { topic_id, partition, leader_epoch, bound }
+    }
+
     pub(crate) fn log_start(
         topic_id: TopicId,
         partition: PartitionIndex,
@@ -56,7 +72,22 @@ impl AdvanceBounds {
     }
 }
 
+impl FromIterator<Advance> for AdvanceBounds {
+    fn from_iter<I: IntoIterator<Item = Advance>>(advances: I) -> Self {
+        Self(advances.into_iter().collect())
+    }
+}
+
 impl Topic {
+    /// Whether any partition has ever uploaded.
+    pub(crate) fn has_tier(&self) -> bool {
+        self.bounds.values().any(|bounds| bounds.tier.is_some())
+    }
+
+    pub(crate) fn pointers(&self) -> impl Iterator<Item = Pointer> {
+        self.bounds.values().filter_map(LogBounds::pointer)
+    }
+
     /// Zero until a leader advances them.
     pub(crate) fn bounds(&self, index: PartitionIndex) -> LogBounds {
         self.bounds.get(&index).copied().unwrap_or_default()
@@ -86,7 +117,25 @@ fn advance_one(state: &mut State, one: Advance, delta: &mut Delta) -> Option<()>
     (decided.leader.is_some() && decided.leader_epoch == one.leader_epoch).then_some(())?;
     let before = topic.bounds(one.partition);
     let after = before.merged(match one.bound {
-        Bound::LogStart(log_start) => LogBounds { log_start, ..before },
+        Bound::LogStart(log_start) => {
+            let tier = before.tier.map(|tier| Tier { start: log_start, ..tier });
+            LogBounds { log_start, tier, ..before }
+        }
+        Bound::LocalStart(log_start, evicted_max_timestamp) => {
+            let is_uploaded = log_start <= before.pointer()?.end;
+            (is_uploaded || Planted::EvictedBeforeUpload.is_active()).then_some(())?;
+            let tier = before.tier.map(|tier| Tier { evicted_max_timestamp, ..tier });
+            LogBounds { log_start, tier, ..before }
+        }
+        Bound::Pointer(replaces, pointer) => {
+            let generation = pointer.map_or(replaces + 1, |it| it.manifest.generation);
+            (replaces == before.generation() && replaces < generation).then_some(())?;
+            let start = pointer.map_or(before.log_start, |it| it.first.0.max(before.start()));
+            let evicted_max_timestamp =
+                before.tier.map_or(TimestampMs::NONE, |tier| tier.evicted_max_timestamp);
+            let tier = Some(Tier { generation, start, evicted_max_timestamp, pointer });
+            LogBounds { log_start: start, tier, ..before }
+        }
         Bound::Horizon(horizon, partition_epoch) => {
             let is_whole = decided.isr.len() == decided.replicas.len();
             (is_whole && decided.partition_epoch == partition_epoch).then_some(())?;

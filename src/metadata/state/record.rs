@@ -12,6 +12,7 @@
 //! 'l' topic id 16, partition u32     log start and compaction horizon, unless both are zero
 //! 'm'                                rebalancing, unless it is all defaults
 //! 'n' node id u32                    node: its directory, whether it was removed
+//! 'o' topic id 16, partition u32     remote tier
 //! 'p' topic id 16, partition u32     partition
 //! 'r' topic id 16, partition u32     latest election that may have lost records
 //! 's' node id u32                    latest broker epoch that was unfenced
@@ -130,6 +131,10 @@ fn bounds_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
     [&b"l"[..], &topic.0, &index.0.to_be_bytes()].concat()
 }
 
+fn tier_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
+    [&b"o"[..], &topic.0, &index.0.to_be_bytes()].concat()
+}
+
 fn node_key(id: NodeId) -> Vec<u8> {
     [&b"n"[..], &id.0.to_be_bytes()].concat()
 }
@@ -197,6 +202,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
         }
         for (index, bounds) in &topic.bounds {
             each(bounds_key(topic.id, *index), codec::encode(VERSION, bounds));
+            if let Some(tier) = &bounds.tier {
+                each(tier_key(topic.id, *index), codec::encode(VERSION, tier));
+            }
         }
     }
     access::visit(state, &mut each);
@@ -288,6 +296,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
             push(risky_election_key(*id, index), of(old), of(new));
             let of = |topic: Option<&Topic>| value(topic?.bounds.get(&index));
             push(bounds_key(*id, index), of(old), of(new));
+            let of = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.tier.as_ref());
+            push(tier_key(*id, index), of(old), of(new));
         };
         match change {
             TopicChange::Changed(indexes) => {
@@ -382,10 +392,16 @@ impl Loader {
                 let next: ProducerId = codec::decode(VERSION, value).map_err(wrong)?;
                 self.state.producer_id_next = next;
             }
-            b'l' => {
+            b'l' | b'o' => {
                 let (id, index) = place(rest).ok_or_else(unknown)?;
-                let bounds = codec::decode(VERSION, value).map_err(wrong)?;
-                self.bounds.entry(id).or_default().insert_mut(index, bounds);
+                let part = if key[0] == b'l' {
+                    codec::decode(VERSION, value).map_err(wrong)?
+                } else {
+                    let tier = Some(codec::decode(VERSION, value).map_err(wrong)?);
+                    LogBounds { tier, ..LogBounds::default() }
+                };
+                let all = self.bounds.entry(id).or_default();
+                all.insert_mut(index, all.get(&index).map_or(part, |other| other.merged(part)));
             }
             b'm' if rest.is_empty() => {
                 self.state.rebalancing = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);

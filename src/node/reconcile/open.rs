@@ -90,7 +90,10 @@ impl<F: Fetchers> Reconciler<F> {
                 return;
             }
             match self.try_open(image, topic, &name, remembered.of(&name), moment) {
-                Ok(partition) => drop(self.table.insert(partition)),
+                Ok(partition) => {
+                    partition.set_bounds(topic.bounds(index));
+                    self.table.insert(partition);
+                }
                 Err(error) => {
                     tracing::error!(partition = %name, error, "cannot open it for reading")
                 }

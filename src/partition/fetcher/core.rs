@@ -485,7 +485,12 @@ impl Core {
         if id < slot.asked_in {
             return;
         }
+        let is_seed = matches!(answered.outcome, Ok(Fetched { diverging: Some(_), .. }));
+        let seed = if is_seed { records.clone() } else { Bytes::new() };
         let answer = match answered.outcome {
+            Ok(Fetched { diverging: Some((LeaderEpoch::NONE, end)), log_start, .. }) => {
+                LeaderAnswer::OutOfRange { start: log_start, end }
+            }
             Ok(Fetched { diverging: Some((epoch, end)), log_start, .. }) => {
                 LeaderAnswer::Diverging { epoch, end, log_start }
             }
@@ -508,7 +513,7 @@ impl Core {
                 return;
             }
         };
-        let took = slot.partition.append_from_leader(asked.leader_epoch, asked.end, answer);
+        let took = slot.partition.follow_leader(asked.leader_epoch, asked.end, answer, seed);
         if let (Ok(Took::Records { bytes, .. }), Ok(fetched)) = (&took, &answered.outcome)
             && let Some(position) = slot.partition.fetch_position()
         {

@@ -358,13 +358,23 @@ impl Gathered {
 
 impl Part {
     fn finish(self) -> Result<(Fetched, Vec<Bytes>), ReplicaError> {
-        match self.outcome? {
+        let answer = match self.outcome {
+            // An error has no place for the seed.
+            Err(ReplicaError::OffsetOutOfRange { start, end }) if self.seed.is_some() => {
+                let epoch = crate::types::LeaderEpoch::NONE;
+                ReplicaAnswer::Diverging { high_watermark: start, log_start: start, epoch, end }
+            }
+            outcome => outcome?,
+        };
+        match answer {
             ReplicaAnswer::Diverging { high_watermark, log_start, epoch, end } => {
                 let diverging = Some((epoch, end));
-                let (record_bytes, spared_above) = (0, None);
+                let bytes = self.seed.as_ref().map_or(0, Bytes::len);
+                let record_bytes = u32::try_from(bytes).map_err(|_| ReplicaError::Busy)?;
+                let spared_above = None;
                 let fetched =
                     Fetched { high_watermark, log_start, record_bytes, diverging, spared_above };
-                Ok((fetched, Vec::new()))
+                Ok((fetched, Vec::from_iter(self.seed)))
             }
             ReplicaAnswer::Records { high_watermark, log_start, records, spared_above, .. } => {
                 let chunks = match (records, self.partition) {

@@ -30,6 +30,8 @@ pub(super) struct Part {
     pub(super) key: Key,
     pub(super) partition: Option<Arc<Partition>>,
     pub(super) outcome: Result<ReplicaAnswer, ReplicaError>,
+    /// For a follower that may have to restart at the local start.
+    pub(super) seed: Option<bytes::Bytes>,
 }
 
 /// One follower's session.
@@ -80,7 +82,7 @@ impl Session {
         let Some(partition) = table.by_id(key.0, key.1) else {
             self.partitions.remove(&key);
             let outcome = Err(ReplicaError::UnknownPartition);
-            self.missing.push(Part { key, partition: None, outcome });
+            self.missing.push(Part { key, partition: None, outcome, seed: None });
             return;
         };
         let told = Some((asked.high_watermark, asked.log_start));
@@ -153,6 +155,19 @@ impl Session {
         if outcome.is_ok() {
             held.counted = true;
         }
+        let seed = match outcome {
+            Ok(ReplicaAnswer::Diverging { log_start, .. }) => held.partition.seed(log_start),
+            Err(ReplicaError::OffsetOutOfRange { start, .. }) if fetch.claim.end < start => {
+                held.partition.seed(start)
+            }
+            _ => None,
+        };
+        if let Some(seed) = &seed {
+            if seed.len() > room_here && !fetch.at_least_one {
+                return Look::Later;
+            }
+            room.take(seed.len(), is_behind);
+        }
         if let Ok(ReplicaAnswer::Records { high_watermark, log_start, log_end, records, .. }) =
             &outcome
         {
@@ -173,7 +188,7 @@ impl Session {
         } else {
             held.answered = true;
         }
-        Look::Part(Part { key, partition: Some(Arc::clone(&held.partition)), outcome })
+        Look::Part(Part { key, partition: Some(Arc::clone(&held.partition)), outcome, seed })
     }
 }
 
@@ -187,6 +202,7 @@ impl ReplicaRecords {
     }
 }
 
+#[expect(clippy::large_enum_variant, reason = "a box would cost each part an allocation")]
 enum Look {
     Nothing,
     /// There is something, and no room for it in this answer.

@@ -18,7 +18,8 @@ impl Fixture {
     }
 
     fn bound(&self, log_start: i64, horizon: i64) {
-        let bounds = LogBounds { log_start: Offset(log_start), horizon: Offset(horizon) };
+        let bounds =
+            LogBounds { log_start: Offset(log_start), horizon: Offset(horizon), tier: None };
         self.partition.set_bounds(bounds);
     }
 

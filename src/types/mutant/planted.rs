@@ -115,6 +115,12 @@ planted! {
     DeadLetterSkipped,
     /// A dead letter is written although an earlier attempt has written it.
     DeadLetterRepeated,
+    /// The local start advances over records that are not uploaded.
+    EvictedBeforeUpload,
+    /// Blocks are uploaded without their aborted transactions.
+    RemoteAbortsDropped,
+    /// The orphan sweep deletes data objects that the manifest lists.
+    LiveObjectsSwept,
 }
 
 impl Planted {

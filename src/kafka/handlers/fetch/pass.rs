@@ -61,6 +61,12 @@ impl<'a> Pass<'a> {
         count == 0 || has_enough || rows().any(Row::is_urgent)
     }
 
+    /// Whether there are no records yet, but some are on their way from the bucket.
+    pub(super) fn has_only_downloads(&self) -> bool {
+        let rows = || self.rows.iter().flatten();
+        rows().any(|row| row.is_loading) && rows().all(|row| row.record_bytes() == 0)
+    }
+
     /// Prepares to wait: releases the records, and watches the partitions that were just read.
     /// Returns whether all of them could be watched.
     pub(super) fn watch(&mut self) -> bool {

@@ -175,7 +175,8 @@ impl Reader<'_> {
             Ok((data, next)) => {
                 let has_more = next.unwrap_or(wanted.fetch_offset) < self.readable_end(&data);
                 let backlog = has_more.then_some(limit);
-                Row { data, endpoint: None, backlog, source: Some((partition, seen)) }
+                let is_loading = has_more && next.is_none() && partition.is_remote(request.offset);
+                Row { data, endpoint: None, backlog, is_loading, source: Some((partition, seen)) }
             }
             Err(code) => self.failed(image, key, &name, code),
         }

@@ -1,8 +1,9 @@
 //! Log starts and compaction horizons.
 
-use super::super::bounds::{Advance, AdvanceBounds, advance};
+use super::super::bounds::{Advance, AdvanceBounds, Bound, advance};
 use super::*;
-use crate::types::Offset;
+use crate::types::tier::{ObjectId, Pointer};
+use crate::types::{ClusterId, LeaderEpoch, Offset, TimestampMs};
 
 const FIRST: PartitionIndex = PartitionIndex(0);
 
@@ -29,7 +30,10 @@ impl Script {
         }
         assert_eq!(delta, Delta::between(&before, &self.state));
         let changes = record::changes(&before, &self.state, &delta);
-        assert_eq!(changes.len(), usize::from(before != self.state));
+        let [old, new] =
+            [&before, &self.state].map(|it| it.topic_by_name("t").unwrap().bounds(FIRST));
+        let has_moved = (old.log_start, old.horizon) != (new.log_start, new.horizon);
+        assert_eq!(changes.len(), usize::from(has_moved) + usize::from(old.tier != new.tier));
         let mut loader = record::Loader::default();
         record::visit(&self.state, |key, value| loader.add(&key, &value).unwrap());
         assert_eq!(loader.finish().unwrap(), self.state);
@@ -61,4 +65,49 @@ fn the_horizon_waits_for_every_replica() {
     assert_eq!(script.advance(script.advances(10, 20)), (10, 0));
     script.isr("t", 0, &[1, 2, 3]);
     assert_eq!(script.advance(early), (10, 0));
+}
+
+fn pointer(generation: u64, first: i64, end: i64) -> Option<Pointer> {
+    let epoch = LeaderEpoch(0);
+    Some(Pointer {
+        cluster: ClusterId::ZERO,
+        manifest: ObjectId { generation, leader_epoch: epoch, nonce: 0 },
+        length: 0,
+        crc: 0,
+        first: (Offset(first), epoch),
+        end: Offset(end),
+        last_epoch: epoch,
+        bytes: 0,
+        max_timestamp: TimestampMs(0),
+    })
+}
+
+#[test]
+fn a_tier_changes_only_from_its_current_generation_and_leader() {
+    let mut script = script();
+    let (id, epoch) =
+        (script.state.topic_by_name("t").unwrap().id, script.partition("t", 0).leader_epoch);
+    // The generation, the log start and the local start.
+    let apply = |script: &mut Script, bound| {
+        script.advance(vec![Advance::new(id, FIRST, epoch, bound)]);
+        let bounds = script.state.topic_by_name("t").unwrap().bounds(FIRST);
+        (bounds.generation(), bounds.start().0, bounds.log_start.0)
+    };
+    let evict = |upto| Bound::LocalStart(Offset(upto), TimestampMs(0));
+    for (bound, expected) in [
+        (evict(5), (0, 0, 0)),
+        (Bound::Pointer(0, pointer(1, 1, 10)), (1, 1, 1)),
+        (Bound::Pointer(0, pointer(2, 1, 20)), (1, 1, 1)),
+        (evict(11), (1, 1, 1)),
+        (evict(8), (1, 1, 8)),
+        (Bound::LogStart(Offset(4)), (1, 4, 8)),
+        (Bound::LogStart(Offset(2)), (1, 4, 8)),
+        (Bound::Pointer(1, pointer(2, 1, 20)), (2, 4, 8)),
+        (Bound::Pointer(2, None), (3, 8, 8)),
+        (Bound::Pointer(3, pointer(4, 9, 20)), (4, 9, 9)),
+    ] {
+        assert_eq!(apply(&mut script, bound), expected, "{bound:?}");
+    }
+    script.fence(1);
+    assert_eq!(apply(&mut script, Bound::Pointer(4, pointer(5, 9, 30))), (4, 9, 9));
 }

@@ -1,0 +1,31 @@
+//! The remote tier of partitions: its objects, and cached reads of them (decision 080).
+//!
+//! Record batches lie in *blocks*, several to an object. A *manifest* lists a partition's blocks,
+//! the older ones through index pages. The metadata points to the current manifest.
+//!
+//! Invariants:
+//! - Objects are immutable, and whatever names a block, page or manifest also has its checksum.
+//! - An object joins the log only through the manifest of its own generation. Once that generation
+//!   is committed, an object that the manifest lacks is garbage for good, whoever leads.
+//! - A cluster writes only under its own id.
+
+mod block;
+mod cache;
+mod error;
+pub(crate) mod format;
+pub(crate) mod heads;
+mod manifest;
+mod pace;
+mod read;
+mod search;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use block::{BlockBuilder, Summary};
+pub(crate) use cache::{Miss, settled};
+pub(crate) use error::Error;
+pub(crate) use format::{Entry, Home, Unfinished};
+pub(crate) use manifest::Manifest;
+pub(crate) use read::{Remote, Source, Wake};
+pub(crate) use store::{Counts, Store};

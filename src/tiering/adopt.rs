@@ -1,0 +1,81 @@
+//! Continues a tier that the metadata does not describe: after a restore, or after the metadata
+//! has gone back in a forced recovery. The objects stay where they are.
+
+use super::change::Target;
+use super::{Error, Tiering, lock};
+use crate::partition::Partition;
+use crate::remote::{Entry, Home, Manifest, heads};
+use crate::types::tier::{Attachment, Pointer};
+use crate::types::{LeaderEpoch, Offset};
+use std::sync::Arc;
+
+impl Tiering {
+    /// Makes another cluster's records the first offsets of a partition that is being restored.
+    /// Repeating it changes nothing.
+    pub(crate) async fn attach(
+        &self,
+        partition: &Arc<Partition>,
+        attachment: &Attachment,
+    ) -> Result<(), Error> {
+        let (image, offsets) =
+            (self.host.metadata.image(), partition.led_offsets(LeaderEpoch::NONE)?);
+        let topic = image.topic_by_id(partition.topic_id()).ok_or(Error::Superseded)?;
+        let bounds = topic.bounds(partition.topic_partition().partition);
+        if image.tier_config(topic, self.host.node_id, &self.host.statics()).is_none() {
+            return Err(Error::Refused("the topic needs remote.storage.enable=true".to_owned()));
+        }
+        if attachment.cluster == image.cluster_id() {
+            return Err(Error::Refused("a cluster cannot attach its own tier".to_owned()));
+        }
+        if bounds.pointer().is_some() {
+            return Ok(());
+        }
+        if offsets.high_watermark < attachment.end {
+            return Err(Error::Superseded);
+        }
+        let target = Target::new(self, partition, offsets.leader_epoch, bounds)?;
+        let own = lock(&self.access).url.clone().unwrap_or_default();
+        let is_own = own.trim_end_matches('/') == attachment.url.trim_end_matches('/');
+        let url = (!is_own).then(|| attachment.url.clone());
+        let home = Home { url, cluster: attachment.cluster, topic: attachment.topic };
+        let head = heads::newest(&target.store, &home, target.index).await?;
+        let Some(head) = head.filter(|head| head.pointer.end >= attachment.end) else {
+            let heads = home.heads(target.index);
+            return Err(Error::Refused(format!("the broker does not find {heads} in the bucket")));
+        };
+        let mut change = target.change(target.manifest_of(home, &head.pointer).await?);
+        change.manifest.raise_start(head.start);
+        change.truncate(attachment.end).await?;
+        change.manifest.restore();
+        change.commit(true).await.map(drop)
+    }
+}
+
+impl Target<'_> {
+    async fn manifest_of(&self, home: Home, pointer: &Pointer) -> Result<Manifest, Error> {
+        let home = (home != self.home).then(|| Arc::new(home));
+        self.page(&Entry { home, ..Entry::root(pointer) }).await
+    }
+
+    /// Replaces a manifest that is another cluster's, or lost, by the newest one in the bucket. That
+    /// is cut where the local log takes over, because the two may differ beyond.
+    pub(super) async fn rebase(&self, known: Pointer, local_start: Offset) -> Result<(), Error> {
+        let home = Home::new(known.cluster, self.home.topic);
+        let head = heads::newest(&self.store, &home, self.index).await?;
+        let newer = head.map(|it| it.pointer);
+        let newer = newer.filter(|it| it.manifest.generation > known.manifest.generation);
+        let pointer = newer.unwrap_or(known);
+        let manifest = match self.manifest_of(home, &pointer).await {
+            // The local log has all that is not deleted, so the tier can begin again.
+            Err(Error::Remote(error)) if error.is_loss() && self.bounds.start() >= local_start => {
+                Manifest::default()
+            }
+            manifest => manifest?,
+        };
+        let mut change = self.change(manifest);
+        change.generation = pointer.manifest.generation + 1;
+        change.truncate(local_start.max(known.end)).await?;
+        change.manifest.raise_start(self.bounds.start());
+        change.commit(false).await.map(drop)
+    }
+}

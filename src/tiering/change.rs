@@ -1,0 +1,137 @@
+//! The next manifest of a partition, from its draft to its commit.
+
+use super::policy::Expiry;
+use super::{Error, Tiering};
+use crate::env::rng;
+use crate::limits::remote::ROUND_PAGES_MAX;
+use crate::metadata::state::bounds::Bound;
+use crate::partition::Partition;
+use crate::remote::{Entry, Home, Manifest, Store, settled};
+use crate::types::bounds::LogBounds;
+use crate::types::tier::ObjectId;
+use crate::types::{LeaderEpoch, Offset, PartitionIndex};
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// A partition's tier, as its leader sees it at one moment.
+pub(super) struct Target<'a> {
+    pub(super) tiering: &'a Tiering,
+    pub(super) partition: &'a Arc<Partition>,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) bounds: LogBounds,
+    pub(super) store: Store,
+    pub(super) home: Home,
+    pub(super) index: PartitionIndex,
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn new(
+        tiering: &'a Tiering,
+        partition: &'a Arc<Partition>,
+        epoch: LeaderEpoch,
+        bounds: LogBounds,
+    ) -> Result<Self, Error> {
+        let home = Home::new(tiering.host.metadata.image().cluster_id(), partition.topic_id());
+        let index = partition.topic_partition().partition;
+        Ok(Self { tiering, partition, epoch, bounds, store: tiering.store()?, home, index })
+    }
+
+    pub(super) fn new_id(&self, generation: u64) -> ObjectId {
+        let nonce = u128::from_be_bytes(rng::id_bytes()) as u64;
+        ObjectId { generation, leader_epoch: self.epoch, nonce }
+    }
+
+    pub(super) async fn put(&self, entry: &Entry, chunks: Vec<Bytes>) -> Result<(), Error> {
+        Ok(self.store.put(&self.home.object(self.index, entry), chunks).await?)
+    }
+
+    pub(super) async fn page(&self, entry: &Entry) -> Result<Manifest, Error> {
+        Ok(self.store.page(&self.home, self.index, entry).await?)
+    }
+
+    /// The committed manifest; an empty one before the first upload.
+    pub(super) async fn manifest(&self) -> Result<Arc<Manifest>, Error> {
+        let Some(pointer) = self.bounds.pointer() else { return Ok(Arc::default()) };
+        let source = self.partition.source(pointer);
+        Ok(settled(|| source.manifest()).await?)
+    }
+
+    pub(super) fn change(&self, manifest: Manifest) -> Change<'_> {
+        let generation = self.bounds.generation() + 1;
+        Change { target: self, generation, manifest, garbage: Vec::new() }
+    }
+}
+
+pub(super) struct Change<'a> {
+    pub(super) target: &'a Target<'a>,
+    pub(super) generation: u64,
+    pub(super) manifest: Manifest,
+    /// One entry for each object that the draft no longer needs.
+    garbage: Vec<Entry>,
+}
+
+impl Change<'_> {
+    async fn unfold(&mut self, place: usize) -> Result<(), Error> {
+        let entry = self.manifest.entries()[place].clone();
+        self.manifest.unfold(place, &self.target.page(&entry).await?);
+        self.garbage.push(entry);
+        Ok(())
+    }
+
+    /// Drops expired blocks. If it leaves a page in front, another change has to go on.
+    pub(super) async fn expire(&mut self, expiry: &Expiry) -> Result<(), Error> {
+        let mut pages = 0;
+        while let Some(first) = self.manifest.entries().first() {
+            if first.is_block() && expiry.takes(first, self.manifest.bytes()) {
+                let block = self.manifest.pop_front();
+                self.garbage.extend(block.ends_object.then_some(block));
+            } else if first.is_block() || pages == ROUND_PAGES_MAX {
+                break;
+            } else {
+                let is_deleted = first.end <= expiry.log_start;
+                pages += 1;
+                match self.unfold(0).await {
+                    // DeleteRecords gets past a lost page. The sweep finds what it listed.
+                    Err(Error::Remote(error)) if is_deleted && error.is_loss() => {
+                        self.manifest.pop_front();
+                    }
+                    unfolded => unfolded?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn truncate(&mut self, end: Offset) -> Result<(), Error> {
+        while let Some(place) = self.manifest.truncate(end) {
+            self.unfold(place).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores and commits the manifest, with `evict` also as the local start. Returns the objects
+    /// that may be deleted once its head is written.
+    pub(super) async fn commit(mut self, evict: bool) -> Result<Vec<Entry>, Error> {
+        let target = self.target;
+        while let Some((page, bytes)) = self.manifest.fold(target.new_id(self.generation)) {
+            target.put(&page, vec![bytes]).await?;
+        }
+        let id = target.new_id(self.generation);
+        let (pointer, bytes) = self.manifest.seal(target.home.cluster, id);
+        target.put(&Entry::root(&pointer), vec![bytes]).await?;
+        let source = target.partition.source(pointer);
+        source.remember(self.manifest);
+
+        let mut bounds = vec![Bound::Pointer(target.bounds.generation(), Some(pointer))];
+        bounds.extend(evict.then_some(Bound::LocalStart(pointer.end, pointer.max_timestamp)));
+        let decided = target.tiering.commit(target.partition, target.epoch, &bounds).await?;
+        if decided.pointer() != Some(pointer) {
+            return Err(Error::Superseded);
+        }
+        if let Some(before) = target.bounds.pointer() {
+            target.partition.source(before).forget();
+            self.garbage.push(Entry::root(&before));
+        }
+        Ok(self.garbage)
+    }
+}

@@ -1,0 +1,80 @@
+//! Commits the decisions of all partitions of a node together.
+
+use super::{Error, Tiering};
+use crate::env::spawn;
+use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
+use crate::limits::remote::ROUNDS_MAX;
+use crate::metadata;
+use crate::metadata::state::bounds::{Advance, AdvanceBounds, Bound};
+use crate::partition::Partition;
+use crate::types::LeaderEpoch;
+use crate::types::bounds::LogBounds;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::time::Instant;
+
+type Job = (Vec<Advance>, oneshot::Sender<Result<(), String>>);
+
+#[derive(Debug)]
+pub(super) struct Commits {
+    sender: mpsc::Sender<Job>,
+    jobs: Mutex<mpsc::Receiver<Job>>,
+}
+
+impl Default for Commits {
+    fn default() -> Self {
+        let (sender, jobs) = mpsc::channel(ROUNDS_MAX);
+        Self { sender, jobs: Mutex::new(jobs) }
+    }
+}
+
+impl Commits {
+    /// Keeps one Raft entry in flight. What arrives meanwhile forms the next.
+    pub(super) async fn run(&self, metadata: &metadata::Handle) {
+        let (mut jobs, mut batch) = (self.jobs.lock().await, Vec::new());
+        while jobs.recv_many(&mut batch, ROUNDS_MAX).await > 0 {
+            let command: AdvanceBounds = batch.iter().flat_map(|job| &job.0).copied().collect();
+            let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+            let result = metadata.advance_bounds(vec![command], deadline).await;
+            let result = result.map_err(|error| error.to_string());
+            batch.drain(..).for_each(|(_, done)| drop(done.send(result.clone())));
+        }
+    }
+
+    /// Afterwards, this node's image has all that was committed before the call.
+    pub(super) async fn submit(&self, advances: Vec<Advance>) -> Result<(), Error> {
+        let (done, result) = oneshot::channel();
+        let call = async {
+            self.sender.send((advances, done)).await.ok()?;
+            result.await.ok()
+        };
+        let limit = Duration::from_millis(3 * METADATA_PROPOSAL_TIMEOUT_MS);
+        let result = tokio::time::timeout(limit, call).await.ok().flatten();
+        result.unwrap_or_else(|| Err("timed out".to_owned())).map_err(Error::Metadata)
+    }
+}
+
+impl Tiering {
+    /// Proposes bounds in one entry, and applies the outcome to the partition. The controller skips
+    /// those of a deposed leader, so the caller has to check the result.
+    pub(super) async fn commit(
+        &self,
+        partition: &Arc<Partition>,
+        epoch: LeaderEpoch,
+        bounds: &[Bound],
+    ) -> Result<LogBounds, Error> {
+        let (topic, index) = (partition.topic_id(), partition.topic_partition().partition);
+        let advances = bounds.iter().map(|bound| Advance::new(topic, index, epoch, *bound));
+        self.commits.submit(advances.collect()).await?;
+        let image = self.host.metadata.image();
+        let decided = image.topic_by_id(topic).ok_or(Error::Superseded)?.bounds(index);
+        let partition = Arc::clone(partition);
+        let adopt = move || {
+            partition.set_bounds(decided);
+            partition.adopt_log_start();
+        };
+        spawn::blocking("local retention", adopt).await;
+        Ok(decided)
+    }
+}

@@ -1,0 +1,95 @@
+//! When a leader uploads, and what expires. Pure.
+
+use crate::limits::remote::{BLOCK_BYTES, OBJECT_BYTES};
+use crate::partition::LocalLog;
+use crate::remote::Entry;
+use crate::types::tier::Retention;
+use crate::types::{Offset, TimestampMs};
+use std::ops::Range;
+
+/// One round of uploads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Upload {
+    pub(super) offsets: Range<Offset>,
+    /// No fewer than those offsets hold.
+    pub(super) bytes: u64,
+    /// A rest below this size waits for more records.
+    pub(super) rest_bytes: u64,
+    pub(super) block_bytes: u64,
+}
+
+/// Uploads full objects at once, and every record within an interval.
+#[derive(Debug)]
+pub(super) struct Schedule {
+    /// Since when records have been waiting.
+    waiting_since_ms: Option<i64>,
+    wait_ms: Option<u64>,
+}
+
+impl Default for Schedule {
+    /// A new leader cannot tell how long they have waited.
+    fn default() -> Self {
+        Self { waiting_since_ms: Some(i64::MIN), wait_ms: None }
+    }
+}
+
+impl Schedule {
+    pub(super) fn due(
+        &mut self,
+        local: &LocalLog,
+        uploaded: Offset,
+        interval_ms: u64,
+        now_ms: i64,
+    ) -> Option<Upload> {
+        let offsets = uploaded.max(local.start)..local.copy_upto;
+        if offsets.is_empty() {
+            self.wait_ms = None;
+            if local.pending_bytes == 0 {
+                self.waiting_since_ms = None;
+            }
+            return None;
+        }
+        let waited_ms = now_ms.abs_diff(*self.waiting_since_ms.get_or_insert(now_ms));
+        self.wait_ms = interval_ms.checked_sub(waited_ms);
+        let is_urgent = waited_ms >= interval_ms || local.evict_upto > offsets.start;
+        let rest_bytes = if is_urgent { 0 } else { OBJECT_BYTES.min(local.segment_bytes) };
+        // Retention deletes whole blocks, and should be no coarser than with segments.
+        let block_bytes = BLOCK_BYTES.min(local.segment_bytes).max(1);
+        let bytes = local.pending_bytes;
+        (bytes >= rest_bytes).then_some(Upload { offsets, bytes, rest_bytes, block_bytes })
+    }
+
+    /// Notes that all records of the last [`Upload`] are in the bucket.
+    pub(super) fn caught_up(&mut self) {
+        self.waiting_since_ms = None;
+    }
+
+    /// The time from the last look until the records that waited then are due.
+    pub(super) fn wait_ms(&self) -> Option<u64> {
+        self.wait_ms
+    }
+}
+
+/// Retention over both tiers.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Expiry {
+    pub(super) log_start: Offset,
+    pub(super) limit: Retention,
+    /// Dead letters from here on must stay.
+    pub(super) held_from: Offset,
+    /// `None` while this node's clock disagrees with the others.
+    pub(super) now: Option<TimestampMs>,
+    /// Local bytes that are not uploaded. The others count once, as remote.
+    pub(super) pending_bytes: u64,
+}
+
+impl Expiry {
+    /// Whether the first block of a tier of `remote_bytes` has expired.
+    pub(super) fn takes(&self, first: &Entry, remote_bytes: u64) -> bool {
+        let age_ms = self.now.map(|now| now.0.saturating_sub(first.newest.0));
+        let is_old = self.limit.ms >= 0 && age_ms.is_some_and(|age| age > self.limit.ms);
+        let rest = (remote_bytes + self.pending_bytes).saturating_sub(first.bytes);
+        let is_surplus = u64::try_from(self.limit.bytes).is_ok_and(|bytes| rest >= bytes);
+        first.end <= self.log_start || ((is_old || is_surplus) && first.end <= self.held_from)
+    }
+}

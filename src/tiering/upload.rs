@@ -1,0 +1,127 @@
+//! Copies a range of a leader's log into objects.
+
+use super::Error;
+use super::change::{Change, Target};
+use super::policy::Upload;
+use crate::env::spawn;
+use crate::limits::remote::{
+    OBJECT_BLOCKS_MAX, OBJECT_BYTES, PARTITION_UPLOADS_MAX, READ_BYTES, ROUND_OBJECTS_MAX,
+};
+use crate::partition::Partition;
+use crate::remote::{BlockBuilder, Summary};
+use crate::types::mutant::Planted;
+use crate::types::tier::ObjectId;
+use crate::types::{LeaderEpoch, TimestampMs};
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use std::sync::Arc;
+use tokio::sync::SemaphorePermit;
+
+#[derive(Default)]
+struct Object {
+    blocks: Vec<Summary>,
+    chunks: Vec<Bytes>,
+    length: u32,
+}
+
+/// Reads one object from the log. May wait for the disk.
+struct Packer {
+    partition: Arc<Partition>,
+    epoch: LeaderEpoch,
+    id: ObjectId,
+    now: TimestampMs,
+    /// What is left of the round.
+    plan: Upload,
+}
+
+impl Packer {
+    fn object(&mut self) -> Result<Object, Error> {
+        let mut object = Object::default();
+        while u64::from(object.length) < OBJECT_BYTES && object.blocks.len() < OBJECT_BLOCKS_MAX {
+            let (block, chunks) = match self.block(object.length) {
+                Ok(Some(block)) => block,
+                Err(error) if object.blocks.is_empty() => return Err(error),
+                // The next object meets the error again.
+                Ok(None) | Err(_) => break,
+            };
+            self.plan.offsets.start = block.entry.end;
+            self.plan.bytes = self.plan.bytes.saturating_sub(block.entry.bytes);
+            object.length += block.entry.length;
+            object.blocks.push(block);
+            object.chunks.extend(chunks);
+        }
+        if let Some(last) = object.blocks.last_mut() {
+            last.entry.ends_object = true;
+        }
+        Ok(object)
+    }
+
+    fn block(&self, position: u32) -> Result<Option<(Summary, Vec<Bytes>)>, Error> {
+        let Upload { offsets, block_bytes, .. } = &self.plan;
+        let mut block = BlockBuilder::new(self.id, position, offsets.start);
+        while block.bytes() < *block_bytes && block.end() < offsets.end {
+            let bytes_max = READ_BYTES.min(block_bytes - block.bytes()) as usize;
+            let rest = block.end()..offsets.end;
+            let batches = self.partition.read_for_upload(self.epoch, rest, bytes_max)?;
+            if batches.is_empty() {
+                break;
+            }
+            block.push(batches);
+        }
+        if block.bytes() == 0 {
+            return Ok(None);
+        }
+        let mut aborted = self.partition.aborted_among(self.epoch, offsets.start..block.end())?;
+        if Planted::RemoteAbortsDropped.is_active() {
+            aborted.clear();
+        }
+        Ok(Some(block.finish(&aborted, self.now)))
+    }
+}
+
+impl<'a> Target<'a> {
+    /// The next object with the memory that it takes, and what is left after it.
+    async fn pack(
+        &self,
+        id: ObjectId,
+        plan: Upload,
+    ) -> Result<Option<((Object, SemaphorePermit<'a>), Upload)>, Error> {
+        if plan.offsets.is_empty() || plan.bytes < plan.rest_bytes {
+            return Ok(None);
+        }
+        let bytes = plan.bytes.min(OBJECT_BYTES).min(plan.block_bytes * OBJECT_BLOCKS_MAX as u64);
+        self.store.admit_upload(bytes).await;
+        let memory = self.tiering.upload_memory.acquire_many(bytes as u32).await;
+        let memory = memory.map_err(|_| Error::Superseded)?;
+        let (partition, now) = (Arc::clone(self.partition), self.tiering.host.clock.now());
+        let mut packer = Packer { partition, epoch: self.epoch, id, now, plan };
+        let pack = move || packer.object().map(|object| (object, packer.plan));
+        let (object, rest) = spawn::blocking("upload", pack).await.ok_or(Error::Superseded)??;
+        Ok((!object.blocks.is_empty()).then_some(((object, memory), rest)))
+    }
+}
+
+impl Change<'_> {
+    /// Adds the records of `plan`. After an error, the objects before it are still added.
+    pub(super) async fn upload(&mut self, plan: Upload) -> Result<(), Error> {
+        if plan.offsets.start != self.manifest.end() {
+            return Err(Error::Refused(format!(
+                "offsets {} to {} are in neither tier; delete the records below {1}",
+                self.manifest.end(),
+                plan.offsets.start
+            )));
+        }
+        let (target, generation) = (self.target, self.generation);
+        let packed = stream::try_unfold(plan, |plan| target.pack(target.new_id(generation), plan));
+        let puts = packed.take(ROUND_OBJECTS_MAX).map(|packed| async move {
+            let (object, _memory) = packed?;
+            target.put(&object.blocks[0].entry, object.chunks).await?;
+            Ok::<_, Error>(object.blocks)
+        });
+        let mut uploaded = puts.buffered(PARTITION_UPLOADS_MAX).boxed();
+        while let Some(blocks) = uploaded.next().await {
+            blocks?.into_iter().for_each(|block| self.manifest.push(block));
+        }
+        Ok(())
+    }
+}
