@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 const PRODUCE_VERSION: i16 = 11;
 
 /// Creates a topic of one partition. `configs` are `KEY=VALUE` words.
-fn create(cluster: &mut Cluster, topic: &str, replicas: &[i32], configs: &str) {
+pub fn create(cluster: &mut Cluster, topic: &str, replicas: &[i32], configs: &str) {
     let config = |word: &str| {
         let (name, value) = word.split_once('=').expect("KEY=VALUE");
         CreatableTopicConfig {
@@ -57,14 +57,14 @@ fn create(cluster: &mut Cluster, topic: &str, replicas: &[i32], configs: &str) {
 }
 
 /// A batch of one record.
-fn record(time_ms: i64, key: &str, value: Option<&str>) -> BatchBuilder {
+pub fn record(time_ms: i64, key: &str, value: Option<&str>) -> BatchBuilder {
     let mut batch = BatchBuilder::new(Compression::None);
     batch.append(TimestampMs(time_ms), Some(key.as_bytes()), value.map(str::as_bytes), &[]);
     batch
 }
 
 /// The node that leads a topic's partition.
-fn leader(cluster: &Cluster, topic: &str) -> Direct {
+pub fn leader(cluster: &Cluster, topic: &str) -> Direct {
     let id = eventually("a leader", || cluster.view().ok()?.get(&(topic.to_owned(), 0))?.leader);
     let place = cluster.ids().iter().position(|other| *other == id).expect("a node");
     cluster.nodes()[place].direct()
@@ -106,14 +106,14 @@ fn coordinator_of(cluster: &Cluster, key_type: i8, key: &str) -> i32 {
 }
 
 /// A producer of transaction version 1, whose epoch stays the same from one transaction to the next.
-struct Transactional {
+pub struct Transactional {
     id: String,
     producer: (ProducerId, ProducerEpoch),
     sequences: BTreeMap<String, i32>,
 }
 
 impl Transactional {
-    fn start(cluster: &Cluster, id: &str) -> Self {
+    pub fn start(cluster: &Cluster, id: &str) -> Self {
         let request = InitProducerIdRequest {
             transactional_id: Some(Str::from(id)),
             transaction_timeout_ms: 600_000,
@@ -134,7 +134,7 @@ impl Transactional {
     }
 
     /// Returns only once the previous transaction is complete.
-    fn write(&mut self, cluster: &Cluster, topic: &str, key: &str, value: Option<&str>) {
+    pub fn write(&mut self, cluster: &Cluster, topic: &str, key: &str, value: Option<&str>) {
         let (producer_id, epoch) = self.producer;
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: Str::from(self.id.as_str()),
@@ -160,7 +160,7 @@ impl Transactional {
         send(cluster, topic, batch.build(), Some(&self.id));
     }
 
-    fn end(&self, cluster: &Cluster, committed: bool) {
+    pub fn end(&self, cluster: &Cluster, committed: bool) {
         let request = EndTxnRequest {
             transactional_id: Str::from(self.id.as_str()),
             producer_id: self.producer.0,
@@ -176,7 +176,7 @@ impl Transactional {
 }
 
 /// The values that a `read_committed` consumer reads, one per line.
-fn committed(cluster: &Cluster, topic: &str) -> String {
+pub fn committed(cluster: &Cluster, topic: &str) -> String {
     cluster
         .output(&format!("consume {topic} --offset earliest -e --isolation-level read_committed"))
 }

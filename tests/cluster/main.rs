@@ -38,5 +38,6 @@ mod share_state;
 mod smoke;
 mod storage_faults;
 mod threads;
+mod tiering;
 mod transactions;
 mod wal;

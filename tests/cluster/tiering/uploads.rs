@@ -1,0 +1,150 @@
+//! Uploads through crashes and outages.
+
+use super::s3::{Action, Server};
+use super::site::{LOCAL, PENDING, Site, TIERED, TIERED_TOPIC, is_get, is_put};
+use crate::audit::{Transactional, committed};
+use crate::common::survivor::eventually;
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+#[test]
+fn scenario_2_and_21_a_crash_at_each_step_of_an_upload_is_made_up_without_more_writes() {
+    let mut site = Site::with_topic(1, &[1]);
+    site.write(0..6);
+    site.wait_tiered(6);
+    let steps = [("PUT", ".data"), ("PUT", ".index"), ("PUT", "/heads/"), ("DELETE", "/heads/")];
+    let faults = steps.into_iter().flat_map(|it| [(it, Action::Status(403)), (it, Action::Hang)]);
+    for (((method, part), action), start) in faults.zip((6..).step_by(6)) {
+        site.wait_for_exactly(0..start);
+        let hits = site.when(move |it| it.method == method && it.key.contains(part), action);
+        site.write(start..start + 6);
+        hits.wait_for(1);
+        if method == "PUT" {
+            assert!(site.offset(LOCAL) <= start, "{part}: evicted before the head was written");
+        }
+        site.cluster.node(1).kill_nine();
+        // A hanging request takes effect now.
+        site.heal();
+        site.cluster.restart(1);
+        site.wait_tiered(start + 6);
+    }
+    site.wait_for_exactly(0..54);
+    site.assert_log(0..54);
+}
+
+#[test]
+fn scenario_3_a_put_whose_response_is_lost_is_stored_once_and_stays() {
+    let mut site = Site::with_topic(1, &[1]);
+    let seen = Mutex::new(BTreeSet::new());
+    let is_first = move |key: &str| seen.lock().unwrap().insert(key.to_owned());
+    let hits = site.when(move |it| is_put(it, "") && is_first(&it.key), Action::LoseResponse);
+    for start in [0, 6] {
+        site.write(start..start + 6);
+        site.wait_tiered(start + 6);
+    }
+    assert!(hits.count() >= 6);
+    site.wait_for_exactly(0..12);
+    site.crash_and_restart(1);
+    site.assert_log(0..12);
+}
+
+#[test]
+fn scenario_9_an_outage_costs_no_local_write_and_deletes_nothing() {
+    let s3 = Server::start().unwrap();
+    s3.set_rule(|_| Action::Status(503));
+    let mut site = Site::start_on(s3, 1, "");
+    site.create(&[1], &format!("{TIERED_TOPIC} retention.bytes=1"));
+    site.write(0..9);
+    site.wait_for_finding("bucket");
+    site.assert_log(0..9);
+
+    site.when(|_| true, Action::Hang);
+    site.crash_and_restart(1);
+    site.write(9..12);
+    site.wait_for_finding("did not respond");
+
+    site.when(|it| is_put(it, ".data"), Action::Status(403)).wait_for(2);
+    site.wait_for_finding("t-0");
+    site.assert_log(0..12);
+    assert_eq!((site.offset(LOCAL), site.offset(TIERED)), (0, -1));
+
+    site.alter("retention.bytes=-1");
+    site.heal();
+    site.wait_tiered(12);
+    site.assert_log(0..12);
+    site.cluster.wait_healthy();
+    assert!(!site.cluster.logs().contains("node-key-1"));
+}
+
+#[test]
+fn scenario_11_uploads_stop_at_an_open_transaction_whose_abort_holds_in_the_bucket() {
+    let mut site = Site::start(1, "");
+    site.create(&[1], TIERED_TOPIC);
+    site.write(0..3);
+    let mut producer = Transactional::start(&site.cluster, "id");
+    producer.write(&site.cluster, "t", "key", Some("aborted"));
+    site.write(4..22);
+    site.wait_for(LOCAL, 3);
+    assert_eq!((site.offset(PENDING), site.offset(LOCAL), site.stored()), (3, 3, vec![0, 1, 2]));
+
+    producer.end(&site.cluster, false);
+    producer.write(&site.cluster, "t", "key", Some("committed"));
+    producer.end(&site.cluster, true);
+    site.wait_for(PENDING, 25);
+    site.write(25..31);
+    site.wait_tiered(31);
+    let gets = site.when(|it| is_get(it, "/topics/"), Action::Serve);
+    let read = committed(&site.cluster, "t");
+    assert_eq!(read.lines().filter(|it| !it.starts_with("<<")).collect::<Vec<_>>(), ["committed"]);
+    assert_eq!(read.lines().count(), 28);
+    let blocks_max = site.objects(".data").len() + 27 / 4;
+    assert!((1..=blocks_max).contains(&gets.count()), "{} requests", gets.count());
+}
+
+#[test]
+fn scenario_13_a_topic_that_is_deleted_during_an_upload_leaves_nothing_to_its_successor() {
+    let mut site = Site::with_topic(3, &[1, 2, 3]);
+    site.write(0..9);
+    site.wait_tiered(9);
+    let hanging = site.when(|it| is_put(it, ".data"), Action::Hang);
+    site.write(9..12);
+    hanging.wait_for(1);
+    site.cluster.node(3).kill_nine();
+    site.cluster.output("topic delete t");
+    eventually("an empty tier", || site.objects("/topics/").is_empty().then_some(()));
+    site.create(&[1, 2], TIERED_TOPIC);
+    site.heal();
+    site.cluster.restart(3);
+    site.write(0..6);
+    site.wait_tiered(6);
+    site.wait_for_exactly(0..6);
+    site.assert_log(0..6);
+}
+
+#[test]
+fn a_node_that_reaches_another_bucket_uploads_nothing() {
+    let s3 = Server::start().unwrap();
+    s3.set_rule(|it| match it.access_key == "node-key-2" && is_get(it, "/owner") {
+        true => Action::Status(404),
+        false => Action::Serve,
+    });
+    let mut site = Site::start_on(s3, 2, "");
+    site.create(&[2], TIERED_TOPIC);
+    site.write(0..6);
+    site.wait_for_finding("marker");
+    assert_eq!((site.offset(LOCAL), site.stored()), (0, Vec::new()));
+    site.move_to("1");
+    site.wait_tiered(6);
+}
+
+#[test]
+fn a_copy_lag_keeps_the_newest_segments_local() {
+    let mut site = Site::start(1, "");
+    let lag = "remote.copy.lag.ms=-1 remote.copy.lag.bytes=6000";
+    site.create(&[1], &format!("remote.storage.enable=true segment.bytes=4096 {lag}"));
+    site.write(0..12);
+    assert_eq!(site.wait_for(PENDING, 6), 6);
+    site.alter("remote.copy.lag.ms=1");
+    site.wait_for(PENDING, 12);
+    assert_eq!(site.offset(LOCAL), 0);
+}
