@@ -84,6 +84,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "limits",
             "env",
             "metrics",
+            "config",
             "bucket",
             "remote",
             "log",

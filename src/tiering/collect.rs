@@ -1,7 +1,7 @@
 //! Deletes orphans: what crashes, deposed leaders and deleted topics leave in the bucket.
 
 use super::change::Target;
-use super::{Error, Tiering};
+use super::{Error, Tiering, lock};
 use crate::limits::remote::{BACKOFF_MS_MAX, LOOK_MS, SWEEP_SOON_MS};
 use crate::remote::format::{head_id, object_id};
 use crate::remote::{self, Entry, Store};
@@ -59,6 +59,7 @@ impl Tiering {
             let image = self.host.metadata.image();
             if image.controller() != Some(self.host.node_id) {
                 (known, applied) = (None, 0);
+                lock(&self.access).uncollected = None;
                 continue;
             }
             if std::mem::replace(&mut applied, image.applied_count()) != applied {
@@ -78,9 +79,7 @@ impl Tiering {
                 continue;
             }
             let problem = self.remove_deleted_topics(store).await.err();
-            self.set_problem(
-                problem.as_ref().map(|it| format!("cannot collect deleted topics: {it}")),
-            );
+            lock(&self.access).uncollected = problem.as_ref().map(Error::to_string);
             match problem {
                 None => (passes_owed, last) = (passes_owed.saturating_sub(1), Instant::now()),
                 Some(_) => sleep(Duration::from_millis(BACKOFF_MS_MAX)).await,

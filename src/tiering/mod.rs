@@ -92,6 +92,8 @@ pub(crate) struct Status {
     pub(crate) url: Option<String>,
     /// Why this node cannot use the bucket.
     pub(crate) problem: Option<String>,
+    /// Why the controller cannot remove the objects of deleted topics.
+    pub(crate) uncollected: Option<String>,
     /// The tiered partitions that this node leads.
     pub(crate) partitions: Vec<PartitionStatus>,
     pub(crate) counts: remote::Counts,
@@ -111,11 +113,12 @@ pub(crate) struct PartitionStatus {
     pub(crate) unreadable: Option<String>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Access {
     url: Option<String>,
     /// Set once the bucket is known to be this cluster's.
     store: Option<Store>,
+    uncollected: Option<String>,
     problem: Option<String>,
 }
 
@@ -177,7 +180,7 @@ impl Tiering {
             })
         });
         let (partitions, counts) = (partitions.collect(), self.host.partitions.remote().counts());
-        let access = lock(&self.access);
-        Status { url: access.url.clone(), problem: access.problem.clone(), partitions, counts }
+        let Access { url, problem, uncollected, .. } = lock(&self.access).clone();
+        Status { url, problem, uncollected, partitions, counts }
     }
 }

@@ -69,7 +69,7 @@ impl Tiering {
         image.tier_settings(self.host.node_id, &self.host.statics())
     }
 
-    pub(super) fn set_problem(&self, problem: Option<String>) {
+    fn set_problem(&self, problem: Option<String>) {
         let mut access = lock(&self.access);
         if let (None, Some(problem)) = (&access.problem, &problem) {
             tracing::warn!(problem, "the bucket cannot be used");
@@ -173,7 +173,8 @@ impl Tiering {
             sleep(Duration::from_millis(pause_ms)).await;
             pause_ms = (2 * pause_ms).min(BACKOFF_MS_MAX);
         }
-        *lock(&self.access) = Access { url: Some(url), store: Some(store.clone()), problem: None };
+        *lock(&self.access) =
+            Access { url: Some(url), store: Some(store.clone()), ..Access::default() };
         self.collect_topics(&store).await;
     }
 

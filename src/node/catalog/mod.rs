@@ -58,10 +58,14 @@ pub(super) async fn maintain(vitals: Arc<Vitals>, mut stop: Shutdown) {
         }
         let Some(settings) = duty(&vitals) else { continue };
         let (own, mut stop, runtime) = (Arc::clone(&vitals), stop.clone(), Handle::current());
+        // A runtime that is abandoned drops this task before its timers, which would panic.
+        let (_held, cancelled) = tokio::sync::oneshot::channel::<()>();
         // Comparing, encoding and signing a large catalog would stall a worker.
         let serving = move || {
             runtime.block_on(async {
                 tokio::select! {
+                    biased;
+                    _ = cancelled => {}
                     () = stop.wait() => {}
                     () = relieved(&own, &settings) => {}
                     () = serve(&own) => {}

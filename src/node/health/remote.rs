@@ -61,8 +61,15 @@ fn of_status(status: &Status) -> Vec<Finding> {
             .collect(),
         "check remote.log.manager.copy.max.bytes.per.second and the bandwidth to the object store",
     );
+    let uncollected = status.uncollected.as_ref().map(|cause| {
+        let message = format!(
+            "it cannot remove the objects of deleted topics: {cause}; check that it may list and \
+             delete in the object store"
+        );
+        finding("remote_cleanup_failing", Notice, message)
+    });
     let uploads = if unusable.is_some() { [unusable, None] } else { [failing, lagging] };
-    uploads.into_iter().chain([unreadable]).flatten().collect()
+    uploads.into_iter().chain([unreadable, uncollected]).flatten().collect()
 }
 
 fn differing_urls(state: &State) -> Option<Finding> {
@@ -95,7 +102,13 @@ mod tests {
                 unreadable: None,
             }];
             let problem = of_node.map(str::to_owned);
-            let status = Status { url: None, problem, partitions, counts: Default::default() };
+            let status = Status {
+                url: None,
+                problem,
+                uncollected: None,
+                partitions,
+                counts: Default::default(),
+            };
             of_status(&status).into_iter().map(|it| it.code).collect::<Vec<_>>().join(" ")
         };
         let late = UPLOAD_LAG_MS_MAX + 1;

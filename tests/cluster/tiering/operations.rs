@@ -29,7 +29,7 @@ fn findings_and_metrics_appear_and_clear() {
     site.wait_tiered(9);
     site.cluster.wait_healthy();
 
-    // Only the topic's objects fail. A failure of the whole bucket may show as `remote_unusable`.
+    // Only the topic's objects fail.
     let only_entry = |dir| fs::read_dir(dir).unwrap().next().unwrap().unwrap().path();
     let objects = only_entry(only_entry(bucket).join("topics"));
     fs::rename(&objects, &away).unwrap();

@@ -138,6 +138,17 @@ fn a_node_that_reaches_another_bucket_uploads_nothing() {
 }
 
 #[test]
+fn a_bucket_that_refuses_listings_takes_uploads_and_is_not_called_unusable() {
+    let site = Site::with_topic(1, &[1]);
+    site.when(|it| it.method == "LIST", Action::Status(403));
+    site.write(0..6);
+    site.wait_tiered(6);
+    site.wait_for_finding("deleted topics");
+    let health = site.cluster.command(&["cluster", "health"]).unwrap_or_else(|output| output);
+    assert!(!health.contains("uploads nothing"), "{health}");
+}
+
+#[test]
 fn a_copy_lag_keeps_the_newest_segments_local() {
     let mut site = Site::start(1, "");
     let lag = "remote.copy.lag.ms=-1 remote.copy.lag.bytes=6000";

@@ -16,7 +16,6 @@ fn reports(node: &RunningNode, finding: &str) -> bool {
 }
 
 #[test]
-#[ignore = "slow: it loads 20,000 share-partitions"]
 fn health_reports_a_node_that_refuses_more_share_partitions() {
     let dir = tempfile::tempdir().expect("a directory");
     let node = start(dir.path(), None, &ONE_SHARD);

@@ -1,3 +1,5 @@
+//! The shortcut against the plain evaluation of the same filters.
+
 use super::Shortcut;
 use crate::client::consumer::ConsumerRecord;
 use crate::env::rng::Seeded;

@@ -1,3 +1,5 @@
+//! The rules and defaults of the tiering configs.
+
 use super::super::super::tests::{Script, versions::upgraded};
 use super::super::StaticConfigs;
 use super::*;
