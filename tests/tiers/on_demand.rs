@@ -5,6 +5,9 @@ mod common;
 #[cfg(feature = "librdkafka")]
 #[path = "../conformance/transactions/flink.rs"]
 mod flink;
+#[path = "../wire/harness.rs"]
+#[allow(dead_code, reason = "the wire tests use the rest")]
+mod harness;
 #[path = "../upgrade/rolling.rs"]
 mod rolling_upgrade;
 #[path = "../cluster/scale.rs"]
@@ -13,5 +16,7 @@ mod scale;
 mod scale_large;
 #[path = "../common/seed.rs"]
 mod seed;
+#[path = "../wire/share_delivery/at_scale.rs"]
+mod share_scale;
 #[path = "../torture/kafka.rs"]
 mod torture_kafka;

@@ -2,12 +2,8 @@
 //! `scenario_NN_*` cover the numbered scenarios of docs/contributing/TESTING.md, together with
 //! those in `delivery::state`.
 
-/// A message with the given fields, and defaults for the rest.
-macro_rules! msg {
-    ($module:ident::$name:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
-        purlin::protocol::messages::$module::$name { $($field $(: $value)?,)* ..Default::default() }
-    };
-}
+#[macro_use]
+mod msg;
 
 mod dead_letters;
 mod exactly_once;

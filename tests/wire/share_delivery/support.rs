@@ -387,3 +387,10 @@ impl Member {
         self.send(&ShareAcknowledgeRequest { is_renew_ack: true, ..request }).error_code
     }
 }
+
+pub(super) const ONE_SHARD: [(&str, &str); 2] =
+    [("offsets.topic.num.partitions", "1"), ("share.coordinator.state.topic.num.partitions", "1")];
+
+pub(super) fn reports(node: &RunningNode, finding: &str) -> bool {
+    http_get(node.admin_address(), "/healthz").contains(finding)
+}
