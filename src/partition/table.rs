@@ -4,6 +4,7 @@ use super::Partition;
 use crate::remote::Remote;
 use crate::types::{PartitionIndex, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -15,7 +16,8 @@ pub struct Table {
     inner: RwLock<Inner>,
     /// Counts the insertions, for those who wait for one.
     version: watch::Sender<u64>,
-    remote: Arc<Remote>,
+    /// The released type is unwind safe.
+    remote: AssertUnwindSafe<Arc<Remote>>,
 }
 
 #[derive(Debug, Default)]
@@ -36,12 +38,16 @@ impl Table {
     /// An empty table.
     #[must_use]
     pub fn new() -> Self {
-        Self { inner: RwLock::default(), version: watch::Sender::new(0), remote: Arc::default() }
+        Self {
+            inner: RwLock::default(),
+            version: watch::Sender::new(0),
+            remote: Default::default(),
+        }
     }
 
     /// Where its partitions read their remote tiers.
     pub(crate) fn remote(&self) -> &Remote {
-        &self.remote
+        &self.remote.0
     }
 
     /// The partition of that name.
@@ -82,7 +88,7 @@ impl Table {
 
     /// Adds a partition; returns the one of an older topic id that had the name.
     pub fn insert(&self, partition: Arc<Partition>) -> Option<Arc<Partition>> {
-        partition.tiers.remote.get_or_init(|| Arc::clone(&self.remote));
+        partition.tiers.remote.get_or_init(|| Arc::clone(&self.remote.0));
         let name = partition.topic_partition().clone();
         let replaced = {
             let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
