@@ -173,6 +173,11 @@ impl BrokerConfig {
         self.number("purlin.scrub.bytes.per.second", 16 * 1024 * 1024)
     }
 
+    /// `purlin.direct.writes.enable`: whether large writes to segments may bypass the page cache.
+    pub(crate) fn direct_writes(&self) -> bool {
+        self.flag("purlin.direct.writes.enable", true)
+    }
+
     /// `purlin.page.cache.bytes`: what of the log files is left in the system's page cache;
     /// `u64::MAX` if the system decides.
     #[must_use]

@@ -55,7 +55,8 @@ impl Buffers {
         *self.lock() = Vec::new();
     }
 
-    fn give_back(&self, buffer: Vec<u8>) {
+    /// Returns a buffer that was not lent.
+    pub(crate) fn give_back(&self, buffer: Vec<u8>) {
         let mut kept = self.lock();
         let bytes: usize = kept.iter().map(Vec::capacity).sum();
         let is_large = buffer.capacity() >= BUFFER_BYTES_LEAST;

@@ -13,12 +13,13 @@
 //! - After a sync failed, what of the file is durable is unknown, for good: a later sync that
 //!   succeeds proves nothing. Callers must give the file up.
 
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
+use rustix::fs::{Advice, FallocateFlags, Mode, OFlags, fadvise, fallocate};
 use std::fmt;
 use std::fs;
 use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -156,6 +157,15 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Those of the file system; part of the bytes may have been written.
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()>;
 
+    /// As [`Self::write_all_at`], past the page cache if the file system allows that. The address,
+    /// the length and `position` should be multiples of 4096.
+    ///
+    /// # Errors
+    /// As [`Self::write_all_at`].
+    fn write_direct_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.write_all_at(bytes, position)
+    }
+
     /// The length in bytes.
     ///
     /// # Errors
@@ -197,6 +207,15 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         let _ = bytes;
     }
 
+    /// As [`Self::set_aside`], as a promise: writes to these bytes do not fail for lack of space.
+    ///
+    /// # Errors
+    /// `Unsupported`, and those of the file system.
+    fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
+        let _ = bytes;
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Says that nobody will want these bytes soon, so that the system need not keep them in memory.
     /// A hint: none is lost, synced or not.
     fn release_pages(&self, bytes: Range<u64>) {
@@ -216,6 +235,10 @@ pub struct RealDisk;
 
 /// `f_type` of the local file systems that pass `syncfs` on to the device.
 const FILE_SYSTEMS_WITH_SYNCFS: [u32; 2] = [0xef53 /* ext4 */, 0x5846_5342 /* xfs */];
+
+/// `f_type` of the file systems on which a write to allocated blocks may need new ones.
+const COPY_ON_WRITE_FILE_SYSTEMS: [u32; 3] =
+    [0x9123_683e /* btrfs */, 0x2fc1_2fc1 /* zfs */, 0xca45_1a4e /* bcachefs */];
 
 /// The first Linux whose `syncfs` tells of errors that happened while writing back.
 const SYNCFS_TELLS_ERRORS_SINCE: (u32, u32) = (5, 8);
@@ -335,6 +358,13 @@ impl Disk for RealDisk {
 #[derive(Debug)]
 struct RealFile(fs::File);
 
+impl RealFile {
+    fn allocate(&self, bytes: Range<u64>) -> io::Result<()> {
+        let length = bytes.end.saturating_sub(bytes.start);
+        Ok(fallocate(&self.0, FallocateFlags::KEEP_SIZE, bytes.start, length)?)
+    }
+}
+
 impl DiskFile for RealFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let mut filled = 0;
@@ -375,9 +405,29 @@ impl DiskFile for RealFile {
     }
 
     fn set_aside(&self, bytes: Range<u64>) {
-        let length = bytes.end.saturating_sub(bytes.start);
         // A write that finds no blocks says so itself.
-        let _ = fallocate(&self.0, FallocateFlags::KEEP_SIZE, bytes.start, length);
+        let _ = self.allocate(bytes);
+    }
+
+    fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
+        let kind = rustix::fs::fstatfs(&self.0)?.f_type;
+        if COPY_ON_WRITE_FILE_SYSTEMS.iter().any(|known| i64::from(*known) == kind) {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        self.allocate(bytes)
+    }
+
+    fn write_direct_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        // A descriptor of its own: `O_DIRECT` on the shared one would break unaligned reads.
+        let path = format!("/proc/self/fd/{}", self.0.as_raw_fd());
+        let flags = OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC;
+        let direct = rustix::fs::open(path, flags, Mode::empty()).map(fs::File::from);
+        match direct.map(|file| file.write_all_at(bytes, position)) {
+            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => {}
+            Ok(written) => return written,
+            Err(_) => {}
+        }
+        self.write_all_at(bytes, position)
     }
 
     fn release_pages(&self, bytes: Range<u64>) {

@@ -144,6 +144,15 @@ impl DiskFile for Watched<dyn DiskFile> {
         self.activity.track(|| self.inner.write_all_at(bytes, position))
     }
 
+    fn write_direct_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.activity.track(|| self.inner.write_direct_at(bytes, position))
+    }
+
+    fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
+        // A lack of space is no fault yet: a write needs less.
+        self.activity.track(|| Ok(self.inner.reserve(bytes)))?
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.activity.sync("file", || self.inner.sync_data())
     }

@@ -8,7 +8,7 @@ use std::any::Any;
 use std::cell::Cell;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{LockResult, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use futures::FutureExt as _;
@@ -19,6 +19,8 @@ static PANICS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     static CAN_HAND_OVER: Cell<bool> = const { Cell::new(false) };
+    /// Calls of [`in_place`] on this thread.
+    static WAITS: Cell<u64> = const { Cell::new(0) };
     /// Set by [`keep_on_this_thread`].
     static IS_SIMULATED: Cell<bool> = const { Cell::new(false) };
 }
@@ -130,6 +132,9 @@ pub(crate) fn allow_handover() {
 /// Runs `work`, which may wait for a disk, on this thread. An async worker first hands its other tasks
 /// to another thread. That costs a wake-up, but nested calls are free.
 pub(crate) fn in_place<T>(work: impl FnOnce() -> T) -> T {
+    WAITS.set(WAITS.get() + 1);
+    #[cfg(test)]
+    let work = || as_worker(false, work);
     if !CAN_HAND_OVER.get() {
         return work();
     }
@@ -138,6 +143,49 @@ pub(crate) fn in_place<T>(work: impl FnOnce() -> T) -> T {
     let run: &mut dyn FnMut() = &mut || output = work.take().map(|work| work());
     tokio::task::block_in_place(run);
     output.expect("invariant: the work has run")
+}
+
+#[cfg(test)]
+thread_local! {
+    static IS_WORKER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `work` as an async worker, or not. A worker that uses the disk in memory outside of
+/// [`in_place`] panics.
+#[cfg(test)]
+pub(crate) fn as_worker<T>(is_worker: bool, work: impl FnOnce() -> T) -> T {
+    let before = IS_WORKER.replace(is_worker);
+    let output = work();
+    IS_WORKER.set(before);
+    output
+}
+
+#[cfg(test)]
+pub(super) fn assert_may_wait() {
+    assert!(!IS_WORKER.replace(false), "an async worker waits for the disk");
+}
+
+/// As [`in_place`], if `may_wait`.
+pub(crate) fn in_place_if<T>(may_wait: bool, work: impl FnOnce() -> T) -> T {
+    if may_wait { in_place(work) } else { work() }
+}
+
+/// For recurring work that makes either no call of [`in_place`] or many, such as a request's appends.
+#[derive(Debug, Default)]
+pub(crate) struct Handover {
+    is_expected: AtomicBool,
+}
+
+impl Handover {
+    /// Runs `work`. If it needed several handovers last time, one is made ahead for all of them.
+    pub(crate) fn run<T>(&self, work: impl FnOnce() -> T) -> T {
+        in_place_if(self.is_expected.load(Ordering::Relaxed), || {
+            let before = WAITS.get();
+            let output = work();
+            self.is_expected.store(WAITS.get() - before > 2, Ordering::Relaxed);
+            output
+        })
+    }
 }
 
 /// Locks a mutex unless its holder keeps it for more than a few microseconds.

@@ -22,6 +22,7 @@ use super::metrics::Metrics;
 use super::producer_ids::ProducerIds;
 use super::read_only::{self, Referrals};
 use super::throttle::{self, Mute, Quotas};
+use crate::env::spawn::Handover;
 use crate::protocol::messages::served;
 use crate::protocol::{
     ApiKey, DecodeError, Message as _, Reader, Request, RequestHeader, ResponseHeader, Str, Writer,
@@ -44,6 +45,7 @@ pub(super) struct Broker {
     /// Topics that are being created because a Metadata request named them.
     pub(super) auto_creations: handlers::AutoCreations,
     pub(super) policy: Arc<Policy>,
+    pub(super) appends: Handover,
     meters: Arc<Meters>,
 }
 
@@ -57,6 +59,7 @@ impl Broker {
             sessions: SessionCache::default(),
             responses: Budget::new(limits::RESPONSE_BYTES_IN_FLIGHT_MAX),
             producer_ids: ProducerIds::default(),
+            appends: Handover::default(),
             auto_creations: handlers::AutoCreations::default(),
             meters: Arc::default(),
         }

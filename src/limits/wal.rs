@@ -50,5 +50,31 @@ pub(crate) const LOCKED_VALIDATION_BYTES_MAX: usize = 16 * 1024;
 /// Attempts at a contended lock before an async worker hands its tasks to another thread.
 pub(crate) const LOCK_SPINS_MAX: usize = 200;
 
+/// Appended bytes of all logs that are not in their segment files yet. Writing begins at half of it.
+pub(crate) const STAGE_BYTES_MAX: u64 = 48 * 1024 * 1024;
+
+/// How long appended bytes wait for others to share their write to the segment.
+pub(crate) const STAGE_MS_MAX: u64 = 1_000;
+
+/// Bytes of one write to a segment.
+pub(crate) const STAGE_WRITE_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// Buffers for those writes that are kept while there is load.
+pub(crate) const STAGE_BUFFERS_BYTES_MAX: usize = 6 * STAGE_WRITE_BYTES_MAX;
+
+/// Disk space that is reserved ahead of a small segment.
+pub(crate) const RESERVED_BYTES_MIN: u64 = 32 * 1024;
+
+/// A smaller write goes through the page cache: a direct one costs two more trips to the device.
+pub(crate) const DIRECT_WRITE_BYTES_MIN: u64 = 256 * 1024;
+
+/// Alignment of a direct write's address, position and length. It suits all common devices.
+pub(crate) const DIRECT_ALIGNMENT_BYTES: usize = 4096;
+
+/// Bytes of a log that are written through the page cache after a read from its files.
+pub(crate) const CACHED_AFTER_READ_BYTES: u64 = 256 * 1024 * 1024;
+
+const _: () = assert!(STAGE_WRITE_BYTES_MAX.is_multiple_of(DIRECT_ALIGNMENT_BYTES));
+const _: () = assert!(DIRECT_WRITE_BYTES_MIN >= 2 * DIRECT_ALIGNMENT_BYTES as u64);
 const _: () = assert!(WAL_RECLAIM_FILES < WAL_FILES_MAX);
 const _: () = assert!(2 * WAL_ENTRY_BYTES_MAX < WAL_RESYNC_BYTES_MAX);

@@ -1,7 +1,8 @@
-//! Appending: check, stamp, roll if need be, one `pwrite`, then the books.
+//! Appending: check, stamp, roll if need be, queue or write, then the books.
 //!
 //! Nothing is written before every check has passed, and a write that stops half-way is cut off
-//! again, so a batch is on the log as a whole or not at all.
+//! again, so a batch is on the log as a whole or not at all. Async workers append, so every system
+//! call on the way is made with [`spawn::in_place`].
 
 use super::config::{Appended, Origin};
 use super::core::Log;
@@ -12,6 +13,7 @@ use super::producers;
 use super::segment::Segment;
 use super::validate::{self, Checked, Incoming};
 use super::{records, txn_index};
+use crate::env::spawn;
 use crate::limits;
 use crate::protocol::records::{BatchHeader, BatchIter, ControlRecord, TimestampKind};
 use crate::types::mutant::Mutant;
@@ -273,7 +275,7 @@ impl Log {
             || waited > self.config.roll_ms()
     }
 
-    /// Writes a run of batches with one `pwrite`, and keeps the books.
+    /// Stores a run of batches in one segment, and keeps the books.
     fn write(&mut self, bytes: &Bytes, run: &[Planned]) -> Result<(), AppendError> {
         let Some(first) = run.first() else {
             return Ok(());
@@ -283,7 +285,7 @@ impl Log {
         if roll {
             let span = first.header.last_offset().since(self.end);
             let base = if span > SEGMENT_SPAN_MAX { first.header.base_offset } else { self.end };
-            match self.roll(base) {
+            match spawn::in_place(|| self.roll(base)) {
                 // The next append rolls instead.
                 Err(error) if is_descriptor_shortage(&error) && self.can_overfill(bytes, run) => {}
                 rolled => rolled.map_err(|error| self.refused("rolling a segment", error))?,
@@ -291,11 +293,7 @@ impl Log {
         }
         self.require_continuation(run, bytes.len() as u64)
             .map_err(|error| AppendError::Failed(error.to_string()))?;
-        let wants_room = self.wal().is_none();
-        let written = self.active().write(bytes, wants_room);
-        // A power loss must not bring back what a failed write left.
-        self.must_sync_segment |= written.is_err();
-        written.map_err(|error| self.refused("appending", error))?;
+        self.store(bytes).map_err(|error| self.refused("appending", error))?;
         self.unflushed_bytes += bytes.len() as u64;
         let interval = u64::from(self.config.index_interval_bytes);
         let now = self.clock.now();
@@ -306,7 +304,7 @@ impl Log {
             self.end = header.next_offset();
             let completed = self.producers.apply(header, batch.marker, now);
             if let Some(completed) = completed.filter(|completed| completed.aborted) {
-                self.note_aborted(&completed)?;
+                spawn::in_place(|| self.note_aborted(&completed))?;
             }
             let stored = bytes.slice(batch.at.clone());
             let (base, last) = (header.base_offset, header.last_offset());
@@ -383,6 +381,7 @@ impl Log {
         // Opened first: once the next segment exists, sealing must not fail for lack of a descriptor.
         if let Some(old) = self.segments.back() {
             old.files.log_for_writing()?;
+            old.files.write_staged()?;
         }
         let next = Segment::create(&self.disk, &self.shared, &self.dir, base, self.clock.now())?;
         self.names_changed = true;

@@ -4,6 +4,7 @@ use super::files::FileKind;
 use super::index::{Entry, last_where};
 use super::segment_files::SegmentFiles;
 use crate::env::disk::DiskFile;
+use crate::env::spawn;
 use crate::limits;
 use std::io;
 use std::sync::Arc;
@@ -62,7 +63,7 @@ impl<E: Entry> Column<E> {
         self.last = Some(entry);
         self.waiting.push(entry);
         if self.waiting.len() >= limits::INDEX_PENDING_ENTRIES_MAX {
-            self.write_waiting(files);
+            spawn::in_place(|| self.write_waiting(files));
         }
     }
 

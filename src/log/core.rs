@@ -137,6 +137,7 @@ impl Drop for Log {
     /// Reads that were planned and not executed must not open what may soon lie under these names.
     fn drop(&mut self) {
         self.moves.fetch_add(1, Ordering::AcqRel);
+        self.leave_stage();
         if let Some(member) = &self.member {
             member.leave();
         }
@@ -158,6 +159,10 @@ impl Log {
 
     /// Replaces the settings. They hold for what is appended from now on.
     pub fn set_config(&mut self, config: LogConfig) {
+        if config.write_caching {
+            // What is queued is acknowledged without a flush now. An error fails the log.
+            let _ = self.write_staged();
+        }
         self.config = config;
     }
 

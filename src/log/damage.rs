@@ -13,6 +13,7 @@ use super::placeholder::filler;
 use super::quarantine::Reason;
 use super::shared::Shared;
 use crate::env::disk::Disk;
+use crate::env::spawn;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -179,7 +180,11 @@ impl Log {
 
     /// Forgets the missing tail: the leader has committed nothing that this log lacks.
     pub(crate) fn forget_missing_tail(&mut self) -> Result<(), Error> {
-        if self.damage.missing.take().is_some() { self.save_damage() } else { Ok(()) }
+        if self.damage.missing.take().is_some() {
+            spawn::in_place(|| self.save_damage())
+        } else {
+            Ok(())
+        }
     }
 
     /// Gives up the missing tail, as the leader of `epoch`. If it was durable, the loss is recorded

@@ -63,6 +63,8 @@ mod segment;
 mod segment_files;
 mod shared;
 mod space;
+mod stage;
+mod staged;
 mod survey;
 mod sync_costs;
 mod tail;

@@ -12,9 +12,11 @@
 //! - So does what one reader reads, while others read the same log elsewhere.
 //! - What is remembered is bounded, however small the pieces are.
 
+use crate::limits::wal::CACHED_AFTER_READ_BYTES;
 use crate::types::Offset;
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The least that a piece counts for, so that there are not too many.
@@ -52,7 +54,11 @@ pub(super) struct Span<F> {
 
 /// Who reads from one log's files. Times are bytes that have passed the window.
 #[derive(Debug, Default)]
-pub(super) struct Readers(Mutex<Reads>);
+pub(super) struct Readers {
+    reads: Mutex<Reads>,
+    /// Bytes that are yet to be written through the page cache for them.
+    cached_bytes_left: AtomicU64,
+}
 
 #[derive(Debug, Default)]
 struct Reads {
@@ -66,7 +72,18 @@ struct Reads {
 impl Readers {
     fn reads(&self) -> MutexGuard<'_, Reads> {
         // No code that can panic runs under this lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A reader was behind the tail cache.
+    pub(super) fn note_read(&self) {
+        self.cached_bytes_left.store(CACHED_AFTER_READ_BYTES, Ordering::Relaxed);
+    }
+
+    /// Counts appended bytes. Returns whether a reader is likely to ask the file for them.
+    pub(super) fn note_write(&self, bytes: u64) -> bool {
+        let spend = |left: u64| (left > 0).then(|| left.saturating_sub(bytes));
+        self.cached_bytes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
     }
 
     fn note<F>(&self, piece: &Span<F>, now: u64) {

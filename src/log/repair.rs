@@ -246,6 +246,8 @@ impl Log {
             format_args!("a repair of segment {base} reaches {written}, beyond its hole at {upto}"),
         )?;
         self.settle_replaced()?;
+        // The job may have opened the file before the first of these appends.
+        job.source.write_staged().map_err(Error::io(&job.source.path(FileKind::Log)))?;
         let appended = job.extent.size..self.segments[place].size;
         if !appended.is_empty() {
             job.copy_tail(appended).map_err(Error::io(&job.path))?;

@@ -12,6 +12,7 @@ use super::segment_files::SegmentFiles;
 use super::shared::Shared;
 use super::walk::{End, Extent, Walker};
 use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::env::spawn;
 use crate::protocol::records::BatchHeader;
 use crate::types::{Offset, TimestampMs};
 use std::io;
@@ -400,9 +401,8 @@ impl Segment {
         if self.size == 0 {
             return Ok(None);
         }
-        let file = self.files.log().map_err(self.io())?;
-        let mut scanner = Scanner::new(&*file, 0, self.size);
-        let Step::Batch { header, .. } = scanner.step().map_err(self.io())? else {
+        let first = spawn::in_place(|| Scanner::new(&*self.files.log()?, 0, self.size).step());
+        let Step::Batch { header, .. } = first.map_err(self.io())? else {
             return Ok(None);
         };
         Ok(Some(*self.first_timestamp.get_or_init(|| header.max_timestamp)))

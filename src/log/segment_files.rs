@@ -3,8 +3,10 @@
 use super::files::{FileKind, path_of};
 use super::page_window::{Access, Readers, Span};
 use super::shared::Shared;
+use super::stage::StagedFile;
 use super::unreadable::BadBlocks;
 use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::env::spawn;
 use crate::limits::wal::SCRUB_KEEPS_CACHE_MS;
 use crate::types::{Offset, TimestampMs};
 use std::io;
@@ -26,7 +28,7 @@ pub(super) struct SegmentFiles {
     shared: Arc<Shared>,
     /// The log file, from the first write to it until it is sealed and flushed, and once it is
     /// removed.
-    pinned: Mutex<Option<Arc<dyn DiskFile>>>,
+    pinned: Mutex<Option<Arc<StagedFile>>>,
     /// Whether the files were removed.
     is_removed: AtomicBool,
     /// Whether removal has begun, so that a missing file is no fault.
@@ -81,7 +83,7 @@ impl SegmentFiles {
         path_of(&self.dir, self.base, kind)
     }
 
-    pub(super) fn pinned(&self) -> Option<Arc<dyn DiskFile>> {
+    pub(super) fn pinned(&self) -> Option<Arc<StagedFile>> {
         // No code that can panic runs under this lock.
         self.pinned.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -100,13 +102,16 @@ impl SegmentFiles {
     /// pages that nobody is likely to want any more.
     pub(super) fn passed(self: &Arc<Self>, bytes: Range<u64>, access: Access, by: &Arc<Readers>) {
         self.was_used.store(true, Ordering::Relaxed);
+        if access == Access::Read {
+            by.note_read();
+        }
         if bytes.is_empty() || !self.shared.pages.is_enabled() {
             return;
         }
         let piece = Span { file: Arc::downgrade(self), base: self.base, bytes };
         for Span { file, bytes, .. } in self.shared.pages.pass(piece, access, by) {
             if let Some(file) = file.upgrade().filter(|file| !file.is_removed()) {
-                file.release_pages(bytes);
+                spawn::in_place(|| file.release_pages(bytes));
             }
         }
     }
@@ -144,14 +149,21 @@ impl SegmentFiles {
             return Ok(file);
         }
         let file = self.disk.open(&self.path(FileKind::Log), OpenMode::Write)?;
-        self.pin(Arc::clone(&file));
-        Ok(file)
+        Ok(self.pin(file))
     }
 
-    pub(super) fn pin(&self, file: Arc<dyn DiskFile>) {
-        *self.pinned.lock().unwrap_or_else(PoisonError::into_inner) = Some(file);
+    pub(super) fn pin(&self, file: Arc<dyn DiskFile>) -> Arc<StagedFile> {
+        let stage = self.shared.wal.get().map(|wal| Arc::clone(&wal.stage));
+        let file = StagedFile::new(file, stage);
+        *self.pinned.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&file));
         // What was opened for reading is not needed any more.
         self.shared.open_files.forget(self.id);
+        file
+    }
+
+    /// Writes the batches that are queued for the log file.
+    pub(super) fn write_staged(&self) -> io::Result<()> {
+        self.pinned().map_or(Ok(()), |file| file.write_queued())
     }
 
     #[cfg(test)]

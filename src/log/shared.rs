@@ -149,6 +149,12 @@ impl Shared {
         self
     }
 
+    /// Whether large writes may bypass the page cache, as they do by default. Follows [`Self::with_wal`].
+    pub(crate) fn with_direct_writes(self: Arc<Self>, is_allowed: bool) -> Arc<Self> {
+        self.wal.get().inspect(|wal| wal.stage.allow_direct_writes(is_allowed));
+        self
+    }
+
     /// Syncs the segments of all entries in the write-ahead log, and releases the entries.
     pub(crate) fn checkpoint_wal(&self) -> Result<(), Error> {
         self.wal.get().map_or(Ok(()), |wal| wal.checkpoint())

@@ -6,6 +6,7 @@
 
 use super::config::Origin;
 use crate::env::disk::Disk;
+use crate::env::spawn;
 use crate::limits;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -55,7 +56,7 @@ impl Space {
         if self.can_spare(bytes as u64) {
             return Ok(());
         }
-        let space = match self.disk.space(&self.dir) {
+        let space = match spawn::in_place(|| self.disk.space(&self.dir)) {
             Ok(space) => space,
             Err(error) => {
                 // The append will meet the trouble itself, if it is real.

@@ -38,6 +38,18 @@ impl Incoming {
                 .is_ok_and(|header| header.compression() != Ok(Compression::None))
     }
 
+    /// Whether validation may take so long that an async worker should hand over its other tasks.
+    pub(crate) fn is_slow(batch: &[u8]) -> bool {
+        match BatchHeader::parse(batch).map(|header| header.compression()) {
+            Ok(Ok(Compression::Gzip | Compression::Zstd)) => true,
+            // These expand at most 255 times.
+            Ok(Ok(Compression::Snappy | Compression::Lz4)) => {
+                batch.len() > limits::wal::LOCKED_VALIDATION_BYTES_MAX
+            }
+            _ => false,
+        }
+    }
+
     /// Validates a batch, which may decompress it. The append reports the result.
     pub(crate) fn checked(
         batch: Bytes,

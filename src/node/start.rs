@@ -446,7 +446,8 @@ impl Startup {
                     (Arc::clone(&self.disk), Arc::clone(&self.clock)),
                     (self.dir.root(), &self.dir.logs_dir()),
                     WalBounds::NODE,
-                ),
+                )
+                .with_direct_writes(self.config.broker.direct_writes()),
             logs_dir: self.dir.logs_dir(),
             disk: Arc::clone(&logs_disk),
             clock: Arc::clone(&self.clock),

@@ -6,7 +6,7 @@ use crate::env::spawn;
 use crate::log::{self, AppendError, Incoming, Origin};
 use crate::protocol::records::BatchHeader;
 use crate::replica::Input;
-use crate::types::mutant::Mutant;
+use crate::types::mutant::{Mutant, Planted};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 use std::sync::Weak;
@@ -73,14 +73,14 @@ impl Partition {
         self.append_with(batch, origin, |inner, batch| Ok(inner.append(batch, acks, origin)))
     }
 
-    /// Calls `append` under the lock, off the async workers. An expensive validation comes first.
+    /// Calls `append` under the lock. An expensive validation comes first.
     pub(super) fn append_with(
         &self,
         batch: Bytes,
         origin: Origin,
         append: impl FnOnce(&mut Inner, Incoming) -> Result<(Result<Appended, Error>, Aftermath), Error>,
     ) -> Result<Appended, Error> {
-        spawn::in_place(|| {
+        spawn::in_place_if(Incoming::is_slow(&batch), || {
             let config = || Some(self.lock().led_log(LeaderEpoch::NONE).ok()?.config().clone());
             let batch = match Incoming::is_expensive(&batch).then(config).flatten() {
                 Some(config) => Incoming::checked(batch, &config, origin, self.clock.now()),
@@ -208,7 +208,12 @@ impl Inner {
         if log.first_epoch_after(leader_epoch).is_some() {
             return (Err(Error::NotLeader), Aftermath::default());
         }
-        match log.append_incoming(batch, leader_epoch, origin) {
+        let mut appended = log.append_incoming(batch, leader_epoch, origin);
+        let is_final = acks != Acks::All && !Planted::StagedAcknowledged.is_active();
+        if let Some(Err(error)) = (is_final && appended.is_ok()).then(|| log.write_staged()) {
+            appended = Err(AppendError::Failed(error.to_string()));
+        }
+        match appended {
             Ok(done) => {
                 let end = log.log_end_offset();
                 let aftermath = if done.duplicate {

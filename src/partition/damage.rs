@@ -10,6 +10,7 @@
 
 use super::follow::view_of;
 use super::{Aftermath, Inner, Partition};
+use crate::env::spawn;
 use crate::limits::storage::{ELECTION_VERIFY_BYTES_MAX, REPAIR_READ_BYTES_MAX};
 use crate::log::{self, Damage, Log, ReadPlan, Reason};
 use crate::replica::{FlushReport, Input};
@@ -109,7 +110,7 @@ impl Partition {
     /// The leader of `epoch` counts with nothing of this replica's log above an offset: see
     /// [`Fetched::spared_above`](crate::rpc::replica::Fetched::spared_above).
     pub(super) fn spared_above(&self, epoch: LeaderEpoch, offset: Offset) {
-        let aftermath = self.lock().repair(self.node, epoch, offset);
+        let aftermath = spawn::in_place(|| self.lock().repair(self.node, epoch, offset));
         self.finish(aftermath);
     }
 

@@ -149,18 +149,11 @@ impl Partition {
     ) -> Result<Took, FollowError> {
         let mut inner = self.lock();
         let before = inner.replica.log().start;
-        let only_watermark = matches!(
-            &answer,
-            LeaderAnswer::Records { log_start, records, .. } if records.is_empty() && *log_start <= before
-        );
-        let take = move || {
-            let (result, aftermath) = inner.take_answer(leader_epoch, asked, answer, seed);
-            let start_moved = inner.replica.log().start != before;
-            drop(inner);
-            self.finish(aftermath);
-            result.map(|took| (took, start_moved))
-        };
-        let (took, start_moved) = if only_watermark { take() } else { spawn::in_place(take) }?;
+        let (result, aftermath) = inner.take_answer(leader_epoch, asked, answer, seed);
+        let start_moved = inner.replica.log().start != before;
+        drop(inner);
+        self.finish(aftermath);
+        let took = result?;
         if start_moved {
             self.notices.log_start_moved(&self.name);
         }
@@ -205,7 +198,8 @@ impl Inner {
         }
         let mut result = Ok(Took::Stale);
         for order in std::mem::take(&mut aftermath.orders) {
-            let (done, more) = self.obey(order, leader_epoch, &records);
+            let obey = || self.obey(order, leader_epoch, &records);
+            let (done, more) = spawn::in_place_if(order != Order::Append, obey);
             aftermath.merge(more);
             match (done, &result) {
                 (Ok(Took::Stale), _) => {}
@@ -386,14 +380,16 @@ fn append(log: &mut Log, records: &Bytes) -> Result<Appended, AppendError> {
         return log.append_as_follower(records.clone(), Origin::Replica);
     };
     let failed = |error: log::Error| AppendError::Failed(error.to_string());
-    log.reset_to(first.base_offset).map_err(failed)?;
-    let appended = log.append_as_follower(records.clone(), Origin::Replica);
-    if appended.is_err() && log.log_end_offset() < start {
-        log.reset_to(start).map_err(failed)?;
-    } else {
-        log.raise_log_start(start).map_err(failed)?;
-    }
-    appended
+    spawn::in_place(|| {
+        log.reset_to(first.base_offset).map_err(failed)?;
+        let appended = log.append_as_follower(records.clone(), Origin::Replica);
+        if appended.is_err() && log.log_end_offset() < start {
+            log.reset_to(start).map_err(failed)?;
+        } else {
+            log.raise_log_start(start).map_err(failed)?;
+        }
+        appended
+    })
 }
 
 /// The offsets of a log that the rules look at.

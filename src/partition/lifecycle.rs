@@ -198,7 +198,11 @@ impl Partition {
             if let Some(log) = inner.log.as_mut() {
                 log.set_config(config);
             }
-            inner.step(Input::Configured(settings))
+            // First, or write caching would acknowledge batches that could not be written.
+            let failure = inner.log.as_ref().and_then(Log::failure).map(str::to_owned);
+            let mut aftermath = failure.map(|why| inner.fail(&why)).unwrap_or_default();
+            aftermath.merge(inner.step(Input::Configured(settings)));
+            aftermath
         };
         self.finish(aftermath);
     }

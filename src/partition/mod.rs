@@ -303,7 +303,7 @@ impl Partition {
     /// Does what must be done without the lock.
     fn finish(&self, aftermath: Aftermath) {
         if aftermath.recovery_point_lowered {
-            self.notices.recovery_point_lowered(&self.name);
+            spawn::in_place(|| self.notices.recovery_point_lowered(&self.name));
         }
         if aftermath.flush
             && let Some(myself) = self.myself.upgrade()

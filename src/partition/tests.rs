@@ -6,6 +6,7 @@ mod history;
 mod nearby;
 mod rejections;
 mod reports;
+mod staged;
 mod transactions;
 
 use super::*;
@@ -62,12 +63,15 @@ impl Fixture {
     }
 
     fn at(disk: MemoryDisk, flushed_checkpoint: Option<Offset>, version: MetadataVersion) -> Self {
+        let logs = Shared::new(Arc::new(disk.clone()), Path::new("/d"));
+        Self::sharing(disk, flushed_checkpoint, logs.gated(VersionGate::new(version)))
+    }
+
+    fn sharing(disk: MemoryDisk, flushed_checkpoint: Option<Offset>, logs: Arc<Shared>) -> Self {
         let shared: Arc<dyn crate::env::disk::Disk> = Arc::new(disk.clone());
         let flusher = Flusher::start(Arc::clone(&shared), Path::new("/d"), 0).expect("no threads");
         let heard = Arc::new(Heard::default());
         let name = TopicPartition::new(TopicName::new("t").expect("valid"), PartitionIndex(0));
-        let logs =
-            Shared::new(Arc::clone(&shared), Path::new("/d")).gated(VersionGate::new(version));
         let options = OpenOptions {
             name,
             topic_id: TopicId([7; 16]),

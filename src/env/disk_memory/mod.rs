@@ -66,6 +66,8 @@ impl MemoryDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
+        #[cfg(test)]
+        super::spawn::assert_may_wait();
         // A test that panicked elsewhere has failed already; the state itself is never half done.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -157,6 +159,12 @@ impl MemoryDisk {
     #[must_use]
     pub fn set_aside(&self) -> Vec<Range<u64>> {
         self.state().set_aside.clone()
+    }
+
+    /// The bytes of files that [`DiskFile::write_direct_at`] wrote, in that order.
+    #[cfg(test)]
+    pub(crate) fn direct_writes(&self) -> Vec<Range<u64>> {
+        self.state().direct_writes.clone()
     }
 
     /// Whether `sync_file_system` is supported; it is not unless told so.
@@ -255,6 +263,15 @@ impl DiskFile for MemoryFile {
         if let Ok(mut state) = self.state() {
             state.set_aside.push(bytes);
         }
+    }
+
+    fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
+        self.state()?.reserve(self.inode, bytes.end)
+    }
+
+    fn write_direct_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.state()?.direct_writes.push(position..position + bytes.len() as u64);
+        self.write_all_at(bytes, position)
     }
 
     fn release_pages(&self, bytes: Range<u64>) {

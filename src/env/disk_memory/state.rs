@@ -110,6 +110,10 @@ pub(super) struct State {
     pub(super) file_system_sync: bool,
     /// By `set_aside`.
     pub(super) set_aside: Vec<Range<u64>>,
+    /// By inode: the position up to which `reserve` has taken space.
+    reserved: BTreeMap<u64, u64>,
+    /// By `write_direct_at`.
+    pub(super) direct_writes: Vec<Range<u64>>,
     /// By `release_pages`.
     pub(super) released: Vec<Range<u64>>,
 }
@@ -130,6 +134,8 @@ impl Default for State {
             capacity: None,
             file_system_sync: false,
             set_aside: Vec::new(),
+            reserved: BTreeMap::new(),
+            direct_writes: Vec::new(),
             released: Vec::new(),
         }
     }
@@ -433,8 +439,21 @@ impl State {
     }
 
     fn used_bytes(&self) -> u64 {
-        let size = |inode| self.files.get(inode).map_or(0, |file| file.bytes().len() as u64);
-        self.linked().iter().map(size).sum()
+        self.linked().iter().map(|inode| self.allocated_bytes(*inode)).sum()
+    }
+
+    fn allocated_bytes(&self, inode: u64) -> u64 {
+        let length = self.files.get(&inode).map_or(0, |file| file.bytes().len() as u64);
+        length.max(self.reserved.get(&inode).copied().unwrap_or(0))
+    }
+
+    pub(super) fn reserve(&mut self, inode: u64, end: u64) -> io::Result<()> {
+        let more = end.saturating_sub(self.allocated_bytes(inode));
+        if more > self.space()?.available_bytes {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.reserved.insert(inode, end);
+        Ok(())
     }
 
     pub(super) fn space(&self) -> io::Result<DiskSpace> {
@@ -487,8 +506,7 @@ impl State {
             Verdict::Go => {}
         }
         if let Some(capacity) = self.capacity {
-            let have = self.inode(inode).bytes().len();
-            let grows = (at + bytes.len()).saturating_sub(have) as u64;
+            let grows = (position + bytes.len() as u64).saturating_sub(self.allocated_bytes(inode));
             let room = capacity.saturating_sub(self.used_bytes());
             if grows > room {
                 let fits = bytes.len() - usize::try_from(grows - room).unwrap_or(bytes.len());
@@ -510,6 +528,7 @@ impl State {
     pub(super) fn set_len(&mut self, inode: u64, path: &Path, length: u64) -> io::Result<()> {
         let lit = self.judge_name(OpKind::SetLen, path)?;
         self.inode(inode).set_len(usize::try_from(length).map_err(io::Error::other)?);
+        self.reserved.remove(&inode);
         self.unreadable.retain(|(file, byte)| *file != inode || *byte < length);
         if lit { Ok(()) } else { Err(power_cut()) }
     }
@@ -537,6 +556,7 @@ impl State {
             file.crash(&mut rng);
         }
         self.forget_unreachable();
+        self.reserved.clear();
         self.boot += 1;
         self.cut_at = None;
         self.power_off = false;

@@ -214,6 +214,14 @@ impl DiskFile for Handle {
         self.change(|file| file.write_all_at(bytes, position))
     }
 
+    fn write_direct_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.change(|file| file.write_direct_at(bytes, position))
+    }
+
+    fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
+        self.with(|file| file.reserve(bytes))
+    }
+
     fn set_len(&self, length: u64) -> io::Result<()> {
         self.change(|file| file.set_len(length))
     }

@@ -18,7 +18,6 @@ use tokio::time::Instant;
 
 use super::{common, recompress, restore};
 use crate::coordinator::{SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
-use crate::env::spawn;
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::{self, ProduceFailure};
@@ -93,9 +92,11 @@ pub(in crate::kafka) async fn handle(
                 topics.push(append_topic(broker, call, &image, topic, accepted, &verified).await);
             }
         });
-        // One handover and one flush request for all partitions.
+        // One flush request for all partitions.
         poll_fn(|context| {
-            spawn::in_place(|| batch_flushes(call.frame_bytes, || appends.as_mut().poll(context)))
+            broker
+                .appends
+                .run(|| batch_flushes(call.frame_bytes, || appends.as_mut().poll(context)))
         })
         .await;
     }

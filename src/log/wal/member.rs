@@ -75,7 +75,12 @@ impl Member {
         lock(&self.state).unsynced.as_ref().map(|unsynced| unsynced.from)
     }
 
-    /// Makes an entry of `batches`, which were written to `file` at `place`.
+    /// The position in that segment at which the entries end.
+    pub(in crate::log) fn logged_end(&self) -> u64 {
+        lock(&self.state).unsynced.as_ref().map_or(0, |unsynced| unsynced.bytes.end)
+    }
+
+    /// Makes an entry of `batches`, which were appended to `file` at `place`.
     pub(in crate::log) fn entry(
         self: &Arc<Self>,
         file: Arc<dyn DiskFile>,

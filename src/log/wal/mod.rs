@@ -1,7 +1,8 @@
 //! The node's write-ahead log: one sync makes small appends to many logs durable.
 //!
 //! A small flush copies the bytes that were appended to a segment into an entry, and leaves the
-//! segment unsynced. Segments are synced in the background, and the files here are then reused.
+//! segment unsynced, or even unwritten. Segments are synced in the background, and the files here
+//! are then reused.
 //! After a crash, the entries are written to their segments again before any log is opened.
 //!
 //! Invariants:
@@ -31,6 +32,7 @@ pub(super) use scan::{Contents, describe, is_file};
 
 use super::error::Error;
 use super::shared::Shared;
+use super::stage::Stage;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::limits::wal as limits;
@@ -53,6 +55,8 @@ pub(crate) struct WalBounds {
     pub(crate) block_bytes: u64,
     /// See [`limits::RESUME_INTERVAL_BYTES`].
     pub(crate) resume_interval_bytes: u64,
+    /// See [`limits::STAGE_BYTES_MAX`].
+    pub(crate) stage_bytes_max: u64,
     /// Without threads, background work runs on the caller's, and so is deterministic.
     pub(crate) is_threaded: bool,
 }
@@ -65,6 +69,7 @@ impl WalBounds {
         reclaim_files: limits::WAL_RECLAIM_FILES,
         block_bytes: limits::WAL_BLOCK_BYTES,
         resume_interval_bytes: limits::RESUME_INTERVAL_BYTES,
+        stage_bytes_max: limits::STAGE_BYTES_MAX,
         is_threaded: true,
     };
 
@@ -76,6 +81,7 @@ impl WalBounds {
         reclaim_files: 3,
         block_bytes: 64,
         resume_interval_bytes: 150,
+        stage_bytes_max: 4096,
         is_threaded: false,
     };
 }
@@ -99,6 +105,7 @@ pub(super) struct Wal {
     logs_dir: PathBuf,
     shared: Weak<Shared>,
     pub(super) bounds: WalBounds,
+    pub(super) stage: Arc<Stage>,
     writer: Mutex<writer::Writer>,
     reclaim: Mutex<reclaim::History>,
     /// The previous run's entries that are not in their segments yet. `None` until they are read.
@@ -133,6 +140,7 @@ impl Wal {
             logs_dir: logs_dir.to_owned(),
             shared: Arc::downgrade(shared),
             bounds,
+            stage: Stage::new(bounds.stage_bytes_max, bounds.is_threaded),
             writer: Mutex::default(),
             reclaim: Mutex::default(),
             unreplayed: Mutex::default(),

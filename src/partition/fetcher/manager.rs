@@ -65,6 +65,7 @@ struct Worker {
     /// waits for an answer that is being worked on. One entry a partition.
     flushed: Mutex<BTreeMap<(TopicId, PartitionIndex), FlushReport>>,
     wake: Notify,
+    appends: spawn::Handover,
 }
 
 #[derive(Debug)]
@@ -216,6 +217,7 @@ impl Manager {
             state: Mutex::new(WorkerState { core, address, stopped: false }),
             flushed: Mutex::default(),
             wake: Notify::new(),
+            appends: spawn::Handover::default(),
         });
         let _in_runtime = self.runtime.enter();
         spawn::spawn("replica fetcher", Arc::clone(&worker).run());
@@ -282,11 +284,10 @@ impl Worker {
         let now_ms = self.clock.monotonic_ms();
         let mut state = lock(&self.state);
         match done {
-            // One handover for the appends to all partitions.
             Done::Fetch(id, Ok(response)) if !response.records.is_empty() => {
                 let bytes = response.records.iter().map(bytes::Bytes::len).sum();
                 let append = || state.core.on_response(now_ms, id, response);
-                spawn::in_place(|| batch_flushes(bytes, append));
+                self.appends.run(|| batch_flushes(bytes, append));
             }
             Done::Fetch(id, Ok(response)) => state.core.on_response(now_ms, id, response),
             Done::Fetch(id, Err(error)) => {

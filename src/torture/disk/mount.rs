@@ -279,6 +279,22 @@ impl Filesystem for Served {
         }
     }
 
+    fn fallocate(
+        &self,
+        _: &Request,
+        ino: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        length: u64,
+        mode: i32,
+        reply: ReplyEmpty,
+    ) {
+        if mode != libc::FALLOC_FL_KEEP_SIZE {
+            return reply.error(Errno::EOPNOTSUPP);
+        }
+        answer_empty(lock(&self.volume).reserve(ino.0, offset.saturating_add(length)), reply);
+    }
+
     fn getxattr(&self, _: &Request, _: INodeNo, _: &OsStr, _: u32, reply: ReplyXattr) {
         // There are none. The kernel does not ask again.
         reply.error(Errno::ENOSYS);

@@ -136,6 +136,8 @@ struct Inode {
     parent: Ino,
     name: OsString,
     open: u64,
+    /// The position up to which space is reserved.
+    reserved: u64,
 }
 
 /// What the kernel wants to know of a file or directory.
@@ -215,7 +217,10 @@ impl Volume {
         let ino = self.next;
         self.next += 1;
         let (changed_ms, name) = (now_ms(), OsString::new());
-        self.inodes.insert(ino, Inode { kind, mode, changed_ms, parent: ROOT, name, open: 0 });
+        self.inodes.insert(
+            ino,
+            Inode { kind, mode, changed_ms, parent: ROOT, name, open: 0, reserved: 0 },
+        );
         ino
     }
 
@@ -431,8 +436,13 @@ impl Volume {
     /// # Errors
     /// Faults, `ENOSPC`, and as above.
     pub(super) fn write(&mut self, ino: Ino, position: u64, bytes: &[u8]) -> io::Result<()> {
-        self.meet_fault(On::Write, ino)?;
-        self.make_room(ino, position + bytes.len() as u64)?;
+        let end = position + bytes.len() as u64;
+        let is_reserved = end <= self.inode(ino)?.reserved;
+        match self.meet_fault(On::Write, ino) {
+            Err(error) if is_reserved && error.kind() == io::ErrorKind::StorageFull => {}
+            met => met?,
+        }
+        self.make_room(ino, end)?;
         self.content(ino)?.write(position, bytes)?;
         self.inode(ino)?.changed_ms = now_ms();
         Ok(())
@@ -446,7 +456,20 @@ impl Volume {
         self.meet_fault(On::Write, ino)?;
         self.make_room(ino, length)?;
         self.content(ino)?.set_len(length)?;
+        self.inode(ino)?.reserved = 0;
         self.inode(ino)?.changed_ms = now_ms();
+        Ok(())
+    }
+
+    /// Reserves space for a file up to `end`, and leaves its length.
+    ///
+    /// # Errors
+    /// Faults, `ENOSPC`, and as above.
+    pub(super) fn reserve(&mut self, ino: Ino, end: u64) -> io::Result<()> {
+        self.meet_fault(On::Write, ino)?;
+        self.make_room(ino, end)?;
+        let inode = self.inode(ino)?;
+        inode.reserved = inode.reserved.max(end);
         Ok(())
     }
 
@@ -461,14 +484,14 @@ impl Volume {
 
     fn make_room(&mut self, ino: Ino, end: u64) -> io::Result<()> {
         let Some(bytes_max) = self.bytes_max else { return Ok(()) };
-        let more = end.saturating_sub(self.content(ino)?.len());
+        let more = end.saturating_sub(self.content(ino)?.len().max(self.inode(ino)?.reserved));
         if more > 0 && self.bytes_used() + more > bytes_max { failed(errno::FULL) } else { Ok(()) }
     }
 
     /// Bytes in all files together.
     pub(super) fn bytes_used(&self) -> u64 {
         let length = |inode: &Inode| match &inode.kind {
-            Kind::File(content) => content.len(),
+            Kind::File(content) => content.len().max(inode.reserved),
             Kind::Dir(_) => 0,
         };
         self.inodes.values().map(length).sum()

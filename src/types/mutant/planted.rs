@@ -121,6 +121,14 @@ planted! {
     RemoteAbortsDropped,
     /// The orphan sweep deletes data objects that the manifest lists.
     LiveObjectsSwept,
+    /// A segment is synced without the batches that are queued for it.
+    StagedNotSynced,
+    /// Reads do not see the batches that are queued for a segment.
+    StagedUnreadable,
+    /// Batches are queued without reserved disk space.
+    StagedWithoutSpace,
+    /// A produce with `acks=1` gets its response while its batch is only in memory.
+    StagedAcknowledged,
 }
 
 impl Planted {

@@ -2,6 +2,7 @@
 
 mod gaps;
 mod random;
+mod staged;
 
 use super::compacting::{contents, keyed, round};
 use super::flush::{FlushTarget, Flusher};

@@ -3,6 +3,7 @@
 
 use super::super::compacting::{in_transaction, marker};
 use super::*;
+use crate::env::spawn;
 use crate::protocol::records::ControlKind;
 
 const LOG_COUNT: usize = 3;
@@ -44,7 +45,9 @@ impl Replica {
         // A write that fails may still reach the disk.
         self.batches
             .push((BatchHeader::parse(&stamped).map_err(text)?.next_offset(), stamped.into()));
-        log.append_as_leader(batch, epoch, origin).map(drop).map_err(text)
+        spawn::as_worker(true, || log.append_as_leader(batch, epoch, origin))
+            .map(drop)
+            .map_err(text)
     }
 
     fn flush(&mut self) -> Outcome {
@@ -215,8 +218,10 @@ impl World {
 
     /// Ends the process, with or without a power loss, and starts it until all logs are open.
     fn restart(&mut self) {
-        let disk = self.node.room.disk.clone();
         loop {
+            // A killed process drops nothing in order, and so writes nothing that is staged.
+            let disk = self.node.room.disk.fork();
+            self.node.room.disk = disk.clone();
             self.replicas.iter_mut().for_each(|one| (one.log, one.job) = (None, None));
             if disk.exists(Path::new(DATA)).is_err() || self.rng.chance(60) {
                 disk.crash(self.rng.below(u64::MAX));
@@ -290,6 +295,7 @@ fn every_planted_bug_is_detected() {
         WalOutlivesTruncation,
         WalOutlivesDeletion,
         UnsyncedCheckpointTrusted,
+        StagedNotSynced,
     ] {
         let fails = |seed: &u64| std::panic::catch_unwind(|| bug.with(|| run(*seed))).is_err();
         let seed = (0..500).find(fails).unwrap_or_else(|| panic!("{bug:?} survives"));

@@ -287,6 +287,8 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "Whether the console may change the cluster. If not set, it may for users who log in, and in `purlin dev`."),
     define("purlin.console.remote.records.enable", Boolean, Some("false"), Valid::Any, ReadOnly,
         "Whether the console of a node without security serves record contents to other machines, and not only on loopback."),
+    define("purlin.direct.writes.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
+        "Whether large writes bypass the page cache while no reader of their partition is behind."),
     define(super::DISK_TIMEOUT, Long, Some("3000"), Valid::AtLeast(500), ClusterWide,
         "Milliseconds that a disk operation may take before the node gives up leadership and leaves its ISRs."),
     define(super::DRAIN, Boolean, Some("false"), Valid::Any, PerBroker,

@@ -1,0 +1,126 @@
+//! The write stage: batches that have an offset, and are not in their segment file yet.
+//!
+//! An append only queues its batch. A small flush makes it durable in the write-ahead log, and it
+//! reaches the segment later, along with its neighbours. A large flush writes it once, past the page
+//! cache unless the log is being read from its files.
+//!
+//! Invariants:
+//! - Disk space is reserved before a batch is queued, so a full disk rejects it in time.
+//! - Reads see queued bytes. A sync, and every other change of the file, writes them first.
+//! - No response precedes the write to the kernel. Whoever responds before a flush calls
+//!   [`super::Log::write_staged`].
+//! - The queued bytes of all logs are bounded. Beyond that, appends write for themselves.
+
+mod file;
+
+pub(super) use file::StagedFile;
+
+use crate::env::buffers::Buffers;
+use crate::env::spawn;
+use crate::limits::wal::{STAGE_BUFFERS_BYTES_MAX, STAGE_MS_MAX};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+/// What the staged files of one data directory share: a memory budget, and a background writer.
+#[derive(Debug)]
+pub(super) struct Stage {
+    bytes: AtomicU64,
+    bytes_max: u64,
+    is_threaded: bool,
+    allows_direct: AtomicBool,
+    buffers: Arc<Buffers>,
+    backlog: Mutex<Backlog>,
+    filling: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct Backlog {
+    /// Each file at most once.
+    files: Vec<Weak<StagedFile>>,
+    has_writer: bool,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Stage {
+    /// Without a thread, only syncs and a spent budget cause writes.
+    pub(super) fn new(bytes_max: u64, is_threaded: bool) -> Arc<Self> {
+        Arc::new(Self {
+            bytes: AtomicU64::new(0),
+            bytes_max,
+            is_threaded,
+            allows_direct: AtomicBool::new(true),
+            buffers: Buffers::new(STAGE_BUFFERS_BYTES_MAX),
+            backlog: Mutex::default(),
+            filling: Condvar::new(),
+        })
+    }
+
+    pub(super) fn allow_direct_writes(&self, is_allowed: bool) {
+        self.allows_direct.store(is_allowed, Ordering::Relaxed);
+    }
+
+    /// The queued bytes of all files.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Takes `bytes` from the budget, if it has them.
+    fn charge(&self, bytes: u64) -> bool {
+        let add = |held: u64| Some(held + bytes).filter(|sum| *sum <= self.bytes_max);
+        let Ok(before) = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add) else {
+            return false;
+        };
+        if !self.is_filling(before) && self.is_filling(before + bytes) {
+            // Under the lock, so that the writer is either waiting or yet to look.
+            let _backlog = lock(&self.backlog);
+            self.filling.notify_one();
+        }
+        true
+    }
+
+    fn refund(&self, bytes: u64) {
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    fn is_filling(&self, bytes: u64) -> bool {
+        bytes > self.bytes_max / 2
+    }
+
+    /// Has the background writer visit `file`.
+    fn enlist(self: &Arc<Self>, file: Weak<StagedFile>) {
+        if !self.is_threaded {
+            return;
+        }
+        let mut backlog = lock(&self.backlog);
+        backlog.files.push(file);
+        if !backlog.has_writer {
+            let stage = Arc::clone(self);
+            // After a failure, the next file tries again, and syncs write what they need.
+            backlog.has_writer = spawn::thread("segment-writer", move || stage.serve()).is_ok();
+        }
+    }
+
+    fn serve(&self) {
+        while let Some(files) = self.next_round() {
+            spawn::in_parallel("segment-writer", 1, files, |file| {
+                file.upgrade().inspect(|file| file.write_in_background());
+            });
+        }
+        self.buffers.clear();
+    }
+
+    /// Waits until the backlog is old or large enough. `None` ends the writer.
+    fn next_round(&self) -> Option<Vec<Weak<StagedFile>>> {
+        let can_wait =
+            |backlog: &mut Backlog| backlog.files.is_empty() || !self.is_filling(self.bytes());
+        let wait = Duration::from_millis(STAGE_MS_MAX);
+        let waited = self.filling.wait_timeout_while(lock(&self.backlog), wait, can_wait);
+        let (mut backlog, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        backlog.has_writer = !backlog.files.is_empty();
+        backlog.has_writer.then(|| std::mem::take(&mut backlog.files))
+    }
+}
