@@ -25,3 +25,4 @@ pub mod rng;
 pub mod shutdown;
 pub mod spawn;
 pub mod usage;
+pub(crate) mod wakeups;

@@ -3,6 +3,7 @@
 //! Invariant: a panic in one connection or one partition ends that task alone. The count of
 //! caught panics is a metric, and anything above zero is a bug.
 
+use super::wakeups;
 use crate::limits::wal::LOCK_SPINS_MAX;
 use std::any::Any;
 use std::cell::Cell;
@@ -135,13 +136,12 @@ pub(crate) fn in_place<T>(work: impl FnOnce() -> T) -> T {
     WAITS.set(WAITS.get() + 1);
     #[cfg(test)]
     let work = || as_worker(false, work);
-    if !CAN_HAND_OVER.get() {
-        return work();
-    }
     let (mut work, mut output) = (Some(work), None);
     // Not generic, so that the runtime's part is compiled once.
     let run: &mut dyn FnMut() = &mut || output = work.take().map(|work| work());
-    tokio::task::block_in_place(run);
+    wakeups::suspended(
+        || if CAN_HAND_OVER.get() { tokio::task::block_in_place(run) } else { run() },
+    );
     output.expect("invariant: the work has run")
 }
 

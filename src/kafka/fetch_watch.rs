@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::fetch_session::PartitionKey;
+use crate::env::wakeups;
 use crate::limits;
 use crate::partition::{ChangeCount, ChangeGuard, Isolation, Partition, Watcher};
 use crate::types::TopicName;
@@ -58,7 +59,13 @@ struct Entry {
 impl Watcher for Entry {
     fn changed(&self) {
         lock(&self.changes.keys).insert(self.key.clone());
-        self.changes.wake.notify_one();
+        wakeups::wake(Arc::clone(&self.changes).into());
+    }
+}
+
+impl std::task::Wake for Changes {
+    fn wake(self: Arc<Self>) {
+        self.wake.notify_one();
     }
 }
 

@@ -179,7 +179,8 @@ impl DurableOffsets {
     }
 
     /// Applies the updates of logs that have an entry, with one write for each run of nearby slots.
-    fn update_all(&self, updates: &[DurableUpdate]) -> Result<(), Error> {
+    /// Returns their number.
+    fn update_all(&self, updates: &[DurableUpdate]) -> Result<usize, Error> {
         let mut table = self.table()?;
         let file = self.file(&mut table).map_err(self.io())?;
         let mut slots = Vec::with_capacity(updates.len());
@@ -196,7 +197,7 @@ impl DurableOffsets {
             let bytes = &table.image[run[0]..run[run.len() - 1] + ENTRY_BYTES];
             file.write_all_at(bytes, run[0] as u64).map_err(self.io())?;
         }
-        Ok(())
+        Ok(slots.len())
     }
 
     fn file(&self, table: &mut Table) -> io::Result<Arc<dyn DiskFile>> {
@@ -252,11 +253,13 @@ impl DurableUpdate {
         log_failure(self.shared.durable.update(self.key, |old| self.apply(old)).map(drop));
     }
 
-    /// As [`Self::write`], for logs of one data directory.
-    pub(super) fn write_all(updates: &[Self]) {
-        if let Some(first) = updates.first() {
-            log_failure(first.shared.durable.update_all(updates));
-        }
+    /// As [`Self::write`], for logs of one data directory. Returns whether all were written.
+    pub(super) fn write_all(updates: &[Self]) -> bool {
+        let Some(first) = updates.first() else { return false };
+        let written = first.shared.durable.update_all(updates);
+        let is_complete = matches!(written, Ok(count) if count == updates.len());
+        log_failure(written.map(drop));
+        is_complete
     }
 
     fn apply(&self, old: Option<Durable>) -> Option<Durable> {

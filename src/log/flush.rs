@@ -27,10 +27,9 @@ use std::sync::Arc;
 #[derive(Debug)]
 #[must_use = "a log whose flush job is lost is never flushed again"]
 pub struct FlushJob {
-    disk: Arc<dyn Disk>,
-    dir: PathBuf,
     files: Vec<Arc<dyn DiskFile>>,
-    sync_dir: bool,
+    /// The log's directory, if names have changed.
+    dir: Option<(Arc<dyn Disk>, PathBuf)>,
     upto: Offset,
     bytes: u64,
     /// `None` unless the log may use the write-ahead log.
@@ -39,6 +38,7 @@ pub struct FlushJob {
     pub(super) entry: Option<Entry>,
     /// To be written along with those of other entries, once they are durable.
     pub(super) durable: Option<DurableUpdate>,
+    pub(super) is_recorded: bool,
 }
 
 impl FlushJob {
@@ -46,6 +46,11 @@ impl FlushJob {
     #[must_use]
     pub fn upto(&self) -> Offset {
         self.upto
+    }
+
+    /// Whether `durable-offsets` has this flush already.
+    pub(crate) fn is_recorded(&self) -> bool {
+        self.is_recorded
     }
 
     /// Writes the entry of a small flush, or syncs every file, and the directory if names changed.
@@ -62,10 +67,7 @@ impl FlushJob {
             Some(member) => member.sync_with(&self.files)?,
             None => self.files.iter().try_for_each(|file| file.sync_data())?,
         }
-        if self.sync_dir {
-            self.disk.sync_dir(&self.dir)?;
-        }
-        Ok(())
+        self.dir.as_ref().map_or(Ok(()), |(disk, dir)| disk.sync_dir(dir))
     }
 }
 
@@ -128,16 +130,16 @@ impl Log {
 
     fn job(&mut self, files: Vec<Arc<dyn DiskFile>>) -> FlushJob {
         self.flush_limit = Some(self.end);
+        let names_changed = std::mem::take(&mut self.names_changed);
         FlushJob {
-            disk: Arc::clone(&self.disk),
-            dir: self.dir.clone(),
             files,
-            sync_dir: std::mem::take(&mut self.names_changed),
+            dir: names_changed.then(|| (Arc::clone(&self.disk), self.dir.clone())),
             upto: self.end,
             bytes: std::mem::take(&mut self.unflushed_bytes),
             member: self.wal().and(self.member.clone()),
             entry: None,
             durable: None,
+            is_recorded: false,
         }
     }
 

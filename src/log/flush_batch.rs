@@ -4,6 +4,7 @@
 //! the request would need a second one.
 
 use super::flusher::{FlushTarget, Flusher};
+use crate::env::wakeups;
 use crate::limits::wal::FLUSH_BATCH_BYTES_MAX;
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -27,15 +28,18 @@ impl Drop for Release {
     }
 }
 
-/// Runs `append`, which writes about `bytes`, and queues its flush requests together. It must not
-/// wait for one of them. Larger writes are flushed as they come, so that they overlap with syncs.
+/// Runs `append`, which writes about `bytes`, and then queues its flush requests and wakes its
+/// readers. It must not wait for one of them. Larger writes are flushed as they come, so that they
+/// overlap with syncs.
 pub(crate) fn batch_flushes<T>(bytes: usize, append: impl FnOnce() -> T) -> T {
     let begins = bytes <= FLUSH_BATCH_BYTES_MAX && HELD.with_borrow(Option::is_none);
-    let _release = begins.then(|| {
-        HELD.set(Some(Vec::new()));
-        Release
-    });
-    append()
+    wakeups::together(|| {
+        let _release = begins.then(|| {
+            HELD.set(Some(Vec::new()));
+            Release
+        });
+        append()
+    })
 }
 
 /// Takes the request if this thread is in a batch.

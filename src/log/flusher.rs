@@ -9,7 +9,7 @@ use super::flush::FlushJob;
 use super::flush_batch;
 use super::sync_costs::SyncCosts;
 use crate::env::disk::Disk;
-use crate::env::spawn;
+use crate::env::{spawn, wakeups};
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
 use std::io;
@@ -355,17 +355,19 @@ impl Work {
         }
         let is_durable = guarded(|| commit(&mut small)) == Some(true);
         let mut rest = Vec::new();
-        for (target, mut job) in small {
-            if !is_durable {
-                job.entry = None;
-                rest.push(Step::Sync(target, job));
-            } else if target.is_busy() {
-                rest.push(Step::Finish(target, job));
-            } else {
-                guarded(|| target.finish_flush(job, Ok(())));
-                done.push(target);
+        wakeups::together(|| {
+            for (target, mut job) in small {
+                if !is_durable {
+                    job.entry = None;
+                    rest.push(Step::Sync(target, job));
+                } else if target.is_busy() {
+                    rest.push(Step::Finish(target, job));
+                } else {
+                    guarded(|| target.finish_flush(job, Ok(())));
+                    done.push(target);
+                }
             }
-        }
+        });
         let mut queue = self.queue();
         queue.handed_over.extend(rest.into_iter().map(|step| (Instant::now(), step)));
         done.iter().for_each(|target| queue.done(target));
@@ -420,6 +422,7 @@ fn commit(jobs: &mut [(Target, FlushJob)]) -> bool {
         return false;
     }
     let updates: Vec<_> = jobs.iter_mut().filter_map(|(_, job)| job.durable.take()).collect();
-    DurableUpdate::write_all(&updates);
+    let is_recorded = DurableUpdate::write_all(&updates);
+    jobs.iter_mut().for_each(|(_, job)| job.is_recorded = is_recorded);
     true
 }

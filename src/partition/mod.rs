@@ -482,8 +482,8 @@ impl FlushTarget for Partition {
 
     fn finish_flush(&self, job: FlushJob, result: io::Result<()>) {
         // Before the acknowledgement, and without the lock.
-        let update = self.lock().log.as_ref().and_then(|log| log.durable_update(result.is_ok()));
-        if let Some(update) = update {
+        let update = || self.lock().log.as_ref()?.durable_update(result.is_ok());
+        if let Some(update) = (!job.is_recorded()).then(update).flatten() {
             update.write();
         }
         let aftermath = {

@@ -140,7 +140,7 @@ impl Partition {
     #[must_use]
     pub fn counts_replica(&self, follower: NodeId) -> bool {
         let inner = self.lock();
-        inner.replica.leader().is_some_and(|leader| leader.isr_maximal().contains(&follower))
+        inner.replica.leader().is_some_and(|leader| leader.waits_for(follower))
     }
 }
 

@@ -60,17 +60,13 @@ impl Isr {
         self.partition_epoch = partition_epoch;
     }
 
-    pub(super) fn maximal(&self) -> BTreeSet<NodeId> {
-        if Mutant::HighWatermarkOverDecidedIsr.is_active() {
-            return self.decided.clone();
-        }
-        if let Some(proposed) = &self.proposed
-            && Mutant::HighWatermarkOverProposedIsr.is_active()
-        {
-            return proposed.clone();
-        }
-        let proposed = self.proposed.iter().flatten();
-        self.decided.iter().chain(proposed).copied().collect()
+    /// The decided members, and the proposed ones. A node may come twice.
+    pub(super) fn maximal(&self) -> impl Iterator<Item = NodeId> {
+        let proposed = self.proposed.as_ref();
+        let proposed = proposed.filter(|_| !Mutant::HighWatermarkOverDecidedIsr.is_active());
+        let is_replaced = proposed.is_some() && Mutant::HighWatermarkOverProposedIsr.is_active();
+        let decided = self.decided.iter().filter(move |_| !is_replaced);
+        decided.chain(proposed.into_iter().flatten()).copied()
     }
 }
 

@@ -74,7 +74,12 @@ impl Leader {
     /// The ISR together with an open proposal: all that must have a record before it counts.
     #[must_use]
     pub fn isr_maximal(&self) -> BTreeSet<NodeId> {
-        self.isr.maximal()
+        self.isr.maximal().collect()
+    }
+
+    /// Whether `node` is in [`Self::isr_maximal`].
+    pub(crate) fn waits_for(&self, node: NodeId) -> bool {
+        self.isr.maximal().any(|member| member == node)
     }
 
     /// Where a follower's log ends for this leader, if it is known and the follower may not be
@@ -82,8 +87,7 @@ impl Leader {
     /// proposal, nor the ELR. What is above that on the follower's disk is needed by nobody.
     #[must_use]
     pub fn spares_above(&self, follower: NodeId) -> Option<Offset> {
-        let maximal = self.isr.maximal();
-        let counts = maximal.contains(&follower) || self.isr.elr.contains(&follower);
+        let counts = self.waits_for(follower) || self.isr.elr.contains(&follower);
         self.followers.get(&follower)?.end.filter(|_| !counts)
     }
 

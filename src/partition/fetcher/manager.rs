@@ -2,7 +2,7 @@
 
 use super::{Core, Options, Sent, Throttle};
 use crate::env::clock::Clock;
-use crate::env::spawn;
+use crate::env::{spawn, wakeups};
 use crate::limits::REPLICA_CALL_MS_MAX;
 use crate::log::batch_flushes;
 use crate::partition::Partition;
@@ -174,7 +174,7 @@ impl Manager {
         let worker = lock(&self.inner).workers.get(&report.leader).cloned();
         if let Some(worker) = worker {
             lock(&worker.flushed).insert((topic_id, partition), report);
-            worker.wake.notify_one();
+            wakeups::wake(worker.into());
         }
     }
 
@@ -238,6 +238,12 @@ enum Done {
 }
 
 type Calls = FuturesUnordered<BoxFuture<'static, Done>>;
+
+impl std::task::Wake for Worker {
+    fn wake(self: Arc<Self>) {
+        self.wake.notify_one();
+    }
+}
 
 impl Worker {
     async fn run(self: Arc<Self>) {

@@ -18,7 +18,7 @@ mod session;
 pub(crate) use ready::Ready;
 
 use crate::env::clock::Clock;
-use crate::env::spawn;
+use crate::env::{spawn, wakeups};
 use crate::limits::{
     REPLICA_CALL_MS_MAX, REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS_MAX,
     REPLICA_SESSION_PARTITIONS_MAX, REPLICA_SESSIONS_MAX,
@@ -26,7 +26,7 @@ use crate::limits::{
 use crate::partition::{ReplicaAnswer, ReplicaRecords, Table};
 use crate::rpc::replica::{
     FetchRequest, FetchResponse, Fetched, FetchedPartition, RangeRequest, ReplicaError, Report,
-    ReportResponse,
+    ReportPartition, ReportResponse,
 };
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use bytes::Bytes;
@@ -199,7 +199,8 @@ impl ReplicaServer {
             return Some(Ok(Gathered { session_id, session_epoch, parts: Vec::new() }));
         }
         let late = now_ms >= fetching.deadline_ms;
-        let parts = session.gather(now_ms, fetching.bytes_max, late);
+        // The follower's flushed offsets may commit many partitions.
+        let parts = wakeups::together(|| session.gather(now_ms, fetching.bytes_max, late));
         (late || !parts.is_empty()).then_some(Ok(Gathered { session_id, session_epoch, parts }))
     }
 
@@ -267,19 +268,16 @@ impl ReplicaServer {
             let error = Some(ReplicaError::NotReplica);
             return ReportResponse { error, failed: Vec::new() };
         }
-        let mut failed = Vec::new();
-        for entry in &report.partitions {
-            let known = self.table.by_id(entry.topic_id, entry.partition);
-            let taken = match known {
+        let take = |entry: &ReportPartition| {
+            let taken = match self.table.by_id(entry.topic_id, entry.partition) {
                 Some(partition) => {
                     partition.report_from_replica(report.replica, report.broker_epoch, entry)
                 }
                 None => Err(ReplicaError::UnknownPartition),
             };
-            if let Err(error) = taken {
-                failed.push((entry.topic_id, entry.partition, error));
-            }
-        }
+            Some((entry.topic_id, entry.partition, taken.err()?))
+        };
+        let failed = wakeups::together(|| report.partitions.iter().filter_map(take).collect());
         ReportResponse { error: None, failed }
     }
 

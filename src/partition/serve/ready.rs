@@ -1,9 +1,11 @@
 //! Which partitions of a fetch session have news.
 
 use super::Key;
+use crate::env::wakeups;
 use crate::limits::REPLICA_WATERMARK_DELAY_MS;
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Wake;
 use tokio::sync::Notify;
 
 /// The partitions of one session that have something for its follower. Bounded by the session's
@@ -24,6 +26,12 @@ struct Queue {
     quiet_since_ms: Option<i64>,
 }
 
+impl Wake for Ready {
+    fn wake(self: Arc<Self>) {
+        self.notify.notify_waiters();
+    }
+}
+
 impl Ready {
     fn queue(&self) -> MutexGuard<'_, Queue> {
         // No code that can panic runs under this lock.
@@ -31,7 +39,7 @@ impl Ready {
     }
 
     /// A partition has news.
-    pub(crate) fn push(&self, key: Key, at_once: bool, now_ms: i64) {
+    pub(crate) fn push(self: &Arc<Self>, key: Key, at_once: bool, now_ms: i64) {
         let first = {
             let mut queue = self.queue();
             if at_once {
@@ -51,7 +59,7 @@ impl Ready {
             }
         };
         if first {
-            self.notify.notify_waiters();
+            wakeups::wake(Arc::clone(self).into());
         }
     }
 
@@ -99,7 +107,7 @@ mod tests {
 
     #[test]
     fn a_moved_watermark_waits_for_company_or_a_little_while() {
-        let ready = Ready::default();
+        let ready = Arc::new(Ready::default());
         ready.push(key(1), false, 100);
         assert_eq!(ready.take(100, false), []);
         assert_eq!(ready.due_at_ms(), Some(100 + REPLICA_WATERMARK_DELAY_MS));
@@ -114,7 +122,7 @@ mod tests {
 
     #[test]
     fn each_is_in_once_and_what_was_put_back_goes_first() {
-        let ready = Ready::default();
+        let ready = Arc::new(Ready::default());
         for _ in 0..3 {
             ready.push(key(1), true, 0);
             ready.push(key(2), true, 0);
