@@ -241,10 +241,13 @@ impl Queue {
         let at_least_one = may_exceed || bytes_max < bytes_left;
         let read = self.read(offsets.start, bytes_max, at_least_one, isolation).await?;
         let bytes = read.bytes.clone();
-        // The end of a download wakes the fetch.
-        if bytes.is_empty() && at_least_one && !self.partition.is_remote(offsets.start) {
-            // Compaction or retention has replaced the segment meanwhile.
-            return Err(Error::Unavailable);
+        if bytes.is_empty() && at_least_one {
+            if !self.partition.is_remote(offsets.start) {
+                // Compaction or retention has replaced the segment meanwhile.
+                return Err(Error::Unavailable);
+            }
+            // The end of a download wakes the fetch. A member takes an empty response for a recovery.
+            self.partition.check_download(offsets.start)?;
         }
         if bytes.is_empty() || (bytes.len() > bytes_left && !may_exceed) {
             return Ok(false);

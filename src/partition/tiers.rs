@@ -229,6 +229,13 @@ impl Partition {
         self.fault().take_if(|fault| read.contains(&fault.offset));
     }
 
+    /// Fails if the last download of `offset` did, even while it is being repeated.
+    pub(crate) fn check_download(&self, offset: Offset) -> Result<(), Error> {
+        let fault = self.fault();
+        let known = fault.as_ref().filter(|fault| fault.offset == offset);
+        known.map_or(Ok(()), |fault| Err(fault.error.clone().into()))
+    }
+
     /// Why remote records could not be read, unless they were read or deleted since.
     pub(crate) fn unreadable(&self) -> Option<String> {
         self.fault().as_ref().map(|fault| format!("offset {}: {}", fault.offset, fault.error))

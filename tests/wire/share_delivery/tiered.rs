@@ -234,6 +234,12 @@ fn an_unreadable_bucket_costs_no_record_and_no_delivery() {
             (row.error_code == KafkaStorageError).then_some(())
         });
     }
+    // Also while the download is repeated, or a member could not tell how long it has failed.
+    let began = Instant::now();
+    while began.elapsed() < Duration::from_millis(2500) {
+        let request = member.fetch_request(9, 0);
+        assert_eq!(row_of(&member.call(&request)).error_code, KafkaStorageError);
+    }
     queue.expect_progress(0, 3);
     objects.iter().for_each(|path| std::fs::rename(aside(path), path).expect("moved"));
     assert_eq!(take(&mut member, 3), [0, 1, 2]);
