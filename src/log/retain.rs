@@ -74,9 +74,25 @@ impl Log {
         now: TimestampMs,
         high_watermark: Offset,
     ) -> Result<Offset, Error> {
-        let too_old = self.segments_too_old(limit.ms, now, high_watermark)?;
+        let too_old = self.segments_too_old(limit.ms, now, false, high_watermark)?;
+        Ok(self.start_after(too_old, limit, high_watermark))
+    }
+
+    /// As [`Self::start_within`], for a limit that only moves records to another tier. Timestamps in
+    /// the future do not delay that.
+    pub(crate) fn local_start_within(
+        &self,
+        limit: Retention,
+        now: TimestampMs,
+        high_watermark: Offset,
+    ) -> Result<Offset, Error> {
+        let too_old = self.segments_too_old(limit.ms, now, true, high_watermark)?;
+        Ok(self.start_after(too_old, limit, high_watermark))
+    }
+
+    fn start_after(&self, too_old: usize, limit: Retention, high_watermark: Offset) -> Offset {
         let count = too_old.max(self.segments_too_many(limit.bytes, high_watermark));
-        Ok(self.segments.get(count).map_or(self.end, Segment::base).max(self.start))
+        self.segments.get(count).map_or(self.end, Segment::base).max(self.start)
     }
 
     fn remove_below(
@@ -128,6 +144,7 @@ impl Log {
         &self,
         ms: i64,
         now: TimestampMs,
+        ignores_future: bool,
         high_watermark: Offset,
     ) -> Result<usize, Error> {
         let mut count = 0;
@@ -146,7 +163,8 @@ impl Log {
                     next.transpose()?.flatten().map_or(TimestampMs::NONE, |next| next.max(newest));
             }
             // Without timestamps, the time since the segment was made or the log was opened.
-            let newest = if newest > TimestampMs::NONE { newest } else { segment.created };
+            let is_usable = newest > TimestampMs::NONE && !(ignores_future && newest > now);
+            let newest = if is_usable { newest } else { segment.created };
             let old = now.since(newest).0 > ms;
             if !old || !self.may_go(place, high_watermark) {
                 break;

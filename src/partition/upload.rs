@@ -40,14 +40,14 @@ impl Partition {
             Some(known) => known,
             None => *position.insert(log.position_of(uploaded.max(start))?),
         };
-        let within = |limit: Retention| log.start_within(limit, now, high_watermark);
+        let within = |limit: Retention| log.local_start_within(limit, now, high_watermark);
         let (stable, evict_upto) = (log.last_stable_offset(high_watermark), within(config.local)?);
         let past_lag = config.copy_lag.map(within).transpose()?;
         Ok(LocalLog {
             start,
             copy_upto: past_lag.map_or(stable, |upto| upto.max(evict_upto).min(stable)),
             evict_upto,
-            expire_upto: within(config.total)?,
+            expire_upto: log.start_within(config.total, now, high_watermark)?,
             pending_bytes: log.bytes_from(pending),
             segment_bytes: log.config().segment_bytes.into(),
         })

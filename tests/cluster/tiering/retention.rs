@@ -115,3 +115,17 @@ fn records_expire_by_age_through_index_pages() {
     // An object has 64 blocks, and goes with its last.
     site.wait_for_exactly(192..300);
 }
+
+#[test]
+fn timestamps_in_the_future_keep_no_uploaded_record_on_the_disk() {
+    let mut site = Site::start(1, "");
+    site.create(
+        &[1],
+        "remote.storage.enable=true segment.bytes=4096 local.retention.ms=100 retention.ms=200",
+    );
+    for number in 0..6 {
+        site.send_to(0, numbered(number, now_ms() + 1_800_000).build());
+    }
+    site.wait_for(LOCAL, 6);
+    site.assert_log(0..6);
+}
