@@ -78,7 +78,8 @@ impl Store {
         if !self.exists(INDEX).await? && !self.exists(SNAPSHOTS).await? {
             return Err(Error::refused(
                 format!("there is no backup in {}", self.root.display()),
-                "the directory or URL that `purlin cluster backup` wrote",
+                "the directory or URL that `purlin cluster backup` wrote, or a cluster's \
+                 purlin.remote.url",
             ));
         }
         let Files::Directory(directory) = &mut self.files else { return Ok(()) };

@@ -72,11 +72,12 @@ impl TierReport {
         let mut notes = Vec::new();
         if let Some((newest, oldest)) = written().max().zip(written().min()) {
             let (newest, oldest) = (age(newest), age(oldest));
-            notes.push(format!("the partitions last wrote to the bucket {newest} to {oldest} ago"));
+            let ages = if newest == oldest { newest } else { format!("{newest} to {oldest}") };
+            notes.push(format!("the partitions last wrote to the bucket {ages} ago"));
             notes.push(format!("the records stay under {url}: do not delete it"));
         }
         if let Some(time) = catalog_ms {
-            notes.push(format!("offsets, configs and users were last saved {} ago", age(time)));
+            notes.push(format!("everything except records was last saved {} ago", age(time)));
         }
         if !empty.is_empty() {
             notes.push(format!("not tiered, so empty but with their configs: {}", listed(&empty)));

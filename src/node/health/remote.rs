@@ -48,8 +48,8 @@ fn of_status(status: &Status) -> Vec<Finding> {
         Impaired,
         "remote records cannot be read",
         |it| it.unreadable.as_ref(),
-        "check the object store; restore a lost object, or skip its records with `purlin topic \
-         delete-records`",
+        "check the object store. Only if it has lost an object: restore that, or give up its \
+         records with `purlin topic delete-records`",
     );
     let is_late = |it: &&PartitionStatus| it.lag_ms > UPLOAD_LAG_MS_MAX && it.problem.is_none();
     let late = status.partitions.iter().filter(is_late);
