@@ -71,13 +71,16 @@ impl Log {
             self.epochs.latest()
         );
         let now = self.clock.now();
-        let Incoming { batch, checked } = incoming;
+        let Incoming { batch, checked, may_queue } = incoming;
         let Checked { mut header, max_timestamp } =
             checked.unwrap_or_else(|| validate::check(&batch, &self.config, origin, now))?;
         let mut marker = self.marker_of(&header, &batch)?;
         if let Some(seen) = self.producers.check(&header, marker.map(|found| found.0), origin)?
             && !Mutant::DuplicateAppended.is_active()
         {
+            if !may_queue {
+                self.write_staged().map_err(|error| self.refused("appending", error))?;
+            }
             return Ok(self.duplicate(seen));
         }
         let segment_bytes = self.config.segment_bytes as usize;
@@ -107,7 +110,7 @@ impl Log {
         let bytes = bytes.freeze();
         let at = 0..bytes.len();
         let (base_offset, last_offset) = (header.base_offset, header.last_offset());
-        self.write(&bytes, &[Planned { header, marker, at }])?;
+        self.write(&bytes, &[Planned { header, marker, at }], may_queue)?;
         Ok(Appended {
             base_offset,
             last_offset,
@@ -150,7 +153,7 @@ impl Log {
                     ..*batch
                 })
                 .collect();
-            self.write(&bytes, &run)?;
+            self.write(&bytes, &run, true)?;
             from = until;
         }
         Ok(Appended {
@@ -276,7 +279,12 @@ impl Log {
     }
 
     /// Stores a run of batches in one segment, and keeps the books.
-    fn write(&mut self, bytes: &Bytes, run: &[Planned]) -> Result<(), AppendError> {
+    fn write(
+        &mut self,
+        bytes: &Bytes,
+        run: &[Planned],
+        may_queue: bool,
+    ) -> Result<(), AppendError> {
         let Some(first) = run.first() else {
             return Ok(());
         };
@@ -293,7 +301,7 @@ impl Log {
         }
         self.require_continuation(run, bytes.len() as u64)
             .map_err(|error| AppendError::Failed(error.to_string()))?;
-        self.store(bytes).map_err(|error| self.refused("appending", error))?;
+        self.store(bytes, may_queue).map_err(|error| self.refused("appending", error))?;
         self.unflushed_bytes += bytes.len() as u64;
         let interval = u64::from(self.config.index_interval_bytes);
         let now = self.clock.now();

@@ -161,7 +161,8 @@ impl Log {
     pub fn set_config(&mut self, config: LogConfig) {
         if config.write_caching {
             // What is queued is acknowledged without a flush now. An error fails the log.
-            let _ = self.write_staged();
+            let written = self.write_staged().map_err(Error::io(&self.dir));
+            let _ = self.or_fail(written);
         }
         self.config = config;
     }

@@ -45,10 +45,8 @@ impl Log {
     /// Precedes every change to the segments other than an append or a removal at the front. Replay
     /// must not undo the change, and reads in flight must notice it. Returns the new count of moves.
     pub(super) fn begin_move(&mut self) -> Result<u64, Error> {
-        if let Some(active) = self.segments.back() {
-            let written = active.files.write_staged().map_err(active.io());
-            self.or_retry(written)?;
-        }
+        let written = self.write_staged().map_err(Error::io(&self.dir));
+        self.or_retry(written)?;
         if let Some(member) = &self.member {
             let withdrawn = member.withdraw();
             self.or_retry(withdrawn)?;

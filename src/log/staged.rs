@@ -1,7 +1,6 @@
 //! A log's use of the write stage: which appends are queued, and when they must be written.
 
 use super::core::Log;
-use super::error::Error;
 use super::segment::Segment;
 use crate::env::disk::DiskFile as _;
 use crate::env::spawn;
@@ -12,10 +11,10 @@ use std::io;
 
 impl Log {
     /// Puts `bytes` behind the last batch: into the stage if possible, or else into the file.
-    pub(super) fn store(&mut self, bytes: &Bytes) -> io::Result<()> {
+    pub(super) fn store(&mut self, bytes: &Bytes, may_queue: bool) -> io::Result<()> {
         let has_wal = self.wal().is_some();
         // With write caching, a record is acknowledged without a flush.
-        let may_queue = has_wal && !self.config.write_caching;
+        let may_queue = may_queue && has_wal && !self.config.write_caching;
         let has_readers = self.readers.note_write(bytes.len() as u64);
         let segment_bytes = u64::from(self.config.segment_bytes);
         let active = self.active();
@@ -31,12 +30,9 @@ impl Log {
         written
     }
 
-    /// Hands all appended batches to the kernel, so that they survive a crash of the process. For
-    /// whoever responds without waiting for a flush. An error fails the log.
-    pub(crate) fn write_staged(&mut self) -> Result<(), Error> {
-        let Some(active) = self.segments.back() else { return Ok(()) };
-        let written = active.files.write_staged().map_err(|error| active.io()(error));
-        self.or_fail(written)
+    /// Hands all appended batches to the kernel, so that they survive a crash of the process.
+    pub(super) fn write_staged(&self) -> io::Result<()> {
+        self.segments.back().map_or(Ok(()), |active| active.files.write_staged())
     }
 
     /// Leaves nothing queued that could overwrite the records of the directory's next log. What the

@@ -6,6 +6,7 @@ use crate::limits;
 use crate::protocol::records::{
     BatchError, BatchHeader, Compression, RecordMeta, TimestampKind, scan_records,
 };
+use crate::types::mutant::Planted;
 use crate::types::{Offset, TimestampMs};
 use bytes::Bytes;
 
@@ -22,11 +23,13 @@ pub(super) struct Checked {
 pub(crate) struct Incoming {
     pub(crate) batch: Bytes,
     pub(super) checked: Option<Result<Checked, AppendError>>,
+    /// Whether the response waits for a flush, so that the batch may wait in memory.
+    pub(super) may_queue: bool,
 }
 
 impl From<Bytes> for Incoming {
     fn from(batch: Bytes) -> Self {
-        Self { batch, checked: None }
+        Self { batch, checked: None, may_queue: true }
     }
 }
 
@@ -57,7 +60,12 @@ impl Incoming {
         origin: Origin,
         now: TimestampMs,
     ) -> Self {
-        Self { checked: Some(check(&batch, config, origin, now)), batch }
+        Self { checked: Some(check(&batch, config, origin, now)), ..batch.into() }
+    }
+
+    /// For a batch whose response waits for no flush. It must survive a crash of the process.
+    pub(crate) fn written_at_once(self) -> Self {
+        Self { may_queue: Planted::StagedAcknowledged.is_active(), ..self }
     }
 }
 

@@ -6,7 +6,7 @@ use crate::env::spawn;
 use crate::log::{self, AppendError, Incoming, Origin};
 use crate::protocol::records::BatchHeader;
 use crate::replica::Input;
-use crate::types::mutant::{Mutant, Planted};
+use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 use std::sync::Weak;
@@ -208,12 +208,8 @@ impl Inner {
         if log.first_epoch_after(leader_epoch).is_some() {
             return (Err(Error::NotLeader), Aftermath::default());
         }
-        let mut appended = log.append_incoming(batch, leader_epoch, origin);
-        let is_final = acks != Acks::All && !Planted::StagedAcknowledged.is_active();
-        if let Some(Err(error)) = (is_final && appended.is_ok()).then(|| log.write_staged()) {
-            appended = Err(AppendError::Failed(error.to_string()));
-        }
-        match appended {
+        let batch = if acks == Acks::All { batch } else { batch.written_at_once() };
+        match log.append_incoming(batch, leader_epoch, origin) {
             Ok(done) => {
                 let end = log.log_end_offset();
                 let aftermath = if done.duplicate {

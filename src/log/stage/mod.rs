@@ -7,8 +7,8 @@
 //! Invariants:
 //! - Disk space is reserved before a batch is queued, so a full disk rejects it in time.
 //! - Reads see queued bytes. A sync, and every other change of the file, writes them first.
-//! - No response precedes the write to the kernel. Whoever responds before a flush calls
-//!   [`super::Log::write_staged`].
+//! - No response precedes the write to the kernel. A batch that is acknowledged without a flush is
+//!   not queued.
 //! - The queued bytes of all logs are bounded. Beyond that, appends write for themselves.
 
 mod file;

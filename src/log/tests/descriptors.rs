@@ -101,7 +101,8 @@ fn a_segment_that_cannot_be_reopened_postpones_appends_and_syncs() {
         append(&mut log, plain(3));
         node.take_descriptors();
         node.room.disk.limit_opens(Some(0));
-        let refused = log.append_as_leader(plain(1), LeaderEpoch(0), Origin::Client);
+        let unflushed = Incoming::from(plain(1)).written_at_once();
+        let refused = log.append_incoming(unflushed, LeaderEpoch(0), Origin::Client);
         assert!(matches!(refused, Err(AppendError::DiskFull(_))), "{refused:?}");
         assert!(log.flush_now().is_err_and(|error| error.is_descriptor_shortage()));
         assert_eq!((log.flushed_offset(), log.failure()), (Offset(3), None));

@@ -28,6 +28,8 @@ struct World {
     replicas: Vec<Replica>,
     /// Recoveries that began at a recovery checkpoint.
     resumed: usize,
+    /// How often an append's bytes reach the segment before a sync needs them.
+    write_percent: u64,
 }
 
 type Outcome<T = ()> = Result<T, String>;
@@ -84,7 +86,13 @@ impl World {
             next_producer: 1,
         };
         let replicas = (0..LOG_COUNT).map(replica).collect();
-        Self { node, rng: Seeded::new(seed), replicas, resumed: 0 }
+        Self {
+            node,
+            rng: Seeded::new(seed),
+            replicas,
+            resumed: 0,
+            write_percent: [100, 30, 100, 0][seed as usize % 4],
+        }
     }
 
     /// An error is one of the disk, and ends the process.
@@ -100,6 +108,10 @@ impl World {
                     build(Compression::None, count, "value", time).build(),
                     Origin::Client,
                 )?;
+                if rng.chance(self.write_percent) {
+                    // As the background writer does.
+                    replica.log.as_ref().ok_or("closed")?.write_staged().map_err(text)?;
+                }
                 if rng.chance(70) { replica.flush() } else { Ok(()) }
             }
             45..52 => {
