@@ -114,6 +114,15 @@ fn assert_nothing_lost(cluster: &mut Cluster) {
 fn a_bit_flip_in_one_copy_during_an_outage_loses_nothing() {
     let mut cluster = cluster(3);
     write(&cluster.bootstrap(), 100..1_000);
+    let began = Instant::now();
+    for partition in 0..PARTITIONS {
+        let path = segment(cluster.node(partition + 1), partition);
+        // Acknowledged batches reach their segment later.
+        while !batches(&path).ends_with(b"record-999\0") {
+            assert!(began.elapsed() < LIMIT, "{} is incomplete", path.display());
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
     kill_all(&mut cluster);
     // Each partition has its corrupt copy on another node, so the start order cannot avoid them all.
     for partition in 0..PARTITIONS {

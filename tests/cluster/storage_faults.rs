@@ -43,7 +43,17 @@ fn end_of(segment: &Path, number: u32) -> Option<u64> {
     Some((at + value.len()) as u64)
 }
 
+/// A batch is acknowledged from the write-ahead log, and reaches its segment later.
+fn wait_until_stored(segment: &Path, number: u32) {
+    let began = Instant::now();
+    while end_of(segment, number).is_none() {
+        assert!(began.elapsed() < LIMIT, "record {number} is not in {}", segment.display());
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
 fn zero_batch(segment: &Path, number: u32) {
+    wait_until_stored(segment, number);
     let [from, upto] = [number - 1, number].map(|number| end_of(segment, number).expect("stored"));
     let file = OpenOptions::new().write(true).open(segment).expect("open");
     file.write_all_at(&vec![0; (upto - from) as usize], from).expect("write");
@@ -73,6 +83,7 @@ fn a_single_replica_keeps_intact_batches_and_is_repaired_offline() {
     cluster.create_topic("t", 1, 1, &[]);
     produce(&cluster, 0..6);
     let (dir, segment) = (cluster.node(1).data().to_owned(), segment(&mut cluster, 1));
+    wait_until_stored(&segment, 5);
     cluster.node(1).kill_nine();
     // As after a checkpoint. Replay would restore the batches.
     fs::remove_dir_all(dir.join("wal")).unwrap();

@@ -81,6 +81,8 @@ impl Sim {
 
     /// Holds the whole history against what is stored.
     pub fn finish(&mut self) {
+        // The verdict reads the segment files, and staged batches reach them at a checkpoint.
+        self.nodes.iter().flat_map(|node| &node.host).for_each(|host| host.checkpoint());
         let verdict = self.verdict();
         self.broken(verdict);
     }

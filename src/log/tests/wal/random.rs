@@ -154,6 +154,17 @@ impl World {
                 disk.cut_power_at(disk.changes() + rng.below(12));
                 Ok(())
             }
+            98 => {
+                // A recovery checkpoint that describes several batches which were never flushed.
+                for _ in 0..3 {
+                    let batch = build(Compression::None, 20, "value", NOW).build();
+                    replica.append(batch, Origin::Client)?;
+                }
+                let log = replica.log.as_mut().ok_or("closed")?;
+                log.write_staged().map_err(text)?;
+                log.checkpoint().map_err(text)?;
+                Err("crash".to_owned())
+            }
             _ => Err("crash".to_owned()),
         }
     }
