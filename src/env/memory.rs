@@ -16,6 +16,24 @@ pub fn give_back() {
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 pub fn give_back() {}
 
+/// Lets the allocator reuse the memory of large requests. By default glibc returns it once about two requests are
+/// free, and each page then faults again. Both values are half of what glibc's own adjustment can reach.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
+pub(crate) fn reuse_large_blocks() {
+    const MIB: libc::c_int = 1024 * 1024;
+    for (parameter, bytes) in
+        [(libc::M_MMAP_THRESHOLD, 16 * MIB), (libc::M_TRIM_THRESHOLD, 32 * MIB)]
+    {
+        // SAFETY: it takes the allocator's lock, and only changes thresholds for later calls.
+        unsafe { libc::mallopt(parameter, bytes) };
+    }
+}
+
+/// Does nothing: this is about glibc's allocator.
+#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+pub(crate) fn reuse_large_blocks() {}
+
 #[cfg(all(test, target_os = "linux", target_env = "gnu"))]
 mod tests {
     use super::*;

@@ -31,6 +31,7 @@ use crate::env::descriptors::{self, Shares};
 use crate::env::disk::{Disk, RealDisk};
 use crate::env::disk_watch::Activity;
 use crate::env::file_cache::FileCache;
+use crate::env::memory;
 use crate::env::rng;
 use crate::env::shutdown::{self, Shutdown, Trigger};
 use crate::env::spawn;
@@ -98,6 +99,7 @@ pub(super) fn start_unless_signalled(
 fn launch(mut config: NodeConfig, security: secure::Options) -> Result<Launched, Error> {
     let started = Instant::now();
     descriptors::raise_limit();
+    memory::reuse_large_blocks();
     security.prepare(&mut config)?;
     let recorder = Arc::new(Recorder::new(config.broker.has_detailed_metrics()));
     metrics::install(Some(Arc::clone(&recorder)));
