@@ -100,7 +100,10 @@ impl Space {
     /// Whether there is so much room that `bytes` of it can be set aside. The disk is then asked before the
     /// next append, since it counts them as taken.
     pub(super) fn can_set_aside(&self, bytes: u64) -> bool {
-        let has_room = self.usable_bytes.load(Ordering::Relaxed) / SET_ASIDE_DIVISOR >= bytes;
+        // With a margin, so that the unused blocks of many logs cannot make the disk count as full.
+        let spare =
+            self.usable_bytes.load(Ordering::Relaxed).saturating_sub(self.reserve_bytes / 2);
+        let has_room = spare / SET_ASIDE_DIVISOR >= bytes;
         if has_room {
             self.granted.store(0, Ordering::Relaxed);
         }

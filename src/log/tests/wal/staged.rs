@@ -110,6 +110,16 @@ fn a_disk_that_fills_up_rejects_a_batch_before_it_has_an_offset() {
 }
 
 #[test]
+fn reservations_leave_the_last_free_space_to_records() {
+    let node = large_node(false);
+    let mut log = node.open(0);
+    node.room.disk.set_capacity(DISK_RESERVE_BYTES * 3 / 2);
+    append(&mut log, plain(2));
+    assert_eq!(queued_bytes(&node), 0);
+    assert!(stored(&node).len() >= plain(2).len());
+}
+
+#[test]
 fn appends_write_for_themselves_once_the_budget_is_spent() {
     let node = Node::new();
     let mut logs: Vec<_> = (0..3).map(|number| node.open(number)).collect();
