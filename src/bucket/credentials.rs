@@ -183,6 +183,15 @@ impl Settings {
         Ok(is_plain)
     }
 
+    /// Over TLS, which protects a request's body already, that body is not signed: its SHA-256 can
+    /// cost more CPU than all the rest of an upload.
+    pub(super) fn s3_builder(&self, client: ClientOptions) -> Result<AmazonS3Builder, String> {
+        let builder = AmazonS3Builder::new()
+            .with_client_options(client)
+            .with_unsigned_payload(!self.has_plain_endpoint()?);
+        Ok(self.typed().fold(builder, |it, (key, to)| it.with_config(key, to)))
+    }
+
     pub(super) fn build(
         &self,
         url: &BucketUrl,
@@ -201,8 +210,7 @@ impl Settings {
         };
         let built: object_store::Result<Arc<dyn ObjectStore>> = match self.provider {
             Provider::S3 => {
-                let builder = AmazonS3Builder::new().with_client_options(client).with_retry(retry);
-                let builder = self.typed().fold(builder, |it, (key, to)| it.with_config(key, to));
+                let builder = self.s3_builder(client)?.with_retry(retry);
                 builder.with_bucket_name(&url.bucket).build().map(|it| Arc::new(it) as _)
             }
             Provider::Google => {

@@ -103,6 +103,22 @@ fn plain_http_needs_an_endpoint_that_says_so() {
     assert!(!is_plain("AWS_ENDPOINT_URL=http://me:secret@host").unwrap_err().contains("secret"));
 }
 
+#[test]
+fn a_body_is_signed_unless_tls_protects_it() {
+    for (variables, is_unsigned) in [
+        ("AWS_REGION=a", "true"),
+        ("AWS_ENDPOINT_URL=https://host", "true"),
+        ("AWS_ENDPOINT_URL=http://host", "false"),
+        ("AWS_ENDPOINT_URL=https://host AWS_UNSIGNED_PAYLOAD=false", "false"),
+        ("AWS_ENDPOINT_URL=http://host AWS_UNSIGNED_PAYLOAD=true", "true"),
+    ] {
+        let settings = settings(Provider::S3, variables).unwrap();
+        let builder = settings.s3_builder(object_store::ClientOptions::new()).unwrap();
+        let key = object_store::aws::AmazonS3ConfigKey::UnsignedPayload;
+        assert_eq!(builder.get_config_value(&key).unwrap(), is_unsigned, "{variables}");
+    }
+}
+
 #[tokio::test]
 async fn an_error_quotes_no_secret() {
     let error = Server::default().client(Fault::FailFrom(0)).head("a").await.unwrap_err();
