@@ -38,22 +38,34 @@ pub(super) fn elements<'a>(
 
 #[inline]
 fn space(text: &[u8], mut at: usize) -> usize {
-    while let Some(b' ' | b'\n' | b'\r' | b'\t') = text.get(at) {
+    // The first comparison settles it for JSON without whitespace.
+    while text
+        .get(at)
+        .is_some_and(|byte| *byte <= b' ' && matches!(byte, b' ' | b'\n' | b'\r' | b'\t'))
+    {
         at += 1;
     }
     at
 }
 
+/// Inlined, so that only a nested value costs a call.
+#[inline(always)]
 fn value(text: &[u8], at: usize, depth: usize) -> Option<usize> {
     let word = |word: &[u8]| text[at..].starts_with(word).then_some(at + word.len());
     match text.get(at)? {
         b'"' => string(text, at),
-        b'{' => object(text, at, depth, |_, _| {}),
-        b'[' => items(text, at, depth, b']', |at| value(text, at, depth + 1)),
+        b'{' | b'[' => nested(text, at, depth),
         b't' => word(b"true"),
         b'f' => word(b"false"),
         b'n' => word(b"null"),
         _ => number(text, at),
+    }
+}
+
+fn nested(text: &[u8], at: usize, depth: usize) -> Option<usize> {
+    match text.get(at)? {
+        b'[' => items(text, at, depth, b']', |at| value(text, at, depth + 1)),
+        _ => object(text, at, depth, |_, _| {}),
     }
 }
 
@@ -104,7 +116,7 @@ fn expect(text: &[u8], at: usize, byte: u8) -> Option<usize> {
     (*text.get(at)? == byte).then_some(at + 1)
 }
 
-#[inline]
+#[inline(always)]
 fn string(text: &[u8], at: usize) -> Option<usize> {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     let mut at = expect(text, at, b'"')?;

@@ -71,9 +71,14 @@ impl<'a> Decoding<'a> {
         Self { registry: local.has_schemas().then(pair), may, state: Mutex::default() }
     }
 
+    /// Whether the record's key or value may need decoding.
+    pub(super) fn has_work(&self, record: &ConsumerRecord) -> bool {
+        self.applies(record, Part::Key) || self.applies(record, Part::Value)
+    }
+
     /// Fails if the registry is unavailable, since a search would then miss records.
     pub(super) async fn fully(&self, record: &ConsumerRecord) -> Result<Parts, Error> {
-        if !self.applies(record, Part::Key) && !self.applies(record, Part::Value) {
+        if !self.has_work(record) {
             return Ok(Parts::default());
         }
         let key = self.part(record, Part::Key).await?;

@@ -1,5 +1,6 @@
 //! Reads the range of a search, and keeps count of how far it is.
 
+use super::criteria::Criteria;
 use super::query::Query;
 use crate::client::consumer::{ConsumerRecord, Lookup};
 use crate::client::{Cluster, Consumer, ConsumerOptions, StartAt};
@@ -143,19 +144,14 @@ impl Scan {
                 let record = record?;
                 last = Some(record.offset);
                 bytes += 1 + jq::record_bytes(&record);
-                let parts = decoding.fully(&record).await?;
-                let (decoded, has_json_key) =
-                    (parts.applied_to(&record), matches!(parts.key, Some(Ok(_))));
-                let is_match =
-                    query.criteria.matches(decoded.as_ref().unwrap_or(&record), has_json_key);
-                let is_done = match (&mut self.filter, decoded) {
-                    _ if !is_match => false,
-                    (Some(filter), None) => filter.offer(record) && found.drain(filter).await?,
-                    (Some(filter), Some(decoded)) => {
-                        found.stored.insert(record.offset, record);
-                        filter.offer(decoded) && found.drain(filter).await?
-                    }
-                    (None, _) => found.add(&record).await?,
+                let is_done = if decoding.has_work(&record) {
+                    found.decode_and_test(record, &query.criteria, self.filter.as_mut()).await?
+                } else if !query.criteria.matches(&record, false) {
+                    false
+                } else if let Some(filter) = &mut self.filter {
+                    filter.offer(record) && found.drain(filter).await?
+                } else {
+                    found.add(&record).await?
                 };
                 if is_done {
                     return Ok("limit");
@@ -180,7 +176,7 @@ impl Scan {
     }
 }
 
-/// Where matches go. Both methods return whether the limit is reached.
+/// Where matches go. Each method returns whether the limit is reached.
 struct Found<'a> {
     tally: &'a RefCell<Tally>,
     lines: &'a Lines,
@@ -191,6 +187,22 @@ struct Found<'a> {
 }
 
 impl Found<'_> {
+    async fn decode_and_test(
+        &mut self,
+        record: ConsumerRecord,
+        criteria: &Criteria,
+        filter: Option<&mut Filter>,
+    ) -> Result<bool, Error> {
+        let parts = self.decoding.fully(&record).await?;
+        let decoded = parts.applied_to(&record).unwrap_or_else(|| record.clone());
+        if !criteria.matches(&decoded, matches!(parts.key, Some(Ok(_)))) {
+            return Ok(false);
+        }
+        let Some(filter) = filter else { return self.add(&record).await };
+        self.stored.insert(record.offset, record);
+        Ok(filter.offer(decoded) && self.drain(filter).await?)
+    }
+
     async fn add(&self, record: &ConsumerRecord) -> Result<bool, Error> {
         let parts = self.decoding.fully(record).await?;
         let shown = shown::Record::of(record, parts, limits::FIELD_BYTES_DEFAULT);
