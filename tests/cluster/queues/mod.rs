@@ -2,6 +2,7 @@
 
 mod commands;
 mod consumer;
+mod repair;
 
 use crate::common::cluster::Cluster;
 use crate::common::load::native;
