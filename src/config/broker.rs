@@ -1,6 +1,7 @@
 //! Broker settings under Kafka's names, with Kafka's defaults.
 
 use crate::limits;
+use crate::types::direct_writes::DirectWrites;
 use std::collections::BTreeMap;
 
 const CONSOLE_ACTIONS: &str = "purlin.console.actions.enable";
@@ -173,9 +174,10 @@ impl BrokerConfig {
         self.number("purlin.scrub.bytes.per.second", 16 * 1024 * 1024)
     }
 
-    /// `purlin.direct.writes.enable`: whether large writes to segments may bypass the page cache.
-    pub(crate) fn direct_writes(&self) -> bool {
-        self.flag("purlin.direct.writes.enable", true)
+    /// `purlin.direct.writes`: which large writes to segments may bypass the page cache.
+    pub(crate) fn direct_writes(&self) -> DirectWrites {
+        let name = self.current(DirectWrites::CONFIG);
+        name.and_then(|name| DirectWrites::named(&name)).unwrap_or_default()
     }
 
     /// `purlin.page.cache.bytes`: what of the log files is left in the system's page cache;

@@ -68,6 +68,9 @@ pub(crate) const RESERVED_BYTES_MIN: u64 = 32 * 1024;
 /// A smaller write goes through the page cache: a direct one costs two more trips to the device.
 pub(crate) const DIRECT_WRITE_BYTES_MIN: u64 = 256 * 1024;
 
+/// From this mean size on, a write for each batch costs less than copying them together.
+pub(crate) const UNCOPIED_BATCH_BYTES_MIN: u64 = 128 * 1024;
+
 /// Alignment of a direct write's address, position and length. It suits all common devices.
 pub(crate) const DIRECT_ALIGNMENT_BYTES: usize = 4096;
 

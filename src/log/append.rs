@@ -11,6 +11,7 @@ use super::files::FileKind;
 use super::page_window::{Access, whole_steps};
 use super::producers;
 use super::segment::Segment;
+use super::staged::Route;
 use super::validate::{self, Checked, Incoming};
 use super::{records, txn_index};
 use crate::env::spawn;
@@ -110,7 +111,8 @@ impl Log {
         let bytes = bytes.freeze();
         let at = 0..bytes.len();
         let (base_offset, last_offset) = (header.base_offset, header.last_offset());
-        self.write(&bytes, &[Planned { header, marker, at }], may_queue)?;
+        let route = Route { may_queue, is_follower: false };
+        self.write(&bytes, &[Planned { header, marker, at }], route)?;
         Ok(Appended {
             base_offset,
             last_offset,
@@ -153,7 +155,7 @@ impl Log {
                     ..*batch
                 })
                 .collect();
-            self.write(&bytes, &run, true)?;
+            self.write(&bytes, &run, Route { may_queue: true, is_follower: true })?;
             from = until;
         }
         Ok(Appended {
@@ -279,12 +281,7 @@ impl Log {
     }
 
     /// Stores a run of batches in one segment, and keeps the books.
-    fn write(
-        &mut self,
-        bytes: &Bytes,
-        run: &[Planned],
-        may_queue: bool,
-    ) -> Result<(), AppendError> {
+    fn write(&mut self, bytes: &Bytes, run: &[Planned], route: Route) -> Result<(), AppendError> {
         let Some(first) = run.first() else {
             return Ok(());
         };
@@ -301,7 +298,7 @@ impl Log {
         }
         self.require_continuation(run, bytes.len() as u64)
             .map_err(|error| AppendError::Failed(error.to_string()))?;
-        self.store(bytes, may_queue).map_err(|error| self.refused("appending", error))?;
+        self.store(bytes, route).map_err(|error| self.refused("appending", error))?;
         self.unflushed_bytes += bytes.len() as u64;
         let interval = u64::from(self.config.index_interval_bytes);
         let now = self.clock.now();

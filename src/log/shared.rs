@@ -15,6 +15,7 @@ use crate::env::buffers::Buffers;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::limits;
+use crate::types::direct_writes::DirectWrites;
 use crate::types::version::{Feature, VersionGate};
 use crate::types::{PartitionIndex, TopicId};
 use std::path::Path;
@@ -149,9 +150,9 @@ impl Shared {
         self
     }
 
-    /// Whether large writes may bypass the page cache, as they do by default. Follows [`Self::with_wal`].
-    pub(crate) fn with_direct_writes(self: Arc<Self>, is_allowed: bool) -> Arc<Self> {
-        self.wal.get().inspect(|wal| wal.stage.allow_direct_writes(is_allowed));
+    /// Sets which large writes may bypass the page cache. Follows [`Self::with_wal`].
+    pub(crate) fn with_direct_writes(self: Arc<Self>, writes: DirectWrites) -> Arc<Self> {
+        self.wal.get().inspect(|wal| wal.stage.set_direct_writes(writes));
         self
     }
 

@@ -9,16 +9,25 @@ use crate::limits::wal::RESERVED_BYTES_MIN;
 use bytes::Bytes;
 use std::io;
 
+/// How an append reaches its segment.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Route {
+    pub(super) may_queue: bool,
+    pub(super) is_follower: bool,
+}
+
 impl Log {
     /// Puts `bytes` behind the last batch: into the stage if possible, or else into the file.
-    pub(super) fn store(&mut self, bytes: &Bytes, may_queue: bool) -> io::Result<()> {
+    pub(super) fn store(&mut self, bytes: &Bytes, route: Route) -> io::Result<()> {
         let has_wal = self.wal().is_some();
         // With write caching, a record is acknowledged without a flush.
-        let may_queue = may_queue && has_wal && !self.config.write_caching;
+        let may_queue = route.may_queue && has_wal && !self.config.write_caching;
         let has_readers = self.readers.note_write(bytes.len() as u64);
+        let is_cached = has_readers
+            || !self.wal().is_some_and(|wal| wal.stage.allows_direct(route.is_follower));
         let segment_bytes = u64::from(self.config.segment_bytes);
         let active = self.active();
-        if may_queue && active.queue(bytes, segment_bytes, has_readers) {
+        if may_queue && active.queue(bytes, segment_bytes, is_cached) {
             return Ok(());
         }
         let written = spawn::in_place(|| {
@@ -48,7 +57,7 @@ impl Log {
 impl Segment {
     /// Queues `bytes`, and first reserves disk space if it has run out: as much again as the segment
     /// has. Returns whether they were queued.
-    fn queue(&mut self, bytes: &Bytes, segment_bytes: u64, has_readers: bool) -> bool {
+    fn queue(&mut self, bytes: &Bytes, segment_bytes: u64, is_cached: bool) -> bool {
         let Some(file) = self.files.pinned() else { return false };
         let end = self.size + bytes.len() as u64;
         if file.lacks_space_for(end) {
@@ -61,7 +70,7 @@ impl Segment {
                 let _ = spawn::in_place(|| file.reserve(reserved));
             }
         }
-        let is_queued = file.push(bytes, self.size, has_readers);
+        let is_queued = file.push(bytes, self.size, is_cached);
         if is_queued {
             self.length = self.length.max(end);
         }

@@ -10,6 +10,7 @@
 pub(crate) mod audit;
 pub(crate) mod bounds;
 pub(crate) mod build;
+pub(crate) mod direct_writes;
 mod epochs;
 mod generation;
 pub(crate) mod health;

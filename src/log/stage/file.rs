@@ -3,14 +3,15 @@
 use super::{Stage, lock};
 use crate::env::disk::{DiskFile, FileIdentity};
 use crate::env::spawn;
-use crate::limits::wal::{DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, STAGE_WRITE_BYTES_MAX};
+use crate::limits::wal::{
+    DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, STAGE_WRITE_BYTES_MAX, UNCOPIED_BATCH_BYTES_MIN,
+};
 use crate::log::append::is_full;
 use crate::log::error::is_descriptor_shortage;
 use crate::types::mutant::Planted;
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Behaves like a file that holds the queued bytes already.
@@ -34,7 +35,7 @@ struct Queue {
     reserved_end: u64,
     cannot_reserve: bool,
     /// Whether the batches should end up in the page cache.
-    has_readers: bool,
+    is_cached: bool,
     is_enlisted: bool,
     /// Whether the last write failed. Appends then write for themselves, and so report the error.
     is_failing: bool,
@@ -57,7 +58,7 @@ impl StagedFile {
         self: &Arc<Self>,
         bytes: &Bytes,
         position: u64,
-        has_readers: bool,
+        is_cached: bool,
     ) -> bool {
         let Some(stage) = &self.stage else { return false };
         let (length, mut queue) = (bytes.len() as u64, lock(&self.queue));
@@ -71,7 +72,7 @@ impl StagedFile {
         let start = if queue.batches.is_empty() { position } else { queue.bytes.start };
         queue.bytes = start..position + length;
         queue.batches.push(bytes.clone());
-        queue.has_readers = has_readers;
+        queue.is_cached = is_cached;
         let is_new = !std::mem::replace(&mut queue.is_enlisted, true);
         drop(queue);
         if is_new {
@@ -116,17 +117,15 @@ impl StagedFile {
         };
         spawn::in_place(|| {
             let _alone = lock(&self.writing);
-            let (bytes, batches, has_readers) = {
+            let (bytes, batches, is_cached) = {
                 let queue = lock(&self.queue);
-                (queue.bytes.clone(), queue.batches.clone(), queue.has_readers)
+                (queue.bytes.clone(), queue.batches.clone(), queue.is_cached)
             };
             if batches.is_empty() {
                 return Ok(());
             }
-            let is_direct = can_wait
-                && !has_readers
-                && bytes.end - bytes.start >= DIRECT_WRITE_BYTES_MIN
-                && stage.allows_direct.load(Ordering::Relaxed);
+            let is_direct =
+                can_wait && !is_cached && bytes.end - bytes.start >= DIRECT_WRITE_BYTES_MIN;
             let result = self.write_batches(stage, &bytes, &batches, is_direct);
             let mut queue = lock(&self.queue);
             queue.is_failing = result.is_err();
@@ -146,8 +145,12 @@ impl StagedFile {
         batches: &[Bytes],
         is_direct: bool,
     ) -> io::Result<()> {
-        if let ([batch], false) = (batches, is_direct) {
-            return self.file.write_all_at(batch, bytes.start);
+        let mean_bytes = (bytes.end - bytes.start) / batches.len() as u64;
+        if !is_direct && (batches.len() == 1 || mean_bytes >= UNCOPIED_BATCH_BYTES_MIN) {
+            let write = |at: u64, batch: &Bytes| {
+                self.file.write_all_at(batch, at).map(|()| at + batch.len() as u64)
+            };
+            return batches.iter().try_fold(bytes.start, write).map(drop);
         }
         const BLOCK: u64 = DIRECT_ALIGNMENT_BYTES as u64;
         let capacity = STAGE_WRITE_BYTES_MAX + DIRECT_ALIGNMENT_BYTES;

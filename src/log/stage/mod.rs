@@ -1,8 +1,8 @@
 //! The write stage: batches that have an offset, and are not in their segment file yet.
 //!
 //! An append only queues its batch. A small flush makes it durable in the write-ahead log, and it
-//! reaches the segment later, along with its neighbours. A large flush writes it once, past the page
-//! cache unless the log is being read from its files.
+//! reaches the segment later, along with its neighbours. A large flush writes it once, and on a follower
+//! past the page cache.
 //!
 //! Invariants:
 //! - Disk space is reserved before a batch is queued, so a full disk rejects it in time.
@@ -18,6 +18,7 @@ pub(super) use file::StagedFile;
 use crate::env::buffers::Buffers;
 use crate::env::spawn;
 use crate::limits::wal::{STAGE_BUFFERS_BYTES_MAX, STAGE_MS_MAX};
+use crate::types::direct_writes::DirectWrites;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -28,7 +29,8 @@ pub(super) struct Stage {
     bytes: AtomicU64,
     bytes_max: u64,
     is_threaded: bool,
-    allows_direct: AtomicBool,
+    /// For a leader's appends, and for a follower's.
+    allows_direct: [AtomicBool; 2],
     buffers: Arc<Buffers>,
     backlog: Mutex<Backlog>,
     filling: Condvar,
@@ -48,19 +50,26 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Stage {
     /// Without a thread, only syncs and a spent budget cause writes.
     pub(super) fn new(bytes_max: u64, is_threaded: bool) -> Arc<Self> {
+        let allows = |is_follower| AtomicBool::new(DirectWrites::default().includes(is_follower));
         Arc::new(Self {
             bytes: AtomicU64::new(0),
             bytes_max,
             is_threaded,
-            allows_direct: AtomicBool::new(true),
+            allows_direct: [false, true].map(allows),
             buffers: Buffers::new(STAGE_BUFFERS_BYTES_MAX),
             backlog: Mutex::default(),
             filling: Condvar::new(),
         })
     }
 
-    pub(super) fn allow_direct_writes(&self, is_allowed: bool) {
-        self.allows_direct.store(is_allowed, Ordering::Relaxed);
+    pub(super) fn set_direct_writes(&self, writes: DirectWrites) {
+        for (allows, is_follower) in self.allows_direct.iter().zip([false, true]) {
+            allows.store(writes.includes(is_follower), Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn allows_direct(&self, is_follower: bool) -> bool {
+        self.allows_direct[usize::from(is_follower)].load(Ordering::Relaxed)
     }
 
     /// The queued bytes of all files.

@@ -3,6 +3,7 @@
 use super::*;
 use crate::limits::DISK_RESERVE_BYTES;
 use crate::limits::wal::{DIRECT_ALIGNMENT_BYTES, STAGE_WRITE_BYTES_MAX};
+use crate::types::direct_writes::DirectWrites;
 
 fn segment() -> PathBuf {
     dir_of(0).join(format!("{:020}.log", 0))
@@ -165,6 +166,7 @@ fn a_log_that_cannot_write_at_its_end_leaves_its_successor_alone() {
 #[test]
 fn large_flushes_bypass_the_page_cache_until_a_reader_is_behind() {
     let node = large_node(false);
+    Arc::clone(&node.shared).with_direct_writes(DirectWrites::All);
     let (disk, mut log, mut appended) = (&node.room.disk, node.open(0), Vec::new());
     let mut write = |log: &mut Log, batches: usize| {
         for number in 0..batches {
@@ -180,13 +182,28 @@ fn large_flushes_bypass_the_page_cache_until_a_reader_is_behind() {
         assert!(is_aligned(bytes.start) && is_aligned(bytes.end), "{bytes:?}");
         assert!(bytes.end - bytes.start <= STAGE_WRITE_BYTES_MAX as u64);
     }
-    let shared = Arc::clone(&node.shared).with_direct_writes(false);
-    assert_eq!(write(&mut log, 1), 3);
-    shared.with_direct_writes(true);
-    assert_eq!(write(&mut log, 1), 4);
     read_from_files(&log, 0).expect("read");
-    assert_eq!(write(&mut log, 1), 4);
+    assert_eq!(write(&mut log, 3), 3);
     assert!(stored(&node) == appended);
+}
+
+#[test]
+fn by_default_only_a_follower_bypasses_the_page_cache() {
+    for (setting, expected) in
+        [(None, [0, 1]), (Some("none"), [0, 0]), (Some("followers"), [0, 1]), (Some("all"), [1, 2])]
+    {
+        let node = large_node(false);
+        if let Some(name) = setting {
+            Arc::clone(&node.shared).with_direct_writes(DirectWrites::named(name).expect("known"));
+        }
+        let (mut leader, mut follower) = (node.open(0), node.open(1));
+        let batch = append(&mut leader, large(0)).bytes;
+        flush(&mut leader);
+        let by_leader = node.room.disk.direct_writes().len();
+        follower.append_as_follower(batch, Origin::Replica).expect("append");
+        flush(&mut follower);
+        assert_eq!([by_leader, node.room.disk.direct_writes().len()], expected, "{setting:?}");
+    }
 }
 
 #[test]

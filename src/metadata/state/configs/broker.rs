@@ -8,6 +8,7 @@ use super::tier;
 use super::topic::{CLEANUP_POLICIES, COMPRESSION_TYPES, RECORD_BYTES_UNLIMITED};
 use crate::limits::PAGE_WINDOW_BYTES;
 use crate::security::access::AUTHORIZERS;
+use crate::types::direct_writes::DirectWrites;
 use ConfigKind::{Boolean, Double, Int, List, Long, Short, String as Text};
 use Dynamic::{ClusterWide, PerBroker, ReadOnly};
 
@@ -287,8 +288,8 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "Whether the console may change the cluster. If not set, it may for users who log in, and in `purlin dev`."),
     define("purlin.console.remote.records.enable", Boolean, Some("false"), Valid::Any, ReadOnly,
         "Whether the console of a node without security serves record contents to other machines, and not only on loopback."),
-    define("purlin.direct.writes.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
-        "Whether large writes bypass the page cache while no reader of their partition is behind."),
+    define(DirectWrites::CONFIG, Text, Some("followers"), Valid::OneOf(DirectWrites::NAMES), ReadOnly,
+        "The replicas whose large writes bypass the page cache while no reader of their partition is behind."),
     define(super::DISK_TIMEOUT, Long, Some("3000"), Valid::AtLeast(500), ClusterWide,
         "Milliseconds that a disk operation may take before the node gives up leadership and leaves its ISRs."),
     define(super::DRAIN, Boolean, Some("false"), Valid::Any, PerBroker,
