@@ -82,6 +82,8 @@ impl Fake {
         let next_id = Arc::new(Mutex::new(100));
         spawn::thread("fake-broker", move || {
             while let Ok((stream, _)) = listener.accept() {
+                // As a broker does. Otherwise a response can wait for the client's next request.
+                let _ = stream.set_nodelay(true);
                 let (script, next_id) = (script.clone(), next_id.clone());
                 spawn::thread("fake-connection", move || {
                     // An error is the client's way to say good-bye.
