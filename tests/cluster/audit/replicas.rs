@@ -176,7 +176,8 @@ fn the_background_audit_heals_a_minority_and_discards_nothing_without_a_majority
     cluster.output("partition reassign two --to 1,3");
     wait_consistent(&cluster, "");
     cluster.wait_healthy();
-    assert!(holds("two-0", "honest"));
+    // A batch reaches its segment after the write-ahead log.
+    eventually("the new copy", || holds("two-0", "honest").then_some(()));
 }
 
 #[test]
