@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the committed tree as users do, from a git URL and from the output of `cargo package`,
+# Installs the committed tree as users do, from a git URL and from the archives of `cargo package --workspace`,
 # and runs the README's tour with each. Both builds reuse the dependencies in the target directory.
 #
 #   tests/install/check.sh [--debug]      --debug takes the dev profile, and does not check the commit in --version
@@ -10,9 +10,9 @@ source tests/common/lib.sh
 root=$PWD commit=$(git rev-parse HEAD) flags=("$@")
 unset PURLIN_COMMIT
 
-# install_and_run DIRECTORY SOURCE...
+# install_and_run DIRECTORY COMMAND...
 install_and_run() {
-    cargo install --locked --target-dir "$target" --root "$1" "${flags[@]}" "${@:2}" 2>&1 | tee "$1.log"
+    "${@:2}" --target-dir "$target" --root "$1" "${flags[@]}" 2>&1 | tee "$1.log"
     local version
     version=$("$1/bin/purlin" --version)
     ((${#flags[@]})) || [[ $version == *"(${commit::7}"* ]] || fail "\`$version\` lacks the commit ${commit::7}"
@@ -21,11 +21,12 @@ install_and_run() {
 
 grep -qE '^cargo install --locked --git .* purlin$' README.md || fail "README.md lacks the install command"
 enter_scratch
-install_and_run from-git --git "file://$root" purlin
+install_and_run from-git cargo install --locked --git "file://$root" purlin
 
 git clone --quiet "$root" clone
 # The install below is the verification.
-cargo package --locked --no-verify --manifest-path clone/Cargo.toml --target-dir packaged
-tar -xmf packaged/package/purlin-*.crate
-install_and_run from-package --path purlin-*/
+cargo package --workspace --locked --no-verify --manifest-path clone/Cargo.toml --target-dir packaged
+rm -rf clone
+tar -xf packaged/package/purlin-[0-9]*.crate --strip-components 2 --wildcards '*/deploy/install-crates'
+install_and_run from-package ./install-crates packaged/package
 echo "both installs passed; the second compiled $(grep -c Compiling from-package.log) crate(s)"
