@@ -12,11 +12,11 @@ FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
 COPY src src
-# The manifest names the tests and examples, so they have to be there; they are not built.
+# The manifest names the tests, their crates and the examples, so they have to be there; they are not built.
 COPY tests tests
 COPY docs/examples docs/examples
 ARG PURLIN_COMMIT
-RUN cargo build --profile dist --locked --bin purlin \
+RUN cargo build --profile dist --locked --package purlin --bin purlin \
     && mkdir -p /out/data \
     && install -D target/dist/purlin /out/root/usr/bin/purlin
 

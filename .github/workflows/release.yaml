@@ -1,4 +1,4 @@
-# For a tag such as v0.1.1: builds and tests the packages, and attaches them to a draft release.
+# For a tag such as v0.1.2: builds and tests the packages, and attaches them to a draft release.
 name: release
 
 on:
@@ -21,7 +21,7 @@ jobs:
           micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
       - name: Check the tag and the changelog
         run: |
-          version=$(cargo metadata --no-deps --format-version 1 | jq -r '.packages[0].version')
+          version=$(cargo metadata --no-deps --format-version 1 | jq -r '.packages[] | select(.name == "purlin") | .version')
           test "$GITHUB_REF_NAME" = "v$version"
           awk -v version="$version" '/^## / { inside = $2 == version; next } inside' docs/CHANGELOG.md >"$RUNNER_TEMP/notes.md"
           test -s "$RUNNER_TEMP/notes.md"
