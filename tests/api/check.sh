@@ -1,27 +1,20 @@
 #!/usr/bin/env bash
 # Compares the public Rust API with the recorded facts of each release, in tests/api/RELEASE.xz.
+# Also fails on a rustdoc warning, and on a new export that tests/api/added.txt does not list.
 #
 #   tests/api/check.sh [CARGO FLAG...]
 #   tests/api/check.sh --record RELEASE...      writes those files from the git history
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common/lib.sh
+source tests/api/describe.sh
 packages python3=python3
-
-# describe TREE JSON [CARGO FLAG...] writes the rustdoc JSON of a source tree.
-describe() {
-    # All trees write the same file, so it must never count as fresh.
-    rm -f "$target/doc/purlin.json" "$target"/debug/.fingerprint/purlin-*/doc-lib-purlin
-    RUSTDOC=$PWD/tests/api/rustdoc cargo rustdoc --locked --quiet --lib --manifest-path "$1/Cargo.toml" \
-        --target-dir "$target" "${@:3}" -- -Z unstable-options --output-format json --cap-lints allow
-    mv "$target/doc/purlin.json" "$2"
-}
 
 # record RELEASE FACTS
 record() {
     released_tree "$1"
-    describe "$tree" "$target/api-$1.json"
-    python3 tests/api/compare.py record "$target/api-$1.json" "$2"
+    describe "$tree" "$target" "$target/api-$1" --cap-lints=allow --locked
+    python3 tests/api/compare.py record "$target/api-$1" "$2"
 }
 
 if [[ ${1:-} == --record ]]; then
@@ -29,16 +22,20 @@ if [[ ${1:-} == --record ]]; then
     exit
 fi
 
-describe "$PWD" "$target/api.json" "$@"
+tests/api/self-test.sh
+describe "$PWD" "$target" "$target/api" -Dwarnings --locked "$@"
 broken=()
 for release in "${releases[@]}"; do
-    status=0
-    python3 tests/api/compare.py check "$target/api.json" "tests/api/$release.xz" || status=$?
+    facts=tests/api/$release.xz status=0
+    python3 tests/api/compare.py check "$target/api" "$facts" || status=$?
     if ((status == 3)); then
-        record "$release" "$target/api-$release.xz"
-        status=0
-        python3 tests/api/compare.py check "$target/api.json" "$target/api-$release.xz" || status=$?
+        facts=$target/api-$release.xz status=0
+        record "$release" "$facts"
+        python3 tests/api/compare.py check "$target/api" "$facts" || status=$?
     fi
     ((status == 0)) || broken+=("$release")
 done
+leaked=0
+python3 tests/api/compare.py leaks "$target/api" "$facts" tests/api/added.txt || leaked=1
 ((${#broken[@]} == 0)) || fail "the API breaks programs written against: ${broken[*]}"
+((leaked == 0)) || fail "make the leaked items private or #[doc(hidden)], or export them from purlin and list them in tests/api/added.txt"
