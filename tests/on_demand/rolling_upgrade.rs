@@ -21,6 +21,8 @@ struct Upgrade {
     topics: Vec<String>,
     /// The records that a consumer group has read so far.
     consumed: BTreeSet<u64>,
+    /// Whether this build has a newer metadata version than the release.
+    raises_version: bool,
     /// Whether the metadata version allows transactions.
     transacts: bool,
     /// The values that transactions have committed.
@@ -41,7 +43,7 @@ impl Upgrade {
             node.restart();
             self.exercise();
             println!("node {id} runs {}", binary.display());
-            if id != 3 {
+            if self.raises_version && id != 3 {
                 let refused = self.cluster.command(&["cluster", "upgrade", "finalize"]);
                 refused.expect_err("a cluster with an old node cannot be finalised");
             }
@@ -105,6 +107,7 @@ fn nothing_is_lost_forward_back_forward_and_finalised() {
         cluster,
         topics: Vec::new(),
         consumed: BTreeSet::new(),
+        raises_version: false,
         transacts: false,
         committed: BTreeSet::new(),
     };
@@ -118,6 +121,7 @@ fn nothing_is_lost_forward_back_forward_and_finalised() {
         _ => serde_json::from_slice::<Value>(&status.stdout).expect("JSON")["finalized"].clone(),
     };
     upgrade.transacts = version.as_u64() >= Some(TRANSACTIONS_VERSION);
+    upgrade.raises_version = upgrade.cluster.json("cluster upgrade status")["latest"] != version;
 
     upgrade.roll(&binary(), 1);
     upgrade.roll(&released, 2);
@@ -128,7 +132,8 @@ fn nothing_is_lost_forward_back_forward_and_finalised() {
     upgrade.exercise();
 
     upgrade.cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
-    for node in upgrade.cluster.nodes() {
+    // At an unchanged metadata version, finalising does nothing, and the release still starts.
+    for node in upgrade.cluster.nodes().iter().filter(|_| upgrade.raises_version) {
         let mut old = command_of(&released, &[]);
         old.args(["node", "start", "--data-dir"]).arg(node.data());
         let output = shell::run(&mut old, LIMIT).expect("the old binary refuses the directory");

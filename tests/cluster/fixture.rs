@@ -1,11 +1,11 @@
-//! Data written by a release opens whole. `make-fixture.sh` shows what the fixture holds.
+//! Data written by a release opens whole. `tests/upgrade/make-fixture.sh` shows what it holds.
 
 use crate::common::cluster::Cluster;
 use crate::common::load::{Plan, Run};
 use crate::common::ports::Ports;
 use crate::common::shell::{run, run_well};
 use crate::common::{Node, Place, binary, purlin, scratch};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
@@ -30,14 +30,15 @@ fn unpack(release: &str, folder: &Path) {
     run_well(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(folder), LIMIT).expect("tar");
 }
 
-fn open(release: &str, base_port: u16, folder: &Path) -> Cluster {
+fn open(release: &str, base_port: u16, folder: &Path, flags: &[&str]) -> Cluster {
     unpack(release, folder);
     // All at once: none is ready without a quorum.
     Cluster::of(std::thread::scope(|scope| {
         let starting = [1, 2, 3].map(|node| {
             let (place, ports) =
                 (Place::loopback(&folder.join(format!("node-{node}"))), ports(base_port, node));
-            scope.spawn(move || Node::start_on(&binary(), ports, place, &["start"], Vec::new()))
+            let flags = flags.iter().map(ToString::to_string).collect();
+            scope.spawn(move || Node::start_on(&binary(), ports, place, &["start"], flags))
         });
         starting.map(|node| node.join().expect("the node starts")).into()
     }))
@@ -101,7 +102,7 @@ fn finalise_and_crash(cluster: &mut Cluster) {
 #[test]
 fn data_of_4cae6ba_is_whole_before_and_after_finalising() {
     let folder = scratch("fixture-");
-    let mut cluster = open("4cae6ba", 10_900, folder.path());
+    let mut cluster = open("4cae6ba", 10_900, folder.path(), &[]);
     cluster.wait_healthy();
     assert_whole(&cluster, folder.path());
     assert_eq!(cluster.json("cluster upgrade status")["finalized"], 1);
@@ -194,19 +195,22 @@ fn assert_pipelines_resume(cluster: &Cluster, folder: &Path) {
 fn data_of_1691147_is_whole_before_and_after_finalising() {
     let folder = scratch("fixture-");
     let folder = folder.path();
-    let mut cluster = open("1691147", 10_910, folder);
+    let mut cluster = open("1691147", 10_910, folder, &[]);
     cluster.wait_healthy();
     assert_eq!(cluster.json("cluster upgrade status")["finalized"], 7);
     assert_whole_1691147(&cluster, folder);
     finalise_and_crash(&mut cluster);
     assert_whole_1691147(&cluster, folder);
     assert_pipelines_resume(&cluster, folder);
+    assert_backup_continues(&cluster, folder);
+    assert_logins(&mut cluster);
+}
 
-    // This build adds a snapshot to the release's backup, and every snapshot stays intact.
+/// This build adds a snapshot to the release's backup, and every snapshot stays intact.
+fn assert_backup_continues(cluster: &Cluster, folder: &Path) {
     let backup = folder.join("backup").display().to_string();
     cluster.command(&["cluster", "backup", &backup]).expect("an increment");
     cluster.command(&["cluster", "backup", &backup, "--verify"]).expect("an intact backup");
-    assert_logins(&mut cluster);
 }
 
 #[test]
@@ -222,6 +226,121 @@ fn a_backup_of_1691147_restores_with_its_logins() {
     assert_ledger_and_access(&cluster, folder, 20);
     assert_eq!(cluster.output("consume orders --group modern -e -q").lines().count(), 100);
     assert_logins(&mut cluster);
+}
+
+/// Produces one line with the words of `arguments`.
+fn produce(
+    cluster: &Cluster,
+    folder: &Path,
+    arguments: &str,
+    line: &str,
+) -> Result<String, String> {
+    let input = folder.join("input");
+    std::fs::write(&input, format!("{line}\n")).expect("written");
+    let words = ["produce"].into_iter().chain(arguments.split(' ')).chain(input.to_str());
+    cluster.command(&Vec::from_iter(words))
+}
+
+fn parse_lines(jsonl: &str) -> Vec<Value> {
+    jsonl.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+}
+
+/// Compares the tiered records, the dead letters, the schemas and the records that they decode.
+fn assert_additions_of_eddd999(cluster: &Cluster, folder: &Path) {
+    for topic in ["events", "dlq.jobs", "avro", "protobuf", "json"] {
+        let read =
+            cluster.output(&format!("consume {topic} --from-beginning -e -q --decode -o jsonl"));
+        let written = expected(folder, &format!("{topic}.jsonl"));
+        assert_eq!(parse_lines(&read), parse_lines(&written), "{topic}");
+    }
+    let written: Value = serde_json::from_str(&expected(folder, "schemas.json")).expect("JSON");
+    assert_eq!(cluster.json("schema list"), written);
+}
+
+/// The first 200 events are only in the bucket, and uploads continue after the 300th.
+fn assert_tier_resumes(cluster: &Cluster, folder: &Path) {
+    let described = &cluster.json("topic describe events")[0];
+    assert!(described["partitions"][0]["local_start_offset"].as_i64() >= Some(200), "{described}");
+    produce(cluster, folder, "events", "event 301").expect("produced");
+    cluster.wait_for_output(
+        &["topic", "describe", "events", "-o", "json"],
+        r#""remote_end_offset": 301"#,
+    );
+    cluster.wait_for_lines("consume events --from-beginning -e -q", numbered("event", 301));
+}
+
+/// Validation and the compatibility level still apply, and no schema id is used again.
+fn assert_registry_resumes(cluster: &Cluster, folder: &Path) {
+    let refusal = produce(cluster, folder, "avro", "no schema").expect_err("the topic validates");
+    assert!(refusal.contains("INVALID_RECORD"), "{refusal}");
+    produce(cluster, folder, "avro --schema avro-value", r#"{"id": 3}"#).expect("a valid record");
+    let level = cluster.output("schema compatibility avro-value");
+    assert!(level.contains("FULL_TRANSITIVE"), "{level}");
+    let schema = folder.join("new.avsc");
+    std::fs::write(&schema, r#""string""#).expect("written");
+    let registered = cluster.command(&["schema", "register", "new", &schema.to_string_lossy()]);
+    assert!(registered.expect("registered").contains("version 1, id 6 "));
+}
+
+/// Exactly the released jobs, 3 and 7, and the untouched ones are delivered.
+fn assert_queue_resumes(cluster: &Cluster, deliveries_of_released: &str) {
+    // A failing filter rejects one job of each kind, whose dead letter shows its delivery count.
+    let filter = r#"if .value == "job 7" or .value == "job 20" then error else true end"#;
+    let consume = ["consume", "jobs", "--share", "workers", "-e", "-q", "--filter", filter];
+    let accepted = cluster.command(&consume).expect("the queue drains");
+    let unfinished = [3].into_iter().chain(11..20).map(|number| format!("job {number}"));
+    assert_eq!(Vec::from_iter(accepted.lines()), Vec::from_iter(unfinished));
+
+    let letters = parse_lines(&cluster.output("consume dlq.jobs --from-beginning -e -q -o jsonl"));
+    let rejected =
+        [("job 5", "1"), ("job 9", "1"), ("job 7", deliveries_of_released), ("job 20", "1")];
+    assert_eq!(letters.len(), rejected.len(), "{letters:?}");
+    for (job, deliveries) in rejected {
+        let letter = letters.iter().find(|letter| letter["value"] == job).expect(job);
+        let count = json!({"key": "__dlq.errors.delivery.count", "value": deliveries});
+        assert!(letter["headers"].as_array().expect("headers").contains(&count), "{letter}");
+    }
+}
+
+#[test]
+fn data_of_eddd999_is_whole_and_resumes() {
+    let folder = scratch("fixture-");
+    let folder = folder.path();
+    // The stored URL names the directory in which the fixture was made.
+    let url = format!("purlin.remote.url=file://{}/bucket", folder.display());
+    let mut cluster = open("eddd999", 10_920, folder, &["--set", &url]);
+    cluster.wait_healthy();
+    assert_eq!(cluster.json("cluster upgrade status")["finalized"], 8);
+    assert_whole_1691147(&cluster, folder);
+    assert_additions_of_eddd999(&cluster, folder);
+    finalise_and_crash(&mut cluster);
+    assert_whole_1691147(&cluster, folder);
+    assert_additions_of_eddd999(&cluster, folder);
+    assert_pipelines_resume(&cluster, folder);
+    assert_tier_resumes(&cluster, folder);
+    assert_registry_resumes(&cluster, folder);
+    assert_queue_resumes(&cluster, "2");
+    assert_backup_continues(&cluster, folder);
+    assert_logins(&mut cluster);
+}
+
+#[test]
+fn a_backup_of_eddd999_restores_with_its_schemas_and_queue() {
+    let folder = scratch("fixture-");
+    let folder = folder.path();
+    unpack("eddd999", folder);
+    let acls = ["--set", "authorizer.class.name=standard", "--set", "super.users=User:ANONYMOUS"];
+    let cluster =
+        Cluster::start_with(1, &[&acls[..], &["--schema-registry", "127.0.0.1:0"]].concat());
+    let backup = folder.join("backup").display().to_string();
+    let restore = ["cluster", "restore", &backup, "-c", "remote.storage.enable=false"];
+    cluster.command(&restore).expect("a restore");
+    assert_records(&cluster, folder);
+    assert_ledger_and_access(&cluster, folder, 20);
+    assert_additions_of_eddd999(&cluster, folder);
+    assert_registry_resumes(&cluster, folder);
+    // A backup has no delivery counts.
+    assert_queue_resumes(&cluster, "1");
 }
 
 /// Restarts the nodes with SASL, and checks the stored passwords and ACLs.
