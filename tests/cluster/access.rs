@@ -4,7 +4,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::commands::{finish, purlin_at};
-use crate::common::survivor::eventually;
+use crate::common::wait::eventually;
 use crate::common::{Node, scratch};
 use purlin::protocol::ErrorCode;
 use serde_json::{Value, json};

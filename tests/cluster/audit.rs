@@ -8,7 +8,7 @@ mod replicas;
 use crate::common::cluster::Cluster;
 use crate::common::direct::Direct;
 use crate::common::now_ms;
-use crate::common::survivor::eventually;
+use crate::common::wait::eventually;
 use bytes::Bytes;
 use purlin::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,

@@ -9,6 +9,7 @@ use crate::common::commands::{finish, purlin_at, well_text};
 use crate::common::direct::{self, Direct, PRODUCE_VERSION};
 use crate::common::load::{Load, Plan, Start, Watch, native};
 use crate::common::shell::Guard;
+use crate::common::wait::Wait;
 use crate::common::{Node, scratch, send_signal};
 use bytes::Bytes;
 use purlin::client::admin::{Admin, ConfigChange, Resource};
@@ -37,9 +38,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(90);
+const WAIT: Wait = Wait::up_to(LIMIT);
 
 /// Records by partition and offset, with timestamp, key, headers and value.
 type Records = BTreeMap<(i64, i64), Value>;
@@ -72,16 +74,8 @@ fn spawn(cluster: &Cluster, line: &str, dir: &Path) -> Guard {
     Guard(transfer(cluster, line, dir).stdout(Stdio::null()).spawn().expect("the binary runs"))
 }
 
-fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !done() {
-        assert!(begun.elapsed() < LIMIT, "not within {LIMIT:?}: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 fn assert_succeeds(mut child: Guard) {
-    wait_for("the command ends", || child.0.try_wait().expect("a child").is_some());
+    WAIT.until("the command ends", || child.0.try_wait().expect("a child").is_some());
     assert!(child.0.wait().expect("a child").success());
 }
 
@@ -194,7 +188,7 @@ fn a_backup_under_load_restores_identically_and_its_group_skips_nothing() {
 
     // A broker fails in the middle of the first run.
     let first = spawn(&source, "backup --max-rate 100000", dir.path());
-    wait_for("a chunk file", || !chunk_files(dir.path()).is_empty());
+    WAIT.until("a chunk file", || !chunk_files(dir.path()).is_empty());
     let leader = source.view().expect("metadata")[&("t".to_owned(), 0)].leader.expect("a leader");
     source.node(leader).kill_nine();
     assert_succeeds(first);
@@ -271,7 +265,7 @@ fn increments_follow_every_change_and_restore_durably_on_more_nodes() {
     // The backup never sees this tombstone, but has the record that it deletes.
     produce(&source, "table -K : -Z", ["key-3:".to_owned(), "key-5:new".to_owned()].into_iter());
     let mut round = 100;
-    wait_for("compaction removes the tombstone", || {
+    WAIT.until("compaction removes the tombstone", || {
         round += 1;
         produce(&source, "table -K :", numbered(round..round + 1));
         records(&source, "table").values().all(|record| record["key"] != "key-3")
@@ -323,7 +317,7 @@ fn both_commands_resume_after_kill_nine() {
     // At this rate `a` takes a second, and `b` a minute.
     let backup = spawn(&source, "backup --max-rate 40000", dir.path());
     let pending = || std::fs::read_to_string(dir.path().join("pending")).unwrap_or_default();
-    wait_for("a checkpoint with a chunk", || pending().contains("crc32c"));
+    WAIT.until("a checkpoint with a chunk", || pending().contains("crc32c"));
     assert_refused(&source, "backup", dir.path(), "is in use by process");
     assert_refused(&source, "restore", dir.path(), "is in use by process");
     drop(backup);
@@ -338,7 +332,7 @@ fn both_commands_resume_after_kill_nine() {
         bounds.ok().and_then(|bounds| bounds.get(&0).map(|it| it.1.0)).unwrap_or(0)
     };
     let restore = spawn(&target, "restore -r 3 --max-rate 40000", dir.path());
-    wait_for("restored records", || end(&target) > 0);
+    WAIT.until("restored records", || end(&target) > 0);
     // The restore outlives its partition's leader.
     let leader = target.view().expect("metadata")[&("b".to_owned(), 0)].leader.expect("a leader");
     target.node(leader).kill_nine();
@@ -347,7 +341,7 @@ fn both_commands_resume_after_kill_nine() {
         view[&("b".to_owned(), 0)].leader.is_some_and(|node| node != leader)
     });
     let before = end(&target);
-    wait_for("more restored records", || end(&target) > before);
+    WAIT.until("more restored records", || end(&target) > before);
     drop(restore);
     target.restart(leader);
 
@@ -504,11 +498,11 @@ fn configs_and_offset_metadata_are_restored_and_the_targets_own_configs_stay() {
         let group = admin(&target, async |admin| admin.describe_group("g").await);
         group.is_ok_and(|group| !group.members.is_empty())
     };
-    wait_for("a member", has_members);
+    WAIT.until("a member", has_members);
     assert_refused(&target, "restore", dir.path(), "have members in the target: 'g'");
     send_signal(member.0.id(), rustix::process::Signal::TERM);
-    wait_for("the member ends", || member.0.try_wait().expect("a child").is_some());
-    wait_for("the member leaves", || !has_members());
+    WAIT.until("the member ends", || member.0.try_wait().expect("a child").is_some());
+    WAIT.until("the member leaves", || !has_members());
 
     let warnings =
         report(&target, "restore -c segment.ms=99000", dir.path())["warnings"].to_string();
@@ -598,7 +592,7 @@ fn aborted_records_stay_invisible_and_open_transactions_do_not_hang() {
     target.node(id).kill_nine();
     target.restart(id);
     let expected = [["committed", "committed", "plain", "new", "new"]; 2];
-    wait_for("the last markers", || committed_values(&target) == expected);
+    WAIT.until("the last markers", || committed_values(&target) == expected);
 
     // A restored cluster can be backed up in turn.
     let again = scratch("backup-");
@@ -625,7 +619,7 @@ fn snapshots_of_running_transactions_are_atomic_across_partitions() {
         });
     });
     let take = |round: usize| {
-        wait_for("more commits", || commits.load(Ordering::SeqCst) > 2 * round);
+        WAIT.until("more commits", || commits.load(Ordering::SeqCst) > 2 * round);
         (commits.load(Ordering::SeqCst), report(&source, "backup", dir.path()))
     };
     let taken: Vec<(usize, Value)> = (0..3).map(take).collect();
@@ -678,7 +672,7 @@ fn assert_same_table(source: &Cluster, target: &Cluster) {
 
 /// Writes to the first partition of `t` until compaction has removed what `is_gone` looks for.
 fn compact_until(source: &Cluster, mut is_gone: impl FnMut() -> bool) {
-    wait_for("compaction", || {
+    WAIT.until("compaction", || {
         produce(source, "t -p 0 -K :", ["filler:value".to_owned()].into_iter());
         is_gone()
     });
@@ -690,7 +684,7 @@ fn overtaken_backup(source: &Cluster, dir: &Path, partitions: usize, meanwhile: 
     let mut backup = transfer(source, "backup --max-rate 60000", dir);
     backup.envs(std::env::var_os("PURLIN_MUTANT").map(|name| ("PURLIN_MUTANT", name)));
     let backup = Guard(backup.stdout(Stdio::null()).spawn().expect("the binary runs"));
-    wait_for("chunk files", || chunk_files(dir).len() >= partitions);
+    WAIT.until("chunk files", || chunk_files(dir).len() >= partitions);
     send_signal(backup.0.id(), rustix::process::Signal::STOP);
     assert!(!dir.join("snapshots/000001").exists(), "the backup ended too early");
     meanwhile();

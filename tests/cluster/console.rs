@@ -4,6 +4,7 @@ mod posts;
 
 use crate::common::cluster::Cluster;
 use crate::common::commands::{purlin_at, well_text};
+use crate::common::wait::Wait;
 use crate::common::{Node, Place, http_get, now_ms, scratch};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,7 +16,7 @@ use std::io::{Read, Seek as _, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -52,14 +53,13 @@ fn api(node: &Node, path: &str) -> (u16, Value) {
 /// Repeats a request until its body satisfies `holds`, since responses may be a moment old.
 #[track_caller]
 fn until(get: impl Fn() -> (u16, Value), holds: impl Fn(&Value) -> bool) -> Value {
-    let begun = Instant::now();
+    let deadline = Wait::up_to(LIMIT).every_ms(200).start();
     loop {
         let (status, body) = get();
         if status == 200 && holds(&body) {
             return body;
         }
-        assert!(begun.elapsed() < LIMIT, "{status} {body:#}");
-        std::thread::sleep(Duration::from_millis(200));
+        deadline.pause(|| format!("{status} {body:#}"));
     }
 }
 
@@ -247,7 +247,7 @@ fn bad_requests_are_explained_and_nothing_can_be_changed() {
     let tag = head.lines().find_map(|line| line.strip_prefix("etag: ")).unwrap();
     assert_eq!(request(&node, "GET /", &format!("Host: localhost\r\nIf-None-Match: {tag}")).0, 304);
     assert_eq!(http_get(&node.ready().admin, "/assets/../mod.rs").0, 404);
-    let assets = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/console/assets");
+    let assets = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/server/console/assets");
     for folder in ["", "actions/", "pages/", "vendor/"] {
         for entry in std::fs::read_dir(assets.join(folder)).unwrap().map(Result::unwrap) {
             let name = entry.file_name().into_string().unwrap();

@@ -2,12 +2,13 @@
 //! meet on the way.
 
 use crate::common::ports::Ports;
+use crate::common::wait::Wait;
 use crate::common::{Node, scratch};
 use std::io::Write as _;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Runs the binary to its end, for starts that are to fail.
 fn purlin(arguments: &[&str]) -> Output {
@@ -31,10 +32,9 @@ fn refused(verb: &str, dir: &Path, more: &[&str]) -> (i32, String) {
 
 /// Waits until the node's log has the text: it comes through a pipe of its own, a little later.
 fn says(node: &Node, text: &str) {
-    let patience = Instant::now();
+    let deadline = Wait::up_to(Duration::from_secs(20)).every_ms(10).start();
     while !node.log().contains(text) {
-        assert!(patience.elapsed() < Duration::from_secs(20), "no {text:?} in:\n{}", node.log());
-        std::thread::sleep(Duration::from_millis(10));
+        deadline.pause(|| format!("no {text:?} in:\n{}", node.log()));
     }
 }
 
@@ -49,14 +49,13 @@ fn entries(dir: &Path) -> Vec<String> {
 
 /// The same, once nothing is left of deleted partitions: that takes its time.
 fn entries_left(dir: &Path) -> Vec<String> {
-    let begun = Instant::now();
+    let deadline = Wait::up_to(Duration::from_secs(30)).every_ms(10).start();
     loop {
         let names = entries(dir);
         if !names.iter().any(|name| name.ends_with(".deleted")) {
             return names;
         }
-        assert!(begun.elapsed() < Duration::from_secs(30), "still there: {names:?}");
-        std::thread::sleep(Duration::from_millis(10));
+        deadline.pause(|| format!("still there: {names:?}"));
     }
 }
 

@@ -3,22 +3,16 @@
 mod access;
 mod audit;
 mod backup;
-#[path = "../cli/main.rs"]
 mod cli;
-#[path = "../common/mod.rs"]
-mod common;
-#[path = "../connect/main.rs"]
 mod connect;
 mod console;
 mod examples;
-#[path = "../upgrade/fixture.rs"]
 mod fixture;
 mod forced_recovery;
 mod harness;
 mod health;
 mod history;
 mod lifecycle;
-#[path = "listeners/main.rs"]
 mod listeners;
 mod nodes;
 mod operations;
@@ -32,8 +26,6 @@ mod registry;
 mod scale;
 mod schema_tools;
 mod secure;
-#[path = "../common/seed.rs"]
-mod seed;
 mod share_state;
 mod smoke;
 mod storage_faults;
@@ -41,3 +33,6 @@ mod threads;
 mod tiering;
 mod transactions;
 mod wal;
+
+use purlin_test_support as common;
+use purlin_test_support::seed;

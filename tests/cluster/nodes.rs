@@ -4,6 +4,7 @@
 use crate::common::cluster::Cluster;
 use crate::common::ports::Ports;
 use crate::common::shell::run;
+use crate::common::wait::Wait;
 use crate::common::{Node, Place, purlin, scratch};
 use purlin::rpc::Identity;
 use purlin::rpc::handshake::{Reason, Refusal, answer_bytes};
@@ -13,7 +14,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const ANY: [&str; 6] = ["--kafka", "127.0.0.1:0", "--rpc", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
 
@@ -44,13 +45,12 @@ fn json(cluster: &Cluster, words: &[&str]) -> Value {
 
 /// Waits until `look` finds something.
 fn wait_for<T>(what: &str, cluster: &Cluster, look: impl Fn() -> Option<T>) -> T {
-    let begun = Instant::now();
+    let deadline = Wait::up_to(LIMIT).every_ms(50).start();
     loop {
         if let Some(found) = look() {
             return found;
         }
-        assert!(begun.elapsed() < LIMIT, "never came: {what}\n{}", cluster.logs());
-        std::thread::sleep(Duration::from_millis(50));
+        deadline.pause(|| format!("never came: {what}\n{}", cluster.logs()));
     }
 }
 
@@ -362,10 +362,9 @@ fn a_node_is_removed_once_its_replicas_are_elsewhere() {
 
     // Its process ends by itself and says why, also when it is started again.
     let gone = cluster.node(3);
-    let begun = Instant::now();
+    let deadline = Wait::up_to(LIMIT).every_ms(50).start();
     while gone.runs() {
-        assert!(begun.elapsed() < LIMIT, "a removed node goes on:\n{}", gone.log());
-        std::thread::sleep(Duration::from_millis(50));
+        deadline.pause(|| format!("a removed node goes on:\n{}", gone.log()));
     }
     assert!(gone.log().contains("removed from the cluster"), "{}", gone.log());
     assert_eq!(gone.exit_code(), Some(2), "a restart would not help:\n{}", gone.log());
@@ -525,13 +524,12 @@ fn dev_is_a_cluster_that_leaves_nothing_behind() {
     let pid = rustix::process::Pid::from_raw(i32::try_from(process.id()).expect("a pid"));
     rustix::process::kill_process(pid.expect("a pid"), rustix::process::Signal::INT)
         .expect("the signal is sent");
-    let begun = Instant::now();
+    let deadline = Wait::up_to(LIMIT).start();
     let status = loop {
         if let Some(status) = process.try_wait().expect("can be waited for") {
             break status;
         }
-        assert!(begun.elapsed() < LIMIT, "it does not end");
-        std::thread::sleep(Duration::from_millis(20));
+        deadline.pause(|| "it does not end");
     };
     assert!(status.success(), "{status}");
     let left = std::fs::read_dir(folder.path()).expect("listed").count();

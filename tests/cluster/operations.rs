@@ -2,6 +2,7 @@
 
 use crate::cli::{fed, json_lines, written};
 use crate::common::cluster::{Cluster, metric};
+use crate::common::wait::Wait;
 use crate::common::{Node, purlin, scratch, send_signal};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -9,9 +10,10 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::os::fd::{FromRawFd as _, OwnedFd};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(60);
+const WAIT: Wait = Wait::up_to(LIMIT).every_ms(50);
 
 /// The metrics of the first release.
 const RELEASED_METRICS: &str = "process_resident_memory_bytes purlin_broker_epoch purlin_broker_fenced \
@@ -36,14 +38,6 @@ impl Drop for Running {
     }
 }
 
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < LIMIT, "timed out: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 fn command(bootstrap: &str, line: &str) -> Command {
     let mut command = purlin();
     command.args(line.split(' ')).args(["--bootstrap", bootstrap]);
@@ -61,7 +55,7 @@ fn logged(node: &Node, fields: &Value) -> Value {
     let has_all =
         |line: &Value| fields.as_object().unwrap().iter().all(|(key, value)| line[key] == *value);
     let mut found = None;
-    eventually(&format!("a log line with {fields}"), || {
+    WAIT.until(&format!("a log line with {fields}"), || {
         found = node.log().lines().filter_map(|line| serde_json::from_str(line).ok()).find(has_all);
         found.is_some()
     });
@@ -100,7 +94,7 @@ fn one_node_counts_and_logs_what_clients_do() {
         ("purlin_transactions_total{outcome=\"commit\"}", 1),
         ("purlin_transactions_open", 0),
     ] {
-        eventually(name, || metric(&node.ready().admin, name) == Some(value));
+        WAIT.until(name, || metric(&node.ready().admin, name) == Some(value));
     }
     for name in [
         "purlin_topic_fetch_bytes_total{topic=\"t\"}",
@@ -212,7 +206,7 @@ fn operators_move_partitions_change_settings_and_watch_a_failure() {
         command(&cluster.bootstrap(), "cluster health --until-healthy --interval 0.2 -o jsonl");
 
     cluster.node(3).kill_nine();
-    eventually("below min ISR", || total(&cluster, "purlin_partitions_under_min_isr") == 1);
+    WAIT.until("below min ISR", || total(&cluster, "purlin_partitions_under_min_isr") == 1);
     logged(cluster.node(2), &json!({ "message": "ISR changed", "from": "3,2", "to": "2" }));
     let (status, body) = cluster.node(2).admin_get("/healthz");
     assert!(
@@ -225,10 +219,10 @@ fn operators_move_partitions_change_settings_and_watch_a_failure() {
     cluster.output("topic create u -r 1");
     cluster.output("partition reassign u --to 1");
     assert_eq!(cluster.json("partition reassign u --to 3 --no-wait")[0]["state"], "started");
-    eventually("a listed move", || {
+    WAIT.until("a listed move", || {
         cluster.json("partition reassignments")[0]["adding"] == json!([3])
     });
-    eventually("a cancellation", || {
+    WAIT.until("a cancellation", || {
         cluster.json("partition reassign u --cancel")[0]["state"] == "cancelled"
     });
 
@@ -237,14 +231,14 @@ fn operators_move_partitions_change_settings_and_watch_a_failure() {
     let mut statuses = lines.map(|line| json_lines(&line.unwrap())[0]["status"].clone());
     assert_eq!(statuses.next().unwrap(), "impaired");
     cluster.restart(3);
-    eventually("the watch ends", || watch.0.try_wait().unwrap().is_some());
+    WAIT.until("the watch ends", || watch.0.try_wait().unwrap().is_some());
     assert!(watch.0.wait().unwrap().success());
     assert_eq!(statuses.last().unwrap(), "healthy");
 }
 
 fn settings(cluster: &Cluster) {
     let expect = |rows: Value| {
-        eventually(&rows.to_string(), || {
+        WAIT.until(&rows.to_string(), || {
             let found = cluster.json("cluster config get log.retention.ms");
             let brief = |row: &Value| json!([row["value"], row["source"], row["nodes"]]);
             found.as_array().unwrap().iter().map(brief).collect::<Value>() == rows
@@ -288,6 +282,6 @@ fn a_healthy_dev_cluster_prints_no_warnings() {
     assert_eq!(fed(command(&at, "consume hello --group g --exit-at-end"), b""), b"world\n");
     fed(command(&at, "topic delete hello"), b"");
     send_signal(dev.0.id(), Signal::INT);
-    eventually("it ends", || dev.0.try_wait().unwrap().is_some());
+    WAIT.until("it ends", || dev.0.try_wait().unwrap().is_some());
     assert_eq!(std::fs::read_to_string(errors).unwrap(), "");
 }

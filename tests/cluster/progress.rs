@@ -2,6 +2,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
+use crate::common::wait::Wait;
 use purlin::protocol::ErrorCode;
 use purlin::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use purlin::types::Offset;
@@ -86,12 +87,11 @@ fn writes_resume_after_a_pause_and_a_restarted_node_rejoins() {
             })
         };
         cluster.node(node).signal(Signal::STOP);
-        let began = Instant::now();
+        let deadline = Wait::up_to(PATIENCE).every_ms(10).start();
         while !write() {
-            assert!(began.elapsed() < PATIENCE, "{}", cluster.logs());
-            std::thread::sleep(Duration::from_millis(10));
+            deadline.pause(|| cluster.logs());
         }
-        let gap = began.elapsed();
+        let gap = deadline.elapsed();
         cluster.node(node).kill_nine();
         cluster.restart(node);
         let rejoined = cluster.wait_in_sync(PATIENCE);

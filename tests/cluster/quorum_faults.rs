@@ -3,6 +3,7 @@
 use crate::common::cluster::Cluster;
 use crate::common::direct::{self, Direct};
 use crate::common::shell::run;
+use crate::common::wait::Wait;
 use crate::common::{Node, Place, purlin, scratch};
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -11,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT: Wait = Wait::up_to(PATIENCE).every_ms(50);
 const RAFT_LOG: &str = "metadata/raft/log/00000000000000000000.log";
 const MIB: usize = 1024 * 1024;
 
@@ -44,14 +46,6 @@ fn flip(path: &Path, at: usize) {
     std::fs::write(path, bytes).expect("written");
 }
 
-fn eventually(what: &str, mut done: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !done() {
-        assert!(began.elapsed() < PATIENCE, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 /// The message of a start that must fail without changing a file.
 fn refusal(data: &Path) -> String {
     let before = files(data);
@@ -82,7 +76,7 @@ fn a_restored_voter_and_a_lagging_one_wait_for_the_third() {
     cluster.restart(3);
     cluster.create_topic("early", 1, 3, &[]);
     assert!(cluster.node(1).terminate().success());
-    eventually("a controller", || cluster.controller().is_some());
+    WAIT.until("a controller", || cluster.controller().is_some());
     cluster.create_topic("late", 1, 2, &[]);
     cluster.node(2).kill_nine();
     cluster.node(3).kill_nine();
@@ -112,7 +106,7 @@ fn a_voter_recovers_a_corrupt_or_deleted_raft_log_from_its_peers() {
             _ => std::fs::remove_dir_all(node.data().join("metadata/raft")).expect("removed"),
         }
         node.restart();
-        eventually("recovery", || node.log().contains("voting again"));
+        WAIT.until("recovery", || node.log().contains("voting again"));
         cluster.wait_in_sync(PATIENCE);
     }
     assert!(!cluster.logs().contains("panic"), "{}", cluster.logs());
@@ -142,7 +136,7 @@ fn damage_to_a_node_level_file_is_harmless_or_refused_without_changes() {
     for name in ["lock", "reserve", "node.toml", "meta.properties"] {
         for damage in ["flip", "zero", "truncate", "delete"] {
             let path = data.join(name);
-            eventually(name, || path.metadata().is_ok_and(|file| file.len() > 0));
+            WAIT.until(name, || path.metadata().is_ok_and(|file| file.len() > 0));
             node.kill_nine();
             let intact = std::fs::read(&path).expect("read");
             match damage {
@@ -171,7 +165,7 @@ fn the_cluster_works_and_fails_over_at_a_round_trip_of_200_ms() {
     let (mut cluster, links) = Cluster::start_linked(3, &[]);
     links.set_round_trip(Duration::from_millis(200));
     let mut unready = Instant::now();
-    eventually("all nodes to stay ready", || {
+    WAIT.until("all nodes to stay ready", || {
         if cluster.nodes().iter().any(|node| node.admin_get("/readyz").0 != 200) {
             unready = Instant::now();
         }
@@ -180,7 +174,7 @@ fn the_cluster_works_and_fails_over_at_a_round_trip_of_200_ms() {
     cluster.create_topic("orders", 3, 3, &[]);
     let controller = cluster.controller().expect("a controller");
     cluster.node(controller).kill_nine();
-    eventually("another controller", || cluster.controller().is_some());
+    WAIT.until("another controller", || cluster.controller().is_some());
     cluster.restart(controller);
     cluster.wait_in_sync(PATIENCE);
 }
@@ -191,7 +185,7 @@ fn a_longer_election_timeout_delays_failover() {
         Cluster::start_with(3, &["--set", "purlin.metadata.election.timeout.ms=3000"]);
     let (controller, began) = (cluster.controller().expect("a controller"), Instant::now());
     cluster.node(controller).kill_nine();
-    eventually("another controller", || cluster.controller().is_some());
+    WAIT.until("another controller", || cluster.controller().is_some());
     assert!(began.elapsed() > Duration::from_millis(1_500));
 }
 
@@ -239,5 +233,5 @@ fn idle_connections_on_every_port_leave_descriptors_for_segment_rolls() {
     }
     assert_eq!(node.admin_get("/livez").0, 200);
     drop(idle);
-    eventually("new clients to be served", || cluster.view().is_ok());
+    WAIT.until("new clients to be served", || cluster.view().is_ok());
 }

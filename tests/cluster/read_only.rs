@@ -4,7 +4,8 @@ use crate::common::cluster::{Cluster, metric};
 use crate::common::commands::{finish, purlin_at};
 use crate::common::direct::Direct;
 use crate::common::shell::{Guard, Output};
-use crate::common::survivor::{LIMIT, RECORDS, eventually};
+use crate::common::survivor::RECORDS;
+use crate::common::wait::{LIMIT, eventually};
 use crate::common::{Node, send_signal, try_http_get};
 use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
 use purlin::protocol::messages::list_offsets::{

@@ -4,13 +4,14 @@ mod healing;
 
 use crate::common::cluster::{Cluster, View, block_on};
 use crate::common::load::{Load, Plan, Run, Start, native};
+use crate::common::wait::Wait;
 use crate::common::{Node, Place, purlin, scratch};
 use purlin::client::admin::{Admin, Move};
 use purlin::types::NodeId;
 use serde_json::Value;
 use std::io::Write as _;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(120);
 const MANUAL: [&str; 2] = ["--set", "purlin.rebalance.auto.enable=false"];
@@ -45,10 +46,9 @@ impl Growing {
     }
 
     fn wait(&self, what: &str, done: impl Fn() -> bool) {
-        let began = Instant::now();
+        let deadline = Wait::up_to(LIMIT).every_ms(200).start();
         while !done() {
-            assert!(began.elapsed() < LIMIT, "{what}: {}\n{}", self.status(), self.cluster.logs());
-            std::thread::sleep(Duration::from_millis(200));
+            deadline.pause(|| format!("{what}: {}\n{}", self.status(), self.cluster.logs()));
         }
     }
 

@@ -4,6 +4,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::direct::{self, Direct};
+use crate::common::wait::Wait;
 use crate::common::{Node, purlin};
 use purlin::protocol::ErrorCode;
 use purlin::protocol::messages::elect_leaders::ElectLeadersRequest;
@@ -12,7 +13,7 @@ use std::io::Write as _;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const PARTITIONS: i32 = 3;
@@ -93,13 +94,12 @@ fn start_all(cluster: &mut Cluster, late: i32) {
 /// All 1,000 records are served, and every replica stores the same bytes.
 fn assert_nothing_lost(cluster: &mut Cluster) {
     cluster.wait_in_sync(LIMIT);
-    let began = Instant::now();
+    let deadline = Wait::up_to(LIMIT).every_ms(100).start();
     for ((_, partition), view) in cluster.view().expect("a view") {
         let paths: Vec<_> =
             view.replicas.iter().map(|id| segment(cluster.node(*id), partition)).collect();
         while paths.iter().any(|path| batches(path) != batches(&paths[0])) {
-            assert!(began.elapsed() < LIMIT, "t-{partition} is not repaired\n{}", cluster.logs());
-            std::thread::sleep(Duration::from_millis(100));
+            deadline.pause(|| format!("t-{partition} is not repaired\n{}", cluster.logs()));
         }
         let read =
             cluster.output(&format!("consume t --partition {partition} --offset earliest -e -q"));
@@ -114,13 +114,12 @@ fn assert_nothing_lost(cluster: &mut Cluster) {
 fn a_bit_flip_in_one_copy_during_an_outage_loses_nothing() {
     let mut cluster = cluster(3);
     write(&cluster.bootstrap(), 100..1_000);
-    let began = Instant::now();
+    let deadline = Wait::up_to(LIMIT).every_ms(50).start();
     for partition in 0..PARTITIONS {
         let path = segment(cluster.node(partition + 1), partition);
         // Acknowledged batches reach their segment later.
         while !batches(&path).ends_with(b"record-999\0") {
-            assert!(began.elapsed() < LIMIT, "{} is incomplete", path.display());
-            std::thread::sleep(Duration::from_millis(50));
+            deadline.pause(|| format!("{} is incomplete", path.display()));
         }
     }
     kill_all(&mut cluster);

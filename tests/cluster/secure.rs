@@ -3,6 +3,7 @@
 use crate::common::commands::{finish, purlin_at, well_text};
 use crate::common::ports::Ports;
 use crate::common::shell::{Guard, Output};
+use crate::common::wait::Wait;
 use crate::common::{Node, Place, binary, purlin, scratch};
 use base64::Engine as _;
 use rustls::pki_types::CertificateDer;
@@ -14,17 +15,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(90);
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < LIMIT, "never: {what}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-}
+const WAIT: Wait = Wait::up_to(LIMIT).every_ms(200);
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
@@ -87,7 +81,7 @@ impl Client {
 
 /// Waits until three nodes vote, and every replica is in sync.
 fn wait_healthy(mut health: Command) {
-    until("a healthy cluster", || {
+    WAIT.until("a healthy cluster", || {
         let report: Value = serde_json::from_slice(&finish(&mut health).stdout).unwrap_or_default();
         report["healthy"] == true && report["quorum"]["may_fail"] == 1
     });
@@ -179,11 +173,11 @@ fn three_commands_make_a_cluster_that_refuses_strangers_and_outlives_its_first_n
     std::fs::write(dir("password"), "guest-password\n").unwrap();
     admin.run(&format!("user create guest --password-file {}", text(&dir("password"))));
     let guest = Some(("guest", "guest-password"));
-    until("the new user", || https(&first, "/metrics", guest).0 == 403);
+    WAIT.until("the new user", || https(&first, "/metrics", guest).0 == 403);
     let as_guest = "node token -X sasl.username=guest -X sasl.password=guest-password";
     assert_fails(&finish(&mut admin.command(as_guest)), 1, "AUTHORIZATION_FAILED");
     admin.run("user delete guest");
-    until("the deletion", || https(&first, "/metrics", guest).0 == 401);
+    WAIT.until("the deletion", || https(&first, "/metrics", guest).0 == 401);
 
     // Without its first node, the cluster still issues tokens and admits nodes.
     wait_healthy(admin.command(HEALTH));
@@ -202,7 +196,7 @@ fn three_commands_make_a_cluster_that_refuses_strangers_and_outlives_its_first_n
     admin.produce("t", "two\n");
 
     admin.run("node remove 4");
-    until("the removed node ends", || !fourth.runs());
+    WAIT.until("the removed node ends", || !fourth.runs());
     let is_erased = dir("4/trust/removed").exists();
     assert_eq!(dir("4/trust/ca.json").exists(), !is_erased);
     assert_fails(&attempt(&dir("4"), &["start"]), 2, "removed");
@@ -212,7 +206,9 @@ fn three_commands_make_a_cluster_that_refuses_strangers_and_outlives_its_first_n
     second.kill_nine();
     third.kill_nine();
     let read = "consume t --from-beginning --exit-at-end";
-    until("reads without a quorum", || finish(&mut admin.command(read)).text() == "one\ntwo\n");
+    WAIT.until("reads without a quorum", || {
+        finish(&mut admin.command(read)).text() == "one\ntwo\n"
+    });
     first.kill_nine();
     well_text(purlin().args(["node", "recover", "--yes", "--data-dir"]).arg(dir("1")));
     let recovered = start(&dir("1"), &["start"]);
@@ -276,7 +272,7 @@ fn a_pre_shared_secret_forms_a_cluster_that_rotates_its_ca() {
     assert_eq!(finished["authorities"][0]["sha256"], begun["authorities"][1]["sha256"]);
     for node in [&first, &second, &third] {
         let ca = || std::fs::read_to_string(node.data().join("tls/ca.pem")).unwrap();
-        until("the old CA is gone", || ca() == finished["pem"] && !ca().contains(&old_ca));
+        WAIT.until("the old CA is gone", || ca() == finished["pem"] && !ca().contains(&old_ca));
     }
 
     wait_healthy(admin.command(HEALTH));
@@ -306,7 +302,7 @@ fn the_documented_steps_lock_out_a_lost_disk() {
     let lost = Client(dir("lost.properties"));
 
     admin.run("node remove 2");
-    until("the removed node ends", || !second.runs());
+    WAIT.until("the removed node ends", || !second.runs());
     assert!(!dir("2/admin.properties").exists());
     let late_token = lost.run(&format!("node token -b {}", first.bootstrap()));
 
@@ -340,7 +336,7 @@ fn the_administrator_cannot_be_locked_out() {
     node.kill_nine();
     std::fs::remove_file(&admin.0).unwrap();
     let _process = node.spawn_again(&["--reset-admin"]);
-    until("a login", || admin.0.exists() && finish(&mut admin.command("user list")).success);
+    WAIT.until("a login", || admin.0.exists() && finish(&mut admin.command("user list")).success);
     assert_eq!(https(&node, "/metrics", Some(("admin", &lost))).0, 401);
 }
 
@@ -350,7 +346,7 @@ fn every_port_outlives_the_first_certificate_without_a_restart() {
     let first = start(&dirs.path().join("1"), &["init", "--secure", "--cert-lifetime", "12s"]);
     std::thread::sleep(Duration::from_secs(13));
     let (admin, mut token) = (Client::admin_of(&first), String::new());
-    until("a login", || {
+    WAIT.until("a login", || {
         token = finish(&mut admin.command("node token")).text();
         !token.is_empty()
     });
@@ -404,7 +400,7 @@ fn the_operators_certificates_replace_the_built_in_ca() {
 
     issue("5.pem", "purlin://prod/node/5", 2200);
     let expiry = || metric(&first, &admin.password(), &["certificate_expiry", "\"node\""]);
-    until("the new file is loaded", || expiry() == 7_258_118_400.0);
+    WAIT.until("the new file is loaded", || expiry() == 7_258_118_400.0);
 }
 
 /// One `purlin produce` that sends numbered lines for as long as `work` takes. Returns them.

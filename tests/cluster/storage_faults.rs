@@ -4,11 +4,12 @@ use crate::cli::fed;
 use crate::common::cluster::Cluster;
 use crate::common::purlin;
 use crate::common::shell::{Output, run};
+use crate::common::wait::Wait;
 use std::fs::{self, OpenOptions};
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -45,10 +46,9 @@ fn end_of(segment: &Path, number: u32) -> Option<u64> {
 
 /// A batch is acknowledged from the write-ahead log, and reaches its segment later.
 fn wait_until_stored(segment: &Path, number: u32) {
-    let began = Instant::now();
+    let deadline = Wait::up_to(LIMIT).every_ms(50).start();
     while end_of(segment, number).is_none() {
-        assert!(began.elapsed() < LIMIT, "record {number} is not in {}", segment.display());
-        std::thread::sleep(Duration::from_millis(50));
+        deadline.pause(|| format!("record {number} is not in {}", segment.display()));
     }
 }
 
@@ -119,10 +119,9 @@ fn the_scrub_finds_corruption_on_every_replica_and_peers_repair_it_online() {
     for (segment, number) in &damaged {
         zero_batch(segment, *number);
     }
-    let began = Instant::now();
+    let deadline = Wait::up_to(LIMIT).every_ms(100).start();
     while damaged.iter().any(|(segment, number)| end_of(segment, *number).is_none()) {
-        assert!(began.elapsed() < LIMIT, "not repaired\n{}", cluster.logs());
-        std::thread::sleep(Duration::from_millis(100));
+        deadline.pause(|| format!("not repaired\n{}", cluster.logs()));
     }
     produce(&cluster, 6..7);
     assert_eq!(consume(&cluster, "0"), Ok((0..7).collect()));

@@ -3,9 +3,10 @@
 use crate::common::cluster::Cluster;
 use crate::common::purlin;
 use crate::common::shell::run;
+use crate::common::wait::Wait;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(90);
 const SEGMENT: &str = "logs/t-0/00000000000000000000.log";
@@ -79,10 +80,9 @@ fn a_corrupt_write_ahead_log_is_reported_and_a_peer_repairs_the_records() {
     assert!(verified.contains(r#""corrupt","first_offset":1,"last_offset":1"#), "{verified}");
 
     cluster.restart(3);
-    let began = Instant::now();
+    let deadline = Wait::up_to(LIMIT).every_ms(100).start();
     while has(&fs::read(dir.join(SEGMENT)).expect("read")).is_none() {
-        assert!(began.elapsed() < LIMIT, "not repaired\n{}", cluster.logs());
-        std::thread::sleep(Duration::from_millis(100));
+        deadline.pause(|| format!("not repaired\n{}", cluster.logs()));
     }
     cluster.wait_healthy();
     assert!(cluster.node(3).admin_get("/healthz").1.contains("wal_corrupt"));
@@ -99,15 +99,14 @@ fn a_checkpointed_log_is_not_read_again_after_a_kill() {
     cluster.create_topic("t", 1, 1, &[]);
     cluster.produce("t", &("x".repeat(RECORD_BYTES) + "\n").repeat(RECORDS));
     let points = cluster.node(1).data().join("logs/recovery-point-offset-checkpoint");
-    let began = Instant::now();
+    let deadline = Wait::up_to(LIMIT).every_ms(50).start();
     // Twice: the checkpoint that saw the last flush may have begun before the last append.
     for _ in 0..2 {
         let _ = fs::remove_file(&points);
         while !fs::read_to_string(&points)
             .is_ok_and(|text| text.contains(&format!("t 0 {RECORDS}")))
         {
-            assert!(began.elapsed() < LIMIT, "no checkpoint\n{}", cluster.logs());
-            std::thread::sleep(Duration::from_millis(50));
+            deadline.pause(|| format!("no checkpoint\n{}", cluster.logs()));
         }
     }
     cluster.node(1).kill_nine();

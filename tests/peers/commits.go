@@ -1,5 +1,5 @@
 // The client of tests/peers/transactions: producers that commit small transactions back to back.
-// It is built with the franz-go that tests/conformance/groups/franz pins, and prints one JSON object.
+// It is built with the franz-go that tests/clients/groups/franz pins, and prints one JSON object.
 package main
 
 import (

@@ -4,20 +4,15 @@
 //! `PURLIN_TEST_SEED` sets the first seed and `PURLIN_SIMULATION_SEEDS` the count. With
 //! `PURLIN_SIMULATION_SKIP` set, even to nothing, only the first seed runs and prints its trace.
 
-#[path = "../model/mod.rs"]
 mod model;
-#[path = "../model/main.rs"]
 mod model_check;
-#[path = "../mutants/main.rs"]
 mod mutants;
 mod panics;
-#[path = "../common/seed.rs"]
-mod seed;
-#[path = "mod.rs"]
 mod simulation;
 mod state_runs;
 mod sweep;
 
+use purlin_test_support::seed;
 use simulation::plan::{Mode, Plan};
 use simulation::state::swarm::Focus;
 use simulation::{Outcome, run};

@@ -1,12 +1,5 @@
 //! ACLs, users and quotas, on a node that requires a login.
 
-/// A message with the given fields, and defaults for the rest.
-macro_rules! msg {
-    ($module:ident::$name:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
-        purlin::protocol::messages::$module::$name { $($field $(: $value)?,)* ..Default::default() }
-    };
-}
-
 mod admin;
 mod leaks;
 mod newest;
@@ -24,6 +17,7 @@ use purlin::protocol::messages::create_acls::AclCreation;
 use purlin::protocol::messages::delete_acls::DeleteAclsFilter;
 use purlin::protocol::{ErrorCode, Str};
 
+use crate::common::msg;
 use crate::harness::{Client, TestNode, eventually, fresh_name};
 
 const OK: ErrorCode = ErrorCode::None;

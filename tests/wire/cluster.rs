@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use purlin::config::{HostPort, NodeConfig, StartMode};
-use purlin::node::{self, RunningNode};
+use purlin::config::{HostPort, StartMode};
+use purlin::node::RunningNode;
 use purlin::protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponsePartition,
 };
@@ -27,12 +27,10 @@ impl TestCluster {
         for id in 1..=3 {
             let directory = tempfile::tempdir().expect("a directory");
             let mode = if seeds.is_empty() { StartMode::Init } else { StartMode::Join };
-            let mut config = NodeConfig::new(mode, directory.path().to_owned());
-            let any_port = || HostPort { host: "127.0.0.1".to_owned(), port: 0 };
-            (config.kafka, config.rpc, config.admin) = (any_port(), any_port(), any_port());
-            config.rack = Some(format!("rack-{id}"));
-            config.seeds.clone_from(&seeds);
-            let running = node::start(config).expect("the node starts");
+            let running = crate::harness::launch(mode, directory.path(), &[], |config| {
+                config.rack = Some(format!("rack-{id}"));
+                config.seeds.clone_from(&seeds);
+            });
             if seeds.is_empty() {
                 let rpc = running.rpc_address();
                 seeds.push(HostPort { host: rpc.ip().to_string(), port: rpc.port() });

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use purlin::protocol::messages::all_served;
 use purlin::protocol::messages::metadata::MetadataRequest;
 use purlin::protocol::{ApiKey, ErrorCode};
-use std::net::TcpStream;
 
 /// Deterministic noise.
 struct Noise(u64);
@@ -174,40 +173,6 @@ fn a_compression_bomb_is_refused_or_stored_without_unpacking_it_whole() {
     honest_works(&mut client);
     let grown = resident_bytes().saturating_sub(before);
     assert!(grown < 400 << 20, "{grown} bytes more than before");
-}
-
-#[test]
-fn idle_connections_by_the_thousand_and_slow_ones_among_them() {
-    const IDLE: usize = 5_000;
-    let node = TestNode::start(&[]);
-    let mut honest = node.client();
-    let topic = honest.create_named("honest", 1, &[]);
-    let before = resident_bytes();
-    let crowd: Vec<TcpStream> = (0..IDLE)
-        .map(|n| {
-            let stream = TcpStream::connect(node.address()).unwrap_or_else(|error| {
-                panic!("connection {n}: {error}; this test needs 12,000 open files (ulimit -n)")
-            });
-            if n % 5 == 0 {
-                // The start of a request of 100 MiB that never goes on.
-                use std::io::Write as _;
-                (&stream).write_all(&[6, 64, 0, 0, 0, 0, 0, 9, 0]).expect("sent");
-            }
-            stream
-        })
-        .collect();
-    for n in 0..50 {
-        let row = honest.produce(&topic, batch(&["still here"]));
-        assert_eq!((row.error_code, row.base_offset.0), (ErrorCode::None, n));
-        let mut newcomer = node.client();
-        let row = row_of(&newcomer.call(&fetch_request(&topic, 0), 12));
-        assert_eq!(row.high_watermark.0, n + 1);
-    }
-    let grown = resident_bytes().saturating_sub(before);
-    println!("{IDLE} connections took {} KiB each", grown / IDLE as u64 / 1024);
-    // The other tests of this process count too; the target `hostile` measures a node alone.
-    assert!(grown < 400 << 20, "{grown} bytes for {IDLE} connections");
-    drop(crowd);
 }
 
 #[test]

@@ -8,16 +8,11 @@ mod access;
 mod cluster;
 mod compat;
 mod fetch_backlog;
-#[path = "../fuzz/bounded.rs"]
 mod fuzz;
-mod harness;
 mod hostile;
 mod parity;
-#[path = "../property/protocol/main.rs"]
 mod protocol;
 mod registry;
-#[path = "../common/seed.rs"]
-mod seed;
 mod share_delivery;
 mod share_groups;
 mod transactions;
@@ -29,3 +24,6 @@ mod traps_idempotence;
 mod traps_list_offsets;
 mod traps_metadata;
 mod traps_produce;
+
+use purlin_test_support as common;
+use purlin_test_support::{seed, wire as harness};

@@ -3,7 +3,7 @@
 use super::{coordinator_of, create, leader, record, send, write};
 use crate::common::cluster::{Cluster, metric};
 use crate::common::shell::run_well;
-use crate::common::survivor::{LIMIT, eventually};
+use crate::common::wait::{LIMIT, eventually};
 use crate::common::{Node, Place, now_ms, scratch};
 use purlin::protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use purlin::protocol::records::{BatchHeader, BatchIter};

@@ -3,7 +3,7 @@
 use super::{Transactional, committed, coordinator_of, create};
 use crate::common::cluster::Cluster;
 use crate::common::ports::Ports;
-use crate::common::survivor::{LIMIT, eventually};
+use crate::common::wait::{LIMIT, eventually};
 use crate::common::{Node, Place, binary, scratch};
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

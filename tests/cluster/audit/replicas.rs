@@ -4,7 +4,7 @@ use super::{Transactional, committed, create, record, send, write};
 use crate::common::cluster::{Cluster, metric};
 use crate::common::commands::{finish, purlin_at};
 use crate::common::data::Chance;
-use crate::common::survivor::{LIMIT, eventually};
+use crate::common::wait::{LIMIT, eventually};
 use crate::common::{Node, now_ms};
 use purlin::protocol::records::{BatchHeader, BatchIter, ControlKind, ControlRecord};
 use serde_json::{Value, json};

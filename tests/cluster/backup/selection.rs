@@ -1,7 +1,7 @@
 //! `--topic` and `--as`.
 
 use super::{
-    assert_refused, command, numbered, produce, records, report, spawn, text, topics, wait_for,
+    WAIT, assert_refused, command, numbered, produce, records, report, spawn, text, topics,
 };
 use crate::common::cluster::Cluster;
 use crate::common::scratch;
@@ -24,7 +24,7 @@ fn one_topic_returns_to_a_running_cluster_and_nothing_else_changes() {
     text(&cluster, "cluster config unset log.retention.ms");
     text(&cluster, "group seek g --topic users --to 9");
     text(&cluster, "topic delete orders --yes");
-    wait_for("the topic is gone", || topics(&cluster).len() == 2);
+    WAIT.until("the topic is gone", || topics(&cluster).len() == 2);
     report(&cluster, "backup", dir);
 
     assert_refused(&cluster, "restore --topic orders", dir, "--snapshot 1, the newest");
@@ -40,12 +40,12 @@ fn one_topic_returns_to_a_running_cluster_and_nothing_else_changes() {
 
     let mut member = command(&cluster.bootstrap(), "consume users -g g -q");
     let _member = Guard(member.stdout(Stdio::null()).spawn().expect("the binary runs"));
-    wait_for("the group has a member", || text(&cluster, "group list").contains("Stable"));
+    WAIT.until("the group has a member", || text(&cluster, "group list").contains("Stable"));
     report(&cluster, "restore --topic users --as users-monday", dir);
     let values = |topic| text(&cluster, &format!("consume {topic} --from-beginning -e -q"));
     assert_eq!(values("users-monday"), values("users"));
     text(&cluster, "topic delete orders-eu --yes");
-    wait_for("the topic is gone", || topics(&cluster).len() == 3);
+    WAIT.until("the topic is gone", || topics(&cluster).len() == 3);
     assert_refused(&cluster, "restore --topic orders-eu", dir, "--without-groups");
     report(&cluster, "restore --topic orders-eu --without-groups", dir);
     assert_eq!(values("orders-eu").lines().count(), 10);
@@ -79,7 +79,7 @@ fn an_interrupted_rename_resumes_only_with_the_same_topic() {
     }
     report(&cluster, "backup", dir.path());
     let slow = spawn(&cluster, "restore --topic large --as copy --max-rate 1024", dir.path());
-    wait_for("the topic is created", || topics(&cluster).len() == 3);
+    WAIT.until("the topic is created", || topics(&cluster).len() == 3);
     drop(slow);
     assert_refused(&cluster, "restore --topic small --as copy", dir.path(), "is being restored");
     assert_eq!(report(&cluster, "restore --topic large --as copy", dir.path())["resumed"], true);

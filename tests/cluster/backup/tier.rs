@@ -2,9 +2,9 @@
 
 use super::extensions::{register, work};
 use super::{
-    LIMIT, admin, assert_refused, assert_same_topics, bounds, committed_values, configs,
+    LIMIT, WAIT, admin, assert_refused, assert_same_topics, bounds, committed_values, configs,
     delete_records, direct, numbered, produce, records, report, set_cluster_config, spawn, text,
-    topics, wait_for, write_both,
+    topics, write_both,
 };
 use crate::common::cluster::{Cluster, block_on};
 use crate::common::commands::{finish, well_text};
@@ -67,7 +67,7 @@ fn put_back(objects: &BTreeMap<PathBuf, Vec<u8>>) {
 /// The text of the newest catalog below `dir`, once it has `part`.
 fn catalog_with(dir: &Path, part: &str) -> String {
     let mut text = String::new();
-    wait_for(&format!("{part} in the catalog"), || {
+    WAIT.until(&format!("{part} in the catalog"), || {
         let newest =
             objects(dir).into_iter().rfind(|it| it.0.parent().unwrap().ends_with("catalog"));
         text = String::from_utf8(newest.unwrap_or_default().1).unwrap();
@@ -78,7 +78,7 @@ fn catalog_with(dir: &Path, part: &str) -> String {
 
 /// Waits until the topic's partitions are uploaded up to `ends`, and every manifest has its head.
 fn wait_uploaded(cluster: &Cluster, prefix: &Path, topic: &str, ends: &[i64]) {
-    wait_for("the uploads", || {
+    WAIT.until("the uploads", || {
         let rows = &cluster.json(&format!("topic describe {topic}"))[0]["partitions"];
         ends.iter().enumerate().all(|(at, end)| rows[at]["remote_end_offset"] == *end)
     });
@@ -89,7 +89,7 @@ fn wait_uploaded(cluster: &Cluster, prefix: &Path, topic: &str, ends: &[i64]) {
             paths.map(|it| it.with_file_name(&it.file_name().unwrap().to_str().unwrap()[..20]));
         cut.map(|it| it.strip_prefix(prefix.join(kind)).unwrap().to_owned()).collect()
     };
-    wait_for("the heads", || generations("heads") == generations("topics"));
+    WAIT.until("the heads", || generations("heads") == generations("topics"));
 }
 
 fn committed(cluster: &Cluster, group: &str) -> Vec<i64> {
@@ -119,7 +119,7 @@ fn scenario_22_a_restore_beside_a_live_source_takes_a_prefix_and_leaves_its_obje
     catalog_with(&old, "\"ahead\"");
     text(&source, "group seek behind --topic t --to 5");
     catalog_with(&old, "\"behind\"");
-    wait_for("old catalogs are removed", || objects(&old.join("catalog")).len() == 2);
+    WAIT.until("old catalogs are removed", || objects(&old.join("catalog")).len() == 2);
     let before = objects(&old);
 
     assert_refused(&source, "restore", root, "own tier");
@@ -265,13 +265,15 @@ fn a_killed_restore_resumes_although_the_source_has_uploaded_more() {
     fs::write(new.join("topics"), "").unwrap();
     let run = spawn(&target, "restore", dir.path());
     let rows = || target.json("topic describe t")[0]["partitions"].clone();
-    wait_for("the empty batches", || topics(&target) == ["t"] && rows()[1]["log_end_offset"] == 5);
+    WAIT.until("the empty batches", || {
+        topics(&target) == ["t"] && rows()[1]["log_end_offset"] == 5
+    });
     let id = admin(&target, async |admin| admin.all_topics().await).unwrap().topics["t"].id;
     let obstacle = format!("{id}/1");
     put_back(&[(new.join("staged").join(&obstacle), Vec::new())].into());
     let (here, swap) = (rustix::fs::CWD, rustix::fs::RenameFlags::EXCHANGE);
     rustix::fs::renameat_with(here, new.join("staged"), here, new.join("topics"), swap).unwrap();
-    wait_for("one attachment", || rows()[0]["remote_end_offset"] == 5);
+    WAIT.until("one attachment", || rows()[0]["remote_end_offset"] == 5);
     drop(run);
 
     write(10);
@@ -313,11 +315,11 @@ fn the_catalog_has_each_offset_once_when_a_shard_takes_several_pages() {
         let topics = vec![OffsetCommitTopic { name: "t".into(), partitions, ..Default::default() }];
         let group_id = group.to_string().into();
         let request = OffsetCommitRequest { group_id, topics, ..Default::default() };
-        wait_for("a commit", || {
+        WAIT.until("a commit", || {
             direct(&source).call(&request, 8).unwrap().topics[0].partitions[0].error_code.is_ok()
         });
     }
-    wait_for("all offsets", || catalog_with(&old, "note").matches("\"note ").count() == 240);
+    WAIT.until("all offsets", || catalog_with(&old, "note").matches("\"note ").count() == 240);
 }
 
 #[test]
@@ -361,7 +363,7 @@ fn a_secure_cluster_returns_with_its_users_and_only_an_administrator_may_attach(
     run(&source, "acl add --user alice --consumer --topic t --group g");
     run(&source, "quota set --user alice producer_byte_rate=10M");
     catalog_with(dir.path(), "producer_byte_rate");
-    wait_for("a head", || objects(dir.path()).keys().any(|it| it.iter().any(|it| it == "heads")));
+    WAIT.until("a head", || objects(dir.path()).keys().any(|it| it.iter().any(|it| it == "heads")));
     let acls = run(&source, "acl list");
     source.kill_nine();
     let log = source.log();

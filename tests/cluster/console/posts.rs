@@ -3,12 +3,12 @@
 use super::{LIMIT, connect, connect_from, login_headers, run, send, until, with_input};
 use crate::common::commands::{purlin_at, well_text};
 use crate::common::shell::Guard;
+use crate::common::wait::Wait;
 use crate::common::{Node, Place, scratch};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
 const JSON: &str = "Content-Type: application/json";
 
@@ -151,10 +151,9 @@ fn a_search_finds_each_committed_match_once_and_stays_within_its_bounds() {
     run(&node, "produce t", "clients are served\n");
     drop(running);
     assert_eq!(search(&node, &json!({ "key": "29" })).0, [29]);
-    let begun = Instant::now();
+    let deadline = Wait::up_to(LIMIT / 3).every_ms(50).start();
     while children(&node) > 0 {
-        assert!(begun.elapsed() < LIMIT / 3, "a cancelled search left its jq process");
-        std::thread::sleep(Duration::from_millis(50));
+        deadline.pause(|| "a cancelled search left its jq process");
     }
 
     // Without security, actions are off.

@@ -3,7 +3,7 @@
 use super::{client, describe, fails, succeeds};
 use crate::common::commands::well_text;
 use crate::common::pki::replace;
-use crate::common::survivor::eventually;
+use crate::common::wait::eventually;
 use crate::common::{Node, Place, ports::Ports, scratch};
 use base64::Engine as _;
 use rcgen::{KeyPair, PublicKeyData as _, SigningKey as _};

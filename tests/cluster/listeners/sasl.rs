@@ -6,7 +6,7 @@ use crate::common::cluster::Cluster;
 use crate::common::commands::{finish, well_text};
 use crate::common::pki::TokenIssuer;
 use crate::common::ports::Ports;
-use crate::common::survivor::eventually;
+use crate::common::wait::eventually;
 use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};

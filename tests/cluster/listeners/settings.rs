@@ -3,7 +3,7 @@
 use super::{client, fails, succeeds};
 use crate::common::commands::{finish, well_text};
 use crate::common::pki::{Authority, replace};
-use crate::common::survivor::eventually;
+use crate::common::wait::eventually;
 use crate::common::{Node, Place, purlin, scratch};
 
 #[test]

@@ -3,7 +3,7 @@
 use super::raw::Raw;
 use super::{PASSWORD, client, fails};
 use crate::common::commands::finish;
-use crate::common::survivor::eventually;
+use crate::common::wait::eventually;
 use crate::common::{Node, Place, ports::Ports, scratch};
 use purlin::protocol::ErrorCode;
 use purlin::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;

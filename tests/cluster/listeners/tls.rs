@@ -3,7 +3,7 @@
 use super::{Site, client, describe, fails, succeeds};
 use crate::common::commands::{well, well_text};
 use crate::common::pki::Authority;
-use crate::common::survivor::eventually;
+use crate::common::wait::eventually;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};

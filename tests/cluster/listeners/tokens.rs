@@ -2,7 +2,7 @@
 
 use super::raw::Raw;
 use crate::common::pki::replace;
-use crate::common::survivor::eventually;
+use crate::common::wait::eventually;
 use crate::common::{Node, Place, now_ms, scratch};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{self as lc, EcdsaKeyPair, KeyPair as _, RsaKeyPair};

@@ -6,6 +6,7 @@ mod repair;
 
 use crate::common::cluster::Cluster;
 use crate::common::load::native;
+use crate::common::wait::Wait;
 use purlin::client::{
     Producer, ProducerOptions, ProducerRecord, ShareConsumer, ShareOptions, ShareRecord,
 };
@@ -55,13 +56,12 @@ fn shown(records: &[ShareRecord]) -> Vec<String> {
 }
 
 fn wait_for_lag(cluster: &Cluster, group: &str, lag: i64) {
-    let begun = Instant::now();
+    let deadline = Wait::up_to(PATIENCE).every_ms(50).start();
     loop {
         let described = cluster.json(&format!("group describe {group}"));
         if described[0]["lag"] == lag {
             return;
         }
-        assert!(begun.elapsed() < PATIENCE, "{described}");
-        std::thread::sleep(Duration::from_millis(50));
+        deadline.pause(|| format!("{described}"));
     }
 }

@@ -4,6 +4,7 @@ use super::{PATIENCE, join, shown, take, wait_for_lag, write};
 use crate::common::cluster::{Cluster, block_on};
 use crate::common::purlin;
 use crate::common::shell::run;
+use crate::common::wait::Wait;
 use purlin::protocol::records::BatchIter;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -114,11 +115,10 @@ fn a_group_works_through_corrupt_jobs_state_and_dead_letters_while_peers_repair_
         assert_eq!(shown(&take(&mut member, 5).await), ["c/1", "e/1", "g/1", "i/1", "a/1"]);
     });
 
-    let begun = Instant::now();
+    let deadline = Wait::up_to(PATIENCE).every_ms(100).start();
     for (path, bytes) in intact {
         while !fs::read(&path).is_ok_and(|now| now.starts_with(&bytes)) {
-            assert!(begun.elapsed() < PATIENCE, "{} is not repaired", path.display());
-            std::thread::sleep(Duration::from_millis(100));
+            deadline.pause(|| format!("{} is not repaired", path.display()));
         }
     }
     cluster.assert_alive();

@@ -1,7 +1,7 @@
 //! Several nodes, of which the registry's leader is killed.
 
 use super::rest::{self, Rest, framed, record, simple};
-use super::{LIMIT, until};
+use super::{LIMIT, WAIT};
 use crate::common::Node;
 use crate::common::cluster::{Cluster, id_of, metric};
 use crate::common::direct::{self, Direct, PRODUCE_VERSION};
@@ -22,7 +22,9 @@ fn rest_of(node: &Node) -> Rest {
 
 fn leader(cluster: &Cluster) -> i32 {
     let leads = |node: &&Node| metric(&node.ready().admin, "purlin_registry_leader") == Some(1);
-    until("a leader", || cluster.nodes().iter().find(leads).map(|node| id_of(node.ready())))
+    WAIT.eventually("a leader", || {
+        cluster.nodes().iter().find(leads).map(|node| id_of(node.ready()))
+    })
 }
 
 /// Produces one record, as `producer` with that sequence if it is given.
@@ -89,7 +91,7 @@ fn scenario_03_concurrent_registrations_stay_consistent_through_a_kill(cluster: 
     let acknowledged = Mutex::new(Vec::new());
     let register = |client: usize, subject: &str, schema: Value| {
         let mut turn = client;
-        let answer = until("a verdict", || {
+        let answer = WAIT.eventually("a verdict", || {
             turn += 1;
             let line = format!("POST /subjects/{subject}/versions");
             rests[turn % 3].try_call(&line, &schema).ok().filter(|answer| answer.0 < 500)
@@ -116,13 +118,16 @@ fn scenario_03_concurrent_registrations_stay_consistent_through_a_kill(cluster: 
         for number in 0..CLIENTS {
             scope.spawn(move || client(number));
         }
-        until("some registrations", || (acknowledged.lock().unwrap().len() > 20).then_some(()));
+        WAIT.eventually("some registrations", || {
+            (acknowledged.lock().unwrap().len() > 20).then_some(())
+        });
         cluster.node(victim).kill_nine();
     });
     cluster.restart(victim);
 
     let rest = rest_of(cluster.node(victim));
-    let stored = until("the listing", || Some(rest.get("/schemas")).filter(|it| it.0 == 200)).ok();
+    let stored =
+        WAIT.eventually("the listing", || Some(rest.get("/schemas")).filter(|it| it.0 == 200)).ok();
     let stored = stored.as_array().unwrap();
     for answer in acknowledged.into_inner().unwrap() {
         assert!(stored.contains(&answer), "{answer} is lost");
@@ -161,6 +166,9 @@ fn without_the_registry_known_ids_pass_and_others_are_retried_in_order() {
 
     others.iter().for_each(|id| cluster.node(*id).signal(rustix::process::Signal::CONT));
     let node = cluster.node(survivor);
-    assert_eq!(until("the retry", || produce(node, place, unseen, Some((7, 0))).ok()), 2);
-    assert_eq!(until("its successor", || produce(node, place, known, Some((7, 1))).ok()), 3);
+    assert_eq!(WAIT.eventually("the retry", || produce(node, place, unseen, Some((7, 0))).ok()), 2);
+    assert_eq!(
+        WAIT.eventually("its successor", || produce(node, place, known, Some((7, 1))).ok()),
+        3
+    );
 }

@@ -1,28 +1,18 @@
 //! The schema registry through failovers, and on a secure cluster.
 
 mod failover;
-#[path = "../../wire/registry/rest.rs"]
-mod rest;
 mod security;
 
+use crate::common::rest;
 use crate::common::shell::Guard;
+use crate::common::wait::Wait;
 use crate::common::{purlin, scratch};
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(90);
-
-fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(value) = attempt() {
-            return value;
-        }
-        assert!(begun.elapsed() < LIMIT, "never: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
+const WAIT: Wait = Wait::up_to(LIMIT).every_ms(50);
 
 #[test]
 fn each_dev_cluster_serves_a_registry_of_its_own() {

@@ -1,7 +1,7 @@
 //! TLS, logins, ACLs and the audit log.
 
+use super::WAIT;
 use super::rest::{Answer, JSON, Rest, exchange, record, simple};
-use super::until;
 use crate::common::commands::well_text;
 use crate::common::pki::{Authority, TokenIssuer, replace};
 use crate::common::ports::Ports;
@@ -150,6 +150,6 @@ fn a_secure_node_requires_tls_and_a_login_and_applies_acls_to_subjects() {
         ["login failed", "registry", "basic", "admin"],
     ] {
         let has_all = |line: &str| words.iter().all(|word| line.contains(word));
-        until(words[0], || node.log().lines().any(has_all).then_some(()));
+        WAIT.eventually(words[0], || node.log().lines().any(has_all).then_some(()));
     }
 }

@@ -4,12 +4,12 @@ use super::{SMALL, Shell, Site};
 use crate::common::cluster::Cluster;
 use crate::common::commands::LIMIT;
 use crate::common::shell::Guard;
+use crate::common::wait::Wait;
 use crate::common::{Node, try_http_get};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::process::Stdio;
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
 
 /// A registry that has one schema, and reports the head of each request in lower case.
 fn mock() -> (String, mpsc::Receiver<String>) {
@@ -80,15 +80,14 @@ fn a_login_goes_only_to_the_registry_that_it_is_for() {
 
 /// The URL that a node's console shows: that of the first node that responds.
 fn registry_url(node: &Node) -> String {
-    let begun = Instant::now();
+    let deadline = Wait::up_to(LIMIT).every_ms(200).start();
     loop {
         let (_, body) = try_http_get(&node.ready().admin, "/api/v1/subjects").unwrap_or_default();
         let subjects: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
         if let Some(url) = subjects["url"].as_str() {
             return url.to_owned();
         }
-        assert!(begun.elapsed() < LIMIT, "no URL: {body}");
-        std::thread::sleep(Duration::from_millis(200));
+        deadline.pause(|| format!("no URL: {body}"));
     }
 }
 

@@ -2,18 +2,13 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::direct::{self, Direct};
+use crate::common::msg;
+use crate::common::wait::Wait;
 use purlin::protocol::messages::share_fetch::ShareFetchRequest;
 use purlin::protocol::{ErrorCode, Request, Str};
 use purlin::types::{Offset, TopicId};
 use std::fmt::Debug;
-use std::time::{Duration, Instant};
-
-/// A message with the given fields, and defaults for the rest.
-macro_rules! msg {
-    ($module:ident::$name:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
-        purlin::protocol::messages::$module::$name { $($field $(: $value)?,)* ..Default::default() }
-    };
-}
+use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(120);
 const GROUP: Str = Str::from_static("workers");
@@ -27,7 +22,7 @@ fn ask<R: Request<Response: Debug>, T>(
     version: i16,
     read: impl Fn(&R::Response) -> Option<T>,
 ) -> (T, Direct) {
-    let started = Instant::now();
+    let deadline = Wait::up_to(LIMIT).start();
     loop {
         for (_, address) in cluster.clients() {
             let Ok(mut node) = Direct::connect(&address, LIMIT) else { continue };
@@ -35,10 +30,9 @@ fn ask<R: Request<Response: Debug>, T>(
             if let Some(found) = read(&response) {
                 return (found, node);
             }
-            assert!(started.elapsed() < LIMIT, "{response:?}\n{}", cluster.logs());
+            assert!(deadline.elapsed() < LIMIT, "{response:?}\n{}", cluster.logs());
         }
-        assert!(started.elapsed() < LIMIT, "no node responds\n{}", cluster.logs());
-        std::thread::sleep(Duration::from_millis(20));
+        deadline.pause(|| format!("no node responds\n{}", cluster.logs()));
     }
 }
 

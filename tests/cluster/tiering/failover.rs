@@ -5,7 +5,7 @@ use super::site::{EARLIEST, LOCAL, PENDING, Site, TIERED_TOPIC, is_put, numbered
 use crate::audit::{Transactional, committed};
 use crate::common::commands::{purlin_at, well_text};
 use crate::common::direct::{PRODUCE_VERSION, produce};
-use crate::common::survivor::{LIMIT, eventually};
+use crate::common::wait::{LIMIT, eventually};
 use crate::common::{now_ms, purlin};
 use crate::recovery::{back_up, restore};
 use purlin::protocol::messages::offset_for_leader_epoch::{

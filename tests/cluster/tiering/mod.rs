@@ -5,9 +5,8 @@ mod failover;
 mod operations;
 mod reads;
 mod retention;
-#[path = "../../../src/torture/s3.rs"]
-#[allow(dead_code, reason = "torture uses the rest")]
-mod s3;
 mod settings;
 mod site;
 mod uploads;
+
+use purlin_torture::torture::s3;

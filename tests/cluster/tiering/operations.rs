@@ -4,7 +4,7 @@ use super::s3::Action;
 use super::site::{LOCAL, Site, TIERED_TOPIC, is_get};
 use crate::common::cluster::{Cluster, metric};
 use crate::common::scratch;
-use crate::common::survivor::eventually;
+use crate::common::wait::eventually;
 use serde_json::Value;
 use std::fs;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use super::site::{
 use crate::audit;
 use crate::common::cluster::metric;
 use crate::common::now_ms;
-use crate::common::survivor::eventually;
+use crate::common::wait::eventually;
 use purlin::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use purlin::protocol::messages::list_offsets::ListOffsetsRequest;
 use purlin::protocol::records::{BatchBuilder, BatchHeader, BatchIter, Compression};

@@ -3,7 +3,7 @@
 use super::s3::Action;
 use super::site::{EARLIEST, LOCAL, PENDING, Site, TIERED, is_put, numbered};
 use crate::common::now_ms;
-use crate::common::survivor::eventually;
+use crate::common::wait::eventually;
 use purlin::protocol::ErrorCode;
 
 #[test]

@@ -3,7 +3,7 @@
 use super::site::Site;
 use crate::common::cluster::Cluster;
 use crate::common::commands::finish;
-use crate::common::survivor::eventually;
+use crate::common::wait::eventually;
 use crate::common::{Node, Place, purlin, scratch};
 use purlin::protocol::ErrorCode;
 use purlin::protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource};

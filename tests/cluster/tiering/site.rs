@@ -4,7 +4,7 @@ use super::s3::{Action, Request, Server};
 use crate::audit;
 use crate::common::cluster::{Cluster, Plan};
 use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
-use crate::common::survivor::{LIMIT, eventually};
+use crate::common::wait::{LIMIT, eventually};
 use crate::common::{Place, now_ms, scratch};
 use bytes::Bytes;
 use purlin::protocol::messages::list_offsets::{

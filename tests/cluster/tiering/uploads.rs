@@ -3,7 +3,7 @@
 use super::s3::{Action, Server};
 use super::site::{LOCAL, PENDING, Site, TIERED, TIERED_TOPIC, is_get, is_put};
 use crate::audit::{Transactional, committed};
-use crate::common::survivor::eventually;
+use crate::common::wait::eventually;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 

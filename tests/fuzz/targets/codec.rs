@@ -1,8 +1,6 @@
-//! See `harness::codec`.
+//! See `purlin_test_support::fuzz::codec`.
 #![no_main]
 
-#[path = "../harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use purlin_test_support::fuzz;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| harness::codec(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz::codec(data));

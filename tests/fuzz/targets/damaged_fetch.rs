@@ -1,8 +1,6 @@
-//! See `harness::damaged_fetch`.
+//! See `purlin_test_support::fuzz::damaged_fetch`.
 #![no_main]
 
-#[path = "../harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use purlin_test_support::fuzz;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| harness::damaged_fetch(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz::damaged_fetch(data));

@@ -1,8 +1,6 @@
-//! See `harness::group_log`.
+//! See `purlin_test_support::fuzz::group_log`.
 #![no_main]
 
-#[path = "../harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use purlin_test_support::fuzz;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| harness::group_log(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz::group_log(data));

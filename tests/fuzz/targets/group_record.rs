@@ -1,8 +1,6 @@
-//! See `harness::group_record`.
+//! See `purlin_test_support::fuzz::group_record`.
 #![no_main]
 
-#[path = "../harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use purlin_test_support::fuzz;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| harness::group_record(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz::group_record(data));

@@ -1,8 +1,6 @@
-//! See `harness::packed_records`.
+//! See `purlin_test_support::fuzz::packed_records`.
 #![no_main]
 
-#[path = "../harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use purlin_test_support::fuzz;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| harness::packed_records(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz::packed_records(data));

@@ -1,8 +1,6 @@
-//! See `harness::record_batch`.
+//! See `purlin_test_support::fuzz::record_batch`.
 #![no_main]
 
-#[path = "../harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use purlin_test_support::fuzz;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| harness::record_batch(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz::record_batch(data));

@@ -1,8 +1,6 @@
-//! See `harness::request_frame`.
+//! See `purlin_test_support::fuzz::request_frame`.
 #![no_main]
 
-#[path = "../harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use purlin_test_support::fuzz;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| harness::request_frame(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz::request_frame(data));

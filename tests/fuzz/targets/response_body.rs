@@ -1,8 +1,6 @@
-//! See `harness::response_body`.
+//! See `purlin_test_support::fuzz::response_body`.
 #![no_main]
 
-#[path = "../harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use purlin_test_support::fuzz;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| harness::response_body(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz::response_body(data));

@@ -1,8 +1,6 @@
-//! See `harness::rpc_hello`.
+//! See `purlin_test_support::fuzz::rpc_hello`.
 #![no_main]
 
-#[path = "../harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use purlin_test_support::fuzz;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| harness::rpc_hello(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz::rpc_hello(data));

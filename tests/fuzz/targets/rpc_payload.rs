@@ -1,8 +1,6 @@
-//! See `harness::rpc_payload`.
+//! See `purlin_test_support::fuzz::rpc_payload`.
 #![no_main]
 
-#[path = "../harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use purlin_test_support::fuzz;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| harness::rpc_payload(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz::rpc_payload(data));

@@ -1,8 +1,6 @@
-//! See `harness::sasl`.
+//! See `purlin_test_support::fuzz::sasl`.
 #![no_main]
 
-#[path = "../harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use purlin_test_support::fuzz;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| harness::sasl(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz::sasl(data));

@@ -1,8 +1,6 @@
-//! See `harness::security_settings`.
+//! See `purlin_test_support::fuzz::security_settings`.
 #![no_main]
 
-#[path = "../harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use purlin_test_support::fuzz;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| harness::security_settings(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz::security_settings(data));

@@ -23,7 +23,7 @@ JVM = (
 
 def jars():
     """The class path; fetched once."""
-    pom = (machine.ROOT / "tests/conformance/pom.xml").read_text()
+    pom = (machine.ROOT / "tests/clients/pom.xml").read_text()
     folder = machine.TARGET / f"peers/kafka-{VERSION}"
     stamp = folder / "installed"
     machine.need("java", "default-jre-headless")

@@ -1,5 +1,6 @@
 //! The APIs that manage ACLs and users.
 
+use crate::common::msg;
 use purlin::protocol::messages::describe_acls::DescribeAclsRequest;
 
 use super::*;

@@ -8,6 +8,7 @@ use purlin::protocol::messages::fetch::FetchRequest;
 use purlin::types::{PartitionIndex, TopicId};
 
 use super::*;
+use crate::common::msg;
 use crate::harness::{Topic, batch, create_request, fetch_request, produce_request, row_of};
 
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::*;
+use crate::common::msg;
 use crate::harness::{batch, create_request, fetch_request, produce_request, row_of};
 
 /// Sets a quota, or removes it if `value` is `None`.

@@ -10,6 +10,7 @@ use purlin::protocol::{ApiKey, Request, Str, TaggedFields};
 use purlin::types::{NodeId, PartitionIndex};
 
 use super::*;
+use crate::common::msg;
 use crate::harness::{Topic, batch, create_request, fetch_request, produce_request};
 
 /// The errors of a refusal, by resource type from [`TOPIC`] on.

@@ -2,9 +2,9 @@
 
 mod api;
 mod lifecycle;
-mod rest;
 mod validation;
 
+use crate::common::rest;
 use crate::harness::{Client, TestNode};
 use purlin::protocol::ErrorCode;
 use purlin::protocol::messages::create_acls::{AclCreation, CreateAclsRequest};

@@ -8,6 +8,7 @@ use purlin::protocol::records::{BatchBuilder, Compression, Header};
 use super::dead_letters::{COPY, ENABLED, TOPIC_NAME, letters, sources};
 use super::support::*;
 use super::tiered::{Site, TIERED, wait_until_remote};
+use crate::common::msg;
 use crate::harness::{Client, Topic, eventually, now};
 
 /// Records in the dead-letter topic: the letter, and enough others to close its segment.

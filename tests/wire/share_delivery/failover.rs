@@ -7,6 +7,7 @@ use purlin::types::{NodeId, PartitionIndex};
 
 use super::dead_letters::{COPY, ENABLED, TOPIC_NAME, expect_blocked, letters, sources};
 use super::support::*;
+use crate::common::msg;
 use crate::harness::{Client, Topic, create_request, eventually, fetch_request, fresh_name, now};
 
 struct Nodes {

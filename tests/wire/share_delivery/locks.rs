@@ -9,6 +9,7 @@ use purlin::protocol::records::Compression;
 use purlin::types::PartitionIndex;
 
 use super::support::*;
+use crate::common::msg;
 use crate::harness::{Client, batch, eventually, produce_request};
 
 #[test]

@@ -4,6 +4,7 @@ use purlin::protocol::ErrorCode::UnknownTopicId;
 use purlin::protocol::records::Compression;
 
 use super::support::*;
+use crate::common::msg;
 use crate::harness::{Client, eventually};
 use crate::transactions::session::{END_V2, Session};
 

@@ -2,9 +2,6 @@
 //! `scenario_NN_*` cover the numbered scenarios of docs/contributing/TESTING.md, together with
 //! those in `delivery::state`.
 
-#[macro_use]
-mod msg;
-
 mod dead_letters;
 mod exactly_once;
 mod failover;
@@ -12,5 +9,6 @@ mod limits;
 mod locks;
 mod logs;
 mod sessions;
-pub(crate) mod support;
 mod tiered;
+
+pub(crate) use crate::common::share as support;

@@ -12,6 +12,7 @@ use purlin::protocol::records::{BatchBuilder, Compression};
 use purlin::types::{PartitionIndex, TimestampMs};
 
 use super::support::*;
+use crate::common::msg;
 use crate::harness::{Client, TestNode, eventually, fresh_name, now};
 
 #[test]

@@ -1,6 +1,7 @@
 //! The bounds of group configs, and the internal topics.
 
 use super::*;
+use crate::common::msg;
 use crate::harness::{batch, create_request, shared};
 
 #[test]

@@ -1,6 +1,7 @@
 //! Joining, assignments, fencing, and the namespace that all groups share.
 
 use super::*;
+use crate::common::msg;
 
 #[test]
 fn members_split_partitions_and_then_share_them_up_to_the_group_limit() {

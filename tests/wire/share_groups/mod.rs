@@ -1,12 +1,5 @@
 //! The coordinator's side of share groups: membership, offsets and configs.
 
-/// A message with the given fields, and defaults for the rest.
-macro_rules! msg {
-    ($module:ident::$name:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
-        purlin::protocol::messages::$module::$name { $($field $(: $value)?,)* ..Default::default() }
-    };
-}
-
 mod configs;
 mod members;
 mod offsets;
@@ -21,6 +14,7 @@ use purlin::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRespon
 use purlin::protocol::{ErrorCode, Str};
 use purlin::types::{Offset, PartitionIndex};
 
+use crate::common::msg;
 use crate::harness::{Client, TestNode, Topic, eventually, fresh_name};
 
 const OK: ErrorCode = ErrorCode::None;

@@ -1,6 +1,7 @@
 //! Start offsets and lag, through resets, deletions and changes of topics.
 
 use super::*;
+use crate::common::msg;
 use crate::harness::{batch, produce_request};
 
 /// A share session on a connection of its own, for one partition.

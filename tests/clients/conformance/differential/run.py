@@ -1,0 +1,147 @@
+#!/usr/bin/env python3
+"""Sends seeded request sequences to Purlin and to Apache Kafka, one node each, and fails on any
+difference that docs/using/COMPATIBILITY.md does not list."""
+
+import argparse
+import contextlib
+import os
+import pathlib
+import sys
+import time
+
+sys.path.append(os.fspath(pathlib.Path(__file__).resolve().parents[3] / "peers"))
+
+import access  # noqa: E402
+import known  # noqa: E402
+import machine  # noqa: E402
+import members  # noqa: E402
+import sequences  # noqa: E402
+import sessions  # noqa: E402
+import shares  # noqa: E402
+from brokers import kafka, purlin  # noqa: E402
+from cluster import free_ports  # noqa: E402
+from pair import Diverged, Pair, Parted  # noqa: E402
+from sequences import Sequence  # noqa: E402
+from wire import Client, load_schemas  # noqa: E402
+
+STEPS = 40
+
+KINDS: list[type[Sequence]] = [
+    *(sequences.Topics, sequences.Configs, sequences.Records, sequences.ClassicGroups, sequences.ConsumerGroups),
+    *(sequences.Transactions, sequences.TransactionsV2, sessions.FetchSessions, access.Acls),
+    *(members.ClassicMembers, members.ConsumerMembers, members.MixedMembers),
+    *(shares.ShareOffsets, shares.ShareMembers, shares.ShareDelivery),
+]
+
+SETTINGS = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS",
+    "sasl.enabled.mechanisms": "PLAIN",
+    "group.initial.rebalance.delay.ms": 0,
+    "group.share.assignment.interval.ms": 0,
+    "log.segment.delete.delay.ms": 1000,
+    "offsets.topic.num.partitions": 1,
+    "share.coordinator.state.topic.min.isr": 1,
+    "share.coordinator.state.topic.num.partitions": 1,
+    "transaction.state.log.num.partitions": 1,
+    "transaction.state.log.min.isr": 1,
+}
+
+
+class Kafka(kafka.Broker):
+    # Assignments are computed at once, and so do not depend on timing.
+    settings = SETTINGS | {
+        "group.consumer.assignment.interval.ms": 0,
+        "group.consumer.assignor.offload.enable": "false",
+        "group.share.assignor.offload.enable": "false",
+    }
+
+    def prepare(self) -> None:
+        super().prepare()
+        self.sasl_address = f"127.0.0.1:{free_ports(1)[0]}"
+        file = self.folder / "1.properties"
+        text = file.read_text().replace("\nlisteners=", f"\nlisteners=SASL_PLAINTEXT://{self.sasl_address},")
+        text = text.replace("protocol.map=", "protocol.map=SASL_PLAINTEXT:SASL_PLAINTEXT,")
+        module = "org.apache.kafka.common.security.plain.PlainLoginModule"
+        users = f'{module} required user_{access.USER}="{access.PASSWORD}";'
+        file.write_text(f"{text}listener.name.sasl_plaintext.plain.sasl.jaas.config={users}\n")
+
+    def command(self, node: int) -> list[str]:
+        java, *arguments = super().command(node)
+        return [java, "-XX:TieredStopAtLevel=1", *arguments]
+
+
+class Purlin(purlin.Broker):
+    def prepare(self) -> None:
+        super().prepare()
+        self.sasl_address = f"127.0.0.1:{free_ports(1)[0]}"
+
+    def command(self, node: int) -> list[str]:
+        settings = SETTINGS | {
+            "listeners": f"PLAINTEXT://{self.address},SASL_PLAINTEXT://{self.sasl_address}",
+            "purlin.sasl.plain.without.tls.enable": "true",
+        }
+        return [*super().command(node), *(f"--set={key}={value}" for key, value in settings.items())]
+
+
+def run_sequence(pair: Pair, kind: type[Sequence], seed: int) -> str | None:
+    """Returns the first undocumented difference, after the requests that led to it."""
+    pair.random.seed(f"{kind.__name__} {seed}")
+    pair.log.clear()
+    pair.epoch_lead, pair.current = 0, pair.clients
+    try:
+        with contextlib.closing(kind(pair, f"{kind.__name__}-{time.time_ns():x}")) as sequence:
+            steps = sequence.steps()
+            for _ in range(STEPS):
+                pair.random.choice(steps)()
+    except Parted:
+        pass
+    except Diverged as difference:
+        return "\n".join([f"{kind.__name__}, seed {seed}:", *(f"  | {line}" for line in pair.log), f"  {difference}"])
+    return None
+
+
+def compare(brokers: tuple[Kafka, Purlin], jar: str, kinds: list[type[Sequence]], seeds: range) -> int:
+    """Returns the number of sequences that differ."""
+    schemas = load_schemas(jar)
+    admin = [Client(broker.address, schemas) for broker in brokers]
+    user = [Client(broker.sasl_address, schemas, access.USER, (access.USER, access.PASSWORD)) for broker in brokers]
+    pair = Pair((admin[0], admin[1]), (user[0], user[1]), known.explain)
+    pair.await_coordinators(0, "DescribeGroups")
+    pair.await_coordinators(1, "DescribeTransactions")
+    access.create_user(pair)
+    failures = 0
+    for kind in kinds:
+        for seed in seeds:
+            if report := run_sequence(pair, kind, seed):
+                print(report, flush=True)
+                failures += 1
+    print(f"{pair.requests} requests; {failures} sequences differ; documented differences: {sorted(pair.known)}")
+    return failures
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", help="the purlin executable")
+    parser.add_argument("--seed", type=int, default=0, help="the first seed")
+    parser.add_argument("--count", type=int, default=3, help="sequences of each kind")
+    parser.add_argument("--kind", action="append", choices=[kind.__name__ for kind in KINDS])
+    options = parser.parse_args()
+    page = (machine.ROOT / "docs/using/COMPATIBILITY.md").read_text()
+    if missing := [name for name in known.KNOWN if f"| {name} |" not in page]:
+        sys.exit(f"docs/using/COMPATIBILITY.md has no row for: {missing}")
+    machine.end_well()
+    Purlin.binary = options.binary
+    with machine.scratch() as folder, contextlib.ExitStack() as stack:
+        brokers = Kafka(1, f"{folder}/kafka"), Purlin(1, f"{folder}/purlin")
+        for broker in brokers:
+            stack.callback(broker.stop)
+            broker.start()
+        jar = next(pathlib.Path(kafka.jars()).parent.glob(f"kafka-clients-{kafka.VERSION}.jar"))
+        kinds = [kind for kind in KINDS if not options.kind or kind.__name__ in options.kind]
+        seeds = range(options.seed, options.seed + options.count)
+        sys.exit(1 if compare(brokers, os.fspath(jar), kinds, seeds) else 0)
+
+
+if __name__ == "__main__":
+    main()

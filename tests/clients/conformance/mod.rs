@@ -1,0 +1,96 @@
+//! Clients and tools that are not ours, against our port and over our files.
+//!
+//! Fetches kcat, Apache Kafka's jars, kafka-python and kafkajs (see `tests/support/tools.rs`). What
+//! can't be had fails its own test, by name; the round goes on with the others, and fails too.
+//!
+//! `PURLIN_TEST_AGAINST=kafka` runs the same tests against an Apache Kafka broker started
+//! from the same jars: whatever fails there is a fault of the tests. `PURLIN_CONFORMANCE_RECORDS`
+//! and `PURLIN_TEST_SEED` change the amount and the data.
+
+mod clients;
+mod cluster_round;
+mod cluster_tools;
+mod differential;
+mod dump;
+pub mod java;
+mod read_only;
+mod round;
+mod secure;
+mod tools;
+
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+/// Whoever uses it alone has several clients at work all along, on as few as two cores; the others wait for
+/// one Java machine after the other.
+static PROCESSORS: RwLock<()> = RwLock::new(());
+
+fn alone() -> RwLockWriteGuard<'static, ()> {
+    // A test that failed while holding it says nothing about the next.
+    PROCESSORS.write().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn beside_others() -> RwLockReadGuard<'static, ()> {
+    PROCESSORS.read().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn is_there(client: clients::Client) {
+    client.install().unwrap_or_else(|error| panic!("{} can't be had: {error}", client.name()));
+}
+
+#[test]
+fn kcat_can_be_had() {
+    is_there(clients::Client::Kcat);
+}
+
+#[test]
+fn apache_kafkas_java_tools_can_be_had() {
+    is_there(clients::Client::Java);
+}
+
+#[test]
+fn kafka_python_can_be_had() {
+    is_there(clients::Client::Python);
+}
+
+#[test]
+fn kafkajs_can_be_had() {
+    is_there(clients::Client::Node);
+}
+
+#[test]
+fn every_client_reads_what_every_client_wrote_and_kafka_dump_log_reads_the_files() {
+    let _alone = alone();
+    let mut broker = crate::common::broker::Broker::start();
+    round::every_client_reads_what_every_client_wrote(&broker);
+    // The tool reads a running broker's index files past their end, Apache Kafka's own as well.
+    broker.stop();
+    dump::kafka_dump_log_reads_every_file(&broker);
+}
+
+#[test]
+fn the_command_line_tools_of_apache_kafka_work() {
+    let _shared = beside_others();
+    let broker = crate::common::broker::Broker::start();
+    tools::topics(&broker);
+    tools::configs(&broker);
+    tools::offsets_and_deletion(&broker);
+    tools::cluster(&broker);
+}
+
+#[test]
+fn the_command_line_tools_of_apache_kafka_work_on_a_cluster() {
+    let _shared = beside_others();
+    cluster_tools::on_a_cluster();
+}
+
+#[test]
+fn every_client_logs_in_to_a_secure_cluster() {
+    let _alone = alone();
+    secure::every_client_logs_in();
+}
+
+#[test]
+fn every_client_goes_on_while_a_node_is_killed() {
+    let _alone = alone();
+    cluster_round::every_client_goes_on_while_a_node_is_killed();
+}

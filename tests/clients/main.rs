@@ -1,0 +1,26 @@
+//! The `clients` tier: tests that need librdkafka or other third-party software, and scale tests.
+//! Run it with `tests/tier clients`.
+
+mod bucket;
+mod compaction;
+mod conformance;
+mod connect;
+mod external_tools;
+mod failover;
+mod groups;
+mod hostile;
+mod kill_nine;
+mod many_connections;
+mod many_members;
+mod many_topics;
+mod pause;
+mod pipes;
+mod postgres;
+mod schema_oracles;
+mod schemas_page;
+mod serializers;
+mod share_clients;
+mod transactions;
+
+use purlin_test_support as common;
+use purlin_test_support::seed;

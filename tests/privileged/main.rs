@@ -1,0 +1,12 @@
+//! The `privileged` tier: fault tests that need root for FUSE mounts and namespaces.
+//! Run it with `tests/tier privileged`, which also enables the tests that use librdkafka.
+
+mod full_disk;
+mod links;
+#[cfg(feature = "librdkafka")]
+mod namespaces;
+mod power_loss;
+mod torture;
+
+use purlin_test_support as common;
+use purlin_test_support::seed;

@@ -1,0 +1,94 @@
+//! The table of what catches each planted bug, and the check that it is complete.
+
+use crate::simulation::state::swarm::Features;
+use purlin::types::mutant::{Mutant, Planted};
+use std::path::Path;
+
+/// A bug of either list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Bug {
+    Mutant(Mutant),
+    Planted(Planted),
+}
+
+impl Bug {
+    fn all() -> impl Iterator<Item = Self> {
+        let mutants = Mutant::ALL.iter().copied().map(Self::Mutant);
+        mutants.chain(Planted::ALL.iter().copied().map(Self::Planted))
+    }
+
+    pub fn named(name: &str) -> Self {
+        Self::all().find(|bug| bug.name() == name).unwrap_or_else(|| panic!("{name} is no bug"))
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Mutant(bug) => bug.name(),
+            Self::Planted(bug) => bug.name(),
+        }
+    }
+
+    pub fn with<T>(self, work: impl FnOnce() -> T) -> T {
+        match self {
+            Self::Mutant(bug) => bug.with(work),
+            Self::Planted(bug) => bug.with(work),
+        }
+    }
+}
+
+/// The kinds of row that `catchers.txt` describes.
+#[derive(Debug, Clone, Copy)]
+pub enum Catcher {
+    Search(Mutant),
+    State(Features),
+    Fails(&'static str),
+    Shows(&'static str),
+}
+
+pub fn table() -> Vec<(Bug, Catcher)> {
+    let lines = include_str!("../../mutants/catchers.txt").lines();
+    let rows = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(|line| {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let bug = Bug::named(words[0]);
+        let catcher = match (bug, &words[1..]) {
+            (Bug::Mutant(mutant), ["search"]) => Catcher::Search(mutant),
+            (_, ["state", features]) => Catcher::State(Features::parse(features)),
+            (_, ["fails", _, test]) => Catcher::Fails(test),
+            (_, ["shows", _, test]) => Catcher::Shows(test),
+            _ => panic!("catchers.txt has a malformed row: {line}"),
+        };
+        (bug, catcher)
+    });
+    rows.collect()
+}
+
+fn sources(dir: &Path, all: &mut Vec<String>) {
+    for entry in std::fs::read_dir(dir).expect("a source directory") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            sources(&path, all);
+        } else if path.extension().is_some_and(|end| end == "rs") {
+            all.push(std::fs::read_to_string(&path).expect("a source file"));
+        }
+    }
+}
+
+#[test]
+fn every_planted_bug_has_a_catcher() {
+    let (table, root, mut texts) = (table(), Path::new(env!("CARGO_MANIFEST_DIR")), Vec::new());
+    let uncaught = Bug::all().filter(|bug| table.iter().all(|(listed, _)| listed != bug));
+    let uncaught: Vec<_> = uncaught.map(Bug::name).collect();
+    assert!(uncaught.is_empty(), "add a row to tests/mutants/catchers.txt for {uncaught:?}");
+    ["src", "tests"].iter().for_each(|dir| sources(&root.join(dir), &mut texts));
+    for (bug, catcher) in table {
+        let (test, must_name) = match catcher {
+            Catcher::Fails(test) => (test, ""),
+            Catcher::Shows(test) => (test, bug.name()),
+            Catcher::Search(_) | Catcher::State(_) => continue,
+        };
+        let declaration = format!("fn {test}(");
+        let exists =
+            texts.iter().any(|text| text.contains(&declaration) && text.contains(must_name));
+        assert!(exists, "no test {test} catches {}", bug.name());
+    }
+}

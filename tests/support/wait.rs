@@ -1,0 +1,102 @@
+//! The one way to wait: poll at an interval, and fail at a time limit.
+//!
+//! [`eventually`] suits most tests. A [`Wait`] sets another limit or interval, and its [`Deadline`]
+//! paces a loop whose failure should show what the loop last saw.
+
+use std::time::{Duration, Instant};
+
+/// The limit of [`eventually`].
+pub const LIMIT: Duration = Duration::from_secs(60);
+
+/// Polls until `ask` returns something.
+#[track_caller]
+pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
+    Wait::up_to(LIMIT).eventually(what, ask)
+}
+
+/// How long and how often to poll.
+#[derive(Debug, Clone, Copy)]
+#[must_use]
+pub struct Wait {
+    limit: Duration,
+    interval: Duration,
+}
+
+impl Wait {
+    /// Polls every 20 ms, for at most `limit`.
+    pub const fn up_to(limit: Duration) -> Self {
+        Self { limit, interval: Duration::from_millis(20) }
+    }
+
+    /// Sets the interval. A poll that starts a process needs a longer one.
+    pub const fn every_ms(self, interval_ms: u64) -> Self {
+        Self { interval: Duration::from_millis(interval_ms), ..self }
+    }
+
+    /// Starts the clock.
+    pub fn start(self) -> Deadline {
+        Deadline { wait: self, started: Instant::now() }
+    }
+
+    /// Polls until `ask` returns something.
+    #[track_caller]
+    pub fn eventually<T>(self, what: &str, ask: impl FnMut() -> Option<T>) -> T {
+        match self.last(ask, Option::is_some) {
+            Some(found) => found,
+            None => self.fail(what),
+        }
+    }
+
+    /// Polls until `holds` is true.
+    #[track_caller]
+    pub fn until(self, what: &str, mut holds: impl FnMut() -> bool) {
+        self.eventually(what, || holds().then_some(()));
+    }
+
+    /// Polls until `is_done` or the limit, and returns the last value for the caller to judge.
+    pub fn last<T>(self, mut get: impl FnMut() -> T, is_done: impl Fn(&T) -> bool) -> T {
+        let deadline = self.start();
+        loop {
+            let value = get();
+            if is_done(&value) || !deadline.try_pause() {
+                return value;
+            }
+        }
+    }
+
+    #[track_caller]
+    fn fail(self, report: &str) -> ! {
+        panic!("timed out after {:?}: {report}", self.limit)
+    }
+}
+
+/// A [`Wait`] whose clock runs.
+#[derive(Debug)]
+#[must_use]
+pub struct Deadline {
+    wait: Wait,
+    started: Instant,
+}
+
+impl Deadline {
+    /// Sleeps for one interval, or fails the test with `report` if the limit has passed.
+    #[track_caller]
+    pub fn pause<R: AsRef<str>>(&self, report: impl FnOnce() -> R) {
+        if !self.try_pause() {
+            self.wait.fail(report().as_ref());
+        }
+    }
+
+    /// The time since the start.
+    pub fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    fn try_pause(&self) -> bool {
+        let has_time = self.elapsed() < self.wait.limit;
+        if has_time {
+            std::thread::sleep(self.wait.interval);
+        }
+        has_time
+    }
+}
