@@ -2,8 +2,8 @@
 
 use super::failure::{Failure, warn};
 use crate::client::Security;
-use crate::client::schemas::Outside;
 use crate::config::read_client_file;
+use crate::schema_client::Outside;
 use std::path::PathBuf;
 
 pub(super) const BOOTSTRAP: &str = "bootstrap.servers";

@@ -5,9 +5,9 @@ use super::context::ContextFlag;
 use super::failure::Failure;
 use super::output::printable;
 use super::progress::note;
-use crate::client::schemas::Outside;
 use crate::client::{Address, Cluster, ClusterOptions, Error, Security};
 use crate::config::KAFKA_ADDRESS_DEFAULT;
+use crate::schema_client::Outside;
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
 

@@ -128,7 +128,7 @@ pub(super) async fn wait_for_moves(
         if changed.elapsed() > STUCK_AFTER && !told {
             told = true;
             let first = open.first().map(|(topic, number)| format!("{topic}-{number}"));
-            tracing::warn!(
+            purlin_base::warn!(
                 "{what}: {} partitions are still being copied ({} among them); it goes on also when \
                  this command is interrupted: purlin cluster health shows what holds it up",
                 open.len(),

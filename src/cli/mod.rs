@@ -56,7 +56,7 @@ use std::process::ExitCode;
 #[derive(Debug, Parser)]
 #[command(
     name = "purlin",
-    version = crate::types::build::VERSION,
+    version = crate::version::VERSION,
     propagate_version = true,
     max_term_width = 100,
     after_help = "Try it:         purlin dev\n\

@@ -3,7 +3,7 @@
 use super::connect::Connect;
 use super::failure::{Failure, did_you_mean, warn};
 use crate::client::Cluster;
-use crate::client::schemas::{Error, Outside, Registry};
+use crate::schema_client::{Error, Outside, Registry};
 use std::sync::Arc;
 
 const VARIABLE: &str = "PURLIN_SCHEMA_REGISTRY_URL";

@@ -240,9 +240,10 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
             });
         }
         let begun = Instant::now();
-        let running = run_with(&options, &extras, stop, |step| {
+        let mut tell = |step: &str| {
             note(&format!("{:>5.1} s  {step}", begun.elapsed().as_secs_f64()));
-        });
+        };
+        let running = run_with(&options, &extras, stop, &mut tell);
         tokio::select! {
             verdict = running => verdict.map_err(|error| match error {
                 Error::Occupied(_) => Failure::Usage(error.to_string()),

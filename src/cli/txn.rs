@@ -115,11 +115,9 @@ struct IdRow {
 async fn list(args: ListArgs) -> Result<(), Failure> {
     let admin = Admin::new(args.connect.cluster().await?);
     let is_wanted = |state: &&str| args.state.iter().any(|one| one.eq_ignore_ascii_case(state));
-    let filter = TransactionFilter {
-        states: STATES.into_iter().filter(is_wanted).map(str::to_owned).collect(),
-        older_than_ms: args.older_than.map(|seconds| seconds.saturating_mul(1000)),
-        ..TransactionFilter::default()
-    };
+    let mut filter = TransactionFilter::default();
+    filter.states = STATES.into_iter().filter(is_wanted).map(str::to_owned).collect();
+    filter.older_than_ms = args.older_than.map(|seconds| seconds.saturating_mul(1000));
     let rows = admin.list_transactions(&filter).await?.into_iter().map(|one| IdRow {
         transactional_id: one.transactional_id,
         state: one.state,
@@ -277,7 +275,8 @@ async fn abort_hanging(
     let Some(one) = open.iter().find(|one| (one.partition, one.start_offset) == place) else {
         return Err(Failure::new(format!("no open transaction starts at {shown}"), look));
     };
-    let filter = TransactionFilter { producer_ids: vec![one.producer_id], ..Default::default() };
+    let mut filter = TransactionFilter::default();
+    filter.producer_ids = vec![one.producer_id];
     let owner = admin.list_transactions(&filter).await?.pop();
     Err(Failure::new(
         format!(

@@ -2,7 +2,7 @@
 
 mod access;
 mod groups;
-pub(crate) mod health;
+pub mod health;
 mod partitions;
 mod replicas;
 mod reports;
@@ -12,10 +12,10 @@ mod trust;
 mod validate;
 mod verify;
 
-pub(crate) use access::QuotaChange;
+pub use access::QuotaChange;
 pub use groups::{GroupInfo, GroupListing, GroupMember, TopicPartition};
 pub use replicas::{Move, Moving, PartitionState, QuorumInfo, QuorumMember, ReplicaUsage};
-pub(crate) use share::SHARE;
+pub use share::SHARE;
 pub use share::ShareOffset;
 pub use transactions::{OpenTransaction, TransactionFilter, TransactionInfo, TransactionListing};
 
@@ -24,23 +24,23 @@ use super::connection::Connection;
 use super::consumer::offsets::resolve;
 use super::consumer::{Isolation, OffsetQuery, StartAt, list_offsets};
 use super::{Address, Error};
-use crate::protocol::messages::create_partitions::{
+use purlin_base::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
-use crate::protocol::messages::create_topics::{
+use purlin_base::protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
-use crate::protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
-use crate::protocol::messages::describe_configs::{
+use purlin_base::protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
+use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
-use crate::protocol::messages::incremental_alter_configs::{
+use purlin_base::protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 };
-use crate::protocol::{ErrorCode, Request, Str};
-use crate::types::{NodeId, Offset, TopicId};
+use purlin_base::protocol::{ErrorCode, Request, Str};
+use purlin_base::types::{NodeId, Offset, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

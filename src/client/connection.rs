@@ -9,14 +9,15 @@ use super::{Address, Error, Security};
 use crate::env::shutdown::{self, Shutdown, Trigger};
 use crate::env::spawn;
 use crate::limits;
-use crate::protocol::header::{decode_response, encode_request};
-use crate::protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use crate::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
-use crate::protocol::messages::sasl_handshake::SaslHandshakeRequest;
-use crate::protocol::{ApiKey, ErrorCode, Request, Str};
 use crate::security::login::Credentials;
 use crate::security::tls::{self, ReadHalf, Stream, WriteHalf};
 use bytes::{Buf as _, Bytes, BytesMut};
+use futures::future::BoxFuture;
+use purlin_base::protocol::header::{decode_response, encode_request};
+use purlin_base::protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use purlin_base::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
+use purlin_base::protocol::messages::sasl_handshake::SaslHandshakeRequest;
+use purlin_base::protocol::{ApiKey, ErrorCode, Request, Str};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::marker::PhantomData;
@@ -31,7 +32,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
 /// Names the step in the errors of a login that got no verdict.
-pub(crate) const LOGIN: &str = "the login";
+pub const LOGIN: &str = "the login";
 
 /// Settings of a connection.
 #[derive(Debug, Clone)]
@@ -128,40 +129,53 @@ impl Connection {
         options: &ConnectionOptions,
         security: &Security,
     ) -> Result<Self, Error> {
-        let limit = Duration::from_millis(options.connect_timeout_ms);
-        let mut what = "the connection";
-        let opening = async {
-            let disconnected =
-                |error| Error::Disconnected { address: address.clone(), cause: words(&error) };
-            let stream = TcpStream::connect((address.host.as_str(), address.port))
-                .await
-                .map_err(disconnected)?;
-            stream.set_nodelay(true).map_err(disconnected)?;
-            let stream = match security.tls() {
-                Some(config) => Box::pin(Stream::connect(stream, config.clone(), &address.host))
+        Self::open_with_boxed(address, options, security).await
+    }
+
+    fn open_with_boxed<'a>(
+        address: &'a Address,
+        options: &'a ConnectionOptions,
+        security: &'a Security,
+    ) -> BoxFuture<'a, Result<Self, Error>> {
+        Box::pin(async move {
+            let limit = Duration::from_millis(options.connect_timeout_ms);
+            let mut what = "the connection";
+            let opening = async {
+                let disconnected =
+                    |error| Error::Disconnected { address: address.clone(), cause: words(&error) };
+                let stream = TcpStream::connect((address.host.as_str(), address.port))
                     .await
-                    .map_err(|failure| tls_error(address, &failure))?,
-                None => Stream::Plain(stream),
-            };
-            let connection = Self::start(stream, address, options);
-            connection.negotiate().await?;
-            if let Some(credentials) = security.credentials() {
-                what = LOGIN;
-                connection.log_in(credentials).await.map_err(|error| match error {
-                    Error::Disconnected { address, cause } => {
-                        Error::Disconnected { address, cause: format!("{LOGIN} ended: {cause}") }
+                    .map_err(disconnected)?;
+                stream.set_nodelay(true).map_err(disconnected)?;
+                let stream = match security.tls() {
+                    Some(config) => {
+                        Box::pin(Stream::connect(stream, config.clone(), &address.host))
+                            .await
+                            .map_err(|failure| tls_error(address, &failure))?
                     }
-                    other => other,
-                })?;
-            }
-            Ok(connection)
-        };
-        let opened = tokio::time::timeout(limit, opening).await;
-        opened.unwrap_or_else(|_| {
-            Err(Error::Timeout {
-                address: address.clone(),
-                what,
-                waited_ms: options.connect_timeout_ms,
+                    None => Stream::Plain(stream),
+                };
+                let connection = Self::start(stream, address, options);
+                connection.negotiate().await?;
+                if let Some(credentials) = security.credentials() {
+                    what = LOGIN;
+                    connection.log_in(credentials).await.map_err(|error| match error {
+                        Error::Disconnected { address, cause } => Error::Disconnected {
+                            address,
+                            cause: format!("{LOGIN} ended: {cause}"),
+                        },
+                        other => other,
+                    })?;
+                }
+                Ok(connection)
+            };
+            let opened = tokio::time::timeout(limit, opening).await;
+            opened.unwrap_or_else(|_| {
+                Err(Error::Timeout {
+                    address: address.clone(),
+                    what,
+                    waited_ms: options.connect_timeout_ms,
+                })
             })
         })
     }

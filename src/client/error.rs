@@ -1,9 +1,9 @@
 //! What can go wrong for a client, by what its caller does next.
 
 use super::Address;
-use crate::protocol::ErrorCode;
-use crate::protocol::records::BatchError;
-use crate::types::Offset;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::BatchError;
+use purlin_base::types::Offset;
 use std::fmt;
 
 /// A failed call. Cheap enough to clone: every record of a failed batch gets its copy.
@@ -231,12 +231,14 @@ impl fmt::Display for Said<'_> {
 
 impl Error {
     /// An error code as the answer to `what`.
-    pub(crate) fn refused(what: impl Into<String>, code: ErrorCode, message: Option<&str>) -> Self {
+    #[doc(hidden)]
+    pub fn refused(what: impl Into<String>, code: ErrorCode, message: Option<&str>) -> Self {
         Self::Refused { what: what.into(), code, message: message.map(str::to_owned) }
     }
 
     /// Whether a change of the cluster that failed with this error may still be made.
-    pub(crate) fn is_outcome_unknown(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_outcome_unknown(&self) -> bool {
         matches!(self, Self::Timeout { .. } | Self::Disconnected { .. })
             || self.code() == Some(ErrorCode::RequestTimedOut)
     }

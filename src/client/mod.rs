@@ -23,8 +23,7 @@ pub mod error;
 pub mod group;
 pub mod partitioner;
 pub mod producer;
-pub(crate) mod schemas;
-pub(crate) mod security;
+pub mod security;
 pub mod share;
 
 pub use address::Address;

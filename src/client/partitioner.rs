@@ -1,6 +1,6 @@
 //! Which partition a record goes to.
 
-use crate::types::PartitionIndex;
+use purlin_base::types::PartitionIndex;
 
 /// How a record without an explicit partition finds its one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

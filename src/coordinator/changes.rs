@@ -36,9 +36,13 @@ pub(super) fn report(records: &[Encoded]) {
 fn log(record: &Record) -> bool {
     match record {
         Record::ClassicGroup { group, value: Some(value) } if value.members.is_empty() => {
-            tracing::info!(group = short(group), generation = value.generation, "group is empty");
+            purlin_base::info!(
+                group = short(group),
+                generation = value.generation,
+                "group is empty"
+            );
         }
-        Record::ClassicGroup { group, value: Some(value) } => tracing::info!(
+        Record::ClassicGroup { group, value: Some(value) } => purlin_base::info!(
             group = short(group),
             generation = value.generation,
             members = value.members.len(),
@@ -46,9 +50,9 @@ fn log(record: &Record) -> bool {
             "group rebalanced"
         ),
         Record::Target { group, value: Some(value) } => {
-            tracing::info!(group = short(group), epoch = value.epoch, "group rebalanced");
+            purlin_base::info!(group = short(group), epoch = value.epoch, "group rebalanced");
         }
-        Record::Member { group, member, value: Some(value) } => tracing::info!(
+        Record::Member { group, member, value: Some(value) } => purlin_base::info!(
             group = short(group),
             member = short(member),
             client_id = short(&value.client_id),
@@ -56,14 +60,14 @@ fn log(record: &Record) -> bool {
             "group member joined or changed its subscription"
         ),
         Record::Member { group, member, value: None } => {
-            tracing::info!(group = short(group), member = short(member), "group member left");
+            purlin_base::info!(group = short(group), member = short(member), "group member left");
         }
         // A group that changes its protocol is removed under the old one.
         Record::ClassicGroup { group, value: None } => {
-            tracing::info!(group = short(group), protocol = "classic", "group removed");
+            purlin_base::info!(group = short(group), protocol = "classic", "group removed");
         }
         Record::ConsumerGroup { group, value: None } => {
-            tracing::info!(group = short(group), protocol = "consumer", "group removed");
+            purlin_base::info!(group = short(group), protocol = "consumer", "group removed");
         }
         _ => return false,
     }
@@ -75,9 +79,9 @@ fn log_share(group: &str, record: &ShareRecord) -> bool {
     let group = short(group);
     match record {
         ShareRecord::Target(Some(value)) => {
-            tracing::info!(group, epoch = value.epoch, "group rebalanced")
+            purlin_base::info!(group, epoch = value.epoch, "group rebalanced")
         }
-        ShareRecord::Member(member, Some(value)) => tracing::info!(
+        ShareRecord::Member(member, Some(value)) => purlin_base::info!(
             group,
             member = short(member),
             client_id = short(&value.client_id),
@@ -85,9 +89,9 @@ fn log_share(group: &str, record: &ShareRecord) -> bool {
             "group member joined or changed its subscription"
         ),
         ShareRecord::Member(member, None) => {
-            tracing::info!(group, member = short(member), "group member left")
+            purlin_base::info!(group, member = short(member), "group member left")
         }
-        ShareRecord::Group(None) => tracing::info!(group, protocol = "share", "group removed"),
+        ShareRecord::Group(None) => purlin_base::info!(group, protocol = "share", "group removed"),
         _ => return false,
     }
     true

@@ -23,7 +23,8 @@ pub enum Error {
 
 impl Error {
     /// Kafka's code for it.
-    pub(crate) fn code(self) -> ErrorCode {
+    #[doc(hidden)]
+    pub fn code(self) -> ErrorCode {
         match self {
             Self::NotCoordinator => ErrorCode::NotCoordinator,
             Self::Loading => ErrorCode::CoordinatorLoadInProgress,

@@ -17,21 +17,21 @@ use tokio::time::{Instant, timeout};
 
 /// What could be read.
 #[derive(Debug, Default)]
-pub(crate) struct Export {
-    pub(crate) positions: Positions,
+pub struct Export {
+    pub positions: Positions,
     /// The time that it took, without timeouts.
-    pub(crate) busy: Duration,
+    pub busy: Duration,
     unread_shards: BTreeSet<PartitionIndex>,
     unread_share_groups: BTreeSet<String>,
 }
 
 impl Export {
-    pub(crate) fn is_complete(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.unread_shards.is_empty() && self.unread_share_groups.is_empty()
     }
 
     /// Whether the group may have positions that this lacks.
-    pub(crate) fn lacks(&self, coordinators: &Coordinators, group: &str) -> bool {
+    pub fn lacks(&self, coordinators: &Coordinators, group: &str) -> bool {
         self.unread_share_groups.contains(group)
             || coordinators.partition_of(group).is_some_and(|it| self.unread_shards.contains(&it))
     }
@@ -62,7 +62,8 @@ impl Runtime<Groups> {
 
 impl Coordinators {
     /// Needs `Feature::Tiering`.
-    pub(crate) async fn export(&self) -> Export {
+    #[doc(hidden)]
+    pub async fn export(&self) -> Export {
         let (mut all, mut by_leader) = (Export::default(), BTreeMap::<_, Vec<_>>::new());
         let image = self.groups.local.metadata.image();
         let shards = image.topic_by_name(OFFSETS_TOPIC).into_iter().flat_map(|it| it.partitions());

@@ -31,22 +31,23 @@ mod loader;
 mod machine;
 mod oversight;
 mod runtime;
-pub(crate) mod schemas;
+pub mod schemas;
 mod settings;
 mod shard;
-pub(crate) mod share;
-pub(crate) mod simulated;
+pub mod share;
+pub mod simulated;
 mod source;
 mod topic;
 mod topics;
-pub(crate) mod transactions;
+pub mod transactions;
 pub mod txn;
 
 pub use error::Error;
 pub use group::{Caller, FetchOffsets, Request, Response};
 pub use settings::{OffsetsTopic, Settings};
 pub use topic::OFFSETS_TOPIC;
-pub(crate) use topic::{SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
+pub use topic::SCHEMAS_TOPIC;
+pub use topic::SHARE_STATE_TOPIC;
 
 use crate::config::BrokerConfig;
 use crate::env::clock::Clock;
@@ -57,6 +58,7 @@ use crate::partition::Table;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::delete_groups::DeletedGroup;
 use crate::types::{NodeId, Offset, PartitionIndex};
+use futures::future::BoxFuture;
 use group::{Groups, WhoseOffset};
 use groups::{GroupRequest, GroupResponse};
 use runtime::{Local, Runtime};
@@ -98,7 +100,8 @@ impl Coordinators {
     }
 
     /// The coordinators of a node in a cluster.
-    pub(crate) fn of_node(
+    #[doc(hidden)]
+    pub fn of_node(
         metadata: metadata::Handle,
         partitions: Arc<Table>,
         clock: Arc<dyn Clock>,
@@ -126,12 +129,14 @@ impl Coordinators {
     }
 
     /// Share groups and their stored delivery state.
-    pub(crate) fn shares(&self) -> &Arc<Shares> {
+    #[doc(hidden)]
+    pub fn shares(&self) -> &Arc<Shares> {
         &self.shares
     }
 
     /// The transaction coordinator.
-    pub(crate) fn transactions(&self) -> &Arc<Transactions> {
+    #[doc(hidden)]
+    pub fn transactions(&self) -> &Arc<Transactions> {
         &self.transactions
     }
 
@@ -140,6 +145,12 @@ impl Coordinators {
         let transactions = self.transactions.runtime.oversee(shutdown.clone());
         let shares = self.shares.runtime.oversee(shutdown.clone());
         futures::join!(self.groups.oversee(shutdown), transactions, shares);
+    }
+
+    /// As [`Self::oversee`], compiled in this crate instead of the caller's.
+    #[doc(hidden)]
+    pub fn oversee_boxed(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
+        Box::pin(self.oversee(shutdown))
     }
 
     /// Makes sure that the offsets topic exists.
@@ -165,7 +176,8 @@ impl Coordinators {
     }
 
     /// As [`Self::call`], for a caller that may see only some topics.
-    pub(crate) async fn call_as(
+    #[doc(hidden)]
+    pub async fn call_as(
         self: &Arc<Self>,
         group: &str,
         caller: Caller,
@@ -223,13 +235,15 @@ impl Coordinators {
     }
 
     /// How many of the transactions that this node coordinates have not completed.
-    pub(crate) fn open_transactions(&self) -> usize {
+    #[doc(hidden)]
+    pub fn open_transactions(&self) -> usize {
         let shards = self.transactions.runtime.all();
         shards.iter().filter_map(|shard| shard.inspect(txn::TxnShard::open_count)).sum()
     }
 
     /// The partitions that cannot be loaded because of a malformed record, each with the cause.
-    pub(crate) fn load_failures(&self) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn load_failures(&self) -> Vec<String> {
         let groups = self.groups.all().into_iter().map(|shard| shard.load_failure());
         let ids = self.transactions.runtime.all().into_iter().map(|shard| shard.load_failure());
         let shares = self.shares.runtime.all().into_iter().map(|shard| shard.load_failure());

@@ -206,11 +206,11 @@ impl<M: Machine> Shard<M> {
         match loader::load(&self.partition, self.epoch, machine).await {
             Ok(machine) => self.serve(machine),
             Err(loader::Error::Malformed(error)) => {
-                tracing::error!(%partition, %error, "the coordinator cannot load its state");
+                purlin_base::error!(%partition, %error, "the coordinator cannot load its state");
                 self.over(&mut self.lock(), Some(format!("{partition} ({error})")));
             }
             Err(error) => {
-                tracing::warn!(%partition, %error, "the coordinator cannot load its state yet");
+                purlin_base::warn!(%partition, %error, "the coordinator cannot load its state yet");
                 self.end();
             }
         }
@@ -419,7 +419,7 @@ impl<M: Machine> Shard<M> {
                 Ok(appended) => serving.written = Some(appended),
                 Err(error) => {
                     let partition = self.partition.topic_partition();
-                    tracing::warn!(%partition, %error, "coordinator records were rejected; reloading the shard");
+                    purlin_base::warn!(%partition, %error, "coordinator records were rejected; reloading the shard");
                     self.over(state, None);
                     return Err(meaning(&error));
                 }

@@ -28,7 +28,7 @@ pub struct PeerCall {
 
 /// The metadata, lease and network of one simulated process.
 #[derive(Debug)]
-pub(crate) struct Surroundings {
+pub struct Surroundings {
     pub(super) node_id: NodeId,
     state: Mutex<State>,
 }
@@ -42,7 +42,7 @@ struct State {
 }
 
 impl Surroundings {
-    pub(crate) fn new(node_id: NodeId, image: Arc<Image>) -> Arc<Self> {
+    pub fn new(node_id: NodeId, image: Arc<Image>) -> Arc<Self> {
         let state = Mutex::new(State { image, has_lease: false, calls: Vec::new() });
         Arc::new(Self { node_id, state })
     }
@@ -51,23 +51,23 @@ impl Surroundings {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn image(&self) -> Arc<Image> {
+    pub fn image(&self) -> Arc<Image> {
         Arc::clone(&self.state().image)
     }
 
-    pub(crate) fn set_image(&self, image: Arc<Image>) {
+    pub fn set_image(&self, image: Arc<Image>) {
         self.state().image = image;
     }
 
-    pub(crate) fn has_lease(&self) -> bool {
+    pub fn has_lease(&self) -> bool {
         self.state().has_lease
     }
 
-    pub(crate) fn set_lease(&self, has_lease: bool) {
+    pub fn set_lease(&self, has_lease: bool) {
         self.state().has_lease = has_lease;
     }
 
-    pub(crate) fn take_calls(&self) -> Vec<PeerCall> {
+    pub fn take_calls(&self) -> Vec<PeerCall> {
         std::mem::take(&mut self.state().calls)
     }
 
@@ -80,7 +80,8 @@ impl Surroundings {
 
 impl Coordinators {
     /// Coordinators that [`Self::follow`] keeps current, in place of [`Self::oversee`].
-    pub(crate) fn simulated(
+    #[doc(hidden)]
+    pub fn simulated(
         surroundings: &Arc<Surroundings>,
         partitions: Arc<Table>,
         clock: Arc<dyn Clock>,
@@ -93,7 +94,8 @@ impl Coordinators {
     }
 
     /// One round of [`Self::oversee`].
-    pub(crate) fn follow(&self, image: &Image, delta: &Delta) {
+    #[doc(hidden)]
+    pub fn follow(&self, image: &Image, delta: &Delta) {
         if let Some(change) = change(image, delta) {
             self.groups.all().iter().for_each(|shard| shard.topics_changed(&change));
             self.shares.runtime.all().iter().for_each(|shard| shard.topics_changed(&change));

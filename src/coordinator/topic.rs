@@ -16,10 +16,10 @@ use std::sync::Arc;
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The delivery state of share groups, under Kafka's name for it.
-pub(crate) const SHARE_STATE_TOPIC: &str = "__share_group_state";
+pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
 /// The schema registry's topic. `_schemas` may belong to a registry that users already run.
-pub(crate) const SCHEMAS_TOPIC: &str = "__purlin_schemas";
+pub const SCHEMAS_TOPIC: &str = "__purlin_schemas";
 
 /// The partition of a group or transactional id: Java's hash of the id, as Kafka computes it, so that tools
 /// which look for that partition find it.
@@ -116,13 +116,13 @@ impl<M: Machine> Runtime<M> {
             Ok(partitions) if !partitions.is_empty() => partitions,
             _ => return,
         };
-        tracing::info!(topic = M::TOPIC, factor, "raising the replication factor");
+        purlin_base::info!(topic = M::TOPIC, factor, "raising the replication factor");
         let command = Command::AlterReassignments(AlterReassignments {
             partitions,
             allow_replication_factor_change: true,
         });
         if let Err(error) = self.local.metadata.propose(command).await {
-            tracing::info!(topic = M::TOPIC, %error, "the replication factor was not raised yet");
+            purlin_base::info!(topic = M::TOPIC, %error, "the replication factor was not raised yet");
         }
     }
 }

@@ -6,7 +6,7 @@ mod links;
 mod serve;
 mod start;
 
-pub use start::start;
+pub use start::{start, start_boxed};
 
 use super::Error;
 use super::contact::Contact;
@@ -85,15 +85,15 @@ pub struct Status {
 
 /// Storage faults of the metadata quorum. All of them clear by themselves.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Faults {
+pub struct Faults {
     /// The age of this node's metadata write, if it should have finished.
-    pub(crate) sync_overdue: Option<Duration>,
+    pub sync_overdue: Option<Duration>,
     /// A metadata write waits for disk space or a descriptor.
-    pub(crate) disk_full: bool,
+    pub disk_full: bool,
     /// This node lost metadata, and does not vote until it has caught up.
-    pub(crate) recovering: bool,
+    pub recovering: bool,
     /// Other nodes that came back with less than they had.
-    pub(crate) rolled_back: Vec<NodeId>,
+    pub rolled_back: Vec<NodeId>,
 }
 
 impl Handle {
@@ -154,7 +154,8 @@ impl Handle {
 
     /// As [`Self::propose`], for validated configs of groups and client metrics. A repeated call
     /// conflicts with its first attempt, so retries are safe.
-    pub(crate) async fn set_named_configs(
+    #[doc(hidden)]
+    pub async fn set_named_configs(
         &self,
         updates: Vec<super::state::configs::named::NamedUpdate>,
     ) -> Result<Vec<Result<(), Refusal>>, Error> {
@@ -230,7 +231,8 @@ impl Handle {
     }
 
     /// The storage faults that this node knows of in the quorum.
-    pub(crate) fn faults(&self) -> Faults {
+    #[doc(hidden)]
+    pub fn faults(&self) -> Faults {
         Faults {
             sync_overdue: self.0.proposer.log.overdue(),
             disk_full: self.0.proposer.log.waits_for_room(),
@@ -252,7 +254,8 @@ impl Handle {
 
     /// Whether this node's state equals the controller's after the same entries. `None` when that
     /// cannot be told now.
-    pub(crate) async fn matches_controller(&self) -> Option<bool> {
+    #[doc(hidden)]
+    pub async fn matches_controller(&self) -> Option<bool> {
         let before = self.image();
         before.state().metadata_version().supports(Feature::MetadataDigest).then_some(())?;
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
@@ -322,7 +325,8 @@ impl Handle {
 
     /// Whether this process has caught up once. Until then its metadata may be older than what an
     /// earlier process showed to clients.
-    pub(crate) fn has_caught_up(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_caught_up(&self) -> bool {
         self.0.contact.was_ever_made()
     }
 

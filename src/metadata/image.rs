@@ -36,7 +36,8 @@ impl Image {
     }
 
     /// An image of these parts; no broker has left of late.
-    pub(crate) fn of(
+    #[doc(hidden)]
+    pub fn of(
         cluster_id: ClusterId,
         state: State,
         applied_count: u64,
@@ -87,7 +88,8 @@ impl Image {
     }
 
     /// The id of the restore that keeps a topic read-only, if there is one.
-    pub(crate) fn running_restore(&self, topic: &TopicName) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn running_restore(&self, topic: &TopicName) -> Option<&str> {
         let configs = self.state.configs(&ConfigResource::Topic(topic.clone()))?;
         configs.get(RESTORE_CONFIG).map(String::as_str).filter(|id| !id.is_empty())
     }
@@ -139,7 +141,8 @@ impl Image {
     }
 
     /// Notes who became fenced on the way from `before` to this image, and who came back.
-    pub(crate) fn note_departures(&mut self, before: &Self, brokers: &BTreeSet<NodeId>) {
+    #[doc(hidden)]
+    pub fn note_departures(&mut self, before: &Self, brokers: &BTreeSet<NodeId>) {
         for id in brokers {
             if before.is_alive(*id) && !self.is_alive(*id) {
                 self.departed.insert(*id, Instant::now());
@@ -186,7 +189,8 @@ impl Image {
 
     /// Reads [`Self::config_layers`] with the defaults that apply: where the nodes differ on what
     /// to delete, those that keep more.
-    pub(crate) fn in_force<T>(
+    #[doc(hidden)]
+    pub fn in_force<T>(
         &self,
         topic: Option<&Topic>,
         node_id: NodeId,
@@ -211,12 +215,14 @@ impl Image {
     }
 
     /// Whether the topic has `remote.storage.enable`.
-    pub(crate) fn is_tiered(&self, topic: &Topic) -> bool {
+    #[doc(hidden)]
+    pub fn is_tiered(&self, topic: &Topic) -> bool {
         tier::is_tiered(&self.state, &topic.name)
     }
 
     /// `None` unless the topic is tiered.
-    pub(crate) fn tier_config(
+    #[doc(hidden)]
+    pub fn tier_config(
         &self,
         topic: &Topic,
         node_id: NodeId,
@@ -226,7 +232,8 @@ impl Image {
     }
 
     /// The broker configs of tiering on a node, with the URL of the cluster.
-    pub(crate) fn tier_settings(&self, node_id: NodeId, statics: &StaticConfigs) -> TierSettings {
+    #[doc(hidden)]
+    pub fn tier_settings(&self, node_id: NodeId, statics: &StaticConfigs) -> TierSettings {
         tier::settings(&self.state, &self.config_layers(None, node_id, statics))
     }
 }

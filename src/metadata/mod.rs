@@ -26,19 +26,20 @@ mod random_lives;
 pub mod state;
 mod wire;
 
-pub(crate) use controller::LocalNode;
+pub use controller::LocalNode;
 pub use controller::{
     Admission, Admitted, Heartbeat, HeartbeatAnswer, Quorum, QuorumReplica, admission_answer,
     admission_call,
 };
-pub use handle::{Handle, Status, start};
+pub use handle::{Handle, Status, start, start_boxed};
 pub use image::Image;
 pub use peers::{Answer, NoPeers, Peers, RaftCall};
 pub use publisher::Subscription;
 pub use raft::dump::{describe_entry, describe_file};
-pub(crate) use raft::repair::repair_log;
-pub(crate) use raft::survivor::{Compared, Survivor};
-pub(crate) use state::links::Links;
+pub use raft::repair::repair_log;
+pub use raft::survivor::Compared;
+pub use raft::survivor::Survivor;
+pub use state::links::Links;
 pub use state::{Command, Delta, Response};
 
 use crate::env::clock::Clock;

@@ -8,7 +8,7 @@ use std::fmt;
 /// Which schemas may follow the versions of a subject.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub(crate) enum Level {
+pub enum Level {
     /// Any.
     None,
     /// Those that read data of the latest version.
@@ -28,7 +28,7 @@ pub(crate) enum Level {
 
 impl Level {
     /// Every level.
-    pub(crate) const ALL: [Level; 7] = [
+    pub const ALL: [Level; 7] = [
         Level::None,
         Level::Backward,
         Level::BackwardTransitive,
@@ -39,7 +39,7 @@ impl Level {
     ];
 
     /// The name in the REST API.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Level::None => "NONE",
             Level::Backward => "BACKWARD",
@@ -52,12 +52,12 @@ impl Level {
     }
 
     /// The level with this name, in any case.
-    pub(crate) fn from_name(name: &str) -> Option<Level> {
+    pub fn from_name(name: &str) -> Option<Level> {
         Level::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name))
     }
 
     /// Whether every version is checked, and not only the latest.
-    pub(crate) fn is_transitive(self) -> bool {
+    pub fn is_transitive(self) -> bool {
         matches!(self, Level::BackwardTransitive | Level::ForwardTransitive | Level::FullTransitive)
     }
 
@@ -81,7 +81,7 @@ impl fmt::Display for Level {
 /// The config `compatibilityPolicy`, which only JSON Schema heeds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub(crate) enum Policy {
+pub enum Policy {
     /// An open object may already hold any value under a new property's name.
     #[default]
     Strict,
@@ -91,7 +91,7 @@ pub(crate) enum Policy {
 
 impl Policy {
     /// The name in the REST API.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Policy::Strict => "STRICT",
             Policy::Lenient => "LENIENT",
@@ -99,7 +99,7 @@ impl Policy {
     }
 
     /// The policy with this name, in any case.
-    pub(crate) fn from_name(name: &str) -> Option<Policy> {
+    pub fn from_name(name: &str) -> Option<Policy> {
         [Policy::Strict, Policy::Lenient].into_iter().find(|p| p.name().eq_ignore_ascii_case(name))
     }
 }

@@ -9,7 +9,7 @@ use std::fmt::Write;
 /// Which of two schemas has a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Change {
+pub enum Change {
     /// Both.
     Same,
     /// Only the old one.
@@ -20,21 +20,21 @@ pub(crate) enum Change {
 
 /// A line of a diff.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct DiffLine {
+pub struct DiffLine {
     /// Which schema has it.
-    pub(crate) change: Change,
+    pub change: Change,
     /// The line, without its end.
     pub(crate) text: String,
 }
 
 /// The schema with indentation. Protobuf, and text that does not parse, stay as they are.
-pub(crate) fn pretty(format: Format, text: &str) -> String {
+pub fn pretty(format: Format, text: &str) -> String {
     let parsed = (format != Format::Protobuf).then(|| document::parse(text).ok()).flatten();
     parsed.map_or_else(|| text.trim_end().to_owned(), |root| root.indented())
 }
 
 /// Every line of both schemas, indented and followed by their references.
-pub(crate) fn diff(old: &Source, new: &Source) -> Vec<DiffLine> {
+pub fn diff(old: &Source, new: &Source) -> Vec<DiffLine> {
     let (old, new) = (lines(old), lines(new));
     let prefix = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
     let (a, b) = (&old[prefix..], &new[prefix..]);
@@ -97,7 +97,7 @@ fn shortest_edit(a: &[String], b: &[String]) -> Option<Vec<Change>> {
 }
 
 /// The changed lines as unified hunks, with `context` lines around them.
-pub(crate) fn unified(lines: &[DiffLine], context: usize) -> String {
+pub fn unified(lines: &[DiffLine], context: usize) -> String {
     let mut hunks: Vec<std::ops::Range<usize>> = Vec::new();
     for (index, _) in lines.iter().enumerate().filter(|(_, line)| line.change != Change::Same) {
         let start = index.saturating_sub(context);

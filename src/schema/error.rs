@@ -5,7 +5,7 @@ use crate::limits::schema::QUOTED_CHARS_MAX;
 
 /// Why a schema or a payload was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
     /// The schema is malformed.
     #[error("{0}")]
     Invalid(String),

@@ -18,12 +18,23 @@ mod tests;
 mod text;
 mod wire;
 
-pub(crate) use compatibility::{Level, Policy};
-pub(crate) use diff::{Change, diff, pretty, unified};
-pub(crate) use error::Error;
-pub(crate) use source::{Format, Guid, Reference, Source};
-pub(crate) use text::text_of_file;
-pub(crate) use wire::{Body, Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
+pub use compatibility::Level;
+pub use compatibility::Policy;
+pub use diff::Change;
+pub use diff::diff;
+pub use diff::pretty;
+pub use diff::unified;
+pub use error::Error;
+pub use source::Format;
+pub use source::Guid;
+pub use source::Reference;
+pub use source::Source;
+pub use text::text_of_file;
+pub(crate) use wire::Body;
+pub use wire::Framed;
+pub use wire::KEY_HEADER;
+pub use wire::SchemaId;
+pub use wire::VALUE_HEADER;
 
 use crate::limits::schema::MESSAGES_MAX;
 use compatibility::Findings;
@@ -33,7 +44,7 @@ use std::sync::Arc;
 
 /// A parsed schema with all that it refers to. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Schema(Arc<Parsed>);
+pub struct Schema(Arc<Parsed>);
 
 struct Parsed {
     model: Model,
@@ -52,13 +63,13 @@ type Lookup<'a> = &'a dyn Fn(&Reference) -> Option<Source>;
 
 impl Schema {
     /// Parses a schema that is to be registered. Protobuf is source text or a base64 descriptor.
-    pub(crate) fn parse(source: &Source, lookup: Lookup<'_>) -> Result<Schema, Error> {
+    pub fn parse(source: &Source, lookup: Lookup<'_>) -> Result<Schema, Error> {
         Schema::build(source, lookup, true)
     }
 
     /// Parses a schema that a registry already holds. Other registries accept some invalid
     /// schemas, such as Avro with a wrong default, and their records must stay readable.
-    pub(crate) fn parse_registered(source: &Source, lookup: Lookup<'_>) -> Result<Schema, Error> {
+    pub fn parse_registered(source: &Source, lookup: Lookup<'_>) -> Result<Schema, Error> {
         Schema::build(source, lookup, false)
     }
 
@@ -80,7 +91,7 @@ impl Schema {
     }
 
     /// The schema's format.
-    pub(crate) fn format(&self) -> Format {
+    pub fn format(&self) -> Format {
         match self.0.model {
             Model::Avro(_) => Format::Avro,
             Model::Protobuf(_) => Format::Protobuf,
@@ -89,7 +100,7 @@ impl Schema {
     }
 
     /// What a registry stores and compares: the schema printed again, as Confluent prints it.
-    pub(crate) fn stored(&self, normalize: bool) -> Source {
+    pub fn stored(&self, normalize: bool) -> Source {
         let mut references = self.0.references.clone();
         if normalize {
             references.sort();
@@ -100,7 +111,7 @@ impl Schema {
     }
 
     /// A Protobuf schema as a `FileDescriptorProto` in base64.
-    pub(crate) fn serialized(&self) -> Option<String> {
+    pub fn serialized(&self) -> Option<String> {
         match &self.0.model {
             Model::Protobuf(protobuf) => Some(protobuf.serialized()),
             _ => None,
@@ -109,7 +120,7 @@ impl Schema {
 
     /// The name that subject strategies use: Avro's full name, JSON's `title`, or the full name of
     /// the Protobuf message at `path`.
-    pub(crate) fn record_name(&self, path: &[u32]) -> Option<String> {
+    pub fn record_name(&self, path: &[u32]) -> Option<String> {
         match &self.0.model {
             Model::Avro(avro) => avro.record_name(),
             Model::Protobuf(protobuf) => Some(protobuf.message(path).ok()?.full_name().to_owned()),
@@ -118,7 +129,7 @@ impl Schema {
     }
 
     /// The path of the Protobuf message with this name, which may lack the package.
-    pub(crate) fn message_path(&self, name: &str) -> Result<Vec<u32>, Error> {
+    pub fn message_path(&self, name: &str) -> Result<Vec<u32>, Error> {
         match &self.0.model {
             Model::Protobuf(protobuf) => protobuf.message_path(name),
             _ => Err(Error::Payload(format!(
@@ -129,7 +140,7 @@ impl Schema {
     }
 
     /// Checks that the payload is one whole value of this schema.
-    pub(crate) fn validate(&self, body: &Body<'_>) -> Result<(), Error> {
+    pub fn validate(&self, body: &Body<'_>) -> Result<(), Error> {
         match &self.0.model {
             Model::Avro(avro) => avro.validate(body.payload),
             Model::Protobuf(protobuf) => protobuf.validate(body),
@@ -138,7 +149,7 @@ impl Schema {
     }
 
     /// The payload as JSON on one line, which [`Schema::encode`] turns back into the same value.
-    pub(crate) fn decode(&self, body: &Body<'_>) -> Result<String, Error> {
+    pub fn decode(&self, body: &Body<'_>) -> Result<String, Error> {
         match &self.0.model {
             Model::Avro(avro) => avro.decode(body.payload),
             Model::Protobuf(protobuf) => protobuf.decode(body),
@@ -160,12 +171,7 @@ impl Schema {
     }
 
     /// The payload for a JSON value, behind the prefix with `id`.
-    pub(crate) fn encode_framed(
-        &self,
-        id: i32,
-        json: &[u8],
-        path: &[u32],
-    ) -> Result<Vec<u8>, Error> {
+    pub fn encode_framed(&self, id: i32, json: &[u8], path: &[u32]) -> Result<Vec<u8>, Error> {
         let mut framed = wire::prefix(id, self.format(), path);
         framed.extend(self.encode(json, path)?);
         Ok(framed)
@@ -179,7 +185,7 @@ impl fmt::Debug for Schema {
 }
 
 /// The names that `text` needs references for. Empty if it does not parse.
-pub(crate) fn imports(format: Format, text: &str) -> Vec<String> {
+pub fn imports(format: Format, text: &str) -> Vec<String> {
     match format {
         Format::Avro => avro::imports(text),
         Format::Protobuf => protobuf::imports(text),
@@ -189,12 +195,7 @@ pub(crate) fn imports(format: Format, text: &str) -> Vec<String> {
 
 /// Why `new` may not follow `old` in the directions of `level`; empty if it may. For a transitive
 /// level, the caller passes each earlier version in turn.
-pub(crate) fn incompatibilities(
-    new: &Schema,
-    old: &Schema,
-    level: Level,
-    policy: Policy,
-) -> Vec<String> {
+pub fn incompatibilities(new: &Schema, old: &Schema, level: Level, policy: Policy) -> Vec<String> {
     let mut messages = Vec::new();
     for &direction in level.directions() {
         let (reader, writer) = direction.reader_and_writer(&new.0.model, &old.0.model);

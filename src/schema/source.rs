@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// A schema language: the registry's `schemaType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub(crate) enum Format {
+pub enum Format {
     /// Apache Avro.
     Avro,
     /// Protocol Buffers, proto2 and proto3.
@@ -23,7 +23,7 @@ pub(crate) enum Format {
 
 impl Format {
     /// Every format.
-    pub(crate) const ALL: [Format; 3] = [Format::Avro, Format::Protobuf, Format::Json];
+    pub const ALL: [Format; 3] = [Format::Avro, Format::Protobuf, Format::Json];
 
     /// The name in the REST API.
     pub(crate) fn name(self) -> &'static str {
@@ -35,12 +35,12 @@ impl Format {
     }
 
     /// The format with this name, in any case.
-    pub(crate) fn from_name(name: &str) -> Option<Format> {
+    pub fn from_name(name: &str) -> Option<Format> {
         Format::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(name))
     }
 
     /// The likely format of a file: by its extension, or else by its content.
-    pub(crate) fn guess(file_name: &str, text: &str) -> Format {
+    pub fn guess(file_name: &str, text: &str) -> Format {
         let extension = file_name.rsplit_once('.').map(|(_, end)| end.to_ascii_lowercase());
         match extension.as_deref() {
             Some("avsc" | "avro") => return Format::Avro,
@@ -82,24 +82,24 @@ impl fmt::Display for Format {
 
 /// A schema's use of another one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct Reference {
+pub struct Reference {
     /// The Avro type's full name, the Protobuf import path, or the JSON `$ref`.
-    pub(crate) name: String,
+    pub name: String,
     /// The subject that holds the other schema.
-    pub(crate) subject: String,
+    pub subject: String,
     /// Its version there.
-    pub(crate) version: i32,
+    pub version: i32,
 }
 
 /// A schema as it is sent or stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Source {
+pub struct Source {
     /// The language of `text`.
-    pub(crate) format: Format,
+    pub format: Format,
     /// The schema itself.
-    pub(crate) text: Arc<str>,
+    pub text: Arc<str>,
     /// Its direct references.
-    pub(crate) references: Vec<Reference>,
+    pub references: Vec<Reference>,
 }
 
 /// A referenced schema, under the name that its user gave it.
@@ -110,7 +110,7 @@ pub(super) struct Dependency {
 
 impl Source {
     /// The GUID of this very text and these references.
-    pub(crate) fn guid(&self) -> Guid {
+    pub fn guid(&self) -> Guid {
         let mut digest = Md5::new();
         digest.update(self.text.as_bytes());
         for reference in &self.references {
@@ -231,11 +231,11 @@ impl Printed {
 
 /// The identifier of a schema that is the same in every registry: an MD5 digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Guid(pub(crate) [u8; 16]);
+pub struct Guid(pub [u8; 16]);
 
 impl Guid {
     /// Reads the form of a UUID.
-    pub(crate) fn parse(text: &str) -> Option<Guid> {
+    pub fn parse(text: &str) -> Option<Guid> {
         let digits = text.replace('-', "");
         let well_formed = text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
             && digits.bytes().all(|digit| digit.is_ascii_hexdigit());

@@ -3,7 +3,7 @@
 use super::error::Error;
 
 /// The text of a file in UTF-8, UTF-16 or UTF-32, without a byte order mark and with LF line ends.
-pub(crate) fn text_of_file(bytes: &[u8]) -> Result<String, Error> {
+pub fn text_of_file(bytes: &[u8]) -> Result<String, Error> {
     // Without a mark, the zero bytes of the first character show the encoding: it is ASCII.
     let decoded = match bytes {
         [0xff, 0xfe, 0, 0, ..] | [1..=255, 0, 0, 0, ..] => wide(bytes, 4, false),

@@ -6,17 +6,17 @@ use crate::limits::schema::DEPTH_MAX;
 use std::fmt;
 
 /// The header that names the schema of a record's key.
-pub(crate) const KEY_HEADER: &str = "__key_schema_id";
+pub const KEY_HEADER: &str = "__key_schema_id";
 
 /// The header that names the schema of a record's value.
-pub(crate) const VALUE_HEADER: &str = "__value_schema_id";
+pub const VALUE_HEADER: &str = "__value_schema_id";
 
 const MAGIC_ID: u8 = 0;
 const MAGIC_GUID: u8 = 1;
 
 /// How a record names its schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum SchemaId {
+pub enum SchemaId {
     /// By the id in one registry.
     Id(i32),
     /// By its GUID.
@@ -34,9 +34,9 @@ impl fmt::Display for SchemaId {
 
 /// A key or value whose schema is identified. Where its payload starts depends on the format.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Framed<'a> {
+pub struct Framed<'a> {
     /// The schema that it was written with.
-    pub(crate) id: SchemaId,
+    pub id: SchemaId,
     after_id: &'a [u8],
     /// The payload, if the id came from a header.
     bare: Option<&'a [u8]>,
@@ -44,16 +44,16 @@ pub(crate) struct Framed<'a> {
 
 /// A payload without its framing.
 #[derive(Clone, Debug)]
-pub(crate) struct Body<'a> {
+pub struct Body<'a> {
     /// The indexes that lead to the Protobuf message. Empty for the first, and for other formats.
-    pub(crate) path: Vec<u32>,
+    pub path: Vec<u32>,
     /// An Avro datum, a Protobuf message or JSON text.
     pub(crate) payload: &'a [u8],
 }
 
 impl<'a> Framed<'a> {
     /// Reads the id from `header`, the last [`KEY_HEADER`] or [`VALUE_HEADER`], or else from `data`.
-    pub(crate) fn parse(header: Option<&'a [u8]>, data: &'a [u8]) -> Result<Framed<'a>, Error> {
+    pub fn parse(header: Option<&'a [u8]>, data: &'a [u8]) -> Result<Framed<'a>, Error> {
         let place = if header.is_some() { "the schema header" } else { "the data" };
         let bytes = header.unwrap_or(data);
         let parsed = match bytes.split_first() {
@@ -77,7 +77,7 @@ impl<'a> Framed<'a> {
     }
 
     /// The payload, given the format of the schema that `id` names.
-    pub(crate) fn body(&self, format: Format) -> Result<Body<'a>, Error> {
+    pub fn body(&self, format: Format) -> Result<Body<'a>, Error> {
         let mut rest = self.after_id;
         let mut path = Vec::new();
         if format == Format::Protobuf && !(rest.is_empty() && self.bare.is_some()) {

@@ -2,13 +2,13 @@
 //!
 //! Secrets never reach logs, metrics or error messages. All cryptography comes from libraries.
 
-pub(crate) mod access;
-pub(crate) mod login;
-pub(crate) mod tls;
-pub(crate) mod trust;
+pub mod access;
+pub mod login;
+pub mod tls;
+pub mod trust;
 
 /// Bytes from the system's secure generator.
-pub(crate) fn random<const N: usize>() -> [u8; N] {
+pub fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     aws_lc_rs::rand::fill(&mut bytes).expect("invariant: the system has a random generator");
     bytes

@@ -23,20 +23,18 @@
 pub mod check;
 pub mod disk;
 pub mod history;
-#[allow(dead_code, reason = "the simulation uses the rest")]
-mod model;
+pub mod model;
 mod nemesis;
 pub mod network;
 mod relay;
 pub mod report;
-#[allow(dead_code, reason = "the cluster tests use the rest")]
-mod s3;
+pub mod s3;
 mod site;
 mod workload;
 
 pub use check::{Anomaly, Bounds, Finding, Verdict};
 pub use disk::FileSystem;
-pub(crate) use nemesis::Scenario;
+pub use nemesis::Scenario;
 pub use nemesis::{FaultKind, Who};
 pub use site::Error as SiteError;
 pub use workload::Workload;
@@ -44,6 +42,7 @@ pub use workload::Workload;
 use crate::client::{Address, Error as ClientError};
 use crate::env::shutdown::Shutdown;
 use crate::types::NodeId;
+use futures::future::LocalBoxFuture;
 use history::Op;
 use nemesis::Nemesis;
 use site::Site;
@@ -145,23 +144,23 @@ pub struct Options {
 
 /// Options that only the command line offers.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Extras {
+pub struct Extras {
     /// Composed faults, beside [`Options::faults`].
-    pub(crate) scenarios: Vec<Scenario>,
+    pub scenarios: Vec<Scenario>,
     /// Whether the workload `txn` runs, beside [`Options::workloads`].
-    pub(crate) has_txn: bool,
+    pub has_txn: bool,
     /// Whether the workload `state` runs too. It needs a cluster of the run's own.
-    pub(crate) has_state: bool,
+    pub has_state: bool,
     /// The same for the workload `share`.
-    pub(crate) has_share: bool,
+    pub has_share: bool,
     /// The program that the nodes run, instead of this one.
-    pub(crate) binary: Option<PathBuf>,
+    pub binary: Option<PathBuf>,
     /// How clients connect to a standing cluster.
-    pub(crate) security: crate::client::Security,
+    pub security: crate::client::Security,
     /// Whether the run's own cluster is secure.
-    pub(crate) is_secure: bool,
+    pub is_secure: bool,
     /// Whether the run's own cluster has a bucket, and tiers its topics.
-    pub(crate) is_tiered: bool,
+    pub is_tiered: bool,
 }
 
 /// Settings of the nodes of a run: members of groups that fall silent are missed, logs compacted and the
@@ -190,11 +189,20 @@ pub async fn run(
     stop: Shutdown,
     tell: impl FnMut(&str),
 ) -> Result<Verdict, Error> {
-    run_with(options, &Extras::default(), stop, tell).await.map(|(verdict, _)| verdict)
+    run_unboxed(options, &Extras::default(), stop, tell).await.map(|(verdict, _)| verdict)
 }
 
 /// As [`run`], with more options. Also returns [`check::rare_states`].
-pub(crate) async fn run_with(
+pub fn run_with<'a>(
+    options: &'a Options,
+    extras: &'a Extras,
+    stop: Shutdown,
+    tell: &'a mut dyn FnMut(&str),
+) -> LocalBoxFuture<'a, Result<(Verdict, String), Error>> {
+    Box::pin(run_unboxed(options, extras, stop, tell))
+}
+
+async fn run_unboxed(
     options: &Options,
     extras: &Extras,
     stop: Shutdown,

@@ -19,17 +19,17 @@ const PAGE_KEYS: usize = 100;
 
 /// What a rule sees of a request.
 #[derive(Debug)]
-pub(crate) struct Request {
+pub struct Request {
     /// `GET`, `HEAD`, `PUT`, `LIST`, or `DELETE`, also for a bulk delete.
-    pub(crate) method: &'static str,
+    pub method: &'static str,
     /// Without the bucket's name. The prefix of a listing, or the first key of a bulk delete.
-    pub(crate) key: String,
-    pub(crate) access_key: String,
+    pub key: String,
+    pub access_key: String,
 }
 
 /// What becomes of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Action {
+pub enum Action {
     Serve,
     Delay(Duration),
     /// Fails without effect.
@@ -46,11 +46,11 @@ pub(crate) enum Action {
 
 /// Requests that arrived, and the bytes of those that took effect.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Counts {
+pub struct Counts {
     /// By [`Request::method`].
-    pub(crate) requests: BTreeMap<&'static str, u64>,
-    pub(crate) uploaded_bytes: u64,
-    pub(crate) downloaded_bytes: u64,
+    pub requests: BTreeMap<&'static str, u64>,
+    pub uploaded_bytes: u64,
+    pub downloaded_bytes: u64,
 }
 
 type Rule = Arc<dyn Fn(&Request) -> Action + Send + Sync>;
@@ -72,7 +72,7 @@ struct Shared {
 }
 
 /// Serves until it is dropped.
-pub(crate) struct Server {
+pub struct Server {
     address: SocketAddr,
     shared: Arc<Shared>,
 }
@@ -84,7 +84,7 @@ impl std::fmt::Debug for Server {
 }
 
 impl Server {
-    pub(crate) fn start() -> io::Result<Self> {
+    pub fn start() -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let server = Self { address: listener.local_addr()?, shared: Arc::default() };
         let shared = Arc::clone(&server.shared);
@@ -93,7 +93,7 @@ impl Server {
     }
 
     /// A client's environment. Rules tell clients apart by `access_key`.
-    pub(crate) fn variables(&self, access_key: &str) -> Vec<(&'static str, String)> {
+    pub fn variables(&self, access_key: &str) -> Vec<(&'static str, String)> {
         vec![
             ("AWS_ACCESS_KEY_ID", access_key.to_owned()),
             ("AWS_SECRET_ACCESS_KEY", "unchecked-secret".to_owned()),
@@ -104,26 +104,26 @@ impl Server {
     }
 
     /// Also releases the requests that hang.
-    pub(crate) fn set_rule(&self, rule: impl Fn(&Request) -> Action + Send + Sync + 'static) {
+    pub fn set_rule(&self, rule: impl Fn(&Request) -> Action + Send + Sync + 'static) {
         let mut state = self.shared.lock();
         state.rule = Some(Arc::new(rule));
         state.rule_version += 1;
         self.shared.rule_changed.notify_all();
     }
 
-    pub(crate) fn objects(&self) -> BTreeMap<String, Bytes> {
+    pub fn objects(&self) -> BTreeMap<String, Bytes> {
         self.shared.lock().objects.clone()
     }
 
-    pub(crate) fn put(&self, key: &str, bytes: Bytes) {
+    pub fn put(&self, key: &str, bytes: Bytes) {
         self.shared.lock().objects.insert(key.to_owned(), bytes);
     }
 
-    pub(crate) fn remove(&self, key: &str) {
+    pub fn remove(&self, key: &str) {
         self.shared.lock().objects.remove(key);
     }
 
-    pub(crate) fn counts(&self) -> Counts {
+    pub fn counts(&self) -> Counts {
         self.shared.lock().counts.clone()
     }
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Compares the public Rust API with the recorded facts of each release, in tests/api/RELEASE.xz.
-# Also fails on a rustdoc warning, and on a new export that tests/api/added.txt does not list.
+# Also fails on a rustdoc warning, an undocumented export, and a new export that tests/api/added.txt does not list.
 #
 #   tests/api/check.sh [CARGO FLAG...]
 #   tests/api/check.sh --record RELEASE...      writes those files from the git history
@@ -39,3 +39,4 @@ leaked=0
 python3 tests/api/compare.py leaks "$target/api" "$facts" tests/api/added.txt || leaked=1
 ((${#broken[@]} == 0)) || fail "the API breaks programs written against: ${broken[*]}"
 ((leaked == 0)) || fail "make the leaked items private or #[doc(hidden)], or export them from purlin and list them in tests/api/added.txt"
+python3 tests/api/compare.py undocumented "$target/api" || fail "every exported item needs a doc comment"

@@ -4,6 +4,7 @@
     compare.py check DOCS FACTS          lists the saved facts that no longer hold
     compare.py leaks DOCS FACTS ADDED    lists the exports of `purlin` that are in neither file,
                                          and those of `purlin_client` that `purlin` lacks
+    compare.py undocumented DOCS         lists the exports of `purlin` without a doc comment
 
 DOCS is a directory with the rustdoc JSON of each crate in the workspace.
 
@@ -88,6 +89,7 @@ class Workspace:
         self.crates = {path.stem: Crate(path) for path in Path(directory).glob("*.json")}
         self.version = self.crates["purlin"].version
         self.unresolved = set()
+        self.undocumented = set()
         self.definitions = {}
         self.foreign_impls = defaultdict(list)
         for crate in self.crates.values():
@@ -137,6 +139,9 @@ class Workspace:
         if kind == "use":
             yield f"{path} (re-export)", body["source"]
             return
+        # As in the lint `missing_docs`, the fields of a tuple need none.
+        if not item["docs"] and not item["name"].isdigit():
+            self.undocumented.add(path)
         if kind in ("struct_field", "macro"):
             yield f"{path} ({kind})", shape(body)
             return
@@ -189,7 +194,7 @@ def path_of(subject):
 
 def in_facade(subject):
     """A subject of `purlin_client`, as `purlin` names it."""
-    subject = re.sub(r"^::purlin_client(?=::(types|protocol)\b)", "::purlin", subject)
+    subject = re.sub(r"^::purlin_client(?=::(limits|types|protocol)\b)", "::purlin", subject)
     return subject.replace("::purlin_client", "::purlin::client", 1)
 
 
@@ -228,6 +233,13 @@ def leaks(workspace, facts_path, added_path):
     return int(bool(extra))
 
 
+def undocumented(workspace):
+    workspace.lines("purlin")
+    for path in sorted(workspace.undocumented):
+        print("undocumented", path)
+    return int(bool(workspace.undocumented))
+
+
 if __name__ == "__main__":
-    command = {"record": record, "check": check, "leaks": leaks}[sys.argv[1]]
+    command = {"record": record, "check": check, "leaks": leaks, "undocumented": undocumented}[sys.argv[1]]
     sys.exit(command(Workspace(sys.argv[2]), *sys.argv[3:]))

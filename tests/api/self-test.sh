@@ -78,6 +78,7 @@ touch added.txt
 edit ''
 passes check
 passes leaks
+reports 'undocumented ::purlin::types::Id::get' python3 "$compare" undocumented docs
 rm docs/purlin_base.json
 reports 'unresolved purlin_base::Id' check
 

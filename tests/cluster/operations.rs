@@ -66,6 +66,20 @@ fn total(cluster: &Cluster, name: &str) -> i64 {
     cluster.nodes().iter().filter_map(|node| metric(&node.ready().admin, name)).sum()
 }
 
+/// Users name these targets in `PURLIN_LOG` and in logger configs.
+#[test]
+fn log_targets_are_paths_below_purlin() {
+    let cluster = Cluster::start_with(1, &["--log-format", "json"]);
+    let node = &cluster.nodes()[0];
+    cluster.output("topic create t");
+    cluster.output("consume t --group g --exit-at-end");
+    for module in ["coordinator", "metadata", "node"] {
+        let target = format!("\"target\":\"purlin::{module}::");
+        WAIT.until(&target, || node.log().contains(&target));
+    }
+    assert!(!node.log().contains("\"target\":\"purlin_"), "{}", node.log());
+}
+
 #[test]
 fn one_node_counts_and_logs_what_clients_do() {
     let cluster = Cluster::start_with(1, &["--log-format", "json"]);

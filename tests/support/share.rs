@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use purlin::config::{HostPort, NodeConfig, StartMode};
+use purlin::config::{HostPort, StartMode};
 use purlin::node::RunningNode;
 use purlin::protocol::messages::alter_share_group_offsets::AlterSharePartition;
 use purlin::protocol::messages::share_acknowledge::{

@@ -91,10 +91,21 @@ fn collect(folder: &Path, files: &mut Vec<std::path::PathBuf>) {
     }
 }
 
+/// Whether `src/NAME` is both a crate and its one module.
+pub fn is_crate_of_one_module(name: &str) -> bool {
+    crate::root().join("src").join(name).join("mod.rs").exists()
+}
+
 fn module_of(name: &str) -> Vec<String> {
     let path = name.strip_prefix("src/").unwrap_or(name);
     let path = path.strip_suffix(".rs").unwrap_or(path);
     let mut module: Vec<String> = path.split('/').map(str::to_owned).collect();
+    if let [member, first, ..] = module.as_slice()
+        && name.starts_with("src/")
+        && (!is_crate_of_one_module(member) || ["lib", "limits"].contains(&first.as_str()))
+    {
+        module.remove(0);
+    }
     if module.last().is_some_and(|last| last == "mod") {
         module.pop();
     }
@@ -320,11 +331,8 @@ impl Source {
             }
             if Self::is_cfg_test(&words) && self.text_at(at) == "mod" && self.text_at(at + 2) == ";"
             {
-                let mut module = if matches!(self.name.as_str(), "src/lib.rs" | "src/main.rs") {
-                    Vec::new()
-                } else {
-                    self.module.clone()
-                };
+                let mut module =
+                    if self.module == ["lib"] { Vec::new() } else { self.module.clone() };
                 module.push(self.text_at(at + 1).to_owned());
                 found.push(module);
             }
@@ -412,7 +420,7 @@ impl Source {
             return segments;
         }
         let mut base = self.module.clone();
-        if matches!(self.name.as_str(), "src/lib.rs" | "src/main.rs") {
+        if self.module == ["lib"] {
             base.clear();
         }
         base.extend(open.iter().map(|(name, _)| name.clone()));
@@ -450,69 +458,6 @@ impl Source {
             .collect()
     }
 
-    /// The lines of the attributes that hold `word`, `#![…]` included.
-    pub fn attributes_with(&self, word: &str) -> Vec<usize> {
-        let inner = |at: usize| {
-            self.text_at(at) == "#" && self.text_at(at + 1) == "!" && self.text_at(at + 2) == "["
-        };
-        let outer = self.attributes().into_iter().map(|(start, end, _)| (start, end));
-        let all = outer.chain(
-            (0..self.tokens.len()).filter(|at| inner(*at)).map(|at| (at, self.closing(at + 2))),
-        );
-        all.filter(|(start, end)| (*start..*end).any(|at| self.text_at(at) == word))
-            .map(|(start, _)| self.tokens[start].line)
-            .collect()
-    }
-
-    /// Complaints about public items without a doc comment. Bodies of macros are not looked at:
-    /// what they make is rustc's to check.
-    pub fn undocumented(&self) -> Vec<String> {
-        let lines: Vec<&str> = self.text.lines().collect();
-        let macros = self.macro_lines();
-        let mut found = Vec::new();
-        for (index, line) in lines.iter().enumerate() {
-            let item = line.trim_start();
-            let Some(rest) = item.strip_prefix("pub ") else { continue };
-            let number = index + 1;
-            let words = [
-                "fn ",
-                "async fn ",
-                "const ",
-                "struct ",
-                "enum ",
-                "trait ",
-                "type ",
-                "static ",
-                "union ",
-            ];
-            let inside = |spans: &[(usize, usize)]| {
-                spans.iter().any(|(from, to)| (*from..=*to).contains(&number))
-            };
-            if !words.iter().any(|word| rest.starts_with(word))
-                || inside(&macros)
-                || self.is_test_line(number)
-            {
-                continue;
-            }
-            if !documented(&lines, index) {
-                found.push(format!("{}:{number}: no doc comment: {item}", self.name));
-            }
-        }
-        found
-    }
-
-    fn macro_lines(&self) -> Vec<(usize, usize)> {
-        let mut found = Vec::new();
-        for at in 0..self.tokens.len() {
-            let defines = self.text_at(at) == "macro_rules" && self.text_at(at + 1) == "!";
-            if defines && self.text_at(at + 3) == "{" {
-                let end = self.closing(at + 3);
-                found.push((self.tokens[at].line, self.tokens[end].line));
-            }
-        }
-        found
-    }
-
     /// Every function with a body, and its size.
     pub fn functions(&self) -> Vec<Function> {
         let mut found = Vec::new();
@@ -537,24 +482,4 @@ impl Source {
         }
         found
     }
-}
-
-/// Whether the item on line `index` has a doc comment above its attributes.
-fn documented(lines: &[&str], index: usize) -> bool {
-    let mut depth = 0_i32;
-    for line in lines[..index].iter().rev() {
-        let line = line.trim();
-        if depth == 0
-            && (line.starts_with("///") || line.starts_with("#[doc") || line.ends_with("*/"))
-        {
-            return true;
-        }
-        // Attributes may stand between, also over several lines; read them from their end.
-        depth += line.matches(']').count() as i32 - line.matches('[').count() as i32;
-        let attribute = line.starts_with("#[") || line.ends_with(")]") || depth > 0;
-        if !attribute && !line.starts_with("//") {
-            return false;
-        }
-    }
-    false
 }

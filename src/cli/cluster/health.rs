@@ -70,7 +70,7 @@ pub(super) fn as_text(health: &Health) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::admin::health::tests::with_finding;
+    use crate::client::admin::health::samples::with_finding;
 
     #[test]
     fn findings_are_printed_escaped() {

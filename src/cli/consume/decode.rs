@@ -4,7 +4,7 @@ use crate::cli::failure::{Failure, warn};
 use crate::cli::json_record::Schemas;
 use crate::cli::text::counted;
 use crate::client::consumer::ConsumerRecord;
-use crate::client::schemas::{Decoder, Error, Part, Registry};
+use crate::schema_client::{Decoder, Error, Part, Registry};
 
 pub(super) struct Decoding {
     decoder: Decoder,

@@ -248,9 +248,7 @@ fn check_partition(
                 "records are corrupt or missing",
                 "quarantine the bytes and skip the offsets",
             ),
-            DamageKind::Suspect => {
-                (Status::Suspect, "corrupt, or torn by a power loss", "quarantine the bytes")
-            }
+            _ => (Status::Suspect, "corrupt, or torn by a power loss", "quarantine the bytes"),
         };
         let status = if apply { Status::Repaired } else { status };
         Row {

@@ -20,7 +20,7 @@ pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
         match settings::serve(StartMode::Init, flags.clone(), security.clone(), new.or_start) {
             // The directory is still untouched.
             Err(Error::ClusterExists { seed, .. }) => {
-                tracing::info!(seed, "a cluster exists already; joining it as a new node");
+                purlin_base::info!(seed, "a cluster exists already; joining it as a new node");
             }
             result => return Ok(result?),
         }

@@ -31,11 +31,10 @@ pub(super) struct TransactionArgs {
 impl TransactionArgs {
     /// `None` without `--transactional-id`.
     pub(super) fn options(&self, producer: ProducerOptions) -> Option<TransactionOptions> {
-        Some(TransactionOptions {
-            timeout_ms: self.transaction_timeout.saturating_mul(1000),
-            producer,
-            ..TransactionOptions::new(self.transactional_id.as_ref()?)
-        })
+        let mut options = TransactionOptions::new(self.transactional_id.as_ref()?);
+        options.timeout_ms = self.transaction_timeout.saturating_mul(1000);
+        options.producer = producer;
+        Some(options)
     }
 }
 

@@ -4,7 +4,7 @@ use super::{Common, about, subject_name};
 use crate::cli::confirm::Confirm;
 use crate::cli::failure::Failure;
 use crate::cli::text::counted;
-use crate::client::schemas::Selector;
+use crate::schema_client::Selector;
 use serde_json::json;
 
 /// Flags of `schema delete`.

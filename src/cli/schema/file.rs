@@ -2,9 +2,9 @@
 
 use super::about;
 use crate::cli::failure::Failure;
-use crate::client::schemas::{Error, Registry, Selector, beside, optional};
 use crate::limits::schema::TEXT_BYTES_MAX;
 use crate::schema::{self, Format, Reference, Source};
+use crate::schema_client::{Error, Registry, Selector, beside, optional};
 use serde_json::Value;
 use std::io::Read;
 use std::path::Path;

@@ -4,9 +4,9 @@ use super::Common;
 use crate::cli::failure::{Failure, warn};
 use crate::cli::progress::StatusLine;
 use crate::cli::text::counted;
-use crate::client::schemas::import::{Contents, Plan};
-use crate::client::schemas::{Error, Mode, Outside, Registry};
 use crate::config::read_client_file;
+use crate::schema_client::import::{Contents, Plan};
+use crate::schema_client::{Error, Mode, Outside, Registry};
 use serde_json::json;
 use std::path::PathBuf;
 

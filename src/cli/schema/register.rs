@@ -3,7 +3,7 @@
 use super::file::{FileFlags, describe};
 use super::{Common, about, subject_name};
 use crate::cli::failure::Failure;
-use crate::client::schemas::{Error, Selector};
+use crate::schema_client::{Error, Selector};
 use serde_json::json;
 use std::path::PathBuf;
 

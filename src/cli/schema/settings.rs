@@ -3,8 +3,8 @@
 use super::{Common, subject_name};
 use crate::cli::failure::{Failure, did_you_mean, warn};
 use crate::cli::output::table;
-use crate::client::schemas::{Config, Mode, Registry};
 use crate::schema::{Level, Policy};
+use crate::schema_client::{Config, Mode, Registry};
 use serde_json::{Value, json};
 
 /// Flags of `schema compatibility`.

@@ -3,43 +3,45 @@
 use super::{Admin, check, left_out, moved};
 use crate::client::Error;
 use crate::limits::access::CHANGES_PER_REQUEST_MAX;
-use crate::protocol::messages::alter_client_quotas::{
-    AlterClientQuotasRequest, AlterClientQuotasResponse, EntityData, EntryData, OpData,
-};
-use crate::protocol::messages::alter_user_scram_credentials::{
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ScramCredentialDeletion,
-    ScramCredentialUpsertion,
-};
-use crate::protocol::messages::create_acls::{AclCreation, CreateAclsRequest, CreateAclsResponse};
-use crate::protocol::messages::delete_acls::{
-    DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse,
-};
-use crate::protocol::messages::describe_acls::DescribeAclsRequest;
-use crate::protocol::messages::describe_client_quotas::DescribeClientQuotasRequest;
-use crate::protocol::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
-use crate::protocol::{ErrorCode, Str};
 use crate::security::access::{
     Acl, AclFilter, CREDENTIAL_TAG, Entity, NameMatch, Quota, QuotaKind, ScramCredential,
     ScramMechanism,
 };
-use crate::types::registry::SUBJECT_ACLS_TAG;
 use bytes::Bytes;
+use purlin_base::protocol::messages::alter_client_quotas::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, EntityData, EntryData, OpData,
+};
+use purlin_base::protocol::messages::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ScramCredentialDeletion,
+    ScramCredentialUpsertion,
+};
+use purlin_base::protocol::messages::create_acls::{
+    AclCreation, CreateAclsRequest, CreateAclsResponse,
+};
+use purlin_base::protocol::messages::delete_acls::{
+    DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse,
+};
+use purlin_base::protocol::messages::describe_acls::DescribeAclsRequest;
+use purlin_base::protocol::messages::describe_client_quotas::DescribeClientQuotasRequest;
+use purlin_base::protocol::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::registry::SUBJECT_ACLS_TAG;
 
 /// Items per request: few enough for one quick Raft entry.
 const BATCH: usize = CHANGES_PER_REQUEST_MAX / 5;
 
 /// One mechanism of one user.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct UserCredential {
-    pub(crate) user: String,
-    pub(crate) mechanism: ScramMechanism,
-    pub(crate) iterations: u32,
+pub struct UserCredential {
+    pub user: String,
+    pub mechanism: ScramMechanism,
+    pub iterations: u32,
     /// Only from [`Admin::export_users`], and not from Kafka.
-    pub(crate) stored: Option<ScramCredential>,
+    pub stored: Option<ScramCredential>,
 }
 
 /// Quotas to set for one entity, or to remove where the value is `None`.
-pub(crate) type QuotaChange = (Entity, Vec<(QuotaKind, Option<f64>)>);
+pub type QuotaChange = (Entity, Vec<(QuotaKind, Option<f64>)>);
 
 fn unreadable(what: &str) -> impl Fn(String) -> Error {
     move |why| Error::refused(what, ErrorCode::UnknownServerError, Some(&why))
@@ -71,7 +73,8 @@ fn wire_filter(filter: &AclFilter) -> DeleteAclsFilter {
 
 impl Admin {
     /// The ACLs that match, sorted.
-    pub(crate) async fn acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, Error> {
+    #[doc(hidden)]
+    pub async fn acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, Error> {
         const WHAT: &str = "listing ACLs";
         let filter = wire_filter(filter);
         let mut request = DescribeAclsRequest {
@@ -99,7 +102,8 @@ impl Admin {
         Ok(acls)
     }
 
-    pub(crate) async fn create_acls(&self, acls: &[Acl]) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub async fn create_acls(&self, acls: &[Acl]) -> Result<(), Error> {
         let creation = |acl: &Acl| AclCreation {
             resource_type: acl.resource_type as i8,
             resource_name: Str::from(&acl.name),
@@ -125,7 +129,8 @@ impl Admin {
     }
 
     /// Removes exactly these ACLs. One that does not exist is no error.
-    pub(crate) async fn delete_acls(&self, acls: &[Acl]) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub async fn delete_acls(&self, acls: &[Acl]) -> Result<(), Error> {
         for acls in acls.chunks(BATCH) {
             let filters = acls.iter().map(|acl| wire_filter(&acl.clone().into())).collect();
             let request = DeleteAclsRequest { filters, ..Default::default() };
@@ -145,12 +150,14 @@ impl Admin {
     }
 
     /// Every user's mechanisms, sorted.
-    pub(crate) async fn users(&self) -> Result<Vec<UserCredential>, Error> {
+    #[doc(hidden)]
+    pub async fn users(&self) -> Result<Vec<UserCredential>, Error> {
         self.describe_users(&DescribeUserScramCredentialsRequest::default()).await
     }
 
     /// As [`Self::users`], with the stored credentials.
-    pub(crate) async fn export_users(&self) -> Result<Vec<UserCredential>, Error> {
+    #[doc(hidden)]
+    pub async fn export_users(&self) -> Result<Vec<UserCredential>, Error> {
         let mut request = DescribeUserScramCredentialsRequest::default();
         request.unknown_tagged_fields.push(CREDENTIAL_TAG, Bytes::new());
         self.describe_users(&request).await
@@ -179,7 +186,8 @@ impl Admin {
     }
 
     /// Sets the password for every mechanism, so that no earlier one keeps working.
-    pub(crate) async fn set_password(
+    #[doc(hidden)]
+    pub async fn set_password(
         &self,
         user: &str,
         password: &str,
@@ -201,7 +209,8 @@ impl Admin {
     }
 
     /// Stores credentials from [`Self::export_users`].
-    pub(crate) async fn import_users(
+    #[doc(hidden)]
+    pub async fn import_users(
         &self,
         credentials: &[(&str, ScramMechanism, ScramCredential)],
     ) -> Result<(), Error> {
@@ -221,7 +230,8 @@ impl Admin {
         Ok(())
     }
 
-    pub(crate) async fn delete_user(
+    #[doc(hidden)]
+    pub async fn delete_user(
         &self,
         user: &str,
         mechanisms: &[ScramMechanism],
@@ -254,7 +264,8 @@ impl Admin {
     }
 
     /// Every quota, sorted by entity.
-    pub(crate) async fn quotas(&self) -> Result<Vec<Quota>, Error> {
+    #[doc(hidden)]
+    pub async fn quotas(&self) -> Result<Vec<Quota>, Error> {
         const WHAT: &str = "listing quotas";
         let response =
             self.to_controller(&DescribeClientQuotasRequest::default(), |_| false).await?;
@@ -274,7 +285,8 @@ impl Admin {
     }
 
     /// Each entity may appear once.
-    pub(crate) async fn alter_quotas(&self, changes: &[QuotaChange]) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub async fn alter_quotas(&self, changes: &[QuotaChange]) -> Result<(), Error> {
         let part = |(kind, name): (&str, Option<&str>)| EntityData {
             entity_type: kind.into(),
             entity_name: name.map(Str::from),

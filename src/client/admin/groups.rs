@@ -5,18 +5,18 @@ use crate::client::Error;
 use crate::client::cluster::Purpose;
 use crate::client::group::coordinator::{Coordinator, may_pass};
 use crate::client::group::offsets::{self, Committed, Place};
-use crate::protocol::messages::consumer_group_describe::{
+use bytes::Bytes;
+use purlin_base::protocol::messages::consumer_group_describe::{
     ConsumerGroupDescribeRequest, DescribedAssignment, DescribedConsumerGroup,
 };
-use crate::protocol::messages::delete_groups::DeleteGroupsRequest;
-use crate::protocol::messages::describe_groups::{DescribeGroupsRequest, DescribedGroup};
-use crate::protocol::messages::list_groups::ListGroupsRequest;
-use crate::protocol::messages::offset_delete::{
+use purlin_base::protocol::messages::delete_groups::DeleteGroupsRequest;
+use purlin_base::protocol::messages::describe_groups::{DescribeGroupsRequest, DescribedGroup};
+use purlin_base::protocol::messages::list_groups::ListGroupsRequest;
+use purlin_base::protocol::messages::offset_delete::{
     OffsetDeletePartition, OffsetDeleteRequest, OffsetDeleteTopic,
 };
-use crate::protocol::{ErrorCode, Reader, Str};
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use bytes::Bytes;
+use purlin_base::protocol::{ErrorCode, Reader, Str};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,7 +105,8 @@ impl Admin {
         }
     }
 
-    pub(crate) async fn groups_of(&self, node: NodeId) -> Result<Vec<GroupListing>, Error> {
+    #[doc(hidden)]
+    pub async fn groups_of(&self, node: NodeId) -> Result<Vec<GroupListing>, Error> {
         let connection = self.cluster.connection(node, Purpose::Control).await?;
         let answer = connection.call(&ListGroupsRequest::default()).await?;
         check(format!("listing the groups of broker {node}"), answer.error_code, None)?;

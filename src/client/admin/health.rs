@@ -4,19 +4,22 @@
 use super::{Admin, ClusterBroker, ClusterInfo, QuorumInfo};
 use crate::client::Error;
 use crate::client::cluster::{PartitionInfo, Snapshot};
-use crate::protocol::messages::describe_configs::{
+use futures::future::BoxFuture;
+use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::NodeId;
-use crate::types::health::{CLUSTER_WIDE, Finding, Impact, Report};
-use crate::types::rebalance::{DownState, HealingStatus, code};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::NodeId;
+use purlin_base::types::health::{CLUSTER_WIDE, Finding, Impact, Report};
+use purlin_base::types::rebalance::{DownState, HealingStatus, code};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+#[cfg(any(test, feature = "testing"))]
+pub mod samples;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 const TOPIC_RESOURCE: i8 = 2;
 const TOPICS_PER_REQUEST: usize = 500;
@@ -30,25 +33,25 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// The whole verdict.
 #[derive(Serialize)]
-pub(crate) struct Health {
-    pub(crate) healthy: bool,
+pub struct Health {
+    pub healthy: bool,
     /// `healthy`; `degraded` while all partitions can be read and written; `impaired` while some
     /// cannot, or the metadata cannot change.
-    pub(crate) status: &'static str,
-    pub(crate) cluster: String,
-    pub(crate) controller: Option<i32>,
-    pub(crate) brokers: usize,
-    pub(crate) topics: usize,
-    pub(crate) partitions: usize,
+    pub status: &'static str,
+    pub cluster: String,
+    pub controller: Option<i32>,
+    pub brokers: usize,
+    pub topics: usize,
+    pub partitions: usize,
     /// Nodes that the controller keeps from leading: it does not hear of them.
-    pub(crate) fenced: Vec<i32>,
+    pub fenced: Vec<i32>,
     /// Nodes that do not answer here, fenced or not.
-    pub(crate) unreachable: Vec<i32>,
+    pub unreachable: Vec<i32>,
     /// Partitions with replicas that are not in sync.
-    pub(crate) under_replicated: Vec<String>,
+    pub under_replicated: Vec<String>,
     /// Partitions with fewer living replicas in sync than `min.insync.replicas`: `acks=all` is not
     /// answered with success.
-    pub(crate) below_min_isr: Vec<String>,
+    pub below_min_isr: Vec<String>,
     /// Partitions whose writes with `acks=all` wait: their leader says so, or a replica in sync is
     /// down while nobody can take it out of the ISR.
     pub(crate) stalled: Vec<String>,
@@ -63,31 +66,31 @@ pub(crate) struct Health {
     /// Partitions with one replica, in a cluster of several nodes.
     pub(crate) single_replica: Vec<String>,
     /// The metadata group; none when nobody answers for it.
-    pub(crate) quorum: Option<Quorum>,
+    pub quorum: Option<Quorum>,
     /// Nodes that are being replaced or are in maintenance, and disks that fill.
-    pub(crate) healing: HealingStatus,
+    pub healing: HealingStatus,
     /// What the nodes report about themselves.
-    pub(crate) findings: Vec<NodeFinding>,
+    pub findings: Vec<NodeFinding>,
     /// All that is degraded, in sentences.
-    pub(crate) reasons: Vec<Reason>,
+    pub reasons: Vec<Reason>,
     /// Risks of the cluster as a whole. They do not affect the status.
-    pub(crate) warnings: Vec<Reason>,
+    pub warnings: Vec<Reason>,
     /// All that still works, in sentences.
-    pub(crate) works: Vec<String>,
+    pub works: Vec<String>,
 }
 
 /// One sentence about a problem. Its JSON form is the text alone.
 #[derive(Serialize)]
 #[serde(transparent)]
-pub(crate) struct Reason {
-    pub(crate) text: String,
+pub struct Reason {
+    pub text: String,
     #[serde(skip)]
-    pub(crate) cause: Cause,
+    pub cause: Cause,
 }
 
 /// The kind of a [`Reason`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub enum Cause {
     NoController,
     NodeDown(NodeId),
     NodeFenced(NodeId),
@@ -108,14 +111,14 @@ pub(crate) enum Cause {
 
 /// A finding, and the node that reports it.
 #[derive(Serialize)]
-pub(crate) struct NodeFinding {
-    pub(crate) node: NodeId,
+pub struct NodeFinding {
+    pub node: NodeId,
     #[serde(flatten)]
-    pub(crate) finding: Finding,
+    pub finding: Finding,
 }
 
 /// A finding as a sentence about the cluster.
-pub(crate) fn sentence(node: NodeId, finding: &Finding) -> String {
+pub fn sentence(node: NodeId, finding: &Finding) -> String {
     if code::ALL.contains(&&*finding.code) {
         return finding.message.clone();
     }
@@ -124,7 +127,7 @@ pub(crate) fn sentence(node: NodeId, finding: &Finding) -> String {
 
 /// The metadata group.
 #[derive(Serialize)]
-pub(crate) struct Quorum {
+pub struct Quorum {
     pub(crate) voters: Vec<i32>,
     /// Voters that answer.
     pub(crate) alive: Vec<i32>,
@@ -135,21 +138,26 @@ pub(crate) struct Quorum {
 }
 
 /// What was found out, before it is judged.
-pub(crate) struct Facts {
-    pub(crate) cluster: ClusterInfo,
-    pub(crate) topics: Snapshot,
-    pub(crate) unreachable: BTreeSet<NodeId>,
-    pub(crate) quorum: Option<QuorumInfo>,
+pub struct Facts {
+    pub cluster: ClusterInfo,
+    pub topics: Snapshot,
+    pub unreachable: BTreeSet<NodeId>,
+    pub quorum: Option<QuorumInfo>,
     /// `min.insync.replicas` by topic, of those with a replica that is not in sync or does not
     /// answer, as far as brokers tell.
-    pub(crate) min_isr: BTreeMap<String, usize>,
-    pub(crate) reports: BTreeMap<NodeId, Report>,
-    pub(crate) healing: HealingStatus,
+    pub min_isr: BTreeMap<String, usize>,
+    pub reports: BTreeMap<NodeId, Report>,
+    pub healing: HealingStatus,
 }
 
 impl Admin {
     /// Asks every node, and assesses the cluster.
-    pub(crate) async fn health(&self) -> Result<Health, Error> {
+    #[doc(hidden)]
+    pub fn health(&self) -> BoxFuture<'_, Result<Health, Error>> {
+        Box::pin(self.health_unboxed())
+    }
+
+    async fn health_unboxed(&self) -> Result<Health, Error> {
         let facts = self.health_facts().await?;
         // A principal without Describe on the cluster gets neither, which is no outage.
         if facts.quorum.is_none()
@@ -162,7 +170,8 @@ impl Admin {
         Ok(judge(&facts))
     }
 
-    pub(crate) async fn health_facts(&self) -> Result<Facts, Error> {
+    #[doc(hidden)]
+    pub async fn health_facts(&self) -> Result<Facts, Error> {
         // First, because it moves the client from a read-only node to the majority, if there is one.
         let topics = self.all_topics().await?;
         let cluster = self.describe_cluster().await?;
@@ -179,7 +188,8 @@ impl Admin {
     }
 
     /// Empty if no broker tells in time.
-    pub(crate) async fn healing(&self) -> HealingStatus {
+    #[doc(hidden)]
+    pub async fn healing(&self) -> HealingStatus {
         let status = tokio::time::timeout(ANSWER_MAX, self.rebalance_status()).await;
         status.ok().and_then(Result::ok).map(|status| status.healing).unwrap_or_default()
     }
@@ -217,7 +227,7 @@ impl Admin {
 }
 
 /// Whether a live node has taken over this fenced one's address, and would respond in its place.
-pub(crate) fn is_superseded(broker: &ClusterBroker, all: &[ClusterBroker]) -> bool {
+pub fn is_superseded(broker: &ClusterBroker, all: &[ClusterBroker]) -> bool {
     broker.fenced && all.iter().any(|other| !other.fenced && other.address == broker.address)
 }
 
@@ -264,7 +274,7 @@ fn access(
     Access::All
 }
 
-pub(crate) fn judge(facts: &Facts) -> Health {
+pub fn judge(facts: &Facts) -> Health {
     let Facts { cluster, topics, unreachable, quorum, min_isr, reports, healing } = facts;
     let mut findings = Vec::new();
     for (&node, report) in reports {
@@ -361,7 +371,7 @@ fn count_votes(quorum: &QuorumInfo, gone: &BTreeSet<NodeId>) -> Quorum {
 }
 
 /// Only the controller can tell of the group, so without an answer there is none.
-pub(crate) fn metadata_works(health: &Health) -> bool {
+pub fn metadata_works(health: &Health) -> bool {
     let majority = |quorum: &Quorum| quorum.alive.len() >= quorum.majority;
     health.controller.is_some() && health.quorum.as_ref().is_some_and(majority)
 }
@@ -527,7 +537,7 @@ fn count_partitions(names: &[String], all: usize, what: &str) -> String {
 }
 
 /// The first few names.
-pub(crate) fn name_some(names: &[String]) -> String {
+pub fn name_some(names: &[String]) -> String {
     let shown: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
     let more = names.len().saturating_sub(NAMED_MAX);
     let rest = if more > 0 { format!(" and {more} more") } else { String::new() };
@@ -535,12 +545,12 @@ pub(crate) fn name_some(names: &[String]) -> String {
 }
 
 /// Partitions that can be read.
-pub(crate) fn read(health: &Health) -> usize {
+pub fn read(health: &Health) -> usize {
     health.partitions - health.offline.len() - health.leader_unreachable.len()
 }
 
 /// Partitions that take writes with `acks=all`.
-pub(crate) fn written(health: &Health) -> usize {
+pub fn written(health: &Health) -> usize {
     read(health)
         - health.read_only.len()
         - health.below_min_isr.len()

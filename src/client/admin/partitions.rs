@@ -3,19 +3,20 @@
 use super::{Admin, TopicPartition, check, left_out, moved};
 use crate::client::Error;
 use crate::client::cluster::Purpose;
-use crate::protocol::messages::delete_records::{
+use purlin_base::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use crate::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{NodeId, Offset, PartitionIndex};
+use purlin_base::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, Offset, PartitionIndex};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 impl Admin {
     /// Elects the preferred replicas, or with `unclean` any live replica of a leaderless partition.
     /// Without `of` it covers all partitions, and omits those that needed no election.
-    pub(crate) async fn elect_leaders(
+    #[doc(hidden)]
+    pub async fn elect_leaders(
         &self,
         of: Option<&BTreeMap<String, Vec<i32>>>,
         unclean: bool,
@@ -46,7 +47,8 @@ impl Admin {
 
     /// Deletes the records before each offset, and returns the new log start offsets. Repeating that
     /// is harmless, so retriable errors are retried until the request timeout.
-    pub(crate) async fn delete_records(
+    #[doc(hidden)]
+    pub async fn delete_records(
         &self,
         topic: &str,
         before: &BTreeMap<i32, Offset>,

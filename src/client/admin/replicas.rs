@@ -6,25 +6,25 @@ use super::{Admin, ClusterBroker, check, left_out, moved};
 use crate::client::Error;
 use crate::client::cluster::{Purpose, TopicInfo};
 use crate::limits::CLIENT_PAGES_MAX;
-use crate::protocol::Str;
-use crate::protocol::messages::alter_partition_reassignments::{
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
-use crate::protocol::messages::describe_log_dirs::{
+use purlin_base::protocol::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsRequest,
 };
-use crate::protocol::messages::describe_quorum::{
+use purlin_base::protocol::messages::describe_quorum::{
     DescribeQuorumRequest, PartitionData, ReplicaState, TopicData,
 };
-use crate::protocol::messages::describe_topic_partitions::{
+use purlin_base::protocol::messages::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponsePartition, TopicRequest,
 };
-use crate::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
-use crate::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
-use crate::protocol::messages::unregister_broker::UnregisterBrokerRequest;
-use crate::types::rebalance::PLANNED_TAG;
-use crate::types::tier_usage::{TIER_USAGE_TAG, TierUsage};
-use crate::types::{LeaderEpoch, NodeId, PartitionIndex};
+use purlin_base::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use purlin_base::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use purlin_base::protocol::messages::unregister_broker::UnregisterBrokerRequest;
+use purlin_base::types::rebalance::PLANNED_TAG;
+use purlin_base::types::tier_usage::{TIER_USAGE_TAG, TierUsage};
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeMap;
 
 /// The name that the metadata group goes by in Kafka's protocol.
@@ -165,7 +165,8 @@ impl Admin {
     }
 
     /// The local bytes of a topic's replicas on one broker, and their tiers if it reports any.
-    pub(crate) async fn topic_usage(
+    #[doc(hidden)]
+    pub async fn topic_usage(
         &self,
         node: NodeId,
         topic: &TopicInfo,
@@ -220,10 +221,8 @@ impl Admin {
     }
 
     /// As [`Self::reassign`], for replicas that Purlin chose. Pins stay as they are.
-    pub(crate) async fn reassign_planned(
-        &self,
-        moves: &[Move],
-    ) -> Result<Vec<Result<(), Error>>, Error> {
+    #[doc(hidden)]
+    pub async fn reassign_planned(&self, moves: &[Move]) -> Result<Vec<Result<(), Error>>, Error> {
         self.send_moves(moves, Some(PLANNED_TAG)).await
     }
 

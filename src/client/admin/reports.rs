@@ -3,13 +3,13 @@
 use super::{Admin, ClusterBroker, check, moved};
 use crate::client::Error;
 use crate::client::cluster::Purpose;
-use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
-use crate::protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
-use crate::protocol::{ErrorCode, Str};
-use crate::types::NodeId;
-use crate::types::health::{REPORT_TAG, Report};
-use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use bytes::Bytes;
+use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
+use purlin_base::protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::NodeId;
+use purlin_base::types::health::{REPORT_TAG, Report};
+use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -18,10 +18,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Admin {
     /// An entry for each broker that responds. Kafka and the first release respond without a report.
-    pub(crate) async fn reports(
-        &self,
-        brokers: &[ClusterBroker],
-    ) -> BTreeMap<NodeId, Option<Report>> {
+    #[doc(hidden)]
+    pub async fn reports(&self, brokers: &[ClusterBroker]) -> BTreeMap<NodeId, Option<Report>> {
         let all = brokers.iter().map(|broker| async {
             let report = tokio::time::timeout(REPORT_TIMEOUT, self.report(broker)).await;
             Some((broker.id, report.ok()?.ok()?))
@@ -45,17 +43,14 @@ impl Admin {
             return Ok(None);
         };
         let unreadable = |error: &serde_json::Error| {
-            tracing::warn!(node = %broker.id, %error, "cannot read a health report; upgrade this tool");
+            purlin_base::warn!(node = %broker.id, %error, "cannot read a health report; upgrade this tool");
         };
         Ok(serde_json::from_slice(json).inspect_err(unreadable).ok())
     }
 
     /// Raises the cluster's metadata version for good.
-    pub(crate) async fn finalize(
-        &self,
-        version: MetadataVersion,
-        dry_run: bool,
-    ) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub async fn finalize(&self, version: MetadataVersion, dry_run: bool) -> Result<(), Error> {
         let request = UpdateFeaturesRequest {
             timeout_ms: self.timeout_ms(),
             feature_updates: vec![FeatureUpdateKey {

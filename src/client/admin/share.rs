@@ -4,25 +4,25 @@ use super::groups::host;
 use super::{Admin, GroupInfo, GroupListing, GroupMember, TopicPartition, check, left_out};
 use crate::client::Error;
 use crate::client::group::coordinator::Coordinator;
-use crate::protocol::messages::alter_share_group_offsets::{
+use purlin_base::protocol::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterSharePartition,
     AlterShareTopic,
 };
-use crate::protocol::messages::delete_share_group_offsets::{
+use purlin_base::protocol::messages::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareTopic,
 };
-use crate::protocol::messages::describe_share_group_offsets::{
+use purlin_base::protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareOffsetsGroup,
 };
-use crate::protocol::messages::share_group_describe::{
+use purlin_base::protocol::messages::share_group_describe::{
     DescribedShareMember, ShareGroupDescribeRequest,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{Offset, PartitionIndex};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
 
 /// The type of a share group, in listings and descriptions.
-pub(crate) const SHARE: &str = "share";
+pub const SHARE: &str = "share";
 
 /// How far a share group has come in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

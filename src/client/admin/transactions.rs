@@ -4,17 +4,17 @@ use super::{Admin, check, left_out};
 use crate::client::Error;
 use crate::client::group::coordinator::{Coordinator, may_pass};
 use crate::client::group::offsets::{self, Place};
-use crate::protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
-use crate::protocol::messages::describe_transactions::{
+use purlin_base::protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
+use purlin_base::protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse,
 };
-use crate::protocol::messages::init_producer_id::InitProducerIdRequest;
-use crate::protocol::messages::list_transactions::ListTransactionsRequest;
-use crate::protocol::messages::write_txn_markers::{
+use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
+use purlin_base::protocol::messages::list_transactions::ListTransactionsRequest;
+use purlin_base::protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{
     NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,7 +118,8 @@ impl Admin {
         Ok(by_id.into_values().collect())
     }
 
-    pub(crate) async fn transactions_of(
+    #[doc(hidden)]
+    pub async fn transactions_of(
         &self,
         node: NodeId,
         request: &ListTransactionsRequest,
@@ -326,7 +327,8 @@ impl Admin {
     }
 
     /// A group's committed offset. With `stable`, waits while a transaction has one pending.
-    pub(crate) async fn committed_offset(
+    #[doc(hidden)]
+    pub async fn committed_offset(
         &self,
         group: &str,
         (topic, partition): (&str, i32),

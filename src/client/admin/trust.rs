@@ -2,16 +2,13 @@
 
 use super::{Admin, check};
 use crate::client::Error;
-use crate::protocol::messages::update_features::UpdateFeaturesRequest;
 use crate::security::trust::control::{CONTROL_TAG, Request, Response};
+use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
 
 impl Admin {
     /// Any broker responds. `None` if it is Kafka, or an older release.
-    pub(crate) async fn trust(
-        &self,
-        what: &str,
-        asked: Request,
-    ) -> Result<Option<Response>, Error> {
+    #[doc(hidden)]
+    pub async fn trust(&self, what: &str, asked: Request) -> Result<Option<Response>, Error> {
         let mut request = UpdateFeaturesRequest { validate_only: true, ..Default::default() };
         let json = serde_json::to_vec(&asked).expect("invariant: plain data encodes");
         request.unknown_tagged_fields.push(CONTROL_TAG, json.into());

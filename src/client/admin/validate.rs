@@ -2,13 +2,14 @@
 
 use super::{Admin, NewTopic, check, moved};
 use crate::client::Error;
-use crate::protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use crate::protocol::{ErrorCode, Str};
+use purlin_base::protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use purlin_base::protocol::{ErrorCode, Str};
 
 impl Admin {
     /// Fails if creating all `topics` would exceed a limit of the cluster. Creates none, and
     /// ignores their configs and other faults.
-    pub(crate) async fn check_capacity(&self, topics: &[NewTopic]) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub async fn check_capacity(&self, topics: &[NewTopic]) -> Result<(), Error> {
         let creatable = |topic: &NewTopic| CreatableTopic {
             name: Str::from(topic.name.as_str()),
             num_partitions: topic.partitions.unwrap_or(-1),

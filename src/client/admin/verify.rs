@@ -4,12 +4,12 @@ use super::{Admin, check};
 use crate::client::Error;
 use crate::env::rng;
 use crate::limits::audit::LEADER_WAIT_MS;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::describe_cluster::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::describe_cluster::{
     DescribeClusterRequest, DescribeClusterResponse,
 };
-use crate::types::NodeId;
-use crate::types::audit::{Outcome, Reply, Request, Status, Target, VERIFY_TAG};
+use purlin_base::types::NodeId;
+use purlin_base::types::audit::{Outcome, Reply, Request, Status, Target, VERIFY_TAG};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -17,7 +17,8 @@ const SUBJECT: &str = "verifying replicas";
 
 impl Admin {
     /// The partitions of one topic, or of all. Empty for an unknown topic.
-    pub(crate) async fn verify_targets(&self, topic: Option<&str>) -> Result<Vec<Target>, Error> {
+    #[doc(hidden)]
+    pub async fn verify_targets(&self, topic: Option<&str>) -> Result<Vec<Target>, Error> {
         let request = request_for(&Request::List { topic: topic.map(str::to_owned) });
         match reply_of(&self.cluster.ask_any(&request).await?)? {
             Reply::Partitions(targets) => Ok(targets),
@@ -26,7 +27,8 @@ impl Admin {
     }
 
     /// Audits a partition, and follows its leadership. `progress` gets the bytes read so far.
-    pub(crate) async fn verify(
+    #[doc(hidden)]
+    pub async fn verify(
         &self,
         target: &Target,
         bytes_per_second: Option<u64>,

@@ -4,8 +4,8 @@ use super::Cluster;
 use crate::client::Address;
 use crate::client::connection::Connection;
 use crate::limits::read_only::{CLIENT_SEARCH_MS, CLIENT_SEARCH_PAUSE_MS};
-use crate::protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use futures::future::select_ok;
+use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 

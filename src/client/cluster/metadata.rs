@@ -2,11 +2,11 @@
 
 use crate::client::Address;
 use crate::limits;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::metadata::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::metadata::{
     MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
 };
-use crate::types::{LeaderEpoch, NodeId, TopicId};
+use purlin_base::types::{LeaderEpoch, NodeId, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -62,7 +62,8 @@ pub struct Snapshot {
 
 impl PartitionInfo {
     /// Whether `leader` only stands in for reads. Such a node lists itself as offline.
-    pub(crate) fn is_read_only(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_read_only(&self) -> bool {
         self.leader.is_some_and(|leader| self.offline.contains(&leader))
     }
 }
@@ -90,12 +91,13 @@ impl Snapshot {
         self.controller = (answer.controller_id != NodeId::NONE).then_some(answer.controller_id);
         // An answer without brokers comes from a broker that has only just started.
         if !answer.brokers.is_empty() {
-            let broker = |broker: &crate::protocol::messages::metadata::MetadataResponseBroker| {
-                let port = u16::try_from(broker.port).ok()?;
-                let address = Address::new(broker.host.to_string(), port);
-                let rack = broker.rack.as_ref().map(ToString::to_string);
-                Some((broker.node_id, BrokerInfo { address, rack }))
-            };
+            let broker =
+                |broker: &purlin_base::protocol::messages::metadata::MetadataResponseBroker| {
+                    let port = u16::try_from(broker.port).ok()?;
+                    let address = Address::new(broker.host.to_string(), port);
+                    let rack = broker.rack.as_ref().map(ToString::to_string);
+                    Some((broker.node_id, BrokerInfo { address, rack }))
+                };
             let brokers = answer.brokers.iter().filter_map(broker);
             self.brokers = brokers.take(limits::CLIENT_BROKERS_MAX).collect();
         }
@@ -202,9 +204,9 @@ fn partition_info(partition: &MetadataResponsePartition) -> PartitionInfo {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::Str;
-    use crate::protocol::messages::metadata::MetadataResponseBroker;
-    use crate::types::PartitionIndex;
+    use purlin_base::protocol::Str;
+    use purlin_base::protocol::messages::metadata::MetadataResponseBroker;
+    use purlin_base::types::PartitionIndex;
 
     fn answer(leader: i32, epoch: i32, error_code: ErrorCode) -> MetadataResponse {
         MetadataResponse {

@@ -12,11 +12,12 @@ pub use metadata::{BrokerInfo, PartitionInfo, Snapshot, TopicInfo};
 use super::connection::{Connection, ConnectionOptions};
 use super::{Address, Error, Security};
 use crate::limits;
-use crate::protocol::messages::metadata::{
+use futures::future::BoxFuture;
+use purlin_base::protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
-use crate::protocol::{ErrorCode, Request, Str};
-use crate::types::{LeaderEpoch, NodeId};
+use purlin_base::protocol::{ErrorCode, Request, Str};
+use purlin_base::types::{LeaderEpoch, NodeId};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -61,7 +62,7 @@ impl Default for ClusterOptions {
 
 /// What a connection is for: a fetch that waits must not hold up a produce behind it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     Control,
     Produce,
     Fetch,
@@ -108,14 +109,23 @@ impl Cluster {
         options: ClusterOptions,
         security: Security,
     ) -> Result<Arc<Self>, Error> {
-        if options.bootstrap.is_empty() {
-            return Err(Error::Settings("the bootstrap list is empty".to_owned()));
-        }
-        let cluster = Arc::new(Self { options, security, state: Mutex::default() });
-        match cluster.refresh(Some(&[])).await {
-            Ok(()) => Ok(cluster),
-            Err(error) => Err(cluster.missing_login(&error).await.unwrap_or(error)),
-        }
+        Self::connect_with_boxed(options, security).await
+    }
+
+    fn connect_with_boxed(
+        options: ClusterOptions,
+        security: Security,
+    ) -> BoxFuture<'static, Result<Arc<Self>, Error>> {
+        Box::pin(async move {
+            if options.bootstrap.is_empty() {
+                return Err(Error::Settings("the bootstrap list is empty".to_owned()));
+            }
+            let cluster = Arc::new(Self { options, security, state: Mutex::default() });
+            match cluster.refresh(Some(&[])).await {
+                Ok(()) => Ok(cluster),
+                Err(error) => Err(cluster.missing_login(&error).await.unwrap_or(error)),
+            }
+        })
     }
 
     /// The TLS and SASL settings.
@@ -151,7 +161,8 @@ impl Cluster {
     }
 
     /// Whether a partition is served by a read-only stand-in, as far as known.
-    pub(crate) fn is_read_only(&self, topic: &str, partition: i32) -> bool {
+    #[doc(hidden)]
+    pub fn is_read_only(&self, topic: &str, partition: i32) -> bool {
         self.topic(topic)
             .is_some_and(|info| info.partition(partition).is_some_and(PartitionInfo::is_read_only))
     }
@@ -297,11 +308,8 @@ impl Cluster {
         self.connection(node, Purpose::Control).await
     }
 
-    pub(crate) async fn connection(
-        &self,
-        node: NodeId,
-        purpose: Purpose,
-    ) -> Result<Connection, Error> {
+    #[doc(hidden)]
+    pub async fn connection(&self, node: NodeId, purpose: Purpose) -> Result<Connection, Error> {
         let (cell, address) = {
             let mut state = self.lock();
             let Some(address) = state.snapshot.brokers.get(&node).map(|b| b.address.clone()) else {
@@ -335,7 +343,8 @@ impl Cluster {
         open.map(Connection::taking_in_ns).max().unwrap_or(0)
     }
 
-    pub(crate) fn backoff(&self) -> Backoff {
+    #[doc(hidden)]
+    pub fn backoff(&self) -> Backoff {
         Backoff::new(self.options.retry_backoff_ms)
     }
 
@@ -354,14 +363,14 @@ impl Cluster {
 
 /// Waits that double, up to ten times the first.
 #[derive(Debug)]
-pub(crate) struct Backoff {
+pub struct Backoff {
     next_ms: u64,
     ms_max: u64,
     pub(crate) attempts: u32,
 }
 
 impl Backoff {
-    pub(crate) fn new(first_ms: u64) -> Self {
+    pub fn new(first_ms: u64) -> Self {
         Self { next_ms: first_ms, ms_max: first_ms.saturating_mul(10), attempts: 0 }
     }
 
@@ -373,7 +382,7 @@ impl Backoff {
         wait
     }
 
-    pub(crate) async fn wait(&mut self) {
+    pub async fn wait(&mut self) {
         tokio::time::sleep(self.step()).await;
     }
 }

@@ -5,9 +5,9 @@ use crate::client::connection::{Connection, LOGIN};
 use crate::client::error::Attempt;
 use crate::client::{Address, Error};
 use crate::limits;
-use crate::protocol::ErrorCode;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use purlin_base::protocol::ErrorCode;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -89,7 +89,8 @@ impl Cluster {
     ///
     /// # Errors
     /// Those of the answer; [`Error::Disconnected`] when the broker was given up.
-    pub(crate) async fn unless_gone<'a, T>(
+    #[doc(hidden)]
+    pub async fn unless_gone<'a, T>(
         &self,
         connection: &Connection,
         topics: impl Fn() -> Vec<&'a str>,
@@ -130,7 +131,7 @@ impl Cluster {
         topics.dedup();
         self.avoid(address);
         if let Err(error) = self.refresh(Some(&topics)).await {
-            tracing::debug!("cannot find out whether {address} is down: {error}");
+            purlin_base::debug!("cannot find out whether {address} is down: {error}");
             return false;
         }
         let state = self.lock();
@@ -146,7 +147,8 @@ impl Cluster {
     }
 
     /// A connection outside the pool, which also reaches brokers that metadata omits.
-    pub(crate) async fn open(&self, address: &Address) -> Result<Connection, Error> {
+    #[doc(hidden)]
+    pub async fn open(&self, address: &Address) -> Result<Connection, Error> {
         Connection::open_with(address, &self.connection_options(), &self.security).await
     }
 

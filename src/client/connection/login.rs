@@ -4,13 +4,13 @@
 
 use super::{Error, Shared, decode_answer, words};
 use crate::limits::login::LOGIN_REQUESTS_MAX;
-use crate::protocol::header::encode_request;
-use crate::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
-use crate::protocol::messages::sasl_handshake::SaslHandshakeRequest;
-use crate::protocol::{ErrorCode, Request, Str};
 use crate::security::login::Credentials;
 use crate::security::tls::WriteHalf;
 use bytes::Bytes;
+use purlin_base::protocol::header::encode_request;
+use purlin_base::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
+use purlin_base::protocol::messages::sasl_handshake::SaslHandshakeRequest;
+use purlin_base::protocol::{ErrorCode, Request, Str};
 use std::time::Duration;
 use tokio::io::{AsyncWriteExt as _, BufWriter};
 use tokio::sync::{mpsc, oneshot};

@@ -5,15 +5,15 @@ use super::{Asked, Batch, ConsumerOptions, Isolation};
 use crate::client::Error;
 use crate::client::cluster::{Cluster, Purpose};
 use crate::limits;
-use crate::protocol::messages::fetch::{
+use bytes::Bytes;
+use purlin_base::protocol::messages::fetch::{
     AbortedTransaction, FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
 };
-use crate::protocol::records::{
+use purlin_base::protocol::records::{
     BatchError, BatchHeader, BatchIter, ControlKind, ControlRecord, decode_records,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, TopicId};
-use bytes::Bytes;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, TopicId};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,20 +9,20 @@ pub(super) mod fetch;
 pub(super) mod offsets;
 mod partition;
 
-pub(crate) use offsets::Lookup;
+pub use offsets::Lookup;
 pub use offsets::{OffsetQuery, list_offsets};
 
 use super::cluster::Cluster;
 use super::{Error, cluster::Backoff};
 use crate::limits;
-use crate::protocol::records::{BatchHeader, Header, Record, Records, TimestampKind};
-use crate::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
 use bytes::Bytes;
 use fetch::Fetched;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use partition::Position;
+use purlin_base::protocol::records::{BatchHeader, Header, Record, Records, TimestampKind};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -614,7 +614,7 @@ impl Consumer {
         let isolation = self.options.isolation;
         let found = offsets::resolve(&self.cluster, topic, &[partition], start, isolation).await?;
         if let Some(offset) = found.get(&partition) {
-            tracing::warn!("{error}; reading goes on at {offset}");
+            purlin_base::warn!("{error}; reading goes on at {offset}");
             self.seek(topic, partition, *offset);
         }
         Ok(())

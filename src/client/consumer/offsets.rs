@@ -3,12 +3,12 @@
 use super::{Asked, ConsumerOptions, Isolation, StartAt, fetch};
 use crate::client::Error;
 use crate::client::cluster::{Cluster, Purpose};
-use crate::protocol::messages::list_offsets::{
+use futures::future::join_all;
+use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
-use futures::future::join_all;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,20 +52,20 @@ pub async fn list_offsets(
 
 /// Where reading a partition would stop now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct End {
-    pub(crate) offset: Offset,
+pub struct End {
+    pub offset: Offset,
     /// It is the end of a read-only replica, so newer records may exist.
-    pub(crate) is_provisional: bool,
+    pub is_provisional: bool,
 }
 
 /// Offset look-ups in one topic.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Lookup<'a> {
-    pub(crate) cluster: &'a Cluster,
-    pub(crate) topic: &'a str,
-    pub(crate) isolation: Isolation,
+pub struct Lookup<'a> {
+    pub cluster: &'a Cluster,
+    pub topic: &'a str,
+    pub isolation: Isolation,
     /// Whether a read-only replica's end may stand in for the latest offset.
-    pub(crate) accepts_read_only: bool,
+    pub accepts_read_only: bool,
 }
 
 impl Lookup<'_> {
@@ -134,7 +134,7 @@ impl Lookup<'_> {
     }
 
     /// The end of each partition.
-    pub(crate) async fn ends(self, partitions: &[i32]) -> Result<BTreeMap<i32, End>, Error> {
+    pub async fn ends(self, partitions: &[i32]) -> Result<BTreeMap<i32, End>, Error> {
         let mut ends = BTreeMap::new();
         for (partition, offset) in self.find(partitions, OffsetQuery::Latest).await? {
             let is_provisional = self.accepts_read_only && offset == Offset::NONE;
@@ -145,7 +145,7 @@ impl Lookup<'_> {
     }
 
     /// The end of each partition, or the position `until` where that comes first.
-    pub(crate) async fn ends_before(
+    pub async fn ends_before(
         self,
         partitions: &[i32],
         until: Option<StartAt>,

@@ -1,7 +1,7 @@
 //! Where one partition of a consumer stands.
 
 use crate::client::Error;
-use crate::types::{LeaderEpoch, Offset, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, TopicId};
 use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::Instant;

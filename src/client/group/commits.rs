@@ -6,7 +6,7 @@
 //!   may have gone further, and its new epoch would be good for it.
 
 use crate::client::Error;
-use crate::types::{LeaderEpoch, Offset, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -3,9 +3,9 @@
 use crate::client::Error;
 use crate::client::cluster::{Backoff, Cluster, Purpose};
 use crate::client::connection::Connection;
-use crate::protocol::messages::find_coordinator::FindCoordinatorRequest;
-use crate::protocol::{ErrorCode, Request, Str};
-use crate::types::NodeId;
+use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use purlin_base::protocol::{ErrorCode, Request, Str};
+use purlin_base::types::NodeId;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(crate) const BUSY_BACKOFF_MS: u64 = 3;
 
 /// Sends requests to a group's coordinator, whichever broker that is at the moment.
 #[derive(Debug)]
-pub(crate) struct Coordinator {
+pub struct Coordinator {
     pub(crate) cluster: Arc<Cluster>,
     /// The group id, or the transactional id.
     pub(crate) group: Str,
@@ -31,7 +31,7 @@ pub(crate) struct Coordinator {
 }
 
 /// Whether an error of reaching the coordinator may pass.
-pub(crate) fn may_pass(error: &Error) -> bool {
+pub fn may_pass(error: &Error) -> bool {
     // Metadata may not know the broker yet, or any more.
     error.is_retriable() || error.code() == Some(ErrorCode::BrokerNotAvailable)
 }
@@ -41,7 +41,7 @@ fn has_moved(code: ErrorCode) -> bool {
 }
 
 impl Coordinator {
-    pub(crate) fn new(cluster: Arc<Cluster>, group: &str) -> Self {
+    pub fn new(cluster: Arc<Cluster>, group: &str) -> Self {
         Self { cluster, group: Str::from(group), key_type: GROUP, node: Mutex::default() }
     }
 
@@ -139,7 +139,7 @@ impl Coordinator {
 
     /// Asks until there is an answer without an error that may pass, for as long as one request may
     /// take.
-    pub(crate) async fn call<R: Request>(
+    pub async fn call<R: Request>(
         &self,
         what: &str,
         request: &R,

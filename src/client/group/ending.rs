@@ -10,7 +10,7 @@ use crate::client::consumer::{Consumer, OffsetQuery, list_offsets};
 use crate::client::error::Unread;
 use crate::client::{Cluster, Error};
 use crate::limits;
-use crate::types::{Offset, TopicId};
+use purlin_base::types::{Offset, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,11 +10,11 @@
 //! Must never: read a clock, or do I/O.
 
 use crate::client::Error;
-use crate::protocol::messages::consumer_group_heartbeat::{
+use purlin_base::protocol::messages::consumer_group_heartbeat::{
     AssignedTopicPartitions, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{PartitionIndex, TopicId};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Partitions of topics by id.
@@ -341,7 +341,7 @@ fn on_wire(held: &Assignment) -> Vec<AssignedTopicPartitions> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::messages::consumer_group_heartbeat::MemberAssignment;
+    use purlin_base::protocol::messages::consumer_group_heartbeat::MemberAssignment;
 
     const T: TopicId = TopicId([1; 16]);
     const POLL_MAX: u64 = 300_000;

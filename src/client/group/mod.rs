@@ -12,7 +12,7 @@
 //! Must never: hold a lock across an await.
 
 mod commits;
-pub(crate) mod coordinator;
+pub mod coordinator;
 mod ending;
 mod member;
 pub(super) mod offsets;
@@ -27,13 +27,13 @@ use super::{Error, GroupOffsets, StartAt};
 use crate::env::shutdown::{self, Trigger};
 use crate::env::{rng, spawn};
 use crate::limits;
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{LeaderEpoch, Offset, TopicId};
 use commits::Mark;
 use coordinator::Coordinator;
 use ending::Ending;
 use futures::future::BoxFuture;
 use member::{Assignment, Member, Standing, Wishes};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, Offset, TopicId};
 use start::{Extent, Manner, Start};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -180,7 +180,8 @@ impl GroupConsumer {
     /// Joins under a chosen member id. A dead member with that id is replaced at once, without its
     /// session timeout. Unless `resets_gaps`, an offset that is out of range is an error, and
     /// `reset` applies only where nothing was committed.
-    pub(crate) async fn join_as(
+    #[doc(hidden)]
+    pub async fn join_as(
         cluster: Arc<Cluster>,
         options: GroupOptions,
         member_id: &str,
@@ -398,7 +399,10 @@ impl GroupConsumer {
             }
         };
         if tokio::time::timeout_at(deadline, leaving).await.is_err() {
-            tracing::warn!("the coordinator of group '{}' was not notified", self.options.group);
+            purlin_base::warn!(
+                "the coordinator of group '{}' was not notified",
+                self.options.group
+            );
         }
         committed
     }
@@ -502,7 +506,7 @@ impl GroupConsumer {
             return;
         };
         if let (Err(error), 1..) = (outcome, number) {
-            tracing::warn!("{error}; whoever gets the partitions reads some records again");
+            purlin_base::warn!("{error}; whoever gets the partitions reads some records again");
         }
         self.held.retain(|partition, _| !gone.contains(partition));
         self.shared.lock().commits.forget(&gone);

@@ -2,14 +2,14 @@
 
 use super::coordinator::Coordinator;
 use crate::client::Error;
-use crate::protocol::messages::offset_commit::{
+use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
 };
-use crate::protocol::messages::offset_fetch::{
+use purlin_base::protocol::messages::offset_fetch::{
     OffsetFetchGroup, OffsetFetchGroupTopic, OffsetFetchRequest, OffsetFetchResponse,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -189,10 +189,11 @@ pub(crate) async fn commit(
     };
     let by_id = offsets.iter().all(|(place, _, _)| !place.topic_id.is_zero());
     let version_max = if by_id { i16::MAX } else { COMMIT_BY_NAME_MAX };
-    let first_error = |answer: &crate::protocol::messages::offset_commit::OffsetCommitResponse| {
-        let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        codes.find(|one| one.error_code.is_err()).map_or(ErrorCode::None, |one| one.error_code)
-    };
+    let first_error =
+        |answer: &purlin_base::protocol::messages::offset_commit::OffsetCommitResponse| {
+            let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            codes.find(|one| one.error_code.is_err()).map_or(ErrorCode::None, |one| one.error_code)
+        };
     let answer = coordinator.ask(&request, 2..=version_max, timeout, first_error).await?;
     let mut codes = Vec::new();
     for topic in &answer.topics {

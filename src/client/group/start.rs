@@ -5,8 +5,8 @@ use super::member::Assignment;
 use super::offsets::{self, Identity, Place};
 use crate::client::consumer::{Isolation, StartAt, fetch};
 use crate::client::{Cluster, Error};
-use crate::protocol::ErrorCode;
-use crate::types::{Offset, TopicId};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{Offset, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(begin(old, 1, StartAt::Latest), StartAt::Latest);
         assert_eq!(begin(old, 2, StartAt::Latest), StartAt::Earliest, "a partition was added");
         assert_eq!(begin(young, 0, StartAt::Tail(5)), StartAt::Earliest, "a topic was added");
-        let time = StartAt::Timestamp(crate::types::TimestampMs(7));
+        let time = StartAt::Timestamp(purlin_base::types::TimestampMs(7));
         assert_eq!(begin(young, 0, time), time);
     }
 }

@@ -6,8 +6,8 @@ use super::member::Member;
 use super::offsets::{self, Place};
 use crate::client::Error;
 use crate::env::shutdown::Shutdown;
-use crate::protocol::ErrorCode;
-use crate::types::TopicId;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::TopicId;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -142,7 +142,7 @@ pub(super) async fn commits(
             () = stopped.wait() => return,
         };
         if let Err(error) = &outcome {
-            tracing::debug!("{error}");
+            purlin_base::debug!("{error}");
         }
         shared.lock().commits.end(outcome);
         shared.changed.notify_one();
@@ -196,7 +196,7 @@ async fn commit(shared: &Shared, coordinator: &Coordinator) -> Result<(), Error>
 fn on_wire(
     (topic_id, partition): (TopicId, i32),
     mark: &Mark,
-) -> (Place, crate::types::Offset, crate::types::LeaderEpoch) {
+) -> (Place, purlin_base::types::Offset, purlin_base::types::LeaderEpoch) {
     let place = Place { topic: mark.topic.clone(), topic_id, partition };
     (place, mark.offset, mark.leader_epoch)
 }

@@ -15,7 +15,7 @@ use crate::client::cluster::TopicInfo;
 use crate::client::{Error, partitioner::Partitioner};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::rng;
-use crate::types::{ProducerEpoch, ProducerId, Sequence, TopicId};
+use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TopicId};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};

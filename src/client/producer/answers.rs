@@ -7,9 +7,9 @@ use super::sender::{Sender, Sent, partition_queue};
 use super::{Acks, batch::Batch};
 use crate::client::group::coordinator::BUSY_BACKOFF_MS;
 use crate::client::{Address, Error};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::produce::{PartitionProduceResponse, ProduceResponse};
-use crate::types::{NodeId, Offset, TimestampMs};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::produce::{PartitionProduceResponse, ProduceResponse};
+use purlin_base::types::{NodeId, Offset, TimestampMs};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -192,7 +192,7 @@ fn out_of_sequence(state: &mut State, topic: &str, partition: usize, mut batch: 
         queue.put_back(batch);
         return;
     }
-    tracing::debug!(topic, partition, "a batch goes under a new producer id");
+    purlin_base::debug!(topic, partition, "a batch goes under a new producer id");
     batch.stamp = None;
     if queue.identity == old {
         queue.identity = None;

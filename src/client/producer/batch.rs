@@ -5,10 +5,12 @@ use super::accumulator::Identity;
 use super::outcome::Outcome;
 use crate::client::Error;
 use crate::limits;
-use crate::protocol::ErrorCode;
-use crate::protocol::records::{BatchBuilder, BatchHeader, Compression, Record, decode_records};
-use crate::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use bytes::{Bytes, BytesMut};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::{
+    BatchBuilder, BatchHeader, Compression, Record, decode_records,
+};
+use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::sync::Arc;
 use tokio::time::Instant;
 

@@ -23,9 +23,9 @@ use super::partitioner::Partitioner;
 use super::{Cluster, Error};
 use crate::env::spawn;
 use crate::limits;
-use crate::protocol::records::{self, Compression, Header};
 use accumulator::Accumulator;
 use bytes::Bytes;
+use purlin_base::protocol::records::{self, Compression, Header};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 

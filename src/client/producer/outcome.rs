@@ -1,7 +1,7 @@
 //! What becomes of the records of one batch.
 
 use crate::client::Error;
-use crate::types::{Offset, TimestampMs};
+use purlin_base::types::{Offset, TimestampMs};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 

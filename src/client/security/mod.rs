@@ -4,7 +4,7 @@ mod jaas;
 mod java;
 mod settings;
 
-pub(super) use settings::expanded;
+pub use settings::expanded;
 
 use super::Error;
 use crate::security::login::{
@@ -22,9 +22,9 @@ use zeroize::Zeroizing;
 /// is plaintext without a login. Cheap to clone; `Debug` shows no secrets.
 ///
 /// ```no_run
-/// use purlin::client::{Cluster, ClusterOptions, Security};
+/// use purlin_client::{Cluster, ClusterOptions, Security};
 ///
-/// # async fn connect() -> Result<(), purlin::client::Error> {
+/// # async fn connect() -> Result<(), purlin_client::Error> {
 /// let security = Security::from_properties([
 ///     ("security.protocol", "SASL_SSL"),
 ///     ("ssl.ca.location", "ca.pem"),
@@ -75,7 +75,8 @@ impl Security {
     }
 
     /// As [`Self::from_properties`], for values from others: it replaces nothing.
-    pub(crate) fn from_literals<K: AsRef<str>, V: AsRef<str>>(
+    #[doc(hidden)]
+    pub fn from_literals<K: AsRef<str>, V: AsRef<str>>(
         properties: impl IntoIterator<Item = (K, V)>,
     ) -> Result<Self, Error> {
         Self::build(Settings::default(), properties)
@@ -98,17 +99,20 @@ impl Security {
     }
 
     /// librdkafka's keys that this client reads.
-    pub(crate) fn keys() -> impl Iterator<Item = &'static str> {
+    #[doc(hidden)]
+    pub fn keys() -> impl Iterator<Item = &'static str> {
         settings::KEYS.into_iter()
     }
 
     /// The settings under librdkafka's keys, secrets included.
-    pub(crate) fn properties(&self) -> impl Iterator<Item = (&'static str, &str)> {
+    #[doc(hidden)]
+    pub fn properties(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.0.settings.iter()
     }
 
     /// The settings as lines of a Java client's properties file, secrets included.
-    pub(crate) fn to_java(&self, others: &[(String, String)]) -> Result<String, String> {
+    #[doc(hidden)]
+    pub fn to_java(&self, others: &[(String, String)]) -> Result<String, String> {
         java::render(&self.0, others)
     }
 
@@ -116,7 +120,8 @@ impl Security {
         self.0.tls.as_ref()
     }
 
-    pub(crate) fn credentials(&self) -> Option<&Credentials> {
+    #[doc(hidden)]
+    pub fn credentials(&self) -> Option<&Credentials> {
         self.0.credentials.as_ref()
     }
 }

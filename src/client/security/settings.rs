@@ -163,7 +163,7 @@ fn unknown(key: &str) -> String {
 }
 
 /// Replaces `${env:NAME}` and `${file:PATH}`.
-pub(in crate::client) fn expanded(value: &str) -> Result<Secret, String> {
+pub fn expanded(value: &str) -> Result<Secret, String> {
     let reference = value.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
     match reference.and_then(|reference| reference.split_once(':')) {
         Some(("env", name)) => std::env::var(name)

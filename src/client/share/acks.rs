@@ -2,7 +2,7 @@
 
 use super::Partition;
 use crate::client::Error;
-use crate::types::Offset;
+use purlin_base::types::Offset;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -188,7 +188,7 @@ impl Outcomes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::TopicId;
+    use purlin_base::types::TopicId;
 
     fn partition(index: i32) -> Partition {
         Partition { topic_id: TopicId([1; 16]), index, topic: "t".into() }

@@ -5,9 +5,9 @@ use super::{Lock, Partition, ShareRecord};
 use crate::client::Error;
 use crate::client::consumer::{Batch, ConsumerRecord};
 use crate::limits;
-use crate::protocol::records::{BatchHeader, decode_records};
-use crate::types::Offset;
 use bytes::Bytes;
+use purlin_base::protocol::records::{BatchHeader, decode_records};
+use purlin_base::types::Offset;
 use std::collections::VecDeque;
 
 /// Acquired offsets with one delivery count.

@@ -24,13 +24,13 @@ use super::group::coordinator;
 use super::{Cluster, Error};
 use crate::env::spawn;
 use crate::limits;
-use crate::protocol::ErrorCode;
-use crate::types::{NodeId, TopicId};
 use acks::{Outcomes, Pending};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use membership::Membership;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{NodeId, TopicId};
 use requests::{Caller, Purpose, Request, Response};
 use session::Session;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -87,7 +87,8 @@ pub struct ShareRecord {
     pub record: ConsumerRecord,
     /// How often it has been delivered, from 1. A failover can repeat a count.
     pub delivery_count: i16,
-    pub(crate) lock: Lock,
+    #[doc(hidden)]
+    pub lock: Lock,
 }
 
 impl std::ops::Deref for ShareRecord {
@@ -100,14 +101,14 @@ impl std::ops::Deref for ShareRecord {
 
 /// Where and when a record was acquired.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Lock {
+pub struct Lock {
     topic_id: TopicId,
-    pub(crate) node: NodeId,
+    pub node: NodeId,
     /// Distinct for each session of one consumer.
-    pub(crate) session: u64,
+    pub session: u64,
     /// The lock began between these two.
-    pub(crate) requested: Instant,
-    pub(crate) received: Instant,
+    pub requested: Instant,
+    pub received: Instant,
     /// By then it has certainly ended.
     expires: Instant,
 }

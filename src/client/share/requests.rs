@@ -4,15 +4,15 @@ use super::acquired::{Acquired, Span};
 use super::{Partition, ShareOptions};
 use crate::client::connection::Connection;
 use crate::client::{Cluster, Error};
-use crate::protocol::messages::share_acknowledge::{
+use purlin_base::protocol::messages::share_acknowledge::{
     ShareAcknowledgePartition, ShareAcknowledgeRequest, ShareAcknowledgeTopic,
 };
-use crate::protocol::messages::share_fetch::{
+use purlin_base::protocol::messages::share_fetch::{
     AcknowledgementBatch, AcquiredRecords, ShareFetchPartition, ShareFetchRequest, ShareFetchTopic,
     ShareForgottenTopic, ShareLeader,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, Offset, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,18 +3,20 @@
 
 use crate::client::Address;
 use crate::env::spawn;
-use crate::protocol::header::{decode_request, encode_response};
-use crate::protocol::messages::api_versions::{
+use bytes::Bytes;
+use purlin_base::protocol::header::{decode_request, encode_response};
+use purlin_base::protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse,
 };
-use crate::protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use crate::protocol::messages::metadata::{
+use purlin_base::protocol::messages::init_producer_id::{
+    InitProducerIdRequest, InitProducerIdResponse,
+};
+use purlin_base::protocol::messages::metadata::{
     MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
     MetadataResponseTopic,
 };
-use crate::protocol::{ApiKey, Reader, Request, RequestHeader, SERVED, Str};
-use crate::types::{LeaderEpoch, NodeId, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
-use bytes::Bytes;
+use purlin_base::protocol::{ApiKey, Reader, Request, RequestHeader, SERVED, Str};
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};

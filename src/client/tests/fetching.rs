@@ -3,18 +3,18 @@
 use super::cluster;
 use super::fake::{Answer, Fake, USUAL, Usual};
 use crate::client::{Consumer, ConsumerOptions, Error, StartAt};
-use crate::protocol::messages::fetch::{
+use bytes::Bytes;
+use purlin_base::protocol::messages::fetch::{
     AbortedTransaction, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
 };
-use crate::protocol::messages::list_offsets::{
+use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
-use crate::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
-use crate::protocol::{ApiKey, ErrorCode, Str};
-use crate::types::{
+use purlin_base::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
+use purlin_base::protocol::{ApiKey, ErrorCode, Str};
+use purlin_base::types::{
     LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs,
 };
-use bytes::Bytes;
 
 const END: i64 = 1_000;
 

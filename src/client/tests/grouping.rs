@@ -4,29 +4,29 @@ use super::cluster;
 use super::fake::{Answer, Asked, Fake, USUAL, Usual};
 use crate::client::group::Next;
 use crate::client::{Admin, Error, GroupConsumer, GroupOptions};
-use crate::protocol::messages::consumer_group_heartbeat::{
+use purlin_base::protocol::messages::consumer_group_heartbeat::{
     AssignedTopicPartitions, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
     MemberAssignment,
 };
-use crate::protocol::messages::fetch::{
+use purlin_base::protocol::messages::fetch::{
     FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
 };
-use crate::protocol::messages::find_coordinator::{
+use purlin_base::protocol::messages::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
-use crate::protocol::messages::list_offsets::{
+use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
-use crate::protocol::messages::offset_commit::{
+use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartitionResult, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopicResult,
 };
-use crate::protocol::messages::offset_fetch::{
+use purlin_base::protocol::messages::offset_fetch::{
     OffsetFetchGroupResult, OffsetFetchGroupTopicResult, OffsetFetchPartitionResult,
     OffsetFetchRequest, OffsetFetchResponse,
 };
-use crate::protocol::records::{BatchBuilder, Compression};
-use crate::protocol::{ApiKey, ErrorCode, Str};
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::protocol::{ApiKey, ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -147,7 +147,7 @@ fn records(from: i64) -> bytes::Bytes {
 
 fn fetch(start: i64, request: &FetchRequest) -> FetchResponse {
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-    let partition = |one: &crate::protocol::messages::fetch::FetchPartition| {
+    let partition = |one: &purlin_base::protocol::messages::fetch::FetchPartition| {
         let there = one.fetch_offset.0 >= start && one.fetch_offset.0 <= END;
         PartitionData {
             partition_index: one.partition,
@@ -170,7 +170,7 @@ fn fetch(start: i64, request: &FetchRequest) -> FetchResponse {
 
 fn list(start: i64, request: &ListOffsetsRequest) -> ListOffsetsResponse {
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-    let partition = |one: &crate::protocol::messages::list_offsets::ListOffsetsPartition| {
+    let partition = |one: &purlin_base::protocol::messages::list_offsets::ListOffsetsPartition| {
         ListOffsetsPartitionResponse {
             partition_index: one.partition_index,
             offset: Offset(if one.timestamp == -2 { start } else { END }),

@@ -4,14 +4,14 @@ use super::cluster;
 use super::fake::{Answer, Asked, Fake, USUAL, Usual};
 use crate::client::producer::{Acks, Delivery};
 use crate::client::{Error, Producer, ProducerOptions, ProducerRecord};
-use crate::protocol::messages::produce::{
+use bytes::Bytes;
+use purlin_base::protocol::messages::produce::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceRequest, ProduceResponse,
     TopicProduceResponse,
 };
-use crate::protocol::records::{BatchHeader, decode_records};
-use crate::protocol::{ApiKey, ErrorCode, Str};
-use crate::types::{LeaderEpoch, NodeId, Offset, TopicId};
-use bytes::Bytes;
+use purlin_base::protocol::records::{BatchHeader, decode_records};
+use purlin_base::protocol::{ApiKey, ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, TopicId};
 use std::sync::{Arc, Mutex};
 
 /// What a broker would have stored.

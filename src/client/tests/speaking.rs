@@ -3,8 +3,8 @@
 use super::fake::{Answer, Fake, USUAL, versions};
 use crate::client::{Address, Cluster, ClusterOptions, Error};
 use crate::limits;
-use crate::protocol::messages::api_versions::ApiVersionsRequest;
-use crate::protocol::{ApiKey, ErrorCode};
+use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
+use purlin_base::protocol::{ApiKey, ErrorCode};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ async fn trap_1_versions_an_older_broker_answers_in_the_oldest_form() {
         asked.answer_as::<ApiVersionsRequest>(&answer, 0)
     });
     Cluster::connect(patient(&fake)).await.expect("both find a version");
-    let newest = *<ApiVersionsRequest as crate::protocol::Request>::VERSIONS.end();
+    let newest = *<ApiVersionsRequest as purlin_base::protocol::Request>::VERSIONS.end();
     assert_eq!(asked_for.lock().expect("fine")[..2], [newest, 2]);
 }
 

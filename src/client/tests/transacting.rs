@@ -5,17 +5,17 @@ use super::fake::{Answer, Asked, Fake, USUAL, versions};
 use crate::client::{
     Error, ProducerRecord, TransactionError, TransactionOptions, TransactionalProducer,
 };
-use crate::protocol::messages::add_partitions_to_txn::{
+use purlin_base::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopicResult,
 };
-use crate::protocol::messages::api_versions::{ApiVersion, ApiVersionsRequest};
-use crate::protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
-use crate::protocol::messages::find_coordinator::{
+use purlin_base::protocol::messages::api_versions::{ApiVersion, ApiVersionsRequest};
+use purlin_base::protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
+use purlin_base::protocol::messages::find_coordinator::{
     FindCoordinatorRequest, FindCoordinatorResponse,
 };
-use crate::protocol::messages::produce::ProduceRequest;
-use crate::protocol::{ApiKey, ErrorCode};
-use crate::types::NodeId;
+use purlin_base::protocol::messages::produce::ProduceRequest;
+use purlin_base::protocol::{ApiKey, ErrorCode};
+use purlin_base::types::NodeId;
 use std::sync::{Arc, Mutex};
 
 type Requests = Arc<Mutex<Vec<(ApiKey, i16)>>>;

@@ -5,8 +5,6 @@
 //! reads, and to speak for members of the classic protocol in a consumer group. Bytes that it does
 //! not understand are not an error: they mean "unknown".
 
-#![expect(unreachable_pub, reason = "the schema makes public structures, and these stay inside")]
-
 use crate::protocol::schema::{request, schema};
 use crate::protocol::{Message, Reader, Str, Writer};
 use crate::types::PartitionIndex;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// A request to write.
 #[derive(Debug)]
-pub(crate) enum Change {
+pub enum Change {
     Register(Box<Registration>),
     DeleteVersion {
         subject: Name,
@@ -39,27 +39,27 @@ pub(crate) enum Change {
 
 /// A schema that was parsed and compared outside the shard.
 #[derive(Debug)]
-pub(crate) struct Registration {
-    pub(crate) subject: Name,
-    pub(crate) content: Arc<Content>,
-    pub(crate) guid: Guid,
-    pub(crate) id: Option<i32>,
-    pub(crate) version: Option<i32>,
-    pub(crate) basis: Basis,
+pub struct Registration {
+    pub subject: Name,
+    pub content: Arc<Content>,
+    pub guid: Guid,
+    pub id: Option<i32>,
+    pub version: Option<i32>,
+    pub basis: Basis,
 }
 
 /// The state that a registration's checks saw.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Basis {
+pub struct Basis {
     revision: u64,
-    pub(crate) config: Config,
+    pub config: Config,
     pub(crate) mode: Mode,
     /// The versions that it refers to.
     references: Vec<VersionEntry>,
 }
 
 impl Basis {
-    pub(crate) fn new(store: &Store, subject: &str, references: Vec<VersionEntry>) -> Self {
+    pub fn new(store: &Store, subject: &str, references: Vec<VersionEntry>) -> Self {
         let (config, mode) = (store.config(subject), store.mode(subject));
         Self { revision: store.revision(subject), config, mode, references }
     }
@@ -73,7 +73,7 @@ impl Basis {
 
 /// The result of a change.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     #[default]
     Done,
     Registered(VersionEntry),
@@ -119,7 +119,7 @@ fn check_writable(mode: Mode, scope: &str) -> Result<(), Error> {
 }
 
 /// Whether the mode accepts a new version, with or without a given id.
-pub(crate) fn check_mode(mode: Mode, subject: &str, has_id: bool) -> Result<(), Error> {
+pub fn check_mode(mode: Mode, subject: &str, has_id: bool) -> Result<(), Error> {
     check_writable(mode, subject)?;
     match (mode == Mode::Import, has_id) {
         (true, false) => not_permitted(format!(
@@ -325,7 +325,7 @@ fn set_mode(store: &Store, scope: Name, mode: Option<Mode>, force: bool) -> Resu
 
 impl Store {
     /// How many of the entries an import would add.
-    pub(crate) fn check_import(&self, entries: Vec<Entry>) -> Result<usize, Error> {
+    pub fn check_import(&self, entries: Vec<Entry>) -> Result<usize, Error> {
         Ok(import(self, entries, true)?.writes.len())
     }
 }

@@ -13,14 +13,26 @@ mod error;
 mod machine;
 mod record;
 mod store;
-pub(crate) mod subject;
+pub mod subject;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use changes::{Basis, Change, Outcome, Registration, check_mode};
-pub(crate) use error::{Error, code};
-pub(crate) use record::{Config, Content, Entry, Mode, SchemaEntry, VersionEntry};
-pub(crate) use store::{Referenced, Selector, Store};
+pub use changes::Basis;
+pub use changes::Change;
+pub use changes::Outcome;
+pub use changes::Registration;
+pub use changes::check_mode;
+pub use error::Error;
+pub use error::code;
+pub use record::Config;
+pub use record::Content;
+pub use record::Entry;
+pub use record::Mode;
+pub use record::SchemaEntry;
+pub use record::VersionEntry;
+pub use store::Referenced;
+pub use store::Selector;
+pub use store::Store;
 
 use super::Coordinators;
 use super::runtime::{Driver, Runtime};
@@ -39,7 +51,7 @@ use std::sync::Arc;
 
 /// Runs the shard while this node leads the partition.
 #[derive(Debug)]
-pub(crate) struct Schemas(Runtime<SchemaShard>);
+pub struct Schemas(Runtime<SchemaShard>);
 
 #[derive(Debug)]
 struct Loader(Arc<dyn Clock>);
@@ -56,11 +68,11 @@ impl Driver<SchemaShard> for Loader {
 
 /// The loaded state, for metrics.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Figures {
-    pub(crate) subjects: usize,
-    pub(crate) versions: usize,
-    pub(crate) bytes: usize,
-    pub(crate) load_ms: i64,
+pub struct Figures {
+    pub subjects: usize,
+    pub versions: usize,
+    pub bytes: usize,
+    pub load_ms: i64,
 }
 
 fn no_leader(error: super::Error) -> Error {
@@ -73,7 +85,7 @@ fn no_leader(error: super::Error) -> Error {
 }
 
 impl Schemas {
-    pub(crate) fn new(coordinators: &Coordinators) -> Self {
+    pub fn new(coordinators: &Coordinators) -> Self {
         let local = coordinators.groups.local.clone();
         let spec = TopicSpec {
             partitions: Some(1),
@@ -86,23 +98,27 @@ impl Schemas {
     }
 
     /// Follows the leadership and raises the replication factor, until the shutdown.
-    pub(crate) async fn oversee(&self, shutdown: Shutdown) {
+    pub fn oversee(&self, shutdown: Shutdown) -> BoxFuture<'_, ()> {
+        Box::pin(self.oversee_unboxed(shutdown))
+    }
+
+    async fn oversee_unboxed(&self, shutdown: Shutdown) {
         self.0.oversee(shutdown).await;
     }
 
     /// Creates the topic unless it exists.
-    pub(crate) async fn ensure_topic(&self) -> Result<(), metadata::Error> {
+    pub async fn ensure_topic(&self) -> Result<(), metadata::Error> {
         self.0.ensure_topic().await
     }
 
     /// The state, if this node leads.
-    pub(crate) async fn view(&self) -> Result<View, Error> {
+    pub async fn view(&self) -> Result<View, Error> {
         let shard = self.0.loaded_shard(PartitionIndex(0)).await.map_err(no_leader)?;
         Ok(View(Some(shard)))
     }
 
     /// `None` unless this node leads. Takes the shard's lock.
-    pub(crate) fn figures(&self) -> Option<Figures> {
+    pub fn figures(&self) -> Option<Figures> {
         self.0.all().first()?.inspect(|shard| {
             let (subjects, versions) = shard.store.counts();
             Figures { subjects, versions, bytes: shard.store.bytes(), load_ms: shard.load_ms }
@@ -110,25 +126,22 @@ impl Schemas {
     }
 
     /// The malformed record that keeps the state from loading. Takes the shard's lock.
-    pub(crate) fn load_failure(&self) -> Option<String> {
+    pub fn load_failure(&self) -> Option<String> {
         self.0.all().first()?.load_failure()
     }
 }
 
 /// The state during one leadership.
 #[derive(Debug, Clone)]
-pub(crate) struct View(Option<Arc<Shard<SchemaShard>>>);
+pub struct View(Option<Arc<Shard<SchemaShard>>>);
 
 impl View {
     /// The state of a cluster without the topic.
-    pub(crate) const EMPTY: Self = Self(None);
+    pub const EMPTY: Self = Self(None);
 
     /// Looks at the state under the shard's lock. It may be ahead of the committed log, so what
     /// `look` finds must not be reported before [`Self::confirm`] or [`Self::write`] succeeds.
-    pub(crate) fn read<T>(
-        &self,
-        look: impl FnOnce(&Store) -> Result<T, Error>,
-    ) -> Result<T, Error> {
+    pub fn read<T>(&self, look: impl FnOnce(&Store) -> Result<T, Error>) -> Result<T, Error> {
         let Some(shard) = &self.0 else { return look(&Store::default()) };
         let found = shard.inspect(|shard| look(&shard.store));
         found.unwrap_or_else(|| Err(no_leader(super::Error::Loading)))
@@ -136,13 +149,13 @@ impl View {
 
     /// Waits until all that was read is committed. With `must_be_current`, it also fails if
     /// another node may lead by now.
-    pub(crate) async fn confirm(&self, must_be_current: bool) -> Result<(), Error> {
+    pub async fn confirm(&self, must_be_current: bool) -> Result<(), Error> {
         let Some(shard) = &self.0 else { return Ok(()) };
         shard.call(Request::Confirm { must_be_current }).await.map(drop).map_err(no_leader)
     }
 
     /// Decides a change, and waits until it is committed.
-    pub(crate) async fn write(&self, change: Change) -> Result<Outcome, Error> {
+    pub async fn write(&self, change: Change) -> Result<Outcome, Error> {
         let shard = self.0.as_ref().ok_or_else(|| no_leader(super::Error::NotCoordinator))?;
         match shard.call(Request::Change(change)).await {
             Ok(outcome) => outcome,

@@ -14,23 +14,23 @@ use std::sync::Arc;
 /// What an id stands for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Content {
-    pub(crate) schema_type: Format,
-    pub(crate) schema: Arc<str>,
-    pub(crate) references: Vec<Reference>,
+pub struct Content {
+    pub schema_type: Format,
+    pub schema: Arc<str>,
+    pub references: Vec<Reference>,
     /// JSON, which only clients interpret.
-    pub(crate) metadata: Option<String>,
+    pub metadata: Option<String>,
     /// Likewise.
-    pub(crate) rule_set: Option<String>,
+    pub rule_set: Option<String>,
 }
 
 impl Content {
-    pub(crate) fn source(&self) -> Source {
+    pub fn source(&self) -> Source {
         let (text, references) = (Arc::clone(&self.schema), self.references.clone());
         Source { format: self.schema_type, text, references }
     }
 
-    pub(crate) fn guid(&self) -> Guid {
+    pub fn guid(&self) -> Guid {
         let plain = self.source().guid();
         if self.metadata.is_none() && self.rule_set.is_none() {
             return plain;
@@ -43,7 +43,7 @@ impl Content {
         Guid(digest.finalize().into())
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let names = self.references.iter().map(|it| it.name.len() + it.subject.len() + 64);
         let annotations = [&self.metadata, &self.rule_set].into_iter().flatten().map(String::len);
         self.schema.len() + names.chain(annotations).sum::<usize>()
@@ -52,34 +52,34 @@ impl Content {
 
 /// An id and its schema.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SchemaEntry {
-    pub(crate) context: Name,
-    pub(crate) id: i32,
+pub struct SchemaEntry {
+    pub context: Name,
+    pub id: i32,
     #[serde(with = "guid_text")]
-    pub(crate) guid: Guid,
+    pub guid: Guid,
     /// `None` once its last version is hard-deleted. The entry stays, so the id is never reused.
-    pub(crate) content: Option<Arc<Content>>,
+    pub content: Option<Arc<Content>>,
 }
 
 /// One version of a subject.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct VersionEntry {
-    pub(crate) subject: Name,
-    pub(crate) version: i32,
-    pub(crate) id: i32,
+pub struct VersionEntry {
+    pub subject: Name,
+    pub version: i32,
+    pub id: i32,
     /// Soft-deleted.
-    pub(crate) deleted: bool,
+    pub deleted: bool,
 }
 
 /// The settings of a scope. An absent one is inherited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Config {
+pub struct Config {
     #[serde(rename = "compatibilityLevel", default, skip_serializing_if = "Option::is_none")]
-    pub(crate) level: Option<Level>,
+    pub level: Option<Level>,
     #[serde(rename = "compatibilityPolicy", default, skip_serializing_if = "Option::is_none")]
-    pub(crate) policy: Option<Policy>,
+    pub policy: Option<Policy>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) normalize: Option<bool>,
+    pub normalize: Option<bool>,
 }
 
 impl Config {
@@ -94,7 +94,7 @@ impl Config {
 
 /// What a scope accepts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Mode {
+pub enum Mode {
     #[default]
     #[serde(rename = "READWRITE")]
     ReadWrite,
@@ -110,7 +110,7 @@ pub(crate) enum Mode {
 /// One stored fact.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Entry {
+pub enum Entry {
     Schema(SchemaEntry),
     Version(VersionEntry),
     Config { scope: Name, config: Config },
@@ -145,7 +145,7 @@ impl Entry {
     }
 
     /// Its share of the registry's size.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let own = match self {
             Self::Schema(it) => it.context.len() + it.content.as_deref().map_or(0, Content::bytes),
             Self::Version(it) => it.subject.len(),
@@ -155,7 +155,7 @@ impl Entry {
     }
 
     /// Checks an entry that comes from an export.
-    pub(crate) fn check(&self) -> Result<(), Error> {
+    pub fn check(&self) -> Result<(), Error> {
         let is_sound = match self {
             Self::Schema(it) => {
                 let scope = subject::qualify(&it.context, "");

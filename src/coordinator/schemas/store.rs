@@ -16,17 +16,17 @@ use std::sync::Arc;
 
 /// A version, as a request names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Selector {
+pub enum Selector {
     Latest,
     Number(i32),
 }
 
 /// The schemas that another one refers to, directly or not, by subject and version.
-pub(crate) type Referenced = BTreeMap<(Name, i32), Arc<Content>>;
+pub type Referenced = BTreeMap<(Name, i32), Arc<Content>>;
 
 /// The registry's state.
 #[derive(Debug, Default)]
-pub(crate) struct Store {
+pub struct Store {
     /// By context and id.
     schemas: BTreeMap<(Name, i32), (u64, SchemaEntry)>,
     subjects: BTreeMap<Name, Subject>,
@@ -137,7 +137,7 @@ impl Store {
     }
 
     /// The entries that were created after `serial`, each with its own.
-    pub(crate) fn entries_after(&self, serial: u64) -> impl Iterator<Item = (u64, Entry)> {
+    pub fn entries_after(&self, serial: u64) -> impl Iterator<Item = (u64, Entry)> {
         let keys = self.order.range((Excluded(serial), Unbounded));
         keys.filter_map(|(serial, key)| Some((*serial, self.get(key)?.entry)))
     }
@@ -153,36 +153,36 @@ impl Store {
     }
 
     /// An id's entry, also if it is hard-deleted.
-    pub(crate) fn schema(&self, context: &str, id: i32) -> Option<&SchemaEntry> {
+    pub fn schema(&self, context: &str, id: i32) -> Option<&SchemaEntry> {
         self.schemas.get(&(context.into(), id)).map(|(_, schema)| schema)
     }
 
     /// A version's schema.
-    pub(crate) fn schema_of(&self, version: &VersionEntry) -> Option<&SchemaEntry> {
+    pub fn schema_of(&self, version: &VersionEntry) -> Option<&SchemaEntry> {
         self.schema(context_of(&version.subject), version.id)
     }
 
     /// The schemas with this GUID, in all contexts.
-    pub(crate) fn with_guid(&self, guid: Guid) -> impl Iterator<Item = &SchemaEntry> {
+    pub fn with_guid(&self, guid: Guid) -> impl Iterator<Item = &SchemaEntry> {
         let same = self.guids.range((guid, Name::from(""), i32::MIN)..);
         let same = same.take_while(move |(other, ..)| *other == guid);
         same.filter_map(|(_, context, id)| self.schema(context, *id))
     }
 
     /// The ids of exactly this content. Only an import makes more than one.
-    pub(crate) fn ids_of(&self, context: &str, guid: Guid, content: &Content) -> Vec<i32> {
+    pub fn ids_of(&self, context: &str, guid: Guid, content: &Content) -> Vec<i32> {
         let same = self.with_guid(guid).filter(|it| &*it.context == context);
         same.filter(|it| it.content.as_deref() == Some(content)).map(|it| it.id).collect()
     }
 
     /// The highest id that a context ever had; 0 if none.
-    pub(crate) fn highest_id(&self, context: &str) -> i32 {
+    pub fn highest_id(&self, context: &str) -> i32 {
         let last = self.schemas.range(..=(Name::from(context), i32::MAX)).next_back();
         last.filter(|((other, _), _)| &**other == context).map_or(0, |((_, id), _)| *id)
     }
 
     /// The contexts that have an id.
-    pub(crate) fn contexts(&self) -> impl Iterator<Item = &Name> {
+    pub fn contexts(&self) -> impl Iterator<Item = &Name> {
         let first = self.schemas.keys().next().map(|(context, _)| context);
         std::iter::successors(first, |context| {
             let after = (Excluded((Arc::clone(*context), i32::MAX)), Unbounded);
@@ -191,7 +191,7 @@ impl Store {
     }
 
     /// The subjects that begin with `prefix`, each with whether it has an undeleted version.
-    pub(crate) fn subjects(&self, prefix: &str) -> impl Iterator<Item = (&Name, bool)> {
+    pub fn subjects(&self, prefix: &str) -> impl Iterator<Item = (&Name, bool)> {
         let from = self.subjects.range::<str, _>((Included(prefix), Unbounded));
         let within = from.take_while(move |(name, _)| name.starts_with(prefix));
         within.map(|(name, subject)| (name, subject.live > 0))
@@ -208,7 +208,7 @@ impl Store {
     }
 
     /// A subject's versions, ascending; soft-deleted ones only if `deleted`.
-    pub(crate) fn versions<'a>(
+    pub fn versions<'a>(
         &'a self,
         subject: &str,
         deleted: bool,
@@ -223,7 +223,7 @@ impl Store {
     }
 
     /// The version that a request names.
-    pub(crate) fn select(
+    pub fn select(
         &self,
         subject: &str,
         selector: Selector,
@@ -246,7 +246,7 @@ impl Store {
     }
 
     /// The versions that have an id, soft-deleted ones included, by subject.
-    pub(crate) fn uses(&self, context: &str, id: i32) -> impl Iterator<Item = &VersionEntry> {
+    pub fn uses(&self, context: &str, id: i32) -> impl Iterator<Item = &VersionEntry> {
         let same = self.uses.range((id, qualify(context, ""), i32::MIN)..);
         let same = same.take_while(move |(other, ..)| *other == id);
         let same = same.filter(move |(_, subject, _)| context_of(subject) == context);
@@ -254,7 +254,7 @@ impl Store {
     }
 
     /// The versions of one subject that have an id, ascending.
-    pub(crate) fn uses_under(
+    pub fn uses_under(
         &self,
         subject: &Name,
         id: i32,
@@ -265,7 +265,7 @@ impl Store {
     }
 
     /// The versions whose schemas refer to `version` of a subject, or to any of them.
-    pub(crate) fn referrers(
+    pub fn referrers(
         &self,
         subject: &Name,
         version: Option<i32>,
@@ -278,11 +278,7 @@ impl Store {
     }
 
     /// All that `references` lead to. A missing one is left out, for the parser to report.
-    pub(crate) fn referenced(
-        &self,
-        context: &str,
-        references: &[Reference],
-    ) -> Result<Referenced, Error> {
+    pub fn referenced(&self, context: &str, references: &[Reference]) -> Result<Referenced, Error> {
         let target = |context: &str, it: &Reference| (qualify(context, &it.subject), it.version);
         let mut pending: Vec<_> = references.iter().map(|it| target(context, it)).collect();
         let (mut found, mut bytes) = (Referenced::new(), 0);
@@ -305,23 +301,23 @@ impl Store {
     }
 
     /// What is set on exactly this scope.
-    pub(crate) fn own_config(&self, scope: &str) -> Option<Config> {
+    pub fn own_config(&self, scope: &str) -> Option<Config> {
         self.configs.get(scope).map(|(_, config)| *config)
     }
 
     /// The settings in force. The level is always present.
-    pub(crate) fn config(&self, scope: &str) -> Config {
+    pub fn config(&self, scope: &str) -> Config {
         let layers = subject::scopes(scope).into_iter().filter_map(|it| self.own_config(&it));
         let config = layers.fold(Config::default(), Config::or);
         Config { level: Some(config.level.unwrap_or_default()), ..config }
     }
 
-    pub(crate) fn own_mode(&self, scope: &str) -> Option<Mode> {
+    pub fn own_mode(&self, scope: &str) -> Option<Mode> {
         self.modes.get(scope).map(|(_, mode)| *mode)
     }
 
     /// The mode in force.
-    pub(crate) fn mode(&self, scope: &str) -> Mode {
+    pub fn mode(&self, scope: &str) -> Mode {
         let layers = subject::scopes(scope).map(|it| self.own_mode(&it));
         if layers.contains(&Some(Mode::ReadOnlyOverride)) {
             return Mode::ReadOnlyOverride;

@@ -9,10 +9,10 @@ use crate::limits::registry::SUBJECT_BYTES_MAX;
 use std::sync::Arc;
 
 /// A subject, scope or context, in its stored form.
-pub(crate) type Name = Arc<str>;
+pub type Name = Arc<str>;
 
 /// The context that `text` names, if any, and the rest.
-pub(crate) fn split_prefix(text: &str) -> (Option<&str>, &str) {
+pub fn split_prefix(text: &str) -> (Option<&str>, &str) {
     let Some(rest) = text.strip_prefix(':').filter(|rest| rest.starts_with('.')) else {
         return (None, text);
     };
@@ -20,12 +20,12 @@ pub(crate) fn split_prefix(text: &str) -> (Option<&str>, &str) {
     (Some(if context == "." { "" } else { context }), name)
 }
 
-pub(crate) fn context_of(subject: &str) -> &str {
+pub fn context_of(subject: &str) -> &str {
     split_prefix(subject).0.unwrap_or_default()
 }
 
 /// The stored form of `text`, which is in `context` unless it names its own.
-pub(crate) fn qualify(context: &str, text: &str) -> Name {
+pub fn qualify(context: &str, text: &str) -> Name {
     let (own, name) = split_prefix(text);
     match own.unwrap_or(context) {
         "" => name.into(),
@@ -34,7 +34,7 @@ pub(crate) fn qualify(context: &str, text: &str) -> Name {
 }
 
 /// Checks the name of a scope.
-pub(crate) fn check_scope(scope: &str) -> Result<(), Error> {
+pub fn check_scope(scope: &str) -> Result<(), Error> {
     let cause = if scope.len() > SUBJECT_BYTES_MAX {
         format!("it has {} bytes, and the limit is {SUBJECT_BYTES_MAX}", scope.len())
     } else if scope.contains(char::is_control) {
@@ -50,7 +50,7 @@ pub(crate) fn check_scope(scope: &str) -> Result<(), Error> {
 }
 
 /// Checks the name of a subject.
-pub(crate) fn check(subject: &str) -> Result<(), Error> {
+pub fn check(subject: &str) -> Result<(), Error> {
     if split_prefix(subject).1.is_empty() {
         return Err(Error::new(code::INVALID_SUBJECT, "Invalid subject: its name is empty."));
     }

@@ -25,13 +25,13 @@ const OPERATIONS_IN_FLIGHT: usize = 1024;
 
 /// Why a request failed, as a client sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Refusal {
-    pub(crate) code: ErrorCode,
-    pub(crate) message: Str,
+pub struct Refusal {
+    pub code: ErrorCode,
+    pub message: Str,
 }
 
 impl Refusal {
-    pub(crate) fn new(code: ErrorCode, message: impl Into<Str>) -> Self {
+    pub fn new(code: ErrorCode, message: impl Into<Str>) -> Self {
         Self { code, message: message.into() }
     }
 }
@@ -54,13 +54,13 @@ impl From<StateError> for Refusal {
 
 /// A new position for a group in one partition.
 #[derive(Debug)]
-pub(crate) struct Reset {
-    pub(crate) topic: TopicId,
-    pub(crate) partition: PartitionIndex,
+pub struct Reset {
+    pub topic: TopicId,
+    pub partition: PartitionIndex,
     /// If negative, the next fetch applies `share.auto.offset.reset`.
-    pub(crate) start: Offset,
+    pub start: Offset,
     /// Inclusive ranges to skip.
-    pub(crate) finished: Vec<(Offset, Offset)>,
+    pub finished: Vec<(Offset, Offset)>,
 }
 
 impl Reset {
@@ -108,7 +108,7 @@ impl Shares {
     }
 
     /// Handles a heartbeat. A member learns of a topic only once leaders can claim its partitions.
-    pub(crate) async fn heartbeat(
+    pub async fn heartbeat(
         self: &Arc<Self>,
         caller: Caller,
         request: ShareGroupHeartbeatRequest,
@@ -145,12 +145,12 @@ impl Shares {
 
     async fn ensure_topic(&self) -> Result<(), StateError> {
         self.runtime.ensure_topic().await.map_err(|error| {
-            tracing::info!(%error, "the share state topic was not created yet");
+            purlin_base::info!(%error, "the share state topic was not created yet");
             StateError::Unavailable
         })
     }
 
-    pub(crate) async fn describe(&self, group: &Str) -> Result<DescribedShareGroup, Refusal> {
+    pub async fn describe(&self, group: &Str) -> Result<DescribedShareGroup, Refusal> {
         match self.ask(group, ShareRequest::Describe(group.clone())).await? {
             ShareResponse::Described(described) => Ok(described),
             _ => Err(ErrorCode::NotCoordinator.into()),
@@ -158,7 +158,7 @@ impl Shares {
     }
 
     /// The group's progress in every partition of its topics, each with its lag where known.
-    pub(crate) async fn progress(
+    pub async fn progress(
         self: &Arc<Self>,
         group: &str,
     ) -> Result<Vec<(Progress, Option<i64>)>, Refusal> {
@@ -207,7 +207,7 @@ impl Shares {
     }
 
     /// Sets start offsets of an empty group, which it creates if needed. One result per reset.
-    pub(crate) async fn reset(
+    pub async fn reset(
         self: &Arc<Self>,
         group: &Str,
         resets: Vec<Reset>,
@@ -237,7 +237,7 @@ impl Shares {
     }
 
     /// Deletes an empty group's state for some topics. One result per topic: whether it had any.
-    pub(crate) async fn delete_offsets(
+    pub async fn delete_offsets(
         self: &Arc<Self>,
         group: &Str,
         topics: Vec<TopicId>,

@@ -14,15 +14,15 @@ pub(super) const ROW_BYTES: usize = 128;
 
 /// A share-partition: one group's view of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct Key {
-    pub(crate) group: Arc<str>,
-    pub(crate) topic: TopicId,
-    pub(crate) partition: PartitionIndex,
+pub struct Key {
+    pub group: Arc<str>,
+    pub topic: TopicId,
+    pub partition: PartitionIndex,
 }
 
 /// The stored state of a record. Acquisitions are not stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum RecordState {
+pub enum RecordState {
     Available,
     Acknowledged,
     /// Its dead letter is not known to be written yet.
@@ -38,22 +38,22 @@ impl RecordState {
 
 /// Consecutive offsets in one state. `last` is inclusive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Range {
-    pub(crate) first: Offset,
-    pub(crate) last: Offset,
-    pub(crate) state: RecordState,
+pub struct Range {
+    pub first: Offset,
+    pub last: Offset,
+    pub state: RecordState,
     /// Not kept for finished records.
-    pub(crate) deliveries: u16,
+    pub deliveries: u16,
 }
 
 /// The position from which a new leader searches for dead letters that were already written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DeadLetterMark {
-    pub(crate) topic: TopicId,
-    pub(crate) partition: PartitionIndex,
-    pub(crate) offset: Offset,
+pub struct DeadLetterMark {
+    pub topic: TopicId,
+    pub partition: PartitionIndex,
+    pub offset: Offset,
     /// No further letter may be written there.
-    pub(crate) is_sealed: bool,
+    pub is_sealed: bool,
 }
 
 /// By dead-letter partition, the lowest offset that a search may still need.
@@ -61,57 +61,57 @@ pub(crate) type Holds = BTreeMap<(TopicId, PartitionIndex), Offset>;
 
 /// The right to write one share-partition. A shard never issues a token twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Token(pub(super) i64);
+pub struct Token(pub(super) i64);
 
 /// A share-partition's state, as its new owner receives it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Claimed {
-    pub(crate) token: Token,
+pub struct Claimed {
+    pub token: Token,
     /// `None` until a leader has resolved `share.auto.offset.reset`.
-    pub(crate) start: Option<Offset>,
+    pub start: Option<Offset>,
     /// Sorted, disjoint and at or above the start. An offset in no range was never delivered.
-    pub(crate) ranges: Vec<Range>,
-    pub(crate) mark: Option<DeadLetterMark>,
+    pub ranges: Vec<Range>,
+    pub mark: Option<DeadLetterMark>,
 }
 
 /// A change to one share-partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Write {
-    pub(crate) key: Key,
-    pub(crate) token: Token,
+pub struct Write {
+    pub key: Key,
+    pub token: Token,
     /// From 1. A write at or below the last applied one succeeds without effect.
-    pub(crate) sequence: u64,
+    pub sequence: u64,
     /// The stored start offset only rises.
-    pub(crate) start: Offset,
+    pub start: Offset,
     /// They overlay the stored ranges, in order.
-    pub(crate) ranges: Vec<Range>,
+    pub ranges: Vec<Range>,
     /// Replaces the stored mark.
-    pub(crate) mark: Option<DeadLetterMark>,
+    pub mark: Option<DeadLetterMark>,
 }
 
 /// A share-partition that has a start offset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Listed {
-    pub(crate) key: Key,
+pub struct Listed {
+    pub key: Key,
     pub(crate) start: Offset,
-    pub(crate) has_archiving: bool,
+    pub has_archiving: bool,
 }
 
 /// A group's progress in one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Progress {
-    pub(crate) topic: TopicId,
-    pub(crate) partition: PartitionIndex,
-    pub(crate) start: Option<Offset>,
+pub struct Progress {
+    pub topic: TopicId,
+    pub partition: PartitionIndex,
+    pub start: Option<Offset>,
     /// The epoch of the last leader that claimed it.
-    pub(crate) leader_epoch: LeaderEpoch,
+    pub leader_epoch: LeaderEpoch,
     /// The finished offsets above the start, as inclusive ranges.
-    pub(crate) finished: Vec<(Offset, Offset)>,
+    pub finished: Vec<(Offset, Offset)>,
 }
 
 /// Why an operation failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub(crate) enum StateError {
+pub enum StateError {
     #[error("another leader took over the share-partition, or its offsets were reset")]
     Fenced,
     #[error("the share group has no state for this topic; join the group first")]
@@ -125,7 +125,7 @@ pub(crate) enum StateError {
 
 /// An operation on the state of one group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Operation {
+pub enum Operation {
     /// Lets leaders claim the partitions of these topics.
     Initialize {
         group: Arc<str>,
@@ -168,7 +168,7 @@ pub(crate) enum Operation {
 
 /// The outcome of an operation that succeeded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     Done,
     Unfinished,
     Claimed(Claimed),

@@ -19,11 +19,18 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use admin::{Refusal, Reset};
-pub(crate) use api::{
-    Claimed, DeadLetterMark, Holds, Key, Listed, Progress, Range, RecordState, StateError, Token,
-    Write,
-};
+pub use admin::Refusal;
+pub use admin::Reset;
+pub use api::Claimed;
+pub use api::DeadLetterMark;
+pub use api::Key;
+pub use api::Progress;
+pub use api::Range;
+pub use api::RecordState;
+pub use api::StateError;
+pub use api::Token;
+pub use api::Write;
+pub(crate) use api::{Holds, Listed};
 pub(super) use calls::ShareCall;
 
 use super::SHARE_STATE_TOPIC;
@@ -46,7 +53,7 @@ use store::Store;
 
 /// This node's access to share groups.
 #[derive(Debug)]
-pub(crate) struct Shares {
+pub struct Shares {
     pub(super) runtime: Runtime<Store>,
     groups: Arc<Runtime<Groups>>,
     network: Option<Arc<Network>>,
@@ -81,13 +88,13 @@ impl Shares {
     }
 
     /// Fails with the operator's next step until the metadata version enables share groups.
-    pub(crate) fn check_enabled(&self) -> Result<(), String> {
+    pub fn check_enabled(&self) -> Result<(), String> {
         let version = self.runtime.local.metadata.image().state().metadata_version();
         version.require(Feature::ShareGroups, "a share group")
     }
 
     /// The settings in force for a group.
-    pub(crate) fn settings(&self, group: &str) -> ShareSettings {
+    pub fn settings(&self, group: &str) -> ShareSettings {
         let local = &self.runtime.local;
         let image = local.metadata.image();
         let broker = image.config_layers(None, local.node_id, &self.statics);
@@ -95,7 +102,7 @@ impl Shares {
     }
 
     /// `group.share.max.share.sessions`.
-    pub(crate) fn sessions_max(&self) -> usize {
+    pub fn sessions_max(&self) -> usize {
         let local = &self.runtime.local;
         let image = local.metadata.image();
         let broker = image.config_layers(None, local.node_id, &self.statics);
@@ -104,7 +111,7 @@ impl Shares {
     }
 
     /// Reads a share-partition, and becomes its only writer.
-    pub(crate) async fn claim(
+    pub async fn claim(
         self: &Arc<Self>,
         key: Key,
         leader_epoch: LeaderEpoch,
@@ -116,7 +123,7 @@ impl Shares {
     }
 
     /// Stores a change. `Ok` means that it is replicated.
-    pub(crate) async fn write(self: &Arc<Self>, write: Write) -> Result<(), StateError> {
+    pub async fn write(self: &Arc<Self>, write: Write) -> Result<(), StateError> {
         if write.ranges.len() > RANGES_MAX {
             return Err(StateError::Full);
         }
@@ -124,12 +131,12 @@ impl Shares {
     }
 
     /// Verifies that `token` still owns the share-partition.
-    pub(crate) async fn check(self: &Arc<Self>, key: Key, token: Token) -> Result<(), StateError> {
+    pub async fn check(self: &Arc<Self>, key: Key, token: Token) -> Result<(), StateError> {
         self.run(Operation::Check { key, token }).await.map(drop)
     }
 
     /// The ranges whose dead letters the owner may write to `topic`, in ascending order.
-    pub(crate) async fn due_letters(
+    pub async fn due_letters(
         self: &Arc<Self>,
         key: Key,
         token: Token,
@@ -142,7 +149,7 @@ impl Shares {
     }
 
     /// The holds of each shard, if all respond. The caller bounds the wait.
-    pub(crate) async fn holds(self: &Arc<Self>) -> Option<Vec<Holds>> {
+    pub async fn holds(self: &Arc<Self>) -> Option<Vec<Holds>> {
         let image = self.runtime.local.metadata.image();
         let Some(topic) = image.topic_by_name(SHARE_STATE_TOPIC) else { return Some(Vec::new()) };
         let calls: Vec<_> =
@@ -155,7 +162,7 @@ impl Shares {
     }
 
     /// The share-partitions whose partitions this node leads, from the shards that respond.
-    pub(crate) async fn led_here(self: &Arc<Self>) -> Vec<Listed> {
+    pub async fn led_here(self: &Arc<Self>) -> Vec<Listed> {
         let image = self.runtime.local.metadata.image();
         let Some(topic) = image.topic_by_name(SHARE_STATE_TOPIC) else { return Vec::new() };
         let nodes: BTreeSet<NodeId> = topic.partitions().filter_map(|(_, it)| it.leader).collect();
@@ -165,8 +172,8 @@ impl Shares {
 }
 
 /// The state machine alone, for the simulation of delivery.
-#[cfg(test)]
-pub(crate) mod pure {
-    pub(crate) use super::api::{Operation, Outcome};
-    pub(crate) use super::store::{Batch, Store};
+#[cfg(any(test, feature = "testing"))]
+pub mod pure {
+    pub use super::api::{Operation, Outcome};
+    pub use super::store::{Batch, Store};
 }

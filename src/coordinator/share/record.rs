@@ -2,8 +2,6 @@
 //!
 //! A key is its kind and a [`KeyLayout`]. A value is its version and the kind's layout.
 
-#![expect(unreachable_pub, reason = "the schema makes public structures")]
-
 use super::api::{DeadLetterMark, Key, Range, RecordState};
 use crate::coordinator::group::record::Encoded;
 use crate::protocol::schema::{request, schema};
@@ -84,7 +82,7 @@ schema! {
 
 /// A record that cannot be applied.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Malformed {
+pub enum Malformed {
     #[error(transparent)]
     Decode(#[from] DecodeError),
     #[error("an offset range or a record state is invalid")]

@@ -22,7 +22,7 @@ const NO_OWNER: Token = Token(0);
 
 /// The state of the groups that hash to one partition of the state topic.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Store {
+pub struct Store {
     topics: BTreeMap<(Arc<str>, TopicId), TopicState>,
     last_token: i64,
     /// An estimate of the memory that `topics` takes.
@@ -54,8 +54,8 @@ struct Stored {
 
 /// The records of one step.
 #[derive(Debug, Default)]
-pub(crate) struct Batch {
-    pub(crate) records: Vec<Encoded>,
+pub struct Batch {
+    pub records: Vec<Encoded>,
     bytes: usize,
 }
 
@@ -134,7 +134,7 @@ impl Key {
 
 impl Store {
     /// Applies one operation, and adds its records to `batch`.
-    pub(crate) fn apply(
+    pub fn apply(
         &mut self,
         topics: &dyn Topics,
         operation: Operation,
@@ -432,7 +432,7 @@ impl Store {
     }
 
     /// Applies a stored record.
-    pub(crate) fn replay(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Malformed> {
+    pub fn replay(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Malformed> {
         let Some((kind, layout)) = KeyLayout::read(key)? else { return Ok(()) };
         let group = Arc::from(layout.group.as_str());
         let key = Key { group, topic: layout.topic, partition: layout.partition };

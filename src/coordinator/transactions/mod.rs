@@ -5,7 +5,7 @@ mod attempts;
 mod markers;
 mod network;
 
-pub(crate) use network::Network;
+pub use network::Network;
 
 use super::group::Groups;
 use super::groups::{GroupRequest, GroupResponse};
@@ -27,6 +27,7 @@ use crate::rpc::{Declined, Payload};
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use crate::types::{PartitionIndex, ProducerId, Sequence, TopicName, TopicPartition};
+use futures::future::BoxFuture;
 use futures::future::join_all;
 use markers::Markers;
 use network::{Enlistment, PeerRequest};
@@ -36,7 +37,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// The transaction coordinator of this node.
 #[derive(Debug)]
-pub(crate) struct Transactions {
+pub struct Transactions {
     pub(super) runtime: Runtime<TxnShard>,
     markers: Arc<Markers>,
     /// Calls about share groups arrive through the same RPC.
@@ -45,11 +46,11 @@ pub(crate) struct Transactions {
 
 /// A producer that writes as part of a transaction.
 #[derive(Debug, Clone)]
-pub(crate) struct Writer {
-    pub(crate) transactional_id: Str,
-    pub(crate) producer: Producer,
+pub struct Writer {
+    pub transactional_id: Str,
+    pub producer: Producer,
     /// Transaction version 2: the leader adds the partition, where version 1 only verifies it.
-    pub(crate) adds_partitions: bool,
+    pub adds_partitions: bool,
 }
 
 impl Transactions {
@@ -86,30 +87,30 @@ impl Transactions {
     }
 
     /// Fails with the operator's next step until the metadata version enables transactions.
-    pub(crate) fn check_enabled(&self) -> Result<(), String> {
+    pub fn check_enabled(&self) -> Result<(), String> {
         let version = self.runtime.local.metadata.image().state().metadata_version();
         version.require(Feature::Transactions, "a transactional producer")
     }
 
     /// Creates `__transaction_state` unless it exists.
-    pub(crate) async fn ensure_topic(&self) -> Result<(), metadata::Error> {
+    pub async fn ensure_topic(&self) -> Result<(), metadata::Error> {
         self.runtime.ensure_topic().await
     }
 
     /// The partition whose leader coordinates `id`; `None` until the topic exists.
-    pub(crate) fn partition_of(&self, id: &str) -> Option<PartitionIndex> {
+    pub fn partition_of(&self, id: &str) -> Option<PartitionIndex> {
         self.runtime.partition_of(id)
     }
 
     /// The age in milliseconds at which no coordinator can still hold a transaction open.
-    pub(crate) fn hanging_after_ms(&self) -> i64 {
+    pub fn hanging_after_ms(&self) -> i64 {
         let timeout_ms = i64::from(self.markers.config.timeout_ms_max);
         timeout_ms + timeout_ms.min(HANGING_GRACE_MS_MAX)
     }
 
     /// Runs an operation on an id that this node coordinates. Never returns
     /// [`txn::Response::Failed`].
-    pub(crate) async fn call(
+    pub async fn call(
         &self,
         id: &Str,
         operation: &Operation,
@@ -135,7 +136,7 @@ impl Transactions {
                 }
                 txn::Response::Failed(error) => {
                     if error == ErrorCode::PolicyViolation {
-                        tracing::warn!(transactional_id = ?id.as_str(), "{LIMIT_REACHED}");
+                        purlin_base::warn!(transactional_id = ?id.as_str(), "{LIMIT_REACHED}");
                     }
                     return Err(error);
                 }
@@ -145,7 +146,7 @@ impl Transactions {
     }
 
     /// The ids of this node's shards that pass the filter, each with producer id and state.
-    pub(crate) async fn list(
+    pub async fn list(
         &self,
         filter: Filter,
     ) -> Result<Vec<(Str, ProducerId, txn::record::State)>, ErrorCode> {
@@ -160,7 +161,7 @@ impl Transactions {
 
     /// Asks the writer's coordinator, on any node, whether it may write to `partitions`. Returns
     /// those that are not in its transaction.
-    pub(crate) async fn enlist(
+    pub async fn enlist(
         &self,
         writer: &Writer,
         partitions: Vec<TopicPartition>,
@@ -206,7 +207,7 @@ impl Transactions {
     }
 
     /// The partition of the offsets topic that holds a group's offsets.
-    pub(crate) fn offsets_partition(&self, group: &str) -> Result<TopicPartition, ErrorCode> {
+    pub fn offsets_partition(&self, group: &str) -> Result<TopicPartition, ErrorCode> {
         if group.len() > GROUP_NAME_BYTES_MAX {
             return Err(ErrorCode::InvalidGroupId);
         }
@@ -217,7 +218,7 @@ impl Transactions {
     }
 
     /// Stores offsets, as part of the writer's transaction, for a group that this node coordinates.
-    pub(crate) async fn commit_offsets(
+    pub async fn commit_offsets(
         &self,
         writer: &Writer,
         version: i16,
@@ -254,7 +255,7 @@ impl Transactions {
     }
 
     /// Appends a marker to a partition that this node leads, and waits until it is replicated.
-    pub(crate) async fn write_marker(&self, marker: &Marker, name: &TopicPartition) -> ErrorCode {
+    pub async fn write_marker(&self, marker: &Marker, name: &TopicPartition) -> ErrorCode {
         match self.check_enabled() {
             Ok(()) => self.markers.write_here(marker, name, None).await,
             Err(_) => ErrorCode::UnsupportedVersion,
@@ -262,7 +263,14 @@ impl Transactions {
     }
 
     /// Serves another node's call.
-    pub(crate) async fn serve_peer(self: &Arc<Self>, call: &Payload) -> Result<Payload, Declined> {
+    pub fn serve_peer<'a>(
+        self: &'a Arc<Self>,
+        call: &'a Payload,
+    ) -> BoxFuture<'a, Result<Payload, Declined>> {
+        Box::pin(self.serve_peer_unboxed(call))
+    }
+
+    async fn serve_peer_unboxed(self: &Arc<Self>, call: &Payload) -> Result<Payload, Declined> {
         let request: PeerRequest = call.decode()?;
         let this = Arc::clone(self);
         let serving = async move {
@@ -296,13 +304,13 @@ impl Transactions {
 }
 
 /// Explains `POLICY_VIOLATION`, which most transaction responses cannot carry a message for.
-pub(crate) const LIMIT_REACHED: &str = "transaction limit reached: a transaction may span 10000 \
+pub const LIMIT_REACHED: &str = "transaction limit reached: a transaction may span 10000 \
     partitions, and a coordinator partition holds 64 MiB of transactional ids; use fewer, or lower \
     transactional.id.expiration.ms";
 
 impl Writer {
     /// Starts a write to `partition`. `sequence` is that of the batch, if it has one.
-    pub(crate) fn guard(
+    pub fn guard(
         &self,
         partition: &Partition,
         sequence: Option<Sequence>,

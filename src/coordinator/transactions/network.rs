@@ -53,14 +53,14 @@ pub(super) struct Enlistment {
 
 /// The route to other nodes.
 #[derive(Debug)]
-pub(crate) enum Network {
+pub enum Network {
     Rpc(Box<Connections>),
     Simulated(Arc<Surroundings>),
 }
 
 /// The connections to other nodes, and the node's two runtimes.
 #[derive(Debug)]
-pub(crate) struct Connections {
+pub struct Connections {
     pool: Pool,
     control: Handle,
     data: Handle,
@@ -70,7 +70,7 @@ pub(crate) struct Connections {
 }
 
 impl Network {
-    pub(crate) fn new(pool: Pool, control: Handle, data: Handle) -> Self {
+    pub fn new(pool: Pool, control: Handle, data: Handle) -> Self {
         Self::Rpc(Box::new(Connections { pool, control, data, slots: Mutex::default() }))
     }
 
@@ -154,7 +154,9 @@ impl Connections {
             peer.transaction(payload, deadline).await
         });
         let response = response.await?.and_then(|payload| payload.decode());
-        response.inspect_err(|error| tracing::debug!(%node, %error, "transaction call failed")).ok()
+        response
+            .inspect_err(|error| purlin_base::debug!(%node, %error, "transaction call failed"))
+            .ok()
     }
 }
 

@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 /// A producer id and its epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Producer {
-    pub(crate) id: ProducerId,
-    pub(crate) epoch: ProducerEpoch,
+pub struct Producer {
+    pub id: ProducerId,
+    pub epoch: ProducerEpoch,
 }
 
 /// An operation on one transactional id.
 #[derive(Debug, Clone)]
-pub(crate) enum Operation {
+pub enum Operation {
     /// InitProducerId. `held` is the caller's previous id and epoch, if it has them.
     Init { timeout_ms: i32, held: Option<Producer> },
     /// Adds partitions to the transaction, and starts one if none is open.
@@ -45,18 +45,18 @@ pub(crate) enum Request {
 
 /// The filters of ListTransactions.
 #[derive(Debug, Default)]
-pub(crate) struct Filter {
+pub struct Filter {
     /// `None` for all states.
-    pub(crate) states: Option<Vec<State>>,
+    pub states: Option<Vec<State>>,
     /// Empty for all producers.
-    pub(crate) producer_ids: BTreeSet<ProducerId>,
+    pub producer_ids: BTreeSet<ProducerId>,
     /// Only ids whose latest transaction started more than this long ago.
-    pub(crate) older_than_ms: Option<i64>,
+    pub older_than_ms: Option<i64>,
 }
 
 /// The response to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Response {
+pub enum Response {
     /// The operation succeeded, and the producer continues with this id and epoch.
     Done(Producer),
     /// The partitions of a verification that are not in the transaction.

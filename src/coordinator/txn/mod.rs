@@ -22,7 +22,11 @@ pub mod record;
 mod tests;
 mod transitions;
 
-pub(crate) use api::{Completion, Filter, Operation, Producer, Request, Response};
+pub use api::Filter;
+pub use api::Operation;
+pub use api::Producer;
+pub use api::Response;
+pub(crate) use api::{Completion, Request};
 
 use super::group::{Now, Ticket, Topics};
 use super::machine::{Access, Entry, Machine, Output, ReplayError};
@@ -35,7 +39,7 @@ use record::{Record, State, Transaction};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Kafka's name for the topic of transaction states.
-pub(crate) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// Settings and bounds of a shard.
 #[derive(Debug, Clone, Copy)]

@@ -64,11 +64,13 @@ impl State {
         (Self::PrepareEpochFence, "PrepareEpochFence"),
     ];
 
-    pub(crate) fn name(self) -> &'static str {
+    #[doc(hidden)]
+    pub fn name(self) -> &'static str {
         Self::ALL[self as usize].1
     }
 
-    pub(crate) fn by_name(name: &str) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn by_name(name: &str) -> Option<Self> {
         Self::ALL.iter().find(|(_, known)| *known == name).map(|(state, _)| *state)
     }
 
@@ -147,7 +149,8 @@ fn versioned(version: i16, message: &impl Message) -> Bytes {
 
 impl Transaction {
     /// The partitions by topic.
-    pub(crate) fn topics(&self) -> Vec<(Str, Vec<PartitionIndex>)> {
+    #[doc(hidden)]
+    pub fn topics(&self) -> Vec<(Str, Vec<PartitionIndex>)> {
         let mut topics: Vec<(Str, Vec<_>)> = Vec::new();
         for TopicPartition { topic, partition } in &self.partitions {
             match topics.last_mut() {
@@ -215,8 +218,6 @@ impl Transaction {
 }
 
 mod layout {
-    #![expect(unreachable_pub, reason = "the schema makes public structures")]
-
     use crate::protocol::Str;
     use crate::protocol::schema::{request, schema};
     use crate::types::{PartitionIndex, ProducerEpoch, ProducerId, TimestampMs};

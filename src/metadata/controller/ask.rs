@@ -155,7 +155,7 @@ impl Asker {
         };
         if let Err(error) = connected {
             self.contacts.failed(raft_id(node), &address, &error);
-            tracing::debug!(%node, %error, "the controller can't be reached");
+            purlin_base::debug!(%node, %error, "the controller can't be reached");
             return Err(unreached());
         }
         let payload = wire::pack(call);
@@ -169,7 +169,7 @@ impl Asker {
         match response {
             Ok(answer) => wire::unpack(&answer).map_err(|error| Miss::Unclear(unknown(&error))),
             Err(error) if error.is_certainly_not_done() => {
-                tracing::debug!(%node, %error, "the controller can't be reached");
+                purlin_base::debug!(%node, %error, "the controller can't be reached");
                 Err(unreached())
             }
             Err(error) => Err(Miss::Unclear(unknown(&error))),

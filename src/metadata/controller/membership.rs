@@ -211,7 +211,7 @@ pub(super) async fn keep(proposer: &Proposer, target: usize) {
 }
 
 async fn carry_out(proposer: &Proposer, change: Change) {
-    tracing::info!(?change, "changing the members of the metadata quorum");
+    purlin_base::info!(?change, "changing the members of the metadata quorum");
     let (members, retain) = match change.clone() {
         Change::Add(id, peer) => (ChangeMembers::AddNodes(BTreeMap::from([(id, peer)])), true),
         // The handshake of every connection proves that it is this node that is reached there.
@@ -227,7 +227,7 @@ async fn carry_out(proposer: &Proposer, change: Change) {
         Err(_) => format!("nothing heard in {MEMBERSHIP_CHANGE_MS_MAX} ms"),
     };
     // Another change may be under way still, or too few voters answer: look again in a moment.
-    tracing::info!(?change, failure, "the members were not changed; trying again");
+    purlin_base::info!(?change, failure, "the members were not changed; trying again");
     tokio::time::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await;
 }
 

@@ -23,7 +23,7 @@ pub use messages::{
     Admission, Admitted, Heartbeat, HeartbeatAnswer, Quorum, Replica as QuorumReplica,
 };
 
-pub(crate) use rebalancer::LocalNode;
+pub use rebalancer::LocalNode;
 
 pub(super) use ask::Asker;
 pub(super) use messages::{ControlAnswer, ControlCall};

@@ -25,7 +25,7 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
 
 /// What calls between nodes need from the node above the metadata.
-pub(crate) trait LocalNode: Send + Sync + fmt::Debug {
+pub trait LocalNode: Send + Sync + fmt::Debug {
     /// May wait for the disk.
     fn replica_sizes(&self) -> ReplicaSizes;
 
@@ -76,7 +76,7 @@ impl Rebalancer {
                 }
                 Action::Propose(change) => {
                     if let Err(error) = self.propose(change).await {
-                        tracing::info!(%error, "a rebalance step was not committed; planning again");
+                        purlin_base::info!(%error, "a rebalance step was not committed; planning again");
                         driver = Driver::default();
                     }
                 }
@@ -92,7 +92,7 @@ impl Rebalancer {
         let _ = timeout(CALL_TIMEOUT, applied).await;
         let now = status();
         if (now.run, now.state) != (before.run, before.state) {
-            tracing::info!(
+            purlin_base::info!(
                 run = now.run, state = ?now.state, automatic = now.automatic,
                 partitions = now.done.partitions, bytes = now.done.bytes, "rebalance"
             );
@@ -164,13 +164,15 @@ impl Handle {
     }
 
     /// Lets this node report its replicas' sizes, and run rebalances while it is the controller.
-    pub(crate) fn enable_rebalancing(&self, node: Arc<dyn LocalNode>) {
+    #[doc(hidden)]
+    pub fn enable_rebalancing(&self, node: Arc<dyn LocalNode>) {
         let _ = self.rebalancer().node.set(node);
     }
 
     /// The high watermarks of partitions on another node, in order; none if it does not respond.
     /// Needs `Feature::Security`.
-    pub(crate) async fn high_watermarks_on(
+    #[doc(hidden)]
+    pub async fn high_watermarks_on(
         &self,
         node: NodeId,
         partitions: Vec<TopicPartition>,
@@ -187,7 +189,8 @@ impl Handle {
     }
 
     /// Proposes reassignments that an operator chose, and pins them if the version allows it.
-    pub(crate) async fn assign(&self, command: AlterReassignments) -> Result<Response, Error> {
+    #[doc(hidden)]
+    pub async fn assign(&self, command: AlterReassignments) -> Result<Response, Error> {
         if self.image().state().metadata_version().supports(Feature::Rebalance) {
             self.propose_rebalance(Change::Assign(command)).await
         } else {
@@ -205,7 +208,8 @@ impl Handle {
     }
 
     /// Responds from this node's metadata.
-    pub(crate) async fn rebalance_query(&self, query: Query) -> Reply {
+    #[doc(hidden)]
+    pub async fn rebalance_query(&self, query: Query) -> Reply {
         let image = self.image();
         let state = image.state();
         match query {
@@ -232,7 +236,8 @@ impl Handle {
     }
 
     /// Carries out an order of `purlin cluster rebalance` or `purlin topic alter`.
-    pub(crate) async fn rebalance_order(&self, order: Order) -> Result<Reply, Error> {
+    #[doc(hidden)]
+    pub async fn rebalance_order(&self, order: Order) -> Result<Reply, Error> {
         let (subject, change) = match order {
             Order::Start { throttle: Some(0) } => {
                 return Ok(Reply::Refused("the throttle must be above zero".to_owned()));

@@ -26,7 +26,8 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEO
 
 impl Handle {
     /// Sends this node's reports on leaderless partitions to the controller.
-    pub(crate) async fn report_logs(&self, reports: LogReports) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub async fn report_logs(&self, reports: LogReports) -> Result<(), Error> {
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
         self.ask(ControlCall::ReportLogs(reports), within).await.map(drop)
     }
@@ -114,7 +115,7 @@ impl Elector {
     async fn propose(&self, command: ElectRecovered) -> Result<Vec<ElectionResult>, Error> {
         let risky = command.risky_count();
         if risky > 0 {
-            tracing::warn!(
+            purlin_base::warn!(
                 partitions = risky,
                 "electing leaders that may lack acknowledged records; see `purlin cluster health`"
             );
@@ -122,7 +123,10 @@ impl Elector {
         let proposal = Extension::ElectRecovered(command);
         match self.proposer.write(proposal, PROPOSAL_TIMEOUT).await?.response {
             Response::ElectLeaders(elected) => {
-                tracing::info!(partitions = elected.len(), "elected the most complete replicas");
+                purlin_base::info!(
+                    partitions = elected.len(),
+                    "elected the most complete replicas"
+                );
                 Ok(elected)
             }
             other => unreachable!("invariant: ElectRecovered lists its elections, not {other:?}"),
@@ -154,7 +158,7 @@ impl Elector {
                 continue;
             };
             if let Err(error) = self.propose(due).await {
-                tracing::info!(%error, "recovery elections were not committed; retrying");
+                purlin_base::info!(%error, "recovery elections were not committed; retrying");
             }
             sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
         }

@@ -194,7 +194,7 @@ impl Service {
     fn compare_clocks(&self, command: &RegisterBroker) {
         let ahead_ms = command.now.0.saturating_sub(self.clock.now().0);
         if ahead_ms.saturating_abs() > CLOCK_DIFFERENCE_MS_MAX {
-            tracing::warn!(
+            purlin_base::warn!(
                 node = %command.node_id, ahead_ms,
                 "the clock of a node differs from this one's; records are stamped, and kept by \
                  their age, by each leader's own clock: set the clocks, for instance with NTP"

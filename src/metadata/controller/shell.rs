@@ -133,7 +133,7 @@ impl Shell {
         if let Some(end) = self.catch_up(term).await {
             return end;
         }
-        tracing::info!(term, node = %self.proposer.node_id, "this node is the controller");
+        purlin_base::info!(term, node = %self.proposer.node_id, "this node is the controller");
         let proposer = Arc::clone(&self.proposer);
         let target = self.options.voters;
         let members = AbortOnDrop(spawn::spawn("metadata members", async move {
@@ -183,7 +183,7 @@ impl Shell {
             }
         };
         drop((members, rebalancer));
-        tracing::info!(term, node = %self.proposer.node_id, "this node is not the controller any more");
+        purlin_base::info!(term, node = %self.proposer.node_id, "this node is not the controller any more");
         end
     }
 
@@ -195,7 +195,7 @@ impl Shell {
                 Err(RaftError::Fatal(_)) => return Some(End::Engine),
                 // The members may not have heard of this leader yet.
                 Err(RaftError::APIError(error)) => {
-                    tracing::debug!(%error, term, "the controller waits for a quorum");
+                    purlin_base::debug!(%error, term, "the controller waits for a quorum");
                 }
             }
             if self.term() != Some(term) {
@@ -293,11 +293,11 @@ impl Work {
             match output {
                 Output::Fence { node_id, broker_epoch, reason } => {
                     if self.fitness.is_stalled(node_id) {
-                        tracing::warn!(node = %node_id, "fencing a broker that stopped applying metadata");
+                        purlin_base::warn!(node = %node_id, "fencing a broker that stopped applying metadata");
                     } else if self.links.is_unreachable(node_id) {
-                        tracing::warn!(node = %node_id, "fencing a broker that cannot be reached");
+                        purlin_base::warn!(node = %node_id, "fencing a broker that cannot be reached");
                     } else {
-                        tracing::info!(node = %node_id, ?reason, "fencing a broker");
+                        purlin_base::info!(node = %node_id, ?reason, "fencing a broker");
                     }
                     self.fence(node_id, broker_epoch, |change| change.fenced = true);
                 }
@@ -351,11 +351,11 @@ impl Work {
                     if let Response::ChangeFencing(results) = written.response {
                         // A broker that registered anew in the meantime, most likely.
                         for refusal in results.into_iter().filter_map(Result::err) {
-                            tracing::debug!(%refusal, "a fencing change was refused");
+                            purlin_base::debug!(%refusal, "a fencing change was refused");
                         }
                     }
                 }
-                Err(error) => tracing::info!(%error, "brokers were not fenced or unfenced yet"),
+                Err(error) => purlin_base::info!(%error, "brokers were not fenced or unfenced yet"),
             }
             Done::Fenced
         }));
@@ -459,7 +459,7 @@ impl Work {
         if !broker.fenced && !self.proposing {
             let demoted = self.fitness.demotes(image.state(), node);
             if demoted != broker.in_controlled_shutdown {
-                tracing::info!(%node, demoted, "the disk condition of a broker changed");
+                purlin_base::info!(%node, demoted, "the disk condition of a broker changed");
                 self.fence(node, broker.epoch, |change| change.in_controlled_shutdown = demoted);
                 self.propose_fencing();
             }
@@ -519,12 +519,12 @@ impl Work {
         if moves.is_empty() || self.beside.len() >= CONTROLLER_QUEUE_MAX {
             return;
         }
-        tracing::info!(partitions = moves.len(), "moving leaders away from broken links");
+        purlin_base::info!(partitions = moves.len(), "moving leaders away from broken links");
         let proposer = Arc::clone(&self.proposer);
         self.beside.push(Box::pin(async move {
             let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
             if let Err(error) = proposer.write(Extension::MoveLeaders(moves), within).await {
-                tracing::info!(%error, "leaders were not moved; trying again");
+                purlin_base::info!(%error, "leaders were not moved; trying again");
             }
             Done::Other
         }));
@@ -535,14 +535,14 @@ impl Work {
         if partitions.is_empty() || self.beside.len() >= CONTROLLER_QUEUE_MAX {
             return;
         }
-        tracing::info!(partitions = partitions.len(), "preferred replicas lead again");
+        purlin_base::info!(partitions = partitions.len(), "preferred replicas lead again");
         let proposer = Arc::clone(&self.proposer);
         self.beside.push(Box::pin(async move {
             let elect =
                 ElectLeaders { kind: ElectionKind::Preferred, partitions: Some(partitions) };
             let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
             if let Err(error) = proposer.write(Command::ElectLeaders(elect), within).await {
-                tracing::info!(%error, "preferred leaders were not elected; trying again later");
+                purlin_base::info!(%error, "preferred leaders were not elected; trying again later");
             }
             Done::Other
         }));

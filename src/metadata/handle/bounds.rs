@@ -9,7 +9,8 @@ use tokio::time::Instant;
 impl Handle {
     /// Commits the commands, and waits until they are applied here. The image then shows which
     /// decisions took effect.
-    pub(crate) async fn advance_bounds(
+    #[doc(hidden)]
+    pub async fn advance_bounds(
         &self,
         commands: Vec<AdvanceBounds>,
         deadline: Instant,

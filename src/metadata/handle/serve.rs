@@ -5,17 +5,20 @@ use crate::metadata::controller::{ControlAnswer, ControlCall};
 use crate::metadata::{Error, RaftCall, raft, wire};
 use crate::rpc::{Caller, ControlHandler, Declined, Payload, RaftHandler};
 use crate::types::NodeId;
+use futures::future::BoxFuture;
 
 impl Handle {
     /// A node called; its handshake said who it is and where it is reached.
-    pub(crate) fn heard_from(&self, caller: &Caller) {
+    #[doc(hidden)]
+    pub fn heard_from(&self, caller: &Caller) {
         if let Some(node) = caller.node {
             self.found_at(node, &caller.rpc);
         }
     }
 
     /// Notes an address to try for a node that is not where the metadata says.
-    pub(crate) fn found_at(&self, node: NodeId, address: &str) {
+    #[doc(hidden)]
+    pub fn found_at(&self, node: NodeId, address: &str) {
         if node.0 >= 0 {
             self.0.contacts.heard_from(raft::raft_id(node), address);
         }
@@ -29,6 +32,12 @@ impl Handle {
         self.0.raft_service.serve(call).await
     }
 
+    /// As [`Self::serve_raft`], compiled in this crate instead of the caller's.
+    #[doc(hidden)]
+    pub fn serve_raft_boxed(&self, call: RaftCall) -> BoxFuture<'_, Result<Payload, Declined>> {
+        Box::pin(self.serve_raft(call))
+    }
+
     /// Answers a control call of another node. The payloads of both are the business of
     /// `metadata::controller`.
     ///
@@ -37,6 +46,15 @@ impl Handle {
     pub async fn serve_control(&self, call: &Payload) -> Result<Payload, Declined> {
         let call: ControlCall = wire::unpack(call)?;
         Ok(wire::pack(&self.0.control_service.answer(call).await))
+    }
+
+    /// As [`Self::serve_control`], compiled in this crate instead of the caller's.
+    #[doc(hidden)]
+    pub fn serve_control_boxed<'a>(
+        &'a self,
+        call: &'a Payload,
+    ) -> BoxFuture<'a, Result<Payload, Declined>> {
+        Box::pin(self.serve_control(call))
     }
 
     /// Answers the admission call of a process that has no id yet: any member asks the controller

@@ -12,6 +12,7 @@ use crate::metadata::publisher::Publisher;
 use crate::metadata::raft::{self, Peer, Running};
 use crate::metadata::{Error, MetadataOptions, StartAs};
 use crate::rpc::Disconnected;
+use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +47,11 @@ pub async fn start(options: MetadataOptions) -> Result<Handle, Error> {
     handle.follow_disconnections(&options);
     handle.lead_if_alone().await?;
     Ok(handle)
+}
+
+/// As [`start`], compiled in this crate instead of the caller's.
+pub fn start_boxed(options: MetadataOptions) -> BoxFuture<'static, Result<Handle, Error>> {
+    Box::pin(start(options))
 }
 
 impl Handle {

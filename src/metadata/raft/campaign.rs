@@ -98,7 +98,7 @@ impl Voter {
         }
         let after_loss = verdict == Verdict::StandAfterLoss;
         if after_loss {
-            tracing::error!(
+            purlin_base::error!(
                 "a majority of the metadata voters was rolled back; continuing from the longest \
                  log, which may lack committed changes"
             );
@@ -116,7 +116,7 @@ impl Voter {
             // A rolled-back leader must not lead one of its forgotten terms again.
             let _ = self.raft.vote(VoteRequest::new(highest, candidate.last)).await;
         }
-        tracing::info!("no controller responds; standing for election");
+        purlin_base::info!("no controller responds; standing for election");
         let _ = self.raft.trigger().elect().await;
         let _ = self.raft.with_raft_state(|_| ()).await;
     }

@@ -189,7 +189,7 @@ impl LogStore {
             return Err(Error::Damaged(format!("entry {} was durable and is corrupt", scan.end)));
         }
         if let Some(torn) = scan.broken_at {
-            tracing::warn!(entry = scan.end, "truncating the torn tail of the metadata log");
+            purlin_base::warn!(entry = scan.end, "truncating the torn tail of the metadata log");
             segments::truncate(&*disk, &dir, torn).map_err(Error::io(&dir))?;
         }
         let hints = OpenHints {
@@ -484,7 +484,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         // Only replication reads here, and an error would stop openraft. `upkeep` recovers.
         Ok(entries.unwrap_or_else(|error| {
             if self.inner.ends().unreadable.replace(start) != Some(start) {
-                tracing::error!(%error, start, "cannot read the metadata log; taking a snapshot");
+                purlin_base::error!(%error, start, "cannot read the metadata log; taking a snapshot");
             }
             Vec::new()
         }))

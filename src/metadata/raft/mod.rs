@@ -253,7 +253,7 @@ fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<Ope
             let data_dir = dir.ancestors().nth(2).unwrap_or(dir).to_owned();
             return Err(Error::NeedsRepair { faults, data_dir });
         }
-        tracing::error!(faults, "this node lost metadata; recovering it from the other nodes");
+        purlin_base::error!(faults, "this node lost metadata; recovering it from the other nodes");
         make_dir(&**disk, dir)?;
         salvage::begin_recovery(&**disk, dir)
             .and_then(|()| salvage()?.install(disk, dir, owner))
@@ -309,7 +309,7 @@ fn choose(
     if let Some(applied) = store.and_then(|store| store.applied.as_ref()) {
         match fit(log, ends, applied, &from_snapshot)? {
             Fit::OnTheLog => return Ok(applied.clone()),
-            Fit::Elsewhere => tracing::warn!(
+            Fit::Elsewhere => purlin_base::warn!(
                 store = ?applied.last,
                 log = ?ends.last,
                 "the metadata state store does not fit the log; rebuilding it"

@@ -277,7 +277,7 @@ impl RaftNetwork<TypeConfig> for Connection {
             Appended::PartialSuccess(matched) => matched,
             Appended::Conflict if rpc.prev_log_id <= acknowledged => {
                 // openraft never lowers a member's progress within a term, so end the term.
-                tracing::error!(
+                purlin_base::error!(
                     node = self.target,
                     "a node's metadata was rolled back; starting a new term to replicate it again"
                 );

@@ -89,7 +89,7 @@ impl Progress {
         let mut members = self.members();
         let known = std::mem::replace(&mut members.entry(id).or_default().rolled_back, rolled_back);
         if rolled_back && !known {
-            tracing::error!(
+            purlin_base::error!(
                 node = id,
                 held,
                 last,

@@ -15,15 +15,15 @@ use std::sync::Arc;
 
 /// The state of a node's metadata files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct StorageReport {
+pub struct StorageReport {
     /// Empty if the files are intact.
-    pub(crate) faults: Vec<String>,
+    pub faults: Vec<String>,
     /// What a repair does, or did.
-    pub(crate) actions: Vec<String>,
+    pub actions: Vec<String>,
     /// Entries in the log's intact prefix.
-    pub(crate) entries: u64,
+    pub entries: u64,
     /// Entries that a repair cannot bring back.
-    pub(crate) lost_entries: u64,
+    pub lost_entries: u64,
 }
 
 /// Checks the metadata in a data directory, and repairs it if `apply` is set; otherwise changes
@@ -31,7 +31,7 @@ pub(crate) struct StorageReport {
 ///
 /// # Errors
 /// Says why the files cannot be read or repaired.
-pub(crate) fn repair_log(
+pub fn repair_log(
     disk: &Arc<dyn Disk>,
     data_dir: &Path,
     apply: bool,

@@ -79,13 +79,13 @@ impl Room {
                 Err(error) if is_full(&error) => error,
                 result => {
                     if waiting.is_some() && result.is_ok() {
-                        tracing::info!(what, "disk space recovered; accepting metadata writes");
+                        purlin_base::info!(what, "disk space recovered; accepting metadata writes");
                     }
                     return result;
                 }
             };
             if waiting.is_none() {
-                tracing::error!(
+                purlin_base::error!(
                     what, %error,
                     "a metadata write is waiting for disk space or a file descriptor"
                 );

@@ -72,7 +72,7 @@ impl Service {
                 self.gathered().drop_stale();
                 let request = wire::unpack(&request).inspect_err(|error| {
                     self.undecodable.call_once(|| {
-                        tracing::error!(%error, "cannot decode metadata from the controller; upgrade this node");
+                        purlin_base::error!(%error, "cannot decode metadata from the controller; upgrade this node");
                     });
                 })?;
                 Ok(wire::pack(&self.append(request).await?))

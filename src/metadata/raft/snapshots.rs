@@ -67,7 +67,7 @@ impl Snapshots {
                     return Err(io::Error::other(format!("{}: {what}", entry.name)));
                 }
                 Err(FileError::Damaged(what)) => {
-                    tracing::error!(file = entry.name, what, "a metadata snapshot is corrupt");
+                    purlin_base::error!(file = entry.name, what, "a metadata snapshot is corrupt");
                     let damaged = format!("{}.damaged", entry.name);
                     this.disk.rename(&this.dir.join(&entry.name), &this.dir.join(damaged))?;
                     this.disk.sync_dir(&this.dir)?;
@@ -111,7 +111,7 @@ impl Snapshots {
             Err(error @ FileError::Version(_)) => return Err(error),
             _ => {
                 let rewritten = self.save(&meta, &payload);
-                tracing::error!(?rewritten, "the newest metadata snapshot was unreadable");
+                purlin_base::error!(?rewritten, "the newest metadata snapshot was unreadable");
             }
         }
         Ok(Some((meta, payload)))

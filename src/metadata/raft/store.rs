@@ -296,7 +296,7 @@ pub(super) struct OpenStore {
 pub(super) fn open(dir: &Path, owner: Owner) -> Result<Option<OpenStore>, Owner> {
     let space = RealDisk.space(dir.parent().unwrap_or(dir));
     if space.is_ok_and(|space| space.available_bytes < STATE_STORE_FREE_BYTES_MIN) {
-        tracing::warn!("the disk is full; running without the metadata state store");
+        purlin_base::warn!("the disk is full; running without the metadata state store");
         return Ok(None);
     }
     match open_and_load(dir, owner) {
@@ -305,17 +305,17 @@ pub(super) fn open(dir: &Path, owner: Owner) -> Result<Option<OpenStore>, Owner>
         Err(StoreError::Sled(sled::Error::Io(error)))
             if error.to_string().contains("could not acquire lock") =>
         {
-            tracing::warn!(%error, "the metadata state store is in use by another process");
+            purlin_base::warn!(%error, "the metadata state store is in use by another process");
             return Ok(None);
         }
         Err(error) => {
-            tracing::warn!(%error, "the metadata state store is unusable; recreating it");
+            purlin_base::warn!(%error, "the metadata state store is unusable; recreating it");
         }
     }
     let removed = RealDisk.remove_dir_all(dir).map_err(StoreError::from);
     Ok(removed.and_then(|()| open_and_load(dir, owner)).map_or_else(
         |error| {
-            tracing::error!(%error, "no metadata state store; starts will take longer");
+            purlin_base::error!(%error, "no metadata state store; starts will take longer");
             None
         },
         Some,
@@ -376,7 +376,7 @@ impl OpenStore {
         match spawn::thread("metadata-store", move || run(store, &dir, reset, receiver)) {
             Ok(thread) => (StoreWriter(Some(sender)), Some(thread)),
             Err(error) => {
-                tracing::error!(%error, "no thread for the metadata state store");
+                purlin_base::error!(%error, "no thread for the metadata state store");
                 (StoreWriter::none(), None)
             }
         }
@@ -407,9 +407,9 @@ fn run(mut store: Store, dir: &Path, reset: Option<Applied>, mut jobs: mpsc::Rec
     // sled's own threads and its lock on the directory go with the last handle.
     let _ = catch_unwind(AssertUnwindSafe(move || drop(store)));
     if let Err(error) = result {
-        tracing::error!(dir = %dir.display(), %error, "the metadata state store failed; it is recreated at the next start");
+        purlin_base::error!(dir = %dir.display(), %error, "the metadata state store failed; it is recreated at the next start");
         if let Err(error) = RealDisk.remove_dir_all(dir) {
-            tracing::warn!(dir = %dir.display(), %error, "its directory could not be removed");
+            purlin_base::warn!(dir = %dir.display(), %error, "its directory could not be removed");
         }
     }
 }

@@ -23,17 +23,17 @@ use std::time::Duration;
 
 /// Everything that a node's metadata files hold.
 #[derive(Debug)]
-pub(crate) struct Survivor {
+pub struct Survivor {
     node: NodeId,
     applied: Applied,
     term: u64,
     /// Evidence that some of its metadata is corrupt or missing.
-    pub(crate) faults: Vec<String>,
+    pub faults: Vec<String>,
 }
 
 /// What a running node says of its own metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Compared {
+pub enum Compared {
     Newer,
     NotNewer,
     /// It has a storage fault, and does not vote.
@@ -43,7 +43,7 @@ pub(crate) enum Compared {
 impl Survivor {
     /// Reads the files and changes none. Entries that are not known to be committed count too: the
     /// lost majority may have committed them.
-    pub(crate) fn read(
+    pub fn read(
         disk: &dyn Disk,
         raft_dir: &Path,
         state_dir: &Path,
@@ -66,26 +66,26 @@ impl Survivor {
         Ok(Self { node: owner.node_id, applied, term: vote.leader_id.term, faults: found.faults })
     }
 
-    pub(crate) fn state(&self) -> &State {
+    pub fn state(&self) -> &State {
         &self.applied.state
     }
 
     /// The term and index of the last entry. The greater pair is the newer metadata.
-    pub(crate) fn position(&self) -> (u64, u64) {
+    pub fn position(&self) -> (u64, u64) {
         self.applied.last.map_or((0, 0), |last| (last.leader_id.term, last.index))
     }
 
-    pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
+    pub fn voters(&self) -> BTreeSet<NodeId> {
         self.applied.membership.voter_ids().map(node_id).collect()
     }
 
-    pub(crate) fn is_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+    pub fn is_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         let voters = self.applied.membership.membership().get_joint_config();
         rules::is_quorum(voters, |id| counts(node_id(id)))
     }
 
     /// Compares a running node's log with this one. Changes nothing there.
-    pub(crate) async fn compare(
+    pub async fn compare(
         &self,
         peers: &dyn Peers,
         node: NodeId,
@@ -105,7 +105,7 @@ impl Survivor {
     }
 
     /// Writes a new Raft directory in which this node is the only voter of `cluster_id`.
-    pub(crate) fn write_generation(
+    pub fn write_generation(
         &self,
         disk: &Arc<dyn Disk>,
         dir: &Path,

@@ -15,10 +15,12 @@ impl Voter {
             let mute = (stalled || cut_off) && self.membership().voter_ids().count() > 1;
             match (self.network.switches.muted.swap(mute, Ordering::Relaxed), mute) {
                 (false, true) if stalled => {
-                    tracing::error!("metadata writes are stalled; leaving the quorum");
+                    purlin_base::error!("metadata writes are stalled; leaving the quorum");
                 }
-                (false, true) => tracing::error!("most voters cannot connect; leaving the quorum"),
-                (true, false) => tracing::info!("rejoining the quorum"),
+                (false, true) => {
+                    purlin_base::error!("most voters cannot connect; leaving the quorum")
+                }
+                (true, false) => purlin_base::info!("rejoining the quorum"),
                 _ => {}
             }
             if !stalled {

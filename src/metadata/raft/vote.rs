@@ -72,7 +72,7 @@ pub(super) fn advance_flushed(disk: &dyn Disk, dir: &Path, end: u64) {
         _ => save_flushed(disk, dir, end),
     };
     if let Err(error) = written {
-        tracing::debug!(%error, "cannot advance the metadata flush mark");
+        purlin_base::debug!(%error, "cannot advance the metadata flush mark");
     }
 }
 

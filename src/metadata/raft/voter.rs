@@ -173,7 +173,7 @@ impl Voter {
             );
             // A member that forgot its vote may be hearing from a deposed leader.
             if !self.is_recovering() && self.divergence.set(reason.clone()).is_ok() {
-                tracing::error!("{reason}");
+                purlin_base::error!("{reason}");
             }
             return Err(reason);
         }
@@ -198,7 +198,7 @@ impl Voter {
             if let Ok(Some((node, Some(report)))) = response
                 && report.last > self.log().last()
             {
-                tracing::error!(
+                purlin_base::error!(
                     node,
                     "this node's metadata was rolled back: another node has later entries. \
                      Waiting for a controller; if this node is the only voter, restore a newer copy"
@@ -222,9 +222,9 @@ impl Voter {
                 let log = self.log().clone();
                 let ended = spawn::blocking("metadata recovery", move || log.end_recovery()).await;
                 if let Some(Err(error)) = ended {
-                    tracing::warn!(%error, "the next start repeats the metadata recovery");
+                    purlin_base::warn!(%error, "the next start repeats the metadata recovery");
                 }
-                tracing::info!("metadata recovered from the other nodes; voting again");
+                purlin_base::info!("metadata recovered from the other nodes; voting again");
             }
         }
         self.standing().trust = Trust::Full;

@@ -13,7 +13,8 @@ pub(super) const KEY: u8 = b'x';
 
 impl State {
     /// ACLs, users and quotas.
-    pub(crate) fn access(&self) -> &Arc<Rules> {
+    #[doc(hidden)]
+    pub fn access(&self) -> &Arc<Rules> {
         &self.access
     }
 }

@@ -17,7 +17,7 @@ pub struct AdvanceBounds(Vec<Advance>);
 
 /// A leader's decision about one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Advance {
+pub struct Advance {
     topic_id: TopicId,
     partition: PartitionIndex,
     leader_epoch: LeaderEpoch,
@@ -25,7 +25,7 @@ pub(crate) struct Advance {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Bound {
+pub enum Bound {
     /// Of both tiers.
     LogStart(Offset),
     /// With the partition state in which every replica had flushed up to it.
@@ -37,7 +37,7 @@ pub(crate) enum Bound {
 }
 
 impl Advance {
-    pub(crate) fn new(
+    pub fn new(
         topic_id: TopicId,
         partition: PartitionIndex,
         leader_epoch: LeaderEpoch,
@@ -46,7 +46,7 @@ impl Advance {
         Self { topic_id, partition, leader_epoch, bound }
     }
 
-    pub(crate) fn log_start(
+    pub fn log_start(
         topic_id: TopicId,
         partition: PartitionIndex,
         leader_epoch: LeaderEpoch,
@@ -55,7 +55,7 @@ impl Advance {
         Self { topic_id, partition, leader_epoch, bound: Bound::LogStart(offset) }
     }
 
-    pub(crate) fn horizon(
+    pub fn horizon(
         topic_id: TopicId,
         partition: PartitionIndex,
         (leader_epoch, partition_epoch): (LeaderEpoch, PartitionEpoch),
@@ -67,7 +67,8 @@ impl Advance {
 
 impl AdvanceBounds {
     /// Splits decisions into commands that each fit a Raft entry.
-    pub(crate) fn batches(advances: Vec<Advance>) -> Vec<Self> {
+    #[doc(hidden)]
+    pub fn batches(advances: Vec<Advance>) -> Vec<Self> {
         advances.chunks(BATCH_PARTITIONS_MAX).map(|batch| Self(batch.to_vec())).collect()
     }
 }
@@ -80,23 +81,27 @@ impl FromIterator<Advance> for AdvanceBounds {
 
 impl Topic {
     /// Whether any partition has ever uploaded.
-    pub(crate) fn has_tier(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_tier(&self) -> bool {
         self.bounds.values().any(|bounds| bounds.tier.is_some())
     }
 
-    pub(crate) fn pointers(&self) -> impl Iterator<Item = Pointer> {
+    #[doc(hidden)]
+    pub fn pointers(&self) -> impl Iterator<Item = Pointer> {
         self.bounds.values().filter_map(LogBounds::pointer)
     }
 
     /// Zero until a leader advances them.
-    pub(crate) fn bounds(&self, index: PartitionIndex) -> LogBounds {
+    #[doc(hidden)]
+    pub fn bounds(&self, index: PartitionIndex) -> LogBounds {
         self.bounds.get(&index).copied().unwrap_or_default()
     }
 }
 
 impl State {
     /// Whether log starts and compaction horizons are decided through the metadata.
-    pub(crate) fn holds_bounds(&self) -> bool {
+    #[doc(hidden)]
+    pub fn holds_bounds(&self) -> bool {
         self.metadata_version().supports(Feature::SharedHistory)
     }
 }

@@ -11,7 +11,7 @@ use crate::types::version::Feature;
 use crate::types::{NodeId, TopicId};
 use std::collections::BTreeMap;
 
-pub(crate) const INTERNAL_TOPICS: [&str; 4] =
+pub const INTERNAL_TOPICS: [&str; 4] =
     ["__consumer_offsets", "__purlin_schemas", "__share_group_state", "__transaction_state"];
 
 /// The replicas on each node, during one command. They are counted only near the limit.
@@ -118,7 +118,8 @@ fn check(counts: &BTreeMap<NodeId, usize>, node: NodeId, more: usize) -> Result<
 impl State {
     /// Why a partition limit forbids a new topic of this size, if one does. A replication factor
     /// below 1 means the default.
-    pub(crate) fn partition_limit_refusal(&self, count: usize, factor: i16) -> Option<Refusal> {
+    #[doc(hidden)]
+    pub fn partition_limit_refusal(&self, count: usize, factor: i16) -> Option<Refusal> {
         let factor = if factor > 0 { factor } else { self.replication_factor_derived() };
         let place = |()| {
             let wanted = partitions::Wanted {

@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 const MINIMUM_NAME: &str = "purlin.metadata.version.min";
 
 /// The features that this binary registers with.
-pub(crate) fn advertised() -> Vec<(String, i16)> {
+pub fn advertised() -> Vec<(String, i16)> {
     vec![
         (FEATURE_NAME.to_owned(), MetadataVersion::LATEST.level()),
         (MINIMUM_NAME.to_owned(), MetadataVersion::INITIAL.level()),
@@ -21,7 +21,7 @@ pub(crate) fn advertised() -> Vec<(String, i16)> {
 }
 
 /// The metadata versions that a node advertised when it last registered, if it ever did.
-pub(crate) fn supported_by(state: &State, node: NodeId) -> Option<RangeInclusive<MetadataVersion>> {
+pub fn supported_by(state: &State, node: NodeId) -> Option<RangeInclusive<MetadataVersion>> {
     let broker = state.broker(node)?;
     let level = |name: &str| {
         let found = broker.features.iter().find(|(known, _)| known == name);
@@ -31,7 +31,7 @@ pub(crate) fn supported_by(state: &State, node: NodeId) -> Option<RangeInclusive
 }
 
 /// The update that finalises a metadata version.
-pub(crate) fn finalize(version: MetadataVersion) -> UpdateFeatures {
+pub fn finalize(version: MetadataVersion) -> UpdateFeatures {
     UpdateFeatures {
         levels: vec![(FEATURE_NAME.to_owned(), version.level())],
         validate_only: false,

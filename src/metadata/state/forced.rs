@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// What remains of a partition's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Fate {
+pub enum Fate {
     /// A replica survives that was in sync, or eligible to lead.
     Kept,
     /// Only replicas survive that had fallen behind.
@@ -24,7 +24,7 @@ pub(crate) enum Fate {
 }
 
 /// The fate of a partition of which only the replicas on `holders` remain.
-pub(crate) fn fate(partition: &Partition, holders: impl Fn(NodeId) -> bool) -> Fate {
+pub fn fate(partition: &Partition, holders: impl Fn(NodeId) -> bool) -> Fate {
     let any = |ids: &[NodeId]| ids.iter().copied().any(&holders);
     if any(&partition.isr) || any(&partition.elr) {
         Fate::Kept
@@ -37,7 +37,7 @@ pub(crate) fn fate(partition: &Partition, holders: impl Fn(NodeId) -> bool) -> F
 
 /// Removes every node but the `survivors`, which include `own`, and fences those. Every partition
 /// is left leaderless, so that ordinary elections choose among the surviving logs.
-pub(crate) fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> State {
+pub fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> State {
     let mut state = before.clone();
     for node in before.nodes().filter(|node| !survivors.contains(&node.id)) {
         state.nodes.insert_mut(node.id, Arc::new(Node { removed: true, ..Node::clone(node) }));
@@ -126,7 +126,8 @@ fn shrink(
 
 impl Topic {
     /// The replication factor that a forced recovery reduced, until it is restored.
-    pub(crate) fn replenish_to(&self) -> Option<i16> {
+    #[doc(hidden)]
+    pub fn replenish_to(&self) -> Option<i16> {
         self.replenish_to
     }
 
@@ -144,7 +145,7 @@ impl Topic {
 
 /// Reassignments that restore reduced replication factors, as far as the active brokers allow.
 /// At most `count_max` are returned.
-pub(crate) fn replenish(state: &State, count_max: usize) -> Vec<Reassignment> {
+pub fn replenish(state: &State, count_max: usize) -> Vec<Reassignment> {
     let usable = |broker: &&Arc<Broker>| broker.is_active() && !state.is_draining(broker.id);
     let brokers = state.brokers().filter(usable).count();
     let due = |topic: &Topic| {

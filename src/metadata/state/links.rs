@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 
 /// The state of the links between nodes, as one node knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Links {
+pub struct Links {
     /// Pairs that talk through a relay: sorted, the lower id first.
     relayed: Vec<(NodeId, NodeId)>,
     /// The nodes that this one cannot reach in any way.
-    pub(crate) unreachable: Vec<NodeId>,
+    pub unreachable: Vec<NodeId>,
     /// The nodes that respond to this one, but cannot connect to it in any way.
-    pub(crate) locked_out: Vec<NodeId>,
+    pub locked_out: Vec<NodeId>,
 }
 
 /// Makes an in-sync replica the leader.
@@ -31,7 +31,7 @@ pub(crate) struct LeaderMove {
 }
 
 impl Links {
-    pub(crate) fn cut(&mut self, one: NodeId, other: NodeId) {
+    pub fn cut(&mut self, one: NodeId, other: NodeId) {
         let pair = (one.min(other), one.max(other));
         if let Err(at) = self.relayed.binary_search(&pair) {
             self.relayed.insert(at, pair);
@@ -39,7 +39,7 @@ impl Links {
     }
 
     /// Whether the link is broken in either direction.
-    pub(crate) fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
+    pub fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
         self.relayed.binary_search(&(one.min(other), one.max(other))).is_ok()
     }
 

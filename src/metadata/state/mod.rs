@@ -21,8 +21,8 @@ pub mod configs;
 mod delta;
 mod election;
 mod elections;
-pub(crate) mod features;
-pub(crate) mod forced;
+pub mod features;
+pub mod forced;
 mod isr;
 pub(crate) mod links;
 mod model;
@@ -33,7 +33,7 @@ pub mod plan;
 mod producer_ids;
 pub(crate) mod proposal;
 mod reassignments;
-pub(crate) mod rebalance;
+pub mod rebalance;
 pub mod record;
 pub mod recovery;
 mod response;
@@ -41,7 +41,7 @@ mod sweep;
 mod topics;
 pub(crate) mod validated;
 
-pub(crate) use capacity::INTERNAL_TOPICS;
+pub use capacity::INTERNAL_TOPICS;
 pub use command::{
     AdmitNode, AllocateProducerIds, AlterConfigs, AlterPartitions, AlterReassignments,
     ChangeFencing, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind,

@@ -148,7 +148,8 @@ impl Topic {
     }
 
     /// Whether an election of this partition is on record as possibly having lost records.
-    pub(crate) fn had_risky_election(&self, index: PartitionIndex) -> bool {
+    #[doc(hidden)]
+    pub fn had_risky_election(&self, index: PartitionIndex) -> bool {
         self.risky_elections.contains_key(&index)
     }
 

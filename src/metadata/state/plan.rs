@@ -252,7 +252,7 @@ pub fn plan_replication_factor(
 }
 
 /// As [`plan_replication_factor`], with the load of each broker relative to its disk.
-pub(crate) fn plan_weighted_replication_factor(
+pub fn plan_weighted_replication_factor(
     layout: &Layout,
     weights: &[DiskWeight],
     topics: Option<&[String]>,
@@ -362,7 +362,7 @@ pub fn plan_removal(layout: &Layout, node: NodeId) -> Result<Vec<Reassignment>, 
 }
 
 /// As [`plan_removal`], with the load of each broker relative to its disk.
-pub(crate) fn plan_weighted_removal(
+pub fn plan_weighted_removal(
     layout: &Layout,
     weights: &[DiskWeight],
     node: NodeId,

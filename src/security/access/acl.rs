@@ -10,27 +10,27 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 /// Every name, as a literal pattern; every address, as a host.
-pub(crate) const WILDCARD: &str = "*";
+pub const WILDCARD: &str = "*";
 /// The name of the only cluster resource.
-pub(crate) const CLUSTER_NAME: &str = "kafka-cluster";
+pub const CLUSTER_NAME: &str = "kafka-cluster";
 
 macro_rules! wire_enum {
     ($(#[$meta:meta])* $name:ident, $what:literal { $($variant:ident = $code:literal,)* }) => {
         $(#[$meta])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        pub(crate) enum $name {
+        pub enum $name {
             $($variant = $code,)*
         }
 
         impl $name {
-            pub(crate) const ALL: &[Self] = &[$(Self::$variant,)*];
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            pub(crate) fn from_wire(code: i8) -> Result<Self, String> {
+            pub fn from_wire(code: i8) -> Result<Self, String> {
                 let found = Self::ALL.iter().copied().find(|known| *known as i8 == code);
                 found.ok_or_else(|| format!("{code} is not a specific {}", $what))
             }
 
-            pub(crate) const fn name(self) -> &'static str {
+            pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => stringify!($variant),)*
                 }
@@ -110,48 +110,48 @@ wire_enum! {
 
 /// The object of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Resource<'a> {
-    pub(crate) kind: ResourceType,
-    pub(crate) name: &'a str,
+pub struct Resource<'a> {
+    pub kind: ResourceType,
+    pub name: &'a str,
 }
 
 impl<'a> Resource<'a> {
-    pub(crate) const CLUSTER: Self = Self { kind: ResourceType::Cluster, name: CLUSTER_NAME };
+    pub const CLUSTER: Self = Self { kind: ResourceType::Cluster, name: CLUSTER_NAME };
 
-    pub(crate) fn topic(name: &'a str) -> Self {
+    pub fn topic(name: &'a str) -> Self {
         Self { kind: ResourceType::Topic, name }
     }
 
-    pub(crate) fn group(name: &'a str) -> Self {
+    pub fn group(name: &'a str) -> Self {
         Self { kind: ResourceType::Group, name }
     }
 
-    pub(crate) fn subject(name: &'a str) -> Self {
+    pub fn subject(name: &'a str) -> Self {
         Self { kind: ResourceType::Subject, name }
     }
 
-    pub(crate) fn transactional_id(name: &'a str) -> Self {
+    pub fn transactional_id(name: &'a str) -> Self {
         Self { kind: ResourceType::TransactionalId, name }
     }
 }
 
 /// Allows or denies one principal one operation, on the resources that a pattern selects.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct Acl {
-    pub(crate) resource_type: ResourceType,
-    pub(crate) pattern_type: PatternType,
-    pub(crate) name: String,
+pub struct Acl {
+    pub resource_type: ResourceType,
+    pub pattern_type: PatternType,
+    pub name: String,
     /// `User:NAME`, or `User:*` for everyone.
-    pub(crate) principal: String,
+    pub principal: String,
     /// An address, a CIDR range, or `*`.
-    pub(crate) host: String,
-    pub(crate) operation: Operation,
-    pub(crate) permission: Permission,
+    pub host: String,
+    pub operation: Operation,
+    pub permission: Permission,
 }
 
 impl Acl {
     /// Reads resource type, pattern type and name, and principal, host, operation and permission.
-    pub(crate) fn from_wire(
+    pub fn from_wire(
         (resource_type, pattern_type, name): (i8, i8, &str),
         (principal, host, operation, permission): (&str, &str, i8, i8),
     ) -> Result<Self, String> {
@@ -167,7 +167,7 @@ impl Acl {
     }
 
     /// Rejects an ACL that could never match, since a Deny would then be silently ineffective.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), String> {
         check_name("resource name", &self.name)?;
         check_name("principal", &self.principal)?;
         if self.resource_type == ResourceType::Cluster && !self.selects(CLUSTER_NAME) {
@@ -188,7 +188,7 @@ impl Acl {
     }
 
     /// Rejects an ACL that Kafka's API would accept, but that decides no request.
-    pub(crate) fn check_effect(&self) -> Result<(), String> {
+    pub fn check_effect(&self) -> Result<(), String> {
         use Operation as O;
         if self.pattern_type == PatternType::Prefixed && self.name.ends_with(WILDCARD) {
             return Err("a prefix needs no *; for all names, use '*' without --prefix".to_owned());
@@ -273,7 +273,7 @@ impl Hosts {
 
 /// How a filter compares names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum NameMatch {
+pub enum NameMatch {
     /// The same name, with either pattern type.
     #[default]
     Any,
@@ -284,18 +284,18 @@ pub(crate) enum NameMatch {
 
 /// Selects ACLs to list or delete. `None` matches everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct AclFilter {
-    pub(crate) resource_type: Option<ResourceType>,
-    pub(crate) name: Option<String>,
-    pub(crate) name_match: NameMatch,
-    pub(crate) principal: Option<String>,
-    pub(crate) host: Option<String>,
-    pub(crate) operation: Option<Operation>,
-    pub(crate) permission: Option<Permission>,
+pub struct AclFilter {
+    pub resource_type: Option<ResourceType>,
+    pub name: Option<String>,
+    pub name_match: NameMatch,
+    pub principal: Option<String>,
+    pub host: Option<String>,
+    pub operation: Option<Operation>,
+    pub permission: Option<Permission>,
 }
 
 impl AclFilter {
-    pub(crate) fn matches(&self, acl: &Acl) -> bool {
+    pub fn matches(&self, acl: &Acl) -> bool {
         fn is<T: PartialEq>(wanted: Option<&T>, value: &T) -> bool {
             wanted.is_none_or(|wanted| wanted == value)
         }

@@ -48,7 +48,7 @@ fn excerpt(text: &str) -> &str {
     text.char_indices().nth(AUDIT_TEXT_CHARS_MAX).map_or(text, |(end, _)| &text[..end])
 }
 
-pub(crate) fn login_failed(
+pub fn login_failed(
     address: IpAddr,
     listener: &str,
     mechanism: &str,
@@ -86,12 +86,12 @@ pub(super) fn denied(
 }
 
 /// An administrative change that succeeded.
-pub(crate) fn changed(session: &Session, request: &str, subject: impl Display) {
+pub fn changed(session: &Session, request: &str, subject: impl Display) {
     attempted(session, None, request, &subject.to_string(), "ok");
 }
 
 /// An administrative change that was authorised, with its outcome.
-pub(crate) fn attempted(
+pub fn attempted(
     session: &Session,
     client_id: Option<&str>,
     request: &str,

@@ -30,7 +30,7 @@ impl Pattern {
 
 /// A persistent set of ACLs. No inner map is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Acls {
+pub struct Acls {
     patterns: Map<(ResourceType, PatternType), Map<Arc<str>, Pattern>>,
     count: usize,
     /// The sum of the ACLs' hashes.
@@ -60,28 +60,28 @@ fn update<K: Ord + Clone, V: Clone + Default + PartialEq, T>(
 }
 
 impl Acls {
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.count
     }
 
     /// Differs between different sets. Not stable across releases.
-    pub(crate) fn revision(&self) -> u64 {
+    pub fn revision(&self) -> u64 {
         self.revision
     }
 
     /// In the order of [`Acl`].
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Acl>> {
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Acl>> {
         let patterns = self.patterns.values().flat_map(Map::values);
         patterns.flat_map(|pattern| pattern.0.values()).flat_map(Map::keys)
     }
 
-    pub(crate) fn contains(&self, acl: &Acl) -> bool {
+    pub fn contains(&self, acl: &Acl) -> bool {
         let names = self.patterns.get(&(acl.resource_type, acl.pattern_type));
         let own = names.and_then(|names| names.get(&*acl.name)?.0.get(&*acl.principal));
         own.is_some_and(|own| own.contains_key(acl))
     }
 
-    pub(crate) fn insert(&mut self, acl: &Acl) {
+    pub fn insert(&mut self, acl: &Acl) {
         if !self.contains(acl) {
             self.change(acl, |own| own.insert_mut(Arc::new(acl.clone()), Hosts::parse(&acl.host)));
             self.count += 1;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// The usage of all quota owners on one node.
 #[derive(Debug, Default)]
-pub(crate) struct Meters {
+pub struct Meters {
     /// Owners are stored as hashes, because clients choose their ids and the length of them.
     hasher: RandomState,
     buckets: Mutex<Buckets>,
@@ -42,12 +42,12 @@ impl Bucket {
 
 impl Meters {
     /// Records `amount` in the quota's unit, and returns the delay that repays the owner's debt.
-    pub(crate) fn charge(&self, limit: &Limit, amount: f64, now: Instant) -> Duration {
+    pub fn charge(&self, limit: &Limit, amount: f64, now: Instant) -> Duration {
         self.charge_within(limit, amount, Duration::MAX, now)
     }
 
     /// As [`Self::charge`], but records nothing if the delay would exceed `delay_max`.
-    pub(crate) fn charge_within(
+    pub fn charge_within(
         &self,
         limit: &Limit,
         amount: f64,

@@ -4,7 +4,7 @@
 //! and decides requests by those rules. Both are pure; [`audit`] and [`Meters`] read the clock.
 
 mod acl;
-pub(crate) mod audit;
+pub mod audit;
 mod index;
 mod meters;
 mod policy;
@@ -15,19 +15,37 @@ mod session;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use acl::{
-    Acl, AclFilter, CLUSTER_NAME, NameMatch, Operation, PatternType, Permission, Resource,
-    ResourceType, WILDCARD,
-};
-pub(crate) use index::Acls;
-pub(crate) use meters::Meters;
-pub(crate) use policy::{AUTHORIZERS, Decision, Policy};
-pub(crate) use quota::{Entity, EntityName, EntityType, Limit, Quota, QuotaKind, Rate};
-pub(crate) use rules::{Change, Rules};
-pub(crate) use scram::{
-    CREDENTIAL_TAG, DecoyKey, ScramCredential, ScramMechanism, check_user_name,
-};
-pub(crate) use session::{Principal, Session};
+pub use acl::Acl;
+pub use acl::AclFilter;
+pub use acl::CLUSTER_NAME;
+pub use acl::NameMatch;
+pub use acl::Operation;
+pub use acl::PatternType;
+pub use acl::Permission;
+pub use acl::Resource;
+pub use acl::ResourceType;
+pub use acl::WILDCARD;
+pub use index::Acls;
+pub use meters::Meters;
+pub use policy::AUTHORIZERS;
+pub use policy::Decision;
+pub use policy::Policy;
+pub use quota::Entity;
+pub use quota::EntityName;
+pub use quota::EntityType;
+pub use quota::Limit;
+pub use quota::Quota;
+pub use quota::QuotaKind;
+pub use quota::Rate;
+pub use rules::Change;
+pub use rules::Rules;
+pub use scram::CREDENTIAL_TAG;
+pub use scram::DecoyKey;
+pub use scram::ScramCredential;
+pub use scram::ScramMechanism;
+pub use scram::check_user_name;
+pub use session::Principal;
+pub use session::Session;
 
 use crate::limits::access::NAME_BYTES_MAX;
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The values of `authorizer.class.name`. All but the empty one mean the same.
-pub(crate) const AUTHORIZERS: &[&str] = &[
+pub const AUTHORIZERS: &[&str] = &[
     "",
     "standard",
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -17,7 +17,7 @@ pub(crate) const AUTHORIZERS: &[&str] = &[
 
 /// One node's authorisation settings. The default has no authoriser, and allows everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Policy {
+pub struct Policy {
     is_enabled: bool,
     super_users: BTreeSet<String>,
     allows_without_acls: bool,
@@ -25,7 +25,7 @@ pub(crate) struct Policy {
 
 /// An outcome and its reason, in order of precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Decision<'a> {
+pub enum Decision<'a> {
     NoAuthorizer,
     SuperUser,
     /// Its permission is the outcome.
@@ -36,7 +36,7 @@ pub(crate) enum Decision<'a> {
 }
 
 impl Decision<'_> {
-    pub(crate) fn is_allowed(self) -> bool {
+    pub fn is_allowed(self) -> bool {
         match self {
             Self::NoAuthorizer | Self::SuperUser | Self::Unprotected => true,
             Self::Acl(acl) => acl.permission == Permission::Allow,
@@ -44,7 +44,7 @@ impl Decision<'_> {
         }
     }
 
-    pub(crate) fn reason(self) -> String {
+    pub fn reason(self) -> String {
         match self {
             Self::NoAuthorizer => "authorizer.class.name is not set".to_owned(),
             Self::SuperUser => "the principal is in super.users".to_owned(),
@@ -59,7 +59,7 @@ impl Decision<'_> {
 
 impl Policy {
     /// Reads the broker settings, by Kafka's names.
-    pub(crate) fn from_settings<'a>(setting: impl Fn(&str) -> Option<&'a str>) -> Self {
+    pub fn from_settings<'a>(setting: impl Fn(&str) -> Option<&'a str>) -> Self {
         let value = |name| setting(name).unwrap_or_default().trim();
         // Semicolons, because certificate subjects contain commas.
         let super_users = value("super.users").split(';').map(str::trim);
@@ -71,16 +71,16 @@ impl Policy {
         }
     }
 
-    pub(crate) fn is_enabled(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.is_enabled
     }
 
     /// Whether ACLs apply to this principal.
-    pub(crate) fn restricts(&self, principal: &Principal) -> bool {
+    pub fn restricts(&self, principal: &Principal) -> bool {
         self.is_enabled && !self.super_users.contains(principal.as_str())
     }
 
-    pub(crate) fn decide<'a>(
+    pub fn decide<'a>(
         &self,
         acls: &'a Acls,
         session: &Session,
@@ -108,7 +108,7 @@ impl Policy {
     }
 
     /// Decides silently, as for the items of a listing.
-    pub(crate) fn allows(
+    pub fn allows(
         &self,
         rules: &Rules,
         session: &Session,
@@ -119,7 +119,7 @@ impl Policy {
     }
 
     /// Decides, and audits a denial. `request` names the API or route.
-    pub(crate) fn authorize(
+    pub fn authorize(
         &self,
         rules: &Rules,
         session: &Session,
@@ -135,7 +135,7 @@ impl Policy {
     }
 
     /// Whether the operation is allowed on some resource of a type, existing or not (KIP-679).
-    pub(crate) fn allows_any(
+    pub fn allows_any(
         &self,
         rules: &Rules,
         session: &Session,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// What a quota limits, per node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) enum QuotaKind {
+pub enum QuotaKind {
     /// Bytes of Produce requests per second.
     Produce,
     /// Bytes of fetched records per second.
@@ -29,7 +29,7 @@ impl QuotaKind {
         [Self::Produce, Self::Fetch, Self::Request, Self::Mutation, Self::Connection];
 
     /// Kafka's name.
-    pub(crate) const fn key(self) -> &'static str {
+    pub const fn key(self) -> &'static str {
         match self {
             Self::Produce => "producer_byte_rate",
             Self::Fetch => "consumer_byte_rate",
@@ -39,14 +39,14 @@ impl QuotaKind {
         }
     }
 
-    pub(crate) fn from_key(key: &str) -> Result<Self, String> {
+    pub fn from_key(key: &str) -> Result<Self, String> {
         Self::ALL.into_iter().find(|kind| kind.key() == key).ok_or_else(|| {
             format!("unknown quota {key:?}; use one of {}", Self::ALL.map(Self::key).join(", "))
         })
     }
 
     /// Checks a value for this quota.
-    pub(crate) fn rate(self, value: f64) -> Result<Rate, String> {
+    pub fn rate(self, value: f64) -> Result<Rate, String> {
         let key = self.key();
         if !value.is_finite() || value <= 0.0 {
             return Err(format!("{key} must be greater than 0; remove the quota to lift it"));
@@ -60,10 +60,10 @@ impl QuotaKind {
 
 /// The value of a quota: a positive `f64`, kept as bits so that states can be compared and hashed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Rate(u64);
+pub struct Rate(u64);
 
 impl Rate {
-    pub(crate) fn get(self) -> f64 {
+    pub fn get(self) -> f64 {
         f64::from_bits(self.0)
     }
 }
@@ -76,16 +76,16 @@ impl fmt::Debug for Rate {
 
 /// One part of an entity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum EntityType {
+pub enum EntityType {
     User,
     ClientId,
     Ip,
 }
 
 impl EntityType {
-    pub(crate) const ALL: [Self; 3] = [Self::User, Self::ClientId, Self::Ip];
+    pub const ALL: [Self; 3] = [Self::User, Self::ClientId, Self::Ip];
 
-    pub(crate) const fn key(self) -> &'static str {
+    pub const fn key(self) -> &'static str {
         match self {
             Self::User => "user",
             Self::ClientId => "client-id",
@@ -93,13 +93,13 @@ impl EntityType {
         }
     }
 
-    pub(crate) fn from_key(key: &str) -> Result<Self, String> {
+    pub fn from_key(key: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|kind| kind.key() == key);
         found.ok_or_else(|| format!("unknown entity type {key:?}; use user, client-id or ip"))
     }
 
     /// Checks a name, and gives addresses one spelling. `None` is the default entity.
-    pub(crate) fn name(self, name: Option<&str>) -> Result<EntityName, String> {
+    pub fn name(self, name: Option<&str>) -> Result<EntityName, String> {
         let Some(name) = name else { return Ok(EntityName::Default) };
         check_name("entity name", name)?;
         if self != Self::Ip {
@@ -113,7 +113,7 @@ impl EntityType {
 
 /// Whom one part of an entity stands for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) enum EntityName {
+pub enum EntityName {
     /// Everyone without a quota of their own. Each gets a separate budget.
     Default,
     Named(Arc<str>),
@@ -134,7 +134,7 @@ impl EntityName {
 
 /// The holder of a quota: a user, a client id, both, or an address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct Entity {
+pub struct Entity {
     pub(super) user: Option<EntityName>,
     pub(super) client_id: Option<EntityName>,
     pub(super) ip: Option<EntityName>,
@@ -142,7 +142,7 @@ pub(crate) struct Entity {
 
 impl Entity {
     /// Reads entity types and names as the quota APIs carry them.
-    pub(crate) fn from_parts<'k, 'n>(
+    pub fn from_parts<'k, 'n>(
         parts: impl IntoIterator<Item = (&'k str, Option<&'n str>)>,
     ) -> Result<Self, String> {
         let mut names = BTreeMap::new();
@@ -159,7 +159,7 @@ impl Entity {
         Ok(Self { user, client_id, ip })
     }
 
-    pub(crate) fn part(&self, kind: EntityType) -> Option<&EntityName> {
+    pub fn part(&self, kind: EntityType) -> Option<&EntityName> {
         match kind {
             EntityType::User => self.user.as_ref(),
             EntityType::ClientId => self.client_id.as_ref(),
@@ -168,12 +168,12 @@ impl Entity {
     }
 
     /// The inverse of [`Self::from_parts`].
-    pub(crate) fn parts(&self) -> impl Iterator<Item = (&'static str, Option<&str>)> {
+    pub fn parts(&self) -> impl Iterator<Item = (&'static str, Option<&str>)> {
         EntityType::ALL.into_iter().filter_map(|kind| Some((kind.key(), self.part(kind)?.as_str())))
     }
 
     /// Checks that this entity can have such a quota.
-    pub(crate) fn check(&self, kind: QuotaKind) -> Result<(), String> {
+    pub fn check(&self, kind: QuotaKind) -> Result<(), String> {
         match (self.ip.is_some(), kind == QuotaKind::Connection) {
             (true, false) => Err(format!("{} is for users and client ids", kind.key())),
             (false, true) => Err(format!("{} is for IP addresses", kind.key())),
@@ -195,17 +195,17 @@ impl fmt::Display for Entity {
 
 /// One stored quota.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Quota {
-    pub(crate) entity: Entity,
-    pub(crate) kind: QuotaKind,
-    pub(crate) rate: Rate,
+pub struct Quota {
+    pub entity: Entity,
+    pub kind: QuotaKind,
+    pub rate: Rate,
 }
 
 /// The quota that applies to one client.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Limit {
-    pub(crate) kind: QuotaKind,
-    pub(crate) rate: f64,
+pub struct Limit {
+    pub kind: QuotaKind,
+    pub rate: f64,
     /// Clients with the same owner share a budget. It has no default part.
     pub(super) owner: Entity,
 }

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 /// One validated change. Applying it cannot fail, and applying it twice is harmless. The order of
 /// variants and fields is the stored format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Change {
+pub enum Change {
     AddAcl(Acl),
     RemoveAcl(Acl),
     SetCredential { user: String, mechanism: ScramMechanism, credential: ScramCredential },
@@ -25,7 +25,7 @@ pub(crate) enum Change {
 
 impl Change {
     /// The change that removes what this one sets.
-    pub(crate) fn removal(&self) -> Self {
+    pub fn removal(&self) -> Self {
         match self.clone() {
             Self::AddAcl(acl) => Self::RemoveAcl(acl),
             Self::SetCredential { user, mechanism, .. } => {
@@ -61,7 +61,7 @@ impl fmt::Display for Change {
 
 /// All maps are persistent, so a clone costs a few reference counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Rules {
+pub struct Rules {
     acls: Acls,
     credentials: Map<(String, ScramMechanism), ScramCredential>,
     quotas: Map<(QuotaKind, Entity), Rate>,
@@ -69,7 +69,7 @@ pub(crate) struct Rules {
 }
 
 impl Rules {
-    pub(crate) fn apply(&mut self, change: Change) {
+    pub fn apply(&mut self, change: Change) {
         match change {
             Change::AddAcl(acl) => self.acls.insert(&acl),
             Change::RemoveAcl(acl) => self.acls.remove(&acl),
@@ -90,7 +90,7 @@ impl Rules {
     }
 
     /// Calls `each` with every item that differs, as the changes that set it in `self` and `after`.
-    pub(crate) fn diff(&self, after: &Self, mut each: impl FnMut(Option<Change>, Option<Change>)) {
+    pub fn diff(&self, after: &Self, mut each: impl FnMut(Option<Change>, Option<Change>)) {
         let [old, new] = [self, after].map(|rules| rules.acls.iter().map(|acl| (acl, &())));
         diff(old, new, &mut each, |acl, ()| Change::AddAcl(Acl::clone(acl)));
         let (old, new) = (self.credentials.iter(), after.credentials.iter());
@@ -108,53 +108,44 @@ impl Rules {
         }
     }
 
-    pub(crate) fn acls(&self) -> &Acls {
+    pub fn acls(&self) -> &Acls {
         &self.acls
     }
 
-    pub(crate) fn credential(
-        &self,
-        user: &str,
-        mechanism: ScramMechanism,
-    ) -> Option<&ScramCredential> {
+    pub fn credential(&self, user: &str, mechanism: ScramMechanism) -> Option<&ScramCredential> {
         self.credentials.get(&(user.to_owned(), mechanism))
     }
 
     /// Sorted by user.
-    pub(crate) fn credentials(
+    pub fn credentials(
         &self,
     ) -> impl ExactSizeIterator<Item = (&str, ScramMechanism, &ScramCredential)> {
         self.credentials.iter().map(|((user, mechanism), stored)| (&**user, *mechanism, stored))
     }
 
     /// Set together with the first password.
-    pub(crate) fn decoy_key(&self) -> Option<DecoyKey> {
+    pub fn decoy_key(&self) -> Option<DecoyKey> {
         self.decoy_key
     }
 
-    pub(crate) fn has_users(&self) -> bool {
+    pub fn has_users(&self) -> bool {
         !self.credentials.is_empty()
     }
 
-    pub(crate) fn quotas(&self) -> impl ExactSizeIterator<Item = (&Entity, QuotaKind, Rate)> {
+    pub fn quotas(&self) -> impl ExactSizeIterator<Item = (&Entity, QuotaKind, Rate)> {
         self.quotas.iter().map(|((kind, entity), rate)| (entity, *kind, *rate))
     }
 
-    pub(crate) fn has_quotas(&self) -> bool {
+    pub fn has_quotas(&self) -> bool {
         !self.quotas.is_empty()
     }
 
-    pub(crate) fn quota(&self, entity: &Entity, kind: QuotaKind) -> Option<Rate> {
+    pub fn quota(&self, entity: &Entity, kind: QuotaKind) -> Option<Rate> {
         self.quotas.get(&(kind, entity.clone())).copied()
     }
 
     /// The most specific quota of a client, in Kafka's order of precedence.
-    pub(crate) fn client_limit(
-        &self,
-        kind: QuotaKind,
-        user: &str,
-        client_id: &str,
-    ) -> Option<Limit> {
+    pub fn client_limit(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<Limit> {
         // Every produce and fetch asks, and most clusters have no quota of this kind.
         self.quotas.range((kind, Entity::default())..).next().filter(|((of, _), _)| *of == kind)?;
         let [users, clients] = [user, client_id]
@@ -173,7 +164,7 @@ impl Rules {
     }
 
     /// The connection creation quota of an address.
-    pub(crate) fn connection_limit(&self, address: IpAddr) -> Option<Limit> {
+    pub fn connection_limit(&self, address: IpAddr) -> Option<Limit> {
         let kind = QuotaKind::Connection;
         let entity = |name| Entity { ip: Some(name), ..Entity::default() };
         let owner = entity(EntityName::of_address(address));

@@ -12,12 +12,12 @@ use zeroize::Zeroizing;
 
 /// The tagged field with which backups read and write stored credentials
 /// (docs/contributing/FORMAT.md).
-pub(crate) const CREDENTIAL_TAG: u32 = 10_200;
+pub const CREDENTIAL_TAG: u32 = 10_200;
 
 const SALT_BYTES: usize = 24;
 
 /// Checks the name of a user that is to be stored.
-pub(crate) fn check_user_name(name: &str) -> Result<(), String> {
+pub fn check_user_name(name: &str) -> Result<(), String> {
     super::check_name("user name", name)?;
     if name == super::WILDCARD {
         return Err("the user name * stands for everyone in ACLs; choose another".to_owned());
@@ -33,26 +33,26 @@ pub(crate) fn check_user_name(name: &str) -> Result<(), String> {
 
 /// A SCRAM hash function. Discriminants are Kafka's wire numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) enum ScramMechanism {
+pub enum ScramMechanism {
     Sha256 = 1,
     Sha512 = 2,
 }
 
 impl ScramMechanism {
-    pub(crate) const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
+    pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Sha256 => "SCRAM-SHA-256",
             Self::Sha512 => "SCRAM-SHA-512",
         }
     }
 
-    pub(crate) fn from_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(name))
     }
 
-    pub(crate) fn from_wire(code: i8) -> Option<Self> {
+    pub fn from_wire(code: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|known| *known as i8 == code)
     }
 
@@ -64,12 +64,12 @@ impl ScramMechanism {
     }
 
     /// The length of a salted password, and of each key.
-    pub(crate) fn key_bytes(self) -> usize {
+    pub fn key_bytes(self) -> usize {
         self.algorithms().0.output_len()
     }
 
     /// RFC 5802's `SaltedPassword`. As in Kafka, the password is not normalised.
-    pub(crate) fn salted_password(
+    pub fn salted_password(
         self,
         password: &[u8],
         salt: &[u8],
@@ -85,10 +85,10 @@ impl ScramMechanism {
 /// The secret from which all nodes derive the salts of unknown users. Whoever knows it can tell
 /// which users exist. It is random: a key derived from a credential would allow offline guessing.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct DecoyKey(pub(crate) [u8; 32]);
+pub struct DecoyKey(pub [u8; 32]);
 
 impl DecoyKey {
-    pub(crate) fn generate() -> Self {
+    pub fn generate() -> Self {
         Self(crate::security::random())
     }
 }
@@ -101,11 +101,11 @@ impl fmt::Debug for DecoyKey {
 
 /// One user's verifier for one mechanism. The order of fields is the stored format.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct ScramCredential {
-    pub(crate) salt: Vec<u8>,
-    pub(crate) stored_key: Vec<u8>,
-    pub(crate) server_key: Vec<u8>,
-    pub(crate) iterations: u32,
+pub struct ScramCredential {
+    pub salt: Vec<u8>,
+    pub stored_key: Vec<u8>,
+    pub server_key: Vec<u8>,
+    pub iterations: u32,
 }
 
 impl fmt::Debug for ScramCredential {
@@ -117,7 +117,7 @@ impl fmt::Debug for ScramCredential {
 }
 
 impl ScramCredential {
-    pub(crate) fn from_salted_password(
+    pub fn from_salted_password(
         mechanism: ScramMechanism,
         salted: &[u8],
         salt: Vec<u8>,
@@ -131,23 +131,23 @@ impl ScramCredential {
     }
 
     /// A credential with a random salt and the default iteration count.
-    pub(crate) fn generate(mechanism: ScramMechanism, password: &str) -> Self {
+    pub fn generate(mechanism: ScramMechanism, password: &str) -> Self {
         let (salt, iterations) = (Self::random_salt(), *SCRAM_ITERATIONS.start());
         let salted = mechanism.salted_password(password.as_bytes(), &salt, iterations);
         Self::from_salted_password(mechanism, &salted, salt, iterations)
     }
 
-    pub(crate) fn random_salt() -> Vec<u8> {
+    pub fn random_salt() -> Vec<u8> {
         crate::security::random::<SALT_BYTES>().to_vec()
     }
 
     /// A password for a user who was given none.
-    pub(crate) fn random_password() -> Secret {
+    pub fn random_password() -> Secret {
         Secret::new(URL_SAFE_NO_PAD.encode(Self::random_salt()))
     }
 
     /// Checks a credential that a client sent.
-    pub(crate) fn check(&self, mechanism: ScramMechanism) -> Result<(), String> {
+    pub fn check(&self, mechanism: ScramMechanism) -> Result<(), String> {
         if !SCRAM_ITERATIONS.contains(&self.iterations) {
             let (min, max) = SCRAM_ITERATIONS.into_inner();
             return Err(format!("the iteration count must be from {min} to {max}"));
@@ -163,12 +163,12 @@ impl ScramCredential {
     }
 
     /// The salt and both keys, as [`CREDENTIAL_TAG`] carries them.
-    pub(crate) fn export(&self) -> Vec<u8> {
+    pub fn export(&self) -> Vec<u8> {
         [&self.stored_key[..], &self.server_key, &self.salt].concat()
     }
 
     /// The inverse of [`Self::export`].
-    pub(crate) fn import(mechanism: ScramMechanism, iterations: u32, bytes: &[u8]) -> Option<Self> {
+    pub fn import(mechanism: ScramMechanism, iterations: u32, bytes: &[u8]) -> Option<Self> {
         let (stored_key, rest) = bytes.split_at_checked(mechanism.key_bytes())?;
         let (server_key, salt) = rest.split_at_checked(mechanism.key_bytes())?;
         let (stored_key, server_key) = (stored_key.to_vec(), server_key.to_vec());

@@ -8,24 +8,24 @@ const USER_PREFIX: &str = "User:";
 
 /// An authenticated identity, as ACLs name it: `User:alice`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Principal(Arc<str>);
+pub struct Principal(Arc<str>);
 
 impl Principal {
-    pub(crate) fn user(name: &str) -> Self {
+    pub fn user(name: &str) -> Self {
         Self(format!("{USER_PREFIX}{name}").into())
     }
 
     /// The principal of a listener without authentication.
-    pub(crate) fn anonymous() -> Self {
+    pub fn anonymous() -> Self {
         Self::user("ANONYMOUS")
     }
 
-    pub(crate) fn as_str(&self) -> &str {
+    pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// The name without `User:`.
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         self.0.strip_prefix(USER_PREFIX).unwrap_or(&self.0)
     }
 }
@@ -38,9 +38,9 @@ impl fmt::Display for Principal {
 
 /// The sender of a connection's requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Session {
-    pub(crate) principal: Principal,
-    pub(crate) address: IpAddr,
+pub struct Session {
+    pub principal: Principal,
+    pub address: IpAddr,
     /// The name of the listener that accepted the connection.
-    pub(crate) listener: Arc<str>,
+    pub listener: Arc<str>,
 }

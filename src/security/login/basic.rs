@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 const MECHANISM: &str = "basic";
 
 /// The logins of one HTTP port.
-pub(crate) struct BasicLogins {
+pub struct BasicLogins {
     listener: &'static str,
     guesses: Guesses,
     checks: Arc<Semaphore>,
@@ -39,7 +39,7 @@ impl std::fmt::Debug for BasicLogins {
 
 /// Why a login was refused.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum BasicRefusal {
+pub enum BasicRefusal {
     Wrong,
     /// Too many logins from this address have failed.
     Throttled,
@@ -48,7 +48,7 @@ pub(crate) enum BasicRefusal {
 }
 
 impl BasicLogins {
-    pub(crate) fn new(listener: &'static str) -> Self {
+    pub fn new(listener: &'static str) -> Self {
         Self {
             listener,
             guesses: Guesses::new(0),
@@ -59,7 +59,7 @@ impl BasicLogins {
     }
 
     /// Checks the value of an `Authorization` header, and audits a failure.
-    pub(crate) async fn check(
+    pub async fn check(
         &self,
         ip: IpAddr,
         rules: &Rules,

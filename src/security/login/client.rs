@@ -6,7 +6,7 @@ use crate::security::tls::Secret;
 
 /// What a client logs in with.
 #[derive(Debug, Clone)]
-pub(crate) enum Credentials {
+pub enum Credentials {
     Scram { mechanism: ScramMechanism, user: String, password: Secret },
     Plain { user: String, password: Secret },
     Token { source: TokenSource, extensions: Vec<String> },
@@ -14,7 +14,7 @@ pub(crate) enum Credentials {
 
 /// The state between two messages of the server.
 #[derive(Debug)]
-pub(crate) enum ClientExchange {
+pub enum ClientExchange {
     ScramFirst(scram::Client),
     /// Holds the message that proves that the server knows the credential.
     ScramFinal(Secret),
@@ -23,7 +23,7 @@ pub(crate) enum ClientExchange {
 }
 
 impl Credentials {
-    pub(crate) fn mechanism(&self) -> Mechanism {
+    pub fn mechanism(&self) -> Mechanism {
         match self {
             Self::Scram { mechanism, .. } => Mechanism::Scram(*mechanism),
             Self::Plain { .. } => Mechanism::Plain,
@@ -32,7 +32,7 @@ impl Credentials {
     }
 
     /// The first message. Fails only if no token is available.
-    pub(crate) async fn start(&self) -> Result<(Vec<u8>, ClientExchange), String> {
+    pub async fn start(&self) -> Result<(Vec<u8>, ClientExchange), String> {
         Ok(match self {
             Self::Scram { mechanism, user, password } => {
                 let (message, client) =
@@ -51,7 +51,7 @@ impl Credentials {
 
 impl ClientExchange {
     /// The response to a message of the server, or `None` once the login is complete.
-    pub(crate) fn step(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, String> {
+    pub fn step(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, String> {
         match self {
             Self::ScramFirst(client) => {
                 let (response, expected) = client.prove(message)?;

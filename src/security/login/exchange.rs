@@ -6,21 +6,21 @@ use crate::security::tls::Secret;
 
 /// Why a login failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Rejection {
+pub struct Rejection {
     /// The metric label.
-    pub(crate) reason: &'static str,
+    pub reason: &'static str,
     /// For the client and the audit log. It never tells whether a user exists.
-    pub(crate) message: String,
+    pub message: String,
     /// The name that the client claimed.
-    pub(crate) user: Option<String>,
+    pub user: Option<String>,
 }
 
 impl Rejection {
-    pub(crate) fn new(reason: &'static str, message: impl Into<String>) -> Self {
+    pub fn new(reason: &'static str, message: impl Into<String>) -> Self {
         Self { reason, message: message.into(), user: None }
     }
 
-    pub(crate) fn malformed(message: &str) -> Self {
+    pub fn malformed(message: &str) -> Self {
         Self::new("malformed", message)
     }
 
@@ -32,22 +32,22 @@ impl Rejection {
         Self::new("impersonation", "the authorization id differs from the user name").of(user)
     }
 
-    pub(crate) fn of(self, user: &str) -> Self {
+    pub fn of(self, user: &str) -> Self {
         Self { user: Some(user.to_owned()), ..self }
     }
 }
 
 /// A successful login.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Login {
-    pub(crate) user: String,
+pub struct Login {
+    pub user: String,
     /// How long the credential stays valid, if it expires.
-    pub(crate) valid_ms: Option<u64>,
+    pub valid_ms: Option<u64>,
 }
 
 /// The state between two messages of the client.
 #[derive(Debug)]
-pub(crate) enum Exchange {
+pub enum Exchange {
     Begun(Mechanism),
     Challenged(Box<scram::Challenge>),
     /// OAUTHBEARER fails only once the client has acknowledged the error.
@@ -56,7 +56,7 @@ pub(crate) enum Exchange {
 
 /// What follows a message of the client.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub enum Step {
     /// Send this, and wait for another message.
     Challenge(Vec<u8>, Exchange),
     /// Send this; the client is authenticated.
@@ -78,7 +78,7 @@ pub(crate) enum Step {
 
 impl Exchange {
     /// The name whose SCRAM proof comes next.
-    pub(crate) fn proving_user(&self) -> Option<&str> {
+    pub fn proving_user(&self) -> Option<&str> {
         match self {
             Self::Challenged(challenge) => Some(&challenge.user),
             _ => None,
@@ -87,7 +87,7 @@ impl Exchange {
 
     /// Handles a message. `decoy_key` gives unknown users stable salts, and is unknown to
     /// unauthenticated clients.
-    pub(crate) fn step(
+    pub fn step(
         self,
         message: &[u8],
         credential: impl FnOnce(&str, ScramMechanism) -> Option<ScramCredential>,
@@ -118,7 +118,7 @@ impl Exchange {
 
 impl Step {
     /// The reply is empty, because old versions of franz-go fail on any other.
-    pub(crate) fn after_password(user: String, matches: bool) -> Self {
+    pub fn after_password(user: String, matches: bool) -> Self {
         if matches {
             Self::Accept(Vec::new(), Login { user, valid_ms: None })
         } else {
@@ -126,7 +126,7 @@ impl Step {
         }
     }
 
-    pub(crate) fn after_token(checked: Result<Login, Rejection>, acting_as: Option<&str>) -> Self {
+    pub fn after_token(checked: Result<Login, Rejection>, acting_as: Option<&str>) -> Self {
         match checked {
             Ok(login) if acting_as.is_some_and(|other| other != login.user) => {
                 Self::Reject(Rejection::impersonation(&login.user))

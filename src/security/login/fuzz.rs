@@ -12,7 +12,7 @@ const KEYS: &str = r#"{"keys":[{"kty":"OKP","crv":"Ed25519",
 ///
 /// # Panics
 /// If they authenticate: there are no users, and no valid tokens.
-pub(crate) fn sasl(data: &[u8]) {
+pub fn sasl(data: &[u8]) {
     let settings = TokenSettings {
         jwks: Location::File("unused".into()),
         ca: None,

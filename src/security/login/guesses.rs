@@ -21,7 +21,7 @@ const FAILURE_MEMORY: Duration = Duration::from_millis(LOGIN_FAILURE_MEMORY_MS);
 
 /// The failed logins of one port.
 #[derive(Debug)]
-pub(crate) struct Guesses {
+pub struct Guesses {
     addresses: Throttle,
     /// Refusals of one address that can be delayed at a time.
     delayed_max: u32,
@@ -43,13 +43,13 @@ struct LastLogin {
 }
 
 impl Guesses {
-    pub(crate) fn new(delayed_max: u32) -> Self {
+    pub fn new(delayed_max: u32) -> Self {
         let (addresses, hasher, names) = Default::default();
         Self { addresses, delayed_max, hasher, names }
     }
 
     /// Whether the password of `user` may be checked now.
-    pub(crate) fn admit(&self, address: IpAddr, user: &str) -> bool {
+    pub fn admit(&self, address: IpAddr, user: &str) -> bool {
         let last = self.names().last.get(&self.key(address, user)).copied();
         let allowed = LOGIN_FAILURES_BURST + self.delayed_max;
         let allowed = match last.filter(|last| last.forgotten > Instant::now()) {
@@ -61,13 +61,13 @@ impl Guesses {
         self.addresses.backlog(address) <= INTERVAL * (allowed - 1)
     }
 
-    pub(crate) fn succeeded(&self, address: IpAddr, user: &str) {
+    pub fn succeeded(&self, address: IpAddr, user: &str) {
         let forgotten = Instant::now() + Duration::from_millis(LOGIN_SUCCESS_MEMORY_MS);
         self.note(address, user, LastLogin { succeeded: true, forgotten });
     }
 
     /// Counts a failure, and returns how long to delay its refusal.
-    pub(crate) fn failed(&self, address: IpAddr, user: &str) -> Duration {
+    pub fn failed(&self, address: IpAddr, user: &str) -> Duration {
         let forgotten = Instant::now() + FAILURE_MEMORY;
         self.note(address, user, LastLogin { succeeded: false, forgotten });
         self.addresses.failed(address);

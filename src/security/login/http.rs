@@ -12,14 +12,14 @@ use zeroize::Zeroizing;
 
 /// Where keys or tokens come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Location {
+pub enum Location {
     File(PathBuf),
     Url(Uri),
 }
 
 impl Location {
     /// Reads a `file:`, `https:` or `http:` URL.
-    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
         if let Some(path) = text.strip_prefix("file://").or_else(|| text.strip_prefix("file:")) {
             return Ok(Self::File(path.into()));
         }
@@ -35,7 +35,7 @@ impl Location {
     }
 
     /// Whether others on the network could read or replace the response.
-    pub(crate) fn is_exposed(&self) -> bool {
+    pub fn is_exposed(&self) -> bool {
         let Self::Url(url) = self else { return false };
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
         let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());

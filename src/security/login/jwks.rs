@@ -15,21 +15,21 @@ use tokio::time::Instant;
 
 /// The `sasl.oauthbearer.*` settings of a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TokenSettings {
-    pub(crate) jwks: Location,
+pub struct TokenSettings {
+    pub jwks: Location,
     /// Replaces the system's CAs for fetching `jwks`.
-    pub(crate) ca: Option<PathBuf>,
-    pub(crate) refresh_ms: u64,
-    pub(crate) issuer: Option<String>,
+    pub ca: Option<PathBuf>,
+    pub refresh_ms: u64,
+    pub issuer: Option<String>,
     /// A token must name one of these; without any, it must name no audience.
-    pub(crate) audiences: Vec<String>,
+    pub audiences: Vec<String>,
     /// The claim that holds the user name.
-    pub(crate) user_claim: String,
-    pub(crate) clock_skew_s: u64,
+    pub user_claim: String,
+    pub clock_skew_s: u64,
 }
 
 /// Checks tokens, and keeps the keys current. While the provider is down, the last keys stay in use.
-pub(crate) struct TokenValidator {
+pub struct TokenValidator {
     settings: TokenSettings,
     keys: RwLock<Arc<[Key]>>,
     /// When the last fetch began. It is locked during a fetch, so that logins share one.
@@ -43,18 +43,18 @@ impl std::fmt::Debug for TokenValidator {
 }
 
 impl TokenValidator {
-    pub(crate) fn new(settings: TokenSettings) -> Arc<Self> {
+    pub fn new(settings: TokenSettings) -> Arc<Self> {
         Arc::new(Self { settings, keys: RwLock::new(Arc::new([])), fetched: Arc::default() })
     }
 
     /// Fetches the keys if they are due, or missing.
-    pub(crate) async fn maintain(self: &Arc<Self>) {
+    pub async fn maintain(self: &Arc<Self>) {
         let age_ms = if self.keys().is_empty() { 0 } else { self.settings.refresh_ms };
         self.fetch_if_older(age_ms).await;
     }
 
     /// Fetches the keys if the token names an unknown one, which the provider may just have added.
-    pub(crate) async fn learn_key_of(self: &Arc<Self>, token: &Secret) {
+    pub async fn learn_key_of(self: &Arc<Self>, token: &Secret) {
         let Some(token) = Token::parse(token.expose()) else { return };
         if !self.keys().iter().any(|key| token.names(key)) {
             self.fetch_if_older(0).await;
@@ -62,7 +62,7 @@ impl TokenValidator {
     }
 
     /// Checks signature and claims.
-    pub(crate) fn validate(&self, token: &Secret, now_ms: i64) -> Result<Login, Rejection> {
+    pub fn validate(&self, token: &Secret, now_ms: i64) -> Result<Login, Rejection> {
         validate(&self.settings, &self.keys(), token.expose(), now_ms)
     }
 
@@ -83,14 +83,14 @@ impl TokenValidator {
             match jwks.get(ca.as_deref()).and_then(|document| parse_keys(&document)) {
                 Ok(keys) => {
                     if keys.is_empty() {
-                        tracing::warn!(
+                        purlin_base::warn!(
                             "{jwks} has no RSA, EC or Ed25519 signing key, so every OAUTHBEARER \
                              login fails"
                         );
                     }
                     *this.keys.write().unwrap_or_else(PoisonError::into_inner) = keys.into()
                 }
-                Err(error) => tracing::warn!(
+                Err(error) => purlin_base::warn!(
                     "cannot load the OAUTHBEARER keys from {jwks}: {error}; check \
                      sasl.oauthbearer.jwks.endpoint.url"
                 ),

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 /// The unauthenticated connections of a node.
 #[derive(Debug)]
-pub(crate) struct PendingLogins {
+pub struct PendingLogins {
     count_max: usize,
     state: Mutex<State>,
 }
@@ -25,7 +25,7 @@ struct State {
 
 /// Counts one connection until it is dropped.
 #[derive(Debug)]
-pub(crate) struct PendingLogin {
+pub struct PendingLogin {
     all: Arc<PendingLogins>,
     key: (IpAddr, u64),
     evicted: watch::Receiver<bool>,
@@ -51,11 +51,11 @@ impl State {
 }
 
 impl PendingLogins {
-    pub(crate) fn new(count_max: usize) -> Arc<Self> {
+    pub fn new(count_max: usize) -> Arc<Self> {
         Arc::new(Self { count_max, state: Mutex::default() })
     }
 
-    pub(crate) fn add(self: &Arc<Self>, address: IpAddr) -> PendingLogin {
+    pub fn add(self: &Arc<Self>, address: IpAddr) -> PendingLogin {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.count >= self.count_max
             && let Some(victim) = state.victim().and_then(|key| state.remove(key))
@@ -73,7 +73,7 @@ impl PendingLogins {
 
 impl PendingLogin {
     /// Resolves to `true` when the connection must close, and to `false` once `self` is dropped.
-    pub(crate) fn eviction(&self) -> impl Future<Output = bool> + use<> {
+    pub fn eviction(&self) -> impl Future<Output = bool> + use<> {
         let mut evicted = self.evicted.clone();
         async move { evicted.wait_for(|evicted| *evicted).await.is_ok() }
     }

@@ -24,7 +24,7 @@ pub(super) fn parse(message: &[u8]) -> Result<(String, Secret), Rejection> {
 
 /// Whether `password` matches a credential of `user`. It hashes for milliseconds, and as long for
 /// an unknown user as for one with default credentials.
-pub(crate) fn verify_password(rules: &Rules, user: &str, password: &str) -> bool {
+pub fn verify_password(rules: &Rules, user: &str, password: &str) -> bool {
     let matches = |mechanism: ScramMechanism| {
         let stored = rules.credential(user, mechanism).cloned();
         let stored = stored.unwrap_or_else(|| scram::decoy(mechanism, b"decoy", user));

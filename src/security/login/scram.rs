@@ -134,7 +134,7 @@ impl<'a> ClientFirst<'a> {
 
 /// A server that waits for the client's proof.
 #[derive(Debug)]
-pub(crate) struct Challenge {
+pub struct Challenge {
     mechanism: ScramMechanism,
     credential: ScramCredential,
     binding: String,
@@ -182,7 +182,7 @@ impl Challenge {
 
 /// A client that has sent its first message.
 #[derive(Debug)]
-pub(crate) struct Client {
+pub struct Client {
     mechanism: ScramMechanism,
     password: Secret,
     nonce: String,

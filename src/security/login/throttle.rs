@@ -12,7 +12,7 @@ pub(super) const INTERVAL: Duration = Duration::from_millis(LOGIN_FAILURE_INTERV
 /// A leaky bucket per address, stored as the time when it will be empty. Addresses that do not fit
 /// into the table share the bucket `None`.
 #[derive(Debug, Default)]
-pub(crate) struct Throttle(Mutex<Buckets>);
+pub struct Throttle(Mutex<Buckets>);
 
 #[derive(Debug, Default)]
 struct Buckets {
@@ -43,7 +43,7 @@ impl Buckets {
 
 impl Throttle {
     /// Whether the address may have a credential checked now.
-    pub(crate) fn admit(&self, address: IpAddr) -> bool {
+    pub fn admit(&self, address: IpAddr) -> bool {
         self.backlog(address) <= INTERVAL * (LOGIN_FAILURES_BURST - 1)
     }
 
@@ -55,7 +55,7 @@ impl Throttle {
         buckets.empty_at.get(&key).map_or(Duration::ZERO, |at| at.saturating_duration_since(now))
     }
 
-    pub(crate) fn failed(&self, address: IpAddr) {
+    pub fn failed(&self, address: IpAddr) {
         let mut buckets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         let key = buckets.key(address, now);

@@ -17,7 +17,7 @@ const LIFETIME_S_MAX: u64 = 86_400;
 
 /// A source of tokens.
 #[derive(Debug, Clone)]
-pub(crate) enum TokenSource {
+pub enum TokenSource {
     Fixed(Secret),
     /// Read at each login, because another process renews it.
     File(PathBuf),
@@ -26,7 +26,7 @@ pub(crate) enum TokenSource {
 
 /// OAuth 2's client credentials grant (RFC 6749, section 4.4).
 #[derive(Debug)]
-pub(crate) struct ClientCredentials {
+pub struct ClientCredentials {
     url: ureq::http::Uri,
     ca: Option<PathBuf>,
     authorization: Secret,
@@ -36,7 +36,7 @@ pub(crate) struct ClientCredentials {
 }
 
 impl ClientCredentials {
-    pub(crate) fn new(
+    pub fn new(
         url: ureq::http::Uri,
         ca: Option<PathBuf>,
         (id, secret): (&str, &str),

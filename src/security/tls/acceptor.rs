@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 
 /// Kafka's `ssl.client.auth`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ClientAuth {
+pub enum ClientAuth {
     None,
     /// A client without a certificate is anonymous.
     Requested,
@@ -27,19 +27,19 @@ pub(crate) enum ClientAuth {
 
 /// The PEM files of a TLS port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ServerFiles {
+pub struct ServerFiles {
     /// The chain, leaf first.
-    pub(crate) certificate: PathBuf,
+    pub certificate: PathBuf,
     /// May be the same file.
-    pub(crate) key: PathBuf,
+    pub key: PathBuf,
     /// The CAs of client certificates, or those certificates themselves.
-    pub(crate) ca: Option<PathBuf>,
-    pub(crate) client_auth: ClientAuth,
+    pub ca: Option<PathBuf>,
+    pub client_auth: ClientAuth,
 }
 
 /// The current TLS configuration of a port.
 #[derive(Debug)]
-pub(crate) struct Acceptor {
+pub struct Acceptor {
     name: String,
     files: ServerFiles,
     loaded: Mutex<Loaded>,
@@ -63,26 +63,26 @@ struct Content {
 
 impl Acceptor {
     /// Reads the files. `name` identifies the port in logs and metrics.
-    pub(crate) fn load(name: &str, files: ServerFiles) -> Result<Self, Error> {
+    pub fn load(name: &str, files: ServerFiles) -> Result<Self, Error> {
         let loaded = files.build(&files.read()?)?;
         announce(name, &loaded.leaf);
         Ok(Self { name: name.to_owned(), files, loaded: Mutex::new(loaded) })
     }
 
     /// The configuration for the next handshake.
-    pub(crate) fn config(&self) -> Arc<ServerConfig> {
+    pub fn config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.lock().config)
     }
 
     /// Whether a client that connects to `host` would accept the certificate's names.
-    pub(crate) fn is_valid_for(&self, host: &str) -> bool {
+    pub fn is_valid_for(&self, host: &str) -> bool {
         let leaf = self.lock().leaf.clone();
         ServerName::try_from(host)
             .is_ok_and(|name| check_name(&leaf, &name).is_ok() || has_common_name(&leaf, &name))
     }
 
     /// Adopts changed files. Files that cannot be used leave the configuration as it is. Blocks.
-    pub(crate) fn refresh(&self) {
+    pub fn refresh(&self) {
         let digest = self.lock().digest.clone();
         let changed = self.files.read().and_then(|content| {
             (content.digest() != digest).then(|| self.files.build(&content)).transpose()
@@ -91,7 +91,7 @@ impl Acceptor {
         match changed {
             Ok(None) => loaded.failure = None,
             Ok(Some(new)) => {
-                tracing::info!(listener = self.name, "TLS certificates reloaded");
+                purlin_base::info!(listener = self.name, "TLS certificates reloaded");
                 announce(&self.name, &new.leaf);
                 *loaded = new;
             }
@@ -100,7 +100,7 @@ impl Acceptor {
                 let times = earlier.map_or(1, |(_, times)| times.saturating_add(1));
                 // The first time, the certificate may have been replaced and its key not yet.
                 if times == 2 {
-                    tracing::error!(
+                    purlin_base::error!(
                         listener = self.name,
                         "{error}; keeping the loaded certificates"
                     );
@@ -120,7 +120,10 @@ fn announce(name: &str, leaf: &CertificateDer<'_>) {
     metrics::certificate_expiry(name, expiry);
     if expiry < SystemClock.now().0 / 1000 {
         let when = super::failure::date(expiry);
-        tracing::warn!(listener = name, "the TLS certificate expired at {when}; replace its file");
+        purlin_base::warn!(
+            listener = name,
+            "the TLS certificate expired at {when}; replace its file"
+        );
     }
 }
 

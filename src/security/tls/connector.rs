@@ -6,7 +6,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::sync::Arc;
 
 /// A configuration that trusts `store`, and presents `identity` if the server asks for one.
-pub(crate) fn client_config(
+pub fn client_config(
     store: TrustStore,
     identity: Option<Arc<CertifiedKey>>,
     checks_name: bool,

@@ -7,24 +7,24 @@ use std::io;
 /// A failed handshake, as one side sees it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct Failure {
+pub struct Failure {
     /// The metric label.
-    pub(crate) reason: &'static str,
+    pub reason: &'static str,
     /// The cause and the next step.
-    pub(crate) message: String,
+    pub message: String,
 }
 
 impl Failure {
     /// The reason of a connection that ended without a TLS error.
-    pub(crate) const CLOSED: &str = "closed";
+    pub const CLOSED: &str = "closed";
 
-    pub(crate) fn new(reason: &'static str, message: impl Into<String>) -> Self {
+    pub fn new(reason: &'static str, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }
 
     /// Explains an I/O error that TLS caused. In TLS 1.3, a client learns at its first read that
     /// its certificate was rejected.
-    pub(crate) fn of(error: &io::Error) -> Option<Self> {
+    pub fn of(error: &io::Error) -> Option<Self> {
         Some(match error.get_ref()?.downcast_ref::<rustls::Error>()? {
             rustls::Error::InvalidCertificate(error) => of_certificate(error),
             rustls::Error::AlertReceived(alert) => of_alert(*alert),

@@ -13,24 +13,35 @@ mod subject;
 mod trust_store;
 mod verifier;
 
-pub(crate) use acceptor::{Acceptor, ClientAuth, ServerFiles};
-pub(crate) use connector::client_config;
-pub(crate) use failure::Failure;
-pub(crate) use pem::{
-    Error, certificates, key_pair, not_after, read_file, roots, system_trust, trust_store,
-};
-pub(crate) use secret::Secret;
-pub(crate) use stream::{ReadHalf, Stream, WriteHalf, is_tls};
-pub(crate) use subject::{MappingRules, subject};
-pub(crate) use trust_store::TrustStore;
-pub(crate) use verifier::{Anchor, verifier};
+pub use acceptor::Acceptor;
+pub use acceptor::ClientAuth;
+pub use acceptor::ServerFiles;
+pub use connector::client_config;
+pub use failure::Failure;
+pub use pem::Error;
+pub use pem::certificates;
+pub use pem::key_pair;
+pub use pem::read_file;
+pub use pem::system_trust;
+pub use pem::trust_store;
+pub(crate) use pem::{not_after, roots};
+pub use secret::Secret;
+pub use stream::ReadHalf;
+pub use stream::Stream;
+pub use stream::WriteHalf;
+pub use stream::is_tls;
+pub use subject::MappingRules;
+pub use subject::subject;
+pub use trust_store::TrustStore;
+pub use verifier::Anchor;
+pub use verifier::verifier;
 
 use rustls::CipherSuite;
 use rustls::crypto::CryptoProvider;
 use std::sync::{Arc, LazyLock};
 
 /// The cryptography of every TLS configuration. It prefers AES-128-GCM, the cheapest suite.
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
         let mut provider = rustls::crypto::aws_lc_rs::default_provider();
         provider.cipher_suites.sort_by_key(|suite| match suite.suite() {

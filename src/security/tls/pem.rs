@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 /// A file or setting that cannot be used. The text never quotes its content.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("cannot use {source_name}: {reason}")]
-pub(crate) struct Error {
+pub struct Error {
     source_name: String,
     reason: String,
 }
@@ -27,7 +27,7 @@ impl Error {
 }
 
 /// Reads a small file that may hold a secret.
-pub(crate) fn read_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
+pub fn read_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
     let unreadable = |error| Error::new(path.display(), error);
     let file = std::fs::File::open(path).map_err(unreadable)?;
     // Growing would leave copies of a key behind.
@@ -63,10 +63,7 @@ fn missing(bytes: &[u8], block: &str) -> String {
 }
 
 /// The certificates in `pem`, at least one.
-pub(crate) fn certificates(
-    pem: &[u8],
-    source: &str,
-) -> Result<Vec<CertificateDer<'static>>, Error> {
+pub fn certificates(pem: &[u8], source: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     let found: Vec<_> = CertificateDer::pem_slice_iter(without_byte_order_mark(pem))
         .collect::<Result<_, _>>()
         .map_err(|_| Error::new(source, "a PEM block is truncated or malformed"))?;
@@ -77,7 +74,7 @@ pub(crate) fn certificates(
 }
 
 /// A certificate chain, leaf first, with the leaf's private key.
-pub(crate) fn key_pair(
+pub fn key_pair(
     chain_pem: &[u8],
     key_pem: &[u8],
     source: &str,
@@ -119,7 +116,7 @@ pub(crate) fn roots(pem: &[u8], source: &str) -> Result<RootCertStore, Error> {
 }
 
 /// The certificates in `pem`, as a trust store.
-pub(crate) fn trust_store(pem: &[u8], source: &str) -> Result<TrustStore, Error> {
+pub fn trust_store(pem: &[u8], source: &str) -> Result<TrustStore, Error> {
     let store = TrustStore::new(certificates(pem, source)?);
     if store.is_empty() {
         return Err(Error::new(source, "none of its certificates is valid X.509"));
@@ -128,7 +125,7 @@ pub(crate) fn trust_store(pem: &[u8], source: &str) -> Result<TrustStore, Error>
 }
 
 /// The operating system's trusted certificates, or those of `SSL_CERT_FILE`. There may be none.
-pub(crate) fn system_trust() -> TrustStore {
+pub fn system_trust() -> TrustStore {
     TrustStore::new(rustls_native_certs::load_native_certs().certs)
 }
 

@@ -7,15 +7,15 @@ use zeroize::Zeroizing;
 
 /// A password, token or key. It is cleared when dropped, and compared in constant time.
 #[derive(Clone, Default)]
-pub(crate) struct Secret(Zeroizing<String>);
+pub struct Secret(Zeroizing<String>);
 
 impl Secret {
-    pub(crate) fn new(text: impl Into<String>) -> Self {
+    pub fn new(text: impl Into<String>) -> Self {
         Self(Zeroizing::new(text.into()))
     }
 
     /// The content of a file, without a byte order mark and the final line break.
-    pub(crate) fn read(path: &Path) -> Result<Self, Error> {
+    pub fn read(path: &Path) -> Result<Self, Error> {
         let bytes = read_file(path)?;
         let text = std::str::from_utf8(&bytes)
             .map_err(|_| Error::new(path.display(), "it is not UTF-8 text"))?;
@@ -24,7 +24,7 @@ impl Secret {
         Ok(Self::new(line.unwrap_or(text)))
     }
 
-    pub(crate) fn expose(&self) -> &str {
+    pub fn expose(&self) -> &str {
         &self.0
     }
 }

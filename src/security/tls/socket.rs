@@ -15,7 +15,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 /// A socket whose write half is shared, so that another thread can close it.
 #[derive(Debug)]
-pub(crate) struct Socket {
+pub struct Socket {
     read: OwnedReadHalf,
     pub(super) write: Arc<OwnedWriteHalf>,
     ahead: BytesMut,

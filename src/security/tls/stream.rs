@@ -27,37 +27,34 @@ const LINGER: Duration = Duration::from_millis(500);
 type Session = Box<TlsStream<Socket>>;
 
 /// Whether a connection that begins with this byte opens a TLS handshake.
-pub(crate) fn is_tls(first_byte: u8) -> bool {
+pub fn is_tls(first_byte: u8) -> bool {
     first_byte == 0x16
 }
 
 /// A connection. TLS buffers writes, so flush after the last one.
 #[derive(Debug)]
-pub(crate) enum Stream {
+pub enum Stream {
     Plain(TcpStream),
     Tls(Session),
 }
 
 /// The reading half of a [`Stream`].
 #[derive(Debug)]
-pub(crate) enum ReadHalf {
+pub enum ReadHalf {
     Plain(OwnedReadHalf),
     Tls(tokio::io::ReadHalf<Session>),
 }
 
 /// The writing half of a [`Stream`].
 #[derive(Debug)]
-pub(crate) struct WriteHalf {
+pub struct WriteHalf {
     socket: Arc<OwnedWriteHalf>,
     tls: Option<tokio::io::WriteHalf<Session>>,
 }
 
 impl Stream {
     /// Runs the server's side of a handshake. The caller bounds the time.
-    pub(crate) async fn accept(
-        mut tcp: TcpStream,
-        config: Arc<ServerConfig>,
-    ) -> Result<Self, Failure> {
+    pub async fn accept(mut tcp: TcpStream, config: Arc<ServerConfig>) -> Result<Self, Failure> {
         let mut first = [0];
         if !matches!(tcp.peek(&mut first).await, Ok(1)) {
             return Err(Failure::new(Failure::CLOSED, "the peer left before the TLS handshake"));
@@ -80,7 +77,7 @@ impl Stream {
     }
 
     /// Runs the client's side of a handshake with `host`. The caller bounds the time.
-    pub(crate) async fn connect(
+    pub async fn connect(
         tcp: TcpStream,
         config: Arc<ClientConfig>,
         host: &str,
@@ -97,7 +94,7 @@ impl Stream {
     }
 
     /// The peer's verified chain, leaf first; empty if it sent none.
-    pub(crate) fn peer_certificates(&self) -> &[CertificateDer<'static>] {
+    pub fn peer_certificates(&self) -> &[CertificateDer<'static>] {
         match self {
             Self::Plain(_) => &[],
             Self::Tls(session) => session.get_ref().1.peer_certificates().unwrap_or_default(),
@@ -105,7 +102,7 @@ impl Stream {
     }
 
     /// The halves of a plain stream share no lock.
-    pub(crate) fn into_split(self) -> (ReadHalf, WriteHalf) {
+    pub fn into_split(self) -> (ReadHalf, WriteHalf) {
         match self {
             Self::Plain(tcp) => {
                 let (read, write) = tcp.into_split();
@@ -213,7 +210,7 @@ impl AsyncWrite for Stream {
 
 impl WriteHalf {
     /// The TCP socket, for closing it from elsewhere.
-    pub(crate) fn socket(&self) -> &Arc<OwnedWriteHalf> {
+    pub fn socket(&self) -> &Arc<OwnedWriteHalf> {
         &self.socket
     }
 }

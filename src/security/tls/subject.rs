@@ -20,7 +20,7 @@ const KEYWORDS: [(&str, &str); 9] = [
 ];
 
 /// A certificate's subject in RFC 2253 form, which is how Kafka's ACLs name it.
-pub(crate) fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
+pub fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let mut names = Vec::new();
     for name in parsed.subject().iter() {
@@ -75,7 +75,7 @@ fn string(value: &Any<'_>) -> Option<String> {
 
 /// Rules of the form `RULE:pattern/replacement/[LU]` or `DEFAULT`. The first that matches applies.
 #[derive(Debug, Clone)]
-pub(crate) struct MappingRules(Vec<Rule>);
+pub struct MappingRules(Vec<Rule>);
 
 #[derive(Debug, Clone)]
 enum Rule {
@@ -91,7 +91,7 @@ enum Piece {
 
 impl MappingRules {
     /// Parses rules that are separated by commas.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         const SYNTAX: &str = "write each rule as RULE:pattern/replacement/[L|U] or DEFAULT";
         let mut rules = Vec::new();
         let mut rest = text.trim();
@@ -122,7 +122,7 @@ impl MappingRules {
     }
 
     /// The user name for a subject, unless no rule gives one.
-    pub(crate) fn apply(&self, subject: &str) -> Option<String> {
+    pub fn apply(&self, subject: &str) -> Option<String> {
         let name = self.0.iter().find_map(|rule| {
             let Rule::Replace { whole, pattern, replacement, case } = rule else {
                 return Some(subject.to_owned());

@@ -23,7 +23,7 @@ pub(super) enum Role {
 
 /// Trusted CAs, and certificates that are trusted by themselves.
 #[derive(Debug)]
-pub(crate) struct TrustStore {
+pub struct TrustStore {
     certificates: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
 }
@@ -39,13 +39,13 @@ pub(super) fn parse<'a>(
 
 impl TrustStore {
     /// Skips certificates that do not parse.
-    pub(crate) fn new(mut certificates: Vec<CertificateDer<'static>>) -> Self {
+    pub fn new(mut certificates: Vec<CertificateDer<'static>>) -> Self {
         let mut roots = RootCertStore::empty();
         certificates.retain(|certificate| roots.add(certificate.clone()).is_ok());
         Self { certificates, roots }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.certificates.is_empty()
     }
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// What a server's certificate must chain to.
 #[derive(Debug)]
-pub(crate) enum Anchor {
+pub enum Anchor {
     /// By the rules of the Web PKI.
     Roots(Arc<RootCertStore>),
     /// By the rules of OpenSSL and Java.
@@ -24,7 +24,7 @@ pub(crate) enum Anchor {
     Any,
 }
 
-pub(crate) fn verifier(anchor: Anchor, checks_name: bool) -> Arc<dyn ServerCertVerifier> {
+pub fn verifier(anchor: Anchor, checks_name: bool) -> Arc<dyn ServerCertVerifier> {
     let algorithms = provider().signature_verification_algorithms;
     Arc::new(Verifier { anchor, checks_name, algorithms })
 }

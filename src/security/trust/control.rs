@@ -10,11 +10,11 @@ use std::fmt;
 use std::sync::Arc;
 
 /// The tag in both request and response.
-pub(crate) const CONTROL_TAG: u32 = 10_200;
+pub const CONTROL_TAG: u32 = 10_200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Request {
+pub enum Request {
     Token { lifetime_s: i64 },
     Describe,
     BeginRotation,
@@ -23,40 +23,40 @@ pub(crate) enum Request {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Response {
+pub enum Response {
     Token(IssuedToken),
     Authorities(Authorities),
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct IssuedToken {
-    pub(crate) token: String,
+pub struct IssuedToken {
+    pub token: String,
     /// Names the token in the audit log.
-    pub(crate) id: String,
-    pub(crate) expires: String,
+    pub id: String,
+    pub expires: String,
     /// The rpc address of the node that issued it.
-    pub(crate) seed: String,
+    pub seed: String,
 }
 
 /// The built-in CAs, as one node has them.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Authorities {
-    pub(crate) stage: Stage,
-    pub(crate) authorities: Vec<AuthorityRow>,
+pub struct Authorities {
+    pub stage: Stage,
+    pub authorities: Vec<AuthorityRow>,
     /// Their certificates.
-    pub(crate) pem: String,
+    pub pem: String,
     /// The members that did not confirm this stage, each with the reason.
-    pub(crate) waiting_for: Vec<String>,
+    pub waiting_for: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct AuthorityRow {
-    pub(crate) sha256: String,
-    pub(crate) expires: String,
-    pub(crate) signs: bool,
+pub struct AuthorityRow {
+    pub sha256: String,
+    pub expires: String,
+    pub signs: bool,
 }
 
 /// Carries requests out. An error names the cause and the next step.
-pub(crate) trait Handler: fmt::Debug + Send + Sync {
+pub trait Handler: fmt::Debug + Send + Sync {
     fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Result<Response, String>>;
 }

@@ -12,22 +12,22 @@ use rustls::{ClientConfig, ConfigBuilder, ServerConfig};
 use std::sync::Arc;
 
 /// Calls between nodes.
-pub(crate) const PEER_PROTOCOL: &[u8] = b"purlin/1";
+pub const PEER_PROTOCOL: &[u8] = b"purlin/1";
 /// A node without a certificate asks for the CAs.
-pub(crate) const JOIN_PROTOCOL: &[u8] = b"purlin-join/1";
+pub const JOIN_PROTOCOL: &[u8] = b"purlin-join/1";
 /// A member sends newer CAs to another.
-pub(crate) const KEYRING_PROTOCOL: &[u8] = b"purlin-keyring/1";
+pub const KEYRING_PROTOCOL: &[u8] = b"purlin-keyring/1";
 
 /// A node's certificate and the CAs that it trusts, at one moment.
 #[derive(Debug)]
-pub(crate) struct Credentials {
+pub struct Credentials {
     pub(crate) subject: Subject,
-    pub(crate) key: Arc<CertifiedKey>,
+    pub key: Arc<CertifiedKey>,
     /// The trusted CAs, as PEM.
     pub(crate) authorities: String,
-    pub(crate) server: Arc<ServerConfig>,
+    pub server: Arc<ServerConfig>,
     /// Needs no client certificate. Only with the built-in CA.
-    pub(crate) join_server: Option<Arc<ServerConfig>>,
+    pub join_server: Option<Arc<ServerConfig>>,
     client: ClientConfig,
     verifier: Arc<dyn ClientCertVerifier>,
 }
@@ -54,7 +54,7 @@ impl Credentials {
     }
 
     /// A client configuration that offers these ALPN protocols.
-    pub(crate) fn client(&self, protocols: Vec<Vec<u8>>) -> Arc<ClientConfig> {
+    pub fn client(&self, protocols: Vec<Vec<u8>>) -> Arc<ClientConfig> {
         let mut config = self.client.clone();
         config.alpn_protocols = protocols;
         Arc::new(config)
@@ -68,7 +68,7 @@ impl Credentials {
     }
 
     /// The identity of a peer whose chain the handshake verified.
-    pub(crate) fn peer(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<Subject, Error> {
+    pub fn peer(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<Subject, Error> {
         let certificate = chain.and_then(<[_]>::first);
         let peer = Subject::of(certificate.ok_or(rustls::Error::NoCertificatesPresented)?)?;
         if peer.cluster != self.subject.cluster {
@@ -80,12 +80,12 @@ impl Credentials {
         Ok(peer)
     }
 
-    pub(crate) fn expires_at_s(&self) -> i64 {
+    pub fn expires_at_s(&self) -> i64 {
         self.key.cert.first().and_then(tls::not_after).unwrap_or_default()
     }
 
     /// When the last of the trusted CAs expires.
-    pub(crate) fn ca_expires_at_s(&self) -> i64 {
+    pub fn ca_expires_at_s(&self) -> i64 {
         let all = tls::certificates(self.authorities.as_bytes(), "the CA").unwrap_or_default();
         all.iter().filter_map(tls::not_after).max().unwrap_or_default()
     }
@@ -93,14 +93,14 @@ impl Credentials {
 
 /// The client configuration of a node that has no certificate yet. Without a `pin` any server is
 /// accepted, and must then prove the pre-shared secret.
-pub(crate) fn joining_config(pin: Option<[u8; 32]>) -> Result<Arc<ClientConfig>, Error> {
+pub fn joining_config(pin: Option<[u8; 32]>) -> Result<Arc<ClientConfig>, Error> {
     let mut config = client(pin.map_or(Anchor::Any, Anchor::Pinned))?.with_no_client_auth();
     config.alpn_protocols = vec![JOIN_PROTOCOL.to_vec()];
     Ok(Arc::new(config))
 }
 
 /// A self-signed certificate, so that probes are answered before the node has its own.
-pub(crate) fn placeholder() -> Result<Arc<CertifiedKey>, Error> {
+pub fn placeholder() -> Result<Arc<CertifiedKey>, Error> {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
     let (chain, key) = (made.cert.pem(), made.signing_key.serialize_pem());
     Ok(tls::key_pair(chain.as_bytes(), key.as_bytes(), "the temporary certificate")?)

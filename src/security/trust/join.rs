@@ -13,17 +13,17 @@ use std::num::NonZeroU32;
 use zeroize::Zeroizing;
 
 /// The label of the exported value.
-pub(crate) const BINDING_LABEL: &[u8] = b"EXPORTER-purlin-join";
+pub const BINDING_LABEL: &[u8] = b"EXPORTER-purlin-join";
 
 const JOINER: &[u8] = b"joiner";
 const MEMBER: &[u8] = b"member";
 
 /// A secret that the operator gives to every node.
 #[derive(Clone)]
-pub(crate) struct ClusterSecret(Zeroizing<[u8; 32]>);
+pub struct ClusterSecret(Zeroizing<[u8; 32]>);
 
 impl ClusterSecret {
-    pub(crate) fn new(text: &str) -> Result<Self, Error> {
+    pub fn new(text: &str) -> Result<Self, Error> {
         let text = text.trim_start_matches('\u{feff}').trim();
         if text.chars().count() < CLUSTER_SECRET_CHARS_MIN {
             return Err(Error(format!(
@@ -46,32 +46,32 @@ impl fmt::Debug for ClusterSecret {
 
 /// What lets a node join.
 #[derive(Debug, Clone)]
-pub(crate) enum Pass {
+pub enum Pass {
     Token(Token),
     Secret(ClusterSecret),
 }
 
 /// The new node's message.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Request {
+pub struct Request {
     /// `None` for the pre-shared secret.
-    pub(crate) claim: Option<Claim>,
+    pub claim: Option<Claim>,
     proof: [u8; 32],
 }
 
 /// The member's message, if it accepts.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Grant {
+pub struct Grant {
     keyring: Vec<u8>,
     proof: [u8; 32],
 }
 
 /// Why a member does not accept.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Denial {
+pub struct Denial {
     /// The metric's label.
-    pub(crate) reason: &'static str,
-    pub(crate) message: String,
+    pub reason: &'static str,
+    pub message: String,
 }
 
 fn is_equal(one: &[u8], other: &[u8]) -> bool {
@@ -87,14 +87,14 @@ impl Pass {
     }
 
     /// The fingerprint of the CA that the member's certificate must come from.
-    pub(crate) fn pin(&self) -> Option<[u8; 32]> {
+    pub fn pin(&self) -> Option<[u8; 32]> {
         match self {
             Self::Token(token) => Some(token.pin),
             Self::Secret(_) => None,
         }
     }
 
-    pub(crate) fn request(&self, binding: &[u8]) -> Request {
+    pub fn request(&self, binding: &[u8]) -> Request {
         let claim = match self {
             Self::Token(token) => Some(token.claim),
             Self::Secret(_) => None,
@@ -103,7 +103,7 @@ impl Pass {
     }
 
     /// Checks the member's proof, and returns the cluster's CAs.
-    pub(crate) fn accept(&self, binding: &[u8], grant: Grant) -> Result<Keyring, Error> {
+    pub fn accept(&self, binding: &[u8], grant: Grant) -> Result<Keyring, Error> {
         let keyring = Zeroizing::new(grant.keyring);
         if !is_equal(&grant.proof, &mac(self.key(), &[MEMBER, binding, &keyring])) {
             return Err(Error("it does not know the token or secret; check --seed".to_owned()));
@@ -114,12 +114,12 @@ impl Pass {
 
 impl Request {
     /// The metric's label.
-    pub(crate) fn mechanism(&self) -> &'static str {
+    pub fn mechanism(&self) -> &'static str {
         if self.claim.is_some() { "token" } else { "cluster_secret" }
     }
 
     /// The member's decision.
-    pub(crate) fn decide(
+    pub fn decide(
         &self,
         binding: &[u8],
         keyring: &Keyring,

@@ -22,7 +22,7 @@ const FORMAT: u32 = 1;
 
 /// One CA.
 #[derive(Clone)]
-pub(crate) struct Authority {
+pub struct Authority {
     pem: String,
     der: CertificateDer<'static>,
     key_pem: Zeroizing<String>,
@@ -31,7 +31,7 @@ pub(crate) struct Authority {
 /// How far a rotation has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Stage {
+pub enum Stage {
     /// There is one CA.
     Stable,
     /// Both CAs are trusted, and the old one signs.
@@ -42,21 +42,21 @@ pub(crate) enum Stage {
 
 /// Orders keyrings. The digest decides between two rotations that began at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Revision {
+pub struct Revision {
     serial: u64,
     digest: [u8; 32],
 }
 
 impl Revision {
     /// Whether no rotation has ever begun.
-    pub(crate) fn is_first(self) -> bool {
+    pub fn is_first(self) -> bool {
         self.serial == 1
     }
 }
 
 /// The CAs that a cluster trusts.
 #[derive(Clone)]
-pub(crate) struct Keyring {
+pub struct Keyring {
     cluster: String,
     serial: u64,
     stage: Stage,
@@ -90,8 +90,8 @@ struct StoredAuthority {
 }
 
 /// A certificate chain and its key, as PEM.
-pub(crate) struct Issued {
-    pub(crate) chain: String,
+pub struct Issued {
+    pub chain: String,
     pub(super) key: Zeroizing<String>,
 }
 
@@ -133,11 +133,11 @@ impl Authority {
     }
 
     /// SHA-256 of the certificate.
-    pub(crate) fn fingerprint(&self) -> [u8; 32] {
+    pub fn fingerprint(&self) -> [u8; 32] {
         sha256(&self.der)
     }
 
-    pub(crate) fn expires_at_s(&self) -> i64 {
+    pub fn expires_at_s(&self) -> i64 {
         tls::not_after(&self.der).unwrap_or_default()
     }
 
@@ -148,7 +148,7 @@ impl Authority {
 
     /// Issues a certificate with a new key, for both ends of a connection. The chain ends in this
     /// CA, which a joining node finds there by its fingerprint.
-    pub(crate) fn issue(
+    pub fn issue(
         &self,
         subject: &Subject,
         names: &[String],
@@ -174,13 +174,13 @@ impl Authority {
 
 impl Keyring {
     /// The first CA of a cluster.
-    pub(crate) fn generate(cluster: &str, now_s: i64) -> Result<Self, Error> {
+    pub fn generate(cluster: &str, now_s: i64) -> Result<Self, Error> {
         let newest = Authority::generate(cluster, 1, now_s)?;
         let cluster = cluster.to_owned();
         Ok(Self { cluster, serial: 1, stage: Stage::Stable, newest, previous: None })
     }
 
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Error> {
+    pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
         // serde's own messages quote the input, which holds keys.
         let mut stored: Stored = serde_json::from_slice(bytes)
             .map_err(|error| Error(format!("it is malformed in line {}", error.line())))?;
@@ -198,7 +198,7 @@ impl Keyring {
         Ok(Self { cluster, serial, stage, newest: Authority::load(newest)?, previous })
     }
 
-    pub(crate) fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
+    pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
         let mut stored = Stored {
             format: FORMAT,
             cluster: self.cluster.clone(),
@@ -216,11 +216,11 @@ impl Keyring {
         &self.cluster
     }
 
-    pub(crate) fn stage(&self) -> Stage {
+    pub fn stage(&self) -> Stage {
         self.stage
     }
 
-    pub(crate) fn revision(&self) -> Revision {
+    pub fn revision(&self) -> Revision {
         Revision { serial: self.serial, digest: self.newest.fingerprint() }
     }
 
@@ -230,22 +230,22 @@ impl Keyring {
     }
 
     /// The CA that issues node certificates.
-    pub(crate) fn signer(&self) -> &Authority {
+    pub fn signer(&self) -> &Authority {
         self.previous.as_ref().filter(|_| self.stage == Stage::Announced).unwrap_or(&self.newest)
     }
 
     /// The trusted CAs, oldest first.
-    pub(crate) fn authorities(&self) -> impl Iterator<Item = &Authority> {
+    pub fn authorities(&self) -> impl Iterator<Item = &Authority> {
         self.previous.iter().chain([&self.newest])
     }
 
     /// Their certificates as PEM.
-    pub(crate) fn certificates(&self) -> String {
+    pub fn certificates(&self) -> String {
         self.authorities().map(|authority| authority.pem.as_str()).collect()
     }
 
     /// The keyring of the next stage.
-    pub(crate) fn advance(&self, now_s: i64) -> Result<Self, Error> {
+    pub fn advance(&self, now_s: i64) -> Result<Self, Error> {
         let mut next = Self { serial: self.serial.saturating_add(1), ..self.clone() };
         match self.stage {
             Stage::Stable => {

@@ -4,24 +4,32 @@
 //! quorum nor another node. A node's private key never leaves its machine. The CA's key travels only
 //! over TLS: to a peer that proved a token or the secret, and to members at their registered addresses.
 
-pub(crate) mod control;
+pub mod control;
 mod credentials;
-pub(crate) mod join;
+pub mod join;
 mod keyring;
 mod state;
-pub(crate) mod store;
+pub mod store;
 mod subject;
 #[cfg(test)]
 mod tests;
 mod token;
 
-pub(crate) use credentials::{Credentials, JOIN_PROTOCOL, KEYRING_PROTOCOL, PEER_PROTOCOL};
-pub(crate) use credentials::{joining_config, placeholder};
-pub(crate) use keyring::{Keyring, Revision, Stage};
-pub(crate) use state::{Issuance, Source, Trust};
-pub(crate) use store::PeerFiles;
-pub(crate) use subject::Subject;
-pub(crate) use token::Token;
+pub use credentials::Credentials;
+pub use credentials::JOIN_PROTOCOL;
+pub use credentials::KEYRING_PROTOCOL;
+pub use credentials::PEER_PROTOCOL;
+pub use credentials::joining_config;
+pub use credentials::placeholder;
+pub use keyring::Keyring;
+pub use keyring::Revision;
+pub use keyring::Stage;
+pub use state::Issuance;
+pub use state::Source;
+pub use state::Trust;
+pub use store::PeerFiles;
+pub use subject::Subject;
+pub use token::Token;
 
 use super::tls::{self, Secret};
 use crate::env::clock::{Clock as _, SystemClock};
@@ -34,7 +42,7 @@ use zeroize::Zeroizing;
 /// The cause and the next step. Never contains a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Error(pub(crate) String);
+pub struct Error(pub String);
 
 impl From<tls::Error> for Error {
     fn from(error: tls::Error) -> Self {
@@ -56,22 +64,22 @@ impl From<rustls::Error> for Error {
 
 /// Who sent a request to the admin port. An extension of every request except probes.
 #[derive(Debug, Clone)]
-pub(crate) struct AdminCaller {
-    pub(crate) address: SocketAddr,
+pub struct AdminCaller {
+    pub address: SocketAddr,
     /// `None` if the port needs no login.
-    pub(crate) login: Option<AdminLogin>,
+    pub login: Option<AdminLogin>,
 }
 
 /// HTTP Basic credentials.
 #[derive(Debug, Clone)]
-pub(crate) struct AdminLogin {
-    pub(crate) user: String,
-    pub(crate) password: Secret,
+pub struct AdminLogin {
+    pub user: String,
+    pub password: Secret,
 }
 
 impl AdminLogin {
     /// Reads the value of an `Authorization` header (RFC 7617).
-    pub(crate) fn parse(value: &[u8]) -> Option<Self> {
+    pub fn parse(value: &[u8]) -> Option<Self> {
         let (scheme, encoded) = std::str::from_utf8(value).ok()?.trim().split_once(' ')?;
         scheme.eq_ignore_ascii_case("basic").then_some(())?;
         let decoded = Zeroizing::new(STANDARD.decode(encoded.trim()).ok()?);
@@ -81,12 +89,12 @@ impl AdminLogin {
 }
 
 /// Seconds since 1970.
-pub(crate) fn now_s() -> i64 {
+pub fn now_s() -> i64 {
     SystemClock.now().0.div_euclid(1000)
 }
 
 /// A point in time as RFC 3339.
-pub(crate) fn time_text(unix_s: i64) -> String {
+pub fn time_text(unix_s: i64) -> String {
     jiff::Timestamp::from_second(unix_s).map_or_else(|_| unix_s.to_string(), |it| it.to_string())
 }
 

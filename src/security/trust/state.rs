@@ -13,17 +13,17 @@ use zeroize::Zeroizing;
 
 /// Where a node's certificate comes from.
 #[derive(Debug, Clone)]
-pub(crate) enum Source {
+pub enum Source {
     BuiltIn(Arc<Keyring>),
     Files(PeerFiles),
 }
 
 /// What the built-in CA puts into this node's certificates.
 #[derive(Debug, Clone)]
-pub(crate) struct Issuance {
+pub struct Issuance {
     /// DNS names and IP addresses.
-    pub(crate) names: Vec<String>,
-    pub(crate) lifetime_s: i64,
+    pub names: Vec<String>,
+    pub lifetime_s: i64,
 }
 
 impl Default for Issuance {
@@ -33,7 +33,7 @@ impl Default for Issuance {
 }
 
 /// What a node proves itself with, and whom it trusts.
-pub(crate) struct Trust {
+pub struct Trust {
     dir: PathBuf,
     issuance: Issuance,
     secret: Option<ClusterSecret>,
@@ -92,7 +92,7 @@ impl PeerFiles {
     }
 
     /// Checks the files, and returns the node that they are for.
-    pub(crate) fn node(&self) -> Result<Option<NodeId>, Error> {
+    pub fn node(&self) -> Result<Option<NodeId>, Error> {
         Ok(self.load()?.0.subject.node)
     }
 }
@@ -150,7 +150,7 @@ impl Current {
 
 impl Trust {
     /// Issues or loads the certificate. Writes nothing.
-    pub(crate) fn new(
+    pub fn new(
         dir: &Path,
         source: Source,
         node: Option<NodeId>,
@@ -168,26 +168,26 @@ impl Trust {
     }
 
     /// The trust of the stopped node in `dir`, if it is secure.
-    pub(crate) fn of_stopped(dir: &Path, node: NodeId) -> Result<Option<Arc<Self>>, Error> {
+    pub fn of_stopped(dir: &Path, node: NodeId) -> Result<Option<Arc<Self>>, Error> {
         let open = |source| Self::new(dir, source, Some(node), Issuance::default()).map(Arc::new);
         store::load(dir)?.map(open).transpose()
     }
 
     /// Also admits nodes that prove this secret.
-    pub(crate) fn with_secret(self, secret: Option<ClusterSecret>) -> Self {
+    pub fn with_secret(self, secret: Option<ClusterSecret>) -> Self {
         Self { secret, ..self }
     }
 
     /// Also talks to nodes without TLS, while a cluster migrates.
-    pub(crate) fn with_plaintext(self, allows_plaintext: bool) -> Self {
+    pub fn with_plaintext(self, allows_plaintext: bool) -> Self {
         Self { allows_plaintext, ..self }
     }
 
-    pub(crate) fn secret(&self) -> Option<&ClusterSecret> {
+    pub fn secret(&self) -> Option<&ClusterSecret> {
         self.secret.as_ref()
     }
 
-    pub(crate) fn allows_plaintext(&self) -> bool {
+    pub fn allows_plaintext(&self) -> bool {
         self.allows_plaintext
     }
 
@@ -195,12 +195,12 @@ impl Trust {
         Arc::clone(&lock(&self.current))
     }
 
-    pub(crate) fn credentials(&self) -> Arc<Credentials> {
+    pub fn credentials(&self) -> Arc<Credentials> {
         Arc::clone(&self.current().credentials)
     }
 
     /// `None` with the operator's files.
-    pub(crate) fn keyring(&self) -> Option<Arc<Keyring>> {
+    pub fn keyring(&self) -> Option<Arc<Keyring>> {
         match &self.current().source {
             Source::BuiltIn(keyring) => Some(Arc::clone(keyring)),
             Source::Files(_) => None,
@@ -208,7 +208,7 @@ impl Trust {
     }
 
     /// Takes the certificate of the node id that the cluster assigned. Blocks on the disk.
-    pub(crate) fn admitted_as(&self, node: NodeId) -> Result<(), Error> {
+    pub fn admitted_as(&self, node: NodeId) -> Result<(), Error> {
         let _writer = lock(&self.writer);
         let current = self.current();
         if current.credentials.subject.node != Some(node) {
@@ -220,21 +220,21 @@ impl Trust {
 
     /// Renews a built-in certificate that is due, or reloads changed files, and updates `DIR/tls`.
     /// After an error the last valid certificate stays in use. Blocks on the disk.
-    pub(crate) fn refresh(&self, now_s: i64) -> Result<(), Error> {
+    pub fn refresh(&self, now_s: i64) -> Result<(), Error> {
         let mut written = lock(&self.writer);
         let current = self.current();
         if current.is_stale(&self.issuance, now_s)? {
             let node = current.credentials.subject.node;
             let next = Current::new(current.source.clone(), node, &self.issuance, now_s)?;
             let expires = time_text(next.credentials.expires_at_s());
-            tracing::info!(expires, "node certificate renewed");
+            purlin_base::info!(expires, "node certificate renewed");
             *lock(&self.current) = Arc::new(next);
         }
         self.publish(&mut written)
     }
 
     /// Stores and uses `keyring` if it is newer, and returns the revision in use. Blocks on the disk.
-    pub(crate) fn adopt(&self, keyring: Keyring) -> Result<Revision, Error> {
+    pub fn adopt(&self, keyring: Keyring) -> Result<Revision, Error> {
         let mut written = lock(&self.writer);
         let Some(own) = self.keyring().filter(|own| own.cluster() == keyring.cluster()) else {
             return Err(Error("this node does not use that cluster's built-in CA".to_owned()));
@@ -245,20 +245,20 @@ impl Trust {
             let next = Current::new(source, node, &self.issuance, now_s())?;
             store::save(&self.dir, &next.source)?;
             *lock(&self.current) = Arc::new(next);
-            tracing::info!(?stage, "CA rotation advanced");
+            purlin_base::info!(?stage, "CA rotation advanced");
         }
         self.publish(&mut written)?;
         Ok(revision.max(own.revision()))
     }
 
     /// Deletes the keys from the disk, as the last act of a removed node.
-    pub(crate) fn erase(&self) -> Result<(), Error> {
+    pub fn erase(&self) -> Result<(), Error> {
         let _writer = lock(&self.writer);
         store::erase(&self.dir)
     }
 
     /// Whether `DIR/tls` has a certificate, possibly of an earlier start.
-    pub(crate) fn has_published(&self) -> bool {
+    pub fn has_published(&self) -> bool {
         self.dir.join(CA_FILE).exists()
             && (self.keyring().is_none() || self.dir.join(NODE_FILE).exists())
     }

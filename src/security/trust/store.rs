@@ -22,28 +22,28 @@ const TRUST: &str = "trust";
 const KEYRING: &str = "trust/ca.json";
 const FILES: &str = "trust/files.json";
 const REMOVED: &str = "trust/removed";
-pub(crate) const CA_FILE: &str = "tls/ca.pem";
-pub(crate) const NODE_FILE: &str = "tls/node.pem";
-pub(crate) const ADMIN_FILE: &str = "admin.properties";
+pub const CA_FILE: &str = "tls/ca.pem";
+pub const NODE_FILE: &str = "tls/node.pem";
+pub const ADMIN_FILE: &str = "admin.properties";
 
-pub(crate) const PRIVATE: u32 = 0o600;
+pub const PRIVATE: u32 = 0o600;
 pub(super) const PUBLIC: u32 = 0o644;
 
 /// The operator's certificate chain, key and CAs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PeerFiles {
-    pub(crate) certificate: PathBuf,
-    pub(crate) key: PathBuf,
-    pub(crate) ca: PathBuf,
+pub struct PeerFiles {
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+    pub ca: PathBuf,
 }
 
 /// Whether the node in `dir` is secure. In doubt it is.
-pub(crate) fn is_secure(dir: &Path) -> bool {
+pub fn is_secure(dir: &Path) -> bool {
     dir.join(TRUST).try_exists().unwrap_or(true)
 }
 
 /// Where the certificates of the node in `dir` come from, if that is stored.
-pub(crate) fn load(dir: &Path) -> Result<Option<Source>, Error> {
+pub fn load(dir: &Path) -> Result<Option<Source>, Error> {
     let (keyring, files) = (dir.join(KEYRING), dir.join(FILES));
     if keyring.exists() {
         let parsed = Keyring::parse(&tls::read_file(&keyring)?).map_err(|error| {
@@ -68,7 +68,7 @@ pub(crate) fn load(dir: &Path) -> Result<Option<Source>, Error> {
 }
 
 /// Stores the source durably, in place of any other.
-pub(crate) fn save(dir: &Path, source: &Source) -> Result<(), Error> {
+pub fn save(dir: &Path, source: &Source) -> Result<(), Error> {
     match source {
         Source::BuiltIn(keyring) => replace(&dir.join(KEYRING), &keyring.to_bytes(), PRIVATE),
         Source::Files(files) => {
@@ -91,12 +91,12 @@ pub(super) fn erase(dir: &Path) -> Result<(), Error> {
 }
 
 /// Deletes the administrator's password.
-pub(crate) fn erase_password(dir: &Path) -> Result<(), Error> {
+pub fn erase_password(dir: &Path) -> Result<(), Error> {
     remove(&dir.join(ADMIN_FILE))
 }
 
 /// Whether the node in `dir` has deleted its keys.
-pub(crate) fn is_erased(dir: &Path) -> bool {
+pub fn is_erased(dir: &Path) -> bool {
     dir.join(REMOVED).exists()
 }
 
@@ -110,7 +110,7 @@ fn remove(path: &Path) -> Result<(), Error> {
 }
 
 /// Replaces a file atomically and durably, unless it has this content already.
-pub(crate) fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Error> {
+pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Error> {
     if tls::read_file(path).is_ok_and(|old| *old == bytes) {
         return Ok(());
     }

@@ -11,17 +11,17 @@ const CLUSTER_BYTES_MAX: usize = 100;
 
 /// Whose certificate it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Subject {
+pub struct Subject {
     /// The cluster id when the built-in CA was created, or a name that the operator chose. It stays
     /// the same after a forced recovery.
-    pub(crate) cluster: String,
+    pub cluster: String,
     /// `None` for a process that may only ask for a node id.
-    pub(crate) node: Option<NodeId>,
+    pub node: Option<NodeId>,
 }
 
 impl Subject {
     /// Reads the identity of a DER certificate. Does not verify the certificate.
-    pub(crate) fn of(certificate: &[u8]) -> Result<Self, Error> {
+    pub fn of(certificate: &[u8]) -> Result<Self, Error> {
         let unreadable = || Error("the certificate is not valid X.509".to_owned());
         let (_, parsed) =
             x509_parser::parse_x509_certificate(certificate).map_err(|_| unreadable())?;

@@ -21,8 +21,8 @@ const PREFIX: &str = "purlin1_";
 
 /// The public part of a token, which a joining node sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Claim {
-    pub(crate) expires_at_s: i64,
+pub struct Claim {
+    pub expires_at_s: i64,
     id: [u8; 8],
 }
 
@@ -32,27 +32,27 @@ impl Claim {
     }
 
     /// Names the token in logs.
-    pub(crate) fn id(&self) -> String {
+    pub fn id(&self) -> String {
         format!("{:016x}", u64::from_be_bytes(self.id))
     }
 }
 
 /// Lets any number of nodes join until it expires.
 #[derive(Clone)]
-pub(crate) struct Token {
+pub struct Token {
     pub(super) pin: [u8; 32],
-    pub(crate) claim: Claim,
+    pub claim: Claim,
     pub(super) secret: Zeroizing<[u8; 32]>,
 }
 
 impl Token {
-    pub(crate) fn issue(keyring: &Keyring, expires_at_s: i64) -> Self {
+    pub fn issue(keyring: &Keyring, expires_at_s: i64) -> Self {
         let claim = Claim { expires_at_s, id: random() };
         Self { pin: keyring.newest().fingerprint(), claim, secret: claim.secret(keyring) }
     }
 
     /// Ignores white space, which mail and terminals add when they wrap a line.
-    pub(crate) fn parse(text: &str) -> Result<Self, Error> {
+    pub fn parse(text: &str) -> Result<Self, Error> {
         let text = text.trim_start_matches('\u{feff}').split_whitespace();
         let text = Zeroizing::new(text.collect::<String>());
         let Some(encoded) = text.strip_prefix(PREFIX) else {
@@ -78,7 +78,7 @@ impl Token {
     }
 
     /// The text that a user copies.
-    pub(crate) fn expose(&self) -> String {
+    pub fn expose(&self) -> String {
         let expiry = self.claim.expires_at_s.to_be_bytes();
         let mut bytes = [&self.pin[..], &expiry, &self.claim.id, &*self.secret].concat();
         bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());

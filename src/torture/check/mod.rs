@@ -33,7 +33,7 @@ pub(super) use service::{
     ALL, AUDIT_ALARM, BAD_BACKUP, CORRUPT_READ, DOUBT, DOWN, RESET, RUN, STRANDED, UNFENCED,
     UNHEALTHY, UNREAD, UNREADABLE, UNSYNCED, WATCHED, injection, is_done,
 };
-pub(crate) use state::rare_states;
+pub use state::rare_states;
 
 use super::history::Op;
 use records::Records;

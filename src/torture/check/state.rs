@@ -296,7 +296,7 @@ impl Replay {
 }
 
 /// How often the run reached each rare state, for people. Empty if it counts none.
-pub(crate) fn rare_states(ops: &[Op]) -> String {
+pub fn rare_states(ops: &[Op]) -> String {
     let workloads = [(STATE, &EXPECTED[..]), (share::SHARE, &share::EXPECTED[..])];
     let expected = workloads.into_iter().filter(|(name, _)| marks(ops, name).next().is_some());
     let mut counts: BTreeMap<&str, usize> =

@@ -3,46 +3,46 @@
 use std::fmt;
 
 /// The true time, in one unit of the caller's choice. Equal times count as concurrent.
-pub(crate) type Time = i64;
+pub type Time = i64;
 
 /// A partition of one incarnation of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Partition {
-    pub(crate) topic: String,
+pub struct Partition {
+    pub topic: String,
     /// Differs each time that the topic is created again.
-    pub(crate) incarnation: u64,
-    pub(crate) index: i32,
+    pub incarnation: u64,
+    pub index: i32,
 }
 
 /// What a partition may delete unasked. The default is nothing.
 #[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Policy {
+pub struct Policy {
     /// For a compacted topic, `delete.retention.ms`.
-    pub(crate) compaction: Option<Time>,
+    pub compaction: Option<Time>,
     /// `retention.ms`, if finite. Zero for retention by size, which may delete any prefix.
-    pub(crate) retention: Option<Time>,
+    pub retention: Option<Time>,
     /// A retry may be stored twice, because the producer is not idempotent or its state expires.
-    pub(crate) duplicates: bool,
+    pub duplicates: bool,
 }
 
 /// One record that a client sent.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Write {
+pub struct Write {
     /// Unique in the run. The record carries it, in a header if it is a tombstone.
-    pub(crate) id: u64,
-    pub(crate) key: u64,
-    pub(crate) tombstone: bool,
+    pub id: u64,
+    pub key: u64,
+    pub tombstone: bool,
     /// Unique in the run for each transaction.
-    pub(crate) transaction: Option<u64>,
+    pub transaction: Option<u64>,
     /// When the first attempt was sent.
-    pub(crate) sent: Time,
+    pub sent: Time,
     /// The record's timestamp, which retention counts from.
-    pub(crate) timestamp: Time,
+    pub timestamp: Time,
 }
 
 /// What a client was told about a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     /// It may take effect at any later time, or never.
     Unknown,
     Acknowledged(Time),
@@ -52,17 +52,17 @@ pub(crate) enum Outcome {
 
 /// One record in a view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Seen {
-    pub(crate) offset: i64,
+pub struct Seen {
+    pub offset: i64,
     /// The [`Write::id`] that it carries.
-    pub(crate) id: u64,
-    pub(crate) key: u64,
-    pub(crate) tombstone: bool,
+    pub id: u64,
+    pub key: u64,
+    pub tombstone: bool,
 }
 
 /// How current a view must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub enum Reach {
     /// A follower: both its log start and its end may lag.
     Lagging,
     /// A follower of a tiered partition: it shows nothing about the records before its start.
@@ -77,48 +77,48 @@ pub(crate) enum Reach {
 
 /// What a `read_committed` reader, a replica or a restored backup showed of a partition.
 #[derive(Debug, Clone)]
-pub(crate) struct View {
+pub struct View {
     /// Names the reader in anomalies.
-    pub(crate) observer: String,
-    pub(crate) partition: Partition,
+    pub observer: String,
+    pub partition: Partition,
     /// For a restored backup, the times are those of taking the backup.
-    pub(crate) began: Time,
-    pub(crate) ended: Time,
+    pub began: Time,
+    pub ended: Time,
     /// The log start offset, where reading began.
-    pub(crate) start: i64,
+    pub start: i64,
     /// The offset after the last one that was read or skipped.
-    pub(crate) end: i64,
-    pub(crate) reach: Reach,
+    pub end: i64,
+    pub reach: Reach,
     /// It claims to be one state of the partition, as a replica's files or a backup do. Otherwise
     /// it is a series of fetches, which compaction may overtake.
-    pub(crate) snapshot: bool,
-    pub(crate) records: Vec<Seen>,
+    pub snapshot: bool,
+    pub records: Vec<Seen>,
 }
 
 /// A commit of a group's offset.
 #[derive(Debug, Clone)]
-pub(crate) struct Commit {
-    pub(crate) group: String,
-    pub(crate) partition: Partition,
-    pub(crate) offset: i64,
-    pub(crate) transaction: Option<u64>,
-    pub(crate) sent: Time,
+pub struct Commit {
+    pub group: String,
+    pub partition: Partition,
+    pub offset: i64,
+    pub transaction: Option<u64>,
+    pub sent: Time,
 }
 
 /// A fetch of a group's offset with `require_stable`, or the offset in a restored backup.
 #[derive(Debug, Clone)]
-pub(crate) struct OffsetRead {
-    pub(crate) observer: String,
-    pub(crate) group: String,
-    pub(crate) partition: Partition,
-    pub(crate) began: Time,
-    pub(crate) ended: Time,
-    pub(crate) offset: Option<i64>,
+pub struct OffsetRead {
+    pub observer: String,
+    pub group: String,
+    pub partition: Partition,
+    pub began: Time,
+    pub ended: Time,
+    pub offset: Option<i64>,
 }
 
 /// The ways in which a view can be wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// Offsets do not ascend, or lie outside the view's range.
     Disordered,
     /// A record that nobody wrote to this incarnation of the partition, or an altered one.
@@ -156,11 +156,11 @@ pub(crate) enum Kind {
 
 /// The first violation of one kind in one view.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Anomaly {
-    pub(crate) kind: Kind,
-    pub(crate) observer: String,
-    pub(crate) partition: Partition,
-    pub(crate) detail: String,
+pub struct Anomaly {
+    pub kind: Kind,
+    pub observer: String,
+    pub partition: Partition,
+    pub detail: String,
 }
 
 impl fmt::Display for Anomaly {

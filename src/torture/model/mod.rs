@@ -13,16 +13,16 @@ mod groups;
 mod judge;
 #[cfg(test)]
 mod tests;
-pub(crate) mod tier;
+pub mod tier;
 
-pub(crate) use facts::{
+pub use facts::{
     Anomaly, Commit, Kind, OffsetRead, Outcome, Partition, Policy, Reach, Seen, Time, View, Write,
 };
 use std::collections::BTreeMap;
 
 /// Everything that clients were told, and every view so far.
 #[derive(Debug, Default)]
-pub(crate) struct Model {
+pub struct Model {
     partitions: BTreeMap<Partition, Ledger>,
     transactions: BTreeMap<u64, Transaction>,
     commits: BTreeMap<u64, (Commit, Outcome)>,
@@ -65,20 +65,20 @@ struct Transaction {
 
 impl Model {
     /// Declares a partition. An undeclared one keeps every record.
-    pub(crate) fn create(&mut self, partition: &Partition, policy: Policy) {
+    pub fn create(&mut self, partition: &Partition, policy: Policy) {
         self.ledger(partition).policy = policy;
     }
 
     /// A write was sent. It is indeterminate until it is acknowledged or rejected. A retry with
     /// the same sequence number is the same write.
-    pub(crate) fn sent(&mut self, partition: &Partition, write: Write) {
+    pub fn sent(&mut self, partition: &Partition, write: Write) {
         self.homes.insert(write.id, partition.clone());
         let entry = Entry { write, outcome: Outcome::Unknown, offset: None };
         self.ledger(partition).writes.entry(write.id).or_insert(entry);
     }
 
     /// The write was acknowledged as durable at `offset`.
-    pub(crate) fn acknowledged(&mut self, id: u64, offset: i64, at: Time) {
+    pub fn acknowledged(&mut self, id: u64, offset: i64, at: Time) {
         let Some(ledger) = self.home(id) else { return };
         let Some(entry) = ledger.writes.get_mut(&id) else { return };
         if let Some(other) = ledger.offsets.insert(offset, id).filter(|other| *other != id) {
@@ -92,52 +92,52 @@ impl Model {
     }
 
     /// Every attempt at the write failed with an error that rules out an append.
-    pub(crate) fn rejected(&mut self, id: u64) {
+    pub fn rejected(&mut self, id: u64) {
         if let Some(entry) = self.home(id).and_then(|ledger| ledger.writes.get_mut(&id)) {
             entry.outcome = Outcome::Rejected;
         }
     }
 
     /// The client asked to commit. Before that, no record of the transaction may be visible.
-    pub(crate) fn commit_sent(&mut self, transaction: u64, at: Time) {
+    pub fn commit_sent(&mut self, transaction: u64, at: Time) {
         earliest(&mut self.transactions.entry(transaction).or_default().commit_sent, at);
     }
 
     /// The commit was acknowledged.
-    pub(crate) fn committed(&mut self, transaction: u64, at: Time) {
+    pub fn committed(&mut self, transaction: u64, at: Time) {
         self.commit_sent(transaction, at);
         earliest(&mut self.transactions.entry(transaction).or_default().committed, at);
     }
 
     /// The client was told that the transaction is aborted.
-    pub(crate) fn aborted(&mut self, transaction: u64) {
+    pub fn aborted(&mut self, transaction: u64) {
         self.transactions.entry(transaction).or_default().aborted = true;
     }
 
     /// A client asked to delete the records below `offset`, whatever the response.
-    pub(crate) fn deletion_sent(&mut self, partition: &Partition, offset: i64, at: Time) {
+    pub fn deletion_sent(&mut self, partition: &Partition, offset: i64, at: Time) {
         self.ledger(partition).deletions.push((offset, at));
     }
 
     /// A client was told this log start offset, for example by DeleteRecords or ListOffsets.
-    pub(crate) fn start_reported(&mut self, partition: &Partition, offset: i64, at: Time) {
+    pub fn start_reported(&mut self, partition: &Partition, offset: i64, at: Time) {
         self.ledger(partition).starts.push((offset, at));
     }
 
     /// An offset commit was sent. It is indeterminate until [`Model::offset_outcome`].
-    pub(crate) fn offset_sent(&mut self, id: u64, commit: Commit) {
+    pub fn offset_sent(&mut self, id: u64, commit: Commit) {
         self.commits.entry(id).or_insert((commit, Outcome::Unknown));
     }
 
     /// The response to an offset commit.
-    pub(crate) fn offset_outcome(&mut self, id: u64, outcome: Outcome) {
+    pub fn offset_outcome(&mut self, id: u64, outcome: Outcome) {
         if let Some((_, known)) = self.commits.get_mut(&id) {
             *known = outcome;
         }
     }
 
     /// Records a fetch of a group's offset, and judges it by the facts so far.
-    pub(crate) fn observe_offset(&mut self, read: OffsetRead) -> Vec<Anomaly> {
+    pub fn observe_offset(&mut self, read: OffsetRead) -> Vec<Anomaly> {
         let anomalies = self.judge_offset(&read).into_iter().collect();
         self.offset_reads.push(read);
         anomalies
@@ -145,7 +145,7 @@ impl Model {
 
     /// Records a view, and judges it by the facts so far. Every write that was sent before the
     /// view ended must have been reported; responses may follow.
-    pub(crate) fn observe(&mut self, view: View) -> Vec<Anomaly> {
+    pub fn observe(&mut self, view: View) -> Vec<Anomaly> {
         self.learn(&view);
         let anomalies = self.judge(&view, &self.views);
         self.views.push(view);
@@ -154,7 +154,7 @@ impl Model {
 
     /// Like [`Model::observe`] for the partitions of one backup, which must also hold each
     /// transaction wholly or not at all.
-    pub(crate) fn observe_cut(&mut self, views: Vec<View>) -> Vec<Anomaly> {
+    pub fn observe_cut(&mut self, views: Vec<View>) -> Vec<Anomaly> {
         let mut anomalies = self.judge_cut(&views);
         anomalies.extend(views.into_iter().flat_map(|view| self.observe(view)));
         anomalies
@@ -162,7 +162,7 @@ impl Model {
 
     /// Judges every view and offset fetch again, by all the facts. A later view can prove an
     /// earlier one wrong.
-    pub(crate) fn verdict(&self) -> Vec<Anomaly> {
+    pub fn verdict(&self) -> Vec<Anomaly> {
         let conflicts = self.partitions.iter().flat_map(|(partition, ledger)| {
             ledger.conflicts.iter().map(|detail| Anomaly {
                 kind: Kind::Diverged,
@@ -179,7 +179,7 @@ impl Model {
 
     /// Whether the view spans an acknowledged tombstone, and shows nothing of its key. Runs count
     /// this, to prove that tombstones did expire.
-    pub(crate) fn lacks_a_tombstone(&self, view: &View) -> bool {
+    pub fn lacks_a_tombstone(&self, view: &View) -> bool {
         let Some(ledger) = self.partitions.get(&view.partition) else { return false };
         let spanned = ledger.offsets.range(view.start..view.end.max(view.start));
         spanned.filter_map(|(_, id)| ledger.writes.get(id)).any(|Entry { write, .. }| {

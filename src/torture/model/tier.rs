@@ -9,32 +9,32 @@ use std::collections::BTreeMap;
 /// The offsets that one leader reported, asked for in the order of the fields. Each only rises,
 /// so an earlier one can be compared with a later one.
 #[derive(Debug, Clone)]
-pub(crate) struct TierRead {
-    pub(crate) observer: String,
-    pub(crate) partition: Partition,
-    pub(crate) leader_epoch: i32,
-    pub(crate) began: Time,
-    pub(crate) log_start: i64,
-    pub(crate) local_start: i64,
+pub struct TierRead {
+    pub observer: String,
+    pub partition: Partition,
+    pub leader_epoch: i32,
+    pub began: Time,
+    pub log_start: i64,
+    pub local_start: i64,
     /// The first offset that is not uploaded; -1 before the first upload.
-    pub(crate) pending: i64,
+    pub pending: i64,
     /// The last offset that is uploaded; -1 before the first upload.
-    pub(crate) tiered: i64,
-    pub(crate) stable: i64,
-    pub(crate) later_log_start: i64,
-    pub(crate) ended: Time,
+    pub tiered: i64,
+    pub stable: i64,
+    pub later_log_start: i64,
+    pub ended: Time,
 }
 
 /// A look-up of the first record at or after a timestamp.
 #[derive(Debug, Clone)]
-pub(crate) struct Seek {
-    pub(crate) observer: String,
-    pub(crate) partition: Partition,
-    pub(crate) timestamp: i64,
+pub struct Seek {
+    pub observer: String,
+    pub partition: Partition,
+    pub timestamp: i64,
     /// -1 for none.
-    pub(crate) found: i64,
+    pub found: i64,
     /// Offsets and timestamps of some records that the log held before and after the look-up.
-    pub(crate) records: Vec<(i64, i64)>,
+    pub records: Vec<(i64, i64)>,
 }
 
 fn anomaly(observer: &str, partition: &Partition, (kind, detail): (Kind, String)) -> Anomaly {
@@ -42,7 +42,7 @@ fn anomaly(observer: &str, partition: &Partition, (kind, detail): (Kind, String)
 }
 
 impl Seek {
-    pub(crate) fn judge(&self) -> Option<Anomaly> {
+    pub fn judge(&self) -> Option<Anomaly> {
         let Self { timestamp, found, .. } = *self;
         let (offset, time) =
             self.records.iter().find(|&&(offset, time)| match time >= timestamp {
@@ -56,7 +56,7 @@ impl Seek {
 
 impl Model {
     /// Judges `read`, also against the `earlier` ones.
-    pub(crate) fn judge_tier(&self, read: &TierRead, earlier: &[TierRead]) -> Option<Anomaly> {
+    pub fn judge_tier(&self, read: &TierRead, earlier: &[TierRead]) -> Option<Anomaly> {
         let TierRead { log_start, local_start, pending, tiered, stable, .. } = *read;
         // A deposed leader may not know of later uploads.
         let is_ahead = |other: &&TierRead| {
@@ -90,7 +90,7 @@ impl Model {
     }
 
     /// Judges what a `read_uncommitted` reader saw of a partition that is not compacted.
-    pub(crate) fn judge_uncommitted(&self, view: &View) -> Option<Anomaly> {
+    pub fn judge_uncommitted(&self, view: &View) -> Option<Anomaly> {
         let finding = uncommitted_fault(self.partitions.get(&view.partition)?, view)?;
         Some(anomaly(&view.observer, &view.partition, finding))
     }

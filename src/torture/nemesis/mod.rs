@@ -27,7 +27,7 @@ mod scenario;
 mod targets;
 
 pub use kinds::FaultKind;
-pub(crate) use scenario::Scenario;
+pub use scenario::Scenario;
 pub use targets::Who;
 
 use super::check::{ALL, DOWN, UNSYNCED};

@@ -5,7 +5,7 @@ use crate::torture::Own;
 
 /// Several faults in a fixed order, with checks of availability and health while they last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Scenario {
+pub enum Scenario {
     /// All nodes crash, and files of one are corrupted, truncated or deleted
     OutageCorrupt,
     /// All nodes crash, and one is restored from an older copy
@@ -50,7 +50,7 @@ pub(crate) enum Scenario {
 
 impl Scenario {
     /// Its name in histories and on the command line.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::OutageCorrupt => "outage-corrupt",
             Self::OutageRollback => "outage-rollback",
@@ -92,7 +92,7 @@ impl Scenario {
     }
 
     /// Whether it is aimed at the topics of the workload `state`, and so needs that workload.
-    pub(crate) fn needs_state(self) -> bool {
+    pub fn needs_state(self) -> bool {
         matches!(
             self,
             Self::LiveCorrupt
@@ -108,12 +108,12 @@ impl Scenario {
 
     /// Whether `composed` and `swarm` include it. Other faults and the workload `state` rely on
     /// the node ids staying the same, or pin partitions.
-    pub(crate) fn is_usual(self) -> bool {
+    pub fn is_usual(self) -> bool {
         self != Self::NodeDeath
     }
 
     /// The requirement that this cluster does not meet, if any.
-    pub(crate) fn lacks(self, own: &Own) -> Option<String> {
+    pub fn lacks(self, own: &Own) -> Option<String> {
         if own.nodes < 3 && !matches!(self, Self::BootKill | Self::Bucket) {
             return Some("3 nodes".to_owned());
         }

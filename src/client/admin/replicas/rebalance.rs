@@ -2,23 +2,25 @@
 
 use super::super::{Admin, check, moved};
 use crate::client::Error;
-use crate::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
-use crate::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
-use crate::protocol::{ErrorCode, TaggedFields};
-use crate::types::rebalance::{Order, Preview, Query, REBALANCE_TAG, Reply, Status};
 use bytes::Bytes;
+use purlin_base::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
+use purlin_base::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use purlin_base::protocol::{ErrorCode, TaggedFields};
+use purlin_base::types::rebalance::{Order, Preview, Query, REBALANCE_TAG, Reply, Status};
 
 const SUBJECT: &str = "the request";
 
 impl Admin {
-    pub(crate) async fn rebalance_status(&self) -> Result<Status, Error> {
+    #[doc(hidden)]
+    pub async fn rebalance_status(&self) -> Result<Status, Error> {
         match self.query(&Query::Status).await? {
             Reply::Status(status) => Ok(status),
             other => Err(refused(other)),
         }
     }
 
-    pub(crate) async fn rebalance_preview(&self) -> Result<Preview, Error> {
+    #[doc(hidden)]
+    pub async fn rebalance_preview(&self) -> Result<Preview, Error> {
         match self.query(&Query::Plan).await? {
             Reply::Plan(preview) => Ok(preview),
             other => Err(refused(other)),
@@ -26,7 +28,8 @@ impl Admin {
     }
 
     /// The partitions of a topic that a rebalance leaves alone.
-    pub(crate) async fn pins(&self, topic: &str) -> Result<Vec<i32>, Error> {
+    #[doc(hidden)]
+    pub async fn pins(&self, topic: &str) -> Result<Vec<i32>, Error> {
         match self.query(&Query::Pins { topic: topic.to_owned() }).await? {
             Reply::Pins(pins) => Ok(pins),
             other => Err(refused(other)),
@@ -34,7 +37,8 @@ impl Admin {
     }
 
     /// Returns the status after the order took effect.
-    pub(crate) async fn rebalance(&self, order: &Order) -> Result<Status, Error> {
+    #[doc(hidden)]
+    pub async fn rebalance(&self, order: &Order) -> Result<Status, Error> {
         let timeout_ms = self.timeout_ms();
         let mut request = AlterPartitionReassignmentsRequest { timeout_ms, ..Default::default() };
         request.unknown_tagged_fields.push(REBALANCE_TAG, json(order));

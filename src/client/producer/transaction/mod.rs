@@ -19,8 +19,8 @@ use super::accumulator::Identity;
 use super::{Delivery, Producer, ProducerOptions, ProducerRecord, Totals};
 use crate::client::group::coordinator::may_pass;
 use crate::client::{Cluster, Error};
-use crate::protocol::ErrorCode;
-use crate::types::{ProducerEpoch, ProducerId};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{ProducerEpoch, ProducerId};
 use std::sync::Arc;
 
 /// A version of Kafka's transaction protocol (KIP-890).

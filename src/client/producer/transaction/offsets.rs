@@ -1,6 +1,6 @@
 //! Consumer offsets that are committed with a transaction.
 
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::types::{LeaderEpoch, Offset};
 use std::collections::BTreeMap;
 
 /// Offsets of one group, for

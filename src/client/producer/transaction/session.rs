@@ -4,19 +4,19 @@ use super::{GroupOffsets, TransactionOptions, TransactionVersion};
 use crate::client::group::coordinator::Coordinator;
 use crate::client::producer::accumulator::Identity;
 use crate::client::{Cluster, Error};
-use crate::protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
-use crate::protocol::messages::add_partitions_to_txn::{
+use purlin_base::protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
+use purlin_base::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
 };
-use crate::protocol::messages::api_versions::ApiVersionsRequest;
-use crate::protocol::messages::end_txn::EndTxnRequest;
-use crate::protocol::messages::init_producer_id::InitProducerIdRequest;
-use crate::protocol::messages::txn_offset_commit::{
+use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
+use purlin_base::protocol::messages::end_txn::EndTxnRequest;
+use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
+use purlin_base::protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
 };
-use crate::protocol::{ApiKey, ErrorCode, Request, Str};
-use crate::types::{PartitionIndex, ProducerEpoch, ProducerId};
+use purlin_base::protocol::{ApiKey, ErrorCode, Request, Str};
+use purlin_base::types::{PartitionIndex, ProducerEpoch, ProducerId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -37,6 +37,6 @@ mod target;
 mod tests;
 mod viewer;
 
-pub(crate) use pattern::Pattern;
+pub use pattern::Pattern;
 pub(super) use state::ConsumerGroup;
-pub(crate) use viewer::Viewer;
+pub use viewer::Viewer;

@@ -15,14 +15,14 @@ const CACHE_BYTES: usize = 64 * 1024;
 
 /// A compiled pattern.
 #[derive(Debug)]
-pub(crate) struct Pattern {
+pub struct Pattern {
     dfa: DFA,
     cache: Cache,
 }
 
 impl Pattern {
     /// Compiles a pattern; nothing if it is not one, or too large.
-    pub(crate) fn new(text: &str) -> Option<Self> {
+    pub fn new(text: &str) -> Option<Self> {
         if text.len() > GROUP_PATTERN_BYTES_MAX {
             return None;
         }
@@ -44,7 +44,7 @@ impl Pattern {
     }
 
     /// Whether the whole name is what the pattern stands for.
-    pub(crate) fn matches(&mut self, name: &str) -> bool {
+    pub fn matches(&mut self, name: &str) -> bool {
         let input = Input::new(name).anchored(Anchored::Yes);
         let found = self.dfa.try_search_fwd(&mut self.cache, &input);
         found.is_ok_and(|end| end.is_some_and(|end| end.offset() == name.len()))

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// The topics that one principal may describe, under one revision of the ACLs.
 #[derive(Clone)]
-pub(crate) struct Viewer {
+pub struct Viewer {
     revision: u64,
     sees: Arc<dyn Fn(&str) -> bool + Send + Sync>,
 }
@@ -27,7 +27,7 @@ impl fmt::Debug for Viewer {
 }
 
 impl Viewer {
-    pub(crate) fn new(revision: u64, sees: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+    pub fn new(revision: u64, sees: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
         Self { revision, sees: Arc::new(sees) }
     }
 

@@ -1,7 +1,5 @@
 //! The layouts of keys and values, field by field, as in Kafka's schemas for the group coordinator.
 
-#![expect(unreachable_pub, reason = "the schema makes public structures, and keys stay inside")]
-
 use crate::protocol::Str;
 use crate::protocol::schema::{request, schema};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};

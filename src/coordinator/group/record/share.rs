@@ -1,7 +1,5 @@
 //! The membership records of share groups, in Kafka's formats.
 
-#![expect(unreachable_pub, reason = "the schema makes public structures")]
-
 use super::layout::{GroupKey, GroupMemberKey, Written};
 use super::{Encoded, TargetMemberValue, TargetValue, TopicPartitions, read, value, versioned};
 use crate::protocol::schema::{request, schema};

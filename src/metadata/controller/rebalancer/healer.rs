@@ -74,7 +74,7 @@ impl Rebalancer {
     /// Returns whether all of the change was applied.
     async fn commit_healing(&self, change: Heal) -> bool {
         if let Heal::Moves(moves) = &change {
-            tracing::info!(
+            purlin_base::info!(
                 partitions = moves.len(),
                 "moving replicas off dead nodes or full disks"
             );
@@ -86,7 +86,9 @@ impl Rebalancer {
             Ok(_) => None,
             Err(error) => Some(error.to_string()),
         };
-        reason.inspect(|reason| tracing::info!(reason, "a healing step will be retried")).is_none()
+        reason
+            .inspect(|reason| purlin_base::info!(reason, "a healing step will be retried"))
+            .is_none()
     }
 
     fn publish(&self, healer: &Healer) {
@@ -97,9 +99,11 @@ impl Rebalancer {
             let is_known = status.down.iter().any(|old| (old.node, old.state) == (*node, *state));
             match state {
                 _ if is_known => {}
-                DownState::Paused => tracing::warn!(%node, "mass outage; not replacing the node"),
-                DownState::Replacing => tracing::warn!(%node, "replacing a dead node"),
-                DownState::Replaced => tracing::info!(%node, "a dead node holds no replicas"),
+                DownState::Paused => {
+                    purlin_base::warn!(%node, "mass outage; not replacing the node")
+                }
+                DownState::Replacing => purlin_base::warn!(%node, "replacing a dead node"),
+                DownState::Replaced => purlin_base::info!(%node, "a dead node holds no replicas"),
                 DownState::Kept | DownState::Maintenance | DownState::Waiting => {}
             }
         }
@@ -117,7 +121,8 @@ impl Rebalancer {
 
 impl Handle {
     /// Has the nodes that are down and the crowded disks only on the controller.
-    pub(crate) fn healing_status(&self) -> HealingStatus {
+    #[doc(hidden)]
+    pub fn healing_status(&self) -> HealingStatus {
         let rebalancer = self.rebalancer();
         let known = self.image().state().healing_status(rebalancer.timeout_setting());
         if !rebalancer.proposer.leads() {
@@ -128,7 +133,8 @@ impl Handle {
     }
 
     /// Needs `Feature::SelfHealing`.
-    pub(crate) async fn report_disk(&self, node: NodeId, disk: Disk) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub async fn report_disk(&self, node: NodeId, disk: Disk) -> Result<(), Error> {
         self.propose_rebalance(Change::Heal(Heal::Disk(node, disk))).await.map(drop)
     }
 }

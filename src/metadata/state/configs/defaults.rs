@@ -33,9 +33,9 @@ pub(super) static DEFINITION: ConfigDef = ConfigDef {
 };
 
 /// How long the offsets of an empty group are kept.
-pub(crate) const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
+pub const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
 /// How long an unused transactional id is kept.
-pub(crate) const TRANSACTIONAL_ID_EXPIRATION: &str = "transactional.id.expiration.ms";
+pub const TRANSACTIONAL_ID_EXPIRATION: &str = "transactional.id.expiration.ms";
 const POLICY: &str = "log.cleanup.policy";
 
 /// The compared broker configs, each with the topic config that it is the default of.
@@ -55,13 +55,13 @@ const SETTINGS: [(&str, Option<&str>); 11] = [
 
 /// A setting on which the nodes disagree.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Difference {
+pub struct Difference {
     /// The broker config.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// The nodes that have each value.
-    pub(crate) nodes: BTreeMap<String, Vec<NodeId>>,
+    pub nodes: BTreeMap<String, Vec<NodeId>>,
     /// The value that applies.
-    pub(crate) kept: String,
+    pub kept: String,
 }
 
 /// The broker configs that [`SETTINGS`] can come from.
@@ -100,7 +100,7 @@ fn layers<'a>(state: &'a State, node: NodeId, statics: &'a StaticConfigs) -> Con
 }
 
 /// The command that publishes a node's settings, unless the metadata has them or is too old.
-pub(crate) fn publication(state: &State, node: NodeId, statics: &StaticConfigs) -> Option<Command> {
+pub fn publication(state: &State, node: NodeId, statics: &StaticConfigs) -> Option<Command> {
     let text = encode(statics);
     let version = state.metadata_version();
     let mut wanted = vec![(PUBLISHED, Some(text.as_str()))];
@@ -125,7 +125,7 @@ pub(crate) fn publication(state: &State, node: NodeId, statics: &StaticConfigs) 
 }
 
 /// The differences among `node`, which runs with `statics`, and all others that have published.
-pub(crate) fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<Difference> {
+pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<Difference> {
     let others = || {
         let ids = state.brokers().map(|broker| broker.id).filter(|id| *id != node);
         ids.filter_map(|id| Some((id, published(state, id)?)))
@@ -187,7 +187,7 @@ pub(super) fn in_cluster<T>(
 }
 
 /// The largest value that any node has published for a numeric broker config; 0 if none has.
-pub(crate) fn largest(state: &State, name: &str) -> i64 {
+pub fn largest(state: &State, name: &str) -> i64 {
     if Planted::LocalDefaultsDelete.is_active() {
         return 0;
     }

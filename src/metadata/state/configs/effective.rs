@@ -187,7 +187,8 @@ impl<'a> ConfigLayers<'a> {
 
     /// `max.connections` and `max.connections.per.ip`. At least 1, so that an operator can always
     /// connect to undo a dynamic setting.
-    pub(crate) fn connection_limits(&self) -> (usize, usize) {
+    #[doc(hidden)]
+    pub fn connection_limits(&self) -> (usize, usize) {
         let limit = |name| self.broker_number(name).and_then(|n| usize::try_from(n).ok());
         let limit = |name| limit(name).unwrap_or(usize::MAX).max(1);
         (limit("max.connections"), limit("max.connections.per.ip"))
@@ -198,7 +199,8 @@ impl<'a> ConfigLayers<'a> {
     }
 
     /// The value of one topic config; empty for one that is not known, which no caller asks for.
-    pub(crate) fn topic_value(&self, name: &str) -> String {
+    #[doc(hidden)]
+    pub fn topic_value(&self, name: &str) -> String {
         let value =
             topic_definition(name).and_then(|definition| self.topic_value_and_source(definition).0);
         debug_assert!(value.is_some(), "{name} is a topic config with a value");

@@ -2,17 +2,17 @@
 
 mod broker;
 mod change;
-pub(crate) mod defaults;
+pub mod defaults;
 mod definition;
 mod effective;
 mod effects;
-pub(crate) mod named;
-pub(crate) mod remote_url;
-pub(crate) mod share;
+pub mod named;
+pub mod remote_url;
+pub mod share;
 mod shared;
-pub(crate) mod tier;
+pub mod tier;
 mod topic;
-pub(crate) mod validation;
+pub mod validation;
 mod value;
 
 pub(super) use change::{alter, changed, set, store};
@@ -21,9 +21,9 @@ pub use broker::BROKER_CONFIGS;
 pub use definition::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
 pub use effective::{ConfigEntry, ConfigLayers, ConfigSource, ConfigSynonymValue, StaticConfigs};
 pub use shared::SharedConfig;
-pub(crate) use topic::RECORD_BYTES_UNLIMITED;
+pub use topic::RECORD_BYTES_UNLIMITED;
 pub use topic::{TOPIC_CONFIGS, TopicConfig};
-pub(crate) use value::canonical;
+pub use value::canonical;
 
 use crate::types::version::Feature;
 use crate::types::{NodeId, TopicName};
@@ -37,10 +37,10 @@ pub const DRAIN: &str = "purlin.drain";
 pub const VERSION: &str = "purlin.version";
 
 /// The broker config that says when a disk counts as hung.
-pub(crate) const DISK_TIMEOUT: &str = "purlin.disk.timeout.ms";
+pub const DISK_TIMEOUT: &str = "purlin.disk.timeout.ms";
 
 /// The broker config that allows nodes to advertise one address.
-pub(crate) const ROUTING_PROXY: &str = "purlin.advertised.proxy.enable";
+pub const ROUTING_PROXY: &str = "purlin.advertised.proxy.enable";
 
 /// The topic config that marks a restore in progress.
 pub(crate) const RESTORE: &str = crate::types::restore::RESTORE_CONFIG;

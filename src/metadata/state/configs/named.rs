@@ -5,7 +5,8 @@
 
 mod definitions;
 
-pub(crate) use definitions::{HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
+pub use definitions::HEARTBEAT_INTERVAL;
+pub use definitions::SESSION_TIMEOUT;
 
 use super::super::command::ConfigChange;
 use super::super::model::{ConfigMap, State};
@@ -26,27 +27,27 @@ const RESOURCES_MAX: usize = 10_000;
 
 /// A resource that is neither a topic nor a broker. The order of variants is the stored format.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) enum Named {
+pub enum Named {
     Group(String),
     ClientMetrics(String),
 }
 
 /// A compare-and-set of all configs of one resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct NamedUpdate {
+pub struct NamedUpdate {
     resource: Named,
     before: ConfigMap,
     after: ConfigMap,
 }
 
 impl Named {
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         let (Self::Group(name) | Self::ClientMetrics(name)) = self;
         name
     }
 
     /// The configs to list, given those that are set.
-    pub(crate) fn definitions(&self, set: &ConfigMap) -> impl Iterator<Item = &'static ConfigDef> {
+    pub fn definitions(&self, set: &ConfigMap) -> impl Iterator<Item = &'static ConfigDef> {
         let (listed, internal) = self.tables();
         listed.iter().chain(internal.iter().filter(|internal| set.contains_key(internal.name)))
     }
@@ -92,12 +93,14 @@ impl fmt::Display for Named {
 
 impl State {
     /// The configs that are set for a resource.
-    pub(crate) fn named_configs(&self, resource: &Named) -> Option<&ConfigMap> {
+    #[doc(hidden)]
+    pub fn named_configs(&self, resource: &Named) -> Option<&ConfigMap> {
         self.named_configs.get(resource).map(Arc::as_ref)
     }
 
     /// The resources that have configs.
-    pub(crate) fn named_resources(&self) -> impl Iterator<Item = &Named> {
+    #[doc(hidden)]
+    pub fn named_resources(&self) -> impl Iterator<Item = &Named> {
         self.named_configs.keys()
     }
 }
@@ -107,7 +110,7 @@ fn invalid_config(message: String) -> Refusal {
 }
 
 /// Checks a change against the state and the broker's bounds, with Kafka's error codes.
-pub(crate) fn validate(
+pub fn validate(
     state: &State,
     broker: &ConfigLayers<'_>,
     resource: &Named,

@@ -36,12 +36,12 @@ fn winner(votes: Votes<'_>) -> Option<&str> {
 }
 
 /// The URLs that nodes have in their own settings.
-pub(crate) fn configured(state: &State) -> Votes<'_> {
+pub fn configured(state: &State) -> Votes<'_> {
     votes(state, OWN)
 }
 
 /// The URL that applies on every node. In a tie, the lowest node id decides.
-pub(crate) fn in_force(state: &State) -> Option<&str> {
+pub fn in_force(state: &State) -> Option<&str> {
     winner(configured(state)).or_else(|| winner(votes(state, INHERITED)))
 }
 

@@ -20,7 +20,7 @@ pub(super) const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.en
 pub(super) const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 pub(super) const DEAD_LETTER_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
 /// The topic config that lets share groups write dead letters to a topic.
-pub(crate) const DEAD_LETTER_TOPIC_FLAG: &str = "errors.deadletterqueue.group.enable";
+pub const DEAD_LETTER_TOPIC_FLAG: &str = "errors.deadletterqueue.group.enable";
 
 const BACKOFF_MAX_DEFAULT_MS: i64 = 300_000;
 
@@ -43,28 +43,28 @@ const BOUNDED: [&str; 6] = [
 
 /// The settings in force for one share group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ShareSettings {
-    pub(crate) lock_duration_ms: i64,
-    pub(crate) delivery_limit: u16,
-    pub(crate) record_locks_max: usize,
-    pub(crate) offset_reset: OffsetReset,
-    pub(crate) read_committed: bool,
-    pub(crate) may_renew: bool,
+pub struct ShareSettings {
+    pub lock_duration_ms: i64,
+    pub delivery_limit: u16,
+    pub record_locks_max: usize,
+    pub offset_reset: OffsetReset,
+    pub read_committed: bool,
+    pub may_renew: bool,
     /// The delay before the second delivery; 0 for none.
-    pub(crate) backoff_ms: i64,
+    pub backoff_ms: i64,
     /// Never below `backoff_ms`.
-    pub(crate) backoff_ms_max: i64,
-    pub(crate) key_order: bool,
-    pub(crate) dead_letters: Option<DeadLetters>,
-    pub(crate) session_timeout_ms: i32,
-    pub(crate) heartbeat_interval_ms: i32,
-    pub(crate) assignment_interval_ms: i32,
-    pub(crate) members_max: usize,
+    pub backoff_ms_max: i64,
+    pub key_order: bool,
+    pub dead_letters: Option<DeadLetters>,
+    pub session_timeout_ms: i32,
+    pub heartbeat_interval_ms: i32,
+    pub assignment_interval_ms: i32,
+    pub members_max: usize,
 }
 
 /// Where a group starts in a partition that it has not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OffsetReset {
+pub enum OffsetReset {
     Earliest,
     Latest,
     /// At the first record that is at most this old.
@@ -75,13 +75,13 @@ pub(crate) enum OffsetReset {
 
 /// Where a group's dead letters go.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DeadLetters {
+pub struct DeadLetters {
     /// Unchecked: see [`Self::check_name`].
-    pub(crate) topic: String,
-    pub(crate) copies_record: bool,
+    pub topic: String,
+    pub copies_record: bool,
     /// The prefix that the cluster requires of such topics.
     pub(crate) prefix: String,
-    pub(crate) auto_create: bool,
+    pub auto_create: bool,
 }
 
 /// A group's own configs over the broker's.
@@ -129,7 +129,7 @@ impl Layers<'_> {
 
 impl ShareSettings {
     /// Resolves the settings of `group`, which need not exist.
-    pub(crate) fn of(state: &State, broker: &ConfigLayers<'_>, group: &str) -> Self {
+    pub fn of(state: &State, broker: &ConfigLayers<'_>, group: &str) -> Self {
         let layers = Layers { own: state.named_configs(&Named::Group(group.to_owned())), broker };
         let int = |setting| i32::try_from(layers.bounded(setting)).unwrap_or(i32::MAX);
         let backoff_ms = layers.number(BACKOFF).unwrap_or(0);
@@ -175,7 +175,7 @@ impl OffsetReset {
 
 impl DeadLetters {
     /// The broker writes dead letters as itself, so these rules take the place of a Write ACL.
-    pub(crate) fn check_name(&self) -> Result<(), String> {
+    pub fn check_name(&self) -> Result<(), String> {
         let Self { topic, prefix, .. } = self;
         check_not_reserved(topic)?;
         TopicName::new(topic).map_err(|error| format!("{DEAD_LETTER_TOPIC}: {error}"))?;
@@ -196,18 +196,18 @@ fn check_not_reserved(topic: &str) -> Result<(), String> {
 }
 
 /// Whether the topic sets [`DEAD_LETTER_TOPIC_FLAG`].
-pub(crate) fn accepts_dead_letters(state: &State, topic: &TopicName) -> bool {
+pub fn accepts_dead_letters(state: &State, topic: &TopicName) -> bool {
     dead_letter_flag(state, topic) == Some(true)
 }
 
 /// The topic's own value of [`DEAD_LETTER_TOPIC_FLAG`].
-pub(crate) fn dead_letter_flag(state: &State, topic: &TopicName) -> Option<bool> {
+pub fn dead_letter_flag(state: &State, topic: &TopicName) -> Option<bool> {
     let flag = state.configs(&ConfigResource::Topic(topic.clone()))?.get(DEAD_LETTER_TOPIC_FLAG)?;
     Some(flag.trim().eq_ignore_ascii_case("true"))
 }
 
 /// What the name of a dead-letter topic must start with.
-pub(crate) fn dead_letter_prefix(broker: &ConfigLayers<'_>) -> String {
+pub fn dead_letter_prefix(broker: &ConfigLayers<'_>) -> String {
     broker.broker_value(DEAD_LETTER_PREFIX).unwrap_or_default().trim().to_owned()
 }
 

@@ -9,14 +9,14 @@ use crate::types::TopicName;
 use crate::types::tier::{Retention, TierConfig, TierSettings};
 use crate::types::version::Feature;
 
-pub(crate) const URL: &str = "purlin.remote.url";
-pub(crate) const INSTANCE_CREDENTIALS: &str = "purlin.remote.instance.credentials";
-pub(crate) const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
+pub const URL: &str = "purlin.remote.url";
+pub const INSTANCE_CREDENTIALS: &str = "purlin.remote.instance.credentials";
+pub const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 pub(super) const CACHE_BYTES: &str = "purlin.remote.cache.bytes";
-pub(crate) const UPLOAD_INTERVAL: &str = "purlin.remote.upload.interval.ms";
-pub(crate) const SWEEP_INTERVAL: &str = "purlin.remote.sweep.interval.ms";
-pub(crate) const COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
-pub(crate) const FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
+pub const UPLOAD_INTERVAL: &str = "purlin.remote.upload.interval.ms";
+pub const SWEEP_INTERVAL: &str = "purlin.remote.sweep.interval.ms";
+pub const COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
+pub const FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
 
 pub(super) const DELETE_ATTACHED: &str = "purlin.remote.delete.attached";
 const ENABLE: &str = "remote.storage.enable";

@@ -39,7 +39,7 @@ pub(super) const COMPRESSION_TYPES: &[&str] =
 pub(super) const CLEANUP_POLICIES: &[&str] = &["compact", "delete"];
 
 /// The default and maximum of `max.decompressed.message.bytes`: the largest Java array.
-pub(crate) const RECORD_BYTES_UNLIMITED: i64 = 2_147_483_639;
+pub const RECORD_BYTES_UNLIMITED: i64 = 2_147_483_639;
 
 const INTERNAL_SEGMENT_BYTES: &str = "internal.segment.bytes";
 

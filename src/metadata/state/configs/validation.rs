@@ -26,7 +26,7 @@ pub(super) const STRATEGIES: &[&str] = &[
 /// How the subject of a record's schema is named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(clippy::enum_variant_names, reason = "they are Confluent's names")]
-pub(crate) enum SubjectStrategy {
+pub enum SubjectStrategy {
     /// `TOPIC-key` or `TOPIC-value`.
     TopicName,
     /// The full name of the record type.
@@ -37,18 +37,18 @@ pub(crate) enum SubjectStrategy {
 
 /// What a topic validates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Validation {
+pub struct Validation {
     /// `None` if keys are not validated.
-    pub(crate) key: Option<SubjectStrategy>,
+    pub key: Option<SubjectStrategy>,
     /// `None` if values are not validated.
-    pub(crate) value: Option<SubjectStrategy>,
+    pub value: Option<SubjectStrategy>,
     /// Whether payloads are decoded, besides the check of their schema id.
-    pub(crate) is_full: bool,
+    pub is_full: bool,
 }
 
 impl Validation {
     /// `None` if the topic validates neither keys nor values.
-    pub(crate) fn of(state: &State, topic: &TopicName) -> Option<Self> {
+    pub fn of(state: &State, topic: &TopicName) -> Option<Self> {
         let configs = state.configs(&ConfigResource::Topic(topic.clone()))?;
         let text = |name: &str| configs.get(name).map_or("", |text| text.trim());
         let part = |flag: &str, strategy: &str| {

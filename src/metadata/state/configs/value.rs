@@ -91,7 +91,7 @@ fn between(value: i64, least: i64, most: i64) -> Result<(), String> {
 }
 
 /// A stored value as Kafka reports it: without padding, and with booleans in lower case.
-pub(crate) fn canonical(kind: ConfigKind, value: &str) -> String {
+pub fn canonical(kind: ConfigKind, value: &str) -> String {
     let trimmed = value.trim();
     match kind {
         ConfigKind::Boolean => trimmed.to_ascii_lowercase(),

@@ -16,12 +16,12 @@ const SHARE_MAX: u64 = 1_000;
 
 /// One node's disk, as it last reported it. The order of fields is the stored format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Disk {
+pub struct Disk {
     /// Zero if the file system does not tell. Such a disk sets no limit.
     pub(super) total_bytes: u64,
     pub(super) available_bytes: u64,
     /// The part of the used bytes that is replicas.
-    pub(crate) log_bytes: u64,
+    pub log_bytes: u64,
     pub(super) threshold_percent: u64,
     /// Whether replicas are moved away while it is crowded.
     pub(super) sheds: bool,
@@ -31,7 +31,7 @@ pub(crate) struct Disk {
 
 impl Disk {
     /// A measurement of node `id`, given its threshold setting. The caller fills in `log_bytes`.
-    pub(crate) fn measured(
+    pub fn measured(
         state: &State,
         id: NodeId,
         used_bytes: u64,
@@ -53,7 +53,7 @@ impl Disk {
     }
 
     /// Whether this differs enough from the node's last report to be worth a metadata entry.
-    pub(crate) fn is_news(&self, state: &State, id: NodeId) -> bool {
+    pub fn is_news(&self, state: &State, id: NodeId) -> bool {
         let Some(last) = state.healing.disks.get(&id) else { return true };
         let step = self.total_bytes / DISK_REPORT_PARTS;
         let policy = |disk: &Self| (disk.threshold_percent, disk.sheds, disk.crowded);

@@ -12,7 +12,7 @@ mod plan;
 pub(super) mod planner;
 mod run;
 
-pub(crate) use disks::Disk;
+pub use disks::Disk;
 pub(super) use disks::shares;
 pub(crate) use driver::{Action, Driver};
 pub(crate) use heal::{Heal, Healer};

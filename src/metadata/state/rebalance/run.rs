@@ -166,7 +166,8 @@ impl State {
     }
 
     /// The catch-up rate of the running rebalance, if it has its own.
-    pub(crate) fn rebalance_throttle(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn rebalance_throttle(&self) -> Option<u64> {
         let run = &self.rebalancing.run;
         run.throttle.filter(|_| run.phase == Phase::Running)
     }

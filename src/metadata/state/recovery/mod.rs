@@ -14,8 +14,9 @@ mod status;
 mod tracker;
 
 pub use command::{ElectRecovered, elect};
+pub use report::LogReport;
 pub use report::LogReports;
-pub(crate) use report::{LogReport, Trust};
+pub use report::Trust;
 pub use status::{Risk, RiskyElection};
 pub use tracker::Recovery;
 
@@ -25,7 +26,8 @@ use crate::types::version::Feature;
 
 impl State {
     /// Whether a replicated partition with an empty ISR waits for a recovery election.
-    pub(crate) fn holds_recovery_elections(&self) -> bool {
+    #[doc(hidden)]
+    pub fn holds_recovery_elections(&self) -> bool {
         self.metadata_version().supports(Feature::RecoveryElections)
             && !Planted::RestartedIsrTrusted.is_active()
     }

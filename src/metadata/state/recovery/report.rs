@@ -8,14 +8,17 @@ use serde::{Deserialize, Serialize};
 /// One node's reports on leaderless partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogReports {
-    pub(crate) node_id: NodeId,
-    pub(crate) broker_epoch: BrokerEpoch,
-    pub(crate) logs: Vec<((TopicId, PartitionIndex), LogReport)>,
+    #[doc(hidden)]
+    pub node_id: NodeId,
+    #[doc(hidden)]
+    pub broker_epoch: BrokerEpoch,
+    #[doc(hidden)]
+    pub logs: Vec<((TopicId, PartitionIndex), LogReport)>,
 }
 
 /// What a node knows about the history of its own replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Trust {
+pub enum Trust {
     /// This process has been in the ISR, so the log was not replaced since.
     Continuous,
     /// The log looks intact, as a restored one would.
@@ -26,18 +29,18 @@ pub(crate) enum Trust {
 
 /// One replica's log. All of it is flushed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LogReport {
+pub struct LogReport {
     /// The leaderless epoch in which the log was inspected.
-    pub(crate) leader_epoch: LeaderEpoch,
-    pub(crate) start: Offset,
-    pub(crate) end: Offset,
+    pub leader_epoch: LeaderEpoch,
+    pub start: Offset,
+    pub end: Offset,
     /// A lower bound of the committed offset.
-    pub(crate) high_watermark: Offset,
+    pub high_watermark: Offset,
     /// The newest epochs that have records, oldest first, each with its first offset.
-    pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
     /// Total length, in offsets, of the corrupt ranges below `end`, plus one for a lost tail.
-    pub(crate) corrupt: u64,
-    pub(crate) trust: Trust,
+    pub corrupt: u64,
+    pub trust: Trust,
 }
 
 impl LogReport {

@@ -40,7 +40,8 @@ impl RiskyElection {
 impl State {
     /// The node's latest registration that was unfenced. A data directory that only remembers an
     /// earlier one was rolled back.
-    pub(crate) fn last_served(&self, node: NodeId) -> Option<BrokerEpoch> {
+    #[doc(hidden)]
+    pub fn last_served(&self, node: NodeId) -> Option<BrokerEpoch> {
         self.served.get(&node).copied()
     }
 

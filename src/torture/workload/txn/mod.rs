@@ -68,16 +68,14 @@ pub(super) async fn init(
     version_max: TransactionVersion,
     timeout: Duration,
 ) -> Result<TransactionalProducer, Error> {
-    let options = TransactionOptions {
-        timeout_ms: timeout.as_millis() as u64,
-        version_max,
-        producer: ProducerOptions {
-            request_timeout_ms: PATIENCE_MS,
-            delivery_timeout_ms: DELIVERY_MS_MAX,
-            linger_ms: 0,
-            ..ProducerOptions::default()
-        },
-        ..TransactionOptions::new(format!("{}-txn-{name}", world.name))
+    let mut options = TransactionOptions::new(format!("{}-txn-{name}", world.name));
+    options.timeout_ms = timeout.as_millis() as u64;
+    options.version_max = version_max;
+    options.producer = ProducerOptions {
+        request_timeout_ms: PATIENCE_MS,
+        delivery_timeout_ms: DELIVERY_MS_MAX,
+        linger_ms: 0,
+        ..ProducerOptions::default()
     };
     TransactionalProducer::init(world.cluster("torture-txn").await?, options).await
 }

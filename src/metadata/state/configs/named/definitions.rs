@@ -4,8 +4,8 @@ use super::super::definition::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
 use super::super::share;
 use ConfigKind::{Boolean, Int, List, Long, String as Text};
 
-pub(crate) const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
-pub(crate) const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
+pub const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
+pub const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 
 const FROM_0: Valid = Valid::AtLeast(0);
 const FROM_1: Valid = Valid::AtLeast(1);

@@ -1,0 +1,99 @@
+//! Work that can wait, one item after another, on a thread that is there only while there is any.
+//!
+//! Invariant: one item at a time. A panic ends the work on its item alone, counted.
+
+use super::spawn;
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Items that wait for what is to be done with each. What a process leaves undone is lost: whoever
+/// adds an item must find it again at the next start, or do without.
+pub struct Chores<T> {
+    name: &'static str,
+    work: Box<dyn Fn(T) + Send + Sync>,
+    waiting: Mutex<Waiting<T>>,
+}
+
+struct Waiting<T> {
+    items: VecDeque<T>,
+    /// Whether there is a thread.
+    is_served: bool,
+}
+
+impl<T> fmt::Debug for Chores<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Chores({:?}, {} waiting)", self.name, self.count())
+    }
+}
+
+impl<T> Chores<T> {
+    fn waiting(&self) -> MutexGuard<'_, Waiting<T>> {
+        // Nothing is ever half done under this lock.
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How many items wait.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.waiting().items.len()
+    }
+}
+
+impl<T: Send + 'static> Chores<T> {
+    /// None yet. `name` is the thread's.
+    #[must_use]
+    pub fn new(name: &'static str, work: impl Fn(T) + Send + Sync + 'static) -> Arc<Self> {
+        let waiting = Mutex::new(Waiting { items: VecDeque::new(), is_served: false });
+        Arc::new(Self { name, work: Box::new(work), waiting })
+    }
+
+    /// Adds items, as many as the caller has a bound for.
+    pub fn add(self: &Arc<Self>, items: impl IntoIterator<Item = T>) {
+        let mut waiting = self.waiting();
+        waiting.items.extend(items);
+        if waiting.items.is_empty() || waiting.is_served {
+            return;
+        }
+        let myself = Arc::clone(self);
+        match spawn::thread(self.name, move || myself.serve()) {
+            Ok(_) => waiting.is_served = true,
+            Err(error) => crate::warn!(%error, chore = self.name, "left for later"),
+        }
+    }
+
+    fn serve(&self) {
+        while let Some(item) = self.next() {
+            spawn::in_parallel(self.name, 1, vec![item], &self.work);
+        }
+    }
+
+    fn next(&self) -> Option<T> {
+        let mut waiting = self.waiting();
+        let item = waiting.items.pop_front();
+        waiting.is_served = item.is_some();
+        item
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc::sync_channel;
+
+    #[test]
+    fn every_item_is_done_whatever_happens_to_one_and_whenever_it_comes() {
+        let (done, seen) = sync_channel(1);
+        let chores = Chores::new("test", move |item| {
+            assert_ne!(item, 2, "on purpose");
+            done.send(item).expect("somebody listens");
+        });
+        chores.add([1, 2, 3]);
+        assert_eq!((seen.recv(), seen.recv()), (Ok(1), Ok(3)));
+        // Whether the thread is still there or not.
+        for item in 4..100 {
+            chores.add([item]);
+            assert_eq!(seen.recv(), Ok(item));
+        }
+    }
+}

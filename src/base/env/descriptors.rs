@@ -1,0 +1,81 @@
+//! How many files and connections the process may have open.
+
+use crate::limits::quorum::{ADMIN_CONNECTIONS_MAX, WORKING_DESCRIPTORS_MAX};
+use crate::limits::{OPEN_SEGMENT_FILES_MAX, RPC_CONNECTIONS_MAX};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// Raises the process's limit of open files and connections to what the system allows it, and
+/// gives that; `None` for no limit.
+///
+/// Shells and service managers start processes with a soft limit of 1,024 for the sake of old
+/// programs. A node that meets it can neither take connections nor begin a segment.
+pub fn raise_limit() -> Option<u64> {
+    let limit = getrlimit(Resource::Nofile);
+    let wanted = Rlimit { current: limit.maximum, maximum: limit.maximum };
+    match setrlimit(Resource::Nofile, wanted) {
+        Ok(()) => limit.maximum,
+        Err(error) => {
+            crate::warn!(%error, limit = ?limit.current, "the limit of open files stays as it is");
+            limit.current
+        }
+    }
+}
+
+/// How the descriptor limit is divided, so that no kind of connection can starve the storage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Shares {
+    limit: usize,
+    /// Cached files of sealed segments. Clients always leave this many descriptors to the logs.
+    pub sealed_segments: usize,
+    /// Connections from other nodes. As many again are set aside for connections to them.
+    pub rpc: usize,
+    /// Connections to the admin port.
+    pub admin: usize,
+}
+
+impl Shares {
+    /// The shares of the limit that the process has now.
+    pub fn current() -> Self {
+        let limit = getrlimit(Resource::Nofile).current;
+        Self::of(limit.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX))
+    }
+
+    fn of(limit: usize) -> Self {
+        Self {
+            limit,
+            sealed_segments: (limit / 8).min(OPEN_SEGMENT_FILES_MAX),
+            rpc: (limit / 16).clamp(16, RPC_CONNECTIONS_MAX),
+            admin: (limit / 64).clamp(4, ADMIN_CONNECTIONS_MAX),
+        }
+    }
+
+    /// What log files and client connections share. Files use what the connections leave.
+    pub(crate) fn files_and_clients(self) -> usize {
+        self.sealed_segments + self.clients()
+    }
+
+    /// Client connections: the rest, however many partitions there are.
+    pub fn clients(self) -> usize {
+        let working = (self.limit / 6).min(WORKING_DESCRIPTORS_MAX);
+        let others = self.sealed_segments + 2 * self.rpc + self.admin + working;
+        self.limit.saturating_sub(others).max(self.limit / 32)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_get_what_the_other_uses_leave() {
+        let shares = Shares::of(1_024);
+        assert_eq!((shares.clients(), shares.files_and_clients()), (582, 710));
+        assert!(Shares::of(20_000).clients() > crate::limits::CLIENT_CONNECTIONS_MAX_DEFAULT);
+    }
+
+    #[test]
+    fn the_limit_is_raised_to_what_is_allowed() {
+        let raised = raise_limit();
+        assert_eq!(getrlimit(Resource::Nofile).current, raised);
+    }
+}

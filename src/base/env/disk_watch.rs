@@ -1,0 +1,187 @@
+//! A disk wrapper that shows how long operations take, including those that never return.
+
+use super::disk::{DirEntry, Disk, DiskFile, DiskSpace, FileIdentity, OpenMode};
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The operations on one disk.
+#[derive(Debug, Default)]
+pub struct Activity(Mutex<Operations>, Option<Arc<dyn SyncObserver>>);
+
+/// Learns how long each sync took.
+pub trait SyncObserver: std::fmt::Debug + Send + Sync {
+    /// `scope` is `file`, `directory` or `file_system`.
+    fn observe(&self, scope: &'static str, elapsed: Duration);
+}
+
+#[derive(Debug, Default)]
+struct Operations {
+    /// Start times, at most one per thread.
+    in_flight: Vec<Instant>,
+    finished: Sample,
+}
+
+/// What a disk did since the previous sample.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Sample {
+    /// The longest operation, finished or not.
+    pub slowest: Duration,
+    /// Whether an operation failed for lack of space or quota.
+    pub out_of_space: bool,
+}
+
+impl Activity {
+    pub fn observed_by(observer: Arc<dyn SyncObserver>) -> Self {
+        Self(Mutex::default(), Some(observer))
+    }
+
+    /// Wraps a disk so that its operations are recorded here.
+    pub fn watch(self: &Arc<Self>, inner: Arc<dyn Disk>) -> Arc<dyn Disk> {
+        Arc::new(Watched { inner, activity: Arc::clone(self) })
+    }
+
+    pub fn take_sample(&self) -> Sample {
+        let mut operations = self.lock();
+        let oldest = operations.in_flight.iter().map(Instant::elapsed).max().unwrap_or_default();
+        let finished = std::mem::take(&mut operations.finished);
+        Sample { slowest: finished.slowest.max(oldest), ..finished }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Operations> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn sync<T>(&self, scope: &'static str, sync: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let start = Instant::now();
+        let result = self.track(sync);
+        if let Some(observer) = &self.1 {
+            observer.observe(scope, start.elapsed());
+        }
+        result
+    }
+
+    fn track<T>(&self, operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        let start = Instant::now();
+        self.lock().in_flight.push(start);
+        let result = operation();
+        let Operations { in_flight, finished } = &mut *self.lock();
+        if let Some(index) = in_flight.iter().position(|other| *other == start) {
+            in_flight.swap_remove(index);
+        }
+        finished.slowest = finished.slowest.max(start.elapsed());
+        finished.out_of_space |=
+            result.as_ref().is_err_and(|error| matches!(error.kind(), StorageFull | QuotaExceeded));
+        result
+    }
+}
+
+#[derive(Debug)]
+struct Watched<T: ?Sized> {
+    inner: Arc<T>,
+    activity: Arc<Activity>,
+}
+
+#[warn(clippy::missing_trait_methods, reason = "a default would bypass the wrapped disk")]
+impl Disk for Watched<dyn Disk> {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        let inner = self.activity.track(|| self.inner.open(path, mode))?;
+        Ok(Arc::new(Watched { inner, activity: Arc::clone(&self.activity) }))
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.activity.track(|| self.inner.create_dir_all(path))
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.activity.track(|| self.inner.list(path))
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        self.activity.track(|| self.inner.exists(path))
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.activity.sync("directory", || self.inner.sync_dir(path))
+    }
+
+    fn sync_file_system(&self, path: &Path) -> io::Result<bool> {
+        self.activity.sync("file_system", || self.inner.sync_file_system(path))
+    }
+
+    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+        self.activity.track(|| self.inner.space(path))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.activity.track(|| self.inner.rename(from, to))
+    }
+
+    // Freeing much data takes long on a healthy disk too, so removals are not tracked.
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.inner.remove_file(path)
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.inner.remove_dir_all(path)
+    }
+
+    fn watch_file_system(&self, path: &Path) -> io::Result<()> {
+        self.inner.watch_file_system(path)
+    }
+}
+
+#[warn(clippy::missing_trait_methods, reason = "a default would bypass the wrapped file")]
+impl DiskFile for Watched<dyn DiskFile> {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.activity.track(|| self.inner.read_at(buffer, position))
+    }
+
+    fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.activity.track(|| self.inner.write_all_at(bytes, position))
+    }
+
+    fn write_direct_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.activity.track(|| self.inner.write_direct_at(bytes, position))
+    }
+
+    fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
+        // A lack of space is no fault yet: a write needs less.
+        self.activity.track(|| Ok(self.inner.reserve(bytes)))?
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.activity.sync("file", || self.inner.sync_data())
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.activity.track(|| self.inner.set_len(length))
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.inner.len()
+    }
+
+    fn is_empty(&self) -> io::Result<bool> {
+        self.inner.is_empty()
+    }
+
+    fn has_name(&self) -> io::Result<bool> {
+        self.inner.has_name()
+    }
+
+    fn identity(&self) -> io::Result<Option<FileIdentity>> {
+        self.inner.identity()
+    }
+
+    fn set_aside(&self, bytes: Range<u64>) {
+        self.inner.set_aside(bytes);
+    }
+
+    fn release_pages(&self, bytes: Range<u64>) {
+        self.inner.release_pages(bytes);
+    }
+}

@@ -1,0 +1,186 @@
+//! A disk wrapper that bounds the descriptors of its open files, so that a node can have more logs
+//! than descriptors. At the bound, the least recently used files are closed, and reopened on use.
+//!
+//! Invariants:
+//! - A file with unsynced writes is synced before it is closed, because Linux may forget a
+//!   write-back error once nobody has the file open. If that sync fails, all later ones do.
+//! - A handle never reaches another file. It follows the renames and removals of its disk, and a
+//!   reopened file must have the identity of the closed one. Otherwise it reports `NotFound`.
+//! - A removed file stays open, unless such files take more than a quarter of the descriptors.
+//! - Using an open file takes no shared lock and no extra system call.
+//! - An operation that fails for lack of descriptors has done nothing, and can be repeated.
+//!
+//! Locks, outermost first: an entry's `file`, entries' `name` in the order of their ids, `Registry`.
+
+mod disk;
+mod entry;
+#[cfg(test)]
+mod tests;
+
+use super::descriptors::Shares;
+use super::disk::{Disk, DiskFile};
+use super::spawn;
+use crate::limits::storage::{CLOSE_BATCH_FILES_MAX, CLOSE_THREADS, DESCRIPTOR_WAIT_MS};
+use entry::Entry;
+use rustix::io::Errno;
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The descriptors that log files share with client connections.
+#[derive(Debug)]
+pub struct FileCache {
+    /// `None` follows the process's limit.
+    fixed_budget: Option<usize>,
+    registry: Mutex<Registry>,
+    /// Counts the opens. It gives entries their ids, and orders their uses.
+    clock: AtomicU64,
+    reopens: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Registry {
+    /// Entries whose file has a name.
+    by_name: BTreeMap<(Arc<Path>, u64), Arc<Entry>>,
+    open: HashMap<u64, Arc<Entry>>,
+    /// Files that a thread has taken out of `open` to close them.
+    closing: usize,
+    leased: usize,
+    /// Read again whenever it seems used up.
+    budget: usize,
+}
+
+/// A descriptor that files must leave to a connection, until this is dropped.
+#[derive(Debug)]
+pub struct Lease(Arc<FileCache>);
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.0.registry().leased -= 1;
+    }
+}
+
+impl FileCache {
+    /// The cache of this process, whose nodes have one descriptor limit.
+    pub fn global() -> &'static Arc<Self> {
+        static GLOBAL: LazyLock<Arc<FileCache>> = LazyLock::new(|| FileCache::new(None));
+        &GLOBAL
+    }
+
+    pub fn new(fixed_budget: Option<usize>) -> Arc<Self> {
+        let (registry, clock, reopens) = Default::default();
+        Arc::new(Self { fixed_budget, registry, clock, reopens })
+    }
+
+    /// Wraps a disk. Its files must be renamed and removed through the wrapper only.
+    pub fn wrap(self: &Arc<Self>, inner: Arc<dyn Disk>) -> Arc<dyn Disk> {
+        Arc::new(disk::CachedDisk { inner, cache: Arc::clone(self) })
+    }
+
+    /// Takes a descriptor for a connection, and closes files if that leaves none.
+    pub async fn lease(self: &Arc<Self>) -> Lease {
+        self.registry().leased += 1;
+        let lease = Lease(Arc::clone(self));
+        if self.is_full() {
+            let cache = Arc::clone(self);
+            let closing = spawn::blocking("close files", move || cache.make_room());
+            // A hung disk must not stop the node from accepting connections.
+            let _ = tokio::time::timeout(Duration::from_millis(DESCRIPTOR_WAIT_MS), closing).await;
+        }
+        lease
+    }
+
+    /// The files that have a descriptor.
+    pub fn open_count(&self) -> usize {
+        self.registry().open.len()
+    }
+
+    /// How often a file was opened again after the cache had closed it.
+    pub fn reopens(&self) -> u64 {
+        self.reopens.load(Ordering::Relaxed)
+    }
+
+    fn registry(&self) -> MutexGuard<'_, Registry> {
+        lock(&self.registry)
+    }
+
+    fn is_full(&self) -> bool {
+        let mut registry = self.registry();
+        let used = registry.open.len() + registry.closing + registry.leased;
+        if used >= registry.budget {
+            registry.budget =
+                self.fixed_budget.unwrap_or_else(|| Shares::current().files_and_clients());
+        }
+        used >= registry.budget
+    }
+
+    fn make_room(&self) {
+        while self.is_full() && self.close_some() {}
+    }
+
+    /// Runs `open`, and again after closing files if other uses have taken the descriptors.
+    fn retrying(
+        &self,
+        open: impl Fn() -> io::Result<Arc<dyn DiskFile>>,
+    ) -> io::Result<Arc<dyn DiskFile>> {
+        match open() {
+            Err(error) if is_shortage(&error) && self.close_some() => open(),
+            opened => opened,
+        }
+    }
+
+    /// Closes a batch of files, so that choosing and syncing them is paid for rarely. Returns
+    /// whether any was closed.
+    fn close_some(&self) -> bool {
+        let victims = self.registry().take_victims();
+        let (dirty, clean): (Vec<_>, Vec<_>) = victims.iter().partition(|entry| entry.is_dirty());
+        let closed = AtomicU64::new(0);
+        let close = |entry: &Arc<Entry>| {
+            closed.fetch_add(u64::from(entry.close(self)), Ordering::Relaxed);
+        };
+        clean.into_iter().for_each(close);
+        // Concurrent syncs share the file system's journal commits.
+        spawn::in_parallel("close files", CLOSE_THREADS, dirty, close);
+        closed.into_inner() > 0
+    }
+}
+
+impl Registry {
+    /// Prefers files that need no sync, and then those that were not used for longest.
+    fn take_victims(&mut self) -> Vec<Arc<Entry>> {
+        let removed = self.open.values().filter(|entry| entry.is_removed()).count();
+        let takes_removed = removed > self.open.len() / 4;
+        let rank = |entry: &Entry| match entry.is_removed() {
+            true => takes_removed.then(|| (false, entry.last_used(), entry.id)),
+            false => Some((entry.is_dirty(), entry.last_used(), entry.id)),
+        };
+        let mut ranks: Vec<_> = self.open.values().filter_map(|entry| rank(entry)).collect();
+        // Ranking takes every open file, so the batch grows with them, unless it needs syncs.
+        let clean = ranks.iter().filter(|(is_dirty, ..)| !is_dirty).count();
+        let count = (ranks.len() / 16).clamp(1, clean.max(CLOSE_BATCH_FILES_MAX));
+        if count < ranks.len() {
+            ranks.select_nth_unstable(count);
+        }
+        let victims = ranks.iter().take(count).filter_map(|(_, _, id)| self.open.remove(id));
+        let victims: Vec<_> = victims.collect();
+        self.closing += victims.len();
+        victims
+    }
+
+    /// The entries of the file at `path`, or of the files below that directory.
+    fn named(&self, path: &Path) -> impl Iterator<Item = Arc<Entry>> {
+        let from = self.by_name.range((Arc::from(path), 0)..);
+        from.take_while(move |((name, _), _)| name.starts_with(path)).map(|(_, it)| Arc::clone(it))
+    }
+}
+
+fn is_shortage(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+}

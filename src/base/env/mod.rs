@@ -1,0 +1,28 @@
+//! The only door to the world: clock, randomness, tasks, shutdown, disk; and memory that is used again.
+//!
+//! Floor 0. Everything above reaches time, chance, threads and files through here, so that tests
+//! and the simulator can put their own world in its place.
+//!
+//! Invariant: no other module calls `SystemTime::now`, `std::fs`, `tokio::fs`, `tokio::spawn` or
+//! a random number generator; `DOORS` in `tests/tidy.rs` has the exceptions, such as `cli` for the
+//! files of users.
+//!
+//! Must never: know what a record, a topic or a node is.
+
+pub mod buffers;
+pub mod chores;
+pub mod clock;
+pub mod descriptors;
+pub mod disk;
+pub mod disk_memory;
+pub mod disk_watch;
+pub mod file_cache;
+pub mod lock;
+pub mod loggers;
+pub mod memory;
+pub mod page_cache;
+pub mod rng;
+pub mod shutdown;
+pub mod spawn;
+pub mod usage;
+pub mod wakeups;

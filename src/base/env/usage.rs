@@ -1,0 +1,108 @@
+//! What processes and the machine have taken so far, as the kernel counts it in `/proc`.
+
+use std::fs;
+
+/// How the kernel counts CPU time for programs, per second.
+const TICKS_PER_SECOND: u64 = 100;
+
+/// What a process has taken.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// CPU time since its start, in ms, to the nearest ten.
+    pub cpu_ms: u64,
+    /// Memory that it has at the moment.
+    pub resident_bytes: u64,
+}
+
+/// What a process has taken, by its id; this one without. Nothing if there is no such process.
+#[must_use]
+pub fn of(process: Option<u32>) -> Option<Usage> {
+    let folder = process.map_or_else(|| "/proc/self".to_owned(), |id| format!("/proc/{id}"));
+    let stat = fs::read_to_string(format!("{folder}/stat")).ok()?;
+    let status = fs::read_to_string(format!("{folder}/status")).ok()?;
+    Some(Usage { cpu_ms: cpu_ms(&stat)?, resident_bytes: resident_bytes(&status)? })
+}
+
+/// How many descriptors this process has open, and how many it may have.
+pub fn descriptors() -> Option<(u64, u64)> {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current?;
+    // Since Linux 6.2 the directory's size is the count, which needs no free descriptor.
+    let open = match fs::metadata("/proc/self/fd").ok()?.len() {
+        0 => fs::read_dir("/proc/self/fd").map_or(limit, |entries| entries.count() as u64),
+        count => count,
+    };
+    Some((open, limit))
+}
+
+/// The used and the available bytes of the file system at `path`, as `df` counts them: blocks that
+/// are reserved for root are in neither.
+pub fn disk(path: &std::path::Path) -> Option<(u64, u64)> {
+    let stat = rustix::fs::statvfs(path).ok()?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+    Some((bytes(stat.f_blocks.saturating_sub(stat.f_bfree)), bytes(stat.f_bavail)))
+}
+
+/// User and system time. The name of the program, in brackets, may hold anything.
+fn cpu_ms(stat: &str) -> Option<u64> {
+    let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(11);
+    let mut ticks = || fields.next()?.parse::<u64>().ok();
+    Some((ticks()? + ticks()?) * 1000 / TICKS_PER_SECOND)
+}
+
+fn resident_bytes(status: &str) -> Option<u64> {
+    bytes_of(status, "VmRSS:")
+}
+
+/// What the kernel says in kB behind a name, in bytes.
+fn bytes_of(text: &str, name: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
+    line.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
+}
+
+/// Memory of this machine that programs could still have; nothing where the kernel does not tell.
+#[must_use]
+pub fn free_memory_bytes() -> Option<u64> {
+    bytes_of(&fs::read_to_string("/proc/meminfo").ok()?, "MemAvailable:")
+}
+
+/// CPU time of the whole machine since it started.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Machine {
+    /// In which something was done, in ticks.
+    pub busy_ticks: u64,
+    /// All of it, in ticks.
+    pub all_ticks: u64,
+}
+
+/// What the machine has done so far; nothing where the kernel does not tell.
+#[must_use]
+pub fn of_machine() -> Option<Machine> {
+    let text = fs::read_to_string("/proc/stat").ok()?;
+    let fields = text.lines().next()?.strip_prefix("cpu ")?.split_whitespace();
+    // user, nice, system, idle, iowait, irq, softirq, steal; the others are in these.
+    let ticks: Vec<u64> = fields.take(8).filter_map(|field| field.parse().ok()).collect();
+    let all_ticks = ticks.iter().sum();
+    let idle_ticks: u64 = ticks.iter().skip(3).take(2).sum();
+    Some(Machine { busy_ticks: all_ticks - idle_ticks, all_ticks })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_may_be_called_anything() {
+        let stat = "7 (a ) (b) S 1 7 7 0 -1 4194560 1 0 0 0 150 25 0 0 20 0 1 0 5 1 1";
+        assert_eq!(cpu_ms(stat), Some(1750));
+        assert_eq!(resident_bytes("Name:\tx\nVmRSS:\t    12 kB\n"), Some(12 * 1024));
+    }
+
+    #[test]
+    fn this_process_and_its_machine_are_known() {
+        let usage = of(None).expect("Linux tells");
+        assert!((1_000_000..1_000_000_000_000).contains(&usage.resident_bytes), "{usage:?}");
+        assert_eq!(of(Some(u32::MAX)), None);
+        let machine = of_machine().expect("Linux tells");
+        assert!(machine.busy_ticks > 0 && machine.busy_ticks <= machine.all_ticks, "{machine:?}");
+    }
+}

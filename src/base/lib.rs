@@ -1,0 +1,13 @@
+//! Ids, the environment that tests replace, the Kafka wire format and metrics.
+//!
+//! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
+
+pub mod env;
+pub mod limits;
+pub mod logging;
+pub mod metrics;
+pub mod plot;
+pub mod protocol;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod types;

@@ -1,0 +1,78 @@
+//! Limits of this crate, and those that independent crates share. Every other limit is in the
+//! `limits` module of the lowest crate that uses it. Relations are asserted at compile time.
+//!
+//! A queue, buffer, count or wait that is not bounded by such a number (or by a setting whose
+//! default is one) is a bug.
+
+pub mod access;
+pub mod login;
+pub(crate) mod metrics;
+pub(crate) mod quorum;
+pub(crate) mod storage;
+pub(crate) mod wal;
+
+/// Bytes of one request frame on the client port (Kafka's `socket.request.max.bytes`).
+pub const REQUEST_BYTES_MAX: usize = 100 * 1024 * 1024;
+
+/// Bytes that one record batch may unpack to, on either side of the wire.
+pub const DECOMPRESSED_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// Entries of one array in a request (Kafka 4.4's own bound).
+pub const ARRAY_ENTRIES_MAX: usize = 1_000_000;
+
+/// Unknown tagged fields kept per structure (Kafka 4.4's own bound).
+pub const TAGGED_FIELDS_MAX: usize = 10_000;
+
+/// Memory that the arrays of one decoded frame may take, whatever its size.
+pub const DECODED_BYTES_FREE: usize = 1024 * 1024;
+
+/// Further memory that the arrays of one decoded frame may take, for each byte of the frame. An
+/// array of empty texts takes two bytes an entry on the wire and some eighty here.
+pub const DECODED_BYTES_PER_FRAME_BYTE: usize = 16;
+
+/// Buffer that compressed records are unpacked through, piece by piece.
+pub const UNPACK_BUFFER_BYTES: usize = 16 * 1024;
+
+/// Largest window of a Zstandard frame, as a power of two: 128 MiB, what its highest level uses.
+pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
+
+/// Files of segments that are not written to, kept open per data directory. The segment that is
+/// written to holds one more per partition.
+pub const OPEN_SEGMENT_FILES_MAX: usize = 512;
+
+/// Zeros that are written at a time behind the last batch of a segment, as room for the next ones.
+pub const SEGMENT_ROOM_BYTES_MAX: u64 = 256 * 1024;
+
+/// Registered brokers.
+pub const METADATA_BROKERS_MAX: usize = 1_000;
+
+/// Partitions of a cluster, all topics together.
+pub const PARTITIONS_MAX: usize = 200_000;
+
+/// Bytes of one config's value.
+pub const CONFIG_VALUE_BYTES_MAX: usize = 16 * 1024;
+
+/// Milliseconds for which a candidate waits for votes before it stands again, at least: far longer
+/// than a vote takes on a working network.
+pub const RAFT_DUEL_MS_MIN: u64 = 200;
+
+/// Milliseconds over which that wait is spread, so that two candidates do not meet again.
+pub const RAFT_DUEL_SPREAD_MS: u64 = 300;
+
+/// Milliseconds for which a member that was refused a vote for its shorter log leaves it to the
+/// engine when to stand again: as long as the other needs to hear of the newer term and to stand
+/// itself, a few elections' time.
+pub const RAFT_OUTDONE_MS: i64 = 2_000;
+
+/// Elections that a member stands for at most because the leader's process is gone.
+pub const RAFT_HASTE_ATTEMPTS: u32 = 4;
+
+/// Milliseconds that such an election gets before the same member stands again.
+pub const RAFT_HASTE_RETRY_MS: u64 = 150;
+
+/// Connections from other nodes: a few per node of the largest cluster.
+pub const RPC_CONNECTIONS_MAX: usize = 4 * METADATA_BROKERS_MAX;
+
+/// Client connections on one node, unless `max.connections` says otherwise. Well above the 5,000
+/// idle connections of a large consumer fleet, well below a default descriptor limit of 20,000.
+pub const CLIENT_CONNECTIONS_MAX_DEFAULT: usize = 10_000;

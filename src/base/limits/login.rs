@@ -1,0 +1,4 @@
+//! Bounds of listeners, TLS and SASL.
+
+/// Requests of one login: two ApiVersions, the handshake and the mechanism's steps.
+pub const LOGIN_REQUESTS_MAX: u32 = 8;

@@ -1,0 +1,137 @@
+//! One node's counters and histograms.
+
+use super::page::Page;
+use super::traffic::{Topics, Traffic};
+use crate::env::disk_watch::SyncObserver;
+use crate::limits::metrics::DURATION_BUCKETS;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::Histogram;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+type Labels<const N: usize> = [(&'static str, &'static str); N];
+
+/// What the functions of [`super`] record into.
+#[derive(Debug)]
+pub struct Recorder {
+    /// Whether single requests and batches are measured.
+    pub(super) is_detailed: bool,
+    pub(super) requests: Family<Labels<1>, Histogram>,
+    pub(super) errors: Family<Labels<2>, Counter>,
+    pub(super) topics: Topics,
+    syncs: Family<Labels<1>, Histogram>,
+    pub(super) denials: Family<Labels<2>, Counter>,
+    pub(super) throttle: Family<Labels<1>, Counter<f64>>,
+    pub(super) login_failures: Family<Labels<2>, Counter>,
+    pub(super) tls_failures: Family<Labels<2>, Counter>,
+    pub(super) certificates: Mutex<BTreeMap<String, i64>>,
+    pub(super) rebalances: Family<Labels<1>, Counter>,
+    pub(super) transactions: Family<Labels<1>, Counter>,
+    pub(super) unclean_elections: Counter,
+}
+
+impl SyncObserver for Recorder {
+    fn observe(&self, scope: &'static str, elapsed: Duration) {
+        self.synced(scope, elapsed);
+    }
+}
+
+impl Recorder {
+    pub fn new(is_detailed: bool) -> Self {
+        let durations =
+            || Family::<_, Histogram>::new_with_constructor(|| Histogram::new(DURATION_BUCKETS));
+        // A series that first appears with its first event shows no increase.
+        let zeroed = |label, values: [&'static str; 2]| {
+            let family = Family::<Labels<1>, Counter>::default();
+            for value in values {
+                drop(family.get_or_create(&[(label, value)]));
+            }
+            family
+        };
+        Self {
+            is_detailed,
+            requests: durations(),
+            errors: Family::default(),
+            topics: Topics::default(),
+            syncs: durations(),
+            denials: Family::default(),
+            throttle: Family::default(),
+            login_failures: Family::default(),
+            tls_failures: Family::default(),
+            certificates: Mutex::default(),
+            rebalances: zeroed("protocol", ["classic", "consumer"]),
+            transactions: zeroed("outcome", ["commit", "abort"]),
+            unclean_elections: Counter::default(),
+        }
+    }
+
+    /// A sync of a `file`, `directory` or `file_system` took so long. The disk calls this from any thread.
+    pub(crate) fn synced(&self, scope: &'static str, elapsed: std::time::Duration) {
+        if self.is_detailed {
+            self.syncs.get_or_create(&[("scope", scope)]).observe(elapsed.as_secs_f64());
+        }
+    }
+
+    /// The traffic since the node started, by topic.
+    pub(crate) fn topic_traffic(&self) -> Vec<(String, Traffic)> {
+        self.topics.all()
+    }
+
+    /// Drops the series of deleted topics.
+    pub fn retain_topics(&self, exists: impl Fn(&str) -> bool) {
+        self.topics.retain(exists);
+    }
+
+    /// Adds everything to a scrape.
+    pub fn export(&self, page: &mut Page) {
+        page.add(
+            "purlin_request_duration_seconds",
+            "Time to handle a request, waiting included.",
+            self.requests.clone(),
+        );
+        page.add("purlin_request_errors", "Error codes in responses.", self.errors.clone());
+        page.add("purlin_fsync_duration_seconds", "Time to sync to disk.", self.syncs.clone());
+        page.add(
+            "purlin_authorization_denials",
+            "Operations that ACLs denied.",
+            self.denials.clone(),
+        );
+        page.add("purlin_throttle_seconds", "Delay imposed by quotas.", self.throttle.clone());
+        page.add("purlin_authentication_failures", "Failed logins.", self.login_failures.clone());
+        page.add("purlin_tls_failures", "Failed TLS handshakes.", self.tls_failures.clone());
+        page.add(
+            "purlin_group_rebalances",
+            "Rebalances of the groups that this node coordinates.",
+            self.rebalances.clone(),
+        );
+        page.add(
+            "purlin_transactions",
+            "Transactions that this node's coordinator completed.",
+            self.transactions.clone(),
+        );
+        page.add(
+            "purlin_unclean_leader_elections",
+            "Leaderships that began here through an unclean election.",
+            self.unclean_elections.clone(),
+        );
+
+        let certificates = self.certificates.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        page.gauges(
+            "purlin_certificate_expiry_timestamp_seconds",
+            "When a certificate in use expires.",
+            ["certificate"],
+            certificates.into_iter().map(|(name, expiry)| ([name], expiry)),
+        );
+
+        let traffic = self.topic_traffic();
+        let mut by_topic = |name, help, value: fn(&Traffic) -> u64| {
+            let rows = traffic.iter().map(|(topic, one)| ([topic.clone()], value(one)));
+            page.counters(name, help, ["topic"], rows);
+        };
+        by_topic("purlin_topic_produce_records", "Records produced.", |one| one.records_in);
+        by_topic("purlin_topic_produce_bytes", "Bytes produced.", |one| one.bytes_in);
+        by_topic("purlin_topic_fetch_bytes", "Bytes that consumers fetched.", |one| one.bytes_out);
+    }
+}

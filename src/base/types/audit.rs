@@ -1,0 +1,95 @@
+//! What `purlin cluster verify` and a broker exchange, as JSON in a tagged field.
+
+use super::{NodeId, Offset};
+use serde::{Deserialize, Serialize};
+
+/// Carries a [`Request`] in DescribeCluster, and a [`Reply`] in its response. Kafka and older
+/// releases ignore it.
+pub const VERIFY_TAG: u32 = 10_300;
+
+/// The broker config that limits what a node reads for the background audit.
+pub const RATE_CONFIG: &str = "purlin.audit.bytes.per.second";
+
+/// The broker config for the pause between two passes of the background audit.
+pub const INTERVAL_CONFIG: &str = "purlin.audit.interval.ms";
+
+/// A request of the command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Request {
+    /// Lists the partitions of one topic, or of all.
+    List { topic: Option<String> },
+    /// Starts an audit on the partition's leader, or polls the one that was started with `token`.
+    Verify { topic: String, partition: i32, token: u64, bytes_per_second: Option<u64> },
+}
+
+/// A broker's response.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reply {
+    Partitions(Vec<Target>),
+    /// The leader has read so many bytes. Repeat the request.
+    Running {
+        bytes: u64,
+    },
+    Done(Outcome),
+    NotLeader,
+    /// The cause and the next step.
+    Refused(String),
+}
+
+/// A partition to verify.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Target {
+    pub topic: String,
+    pub partition: i32,
+    pub leader: Option<NodeId>,
+}
+
+/// What an audit found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Status {
+    /// All replicas show the same records.
+    Consistent,
+    /// There is only one replica.
+    Unreplicated,
+    /// No difference was found, but not all replicas or offsets could be compared.
+    Incomplete,
+    /// A minority differs, and is copied again.
+    Diverged,
+    /// Replicas differ, and there is no majority. Nothing is discarded.
+    Disputed,
+}
+
+/// The result of one partition's audit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outcome {
+    pub status: Status,
+    /// The replicas that took part to the end.
+    pub compared: Vec<NodeId>,
+    /// The replicas in the minority.
+    pub diverged: Vec<NodeId>,
+    /// The compared offsets; absent if the audit did not get that far.
+    pub start_offset: Option<Offset>,
+    pub end_offset: Option<Offset>,
+    /// Bytes that the leader read.
+    pub bytes: u64,
+    /// Why the status is not `consistent`.
+    pub detail: Option<String>,
+}
+
+impl Outcome {
+    /// An outcome without a comparison.
+    pub fn bare(status: Status, detail: Option<String>) -> Self {
+        Self {
+            status,
+            compared: Vec::new(),
+            diverged: Vec::new(),
+            start_offset: None,
+            end_offset: None,
+            bytes: 0,
+            detail,
+        }
+    }
+}

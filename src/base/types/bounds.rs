@@ -1,0 +1,71 @@
+//! The offsets below which a partition's replicas may discard records (decision 050).
+
+use super::Offset;
+use super::tier::{Pointer, Tier};
+use serde::{Deserialize, Serialize};
+
+/// The tagged field of ListOffsets that requests a [`Horizon`], and carries one per partition.
+pub const HORIZON_TAG: u32 = 10_002;
+
+/// Decided once for all replicas, and stored in the metadata. Neither offset ever decreases.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct LogBounds {
+    /// Replicas hold no records below this. Unless the remote tier has them, they are deleted.
+    pub log_start: Offset,
+    /// The compaction horizon: a replica may have dropped tombstones and markers below this.
+    pub horizon: Offset,
+    /// Stored in a record of its own.
+    #[serde(skip)]
+    pub tier: Option<Tier>,
+}
+
+impl LogBounds {
+    /// The higher of each offset, and the later tier.
+    pub fn merged(self, other: Self) -> Self {
+        let age = |tier: &Tier| (tier.generation, tier.start, tier.evicted_max_timestamp);
+        Self {
+            log_start: self.log_start.max(other.log_start),
+            horizon: self.horizon.max(other.horizon),
+            tier: self.tier.into_iter().chain(other.tier).max_by_key(age),
+        }
+    }
+
+    pub fn pointer(&self) -> Option<Pointer> {
+        self.tier?.pointer
+    }
+
+    pub fn generation(&self) -> u64 {
+        self.tier.map_or(0, |tier| tier.generation)
+    }
+
+    /// The log start offset over both tiers.
+    pub fn start(&self) -> Offset {
+        self.tier.filter(|tier| tier.pointer.is_some()).map_or(self.log_start, |tier| tier.start)
+    }
+
+    /// An offset that the partition has certainly committed up to.
+    pub fn committed(self) -> Offset {
+        self.log_start.max(self.horizon).max(self.pointer().map_or(Offset::ZERO, |it| it.end))
+    }
+}
+
+/// Tells a reader whether compaction may have removed a tombstone or marker ahead of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Horizon {
+    /// As [`LogBounds::horizon`].
+    pub offset: Offset,
+    /// Changes whenever the leader drops one. Comparable only within a leader epoch.
+    pub expiries: i64,
+}
+
+impl Horizon {
+    pub fn encode(self) -> Vec<u8> {
+        [self.offset.0.to_be_bytes(), self.expiries.to_be_bytes()].concat()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (offset, rest) = bytes.split_first_chunk()?;
+        let expiries = i64::from_be_bytes(*rest.first_chunk()?);
+        Some(Self { offset: Offset(i64::from_be_bytes(*offset)), expiries })
+    }
+}

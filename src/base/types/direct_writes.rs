@@ -1,0 +1,25 @@
+//! Which writes to segments bypass the page cache (decision 042).
+
+/// The values of `purlin.direct.writes`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum DirectWrites {
+    None,
+    /// Consumers read from leaders, so only a leader's pages are likely to be used.
+    #[default]
+    Followers,
+    All,
+}
+
+impl DirectWrites {
+    pub const CONFIG: &str = "purlin.direct.writes";
+    pub const NAMES: &[&str] = &["none", "followers", "all"];
+
+    pub fn named(name: &str) -> Option<Self> {
+        let at = Self::NAMES.iter().position(|known| known.eq_ignore_ascii_case(name.trim()))?;
+        Some([Self::None, Self::Followers, Self::All][at])
+    }
+
+    pub fn includes(self, is_follower: bool) -> bool {
+        self == Self::All || (self == Self::Followers && is_follower)
+    }
+}

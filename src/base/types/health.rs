@@ -1,0 +1,89 @@
+//! A node's assessment of itself. `/readyz`, metrics, `cluster health` and `node list` all show it.
+
+use super::NodeId;
+use super::version::MetadataVersion;
+use serde::{Deserialize, Serialize};
+
+/// The DescribeCluster tagged field that requests a [`Report`], and carries it as JSON. Kafka and
+/// older releases ignore it.
+pub const REPORT_TAG: u32 = 10_000;
+
+/// Codes that `cluster health` states once for the cluster instead of once per node.
+pub const CLUSTER_WIDE: [&str; 3] = [OFFLINE, BELOW_MIN_ISR, UNDER_REPLICATED];
+pub const OFFLINE: &str = "offline";
+pub const BELOW_MIN_ISR: &str = "below_min_isr";
+pub const UNDER_REPLICATED: &str = "under_replicated";
+
+/// The node has not heard from a controller for two sessions.
+pub const NO_CONTROLLER: &str = "no_controller";
+/// The node serves reads without a quorum.
+pub const READ_ONLY: &str = "read_only";
+
+/// What a finding means for clients, least severe first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Impact {
+    /// Worth knowing, but nothing is known to be wrong now.
+    Notice,
+    /// The node serves clients, but needs attention.
+    Degraded,
+    /// The node serves clients, but some records are lost or cannot be read or written.
+    Impaired,
+    /// Clients should use other nodes.
+    Unready,
+    /// As `Unready`, and no write commits while this node is in its ISR.
+    Unwritable,
+}
+
+/// One problem.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// A stable name, also used as a metric label.
+    pub code: String,
+    pub impact: Impact,
+    /// The cause and the next step.
+    pub message: String,
+}
+
+/// The metadata versions that one node supports. Both are absent until it has registered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeVersions {
+    pub node: NodeId,
+    pub min: Option<MetadataVersion>,
+    pub max: Option<MetadataVersion>,
+}
+
+/// What a node reports to tools.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub findings: Vec<Finding>,
+    /// How many metadata entries the rest of the report reflects.
+    pub applied_count: u64,
+    pub finalized: MetadataVersion,
+    pub versions: Vec<NodeVersions>,
+    /// Absent from older releases.
+    #[serde(default)]
+    pub activity: Option<Activity>,
+    /// The partitions led by the node whose writes wait. Absent from older releases.
+    #[serde(default)]
+    pub stalled: Vec<String>,
+}
+
+/// A node's recent load, for the console's charts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Activity {
+    pub uptime_ms: u64,
+    pub connections: u64,
+    /// Oldest first.
+    pub samples: Vec<Sample>,
+}
+
+/// Rates per second: the end of the interval in Unix milliseconds, bytes produced, bytes fetched
+/// by consumers, and requests. A tuple, to keep reports small.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sample(pub i64, pub u64, pub u64, pub u64);
+
+/// Whether a node with these findings should receive clients.
+pub fn is_ready(findings: &[Finding]) -> bool {
+    findings.iter().all(|finding| finding.impact < Impact::Unready)
+}

@@ -1,0 +1,47 @@
+//! The positions of groups, on their way from the coordinators to the catalog of tiered storage.
+//! Pages travel between nodes, so the order of their fields is a format.
+
+use super::{Offset, PartitionIndex, TopicId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// By group.
+#[derive(Debug, Default)]
+pub struct Positions {
+    pub offsets: BTreeMap<String, Vec<CommittedOffset>>,
+    pub shares: BTreeMap<String, Vec<SharePosition>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CommittedOffset {
+    pub topic: String,
+    /// Zero if the commit did not record it.
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub offset: Offset,
+    pub metadata: String,
+}
+
+#[derive(Debug)]
+pub struct SharePosition {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub start: Offset,
+    /// Inclusive ranges above the start.
+    pub finished: Vec<(Offset, Offset)>,
+}
+
+/// Where a page begins: with a group, or after one of its partitions.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct OffsetsCursor {
+    pub group: String,
+    pub after: Option<(String, PartitionIndex)>,
+}
+
+/// Some of the groups of one shard.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct OffsetsPage {
+    pub offsets: BTreeMap<String, Vec<CommittedOffset>>,
+    pub share_groups: Vec<String>,
+    pub next: Option<OffsetsCursor>,
+}

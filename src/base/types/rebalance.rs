@@ -1,0 +1,313 @@
+//! What `purlin cluster rebalance` and a broker exchange, as JSON in a tagged field.
+
+use super::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// Carries a [`Query`] in ListPartitionReassignments, an [`Order`] in AlterPartitionReassignments,
+/// and a [`Reply`] in their responses. Kafka and older releases ignore it.
+pub const REBALANCE_TAG: u32 = 10_100;
+
+/// Marks an AlterPartitionReassignments request whose replicas Purlin chose. It pins nothing.
+pub const PLANNED_TAG: u32 = 10_101;
+
+/// The broker config that turns automatic rebalancing on or off.
+pub const AUTO_CONFIG: &str = "purlin.rebalance.auto.enable";
+
+/// The broker config that says after how long a node that is down is replaced.
+pub const NODE_TIMEOUT_CONFIG: &str = "purlin.rebalance.node.timeout.ms";
+
+/// The broker config that says at which usage a disk sheds replicas.
+pub const DISK_THRESHOLD_CONFIG: &str = "purlin.rebalance.disk.threshold.percent";
+
+/// The broker config that limits the disk space on which placement counts.
+pub const DISK_CAPACITY_CONFIG: &str = "purlin.rebalance.disk.capacity.bytes";
+
+/// The broker config that drains a node, and keeps it from being replaced while it is down.
+pub const MAINTENANCE_CONFIG: &str = "purlin.maintenance";
+
+/// The codes of findings that are about the cluster, whichever node reports them.
+pub mod code {
+    pub const ADDRESS_SHARED: &str = "address_shared";
+    pub const DISK_CROWDED: &str = "disk_crowded";
+    pub const DISK_SHEDDING: &str = "disk_shedding";
+    pub const NODE_REPLACING: &str = "node_replacing";
+    pub const REPLACEMENT_BLOCKED: &str = "replacement_blocked";
+    pub const REPLACEMENT_PAUSED: &str = "replacement_paused";
+
+    pub const ALL: [&str; 6] = [
+        ADDRESS_SHARED,
+        DISK_CROWDED,
+        DISK_SHEDDING,
+        NODE_REPLACING,
+        REPLACEMENT_BLOCKED,
+        REPLACEMENT_PAUSED,
+    ];
+}
+
+/// A request that changes nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Query {
+    Status,
+    Plan,
+    Pins { topic: String },
+}
+
+/// A request that changes the cluster. The reply holds the status after the change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Order {
+    Start { throttle: Option<u64> },
+    Cancel,
+    Pin { topic: String, pinned: bool },
+}
+
+/// A broker's response.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reply {
+    Status(Status),
+    Plan(Preview),
+    Pins(Vec<i32>),
+    /// The cause and the next step.
+    Refused(String),
+}
+
+impl Reply {
+    pub fn not_understood() -> Self {
+        Self::Refused("this broker does not understand the request; upgrade it".to_owned())
+    }
+}
+
+/// The stage of the latest rebalance.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    /// There has been none.
+    #[default]
+    None,
+    Running,
+    Completed,
+    Cancelled,
+}
+
+/// An amount of work.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Work {
+    /// Partitions whose replicas or leader change.
+    pub partitions: u64,
+    /// Replicas that are copied.
+    pub replicas: u64,
+    /// Their size when they were planned.
+    pub bytes: u64,
+}
+
+impl std::ops::Add for Work {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            partitions: self.partitions.saturating_add(other.partitions),
+            replicas: self.replicas.saturating_add(other.replicas),
+            bytes: self.bytes.saturating_add(other.bytes),
+        }
+    }
+}
+
+impl std::iter::Sum for Work {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), |sum, work| sum + work)
+    }
+}
+
+/// The latest rebalance.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    /// Counts the cluster's rebalances.
+    pub run: u64,
+    pub state: Phase,
+    /// Whether a join started it.
+    pub automatic: bool,
+    /// Whether the next join starts one.
+    pub auto_enabled: bool,
+    /// Its own catch-up rate, in bytes per second and node.
+    pub throttle: Option<u64>,
+    pub done: Work,
+    /// Includes `moving`.
+    pub remaining: Work,
+    pub moving: Vec<MoveRow>,
+    /// What holds it up, other than copying.
+    pub waiting_for: Option<String>,
+    /// Absent from older releases.
+    #[serde(default)]
+    pub healing: HealingStatus,
+}
+
+/// What the cluster does about nodes that are down and disks that fill.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HealingStatus {
+    /// The cluster's node timeout; absent if replacement is off.
+    pub node_timeout_ms: Option<u64>,
+    pub maintenance: Vec<NodeId>,
+    /// Only the controller knows this and `disks`.
+    pub down: Vec<DownNode>,
+    /// The disks that have passed their threshold.
+    pub disks: Vec<FullDisk>,
+    /// Empty while all disks are of one size and below their thresholds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub weights: Vec<DiskWeight>,
+}
+
+/// How many replicas a node should get, in relation to the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskWeight {
+    pub node: NodeId,
+    /// In proportion to the size of its disk.
+    pub share: u64,
+    /// Whether its disk has passed the threshold.
+    pub crowded: bool,
+}
+
+/// A node that is fenced, or demoted for its disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DownNode {
+    pub node: NodeId,
+    pub state: DownState,
+    /// While it is `waiting`: the time until it is replaced.
+    pub remaining_ms: Option<u64>,
+    /// Once it is being replaced: what is left to do.
+    #[serde(flatten)]
+    pub progress: Progress,
+}
+
+/// The stage of a node's replacement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DownState {
+    /// Replacement is off.
+    Kept,
+    Maintenance,
+    /// The node timeout has not passed.
+    Waiting,
+    /// Too many nodes are down together.
+    Paused,
+    Replacing,
+    /// It holds no replica any more.
+    Replaced,
+}
+
+/// A disk that has passed its threshold.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FullDisk {
+    pub node: NodeId,
+    pub used_percent: u64,
+    pub threshold_percent: u64,
+    /// Whether shedding is on.
+    pub sheds: bool,
+    #[serde(flatten)]
+    pub progress: Progress,
+}
+
+/// The replicas that should leave one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    pub moving: usize,
+    pub queued: usize,
+    pub blocked: Vec<Blocked>,
+}
+
+/// The replicas that cannot move for one reason.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Blocked {
+    pub reason: Obstacle,
+    pub replicas: usize,
+    /// The first few partitions.
+    pub examples: Vec<String>,
+}
+
+/// Why a replica cannot move.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Obstacle {
+    NoLeader,
+    Pinned,
+    NoSpareNode,
+    NoSpace,
+    /// Committed records depend on it until other replicas are in sync.
+    TooFewInSync,
+}
+
+impl Progress {
+    pub fn blocked_replicas(&self) -> usize {
+        self.blocked.iter().map(|blocked| blocked.replicas).sum()
+    }
+
+    /// All replicas that have yet to leave.
+    pub fn replicas(&self) -> usize {
+        self.moving + self.queued + self.blocked_replicas()
+    }
+}
+
+impl std::fmt::Display for Blocked {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.examples.join(", "))?;
+        if self.replicas > self.examples.len() {
+            write!(f, " and {} more", self.replicas - self.examples.len())?;
+        }
+        f.write_str(match self.reason {
+            Obstacle::NoLeader => ": no leader to copy from; start a node that holds a replica",
+            Obstacle::Pinned => ": pinned; run `purlin topic alter TOPIC --unpin`",
+            Obstacle::NoSpareNode => ": no suitable node lacks a replica; add a node",
+            Obstacle::NoSpace => ": no other node has enough free space; add a node or free space",
+            Obstacle::TooFewInSync => ": too few other replicas are in sync; start their nodes",
+        })
+    }
+}
+
+/// One partition's move. The first replica is the preferred leader.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveRow {
+    pub topic: String,
+    pub partition: i32,
+    pub from: Vec<NodeId>,
+    pub to: Vec<NodeId>,
+    /// Bytes to copy.
+    pub bytes: u64,
+}
+
+/// What a rebalance would do now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Preview {
+    pub moves: Vec<MoveRow>,
+    pub total: Work,
+    pub nodes: Vec<NodeRow>,
+    /// Partitions that stay because their replicas were assigned explicitly.
+    pub pinned: usize,
+    /// Partitions that stay because they are moving, leaderless or have an offline replica.
+    pub unavailable: usize,
+    /// Whether every active node reported its sizes. If not, bytes are not balanced.
+    pub sizes_known: bool,
+}
+
+/// One node's load before and after a plan.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeRow {
+    pub node: NodeId,
+    pub rack: Option<String>,
+    /// False for a node that is down or drained.
+    pub eligible: bool,
+    /// The size of its disk, if it has reported one.
+    #[serde(default)]
+    pub disk_bytes: Option<u64>,
+    pub before: NodeLoad,
+    pub after: NodeLoad,
+}
+
+/// What one node holds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeLoad {
+    pub replicas: u64,
+    pub leaders: u64,
+    pub bytes: u64,
+}

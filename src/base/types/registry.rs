@@ -1,0 +1,31 @@
+//! The schema registry's REST API, carried through the Kafka port.
+//!
+//! A client that knows only a bootstrap address thus needs no second address, login or certificate.
+
+use serde::{Deserialize, Serialize};
+
+/// Tagged field of DescribeCluster: a [`Request`] in the request, a [`Reply`] in the response, as JSON.
+pub const REGISTRY_TAG: u32 = 10_400;
+
+/// Tagged field of DescribeAcls: a filter for any resource type includes subjects.
+/// Kafka's tools do not know that type, so they never see it.
+pub const SUBJECT_ACLS_TAG: u32 = 10_401;
+
+/// The `error_code` of a node that serves no registry. Another node may.
+pub const NOT_ENABLED: u32 = 50101;
+
+/// One HTTP request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request {
+    pub method: String,
+    /// Percent-encoded, with its query.
+    pub path: String,
+    pub body: String,
+}
+
+/// Its response.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reply {
+    pub status: u16,
+    pub body: String,
+}

@@ -1,0 +1,77 @@
+//! What `purlin cluster restore` and the brokers agree on
+//! (docs/contributing/FORMAT.md#the-restore-request).
+
+use super::{Offset, ProducerId, TopicId};
+
+/// The topic config that marks a topic as being restored. Its value names the snapshot.
+pub const RESTORE_CONFIG: &str = "purlin.restore";
+
+/// The tagged field that makes a Produce request a restore. It repeats the config's value.
+pub const RESTORE_TAG: u32 = 10_001;
+
+/// Beside [`RESTORE_TAG`], in a request without records: an `Attachment` as JSON.
+pub const ATTACH_TAG: u32 = 10_003;
+
+/// Restored transactions have producer ids from here up, which no cluster allocates.
+pub const RESTORED_PRODUCER_MIN: ProducerId = ProducerId(1 << 62);
+
+/// The topic config that names the topics whose offsets a restored topic continues. DescribeConfigs
+/// returns it only when asked for it, so a restored topic shows the configs of its original.
+pub const LINEAGE_CONFIG: &str = "purlin.restored.from";
+
+/// A topic from which another was restored. [`LINEAGE_CONFIG`] lists them, nearest first, as
+/// `ID:END,END;ID:END,END`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ancestor {
+    pub id: TopicId,
+    /// Where each partition ended in the backup. Empty if there was no space to record it.
+    pub ends: Vec<Offset>,
+}
+
+impl Ancestor {
+    /// Reads a config value, up to its first malformed entry.
+    pub fn parse_all(value: &str) -> Vec<Self> {
+        let parse = |entry: &str| {
+            let (id, ends) = entry.split_once(':')?;
+            let ends = ends.split_terminator(',').map(|end| end.parse().ok().map(Offset));
+            Some(Self { id: TopicId::parse(id)?, ends: ends.collect::<Option<_>>()? })
+        };
+        value.split(';').map_while(parse).collect()
+    }
+
+    /// The config value of a topic restored from this one, whose own value was `inherited`. The
+    /// oldest ancestors are left out if it would exceed `bytes_max`.
+    pub fn value(&self, inherited: &str, bytes_max: usize) -> String {
+        let ends: Vec<String> = self.ends.iter().map(|end| end.0.to_string()).collect();
+        let mut value = format!("{}:{}", self.id, ends.join(","));
+        if value.len() > bytes_max {
+            value = format!("{}:", self.id);
+        }
+        for entry in inherited.split_terminator(';') {
+            if value.len() + 1 + entry.len() > bytes_max {
+                break;
+            }
+            value.push(';');
+            value.push_str(entry);
+        }
+        value
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lineage_keeps_its_nearest_ancestors_within_the_limit() {
+        let first = Ancestor { id: TopicId([1; 16]), ends: vec![Offset(100), Offset(0)] };
+        let second = Ancestor { id: TopicId([2; 16]), ends: vec![Offset(110), Offset(7)] };
+        let lineage = |bytes| Ancestor::parse_all(&second.value(&first.value("", 99), bytes));
+        assert_eq!(lineage(99), [second.clone(), first.clone()]);
+        assert_eq!(lineage(40), std::slice::from_ref(&second));
+        assert_eq!(lineage(24), [Ancestor { id: second.id, ends: Vec::new() }]);
+        for malformed in ["", ";", "x:1", &format!("{}:1,x", first.id)] {
+            assert_eq!(Ancestor::parse_all(malformed), []);
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! What the metadata, the brokers and their clients know of a partition's remote tier
+//! (decision 080).
+
+use super::{ClusterId, LeaderEpoch, Offset, TimestampMs, TopicId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Begins the value of `purlin.restore` while a topic is restored from a tier. Nothing is uploaded
+/// meanwhile.
+pub const ATTACH_MARKER: &str = "tier:";
+
+/// Names an object of one partition. It is never used again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ObjectId {
+    /// Of the only manifest that can add the object to the log.
+    pub generation: u64,
+    pub leader_epoch: LeaderEpoch,
+    pub nonce: u64,
+}
+
+/// Where a partition's manifest is, and what it covers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Pointer {
+    /// The cluster that wrote it: an earlier one after a forced recovery.
+    pub cluster: ClusterId,
+    pub manifest: ObjectId,
+    pub length: u32,
+    pub crc: u32,
+    /// The first offset, with its leader epoch.
+    pub first: (Offset, LeaderEpoch),
+    /// The first offset that is not uploaded.
+    pub end: Offset,
+    /// Of the record before `end`.
+    pub last_epoch: LeaderEpoch,
+    /// Of the record batches.
+    pub bytes: u64,
+    pub max_timestamp: TimestampMs,
+}
+
+impl Pointer {
+    /// The leader epoch of an uploaded offset, if the pointer alone tells it.
+    pub fn epoch_at(&self, offset: Offset) -> LeaderEpoch {
+        match self.first {
+            (first, epoch) if first == offset || epoch == self.last_epoch => epoch,
+            _ if offset.next() == self.end => self.last_epoch,
+            _ => LeaderEpoch::NONE,
+        }
+    }
+}
+
+/// A partition's remote tier, as the metadata stores it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Tier {
+    /// Grows with every change of the pointer.
+    pub generation: u64,
+    /// The log start offset over both tiers.
+    pub start: Offset,
+    /// No record that has left the local disks has a later timestamp.
+    pub evicted_max_timestamp: TimestampMs,
+    /// `None` once tiering was turned off.
+    pub pointer: Option<Pointer>,
+}
+
+/// A limit by age and one by size. A negative one is no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Retention {
+    pub ms: i64,
+    pub bytes: i64,
+}
+
+/// The configs of a tiered topic, with Kafka's references between them resolved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TierConfig {
+    /// `retention.*`, over both tiers.
+    pub total: Retention,
+    /// `local.retention.*`, at most `total`.
+    pub local: Retention,
+    /// `remote.copy.lag.*`: a segment is uploaded once either is reached. `None` uploads at once.
+    pub copy_lag: Option<Retention>,
+    /// `remote.log.copy.disable`.
+    pub copy_disabled: bool,
+    /// `purlin.remote.delete.attached`: whether expiry deletes another cluster's objects too.
+    pub deletes_attached: bool,
+}
+
+/// The broker configs of tiering that are in force on a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TierSettings {
+    /// `purlin.remote.url`.
+    pub url: Option<String>,
+    /// `purlin.remote.instance.credentials`.
+    pub instance_credentials: bool,
+    /// `purlin.remote.cache.bytes`.
+    pub cache_bytes: u64,
+    /// `purlin.remote.upload.interval.ms`.
+    pub upload_interval_ms: u64,
+    /// `purlin.remote.sweep.interval.ms`.
+    pub sweep_interval_ms: u64,
+    /// `remote.log.manager.copy.max.bytes.per.second`.
+    pub copy_rate_max: u64,
+    /// `remote.log.manager.fetch.max.bytes.per.second`.
+    pub fetch_rate_max: u64,
+}
+
+/// A committed pointer in the bucket, with enough to create its topic again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Head {
+    pub pointer: Pointer,
+    /// The log start offset.
+    pub start: Offset,
+    pub written: TimestampMs,
+    pub topic: TopicFacts,
+}
+
+/// A topic as a [`Head`] describes it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicFacts {
+    pub name: String,
+    pub created: TimestampMs,
+    pub partitions: i32,
+    pub replication_factor: i16,
+    /// Its own configs, and the retention in force.
+    pub configs: BTreeMap<String, String>,
+}
+
+/// Asks a leader to continue the tier of another cluster's partition of the same index.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attachment {
+    /// That cluster's `purlin.remote.url`.
+    pub url: String,
+    pub cluster: ClusterId,
+    pub topic: TopicId,
+    /// The `end` of one of its pointers. Later uploads are left out.
+    pub end: Offset,
+}

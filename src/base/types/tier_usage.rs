@@ -1,0 +1,35 @@
+//! How a tiered partition is split between the disks and the object store, for tools.
+
+use serde::{Deserialize, Serialize};
+
+/// The tagged field of DescribeLogDirs that requests a [`TierUsage`], and carries one as JSON for
+/// each tiered partition.
+pub const TIER_USAGE_TAG: u32 = 10_500;
+
+/// The tiers overlap: a record stays on the disks for a while after its upload.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TierUsage {
+    /// The first offset that replicas hold.
+    pub local_start_offset: Option<i64>,
+    /// The first offset that is not uploaded; `None` before the first upload.
+    pub remote_end_offset: Option<i64>,
+    pub remote_bytes: Option<u64>,
+    /// Bytes that are not uploaded. Only the leader knows them.
+    pub pending_bytes: Option<u64>,
+}
+
+impl TierUsage {
+    pub fn encode(self) -> Vec<u8> {
+        serde_json::to_vec(&self).expect("invariant: numbers serialise")
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        serde_json::from_slice(bytes).ok()
+    }
+
+    /// Takes another replica's report if that is the leader's, or else newer.
+    pub fn merge(&mut self, other: Self) {
+        let rank = |it: &Self| (it.pending_bytes.is_some(), it.remote_end_offset);
+        *self = std::cmp::max_by_key(*self, other, rank);
+    }
+}

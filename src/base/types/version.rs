@@ -1,0 +1,164 @@
+//! Metadata versions, and the one table of the features that each enables.
+//!
+//! A cluster has one finalised version. A command, apply rule, config key, RPC or file format that
+//! an older binary lacks is used only once its feature is enabled. A released version never changes.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI16, Ordering};
+
+/// The KIP-584 feature that stores the finalised version. Kafka's tools would misread the levels
+/// under the name `metadata.version`.
+pub const FEATURE_NAME: &str = "purlin.metadata.version";
+
+/// A level of behaviour that every node of a cluster must support.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct MetadataVersion(#[doc(hidden)] pub i16);
+
+/// Behaviour that needs a minimum metadata version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Feature {
+    /// The controller validates topics, partitions and configs before it proposes them.
+    ValidatedCommands,
+    /// Nodes compare a digest of their applied metadata with the controller's.
+    MetadataDigest,
+    /// A node with a hung or full disk gives up leadership and leaves its ISRs.
+    DiskDemotion,
+    /// After an outage, the replica with the most complete log is elected.
+    RecoveryElections,
+    /// Peers track each voter's durable progress, and so detect a rollback.
+    VoterProgress,
+    /// Corrupt ranges are repaired from peers.
+    RangeRepair,
+    /// Checksummed files back the offsets that Kafka's formats leave unchecked.
+    CheckedFiles,
+    /// High watermarks are recorded for reads without a quorum.
+    HighWatermarks,
+    /// Replication factors that a forced recovery reduced are recorded and restored.
+    ForcedRecovery,
+    /// Replicas are rebalanced, except those that were assigned explicitly.
+    Rebalance,
+    /// A backup is restored at its original offsets.
+    Restore,
+    /// The transaction coordinator and its APIs.
+    Transactions,
+    /// Kafka 4.4's topic configs, and configs of groups, loggers and client metrics.
+    KafkaConfigs,
+    /// Users, ACLs, quotas, named listeners and node certificates.
+    Security,
+    /// One write-ahead log per node makes small batches durable.
+    WriteAheadLog,
+    /// The log start and the compaction horizon are durable and replicated.
+    SharedHistory,
+    /// Replicas compare digests of their contents, and nodes their defaults and clocks.
+    ReplicaAudit,
+    /// Dead nodes are replaced, and leadership avoids broken links.
+    SelfHealing,
+    /// Share groups, their stored state and their configs.
+    ShareGroups,
+    /// The schema registry, and topics that validate records.
+    Schemas,
+    /// Topics that keep their older records in an object store.
+    Tiering,
+}
+
+impl Feature {
+    /// The first version with this feature.
+    #[must_use]
+    pub const fn since(self) -> MetadataVersion {
+        MetadataVersion(match self {
+            Self::ValidatedCommands | Self::MetadataDigest => 2,
+            Self::DiskDemotion
+            | Self::RecoveryElections
+            | Self::VoterProgress
+            | Self::RangeRepair
+            | Self::CheckedFiles => 3,
+            Self::HighWatermarks | Self::ForcedRecovery | Self::Rebalance | Self::Restore => 4,
+            Self::Transactions | Self::KafkaConfigs => 5,
+            Self::Security => 6,
+            Self::WriteAheadLog => 7,
+            Self::SharedHistory
+            | Self::ReplicaAudit
+            | Self::SelfHealing
+            | Self::ShareGroups
+            | Self::Schemas
+            | Self::Tiering => 8,
+        })
+    }
+}
+
+impl MetadataVersion {
+    /// The first release, which advertises no version.
+    pub const INITIAL: Self = Self(1);
+    /// The newest version that this binary supports. New clusters start here.
+    pub const LATEST: Self = Self(8);
+
+    /// The KIP-584 feature level.
+    #[must_use]
+    pub const fn level(self) -> i16 {
+        self.0
+    }
+
+    /// Whether the feature is enabled at this version.
+    #[must_use]
+    pub fn supports(self, feature: Feature) -> bool {
+        self >= feature.since()
+    }
+
+    /// Tells the operator how to enable `subject`, unless its feature is enabled already.
+    #[doc(hidden)]
+    pub fn require(self, feature: Feature, subject: &str) -> Result<(), String> {
+        if self.supports(feature) {
+            return Ok(());
+        }
+        Err(format!(
+            "{subject} needs metadata version {}, but the cluster is at {self}; upgrade every \
+             node, then run `purlin cluster upgrade finalize`",
+            feature.since()
+        ))
+    }
+}
+
+impl fmt::Display for MetadataVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The version recorded in this node's data directory, for layers that cannot read the metadata.
+/// Clones share one value, which never decreases.
+#[derive(Debug, Clone)]
+pub struct VersionGate(Arc<AtomicI16>);
+
+impl Default for VersionGate {
+    fn default() -> Self {
+        Self::new(MetadataVersion::INITIAL)
+    }
+}
+
+impl VersionGate {
+    /// A gate at this version.
+    #[must_use]
+    pub fn new(version: MetadataVersion) -> Self {
+        Self(Arc::new(AtomicI16::new(version.0)))
+    }
+
+    /// The current version.
+    #[must_use]
+    pub fn version(&self) -> MetadataVersion {
+        MetadataVersion(self.0.load(Ordering::Acquire))
+    }
+
+    /// Whether the feature is enabled.
+    #[must_use]
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.version().supports(feature)
+    }
+
+    /// Enables the features of `version`.
+    pub fn raise(&self, version: MetadataVersion) {
+        self.0.fetch_max(version.0, Ordering::AcqRel);
+    }
+}

@@ -1,0 +1,354 @@
+//! Builds a queue's dead letters, and sends them to the leader of their partition.
+//!
+//! Nothing is ever given up here. A letter that cannot be written keeps its record in Archiving,
+//! and the reason becomes a health finding.
+
+use super::deposit::{Deposit, Deposited, Failure};
+use super::letter::Source;
+use super::queue::Queue;
+use super::state::{DeadLetter, Mark, Route};
+use super::{Delivery, Error, decode};
+use crate::env::rng;
+use crate::limits::DECOMPRESSED_BYTES_MAX;
+use crate::limits::delivery::{
+    DEAD_LETTER_BYTES_MAX, DEAD_LETTER_CALL_BYTES, DEAD_LETTER_GRACE_MS, DEAD_LETTER_RETRY_MS_MAX,
+    DEAD_LETTERS_PER_CALL_MAX, READ_BYTES_MAX, READS_PER_TURN_MAX, RETRY_MS,
+};
+use crate::metadata::state::configs::share::{
+    DEAD_LETTER_TOPIC_FLAG, DeadLetters, accepts_dead_letters,
+};
+use crate::metadata::state::{Command, CreateTopics, NewTopic, Response};
+use crate::partition::{Isolation, next_offset};
+use crate::protocol::records::{
+    BatchBuilder, BatchError, BatchHeader, BatchIter, Compression, Record, decode_records,
+    record_bytes,
+};
+use crate::types::{Offset, PartitionIndex, TimestampMs, TopicId};
+use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The dead-letter topic, once it is known to accept letters.
+struct Target {
+    id: TopicId,
+    partitions: usize,
+    batch_bytes_max: usize,
+}
+
+/// Letters that exceeded the topic's limit, with their sizes, so that they are not built again.
+type Oversized = BTreeMap<Offset, usize>;
+
+enum Progress {
+    Made,
+    /// Until the next write to the store.
+    Waits,
+    Done,
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Transient(error.to_string())
+    }
+}
+
+/// One batch of letters in the making.
+struct Packer {
+    source: Source,
+    source_id: TopicId,
+    due: VecDeque<DeadLetter>,
+    batch: BatchBuilder,
+    bytes_max: usize,
+    oversized: Oversized,
+}
+
+impl Packer {
+    fn next_offset(&self) -> Option<Offset> {
+        self.due.front().map(|due| due.offset)
+    }
+
+    /// Adds the next letter. If the batch is full, the rest is left for the next call.
+    fn add(&mut self, copy: Record) {
+        let Some(due) = self.due.pop_front() else { return };
+        let Record { key, value, headers, .. } = self.source.letter(self.source_id, due, copy);
+        let bytes = record_bytes(key.as_deref(), value.as_deref(), &headers);
+        let total = self.batch.estimated_bytes() + bytes;
+        if BatchHeader::SIZE + bytes > self.bytes_max {
+            self.oversized.insert(due.offset, BatchHeader::SIZE + bytes);
+        } else if self.batch.is_empty() || total <= self.bytes_max.min(DEAD_LETTER_CALL_BYTES) {
+            // The leader of the partition sets the time.
+            self.batch.append(TimestampMs(0), key.as_deref(), value.as_deref(), &headers);
+        } else {
+            self.due.clear();
+        }
+    }
+
+    /// Adds the letters below `end` with their headers alone.
+    fn add_bare(&mut self, end: Offset) {
+        while self.next_offset().is_some_and(|next| next < end) {
+            self.add(Record::default());
+        }
+    }
+
+    /// Adds the letters up to the end of these batches. A record that compaction has removed still
+    /// gets one.
+    fn add_copies(&mut self, batches: &Bytes) -> Result<(), BatchError> {
+        for batch in BatchIter::new(batches) {
+            let (header, bytes) = batch?;
+            if self.next_offset().is_some_and(|next| next < header.next_offset()) {
+                for record in decode_records(&batches.slice_ref(bytes), DECOMPRESSED_BYTES_MAX)? {
+                    let record = record?;
+                    let offset = header.base_offset.plus(record.offset_delta.into());
+                    self.add_bare(offset);
+                    match self.next_offset() {
+                        Some(next) if next == offset => self.add(record),
+                        Some(_) => {}
+                        None => break,
+                    }
+                }
+                self.add_bare(header.next_offset());
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Queue {
+    /// Never returns.
+    pub(super) async fn write_dead_letters(&self, delivery: &Delivery) {
+        let mut oversized = Oversized::new();
+        let (mut failing_since, mut pause_ms) = (None, RETRY_MS);
+        loop {
+            match self.dead_letter_step(delivery, &mut oversized).await {
+                Ok(Progress::Made) => (failing_since, pause_ms) = (None, RETRY_MS),
+                Ok(Progress::Waits) => self.letters.notified().await,
+                Ok(Progress::Done) => {
+                    (failing_since, pause_ms) = (None, RETRY_MS);
+                    oversized.clear();
+                    self.lock().problem = None;
+                    self.letters.notified().await;
+                }
+                Err(failure) => {
+                    let now_ms = self.clock.monotonic_ms();
+                    let failing_for = now_ms - *failing_since.get_or_insert(now_ms);
+                    match failure {
+                        Failure::Transient(_) if failing_for < DEAD_LETTER_GRACE_MS => {}
+                        Failure::Transient(why) | Failure::Refused(why) => self.report(why),
+                    }
+                    sleep(Duration::from_millis(pause_ms)).await;
+                    pause_ms = (2 * pause_ms).min(DEAD_LETTER_RETRY_MS_MAX);
+                }
+            }
+        }
+    }
+
+    fn report(&self, why: String) {
+        if self.lock().problem.replace(why.clone()).is_none() {
+            let (group, partition) = (&*self.key.group, self.partition.topic_partition());
+            purlin_base::warn!(?group, %partition, why, "dead letters cannot be written");
+        }
+    }
+
+    fn source(&self) -> Source {
+        let partition = self.partition.topic_partition().clone();
+        Source { group: self.key.group.to_string(), partition }
+    }
+
+    async fn dead_letter_step(
+        &self,
+        delivery: &Delivery,
+        oversized: &mut Oversized,
+    ) -> Result<Progress, Failure> {
+        let config = {
+            let inner = self.current()?;
+            let is_due = inner.state.dead_letters().next().is_some();
+            let config = inner.settings.dead_letters.clone().filter(|_| is_due);
+            let Some(config) = config else { return Ok(Progress::Done) };
+            config
+        };
+        let target = delivery.target(&config).await?;
+        let route = self.lock().state.route(target.id);
+        match route {
+            Route::Wait => {
+                self.work.notify_one();
+                Ok(Progress::Waits)
+            }
+            Route::Send(mark) => {
+                self.send_letters(delivery, &config, &target, mark, oversized).await
+            }
+            Route::Leave(mark) => {
+                let exists = delivery.current_image().await?.topic_by_id(mark.topic).is_some();
+                if !exists || self.deposit(delivery, mark, Bytes::new()).await?.is_complete {
+                    self.set_mark(None);
+                }
+                Ok(Progress::Made)
+            }
+            Route::Choose => {
+                let count = i32::try_from(target.partitions).unwrap_or(i32::MAX).max(1);
+                let (topic, partition) = (target.id, PartitionIndex(self.key.partition.0 % count));
+                let probe = self.probe(topic, partition);
+                let offset = delivery.deposit(probe).await?.searched_to;
+                self.set_mark(Some(Mark { topic, partition, offset, is_sealed: false }));
+                Ok(Progress::Waits)
+            }
+        }
+    }
+
+    fn probe(&self, topic: TopicId, partition: PartitionIndex) -> Deposit {
+        let (source, owner) = (self.source(), (self.key.clone(), self.token));
+        Deposit { source, owner, topic, partition, from: None, is_last: false, batch: Bytes::new() }
+    }
+
+    fn set_mark(&self, mark: Option<Mark>) {
+        self.lock().state.set_mark(mark);
+        self.work.notify_one();
+    }
+
+    async fn send_letters(
+        &self,
+        delivery: &Delivery,
+        config: &DeadLetters,
+        target: &Target,
+        mark: Mark,
+        oversized: &mut Oversized,
+    ) -> Result<Progress, Failure> {
+        let bytes_max = target.batch_bytes_max;
+        oversized.retain(|_, bytes| config.copies_record && *bytes > bytes_max);
+        let due: VecDeque<_> = {
+            let inner = self.lock();
+            let due = inner.state.dead_letters().filter(|due| !oversized.contains_key(&due.offset));
+            due.take(DEAD_LETTERS_PER_CALL_MAX).collect()
+        };
+        let had_due = !due.is_empty();
+        let batch = BatchBuilder::new(Compression::None);
+        let mut packer = Packer {
+            source: self.source(),
+            source_id: self.key.topic,
+            due,
+            batch,
+            bytes_max,
+            oversized: Oversized::new(),
+        };
+        if config.copies_record {
+            packer = self.copy_records(packer).await?;
+        } else {
+            packer.add_bare(Offset(i64::MAX));
+        }
+        oversized.append(&mut packer.oversized);
+        let has_letters = !packer.batch.is_empty();
+        let batch = if has_letters { packer.batch.build() } else { Bytes::new() };
+        // Also without letters: an oversized one may be there from before the limit was lowered.
+        let Deposited { written, .. } = self.deposit(delivery, mark, batch).await?;
+        oversized.retain(|offset, _| !written.contains(offset));
+        match oversized.first_key_value() {
+            Some((offset, bytes)) => {
+                let why = format!(
+                    "the letter for offset {offset} has {bytes} bytes, but {} takes {bytes_max}: \
+                     raise its max.message.bytes, or turn errors.deadletterqueue.copy.record.enable off",
+                    config.topic
+                );
+                if !(has_letters || (had_due && config.copies_record)) {
+                    return Err(Failure::Refused(why));
+                }
+                self.report(why);
+            }
+            None => self.lock().problem = None,
+        }
+        Ok(Progress::Made)
+    }
+
+    /// Fills the batch with letters that have their records' contents.
+    async fn copy_records(&self, mut packer: Packer) -> Result<Packer, Error> {
+        for _ in 0..READS_PER_TURN_MAX {
+            let log_start = self.check_leader()?.log_start;
+            // Retention has deleted these.
+            packer.add_bare(log_start);
+            let Some(next) = packer.next_offset() else { break };
+            let request = self.request(next, READ_BYTES_MAX, true, Isolation::ReadUncommitted);
+            let found = self.partition.read_loaded(request).await?;
+            let batches = self.partition.load(found.records).await?;
+            next_offset(&batches).ok_or(Error::Unavailable)?;
+            let add = move || packer.add_copies(&batches).map(|()| packer);
+            packer = decode(&self.decoders, add).await?;
+        }
+        Ok(packer)
+    }
+
+    /// Sends a batch, and finishes the records whose letters the partition now has.
+    async fn deposit(
+        &self,
+        delivery: &Delivery,
+        mark: Mark,
+        batch: Bytes,
+    ) -> Result<Deposited, Failure> {
+        let (from, is_last) = (Some(mark.offset), mark.is_sealed);
+        let deposit = Deposit { from, is_last, batch, ..self.probe(mark.topic, mark.partition) };
+        let result = delivery.deposit(deposit).await?;
+        let mut inner = self.lock();
+        inner.state.archive(&result.finished);
+        inner.state.dead_lettered(&result.written, result.searched_to);
+        self.work.notify_one();
+        Ok(result)
+    }
+}
+
+impl Delivery {
+    /// Checks the rules that take the place of a Write ACL, and creates the topic if allowed.
+    async fn target(&self, config: &DeadLetters) -> Result<Target, Failure> {
+        config.check_name().map_err(Failure::Refused)?;
+        let name = &config.topic;
+        if config.auto_create && self.host.metadata.image().topic_by_name(name).is_none() {
+            self.create_topic(name).await?;
+        }
+        let image = self.host.metadata.image();
+        let Some(topic) = image.topic_by_name(name) else {
+            let why =
+                format!("{name} does not exist: create it with {DEAD_LETTER_TOPIC_FLAG}=true");
+            let is_coming = config.auto_create;
+            return Err(if is_coming { Failure::Transient(why) } else { Failure::Refused(why) });
+        };
+        if !accepts_dead_letters(image.state(), &topic.name) {
+            return Err(Failure::Refused(format!("{name} needs {DEAD_LETTER_TOPIC_FLAG}=true")));
+        }
+        if image.running_restore(&topic.name).is_some() {
+            return Err(Failure::Transient(format!("{name} is being restored")));
+        }
+        let limits = image.topic_config(topic, self.host.node_id, &self.statics());
+        let bytes_max = usize::try_from(limits.message_bytes_max.min(limits.segment_bytes));
+        let batch_bytes_max = bytes_max.unwrap_or(0).min(DEAD_LETTER_BYTES_MAX);
+        Ok(Target { id: topic.id, partitions: topic.partition_count(), batch_bytes_max })
+    }
+
+    async fn create_topic(&self, name: &str) -> Result<(), Failure> {
+        let host = &self.host;
+        let topic = NewTopic {
+            name: name.to_owned(),
+            id: TopicId(rng::id_bytes()),
+            partitions: -1,
+            replication_factor: -1,
+            assignments: Vec::new(),
+            configs: vec![(DEAD_LETTER_TOPIC_FLAG.to_owned(), Some("true".to_owned()))],
+        };
+        let command = Command::CreateTopics(CreateTopics {
+            topics: vec![topic],
+            partitions_default: host.config.partitions_default(),
+            replication_factor_default: host.config.replication_factor_default(),
+            validate_only: false,
+            now: host.clock.now(),
+        });
+        let failed = |why: String| Failure::Transient(format!("{name} was not created: {why}"));
+        let response = host.metadata.propose(command).await;
+        let Response::CreateTopics(results) =
+            response.map_err(|error| failed(error.to_string()))?
+        else {
+            return Ok(());
+        };
+        match results.into_iter().find_map(|result| result.outcome.err()) {
+            Some(refusal) => Err(failed(refusal.to_string())),
+            None => {
+                purlin_base::info!(topic = name, "created a dead-letter topic");
+                Ok(())
+            }
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Keeps a dead letter in its topic until its record is stored as finished (decision 070).
+//!
+//! A replica notes its high watermark, and then asks every shard of the store for its marks. A letter
+//! below that watermark was written under a stored mark, so it is *settled* unless a mark still
+//! covers it. It then stays settled, which makes a late answer as safe as a fresh one.
+
+use super::{Delivery, Error};
+use crate::coordinator::SHARE_STATE_TOPIC;
+use crate::limits::delivery::{HOLDS_CALL_MS, HOLDS_MS, RETRY_MS};
+use crate::metadata::Image;
+use crate::metadata::state::bounds::AdvanceBounds;
+use crate::metadata::state::configs::StaticConfigs;
+use crate::metadata::state::configs::share::{dead_letter_flag, dead_letter_prefix};
+use crate::partition::Partition;
+use crate::types::version::Feature;
+use crate::types::{NodeId, Offset};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// The topics that may have dead letters. No other topic's deletions depend on the store.
+pub struct DeadLetterTopics<'a> {
+    image: &'a Image,
+    /// Finds the topics whose flag was removed. `None` until a share group has existed.
+    prefix: Option<String>,
+}
+
+impl<'a> DeadLetterTopics<'a> {
+    pub fn of(image: &'a Image, node: NodeId, statics: &StaticConfigs) -> Self {
+        let prefix = |_| dead_letter_prefix(&image.config_layers(None, node, statics));
+        Self { image, prefix: image.topic_by_name(SHARE_STATE_TOPIC).map(prefix) }
+    }
+
+    fn contains(&self, partition: &Partition) -> bool {
+        let (state, topic) = (self.image.state(), &partition.topic_partition().topic);
+        let has_prefix = self.prefix.as_ref().is_some_and(|it| topic.as_str().starts_with(it));
+        state.metadata_version().supports(Feature::ShareGroups)
+            && !topic.as_str().starts_with("__")
+            && (has_prefix || dead_letter_flag(state, topic).is_some())
+    }
+
+    /// The offset from which no record may be deleted or compacted, if there is one.
+    pub fn held_from(&self, partition: &Partition) -> Option<Offset> {
+        self.contains(partition).then(|| partition.settled_offset())
+    }
+}
+
+impl Delivery {
+    /// Never returns.
+    pub(super) async fn keep_settling(&self) {
+        let interval_ms = self.host.config.retention_check_interval_ms().clamp(RETRY_MS, HOLDS_MS);
+        loop {
+            sleep(Duration::from_millis(interval_ms)).await;
+            let limit = Duration::from_millis(HOLDS_CALL_MS);
+            let _ = timeout(limit, self.settle(self.host.partitions.all())).await;
+        }
+    }
+
+    /// Whether the records below `upto` may be deleted. Waits for that until the deadline.
+    pub(crate) async fn may_delete(
+        &self,
+        partition: &Arc<Partition>,
+        upto: Offset,
+        deadline: Instant,
+    ) -> bool {
+        let is_held = || {
+            let image = self.host.metadata.image();
+            self.dead_letter_topics(&image).held_from(partition).is_some_and(|from| from < upto)
+        };
+        let released = async {
+            let mut pause_ms = 0;
+            while is_held() {
+                sleep(Duration::from_millis(pause_ms)).await;
+                self.settle(vec![Arc::clone(partition)]).await;
+                pause_ms = (2 * pause_ms).clamp(RETRY_MS, HOLDS_MS);
+            }
+        };
+        timeout_at(deadline, released).await.is_ok()
+    }
+
+    fn dead_letter_topics<'a>(&self, image: &'a Image) -> DeadLetterTopics<'a> {
+        DeadLetterTopics::of(image, self.host.node_id, &self.host.statics)
+    }
+
+    /// Brings their settled offsets up to date. After a failure they stay where they are.
+    async fn settle(&self, partitions: Vec<Arc<Partition>>) -> Option<()> {
+        let image = self.host.metadata.image();
+        let topics = self.dead_letter_topics(&image);
+        let unsettled = |partition: Arc<Partition>| {
+            let settled = topics.held_from(&partition)?;
+            let end = partition.offsets().ok()?.high_watermark;
+            (settled != end).then_some((partition, end))
+        };
+        let ends: Vec<_> = partitions.into_iter().filter_map(unsettled).collect();
+        if ends.is_empty() {
+            return Some(());
+        }
+        if image.topic_by_name(SHARE_STATE_TOPIC).is_none() {
+            // It may exist by now.
+            self.current_image().await.ok()?;
+        }
+        let shards = self.host.shares.holds().await?;
+        for (partition, end) in ends {
+            let place = (partition.topic_id(), partition.topic_partition().partition);
+            let marks = shards.iter().filter_map(|holds| holds.get(&place).copied());
+            partition.set_settled_offset(marks.fold(end, Offset::min));
+        }
+        Some(())
+    }
+
+    /// The metadata, with all that was committed before this call.
+    pub(super) async fn current_image(&self) -> Result<Arc<Image>, Error> {
+        let deadline = Instant::now() + Duration::from_millis(HOLDS_CALL_MS);
+        let barrier =
+            self.host.metadata.advance_bounds(vec![AdvanceBounds::from_iter([])], deadline);
+        barrier.await.map_err(|_| Error::Unavailable)?;
+        Ok(self.host.metadata.image())
+    }
+}

@@ -1,0 +1,204 @@
+//! Delivers a partition's records to the members of share groups (KIP-932).
+//!
+//! [`state`] decides about one share-partition. A [`Queue`] is its shell on the leader: `read` feeds
+//! it batches, `store` keeps the coordinator's copy current, and `dead_letters` sends what is given
+//! up to `deposit`, on the dead-letter partition's leader. `holds` keeps a letter from deletion while
+//! a search may need it. `sessions` knows the members.
+//!
+//! Invariants:
+//! - A queue lasts for one leader epoch and one token of the store.
+//! - An acknowledgement is confirmed only once it is stored.
+//! - A fetch gets records only if the store accepted the token after the fetch arrived. So a deposed
+//!   leader cannot deliver what its successor has confirmed as accepted.
+//! - No lock that another layer takes is acquired under a queue's lock.
+
+mod dead_letters;
+mod deposit;
+mod error;
+mod holds;
+mod letter;
+mod oversight;
+mod peers;
+mod queue;
+mod read;
+mod sessions;
+#[cfg(test)]
+mod simulation;
+pub mod state;
+mod store;
+mod stored;
+mod waiters;
+
+pub(crate) use error::Error;
+pub use holds::DeadLetterTopics;
+pub use peers::Peers;
+pub(crate) use queue::Queue;
+pub(crate) use read::{Limits, Taken};
+pub(crate) use sessions::{Connection, Member, PartitionId, SessionError, SessionRequest};
+pub(crate) use waiters::Waiting;
+
+use crate::config::BrokerConfig;
+use crate::coordinator::share::{Key, Shares};
+use crate::env::clock::Clock;
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::limits::delivery::{DEAD_LETTER_LOCKS, DECODERS_MAX, SHARE_PARTITIONS_MAX};
+use crate::metadata;
+use crate::metadata::state::configs::StaticConfigs;
+use crate::partition::{Partition, Table};
+use crate::types::{NodeId, PartitionIndex, TopicId};
+use state::{Owner, Totals};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::{Semaphore, watch};
+
+/// The parts of the node that delivery uses.
+#[derive(Debug)]
+pub struct Host {
+    pub node_id: NodeId,
+    pub metadata: metadata::Handle,
+    pub partitions: Arc<Table>,
+    pub shares: Arc<Shares>,
+    pub clock: Arc<dyn Clock>,
+    pub config: BrokerConfig,
+    pub statics: StaticConfigs,
+    pub peers: Peers,
+    pub stop: Shutdown,
+}
+
+/// A queue, or `None` while it loads. Nobody waits for a load that is [`Error::Downloading`].
+type Slot = watch::Receiver<Option<Result<Arc<Queue>, Error>>>;
+
+/// The totals of closed queues, by group and topic.
+type Retired = BTreeMap<[String; 2], Totals>;
+
+/// The share-partitions that this node leads, and its share sessions.
+#[derive(Debug)]
+pub struct Delivery {
+    host: Host,
+    queues: Mutex<BTreeMap<Key, Slot>>,
+    sessions: Mutex<sessions::Sessions>,
+    /// Kept while another queue of the same group and topic is open, so that their sum never falls.
+    retired: Arc<Mutex<Retired>>,
+    /// When the store last refused something for lack of space, on the monotonic clock.
+    store_full_at_ms: Mutex<Option<i64>>,
+    /// Bounds the memory of decompressed batches.
+    decoders: Arc<Semaphore>,
+    deposits: Vec<tokio::sync::Mutex<()>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn loaded(slot: &Slot) -> Option<Arc<Queue>> {
+    slot.borrow().clone()?.ok().filter(|queue| !queue.is_closed())
+}
+
+/// Whether the slot's task has ended or is about to.
+fn is_over(slot: &Slot) -> bool {
+    let is_loading = matches!(*slot.borrow(), None | Some(Err(Error::Downloading)));
+    slot.has_changed().is_err() || (!is_loading && loaded(slot).is_none())
+}
+
+impl Delivery {
+    /// [`Self::oversee`] has to run beside it.
+    pub fn new(host: Host) -> Arc<Self> {
+        Arc::new(Self {
+            host,
+            queues: Mutex::default(),
+            sessions: Mutex::default(),
+            retired: Arc::default(),
+            store_full_at_ms: Mutex::default(),
+            decoders: Arc::new(Semaphore::new(DECODERS_MAX)),
+            deposits: (0..DEAD_LETTER_LOCKS).map(|_| tokio::sync::Mutex::default()).collect(),
+        })
+    }
+
+    /// The queue of a partition that this node leads. The first call loads it.
+    pub(crate) async fn queue(self: &Arc<Self>, key: &Key) -> Result<Arc<Queue>, Error> {
+        let known = lock(&self.queues).get(key).and_then(loaded);
+        // A queue of an earlier epoch closes itself here.
+        if let Some(queue) = known.filter(|queue| queue.check_leader().is_ok()) {
+            return Ok(queue);
+        }
+        let mut slot = self.slot(key, self.led(key)?)?;
+        let result = slot.wait_for(Option::is_some).await.map(|result| result.clone());
+        result.ok().flatten().unwrap_or(Err(Error::Unavailable))
+    }
+
+    fn led(&self, key: &Key) -> Result<Arc<Partition>, Error> {
+        let partition = self.host.partitions.by_id(key.topic, key.partition);
+        partition.filter(|partition| partition.is_leader()).ok_or(Error::NotLeader)
+    }
+
+    fn slot(self: &Arc<Self>, key: &Key, partition: Arc<Partition>) -> Result<Slot, Error> {
+        let mut queues = lock(&self.queues);
+        match queues.get(key) {
+            Some(slot) if !is_over(slot) => return Ok(slot.clone()),
+            None if queues.len() >= SHARE_PARTITIONS_MAX => return Err(Error::TooManyQueues),
+            _ => {}
+        }
+        let (sender, slot) = watch::channel(None);
+        queues.insert(key.clone(), slot.clone());
+        drop(queues);
+        let (this, key) = (Arc::clone(self), key.clone());
+        // In a task of its own, so that the load outlives the request that began it.
+        drop(spawn::spawn("share-partition", async move {
+            let on_download = || drop(sender.send_replace(Some(Err(Error::Downloading))));
+            let result = Queue::load(&this, key, partition, on_download).await;
+            this.note(result.as_ref().err());
+            sender.send_replace(Some(result.clone()));
+            if let Ok(queue) = result {
+                queue.run(&this).await;
+            }
+        }));
+        Ok(slot)
+    }
+
+    fn all(&self) -> Vec<Arc<Queue>> {
+        lock(&self.queues).values().filter_map(loaded).collect()
+    }
+
+    /// At most `count` of a group's queues.
+    fn of_group(&self, group: &Arc<str>, count: usize) -> Vec<Arc<Queue>> {
+        let topic = TopicId([0; 16]);
+        let first = Key { group: Arc::clone(group), topic, partition: PartitionIndex(0) };
+        let queues = lock(&self.queues);
+        let slots = queues.range(first..).take_while(|(key, _)| key.group == *group);
+        slots.filter_map(|(_, slot)| loaded(slot)).take(count).collect()
+    }
+
+    /// Releases a member's records in all partitions, also in those that left its session.
+    fn release_all(&self, group: &Arc<str>, owner: Owner) {
+        self.of_group(group, usize::MAX).iter().for_each(|queue| queue.release_all(owner));
+    }
+
+    /// How long the group's records stay locked.
+    pub(crate) fn lock_duration_ms(&self, group: &Arc<str>) -> i64 {
+        // A queue has the settings resolved already.
+        let queue = self.of_group(group, 1).pop();
+        let known = queue.and_then(|it| Some(it.current().ok()?.settings.lock_duration_ms));
+        known.unwrap_or_else(|| self.host.shares.settings(group).lock_duration_ms)
+    }
+
+    fn statics(&self) -> Cow<'_, StaticConfigs> {
+        let reloaded = self.host.config.with_reloads(&self.host.statics.0).map(StaticConfigs);
+        reloaded.map_or(Cow::Borrowed(&self.host.statics), Cow::Owned)
+    }
+}
+
+/// Runs work that decompresses batches, off the async workers and a few at a time.
+async fn decode<T: Send + 'static>(
+    decoders: &Arc<Semaphore>,
+    work: impl FnOnce() -> Result<T, crate::protocol::records::BatchError> + Send + 'static,
+) -> Result<T, Error> {
+    let permit = Arc::clone(decoders).acquire_owned().await;
+    let work = move || {
+        let _permit = permit;
+        work()
+    };
+    let result = spawn::blocking("decode records", work).await.ok_or(Error::Unavailable)?;
+    result.map_err(Error::from)
+}

@@ -1,0 +1,181 @@
+//! Work that no client asks for: loading the share-partitions that this node has come to lead, so
+//! that their dead letters get written, and keeping the figures current.
+
+use super::queue::Queue;
+use super::state::Totals;
+use super::{Delivery, Error, is_over, lock};
+use crate::limits::delivery::{
+    AGE_DOWNLOAD_MS, DISCOVERY_LOADS_MAX, DISCOVERY_MS, REFRESH_MS, SHARE_PARTITIONS_MAX,
+    STORE_FULL_REPORT_MS,
+};
+use crate::partition::Isolation;
+use crate::protocol::records::BatchHeader;
+use crate::types::queues::QueueFigures;
+use crate::types::{NodeId, TimestampMs};
+use futures::future::BoxFuture;
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+impl Delivery {
+    /// Runs until the node stops.
+    pub fn oversee(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(self.oversee_unboxed())
+    }
+
+    async fn oversee_unboxed(self: Arc<Self>) {
+        let mut stop = self.host.stop.clone();
+        let discovering = async {
+            loop {
+                self.discover().await;
+                sleep(Duration::from_millis(DISCOVERY_MS)).await;
+            }
+        };
+        let refreshing = async {
+            loop {
+                sleep(Duration::from_millis(REFRESH_MS)).await;
+                lock(&self.queues).retain(|_, slot| !is_over(slot));
+                self.forget_retired();
+                for queue in self.all() {
+                    // A queue that is no longer led closes itself here.
+                    let _ = queue.refresh().await;
+                    tokio::task::coop::consume_budget().await;
+                }
+            }
+        };
+        tokio::select! {
+            () = stop.wait() => {}
+            () = discovering => {}
+            () = refreshing => {}
+            () = self.keep_settling() => {}
+        }
+    }
+
+    async fn discover(self: &Arc<Self>) {
+        if self.host.shares.check_enabled().is_err() {
+            return;
+        }
+        let mut listed = self.host.shares.led_here().await;
+        {
+            let queues = lock(&self.queues);
+            listed.retain(|one| queues.get(&one.key).is_none_or(is_over));
+        }
+        listed.sort_by_key(|one| !one.has_archiving);
+        for some in listed.chunks(DISCOVERY_LOADS_MAX) {
+            let loads: Vec<_> = some.iter().map(|one| self.queue(&one.key)).collect();
+            // The next round tries the failed ones again.
+            join_all(loads).await;
+        }
+    }
+
+    fn forget_retired(&self) {
+        if !lock(&self.retired).is_empty() {
+            let open: BTreeSet<_> = self.all().iter().map(|queue| queue.labels()).collect();
+            lock(&self.retired).retain(|labels, _| open.contains(labels));
+        }
+    }
+
+    /// The totals by group and topic, including those of partitions that have moved away.
+    pub fn totals(&self) -> BTreeMap<[String; 2], Totals> {
+        let retired = lock(&self.retired).clone();
+        let mut all = BTreeMap::new();
+        for queue in self.all() {
+            let before = |labels: &[String; 2]| retired.get(labels).copied().unwrap_or_default();
+            all.entry(queue.labels()).or_insert_with_key(before).add(queue.lock().state.totals());
+        }
+        all
+    }
+
+    /// The figures of the share-partitions that this node leads. Takes no partition's lock.
+    pub fn figures(&self) -> Vec<QueueFigures> {
+        let now = self.host.clock.now();
+        self.all().iter().map(|queue| queue.figures(self.host.node_id, now)).collect()
+    }
+
+    /// Remembers the errors of the store that no other finding explains.
+    pub(super) fn note(&self, error: Option<&Error>) {
+        if error == Some(&Error::StoreFull) {
+            *lock(&self.store_full_at_ms) = Some(self.host.clock.monotonic_ms());
+        }
+    }
+
+    /// Whether the store has recently refused something for lack of space.
+    pub fn is_store_full(&self) -> bool {
+        let now_ms = self.host.clock.monotonic_ms();
+        lock(&self.store_full_at_ms).is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)
+    }
+
+    /// Whether further share-partitions are refused.
+    pub fn is_full(&self) -> bool {
+        lock(&self.queues).len() >= SHARE_PARTITIONS_MAX
+    }
+}
+
+impl Queue {
+    /// Its group and topic.
+    pub(super) fn labels(&self) -> [String; 2] {
+        [self.key.group.to_string(), self.partition.topic_partition().topic.to_string()]
+    }
+
+    /// Reads the timestamp of the oldest unfinished record, if that has changed.
+    async fn refresh(&self) -> Result<(), Error> {
+        let offset = {
+            let mut inner = self.current()?;
+            let offset = inner.state.oldest().max(inner.offsets.log_start);
+            if offset >= inner.offsets.high_watermark {
+                inner.oldest = None;
+                return Ok(());
+            }
+            if inner.oldest.is_some_and(|(known, _)| known == offset) {
+                return Ok(());
+            }
+            offset
+        };
+        let (is_remote, now_ms) = (self.partition.is_remote(offset), self.clock.monotonic_ms());
+        // An idle group follows retention, and would otherwise download every block on its way out.
+        let is_recent =
+            self.lock().oldest_downloaded_at_ms.is_some_and(|at| now_ms - at < AGE_DOWNLOAD_MS);
+        if is_remote && is_recent {
+            return Ok(());
+        }
+        let read = self.read(offset, 0, true, Isolation::ReadUncommitted).await;
+        if read.as_ref().is_ok_and(|read| read.bytes.is_empty()) {
+            return Err(Error::Downloading);
+        }
+        self.lock().oldest_downloaded_at_ms = is_remote.then_some(now_ms);
+        let read = read?;
+        let header = BatchHeader::parse(&read.bytes)?;
+        let first = if header.has_delete_horizon() {
+            header.max_timestamp
+        } else {
+            header.record_timestamp(0)
+        };
+        self.lock().oldest = Some((offset, first));
+        Ok(())
+    }
+
+    fn figures(&self, leader: NodeId, now: TimestampMs) -> QueueFigures {
+        let inner = self.lock();
+        let (counts, totals) =
+            (inner.state.counts(inner.offsets.high_watermark), inner.state.totals());
+        let oldest = inner.oldest.filter(|(_, time)| counts.backlog > 0 && time.0 >= 0);
+        QueueFigures {
+            group: self.key.group.to_string(),
+            topic: self.partition.topic_partition().topic.to_string(),
+            partition: self.key.partition.0,
+            leader,
+            start_offset: inner.state.start().0,
+            backlog: counts.backlog,
+            in_flight: counts.acquired,
+            backing_off: counts.backing_off,
+            dead_letters_waiting: counts.archiving,
+            oldest_age_ms: oldest.map(|(_, time)| now.since(time).0.max(0).unsigned_abs()),
+            accepted: totals.accepted,
+            redeliveries: totals.redelivered,
+            dead_letters: totals.dead_lettered,
+            problem: inner.problem.clone(),
+        }
+    }
+}

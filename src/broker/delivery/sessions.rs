@@ -1,0 +1,190 @@
+//! Share sessions: one per group and member on a node, tied to the connection that opened it.
+
+use super::state::Owner;
+use super::{Delivery, lock};
+use crate::limits::delivery::SESSION_PARTITIONS_MAX;
+use crate::types::{PartitionIndex, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+
+/// The epochs that open and close a session.
+const OPEN: i32 = 0;
+const CLOSE: i32 = -1;
+
+pub(crate) type PartitionId = (TopicId, PartitionIndex);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SessionError {
+    #[error("the member has no share session on this node; open one with epoch 0")]
+    NotFound,
+    #[error("the share session epoch is wrong; open a new session with a ShareFetch of epoch 0")]
+    Epoch,
+    #[error("this node has {0} share sessions already; raise group.share.max.share.sessions")]
+    LimitReached(usize),
+    #[error("a share session has at most {SESSION_PARTITIONS_MAX} partitions")]
+    TooManyPartitions,
+}
+
+/// What a ShareFetch or ShareAcknowledge asks of its session.
+#[derive(Debug)]
+pub(crate) struct SessionRequest<'a> {
+    pub(crate) group: &'a str,
+    pub(crate) member: &'a str,
+    pub(crate) epoch: i32,
+    /// The partitions to add and to remove. `None` for ShareAcknowledge.
+    pub(crate) fetch: Option<(Vec<PartitionId>, Vec<PartitionId>)>,
+}
+
+/// The sender of a request that its session has admitted.
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(crate) group: Arc<str>,
+    name: Arc<str>,
+    /// A reopened session keeps the owner, and so its records.
+    pub(crate) owner: Owner,
+    session_id: u64,
+    /// The request ends the session.
+    pub(crate) is_closing: bool,
+    /// The partitions to fetch, each with whether it is new to the session. Their order rotates.
+    pub(crate) partitions: Vec<(PartitionId, bool)>,
+}
+
+#[derive(Debug)]
+struct Session {
+    id: u64,
+    owner: Owner,
+    connection: u64,
+    next_epoch: i32,
+    partitions: BTreeSet<PartitionId>,
+    fetches: usize,
+}
+
+type Name = (Arc<str>, Arc<str>);
+
+#[derive(Debug, Default)]
+pub(super) struct Sessions {
+    by_name: BTreeMap<Name, Session>,
+    last_id: u64,
+}
+
+/// A client connection. Dropping it ends the sessions that were opened on it.
+#[derive(Debug, Default)]
+pub(crate) struct Connection(OnceLock<(Arc<Delivery>, u64)>);
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let Some((delivery, id)) = self.0.take() else { return };
+        let mut ended = Vec::new();
+        lock(&delivery.sessions).by_name.retain(|(group, _), session| {
+            if session.connection == id {
+                ended.push((Arc::clone(group), session.owner));
+            }
+            session.connection != id
+        });
+        ended.iter().for_each(|(group, owner)| delivery.release_all(group, *owner));
+    }
+}
+
+impl Sessions {
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    fn open(&mut self, name: &Name, connection: u64, limit: usize) -> Result<(), SessionError> {
+        let id = self.next_id();
+        let owner = match self.by_name.get(name) {
+            Some(replaced) => replaced.owner,
+            None if self.by_name.len() >= limit => return Err(SessionError::LimitReached(limit)),
+            None => Owner(id),
+        };
+        let partitions = BTreeSet::new();
+        let session = Session { id, owner, connection, next_epoch: OPEN, partitions, fetches: 0 };
+        self.by_name.insert(name.clone(), session);
+        Ok(())
+    }
+}
+
+impl Session {
+    /// Changes the partitions, and lists them for one fetch.
+    fn fetch(
+        &mut self,
+        added: &[PartitionId],
+        removed: &[PartitionId],
+    ) -> Result<Vec<(PartitionId, bool)>, SessionError> {
+        let new: BTreeSet<_> = added.iter().filter(|id| !self.partitions.contains(id)).collect();
+        if self.partitions.len() + new.len() > SESSION_PARTITIONS_MAX {
+            return Err(SessionError::TooManyPartitions);
+        }
+        self.partitions.extend(added);
+        for id in removed {
+            self.partitions.remove(id);
+        }
+        let mut all: Vec<_> = self.partitions.iter().map(|id| (*id, new.contains(id))).collect();
+        let first = self.fetches.checked_rem(all.len()).unwrap_or(0);
+        all.rotate_left(first);
+        self.fetches = self.fetches.wrapping_add(1);
+        Ok(all)
+    }
+}
+
+impl Delivery {
+    /// Checks a request's epoch, and updates its session.
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        connection: &Connection,
+        request: &SessionRequest<'_>,
+    ) -> Result<Member, SessionError> {
+        let name: Name = (request.group.into(), request.member.into());
+        let limit = (request.epoch == OPEN).then(|| self.host.shares.sessions_max());
+        let mut sessions = lock(&self.sessions);
+        if let Some(limit) = limit {
+            request.fetch.as_ref().ok_or(SessionError::Epoch)?;
+            let (_, id) = connection.0.get_or_init(|| (Arc::clone(self), sessions.next_id()));
+            sessions.open(&name, *id, limit)?;
+        }
+        let session = sessions.by_name.get_mut(&name).ok_or(SessionError::NotFound)?;
+        let is_closing = request.epoch == CLOSE;
+        if !is_closing && request.epoch != session.next_epoch {
+            return Err(SessionError::Epoch);
+        }
+        let partitions = match &request.fetch {
+            Some((added, removed)) if !is_closing => session.fetch(added, removed)?,
+            _ => Vec::new(),
+        };
+        session.next_epoch = session.next_epoch.checked_add(1).unwrap_or(1);
+        let (group, name) = name;
+        Ok(Member {
+            group,
+            name,
+            owner: session.owner,
+            session_id: session.id,
+            is_closing,
+            partitions,
+        })
+    }
+
+    /// Whether the member's session was neither closed nor replaced.
+    pub(crate) fn is_current(&self, member: &Member) -> bool {
+        let name = (Arc::clone(&member.group), Arc::clone(&member.name));
+        lock(&self.sessions).by_name.get(&name).is_some_and(|it| it.id == member.session_id)
+    }
+
+    /// Ends a request. If that closes the session, releases the records that the member still has.
+    pub(crate) fn end(&self, member: &Member) {
+        if !member.is_closing {
+            return;
+        }
+        let name = (Arc::clone(&member.group), Arc::clone(&member.name));
+        let mut sessions = lock(&self.sessions);
+        if sessions.by_name.get(&name).is_some_and(|it| it.id == member.session_id) {
+            sessions.by_name.remove(&name);
+            drop(sessions);
+            self.release_all(&member.group, member.owner);
+        }
+    }
+
+    pub fn session_count(&self) -> usize {
+        lock(&self.sessions).by_name.len()
+    }
+}

@@ -1,0 +1,97 @@
+//! The fetches that wait for records of one share-partition.
+//!
+//! A change wakes only the fetch that has waited longest. A fetch that was woken or got records
+//! wakes the next one when it leaves, so members take turns, and none sleeps beside deliverable
+//! records.
+
+use super::lock;
+use crate::partition::{ChangeCount, ChangeGuard, Partition, Watcher};
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, Weak};
+use tokio::sync::Notify;
+
+/// Holds at most one entry per client connection.
+#[derive(Debug, Default)]
+pub(super) struct Waiters {
+    line: Mutex<VecDeque<Arc<Notify>>>,
+    watch: Mutex<Option<ChangeGuard>>,
+}
+
+#[derive(Debug)]
+struct WakeOne(Weak<Waiters>);
+
+impl Watcher for WakeOne {
+    fn changed(&self) {
+        if let Some(waiters) = self.0.upgrade() {
+            waiters.wake_one();
+        }
+    }
+}
+
+impl Waiters {
+    pub(super) fn wake_one(&self) {
+        let first = lock(&self.line).pop_front();
+        if let Some(first) = first {
+            first.notify_one();
+        }
+    }
+
+    pub(super) fn wake_all(&self) {
+        std::mem::take(&mut *lock(&self.line)).iter().for_each(|wake| wake.notify_one());
+    }
+}
+
+/// One fetch's place in the line.
+#[derive(Debug)]
+pub(crate) struct Waiting {
+    waiters: Arc<Waiters>,
+    partition: Arc<Partition>,
+    wake: Arc<Notify>,
+    seen: ChangeCount,
+    wakes_next: bool,
+}
+
+impl Waiting {
+    /// Joins the line. Look for records only afterwards.
+    pub(super) fn new(waiters: Arc<Waiters>, partition: Arc<Partition>, wake: Arc<Notify>) -> Self {
+        lock(&waiters.line).push_back(Arc::clone(&wake));
+        Self { seen: partition.change_count(), waiters, partition, wake, wakes_next: false }
+    }
+
+    /// Joins again if it was woken. Call this before each further look.
+    pub(crate) fn renew(&mut self) {
+        self.seen = self.partition.change_count();
+        let mut line = lock(&self.waiters.line);
+        if !line.iter().any(|wake| Arc::ptr_eq(wake, &self.wake)) {
+            line.push_back(Arc::clone(&self.wake));
+            self.wakes_next = true;
+        }
+    }
+
+    /// Makes a change of the log since the last look wake the line. False if the partition has too
+    /// many watchers, so that the caller must poll.
+    pub(crate) fn watch_log(&self) -> bool {
+        let mut watch = lock(&self.waiters.watch);
+        let guard =
+            self.partition.watch_once(self.seen, Box::new(WakeOne(Arc::downgrade(&self.waiters))));
+        guard.map(|guard| *watch = Some(guard)).is_some()
+    }
+
+    /// Notes that there may be more records for the next fetch.
+    pub(crate) fn got_records(&mut self) {
+        self.wakes_next = true;
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        let was_in_line = {
+            let mut line = lock(&self.waiters.line);
+            let place = line.iter().position(|wake| Arc::ptr_eq(wake, &self.wake));
+            place.and_then(|place| line.remove(place)).is_some()
+        };
+        if self.wakes_next || !was_in_line {
+            self.waiters.wake_one();
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! From a frame to its row in the API table, and back to bytes.
+//!
+//! Invariants: a request whose API, version or body is not served is never answered by guessing:
+//! the connection is closed. The one exception is ApiVersions, whose answer to a version that is
+//! too new tells the client what to use instead (KIP-511). It is also the only API that is served
+//! before authentication.
+
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::access::{Access, Restrictions};
+use super::apis;
+use super::budget::{Budget, Lease};
+use super::connection::{Answer, Outcome, Service};
+use super::context::Context;
+use super::fetch_session::SessionCache;
+use super::handlers;
+use super::metrics::Metrics;
+use super::producer_ids::ProducerIds;
+use super::read_only::{self, Referrals};
+use super::throttle::{self, Mute, Quotas};
+use crate::env::spawn::Handover;
+use crate::protocol::messages::served;
+use crate::protocol::{
+    ApiKey, DecodeError, Message as _, Reader, Request, RequestHeader, ResponseHeader, Str, Writer,
+};
+use crate::security::access::{Meters, Policy, Principal, Session};
+use crate::{delivery, limits, metrics};
+
+/// What all connections share.
+#[derive(Debug)]
+pub(super) struct Broker {
+    /// The rooms below.
+    pub(super) context: Context,
+    pub(super) hooks: super::Hooks,
+    /// Remembered fetches.
+    pub(super) sessions: SessionCache,
+    /// Pays for fetched records on their way out.
+    pub(super) responses: Budget,
+    /// Ids for idempotent producers.
+    pub(super) producer_ids: ProducerIds,
+    /// Topics that are being created because a Metadata request named them.
+    pub(super) auto_creations: handlers::AutoCreations,
+    pub(super) policy: Arc<Policy>,
+    pub(super) appends: Handover,
+    meters: Arc<Meters>,
+}
+
+impl Broker {
+    /// Shared state around a context.
+    pub(super) fn new(context: Context, hooks: super::Hooks) -> Self {
+        Self {
+            policy: Arc::new(context.config.access_policy()),
+            context,
+            hooks,
+            sessions: SessionCache::default(),
+            responses: Budget::new(limits::RESPONSE_BYTES_IN_FLIGHT_MAX),
+            producer_ids: ProducerIds::default(),
+            appends: Handover::default(),
+            auto_creations: handlers::AutoCreations::default(),
+            meters: Arc::default(),
+        }
+    }
+
+    /// Waits for the address's connection quota. False if the new connection must be closed.
+    pub(super) async fn admit_connection(&self, peer: IpAddr) -> bool {
+        let rules = Arc::clone(self.context.metadata.image().state().access());
+        let Some(delay) = throttle::connection_delay(&rules, &self.meters, peer) else {
+            purlin_base::debug!(%peer, "closing a connection beyond connection_creation_rate");
+            return false;
+        };
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        true
+    }
+}
+
+/// One request, apart from its body.
+#[derive(Debug, Clone)]
+pub(super) struct Call {
+    /// The version that the body is in, and the answer has to be in.
+    pub(super) version: i16,
+    /// Comes back with the answer.
+    pub(super) correlation_id: i32,
+    /// What the client calls itself.
+    pub(super) client_id: Option<Str>,
+    /// Where the client connects from, as Kafka prints it: `/10.0.0.1`.
+    pub(super) client_host: Str,
+    /// Size of the whole request.
+    pub(super) frame_bytes: usize,
+    /// The connection's state in read-only mode.
+    pub(super) referrals: Arc<Referrals>,
+    /// Ends the connection's share sessions when it closes.
+    pub(super) shares: Arc<delivery::Connection>,
+    /// The principal, address and listener.
+    pub(super) session: Arc<Session>,
+    pub(super) access: Access,
+    pub(super) quotas: Quotas,
+    pub(super) received_at: Instant,
+}
+
+impl Call {
+    /// The answer to this call as it goes onto the wire.
+    pub(super) fn answer<R: Request>(&self, response: &R::Response) -> Answer {
+        self.paid_answer::<R>(response, None)
+    }
+
+    /// As [`Self::answer`], with the lease that pays for the records in it.
+    pub(super) fn paid_answer<R: Request>(
+        &self,
+        response: &R::Response,
+        lease: Option<Lease>,
+    ) -> Answer {
+        let mut writer = Writer::framed();
+        ResponseHeader::new(self.correlation_id).encode(&mut writer, R::KEY, self.version);
+        response.encode(&mut writer, self.version);
+        writer.errors().iter().for_each(|code| metrics::request_error(R::KEY, *code));
+        metrics::request(R::KEY, self.received_at.elapsed());
+        Answer { chunks: writer.into_chunks(), lease }
+    }
+}
+
+/// The requests of one connection.
+#[derive(Debug)]
+pub(super) struct Requests {
+    broker: Arc<Broker>,
+    client_host: Str,
+    referrals: Arc<Referrals>,
+    shares: Arc<delivery::Connection>,
+    /// The session until [`Self::authenticate`] is called.
+    unauthenticated: Arc<Session>,
+    authenticated: OnceLock<(Arc<Session>, Option<Arc<Restrictions>>)>,
+    mute: Arc<Mute>,
+}
+
+impl Requests {
+    /// For a new connection, which is not authenticated yet.
+    pub(super) fn new(broker: Arc<Broker>, peer: IpAddr, listener: Arc<str>) -> Self {
+        let address = peer.to_canonical();
+        Self {
+            client_host: Str::from(format!("/{address}")),
+            referrals: Arc::new(Referrals::new(&broker)),
+            shares: Arc::default(),
+            broker,
+            unauthenticated: Arc::new(Session {
+                principal: Principal::anonymous(),
+                address,
+                listener,
+            }),
+            authenticated: OnceLock::new(),
+            mute: Arc::default(),
+        }
+    }
+
+    /// Sets the principal. A connection keeps its first one.
+    pub(super) fn authenticate(&self, principal: Principal) {
+        self.authenticated.get_or_init(|| {
+            let session = Arc::new(Session { principal, ..Session::clone(&self.unauthenticated) });
+            let Broker { policy, context, .. } = &*self.broker;
+            let restrictions = Restrictions::of(policy, &session, &context.metadata);
+            (session, restrictions)
+        });
+    }
+
+    pub(super) fn principal(&self) -> Option<&Principal> {
+        self.authenticated.get().map(|(session, _)| &session.principal)
+    }
+}
+
+impl Service for Requests {
+    fn opened(&self, socket: &Arc<tokio::net::tcp::OwnedWriteHalf>) {
+        self.broker.hooks.sockets.add(socket);
+    }
+
+    /// A producer with acks=0 may close its connection right after sending.
+    fn outlives_peer(&self, frame: &[u8]) -> bool {
+        frame.starts_with(&ApiKey::Produce.to_i16().to_be_bytes())
+    }
+
+    fn muted_for(&self) -> Option<Duration> {
+        self.mute.remaining()
+    }
+
+    async fn call(&self, frame: Bytes) -> Outcome {
+        let metrics = &self.broker.context.metrics;
+        Metrics::add(&metrics.requests, 1);
+        let outcome = self.dispatch(frame).await.unwrap_or_else(Outcome::Close);
+        if matches!(outcome, Outcome::Close(_)) {
+            Metrics::add(&metrics.requests_rejected, 1);
+        }
+        outcome
+    }
+}
+
+impl Requests {
+    /// An error is the reason to close the connection.
+    async fn dispatch(&self, frame: Bytes) -> Result<Outcome, String> {
+        let frame_bytes = frame.len();
+        let (header, reader) = begin(frame).map_err(|error| format!("request header: {error}"))?;
+        let key = header.api_key;
+        let call = self.call_of(header, frame_bytes);
+        let api = served(key).ok_or_else(|| format!("API {key} is not served"))?;
+        if !api.versions.contains(&call.version) {
+            if key == ApiKey::ApiVersions {
+                return Ok(Outcome::Answer(handlers::api_versions::refuse_version(&call)));
+            }
+            return Err(format!("{key} version {} is not served", call.version));
+        }
+        self.check_state(key, &call)?;
+        let handler =
+            async { Ok::<_, String>(apis::route(key, &self.broker, &call, reader)?.await) };
+        let outcome = call.quotas.timed(handler).await?;
+        if matches!(outcome, Outcome::Nothing | Outcome::Close(_)) {
+            metrics::request(key, call.received_at.elapsed());
+        }
+        Ok(outcome)
+    }
+
+    /// Whether the connection and the node can serve this API now.
+    fn check_state(&self, key: ApiKey, call: &Call) -> Result<(), String> {
+        if key == ApiKey::ApiVersions {
+            return Ok(());
+        }
+        if self.principal().is_none() {
+            return Err(format!("{key} was sent before authentication"));
+        }
+        if call.access.is_restricted() && self.broker.context.metadata.has_outdated_access() {
+            // Clients retry after a disconnect, but give up on an authorisation error.
+            return Err("this node's ACLs may be outdated until it reaches the quorum".to_owned());
+        }
+        if key == ApiKey::InitProducerId && read_only::is_without_quorum(&self.broker) {
+            // After an error the client would retry on this connection for ever.
+            return Err("a producer id needs the metadata quorum".to_owned());
+        }
+        Ok(())
+    }
+
+    fn call_of(&self, header: RequestHeader, frame_bytes: usize) -> Call {
+        let (session, access, quotas) = match self.authenticated.get() {
+            Some((session, restrictions)) => {
+                let image = self.broker.context.metadata.image();
+                let (rules, client_id) = (image.state().access(), header.client_id.as_ref());
+                let quotas =
+                    Quotas::new(rules, &self.broker.meters, &self.mute, session, client_id);
+                (session, Access::new(restrictions.as_ref(), header.api_key), quotas)
+            }
+            None => (&self.unauthenticated, Access::default(), Quotas::default()),
+        };
+        Call {
+            version: header.api_version,
+            correlation_id: header.correlation_id,
+            client_id: header.client_id,
+            client_host: self.client_host.clone(),
+            frame_bytes,
+            referrals: Arc::clone(&self.referrals),
+            shares: Arc::clone(&self.shares),
+            session: Arc::clone(session),
+            access,
+            quotas,
+            received_at: Instant::now(),
+        }
+    }
+}
+
+/// Takes the header off a frame. Only the reader holds the frame afterwards: records can then be stamped
+/// where they are, once it is gone.
+fn begin(frame: Bytes) -> Result<(RequestHeader, Reader), DecodeError> {
+    let mut reader = Reader::new(frame);
+    let header = RequestHeader::decode(&mut reader)?;
+    let client_id = header.client_id.as_ref().map(Str::detach);
+    Ok((RequestHeader { client_id, unknown_tagged_fields: Default::default(), ..header }, reader))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::header::{decode_request, encode_request};
+    use crate::protocol::messages::produce::{
+        PartitionProduceData, ProduceRequest, TopicProduceData,
+    };
+
+    /// Else each batch is copied before it is stamped (found by reading, 2026-12).
+    #[test]
+    fn the_records_of_a_request_are_the_last_to_hold_it() {
+        let data = PartitionProduceData {
+            records: Some(Bytes::from(vec![7; 100_000])),
+            ..Default::default()
+        };
+        let topic = TopicProduceData { partition_data: vec![data], ..Default::default() };
+        let request = ProduceRequest { topic_data: vec![topic], ..Default::default() };
+        let chunks = encode_request(&request, 13, 1, Some(&Str::from("a client")));
+        let frame = Bytes::from(chunks.concat()).slice(4..);
+        let (header, mut reader) = begin(frame).expect("a header");
+        let mut request: ProduceRequest =
+            decode_request(&mut reader, header.api_version).expect("ours");
+        drop(reader);
+        let records = request.topic_data[0].partition_data[0].records.take().expect("records");
+        assert!(records.try_into_mut().is_ok(), "somebody else holds the frame");
+    }
+}

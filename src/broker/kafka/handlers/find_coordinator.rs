@@ -1,0 +1,131 @@
+//! FindCoordinator: who coordinates a group or a transactional id.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{common, transactions};
+use crate::coordinator::OFFSETS_TOPIC;
+use crate::coordinator::txn::TRANSACTIONS_TOPIC;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::read_only::{self, Mode};
+use crate::kafka::view::{NodeAddress, View};
+use crate::limits::GROUP_TOPIC_WAIT_MS;
+use crate::protocol::messages::find_coordinator::{
+    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::types::{NodeId, TopicName, TopicPartition};
+
+/// Kinds of keys: group, transactional id, share group (version 6 and later).
+const KEY_TYPES: std::ops::RangeInclusive<i8> = 0..=1;
+const GROUP: i8 = 0;
+pub(in crate::kafka) const TRANSACTION: i8 = 1;
+pub(in crate::kafka) const NO_PORT: i32 = -1;
+/// First version with several keys in one request.
+pub(in crate::kafka) const BATCHED_SINCE: i16 = 4;
+
+/// Answers the request.
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: FindCoordinatorRequest,
+) -> FindCoordinatorResponse {
+    let key_type = request.key_type;
+    let turn = Mode::of(broker, call).filter(Mode::is_without_quorum).map(|mode| mode.next_turn());
+    if key_type == GROUP && turn.is_none() {
+        make_topic(broker).await;
+    } else if key_type == TRANSACTION && turn.is_none() {
+        transactions::make_topic(broker).await;
+    }
+    if call.version < BATCHED_SINCE {
+        let found = row(broker, call, key_type, request.key, turn);
+        return FindCoordinatorResponse {
+            error_code: found.error_code,
+            error_message: found.error_message,
+            node_id: found.node_id,
+            host: found.host,
+            port: found.port,
+            ..Default::default()
+        };
+    }
+    let keys = request.coordinator_keys.into_iter();
+    let coordinators = keys.map(|key| row(broker, call, key_type, key, turn)).collect();
+    FindCoordinatorResponse { coordinators, ..Default::default() }
+}
+
+/// The first group of a cluster brings its topic into being; whoever asked for it waits a little, and
+/// then need not ask again.
+async fn make_topic(broker: &Broker) {
+    let context = &broker.context;
+    if context.metadata.image().topic_by_name(OFFSETS_TOPIC).is_some() {
+        return;
+    }
+    match context.coordinators.ensure_topic().await {
+        Ok(()) => {
+            let deadline = Instant::now() + Duration::from_millis(GROUP_TOPIC_WAIT_MS);
+            common::until_served(context, &[OFFSETS_TOPIC.to_owned()], deadline).await;
+        }
+        Err(error) => purlin_base::info!(%error, "the offsets topic could not be made yet"),
+    }
+}
+
+fn row(broker: &Broker, call: &Call, key_type: i8, key: Str, turn: Option<usize>) -> Coordinator {
+    let refusal =
+        (key_type == TRANSACTION).then(|| transactions::refusal(broker, call.version, &key));
+    let found = match refusal.flatten() {
+        Some((code, message)) => Err((code, Str::from(message))),
+        None => find(broker, call, key_type, &key, turn)
+            .map_err(|code| (code, Str::from_static(code.message()))),
+    };
+    match found {
+        Ok(address) => Coordinator {
+            key,
+            node_id: address.node_id,
+            host: address.host,
+            port: address.port,
+            error_message: Some(Str::EMPTY),
+            ..Default::default()
+        },
+        Err((error_code, message)) => Coordinator {
+            key,
+            error_code,
+            error_message: Some(message),
+            node_id: NodeId::NONE,
+            port: NO_PORT,
+            ..Default::default()
+        },
+    }
+}
+
+/// `turn` is set without a quorum: any other replica may be the coordinator then, so each is named in
+/// turn.
+fn find(
+    broker: &Broker,
+    call: &Call,
+    key_type: i8,
+    key: &str,
+    turn: Option<usize>,
+) -> Result<NodeAddress, ErrorCode> {
+    if !KEY_TYPES.contains(&key_type) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let unavailable = ErrorCode::CoordinatorNotAvailable;
+    let context = &broker.context;
+    let (topic, index) = match key_type {
+        GROUP => (OFFSETS_TOPIC, context.coordinators.partition_of(key)),
+        _ => (TRANSACTIONS_TOPIC, context.coordinators.transactions().partition_of(key)),
+    };
+    let index = index.ok_or(unavailable)?;
+    let image = context.metadata.image();
+    let view = View::of(context, call, &image);
+    let topic = TopicName::new(topic).map_err(|_| unavailable)?;
+    let state = image.partition(&TopicPartition::new(topic, index)).ok_or(unavailable)?;
+    let leader = match turn {
+        Some(turn) => read_only::other_replica(state, context.node_id, turn),
+        None => view.reachable_leader(state).ok(),
+    };
+    let leader = leader.ok_or(unavailable)?;
+    let address = image.broker(leader).and_then(|leader| view.address(leader));
+    address.ok_or(unavailable)
+}

@@ -1,0 +1,362 @@
+//! Metadata: brokers, topics and who leads their partitions; and topics that come to be because
+//! somebody asked for them.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::common::{self, CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
+use super::mutations;
+use crate::env::{rng, spawn};
+use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::read_only::Mode;
+use crate::kafka::view::View;
+use crate::limits;
+use crate::metadata;
+use crate::metadata::state::{Command, CreateTopics, NewTopic, Partition, Response, Topic};
+use crate::protocol::messages::metadata::{
+    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
+    MetadataResponsePartition, MetadataResponseTopic,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::security::access::{Operation, Resource, Session, audit};
+use crate::types::{NodeId, PartitionIndex, TopicId, TopicName};
+
+/// First version in which an empty list means "no topics" rather than "all".
+const EMPTY_IS_NONE_SINCE: i16 = 1;
+/// First version that may name topics by id.
+const TOPIC_IDS_SINCE: i16 = 12;
+/// First version with an error for a leader that has no such listener.
+const LISTENER_ERROR_SINCE: i16 = 6;
+
+/// How long an answer waits for news of a leader whose connections just broke.
+const DOUBT: Duration = Duration::from_millis(limits::METADATA_DOUBT_MS.unsigned_abs());
+
+/// Answers the request.
+pub(in crate::kafka) async fn handle(
+    broker: &Arc<Broker>,
+    call: &Call,
+    request: MetadataRequest,
+) -> MetadataResponse {
+    crate::kafka::read_only::settle(broker, call).await;
+    let context = &broker.context;
+    let deadline = Instant::now() + DOUBT;
+    let mode = Mode::of(broker, call);
+    let turn = mode.as_ref().map_or(0, Mode::next_turn);
+    let (image, mut topics) = loop {
+        let image = context.metadata.image();
+        let view = View::of(context, call, &image);
+        let topics =
+            Lookup { broker, call, view, mode: mode.as_ref(), turn, version: call.version };
+        let topics = topics.topics(&request);
+        // A leader that may be gone: better told a moment later than wrong.
+        let in_doubt = context.metadata.in_doubt();
+        let left = deadline.saturating_duration_since(Instant::now());
+        if !names_leader(&topics, &in_doubt)
+            || !context.metadata.wait_beyond(image.applied_count(), left).await
+        {
+            break (image, topics);
+        }
+    };
+    let view = View::of(context, call, &image);
+    if request.include_topic_authorized_operations {
+        for topic in topics.iter_mut().filter(|topic| topic.error_code.is_ok()) {
+            let resource = Resource::topic(topic.name.as_deref().unwrap_or_default());
+            topic.topic_authorized_operations = call.access.operations(TOPIC_OPERATIONS, resource);
+        }
+    }
+    let operations =
+        if request.include_cluster_authorized_operations { CLUSTER_OPERATIONS } else { i32::MIN };
+    let cluster_authorized_operations = call.access.operations(operations, Resource::CLUSTER);
+    MetadataResponse {
+        brokers: brokers(view, mode.as_ref().filter(|_| !is_all_unknown(&topics))),
+        cluster_id: Some(Str::from(image.cluster_id().to_string())),
+        controller_id: view.controller(),
+        topics,
+        cluster_authorized_operations,
+        ..Default::default()
+    }
+}
+
+/// Whether a topic has a partition that one of `nodes` leads.
+fn names_leader(topics: &[MetadataResponseTopic], nodes: &BTreeSet<NodeId>) -> bool {
+    let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    !nodes.is_empty() && partitions.any(|partition| nodes.contains(&partition.leader_id))
+}
+
+/// Whether only unknown topics were requested. A read-only node then omits itself, so that the client
+/// asks brokers with newer metadata.
+fn is_all_unknown(topics: &[MetadataResponseTopic]) -> bool {
+    !topics.is_empty() && topics.iter().all(|topic| topic.error_code.is_err())
+}
+
+fn brokers(view: View<'_>, mode: Option<&Mode<'_>>) -> Vec<MetadataResponseBroker> {
+    let addresses = mode.and_then(|mode| mode.brokers(view)).unwrap_or_else(|| {
+        view.brokers_and_departed().into_iter().filter_map(|broker| view.address(broker)).collect()
+    });
+    addresses
+        .into_iter()
+        .map(|address| MetadataResponseBroker {
+            node_id: address.node_id,
+            host: address.host,
+            port: address.port,
+            rack: address.rack,
+            ..Default::default()
+        })
+        .collect()
+}
+
+struct Lookup<'a> {
+    broker: &'a Arc<Broker>,
+    call: &'a Call,
+    view: View<'a>,
+    mode: Option<&'a Mode<'a>>,
+    /// See [`Mode::next_turn`].
+    turn: usize,
+    version: i16,
+}
+
+impl Lookup<'_> {
+    fn topics(&self, request: &MetadataRequest) -> Vec<MetadataResponseTopic> {
+        let named = match &request.topics {
+            Some(named) if !named.is_empty() || self.version >= EMPTY_IS_NONE_SINCE => named,
+            // All topics. That never creates any.
+            _ => {
+                let all = self.view.image.topics();
+                let visible = all.filter(|topic| self.call.access.sees_topic(topic.name.as_str()));
+                return visible.map(|topic| self.found(topic)).collect();
+            }
+        };
+        if named.iter().any(|topic| self.is_malformed(topic)) {
+            return named.iter().map(|topic| failed(topic, ErrorCode::InvalidRequest)).collect();
+        }
+        let may_create =
+            request.allow_auto_topic_creation && self.broker.context.config.auto_create_topics();
+        let mut asked = BTreeSet::new();
+        let mut missing = Vec::new();
+        let mut rows = Vec::with_capacity(named.len());
+        for topic in named {
+            // Each topic once, however often it is named.
+            if !asked.insert((topic.topic_id, topic.name.clone())) {
+                continue;
+            }
+            rows.push(self.one(topic, may_create, &mut missing));
+        }
+        if missing.is_empty() {
+            return rows;
+        }
+        let config = &self.broker.context.config;
+        let count = usize::try_from(config.partitions_default()).unwrap_or(1);
+        let state = self.view.image.state();
+        if state.partition_limit_refusal(count, config.replication_factor_default()).is_none() {
+            AutoCreations::begin(self.broker, self.call, missing);
+            return rows;
+        }
+        let refused: BTreeSet<&str> = missing.iter().map(TopicName::as_str).collect();
+        for row in &mut rows {
+            if row.name.as_deref().is_some_and(|name| refused.contains(name)) {
+                row.error_code = ErrorCode::PolicyViolation;
+            }
+        }
+        rows
+    }
+
+    /// Whether the topic is named in a way that the version does not know.
+    fn is_malformed(&self, topic: &MetadataRequestTopic) -> bool {
+        if self.version < TOPIC_IDS_SINCE {
+            topic.name.is_none() || !topic.topic_id.is_zero()
+        } else {
+            topic.name.is_none() && topic.topic_id.is_zero()
+        }
+    }
+
+    fn one(
+        &self,
+        topic: &MetadataRequestTopic,
+        may_create: bool,
+        missing: &mut Vec<TopicName>,
+    ) -> MetadataResponseTopic {
+        let access = &self.call.access;
+        let may_describe = |name: &str| access.may(Operation::Describe, Resource::topic(name));
+        if !topic.topic_id.is_zero() {
+            let error_code = match self.view.image.topic_by_id(topic.topic_id) {
+                Some(found) if may_describe(found.name.as_str()) => return self.found(found),
+                Some(_) => ErrorCode::TopicAuthorizationFailed,
+                None => ErrorCode::UnknownTopicId,
+            };
+            let topic_id = topic.topic_id;
+            return MetadataResponseTopic {
+                error_code,
+                name: None,
+                topic_id,
+                ..Default::default()
+            };
+        }
+        let name = topic.name.as_deref().unwrap_or_default();
+        if !may_describe(name) {
+            return failed(topic, ErrorCode::TopicAuthorizationFailed);
+        }
+        if let Some(found) = self.view.image.topic_by_name(name) {
+            return self.found(found);
+        }
+        let Ok(valid) = TopicName::new(name) else {
+            return failed(topic, ErrorCode::InvalidTopicException);
+        };
+        // Internal topics are made by their coordinators, with configs of their own.
+        if may_create && !common::is_internal(name) && name != common::CLUSTER_METADATA_TOPIC {
+            if !access.may_create_topic(name) {
+                return failed(topic, ErrorCode::TopicAuthorizationFailed);
+            }
+            missing.push(valid);
+        }
+        match self.mode.is_some_and(Mode::has_outdated_metadata) {
+            true => failed(topic, ErrorCode::LeaderNotAvailable),
+            false => failed(topic, ErrorCode::UnknownTopicOrPartition),
+        }
+    }
+
+    fn found(&self, topic: &Topic) -> MetadataResponseTopic {
+        let rows = topic.partitions().map(|(index, state)| {
+            let mut row = partition(self.view, self.version, index, state);
+            if let Some(mode) = self.mode
+                && let held = self.broker.context.partitions.by_id(topic.id, index)
+                && let Some(stand_in) = mode.stand_in(state, held.as_deref(), self.turn)
+            {
+                (row.error_code, row.leader_id) = (ErrorCode::None, stand_in);
+                row.offline_replicas = mode.offline(state, stand_in);
+            }
+            row
+        });
+        MetadataResponseTopic {
+            name: Some(Str::from(topic.name.as_str())),
+            topic_id: topic.id,
+            is_internal: common::is_internal(topic.name.as_str()),
+            partitions: rows.collect(),
+            ..Default::default()
+        }
+    }
+}
+
+fn partition(
+    view: View<'_>,
+    version: i16,
+    index: PartitionIndex,
+    state: &Partition,
+) -> MetadataResponsePartition {
+    let (error_code, leader_id) = match view.reachable_leader(state) {
+        Ok(leader) => (ErrorCode::None, leader),
+        Err(ErrorCode::ListenerNotFound) if version < LISTENER_ERROR_SINCE => {
+            (ErrorCode::LeaderNotAvailable, NodeId::NONE)
+        }
+        Err(code) => (code, NodeId::NONE),
+    };
+    MetadataResponsePartition {
+        error_code,
+        partition_index: index,
+        leader_id,
+        leader_epoch: state.leader_epoch,
+        replica_nodes: state.replicas.clone(),
+        isr_nodes: state.isr.clone(),
+        offline_replicas: view.offline(state),
+        ..Default::default()
+    }
+}
+
+fn failed(topic: &MetadataRequestTopic, error_code: ErrorCode) -> MetadataResponseTopic {
+    MetadataResponseTopic {
+        error_code,
+        name: Some(topic.name.clone().unwrap_or_default()),
+        topic_id: topic.topic_id,
+        is_internal: topic.name.as_deref().is_some_and(common::is_internal),
+        ..Default::default()
+    }
+}
+
+/// Topics that are being created because somebody asked for them. The one who asked first is told
+/// that the topic is unknown, and asks again soon.
+#[derive(Debug, Default)]
+pub(in crate::kafka) struct AutoCreations(Mutex<BTreeSet<TopicName>>);
+
+impl AutoCreations {
+    /// Creates the topics in the background, as far as that is not under way, and within
+    /// [`limits::AUTO_CREATIONS_IN_FLIGHT_MAX`].
+    fn begin(broker: &Arc<Broker>, call: &Call, wanted: Vec<TopicName>) {
+        let partitions = usize::try_from(broker.context.config.partitions_default()).unwrap_or(1);
+        let fresh: Vec<TopicName> = {
+            let mut running = broker.auto_creations.lock();
+            wanted
+                .into_iter()
+                .filter(|name| {
+                    running.len() < limits::AUTO_CREATIONS_IN_FLIGHT_MAX
+                        && !running.contains(name)
+                        && mutations::admit(call, 0, partitions)
+                        && running.insert(name.clone())
+                })
+                .collect()
+        };
+        if fresh.is_empty() {
+            return;
+        }
+        let ends = Ends { broker: Arc::clone(broker), names: fresh };
+        let (session, client_id) = (Arc::clone(&call.session), call.client_id.clone());
+        spawn::spawn("topic creation", async move {
+            create(&ends.broker, &ends.names, &session, client_id.as_deref()).await;
+        });
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeSet<TopicName>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Takes the names off the list, however the creation ends.
+struct Ends {
+    broker: Arc<Broker>,
+    names: Vec<TopicName>,
+}
+
+impl Drop for Ends {
+    fn drop(&mut self) {
+        let mut running = self.broker.auto_creations.lock();
+        for name in &self.names {
+            running.remove(name);
+        }
+    }
+}
+
+async fn create(broker: &Broker, names: &[TopicName], session: &Session, client_id: Option<&str>) {
+    let context = &broker.context;
+    let topics = names.iter().map(|name| NewTopic {
+        name: name.as_str().to_owned(),
+        id: TopicId(rng::id_bytes()),
+        partitions: -1,
+        replication_factor: -1,
+        assignments: Vec::new(),
+        configs: Vec::new(),
+    });
+    let command = Command::CreateTopics(CreateTopics {
+        topics: topics.collect(),
+        partitions_default: context.config.partitions_default(),
+        replication_factor_default: context.config.replication_factor_default(),
+        validate_only: false,
+        now: context.clock.now(),
+    });
+    let answer: Result<Response, metadata::Error> = context.metadata.propose(command).await;
+    match answer {
+        Ok(Response::CreateTopics(results)) => {
+            for result in results {
+                match result.outcome {
+                    Ok(_) => {
+                        let subject = format!("topic {}, created on first use", result.name);
+                        audit::attempted(session, client_id, "Metadata", &subject, "ok");
+                    }
+                    Err(refusal) => {
+                        purlin_base::warn!(topic = result.name, %refusal, "topic not created on first use");
+                    }
+                }
+            }
+        }
+        Ok(other) => purlin_base::error!(?other, "CreateTopics returned an unexpected result"),
+        Err(error) => purlin_base::warn!(%error, "topics not created on first use"),
+    }
+}

@@ -1,0 +1,88 @@
+//! What the handlers of the transaction APIs share.
+
+use super::common;
+use crate::coordinator::transactions::Transactions;
+use crate::coordinator::txn::{Operation, Producer, Response, TRANSACTIONS_TOPIC};
+use crate::kafka::dispatch::Broker;
+use crate::kafka::read_only;
+use crate::limits::GROUP_TOPIC_WAIT_MS;
+use crate::limits::txn::ID_BYTES_MAX;
+use crate::protocol::{ErrorCode, Str};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The first version of FindCoordinator that librdkafka does not send.
+const FIND_BATCHED_SINCE: i16 = 4;
+
+/// This node's coordinator. Without a quorum, its ids may have moved on in the majority.
+pub(super) fn coordinator(broker: &Broker) -> Result<&Transactions, ErrorCode> {
+    if read_only::is_without_quorum(broker) {
+        return Err(ErrorCode::NotCoordinator);
+    }
+    Ok(broker.context.coordinators.transactions())
+}
+
+/// Runs an operation on an id that this node coordinates, and returns the producer to go on with.
+pub(super) async fn operate(
+    broker: &Broker,
+    id: &Str,
+    operation: Operation,
+) -> Result<Producer, ErrorCode> {
+    let transactions = coordinator(broker)?;
+    let mut response = transactions.call(id, &operation, None).await?;
+    if response == Response::NeedsProducerId {
+        let fresh = broker.producer_ids.next(&broker.context).await?;
+        response = transactions.call(id, &operation, Some(fresh)).await?;
+    }
+    match response {
+        Response::Done(producer) => Ok(producer),
+        other => unreachable!("{operation:?} returned an unexpected result: {other:?}"),
+    }
+}
+
+/// Replaces `PRODUCER_FENCED` for versions that predate it (KIP-588).
+pub(super) fn fenced_as(error: ErrorCode, knows_fenced: bool) -> ErrorCode {
+    match error {
+        ErrorCode::ProducerFenced if !knows_fenced => ErrorCode::InvalidProducerEpoch,
+        other => other,
+    }
+}
+
+/// Replaces `TRANSACTION_ABORTABLE` for versions that predate it (KIP-890).
+pub(super) fn abortable_as(error: ErrorCode, knows_abortable: bool) -> ErrorCode {
+    match error {
+        ErrorCode::TransactionAbortable if !knows_abortable => ErrorCode::InvalidTxnState,
+        other => other,
+    }
+}
+
+/// Why FindCoordinator of this version can never succeed for `id`, in a form that stops the client.
+pub(super) fn refusal(broker: &Broker, version: i16, id: &str) -> Option<(ErrorCode, String)> {
+    let (code, message) = match broker.context.coordinators.transactions().check_enabled() {
+        Err(message) => (ErrorCode::UnsupportedVersion, message),
+        Ok(()) if id.len() > ID_BYTES_MAX => {
+            (ErrorCode::InvalidRequest, format!("a transactional id may have {ID_BYTES_MAX} bytes"))
+        }
+        Ok(()) => return None,
+    };
+    // librdkafka retries every other code until it times out. It prints the message with this one.
+    let is_old = version < FIND_BATCHED_SINCE;
+    Some((if is_old { ErrorCode::TransactionalIdAuthorizationFailed } else { code }, message))
+}
+
+/// Creates `__transaction_state` on first use, and waits a little for its leaders.
+pub(super) async fn make_topic(broker: &Broker) {
+    let context = &broker.context;
+    let transactions = context.coordinators.transactions();
+    let exists = context.metadata.image().topic_by_name(TRANSACTIONS_TOPIC).is_some();
+    if exists || transactions.check_enabled().is_err() {
+        return;
+    }
+    match transactions.ensure_topic().await {
+        Ok(()) => {
+            let deadline = Instant::now() + Duration::from_millis(GROUP_TOPIC_WAIT_MS);
+            common::until_served(context, &[TRANSACTIONS_TOPIC.to_owned()], deadline).await;
+        }
+        Err(error) => purlin_base::info!(%error, "the transaction state topic was not created yet"),
+    }
+}

@@ -1,0 +1,72 @@
+//! WriteTxnMarkers: lets an operator end a hanging transaction (KIP-664). Coordinators send their
+//! markers over the RPC port.
+
+use super::{common, restore};
+use crate::kafka::dispatch::{Broker, Call};
+use crate::partition::Marker;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::write_txn_markers::{
+    WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
+    WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use crate::types::PartitionIndex;
+
+/// Answers the request.
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    _: &Call,
+    request: WriteTxnMarkersRequest,
+) -> WriteTxnMarkersResponse {
+    let mut response = WriteTxnMarkersResponse::default();
+    for asked in &request.markers {
+        let mut result =
+            WritableTxnMarkerResult { producer_id: asked.producer_id, ..Default::default() };
+        for topic in &asked.topics {
+            let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
+            for &partition_index in &topic.partition_indexes {
+                partitions.push(WritableTxnMarkerPartitionResult {
+                    partition_index,
+                    error_code: write(broker, asked, &topic.name, partition_index).await,
+                    ..Default::default()
+                });
+            }
+            let name = topic.name.clone();
+            result.topics.push(WritableTxnMarkerTopicResult {
+                name,
+                partitions,
+                ..Default::default()
+            });
+        }
+        response.markers.push(result);
+    }
+    response
+}
+
+async fn write(
+    broker: &Broker,
+    asked: &WritableTxnMarker,
+    topic: &str,
+    index: PartitionIndex,
+) -> ErrorCode {
+    let Some(name) = common::topic_partition(topic, index) else {
+        return ErrorCode::UnknownTopicOrPartition;
+    };
+    if asked.producer_id.0 < 0 || !asked.producer_epoch.is_known() {
+        return ErrorCode::InvalidRequest;
+    }
+    if let Err(failure) = restore::check_writable(&broker.context.metadata.image(), &name.topic) {
+        return failure.code;
+    }
+    let marker = Marker {
+        producer_id: asked.producer_id,
+        producer_epoch: asked.producer_epoch,
+        commit: asked.transaction_result,
+        coordinator_epoch: asked.coordinator_epoch,
+        bumps_epoch: asked.transaction_version >= 2,
+    };
+    let code = broker.context.coordinators.transactions().write_marker(&marker, &name).await;
+    if code == ErrorCode::None {
+        purlin_base::warn!(partition = %name, ?marker, "a client wrote a transaction marker");
+    }
+    code
+}

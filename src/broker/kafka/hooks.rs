@@ -1,0 +1,66 @@
+//! What the client port shares with the node's health checks.
+
+use crate::types::audit;
+use crate::types::health::Report;
+use futures::future::BoxFuture;
+use std::fmt;
+use std::net::Shutdown;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use tokio::net::TcpStream;
+use tokio::net::tcp::OwnedWriteHalf;
+
+/// Given to [`super::serve_with`].
+#[derive(Debug, Default)]
+pub struct Hooks {
+    pub registry: Option<Arc<dyn super::Registry>>,
+    pub sockets: Arc<ClientSockets>,
+    pub read_only: Arc<super::ReadOnly>,
+    pub reporter: Option<Arc<dyn Reporter>>,
+    /// Issues join tokens and rotates the CA, on a secure node.
+    pub trust: Option<Arc<dyn crate::security::trust::control::Handler>>,
+    /// Serves share groups.
+    pub delivery: Option<Arc<crate::delivery::Delivery>>,
+    /// Attaches the tiers of restored topics.
+    pub tiering: Option<Arc<crate::tiering::Tiering>>,
+}
+
+/// The source of the node's health report, and of audits on demand.
+pub trait Reporter: fmt::Debug + Send + Sync {
+    fn report(self: Arc<Self>) -> BoxFuture<'static, Report>;
+    fn verify(&self, request: audit::Request) -> BoxFuture<'static, audit::Reply>;
+}
+
+/// Open client connections, which any thread can close even while their tasks are blocked.
+#[derive(Debug, Default)]
+pub struct ClientSockets(Mutex<Vec<Client>>);
+
+#[derive(Debug)]
+struct Client {
+    socket: Weak<OwnedWriteHalf>,
+    marked: bool,
+}
+
+impl ClientSockets {
+    pub(super) fn add(&self, socket: &Arc<OwnedWriteHalf>) {
+        let mut clients = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if clients.len() == clients.capacity() {
+            clients.retain(|client| client.socket.strong_count() > 0);
+        }
+        clients.push(Client { socket: Arc::downgrade(socket), marked: false });
+    }
+
+    /// Closes the connections that two consecutive sweeps with `evict` have seen. A passing
+    /// condition closes nothing, and short requests such as health checks still finish.
+    pub fn sweep(&self, evict: bool) {
+        for client in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
+            if std::mem::replace(&mut client.marked, evict)
+                && evict
+                && let Some(socket) = client.socket.upgrade()
+            {
+                let stream: &TcpStream = (*socket).as_ref();
+                // Fails only if the connection is closed already.
+                let _ = socket2::SockRef::from(stream).shutdown(Shutdown::Both);
+            }
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! From an accepted socket to an authenticated connection: the TLS handshake, then SASL.
+//!
+//! Until a connection has a principal, its time and its frames are small, and it is charged to no
+//! budget that authenticated clients need.
+
+use super::connection::{self, ConnectionOptions};
+use super::dispatch::{Broker, Requests};
+use super::sasl::Gate;
+use crate::config::SaslSettings;
+use crate::env::shutdown::Shutdown;
+use crate::limits::login::{
+    LOGIN_CHECKS_MAX, LOGIN_MS_MAX, LOGIN_REFUSALS_DELAYED_MAX, LOGINS_PENDING_MAX,
+};
+use crate::metrics;
+use crate::security::access::{Principal, audit};
+use crate::security::login::{Guesses, PendingLogins, TokenValidator};
+use crate::security::tls::{self, Acceptor, Failure, MappingRules, Stream};
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+
+/// A listener's name, and what it demands of clients.
+#[derive(Debug)]
+pub struct Listener {
+    pub name: Arc<str>,
+    pub tls: Option<Tls>,
+    pub sasl: Option<Sasl>,
+}
+
+#[derive(Debug)]
+pub struct Tls {
+    pub acceptor: Arc<Acceptor>,
+    pub mapping: MappingRules,
+}
+
+#[derive(Debug)]
+pub struct Sasl {
+    pub settings: SaslSettings,
+    pub tokens: Option<Arc<TokenValidator>>,
+}
+
+/// What the connections of all listeners share.
+#[derive(Debug)]
+pub(super) struct Port {
+    pub(super) guesses: Guesses,
+    /// Keeps password hashing from taking every core.
+    pub(super) checks: Arc<Semaphore>,
+    pending: Arc<PendingLogins>,
+    options: ConnectionOptions,
+    shutdown: Shutdown,
+}
+
+impl Port {
+    pub(super) fn new(options: ConnectionOptions, shutdown: Shutdown) -> Self {
+        Self {
+            guesses: Guesses::new(LOGIN_REFUSALS_DELAYED_MAX),
+            checks: Arc::new(Semaphore::new(LOGIN_CHECKS_MAX)),
+            pending: PendingLogins::new(LOGINS_PENDING_MAX),
+            options,
+            shutdown,
+        }
+    }
+
+    /// Serves one connection until it ends.
+    pub(super) async fn serve(
+        self: Arc<Self>,
+        broker: Arc<Broker>,
+        listener: Arc<Listener>,
+        socket: TcpStream,
+        peer: SocketAddr,
+    ) {
+        if !broker.admit_connection(peer.ip()).await {
+            return;
+        }
+        let needs_login = listener.tls.is_some() || listener.sasl.is_some();
+        let pending = needs_login.then(|| self.pending.add(peer.ip()));
+        let eviction = pending.as_ref().map(|pending| Box::pin(overdue(pending.eviction())));
+        let late_eviction = pending.as_ref().map(|pending| Box::pin(pending.eviction()));
+        let mut overdue = pin!(async {
+            match eviction {
+                Some(eviction) => eviction.await,
+                None => std::future::pending().await,
+            }
+        });
+        let give_up = |(reason, message): (&'static str, &str)| {
+            metrics::authentication_failed("none", reason);
+            audit::login_failed(peer.ip(), &listener.name, "none", None, message);
+        };
+        let (stream, principal) = match &listener.tls {
+            None => (Stream::Plain(socket), Principal::anonymous()),
+            Some(tls) => {
+                let mut shutdown = self.shutdown.clone();
+                let accepted = tokio::select! {
+                    accepted = Box::pin(handshake(tls, socket, listener.sasl.is_none())) => accepted,
+                    why = &mut overdue => return give_up(why),
+                    () = shutdown.wait() => return,
+                };
+                match accepted {
+                    Ok(accepted) => accepted,
+                    // Probes of load balancers end like this.
+                    Err(failure) if failure.reason == Failure::CLOSED => return,
+                    Err(Failure { reason, message }) => {
+                        metrics::tls_failed("kafka", reason);
+                        return audit::login_failed(
+                            peer.ip(),
+                            &listener.name,
+                            "TLS",
+                            None,
+                            &message,
+                        );
+                    }
+                }
+            }
+        };
+        let requests = Requests::new(Arc::clone(&broker), peer.ip(), Arc::clone(&listener.name));
+        if listener.sasl.is_none() {
+            requests.authenticate(principal);
+        }
+        let pending = pending.filter(|_| listener.sasl.is_some());
+        let gate = Gate::new(requests, &self, &broker.context, &listener, peer.ip(), pending);
+        let expiry = async {
+            let why = overdue.await;
+            // A delayed refusal may take longer than a login, but can still be evicted.
+            match late_eviction.filter(|_| !gate.penalty().is_zero()) {
+                Some(eviction) => {
+                    _ = Box::pin(tokio::time::timeout(gate.penalty(), eviction)).await
+                }
+                None => give_up(why),
+            }
+        };
+        tokio::select! {
+            biased;
+            () = connection::run(stream, peer, &self.options, &gate, self.shutdown.clone()) => {}
+            () = expiry => {}
+        }
+    }
+}
+
+/// Resolves if a connection must close before it has logged in, with a metric label and the cause.
+async fn overdue(eviction: impl Future<Output = bool>) -> (&'static str, &'static str) {
+    match tokio::time::timeout(Duration::from_millis(LOGIN_MS_MAX), eviction).await {
+        Ok(false) => std::future::pending().await,
+        Ok(true) => ("evicted", "too many connections have not logged in"),
+        Err(_) => ("timeout", "the client did not log in in time"),
+    }
+}
+
+/// With `identifies`, the client's certificate gives the principal.
+async fn handshake(
+    tls: &Tls,
+    socket: TcpStream,
+    identifies: bool,
+) -> Result<(Stream, Principal), Failure> {
+    let stream = Stream::accept(socket, tls.acceptor.config()).await?;
+    let Some(leaf) = stream.peer_certificates().first().filter(|_| identifies) else {
+        return Ok((stream, Principal::anonymous()));
+    };
+    let subject = tls::subject(leaf).unwrap_or_default();
+    let user = tls.mapping.apply(&subject).ok_or_else(|| {
+        let message = format!("ssl.principal.mapping.rules gives no user name for '{subject}'");
+        Failure::new("no_principal", message)
+    })?;
+    Ok((stream, Principal::user(&user)))
+}

@@ -1,0 +1,117 @@
+//! The client port: Kafka's protocol over TCP or TLS.
+//!
+//! Floor 5. `listener` accepts, `login` and `sasl` authenticate,
+//! `frame` and `connection` carry requests in and answers out in
+//! order, `dispatch` checks versions and finds the handler, `handlers` hold one file per API,
+//! `errors` turns the errors of other rooms into Kafka's codes.
+//!
+//! Invariants: whatever a peer sends, it costs bounded memory and at worst its own connection;
+//! answers leave in the order of their requests; an error code that Kafka would not give for an
+//! API and version is never sent.
+//!
+//! Must never: decide about replication, storage or metadata; it asks those rooms, and says what
+//! they said.
+
+mod access;
+mod apis;
+mod audit;
+mod budget;
+mod connection;
+mod context;
+mod dispatch;
+mod errors;
+mod fetch_session;
+mod fetch_watch;
+mod frame;
+mod handlers;
+mod hooks;
+mod intake;
+mod listener;
+mod login;
+mod metrics;
+mod producer_ids;
+mod read_only;
+mod registry;
+mod rules;
+mod sasl;
+#[cfg(test)]
+mod testing;
+mod throttle;
+mod trust;
+mod view;
+
+pub use context::Context;
+pub use hooks::ClientSockets;
+pub use hooks::Hooks;
+pub use hooks::Reporter;
+pub use login::Listener;
+pub use login::Sasl;
+pub use login::Tls;
+pub use metrics::Metrics;
+pub use read_only::Outage;
+pub use read_only::ReadOnly;
+pub(crate) use registry::{Registry, Rejection};
+
+use futures::future::BoxFuture;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::TcpListener;
+
+use crate::env::descriptors::Shares;
+use crate::env::shutdown::Shutdown;
+use crate::limits;
+
+/// Serves clients on `listener` until the shutdown begins, and returns once every connection has
+/// ended. Answers that are owed by then are still written, within
+/// [`limits::DRAIN_MS_MAX`] milliseconds.
+pub async fn serve(context: Context, listener: TcpListener, shutdown: Shutdown) {
+    let open = Listener { name: Arc::clone(&context.listener_name), tls: None, sasl: None };
+    serve_with(context, Hooks::default(), vec![(listener, open)], shutdown).await;
+}
+
+/// As [`serve`], on several listeners that share the node's budgets, and connected to the node's health checks.
+pub fn serve_with(
+    context: Context,
+    hooks: Hooks,
+    listeners: Vec<(TcpListener, Listener)>,
+    shutdown: Shutdown,
+) -> BoxFuture<'static, ()> {
+    Box::pin(serve_with_unboxed(context, hooks, listeners, shutdown))
+}
+
+async fn serve_with_unboxed(
+    context: Context,
+    hooks: Hooks,
+    listeners: Vec<(TcpListener, Listener)>,
+    shutdown: Shutdown,
+) {
+    let of_caps = context.clone();
+    let caps = move || {
+        let image = of_caps.metadata.image();
+        let statics = of_caps.statics();
+        let configs = image.config_layers(None, of_caps.node_id, &statics);
+        let (total, per_address) = configs.connection_limits();
+        listener::ConnectionCaps { total, per_address }
+    };
+    let descriptors = || Shares::current().clients();
+    let options = connection::ConnectionOptions {
+        request_budget: budget::Budget::new(limits::REQUEST_BYTES_IN_FLIGHT_MAX),
+        intake: intake::Intake::new(limits::quorum::INCOMPLETE_REQUEST_BYTES_MAX),
+        frames: frame::FrameOptions {
+            bytes_max: context.config.request_bytes_max(),
+            idle_max: Duration::from_millis(context.config.connection_idle_ms_max()),
+            stall_max: Duration::from_millis(limits::FRAME_STALL_MS_MAX),
+        },
+        write_stall_max: Duration::from_millis(limits::WRITE_STALL_MS_MAX),
+    };
+    let metrics = Arc::clone(&context.metrics);
+    let broker = Arc::new(dispatch::Broker::new(context, hooks));
+    let port = Arc::new(login::Port::new(options, shutdown.clone()));
+    let (sockets, listeners): (Vec<_>, Vec<_>) =
+        listeners.into_iter().map(|(socket, listener)| (socket, Arc::new(listener))).unzip();
+    listener::accept_all(sockets, caps, descriptors, metrics, shutdown, |index, socket, peer| {
+        Arc::clone(&port).serve(Arc::clone(&broker), Arc::clone(&listeners[index]), socket, peer)
+    })
+    .await;
+}

@@ -1,0 +1,335 @@
+//! Read-only mode: a node without a metadata quorum serves the records it knows to be committed.
+//!
+//! The node cannot tell a lost majority from one that it merely cannot reach. So a client that has
+//! nothing more to gain here is referred to another replica, through its next Metadata response. If
+//! that replica is up, the client learns the current leader from it; if not, the client returns.
+//!
+//! Invariants:
+//! - No leader epoch is raised, so the majority's metadata always wins in a client.
+//! - No response makes a client reset or truncate its position.
+//! - A stand-in leader is also listed as offline, which is how Purlin's client recognises one.
+
+use super::context::Context;
+use super::dispatch::{Broker, Call};
+use super::view::{NodeAddress, View};
+use crate::limits::read_only::{CHECK_MS, END_LINGER_MS, REFERRAL_MS, SETTLE_MS_MAX};
+use crate::metadata::Image;
+use crate::metadata::state::{self, Endpoint};
+use crate::partition::Partition;
+use crate::protocol::ErrorCode;
+use crate::types::{LeaderEpoch, NodeId, Offset, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+/// Why a node serves partitions that it does not lead.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outage {
+    /// No controller responds.
+    NoQuorum {
+        /// The other nodes that respond on their rpc port.
+        reachable: BTreeSet<NodeId>,
+        /// This node's addresses, which a restart may have changed since it last registered.
+        endpoints: Vec<Endpoint>,
+    },
+    /// The other node of two is down. This one is the only voter, so it still has its quorum, but
+    /// an election may be waiting for the other replica.
+    PeerDown,
+}
+
+/// The current outage, set by the node.
+#[derive(Debug, Default)]
+pub struct ReadOnly {
+    outage: RwLock<Option<Arc<Outage>>>,
+    /// The controller is silent, but not yet for long enough to start read-only mode.
+    is_impending: watch::Sender<bool>,
+    /// Whether the outage is [`Outage::NoQuorum`].
+    is_silent: watch::Sender<bool>,
+}
+
+impl ReadOnly {
+    pub fn set(&self, outage: Option<Outage>, is_impending: bool) {
+        let is_silent = matches!(outage, Some(Outage::NoQuorum { .. }));
+        self.is_silent.send_if_modified(|was| std::mem::replace(was, is_silent) != is_silent);
+        *self.outage.write().unwrap_or_else(PoisonError::into_inner) = outage.map(Arc::new);
+        self.is_impending
+            .send_if_modified(|was| std::mem::replace(was, is_impending) != is_impending);
+    }
+
+    fn get(&self) -> Option<Arc<Outage>> {
+        self.outage.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// Holds a new client's Metadata request until the controller responds or read-only mode starts.
+/// A frozen leader accepts connections, so a client that was sent there would wait out its own timeout.
+pub(super) async fn settle(broker: &Broker, call: &Call) {
+    if call.referrals.opened_in_doubt.swap(false, Ordering::Relaxed) {
+        let mut is_impending = broker.hooks.read_only.is_impending.subscribe();
+        let settled = is_impending.wait_for(|is_impending| !is_impending);
+        let _ = timeout(Duration::from_millis(SETTLE_MS_MAX), settled).await;
+    }
+}
+
+/// Holds a request while this node may have been replaced, until its session is extended or lost.
+/// A late heartbeat then costs the client a delay instead of an error.
+pub(super) async fn settle_session(broker: &Broker) {
+    let metadata = &broker.context.metadata;
+    let settled = async {
+        while metadata.may_be_fenced() && !metadata.is_isolated() {
+            tokio::time::sleep(Duration::from_millis(CHECK_MS)).await;
+        }
+    };
+    let _ = timeout(Duration::from_millis(SETTLE_MS_MAX), settled).await;
+}
+
+/// Read-only mode, as one request sees it.
+#[derive(Debug)]
+pub(super) struct Mode<'a> {
+    context: &'a Context,
+    connection: &'a Referrals,
+    outage: Arc<Outage>,
+}
+
+/// Whether this node is in read-only mode for lack of a quorum.
+pub(super) fn is_without_quorum(broker: &Broker) -> bool {
+    current(broker).is_some_and(|outage| *outage != Outage::PeerDown)
+}
+
+/// Waits until this node is without a quorum. Requests that wait for long race against it, so that
+/// their clients can look for the majority.
+pub(super) async fn quorum_lost(broker: &Broker) {
+    let mut is_silent = broker.hooks.read_only.is_silent.subscribe();
+    // The sender lives as long as the broker.
+    while is_silent.wait_for(|is_silent| *is_silent).await.is_ok() && !is_without_quorum(broker) {
+        tokio::time::sleep(Duration::from_millis(CHECK_MS)).await;
+    }
+}
+
+fn current(broker: &Broker) -> Option<Arc<Outage>> {
+    let outage = broker.hooks.read_only.get()?;
+    // The controller cannot have replaced this node before its session is over.
+    (*outage == Outage::PeerDown || broker.context.metadata.is_isolated()).then_some(outage)
+}
+
+/// Refuses a write without a quorum. An established producer may continue while the whole ISR is
+/// reachable, so that a slow controller election does not interrupt it.
+pub(super) fn check_write(
+    broker: &Broker,
+    call: &Call,
+    image: &Image,
+    name: &TopicPartition,
+) -> Result<(), ErrorCode> {
+    let Some(mode) = Mode::of(broker, call).filter(Mode::is_without_quorum) else { return Ok(()) };
+    let can_commit = image.partition(name).is_some_and(|state| {
+        // Clients retry NOT_ENOUGH_REPLICAS here, without looking for another leader.
+        state.leader == Some(broker.context.node_id)
+            && state.isr.len() >= image.state().insync_replicas_min(&name.topic, state)
+            && state.isr.iter().all(|id| mode.reaches(*id))
+    });
+    if can_commit && !mode.connection.opened_without_quorum {
+        return Ok(());
+    }
+    mode.refer(name);
+    Err(ErrorCode::NotLeaderOrFollower)
+}
+
+impl<'a> Mode<'a> {
+    /// `None` in normal operation.
+    pub(super) fn of(broker: &'a Broker, call: &'a Call) -> Option<Self> {
+        let outage = current(broker)?;
+        Some(Self { context: &broker.context, connection: &call.referrals, outage })
+    }
+
+    pub(super) fn is_without_quorum(&self) -> bool {
+        *self.outage != Outage::PeerDown
+    }
+
+    /// Whether the node restarted without a quorum, so that its metadata may have gone back.
+    pub(super) fn has_outdated_metadata(&self) -> bool {
+        self.is_without_quorum() && !self.context.metadata.has_caught_up()
+    }
+
+    fn reaches(&self, node: NodeId) -> bool {
+        match &*self.outage {
+            _ if node == self.context.node_id => true,
+            Outage::NoQuorum { reachable, .. } => reachable.contains(&node),
+            Outage::PeerDown => false,
+        }
+    }
+
+    /// Whether reads of this replica follow the rules of read-only mode.
+    pub(super) fn covers(&self, partition: &Partition) -> bool {
+        self.is_without_quorum() || !partition.knows_high_watermark()
+    }
+
+    /// Checks a client's leader epoch against the metadata, since a replica that was opened without
+    /// a quorum has no epoch of its own.
+    pub(super) fn check_epoch(
+        &self,
+        image: &Image,
+        partition: &Partition,
+        theirs: LeaderEpoch,
+    ) -> Result<(), ErrorCode> {
+        let name = partition.topic_partition();
+        let ours = image.partition(name).ok_or(ErrorCode::UnknownTopicOrPartition)?.leader_epoch;
+        if theirs > ours {
+            self.refer(name);
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        if theirs.is_known() && theirs < ours { Err(ErrorCode::FencedLeaderEpoch) } else { Ok(()) }
+    }
+
+    /// Every known broker, because any of them may be up.
+    pub(super) fn brokers(&self, view: View<'_>) -> Option<Vec<NodeAddress>> {
+        let Outage::NoQuorum { endpoints, .. } = &*self.outage else { return None };
+        let address = |broker: &'_ Arc<state::Broker>| {
+            if broker.id != view.here {
+                return view.address(broker);
+            }
+            let own = endpoints.iter().find(|endpoint| endpoint.listener == view.listener)?;
+            Some(NodeAddress::new(broker, own))
+        };
+        Some(view.image.brokers().filter_map(address).collect())
+    }
+
+    /// The node to present as the leader, if read-only mode decides that. `held` is the local
+    /// replica, and `turn` comes from [`Self::next_turn`].
+    pub(super) fn stand_in(
+        &self,
+        state: &state::Partition,
+        held: Option<&Partition>,
+        turn: usize,
+    ) -> Option<NodeId> {
+        let here = self.context.node_id;
+        let held = held.filter(|held| held.failure().is_none());
+        if !self.is_without_quorum() {
+            return held.filter(|held| self.covers(held)).map(|_| here);
+        }
+        let referral = held.and_then(|held| self.connection.referral(held.topic_partition()));
+        let reachable = |id: &NodeId| *id != here && self.reaches(*id);
+        referral
+            .and_then(|turn| other_replica(state, here, turn))
+            // The last leader knows the highest high watermark.
+            .or_else(|| state.leader.filter(reachable))
+            .or_else(|| held.map(|_| here))
+            .or_else(|| state.replicas.iter().copied().find(reachable))
+            .or_else(|| other_replica(state, here, turn))
+    }
+
+    /// The unreachable replicas, and the stand-in.
+    pub(super) fn offline(&self, state: &state::Partition, stand_in: NodeId) -> Vec<NodeId> {
+        let is_offline =
+            |id: &NodeId| *id == stand_in || !self.reaches(*id) || state.offline.contains(id);
+        state.replicas.iter().copied().filter(is_offline).collect()
+    }
+
+    /// Counts this connection's requests, so that successive ones name different replicas.
+    pub(super) fn next_turn(&self) -> usize {
+        self.connection.turns.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Sends this client to another replica with its next Metadata response.
+    pub(super) fn refer(&self, name: &TopicPartition) {
+        if self.is_without_quorum() {
+            let mut partitions = self.connection.partitions();
+            let entry = partitions.entry(name.clone()).or_default();
+            if entry.state == Referral::None {
+                entry.state = Referral::Pending;
+            }
+            entry.at_end = None;
+        }
+    }
+
+    /// Records a fetch at the local end, and returns whether the client has waited there for long
+    /// enough to look elsewhere. The first such fetch always succeeds: it is how clients find the end.
+    pub(super) fn has_lingered(&self, name: &TopicPartition, offset: Offset) -> bool {
+        if !self.is_without_quorum() {
+            return false;
+        }
+        let mut partitions = self.connection.partitions();
+        let at_end = &mut partitions.entry(name.clone()).or_default().at_end;
+        match *at_end {
+            Some((known, since)) if known == offset => {
+                since.elapsed() >= Duration::from_millis(END_LINGER_MS)
+            }
+            _ => {
+                *at_end = Some((offset, Instant::now()));
+                false
+            }
+        }
+    }
+}
+
+/// The replicas other than `here` in rotation, starting with the last known leader.
+pub(super) fn other_replica(state: &state::Partition, here: NodeId, turn: usize) -> Option<NodeId> {
+    let mut others: Vec<NodeId> = state.replicas.iter().copied().filter(|id| *id != here).collect();
+    others.sort_by_key(|id| Some(*id) != state.leader);
+    others.get(turn.checked_rem(others.len())?).copied()
+}
+
+/// The read-only state of one client connection.
+#[derive(Debug, Default)]
+pub(super) struct Referrals {
+    opened_without_quorum: bool,
+    /// Opened while read-only mode was impending. Cleared by the first Metadata request.
+    opened_in_doubt: AtomicBool,
+    turns: AtomicUsize,
+    /// Bounded by the replicas on this node.
+    partitions: Mutex<BTreeMap<TopicPartition, Entry>>,
+}
+
+#[derive(Debug, Default)]
+struct Entry {
+    /// The local end, and since when the client has been fetching there.
+    at_end: Option<(Offset, Instant)>,
+    state: Referral,
+    /// Completed referrals.
+    turn: usize,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Referral {
+    #[default]
+    None,
+    /// Begins with the next Metadata request, whenever the client's backoff allows that.
+    Pending,
+    Until(Instant),
+}
+
+impl Referrals {
+    /// For a connection that opens now.
+    pub(super) fn new(broker: &Broker) -> Self {
+        Self {
+            opened_without_quorum: is_without_quorum(broker),
+            opened_in_doubt: (*broker.hooks.read_only.is_impending.borrow()).into(),
+            ..Self::default()
+        }
+    }
+
+    fn partitions(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Entry>> {
+        self.partitions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The turn of the referral in force for a partition, if there is one.
+    fn referral(&self, name: &TopicPartition) -> Option<usize> {
+        let mut partitions = self.partitions();
+        let entry = partitions.get_mut(name)?;
+        let now = Instant::now();
+        match entry.state {
+            Referral::None => return None,
+            Referral::Pending => {
+                entry.state = Referral::Until(now + Duration::from_millis(REFERRAL_MS));
+            }
+            Referral::Until(end) if now < end => {}
+            Referral::Until(_) => {
+                (entry.state, entry.turn) = (Referral::None, entry.turn.wrapping_add(1));
+                return None;
+            }
+        }
+        Some(entry.turn)
+    }
+}

@@ -1,0 +1,20 @@
+//! The client port, queue delivery, tiering and the schema registry.
+//!
+//! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
+
+pub mod delivery;
+pub mod kafka;
+pub mod limits;
+pub mod registry;
+pub mod tiering;
+
+#[cfg(test)]
+use purlin_base::testing::seed;
+use purlin_base::{env, metrics, protocol, types};
+use purlin_coordinator::coordinator;
+use purlin_metadata::metadata;
+use purlin_net::{config, rpc};
+use purlin_replication::partition;
+use purlin_schema::schema;
+use purlin_security::security;
+use purlin_storage::{bucket, log, remote};

@@ -1,0 +1,56 @@
+//! Bounds of tiered storage.
+
+pub(crate) use purlin_storage::limits::remote::LOAD_WAIT_MS;
+
+const MIB: u64 = 1024 * 1024;
+
+/// Record bytes at which an object is complete.
+pub(crate) const OBJECT_BYTES: u64 = 16 * MIB;
+
+/// Record bytes at which a block is complete: the unit of downloads, checksums and expiry.
+pub(crate) const BLOCK_BYTES: u64 = 4 * MIB;
+
+/// Blocks in one object. It matters only with tiny segments.
+pub(crate) const OBJECT_BLOCKS_MAX: usize = 64;
+
+/// Bytes that an upload reads from the log at a time.
+pub(crate) const READ_BYTES: u64 = MIB;
+
+/// Memory for a node's uploads.
+pub(crate) const UPLOAD_BYTES_MAX: u64 = 128 * MIB;
+
+/// Objects that one partition uploads at once.
+pub(crate) const PARTITION_UPLOADS_MAX: usize = 4;
+
+/// Objects that one manifest adds.
+pub(crate) const ROUND_OBJECTS_MAX: usize = 32;
+
+/// Index pages that one manifest expires.
+pub(crate) const ROUND_PAGES_MAX: usize = 16;
+
+/// Partitions of a node that change their tier at once.
+pub(crate) const ROUNDS_MAX: usize = 64;
+
+/// How long a fetch without any records waits for a download, if it asked for less.
+pub(crate) const FETCH_WAIT_MS: u64 = 500;
+
+/// Partitions of one request that are looked up at once.
+pub(crate) const LOOKUPS_MAX: usize = 32;
+
+/// How long the store's client retries a request.
+pub const RETRY_MS: u64 = 2_000;
+
+/// Shortest time between two looks at a partition without a backlog.
+pub const LOOK_MS: u64 = 500;
+
+/// Longest pause after a failure.
+pub(crate) const BACKOFF_MS_MAX: u64 = 5_000;
+
+/// Time from an election, a failure or a topic's deletion to the search for what it left behind.
+pub(crate) const SWEEP_SOON_MS: u64 = 60_000;
+
+/// Threads that upload and download.
+pub(crate) const THREADS_MAX: usize = 4;
+
+const _: () = assert!(READ_BYTES <= BLOCK_BYTES && BLOCK_BYTES <= OBJECT_BYTES);
+const _: () = assert!(OBJECT_BYTES <= UPLOAD_BYTES_MAX);

@@ -1,0 +1,39 @@
+//! The registry's export for the catalog of tiered storage. The node reads it itself, so it is
+//! neither authorised, audited nor counted as a request.
+
+use super::Registry;
+use super::access::Caller;
+use super::forward::Call;
+use super::leader::from_json;
+use super::route::Needs;
+use crate::coordinator::schemas::Error;
+use crate::limits::backup::CATALOG_CALL_MS;
+use crate::types::registry::Request;
+use serde::Deserialize;
+use serde_json::Value;
+use std::time::Duration;
+use tokio::time::Instant;
+
+#[derive(Deserialize)]
+struct Page {
+    entries: Vec<Value>,
+    next: Option<u64>,
+}
+
+impl Registry {
+    /// Every entry, as a backup saves it.
+    pub async fn entries(&self) -> Result<Vec<Value>, Error> {
+        let (mut entries, mut next) = (Vec::new(), self.has_topic().then_some(0));
+        while let Some(after) = next {
+            let path = format!("/purlin/v1/export?after={after}");
+            let request = Request { method: "GET".to_owned(), path, body: String::new() };
+            let call = Call::Api { caller: Caller::node(), request };
+            let deadline = Instant::now() + Duration::from_millis(CATALOG_CALL_MS);
+            let body = self.on_leader(call, Needs::Read, deadline).await?.into_body()?;
+            let page: Page = from_json(&body)?;
+            entries.extend(page.entries);
+            next = page.next.filter(|next| *next > after);
+        }
+        Ok(entries)
+    }
+}

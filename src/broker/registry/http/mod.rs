@@ -1,0 +1,141 @@
+//! The registry's HTTP port.
+
+mod listener;
+mod login;
+
+pub use login::Guard;
+
+use super::{Registry, body_too_large, reply};
+use crate::coordinator::schemas::{Error, code};
+use crate::env::shutdown::Shutdown;
+use crate::limits::registry::{BODIES_MAX, BODY_BYTES_MAX, TRANSFER_MS_MAX};
+use crate::security::access::Session;
+use crate::types::registry::{Reply, Request};
+use axum::Router;
+use axum::body::to_bytes;
+use axum::extract::{ConnectInfo, State};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use futures::future::BoxFuture;
+use listener::{Accepted, Peer};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
+
+const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+const MEDIA_TYPES: [&str; 3] =
+    [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json"];
+
+struct Port {
+    registry: Arc<Registry>,
+    guard: Arc<Guard>,
+    bodies: Semaphore,
+}
+
+/// Serves the port until the shutdown.
+pub fn serve(
+    registry: Arc<Registry>,
+    socket: TcpListener,
+    guard: Guard,
+    shutdown: Shutdown,
+) -> BoxFuture<'static, ()> {
+    Box::pin(serve_unboxed(registry, socket, guard, shutdown))
+}
+
+async fn serve_unboxed(
+    registry: Arc<Registry>,
+    socket: TcpListener,
+    guard: Guard,
+    mut shutdown: Shutdown,
+) {
+    let guard = Arc::new(guard);
+    let (accepted, accepting) = listener::start(socket, Arc::clone(&guard));
+    let port = Arc::new(Port { registry, guard, bodies: Semaphore::new(BODIES_MAX) });
+    let routes = Router::new().fallback(handle).with_state(port);
+    let serving = axum::serve::<Accepted, _, _>(
+        accepted,
+        routes.into_make_service_with_connect_info::<Peer>(),
+    );
+    tokio::select! {
+        () = shutdown.wait() => {}
+        () = accepting => {}
+        _ = serving.into_future() => {}
+    }
+}
+
+async fn handle(
+    State(port): State<Arc<Port>>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    request: axum::extract::Request,
+) -> Response {
+    let accept = request.headers().get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    let accepts = |name: &&str| accept.is_some_and(|list| list.contains(*name));
+    let media_type = MEDIA_TYPES.into_iter().find(accepts).unwrap_or(MEDIA_TYPE);
+    let Reply { status, body } = match port.receive(&peer, request).await {
+        Ok((session, request, _slot)) => port.registry.serve(&session, request).await,
+        Err(error) => {
+            port.registry.status.count(Some(&error));
+            reply(Err(error))
+        }
+    };
+    let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let headers = [(header::CONTENT_TYPE, media_type), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
+    let mut response = (status, headers, body).into_response();
+    if status == StatusCode::UNAUTHORIZED {
+        let challenge = HeaderValue::from_static("Basic realm=\"purlin\", charset=\"UTF-8\"");
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+    }
+    response
+}
+
+impl Port {
+    /// Authenticates a request, and only then reads its body.
+    async fn receive(
+        &self,
+        peer: &Peer,
+        request: axum::extract::Request,
+    ) -> Result<(Session, Request, Option<SemaphorePermit<'_>>), Error> {
+        let (head, body) = request.into_parts();
+        let is_read = head.method == Method::GET || head.method == Method::HEAD;
+        if !is_read {
+            check_sender(&head.headers)?;
+        }
+        let login = head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
+        let session = self.guard.authenticate(&self.registry.metadata, peer, login).await?;
+        let path = head.uri.path_and_query().map_or("/", |it| it.as_str()).to_owned();
+        if is_read {
+            return Ok((
+                session,
+                Request { method: "GET".to_owned(), path, body: String::new() },
+                None,
+            ));
+        }
+        let wait = Duration::from_millis(TRANSFER_MS_MAX);
+        let busy = |_| Error::new(code::THROTTLED, "Too many requests are in progress; retry.");
+        let slot = timeout(wait, self.bodies.acquire()).await.map_err(busy)?.ok();
+        let late = |_| Error::new(code::BODY_TIMEOUT, "The request's body did not arrive in time.");
+        let body = timeout(wait, to_bytes(body, BODY_BYTES_MAX)).await.map_err(late)?;
+        let body = String::from_utf8(body.map_err(|_| body_too_large())?.into())
+            .map_err(|_| Error::new(code::BAD_REQUEST, "The request's body is not UTF-8."))?;
+        Ok((session, Request { method: head.method.to_string(), path, body }, slot))
+    }
+}
+
+/// Keeps web pages from changing the registry: a browser adds its login to their requests, and may
+/// reach a port that needs none. It names the page in `Origin`, and this port serves no pages.
+fn check_sender(headers: &HeaderMap) -> Result<(), Error> {
+    if headers.contains_key(header::ORIGIN) || headers.contains_key("sec-fetch-site") {
+        let message = "Web pages may only read from the registry; a proxy must remove the headers \
+                       Origin and Sec-Fetch-Site.";
+        return Err(Error::new(code::FORBIDDEN, message));
+    }
+    let Some(value) = headers.get(header::CONTENT_TYPE) else { return Ok(()) };
+    let name = value.to_str().unwrap_or_default().split(';').next().unwrap_or_default().trim();
+    let mut known = MEDIA_TYPES.into_iter().chain(["application/octet-stream"]);
+    if known.any(|known| known.eq_ignore_ascii_case(name)) {
+        return Ok(());
+    }
+    Err(Error::new(code::MEDIA_TYPE, format!("Send the header Content-Type: {MEDIA_TYPE}.")))
+}

@@ -1,0 +1,199 @@
+//! The schema registry: Confluent's REST API, and the validation of produced records.
+//!
+//! ```text
+//! http, or the Kafka port → route → access → forward → the leader: read, register, settings, transfer
+//! ```
+//!
+//! The node that receives a request authorises and audits it. The leader of `__purlin_schemas`
+//! answers it, so every node gives the same answer. Only `validation` keeps a cache.
+//!
+//! Invariant: parsing and comparing run on the blocking pool, a few at a time, without a lock.
+
+mod access;
+mod catalog;
+mod forward;
+pub mod http;
+mod leader;
+mod read;
+mod register;
+mod route;
+mod settings;
+mod status;
+mod transfer;
+mod validation;
+
+pub use forward::Peers;
+
+use crate::coordinator::schemas::{Error, Schemas, code};
+use crate::coordinator::{Coordinators, SCHEMAS_TOPIC};
+use crate::env::shutdown::Shutdown;
+use crate::kafka::{self, Rejection};
+use crate::limits::registry::{BODY_BYTES_MAX, REQUEST_MS_MAX};
+use crate::metadata::{self, state::configs::validation::Validation};
+use crate::schema::Format;
+use crate::security::access::{Policy, Session};
+use crate::types::registry::{NOT_ENABLED, Reply, Request};
+use crate::types::{NodeId, TopicPartition};
+use access::{Audit, Caller};
+use forward::Call;
+use futures::future::BoxFuture;
+use route::{Op, Probe, Route};
+use serde::Serialize;
+use serde_json::json;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// One node's part of the registry. Every node has one, with or without an HTTP port.
+#[derive(Debug)]
+pub struct Registry {
+    node: NodeId,
+    metadata: metadata::Handle,
+    policy: Policy,
+    /// `None` without `--schema-registry`.
+    url: Option<Url>,
+    schemas: Schemas,
+    peers: Peers,
+    work: leader::Work,
+    validator: validation::Validator,
+    status: status::Status,
+}
+
+/// Where clients reach this node's HTTP port.
+#[derive(Debug, Clone)]
+pub enum Url {
+    Fixed(String),
+    /// On every interface: the host is the one that the caller's Kafka listener advertises.
+    AnyHost {
+        scheme: &'static str,
+        port: u16,
+    },
+}
+
+fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("invariant: plain data encodes")
+}
+
+fn reply(result: Result<String, Error>) -> Reply {
+    match result {
+        Ok(body) => Reply { status: 200, body },
+        Err(error) => Reply { status: error.status(), body: to_json(&error) },
+    }
+}
+
+impl Registry {
+    pub fn new(
+        metadata: metadata::Handle,
+        coordinators: &Coordinators,
+        peers: Peers,
+        policy: Policy,
+        url: Option<Url>,
+    ) -> Self {
+        Self {
+            node: peers.node(),
+            metadata,
+            policy,
+            url,
+            schemas: Schemas::new(coordinators),
+            peers,
+            work: leader::Work::default(),
+            validator: validation::Validator::default(),
+            status: status::Status::default(),
+        }
+    }
+
+    /// Loads the schemas whenever this node leads their partition, until the shutdown.
+    pub async fn oversee(&self, shutdown: Shutdown) {
+        self.schemas.oversee(shutdown).await;
+    }
+
+    fn has_topic(&self) -> bool {
+        self.metadata.image().topic_by_name(SCHEMAS_TOPIC).is_some()
+    }
+
+    /// Answers a client's request.
+    async fn serve(&self, session: &Session, request: Request) -> Reply {
+        let result = self.answer(session, request).await;
+        self.status.count(result.as_ref().err());
+        reply(result)
+    }
+
+    async fn answer(&self, session: &Session, request: Request) -> Result<String, Error> {
+        let route = Route::parse(&request.method, &request.path)?;
+        let is_enabled = self.url.is_some() || self.has_topic();
+        if !is_enabled && !matches!(route.op, Op::Export | Op::Import | Op::Probe(Probe::Url)) {
+            let message = "This node has no schema registry; start it with --schema-registry.";
+            return Err(Error::new(NOT_ENABLED, message));
+        }
+        if request.body.len() > BODY_BYTES_MAX {
+            return Err(body_too_large());
+        }
+        match route.op {
+            Op::Probe(probe) => return Ok(self.probe(probe, session)),
+            Op::Export if self.has_nothing_to_export().await => return Ok(transfer::empty_page()),
+            _ => {}
+        }
+        let caller = Caller::new(&self.policy, session);
+        caller.authorize(&self.metadata, &route.op)?;
+        let audit = Audit::begin(session, &route);
+        let deadline = Instant::now() + Duration::from_millis(REQUEST_MS_MAX);
+        let call = Call::Api { caller, request };
+        let result = self.on_leader(call, route.needs(), deadline).await;
+        let result = result.and_then(forward::Answer::into_body);
+        self.status.note(result.as_ref().err());
+        audit.finish(result.as_ref().err());
+        result
+    }
+
+    /// A backup must also work without a quorum, and on a cluster that never had a registry.
+    async fn has_nothing_to_export(&self) -> bool {
+        if !self.has_topic() {
+            let _ = self.catch_up().await;
+        }
+        !self.has_topic()
+    }
+
+    fn probe(&self, probe: Probe, session: &Session) -> String {
+        let image = self.metadata.image();
+        to_json(&match probe {
+            Probe::Root => json!({}),
+            Probe::Types => json!(Format::ALL),
+            Probe::Version => json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "" }),
+            Probe::ClusterId => {
+                let id = image.cluster_id().to_string();
+                let clusters = json!({ "kafka-cluster": id, "schema-registry-cluster": id });
+                json!({ "id": "", "scope": { "path": [], "clusters": clusters } })
+            }
+            Probe::Url => {
+                let url = self.url.as_ref().and_then(|url| match url {
+                    Url::Fixed(url) => Some(url.clone()),
+                    Url::AnyHost { scheme, port } => {
+                        let own = image.broker(self.node)?;
+                        let host = &own.endpoint(&session.listener).or(own.endpoints.first())?.host;
+                        let address = crate::config::HostPort { host: host.clone(), port: *port };
+                        Some(format!("{scheme}://{address}"))
+                    }
+                });
+                json!({ "url": url })
+            }
+        })
+    }
+}
+
+fn body_too_large() -> Error {
+    Error::new(code::TOO_LARGE, format!("The request has more than {BODY_BYTES_MAX} bytes."))
+}
+
+impl kafka::Registry for Registry {
+    fn call<'a>(&'a self, session: &'a Session, request: Request) -> BoxFuture<'a, Reply> {
+        Box::pin(self.serve(session, request))
+    }
+
+    fn validate<'a>(
+        &'a self,
+        partition: &'a TopicPartition,
+        rules: Validation,
+        batch: &'a [u8],
+    ) -> BoxFuture<'a, Result<(), Rejection>> {
+        Box::pin(self.validate_batch(partition, rules, batch))
+    }
+}

@@ -1,0 +1,111 @@
+//! Metrics and health findings.
+
+use super::Registry;
+use crate::coordinator::schemas::{Error, code};
+use crate::limits::registry::{FAILURE_SHOWN_MS, STORE_BYTES_MAX};
+use crate::metadata::state::configs::validation::Validation;
+use crate::metrics::Page;
+use crate::types::health::{Finding, Impact};
+use crate::types::version::Feature;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+const REQUEST_OUTCOMES: [&str; 3] = ["ok", "client_error", "server_error"];
+const BATCH_OUTCOMES: [&str; 3] = ["accepted", "rejected", "postponed"];
+
+/// What this node has seen of the registry.
+#[derive(Debug, Default)]
+pub(super) struct Status {
+    requests: [AtomicU64; 3],
+    /// By [`BATCH_OUTCOMES`].
+    pub(super) batches: [AtomicU64; 3],
+    /// The last call to the leader, if it failed.
+    failure: Mutex<Option<(Instant, String)>>,
+}
+
+impl Status {
+    pub(super) fn count(&self, error: Option<&Error>) {
+        let outcome = error.map_or(0, |error| if error.status() < 500 { 1 } else { 2 });
+        self.requests[outcome].fetch_add(1, Relaxed);
+    }
+
+    /// Records the end of a call to the leader.
+    pub(super) fn note(&self, error: Option<&Error>) {
+        let failure = error.filter(|error| (code::STORE..=code::NO_LEADER).contains(&error.code));
+        *self.failure() = failure.map(|error| (Instant::now(), error.message.clone()));
+    }
+
+    fn failure(&self) -> MutexGuard<'_, Option<(Instant, String)>> {
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Registry {
+    /// May wait for the disk.
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut all = Vec::new();
+        let mut add = |code: &str, impact, message: String| {
+            all.push(Finding { code: code.to_owned(), impact, message });
+        };
+        let image = self.metadata.image();
+        let shown = Duration::from_millis(FAILURE_SHOWN_MS);
+        let failure = self.status.failure().clone().filter(|(at, _)| at.elapsed() < shown);
+        let cause = match self.schemas.load_failure() {
+            Some(record) => Some(format!("it cannot load {record}")),
+            None if self.has_topic() && self.leader().is_none() => {
+                Some("its topic has no leader; start the nodes that hold it".to_owned())
+            }
+            None => failure.map(|(_, message)| format!("its last call failed: {message}")),
+        };
+        if let Some(cause) = cause {
+            let message = format!("the schema registry does not work: {cause}");
+            add("schema_registry_unavailable", Impact::Impaired, message);
+        }
+        let enabled =
+            image.state().metadata_version().require(Feature::Schemas, "--schema-registry");
+        if let (Some(_), Err(message)) = (&self.url, enabled) {
+            add("schema_registry_unavailable", Impact::Degraded, message);
+        }
+        if self.schemas.figures().is_some_and(|it| it.bytes > STORE_BYTES_MAX / 10 * 9) {
+            let message = "the schema registry is over 90% full; hard-delete unused versions";
+            add("schema_registry_full", Impact::Degraded, message.to_owned());
+        }
+        if !self.has_topic()
+            && image.controller() == Some(self.node)
+            && let Some(topic) =
+                image.topics().find(|it| Validation::of(image.state(), &it.name).is_some())
+        {
+            let message = format!(
+                "topic {} validates schemas, but none is registered, so it rejects records; start \
+                 a node with --schema-registry, and register one",
+                topic.name
+            );
+            add("schemas_missing", Impact::Notice, message);
+        }
+        all
+    }
+
+    /// May wait for the disk.
+    pub fn export_metrics(&self, out: &mut Page) {
+        let rows = |names: [&str; 3], counts: &[AtomicU64; 3]| -> Vec<([String; 1], u64)> {
+            let rows = names.iter().zip(counts);
+            rows.map(|(name, count)| ([(*name).to_owned()], count.load(Relaxed))).collect()
+        };
+        let requests = rows(REQUEST_OUTCOMES, &self.status.requests);
+        let help = "Requests to the schema registry that this node received.";
+        out.counters("purlin_registry_requests", help, ["outcome"], requests);
+        let batches = rows(BATCH_OUTCOMES, &self.status.batches);
+        let help = "Batches for topics that validate schemas.";
+        out.counters("purlin_schema_validation_batches", help, ["outcome"], batches);
+        let figures = self.schemas.figures();
+        let help = "Whether this node leads the schema registry.";
+        out.flag("purlin_registry_leader", help, figures.is_some());
+        let figures = figures.unwrap_or_default();
+        out.gauge("purlin_registry_subjects", "Subjects, on the leader.", figures.subjects);
+        out.gauge("purlin_registry_versions", "Schema versions, on the leader.", figures.versions);
+        out.gauge("purlin_registry_bytes", "Size of the registry, on the leader.", figures.bytes);
+        let help = "How long the leader took to load the registry.";
+        out.gauge("purlin_registry_load_seconds", help, figures.load_ms as f64 / 1000.0);
+    }
+}

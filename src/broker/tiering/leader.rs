@@ -1,0 +1,402 @@
+//! The task that tends one partition's tier during one leader epoch.
+
+use super::change::Target;
+use super::policy::{Expiry, Schedule, Upload};
+use super::{Error, Tiering, lock};
+use crate::delivery::DeadLetterTopics;
+use crate::env::spawn;
+use crate::limits::remote::{BACKOFF_MS_MAX, LOOK_MS, SWEEP_SOON_MS};
+use crate::log::Position;
+use crate::metadata::state::bounds::Bound;
+use crate::metadata::state::configs::ConfigResource;
+use crate::partition::{LocalLog, Partition};
+use crate::remote::{Entry, Manifest, format};
+use crate::types::bounds::LogBounds;
+use crate::types::mutant::Planted;
+use crate::types::tier::{Head, Pointer, TierConfig, TopicFacts};
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::Instrument as _;
+
+/// What the metadata asks of the task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Orders {
+    pub(super) epoch: LeaderEpoch,
+    /// `None` once tiering is turned off.
+    pub(super) config: Option<TierConfig>,
+    pub(super) upload_interval_ms: u64,
+    pub(super) sweep_interval_ms: u64,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Report {
+    pub(super) pending_bytes: u64,
+    pub(super) due_since_ms: Option<i64>,
+    pub(super) problem: Option<String>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    orders: Mutex<Orders>,
+    report: Mutex<Report>,
+    wake: Arc<Notify>,
+}
+
+/// Ends the task when it is dropped.
+#[derive(Debug)]
+pub(super) struct Handle {
+    shared: Arc<Shared>,
+    task: AbortHandle,
+}
+
+impl Handle {
+    /// Returns false if the orders need a new task.
+    pub(super) fn update(&self, orders: Orders) -> bool {
+        let mut known = lock(&self.shared.orders);
+        let fits = known.epoch == orders.epoch && !self.task.is_finished();
+        if fits && std::mem::replace(&mut *known, orders) != orders {
+            self.shared.wake.notify_one();
+        }
+        fits
+    }
+
+    pub(super) fn report(&self) -> Report {
+        lock(&self.shared.report).clone()
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+pub(super) fn start(
+    tiering: Arc<Tiering>,
+    key: (TopicId, PartitionIndex),
+    orders: Orders,
+) -> Handle {
+    let shared =
+        Shared { orders: Mutex::new(orders), report: Mutex::default(), wake: Arc::default() };
+    let shared = Arc::new(shared);
+    let leader = Leader {
+        shared: Arc::clone(&shared),
+        orders,
+        schedule: Schedule::default(),
+        position: None,
+        published: None,
+        garbage: Vec::new(),
+        swept: Instant::now(),
+        sweep_within_ms: SWEEP_SOON_MS,
+        owes_commit: false,
+    };
+    let span = tracing::info_span!(target: purlin_base::log_target!(), "tiering", topic_id = %key.0, index = %key.1);
+    let task = async move { leader.run(&tiering, key).await }.instrument(span);
+    Handle { shared, task: spawn::spawn("tiering", task).abort_handle() }
+}
+
+/// The manifest whose head this task has written.
+struct Published {
+    pointer: Pointer,
+    /// Kept here, so that retention needs no request while nothing expires.
+    first: Option<Entry>,
+}
+
+struct Leader {
+    shared: Arc<Shared>,
+    orders: Orders,
+    schedule: Schedule,
+    position: Option<Position>,
+    published: Option<Published>,
+    /// What the last commit has dropped.
+    garbage: Vec<Entry>,
+    swept: Instant,
+    /// Below the configured interval while orphans are likely.
+    sweep_within_ms: u64,
+    /// Orphans wait for the next generation.
+    owes_commit: bool,
+}
+
+impl Leader {
+    async fn run(mut self, tiering: &Tiering, (topic, index): (TopicId, PartitionIndex)) {
+        let mut backoff_ms = LOOK_MS;
+        loop {
+            let Some(partition) = tiering.host.partitions.by_id(topic, index) else {
+                sleep(Duration::from_millis(LOOK_MS)).await;
+                continue;
+            };
+            let watch = partition.watch(Arc::clone(&self.shared.wake));
+            self.orders = *lock(&self.shared.orders);
+            // Boxed, so that an idle partition's task is small.
+            let stepped = Box::pin(self.step(tiering, &partition)).await;
+            self.report_problem(&partition, stepped.as_ref().err());
+            match stepped {
+                Ok(true) => backoff_ms = LOOK_MS,
+                Ok(false) => {
+                    sleep(Duration::from_millis(LOOK_MS)).await;
+                    let polls = watch.is_none() || partition.unreadable().is_some();
+                    let _ =
+                        timeout(self.idle_time(tiering, polls), self.shared.wake.notified()).await;
+                }
+                Err(error) => {
+                    self.sweep_within_ms = self.sweep_within_ms.min(SWEEP_SOON_MS);
+                    let pause_ms = if error.is_race() { LOOK_MS } else { backoff_ms };
+                    sleep(Duration::from_millis(pause_ms)).await;
+                    backoff_ms = (2 * pause_ms).min(BACKOFF_MS_MAX);
+                }
+            }
+        }
+    }
+
+    fn report_problem(&self, partition: &Partition, error: Option<&Error>) {
+        let problem = error.filter(|error| !error.is_race()).map(Error::to_string);
+        let mut report = lock(&self.shared.report);
+        if let (None, Some(problem)) = (&report.problem, &problem) {
+            purlin_base::warn!(partition = %partition.topic_partition(), problem, "tiering is held up");
+        }
+        report.problem = problem;
+    }
+
+    fn until_sweep(&self) -> Duration {
+        let interval_ms = self.sweep_within_ms.min(self.orders.sweep_interval_ms);
+        Duration::from_millis(interval_ms).saturating_sub(self.swept.elapsed())
+    }
+
+    fn idle_time(&self, tiering: &Tiering, polls: bool) -> Duration {
+        let upload_ms = self.schedule.wait_ms().map(|ms| ms.saturating_sub(LOOK_MS));
+        let limits = upload_ms.into_iter().chain(polls.then_some(BACKOFF_MS_MAX));
+        let longest = self
+            .until_sweep()
+            .min(Duration::from_millis(tiering.host.config.retention_check_interval_ms()));
+        limits.map(Duration::from_millis).fold(longest, Duration::min)
+    }
+
+    /// Does what is due. Returns whether the tier changed, which calls for another step.
+    async fn step(&mut self, tiering: &Tiering, partition: &Arc<Partition>) -> Result<bool, Error> {
+        let epoch = self.orders.epoch;
+        let bounds = {
+            let image = tiering.host.metadata.image();
+            let topic = image.topic_by_id(partition.topic_id()).ok_or(Error::Superseded)?;
+            // Deleting by outdated configs could not be undone.
+            let config = image.tier_config(topic, tiering.host.node_id, &tiering.host.statics());
+            self.orders.config = config;
+            topic.bounds(partition.topic_partition().partition)
+        };
+        let Some(config) = self.orders.config else {
+            return self.turn_off(tiering, partition, bounds).await;
+        };
+        let (local, upload) = self.survey(tiering, partition, config, bounds).await?;
+        let _round = tiering.rounds.acquire().await;
+        let target = Target::new(tiering, partition, epoch, bounds)?;
+        if let Some(pointer) = bounds.pointer() {
+            if !self.publish(&target, pointer, &config).await? {
+                return target.rebase(pointer, local.start).await.map(|()| true);
+            }
+            evict(&target, pointer, &local).await?;
+        }
+        let clock = &tiering.host.clock;
+        let expiry = Expiry {
+            log_start: if bounds.pointer().is_some() { bounds.start() } else { local.start },
+            limit: config.total,
+            held_from: held_from(tiering, partition),
+            now: clock.is_trusted().then(|| clock.now()),
+            pending_bytes: local.pending_bytes,
+        };
+        // A bucket that refuses to list or delete must not stop uploads.
+        let swept = self.sweep(&target).await;
+        if (upload.is_some() || self.owes_commit || self.has_expired(&expiry))
+            && self.change(&target, &expiry, upload).await?
+        {
+            return swept.map(|()| true);
+        }
+        // Records that will never be uploaded expire once those before them have.
+        let is_local = bounds.pointer().is_none_or(|it| it.end <= bounds.start());
+        let expire_upto = local.expire_upto.min(expiry.held_from);
+        if config.copy_disabled && is_local && expire_upto > local.start {
+            tiering.commit(partition, epoch, &[Bound::LogStart(expire_upto)]).await?;
+        }
+        swept.map(|()| false)
+    }
+
+    async fn survey(
+        &mut self,
+        tiering: &Tiering,
+        partition: &Arc<Partition>,
+        config: TierConfig,
+        bounds: LogBounds,
+    ) -> Result<(LocalLog, Option<Upload>), Error> {
+        let uploaded = bounds.pointer().map_or(Offset::ZERO, |it| it.end.max(bounds.start()));
+        let (partition, epoch, mut position) =
+            (Arc::clone(partition), self.orders.epoch, self.position);
+        let survey = move || {
+            partition.retry_unreadable();
+            partition.local_log(epoch, &config, uploaded, &mut position).map(|it| (it, position))
+        };
+        let (local, position) =
+            spawn::blocking("tiering", survey).await.ok_or(Error::Superseded)??;
+        self.position = position;
+        let now_ms = tiering.host.clock.monotonic_ms();
+        let upload = self.schedule.due(&local, uploaded, self.orders.upload_interval_ms, now_ms);
+        let upload = upload.filter(|_| !config.copy_disabled);
+        let mut report = lock(&self.shared.report);
+        report.pending_bytes = if config.copy_disabled { 0 } else { local.pending_bytes };
+        report.due_since_ms = upload.as_ref().map(|_| report.due_since_ms.unwrap_or(now_ms));
+        Ok((local, upload))
+    }
+
+    async fn turn_off(
+        &mut self,
+        tiering: &Tiering,
+        partition: &Arc<Partition>,
+        bounds: LogBounds,
+    ) -> Result<bool, Error> {
+        (self.published, self.schedule) = Default::default();
+        self.garbage.clear();
+        partition.retry_unreadable();
+        {
+            let mut report = lock(&self.shared.report);
+            (report.pending_bytes, report.due_since_ms) = (0, None);
+        }
+        let _round = tiering.rounds.acquire().await;
+        if bounds.pointer().is_some() || std::mem::take(&mut self.owes_commit) {
+            if held_from(tiering, partition).max(bounds.start()) < bounds.log_start {
+                // Tried again soon, without a finding of its own.
+                return Err(Error::Superseded);
+            }
+            let off = Bound::Pointer(bounds.generation(), None);
+            let decided = tiering.commit(partition, self.orders.epoch, &[off]).await?;
+            self.sweep_within_ms = 0;
+            return decided.pointer().is_none().then_some(true).ok_or(Error::Superseded);
+        }
+        self.sweep(&Target::new(tiering, partition, self.orders.epoch, bounds)?).await?;
+        Ok(self.owes_commit)
+    }
+
+    /// Writes the head of a new pointer, and then deletes what it replaces. Returns false if the
+    /// manifest is lost or another cluster's.
+    async fn publish(
+        &mut self,
+        target: &Target<'_>,
+        pointer: Pointer,
+        config: &TierConfig,
+    ) -> Result<bool, Error> {
+        if self.published.as_ref().is_some_and(|it| it.pointer == pointer) {
+            return Ok(true);
+        }
+        let Target { store, home, index, .. } = target;
+        let first = match target.manifest().await {
+            _ if pointer.cluster != home.cluster => return Ok(false),
+            Err(Error::Remote(error)) if error.is_loss() => return Ok(false),
+            manifest => manifest?.entries().first().cloned(),
+        };
+        let head = format::seal(&head(target, pointer, config).ok_or(Error::Superseded)?);
+        store.put(&home.head(*index, pointer.manifest.generation), vec![head]).await?;
+        let before = self.published.replace(Published { pointer, first });
+
+        let (own, attached): (Vec<_>, Vec<_>) =
+            self.garbage.drain(..).partition(|it| it.home.is_none());
+        let old_head = before.map(|it| home.head(*index, it.pointer.manifest.generation));
+        let names = old_head.into_iter().chain(own.iter().map(|it| home.object(*index, it)));
+        store.remove(&names.collect::<Vec<_>>()).await?;
+        for entries in attached.chunk_by(|one, next| one.home == next.home) {
+            if let Some(home) = entries[0].home.as_ref().filter(|_| config.deletes_attached) {
+                let names: Vec<_> = entries.iter().map(|it| home.object(*index, it)).collect();
+                store.of(home)?.remove(&names).await?;
+            }
+        }
+        Ok(true)
+    }
+
+    fn has_expired(&self, expiry: &Expiry) -> bool {
+        self.published.as_ref().is_some_and(|Published { pointer, first }| {
+            let is_due = |first: &Entry| !first.is_block() || expiry.takes(first, pointer.bytes);
+            expiry.log_start > pointer.first.0 || first.as_ref().is_some_and(is_due)
+        })
+    }
+
+    /// Returns whether it committed a manifest. What succeeds is committed although the rest fails.
+    async fn change(
+        &mut self,
+        target: &Target<'_>,
+        expiry: &Expiry,
+        upload: Option<Upload>,
+    ) -> Result<bool, Error> {
+        let before = target.manifest().await.inspect_err(|_| self.published = None)?;
+        let mut change = target.change(Manifest::clone(&before));
+        change.manifest.raise_start(expiry.log_start);
+        let mut outcome = change.expire(expiry).await;
+        let (mut is_whole, mut is_done) = (false, false);
+        if let Some(plan) = upload {
+            let (end, bytes) =
+                (plan.offsets.end, change.manifest.bytes() + plan.bytes - plan.rest_bytes);
+            outcome = change.upload(plan).await.and(outcome);
+            is_whole = change.manifest.end() >= end;
+            is_done = is_whole || change.manifest.bytes() > bytes;
+        }
+        if change.manifest == *before && !self.owes_commit {
+            return outcome.map(|()| false);
+        }
+        self.garbage = change.commit(false).await?;
+        self.owes_commit = false;
+        if is_whole {
+            self.schedule.caught_up();
+        }
+        if is_done {
+            lock(&self.shared.report).due_since_ms = None;
+        }
+        outcome.map(|()| true)
+    }
+
+    async fn sweep(&mut self, target: &Target<'_>) -> Result<(), Error> {
+        if self.until_sweep().is_zero() {
+            self.owes_commit = target.sweep().await?;
+            self.swept = Instant::now();
+            self.sweep_within_ms = if self.owes_commit { SWEEP_SOON_MS } else { u64::MAX };
+        }
+        Ok(())
+    }
+}
+
+/// The offset from which dead letters hold back deletion.
+fn held_from(tiering: &Tiering, partition: &Partition) -> Offset {
+    let (host, image) = (&tiering.host, tiering.host.metadata.image());
+    let topics = DeadLetterTopics::of(&image, host.node_id, &host.statics);
+    topics.held_from(partition).unwrap_or(Offset(i64::MAX))
+}
+
+/// Applies local retention to what the published `pointer` covers.
+async fn evict(target: &Target<'_>, pointer: Pointer, local: &LocalLog) -> Result<(), Error> {
+    let limit =
+        if Planted::EvictedBeforeUpload.is_active() { local.copy_upto } else { pointer.end };
+    let upto = local.evict_upto.min(limit);
+    if upto > target.bounds.log_start {
+        let newest = spawn::in_place(|| target.partition.max_timestamp_below(upto));
+        let newest = newest.map_or(pointer.max_timestamp, |it| it.min(pointer.max_timestamp));
+        let bound = Bound::LocalStart(upto, newest);
+        target.tiering.commit(target.partition, target.epoch, &[bound]).await?;
+    }
+    Ok(())
+}
+
+fn head(target: &Target<'_>, pointer: Pointer, config: &TierConfig) -> Option<Head> {
+    let host = &target.tiering.host;
+    let image = host.metadata.image();
+    let topic = image.topic_by_id(target.home.topic)?;
+    let own = image.state().configs(&ConfigResource::Topic(topic.name.clone()));
+    let own = own.into_iter().flatten().map(|(name, value)| (name.clone(), value.clone()));
+    // Another cluster's defaults could delete the restored records.
+    let retention = [("retention.ms", config.total.ms), ("retention.bytes", config.total.bytes)];
+    let retention = retention.into_iter().map(|(name, value)| (name.to_owned(), value.to_string()));
+    let topic = TopicFacts {
+        name: topic.name.to_string(),
+        created: topic.created_at,
+        partitions: i32::try_from(topic.partition_count()).ok()?,
+        replication_factor: topic.replication_factor(),
+        configs: retention.chain(own).collect(),
+    };
+    Some(Head { pointer, start: target.bounds.start(), written: host.clock.now(), topic })
+}

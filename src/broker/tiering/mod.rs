@@ -1,0 +1,186 @@
+//! Moves the records of tiered topics to the bucket, and expires them there (decision 080).
+//!
+//! Each partition that this node leads has one task. A change takes five steps, and a crash may
+//! follow any of them: upload the objects, write a manifest, commit its pointer, write a head, and
+//! only then delete what is no longer needed, locally or in the bucket.
+//!
+//! Invariants:
+//! - Only records below the last stable offset are uploaded.
+//! - The local start passes only what the newest head in the bucket covers.
+//! - Requests run on threads of their own, and nothing but remote reads waits for them.
+
+mod adopt;
+mod change;
+mod collect;
+mod commit;
+mod leader;
+mod policy;
+mod supervise;
+mod upload;
+
+use crate::bucket::Bucket;
+use crate::config::BrokerConfig;
+use crate::env::clock::Clock;
+use crate::limits::remote::{ROUNDS_MAX, UPLOAD_BYTES_MAX};
+use crate::metadata;
+use crate::metadata::state::configs::StaticConfigs;
+use crate::partition::{self, Table};
+use crate::remote::{self, Store};
+use crate::types::{NodeId, PartitionIndex, TopicId, TopicPartition};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::Semaphore;
+
+/// Why a partition's tier did not change.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error(transparent)]
+    Remote(#[from] remote::Error),
+    #[error(transparent)]
+    Local(#[from] partition::Error),
+    #[error("the controller did not commit the change: {0}")]
+    Metadata(String),
+    /// Another change or leader came first.
+    #[error("the partition changed meanwhile")]
+    Superseded,
+    /// An operator has to act.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl Error {
+    pub(crate) fn is_retriable(&self) -> bool {
+        !matches!(self, Self::Refused(_))
+    }
+
+    /// Whether it comes from a failover or a deletion, and not from a fault.
+    fn is_race(&self) -> bool {
+        use partition::Error::{
+            FencedEpoch, NotLeader, OffsetNotAvailable, OffsetOutOfRange, UnknownEpoch,
+        };
+        matches!(
+            self,
+            Self::Superseded
+                | Self::Local(NotLeader | FencedEpoch | UnknownEpoch)
+                | Self::Local(OffsetNotAvailable | OffsetOutOfRange { .. })
+        )
+    }
+}
+
+/// What tiering needs of its node.
+#[derive(Debug)]
+pub struct Host {
+    pub node_id: NodeId,
+    pub metadata: metadata::Handle,
+    pub partitions: Arc<Table>,
+    pub clock: Arc<dyn Clock>,
+    pub statics: Arc<StaticConfigs>,
+    pub config: Arc<BrokerConfig>,
+}
+
+impl Host {
+    /// With the settings that were reloaded since the start.
+    fn statics(&self) -> Arc<StaticConfigs> {
+        let reloaded = self.config.with_reloads(&self.statics.0);
+        reloaded.map_or_else(|| Arc::clone(&self.statics), |it| Arc::new(StaticConfigs(it)))
+    }
+}
+
+/// For health and metrics.
+#[derive(Debug)]
+pub struct Status {
+    pub url: Option<String>,
+    /// Why this node cannot use the bucket.
+    pub problem: Option<String>,
+    /// Why the controller cannot remove the objects of deleted topics.
+    pub uncollected: Option<String>,
+    /// The tiered partitions that this node leads.
+    pub partitions: Vec<PartitionStatus>,
+    pub counts: remote::Counts,
+}
+
+#[derive(Debug)]
+pub struct PartitionStatus {
+    pub name: TopicPartition,
+    pub remote_bytes: u64,
+    /// Bytes that are not uploaded.
+    pub lag_bytes: u64,
+    /// How long an upload has been due.
+    pub lag_ms: u64,
+    /// Why uploads or expiry fail.
+    pub problem: Option<String>,
+    /// Why a read has failed.
+    pub unreadable: Option<String>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Access {
+    url: Option<String>,
+    /// Set once the bucket is known to be this cluster's.
+    store: Option<Store>,
+    uncollected: Option<String>,
+    problem: Option<String>,
+}
+
+/// A node's part in tiering.
+#[derive(Debug)]
+pub struct Tiering {
+    host: Host,
+    access: Mutex<Access>,
+    leaders: Mutex<BTreeMap<(TopicId, PartitionIndex), leader::Handle>>,
+    commits: commit::Commits,
+    rounds: Semaphore,
+    /// One permit for each byte.
+    upload_memory: Semaphore,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Tiering {
+    pub fn new(host: Host) -> Arc<Self> {
+        Arc::new(Self {
+            host,
+            access: Mutex::default(),
+            leaders: Mutex::default(),
+            commits: commit::Commits::default(),
+            rounds: Semaphore::new(ROUNDS_MAX),
+            upload_memory: Semaphore::new(UPLOAD_BYTES_MAX as usize),
+        })
+    }
+
+    /// The root of `purlin.remote.url`, once this node may write there.
+    pub fn bucket(&self) -> Option<Bucket> {
+        self.store().ok().map(|store| store.bucket().clone())
+    }
+
+    fn store(&self) -> Result<Store, Error> {
+        let access = lock(&self.access);
+        access.store.clone().ok_or_else(|| match &access.problem {
+            Some(problem) => remote::Error::Unavailable(problem.clone()).into(),
+            None => Error::Superseded,
+        })
+    }
+
+    /// Takes no partition's lock, so it responds while a disk hangs.
+    pub fn status(&self) -> Status {
+        let (image, now_ms) = (self.host.metadata.image(), self.host.clock.monotonic_ms());
+        let leaders = lock(&self.leaders);
+        let partitions = leaders.iter().filter_map(|(&(topic, index), leader)| {
+            let pointer = image.topic_by_id(topic)?.bounds(index).pointer();
+            let (partition, report) = (self.host.partitions.by_id(topic, index)?, leader.report());
+            Some(PartitionStatus {
+                name: partition.topic_partition().clone(),
+                remote_bytes: pointer.map_or(0, |it| it.bytes),
+                lag_bytes: report.pending_bytes,
+                lag_ms: report.due_since_ms.map_or(0, |since| now_ms.abs_diff(since)),
+                problem: report.problem,
+                unreadable: partition.unreadable(),
+            })
+        });
+        let (partitions, counts) = (partitions.collect(), self.host.partitions.remote().counts());
+        let Access { url, problem, uncollected, .. } = lock(&self.access).clone();
+        Status { url, problem, uncollected, partitions, counts }
+    }
+}

@@ -1,0 +1,207 @@
+//! Connects to the bucket, and keeps one task for each tiered partition that this node leads.
+
+use super::leader::{self, Orders};
+use super::{Access, Error, Tiering, lock};
+use crate::bucket::{Bucket, ConnectOptions};
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::limits::remote::{BACKOFF_MS_MAX, LOOK_MS, RETRY_MS, ROUNDS_MAX, THREADS_MAX};
+use crate::metadata::Image;
+use crate::metrics;
+use crate::remote::Store;
+use crate::types::tier::{ATTACH_MARKER, TierSettings};
+use crate::types::version::Feature;
+use crate::types::{PartitionIndex, TopicId};
+use futures::future::BoxFuture;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep};
+
+/// Signing and checking an object takes too long for the threads that serve clients. These start
+/// only in a cluster that tiers.
+#[derive(Default)]
+struct Threads(Option<Runtime>);
+
+impl Threads {
+    fn handle(&mut self) -> io::Result<Handle> {
+        if let Some(runtime) = &self.0 {
+            return Ok(runtime.handle().clone());
+        }
+        let recorder = metrics::current();
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let runtime = Builder::new_multi_thread()
+            .on_thread_start(move || {
+                metrics::install(recorder.clone());
+                spawn::allow_handover();
+            })
+            .thread_name("purlin-remote")
+            .worker_threads(cores.min(THREADS_MAX))
+            .max_blocking_threads(ROUNDS_MAX)
+            .enable_all()
+            .build()?;
+        Ok(self.0.insert(runtime).handle().clone())
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl Tiering {
+    /// Runs until the shutdown.
+    pub fn run(self: Arc<Self>, stop: Shutdown) -> BoxFuture<'static, ()> {
+        Box::pin(self.run_unboxed(stop))
+    }
+
+    async fn run_unboxed(self: Arc<Self>, mut stop: Shutdown) {
+        tokio::select! {
+            () = stop.wait() => {}
+            () = self.commits.run(&self.host.metadata) => {}
+            () = self.supervise() => {}
+        }
+        lock(&self.leaders).clear();
+    }
+
+    pub(super) fn settings(&self, image: &Image) -> TierSettings {
+        image.tier_settings(self.host.node_id, &self.host.statics())
+    }
+
+    fn set_problem(&self, problem: Option<String>) {
+        let mut access = lock(&self.access);
+        if let (None, Some(problem)) = (&access.problem, &problem) {
+            purlin_base::warn!(problem, "the bucket cannot be used");
+        }
+        access.problem = problem;
+    }
+
+    async fn supervise(self: &Arc<Self>) {
+        let (mut threads, mut connection) = (Threads::default(), None);
+        loop {
+            let (image, begun) = (self.host.metadata.image(), Instant::now());
+            if image.state().metadata_version().supports(Feature::Tiering)
+                && let Err(error) = self.follow(&image, &mut threads, &mut connection)
+            {
+                self.set_problem(Some(format!("cannot start threads: {error}")));
+            }
+            let applied = image.applied_count();
+            drop(image);
+            // Passes over all topics take a small share of the time.
+            sleep(Duration::from_millis(LOOK_MS / 5).max(begun.elapsed() * 20)).await;
+            self.host.metadata.wait_beyond(applied, Duration::from_millis(BACKOFF_MS_MAX)).await;
+        }
+    }
+
+    fn follow(
+        self: &Arc<Self>,
+        image: &Image,
+        threads: &mut Threads,
+        connection: &mut Option<AbortHandle>,
+    ) -> io::Result<()> {
+        let settings = self.settings(image);
+        let wanted = self.orders(image, &settings);
+        if settings.url.is_none() && wanted.is_empty() && threads.0.is_none() {
+            return Ok(());
+        }
+        let runtime = threads.handle()?;
+        let _inside = runtime.enter();
+        self.host.partitions.remote().maintain(&settings);
+        if settings.url != lock(&self.access).url {
+            connection.take().inspect(AbortHandle::abort);
+            *lock(&self.access) = Access { url: settings.url.clone(), ..Access::default() };
+            *connection = settings.url.clone().map(|url| {
+                let connecting = Arc::clone(self).connect(url, settings.instance_credentials);
+                spawn::spawn("bucket", connecting).abort_handle()
+            });
+        }
+        if settings.url.is_none() {
+            let is_needed = wanted.values().any(|orders| orders.config.is_some());
+            self.set_problem(is_needed.then(|| "no node sets purlin.remote.url".to_owned()));
+        }
+        let mut leaders = lock(&self.leaders);
+        leaders.retain(|key, leader| wanted.get(key).is_some_and(|orders| leader.update(*orders)));
+        for (key, orders) in wanted {
+            leaders.entry(key).or_insert_with(|| leader::start(Arc::clone(self), key, orders));
+        }
+        Ok(())
+    }
+
+    fn orders(
+        &self,
+        image: &Image,
+        settings: &TierSettings,
+    ) -> BTreeMap<(TopicId, PartitionIndex), Orders> {
+        let TierSettings { upload_interval_ms, sweep_interval_ms, .. } = *settings;
+        let (mut wanted, statics) = (BTreeMap::new(), self.host.statics());
+        for topic in image.topics() {
+            let config = image.tier_config(topic, self.host.node_id, &statics);
+            let marker = || image.running_restore(&topic.name).unwrap_or_default();
+            if (config.is_none() && !topic.has_tier()) || marker().starts_with(ATTACH_MARKER) {
+                continue;
+            }
+            for (index, decided) in topic.partitions() {
+                if decided.leader == Some(self.host.node_id) {
+                    let epoch = decided.leader_epoch;
+                    let orders = Orders { epoch, config, upload_interval_ms, sweep_interval_ms };
+                    wanted.insert((topic.id, index), orders);
+                }
+            }
+        }
+        wanted
+    }
+
+    async fn connect(self: Arc<Self>, url: String, instance_credentials: bool) {
+        let retry_timeout = Duration::from_millis(RETRY_MS);
+        let options = ConnectOptions { instance_credentials, retry_timeout };
+        let bucket = loop {
+            match Bucket::open(&url, options) {
+                Ok(bucket) => break bucket,
+                Err(problem) => self.set_problem(Some(problem)),
+            }
+            sleep(Duration::from_millis(BACKOFF_MS_MAX)).await;
+        };
+        // Reads verify what they get, so they need not wait for the marker.
+        let store = self.host.partitions.remote().connect(bucket, options, Handle::current());
+        let mut pause_ms = LOOK_MS / 5;
+        while let Err(error) = self.find_marker(&store).await {
+            // The controller may be about to write it.
+            if error.is_retriable() || pause_ms == BACKOFF_MS_MAX {
+                self.set_problem(Some(error.to_string()));
+            }
+            sleep(Duration::from_millis(pause_ms)).await;
+            pause_ms = (2 * pause_ms).min(BACKOFF_MS_MAX);
+        }
+        *lock(&self.access) =
+            Access { url: Some(url), store: Some(store.clone()), ..Access::default() };
+        self.collect_topics(&store).await;
+    }
+
+    /// A node with a wrong endpoint, or a directory that is not shared, would upload where the
+    /// others cannot read. So one node writes a marker before the first upload, and all must see it.
+    async fn find_marker(&self, store: &Store) -> Result<(), Error> {
+        let cluster = self.host.metadata.image().cluster_id();
+        let name = format!("{cluster}/owner");
+        if store.get(&name).await?.is_some() {
+            return Ok(());
+        }
+        let may_write = || {
+            let image = self.host.metadata.image();
+            let mut pointers = image.topics().flat_map(|topic| topic.pointers());
+            image.controller() == Some(self.host.node_id)
+                && pointers.all(|it| it.cluster != cluster)
+        };
+        if may_write() && self.commits.submit(Vec::new()).await.is_ok() && may_write() {
+            return Ok(store.put(&name, vec![format!("{cluster}\n").into()]).await?);
+        }
+        Err(Error::Refused(format!(
+            "the bucket lacks this cluster's marker {name}; every node must reach the same bucket"
+        )))
+    }
+}

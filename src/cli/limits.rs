@@ -1,0 +1,26 @@
+//! The limits that this crate uses.
+
+pub(crate) mod access;
+pub(crate) mod trust;
+
+pub(crate) use purlin_client::limits::CLIENT_RECORD_BYTES_MAX;
+pub(crate) use purlin_schema::limits::schema;
+pub(crate) use purlin_tools::limits::schema_client;
+
+/// Bytes that `purlin produce` reads at once.
+pub const CLI_READ_BYTES: usize = 128 * 1024;
+
+/// Records that `purlin produce` hands from its reader to its producer at once.
+pub const CLI_RECORDS_PER_HANDOVER: usize = 1024;
+
+/// Bytes of such records.
+pub const CLI_BYTES_PER_HANDOVER: usize = 256 * 1024;
+
+/// Such handovers that may wait.
+pub const CLI_HANDOVERS_MAX: usize = 4;
+
+/// Write buffer of `purlin consume`.
+pub const CLI_WRITE_BUFFER_BYTES: usize = 256 * 1024;
+
+/// Partitions whose move is asked for in one request.
+pub const REASSIGNMENTS_PER_REQUEST_MAX: usize = 1_000;

@@ -1,0 +1,160 @@
+//! The limits that this crate uses.
+
+pub(crate) mod health;
+pub(crate) mod links;
+pub(crate) mod quorum;
+pub(crate) mod rebalance;
+pub mod recovery;
+pub(crate) mod storage;
+
+pub(crate) use purlin_base::limits::{
+    CLIENT_CONNECTIONS_MAX_DEFAULT, CONFIG_VALUE_BYTES_MAX, METADATA_BROKERS_MAX, PARTITIONS_MAX,
+};
+pub(crate) use purlin_net::limits::{
+    BROKER_HEARTBEAT_MS, BROKER_SESSION_TIMEOUT_MS, CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT,
+    LEADER_REBALANCE_INTERVAL_S, METADATA_ENTRY_BYTES_MAX, METADATA_VOTERS, RAFT_ELECTION_MS_MAX,
+    RAFT_HEARTBEAT_MS,
+};
+pub(crate) use purlin_storage::limits::{SCAN_BUFFER_BYTES, TAIL_CACHE_BYTES_MAX};
+
+/// Bytes written to and read from log files that the system's page cache is left with, per data
+/// directory. More than the recent batches in memory, so that a reader which falls out of those
+/// finds the rest here.
+pub const PAGE_WINDOW_BYTES: u64 = 2 * TAIL_CACHE_BYTES_MAX as u64;
+
+/// Node ids that are ever given out; those of removed nodes are remembered.
+pub const METADATA_NODES_EVER_MAX: usize = 100_000;
+
+/// Partitions that may move to other replicas at one time.
+pub const REASSIGNMENTS_MAX: usize = 20_000;
+
+/// Topics of a cluster.
+pub const TOPICS_MAX: usize = 100_000;
+
+/// Partitions of one topic.
+pub const PARTITIONS_PER_TOPIC_MAX: usize = 50_000;
+
+/// Finalized features.
+pub const FEATURES_MAX: usize = 1_000;
+
+/// Proposals of this node that may wait for their answers at once.
+pub const METADATA_PROPOSALS_MAX: usize = 256;
+
+/// How long a proposal waits for its answer, in milliseconds.
+pub const METADATA_PROPOSAL_TIMEOUT_MS: u64 = 30_000;
+
+/// Writes that may wait for the Raft log's thread.
+pub const METADATA_LOG_QUEUE_MAX: usize = 64;
+
+/// Milliseconds for which clients are still told the address of a broker that has just been fenced.
+/// librdkafka (2.12) gives up the thread of a broker that Metadata no longer lists; when that
+/// answer is the one that also moves its partitions to others, they lose their way between the two
+/// threads, and stand still until its next look around, a second later.
+pub const METADATA_DEPARTED_LISTED_MS: u64 = 3_000;
+
+/// Milliseconds for which a Metadata request waits for news of a leader whose connections just
+/// broke. The controller needs about 10 to find out; a client that is told too early what is no
+/// longer true asks again after a second.
+pub const METADATA_DOUBT_MS: i64 = 250;
+
+/// Milliseconds between two looks of a controller for whether a quorum still answers it.
+pub const METADATA_QUORUM_LOOK_MS: u64 = 250;
+
+/// Milliseconds between two tries of a metadata write that found the disk full.
+pub const METADATA_DISK_FULL_RETRY_MS: u64 = 200;
+
+/// Applied batches that may wait for the state store's thread.
+pub const METADATA_STORE_QUEUE_MAX: usize = 64;
+
+/// Bytes that the state store may cache.
+pub const METADATA_STORE_CACHE_BYTES: u64 = 4 * 1024 * 1024;
+
+/// Raft entries between two snapshots.
+pub const METADATA_SNAPSHOT_ENTRIES: u64 = 4_096;
+
+/// Raft entries that stay in the log behind a snapshot, for members that lag a little.
+pub const METADATA_ENTRIES_KEPT: u64 = 1_024;
+
+/// Snapshots that are kept.
+pub const METADATA_SNAPSHOTS_KEPT: usize = 3;
+
+/// Bytes of the largest snapshot.
+pub const METADATA_SNAPSHOT_BYTES_MAX: usize = 1024 * 1024 * 1024;
+
+/// Bytes of Raft entries that are read at once.
+pub const METADATA_READ_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Shortest and longest election time of a Raft member, in milliseconds. The longest is also its
+/// lease, and silence costs lease and election time together.
+pub const RAFT_ELECTION_MS_MIN: u64 = 200;
+
+/// How long one append between members may take, however often the engine asks for it anew, in
+/// milliseconds: the largest entry over a slow network.
+pub const RAFT_APPEND_MS_MAX: u64 = 30_000;
+
+/// Pause before a member that could not be reached is called again, in milliseconds.
+pub const RAFT_BACKOFF_MS: u64 = 100;
+
+/// Bytes of one piece of a snapshot on its way to another member.
+pub const RAFT_SNAPSHOT_PIECE_BYTES: u64 = 1024 * 1024;
+
+/// How long a member may take over one piece of a snapshot, the last one with all its syncs, in
+/// milliseconds.
+pub const RAFT_SNAPSHOT_PIECE_MS_MAX: u64 = 30_000;
+
+/// Milliseconds after which a half-received snapshot that nobody goes on with is dropped.
+pub const RAFT_SNAPSHOT_IDLE_MS: u64 = 60_000;
+
+/// Milliseconds that such an election waits beyond the lease: clocks' grain, and members that
+/// heard of the leader a little later.
+pub const RAFT_HASTE_MARGIN_MS: u64 = 20;
+
+/// Milliseconds between the elections of two members that lost the same leader: what one takes, with
+/// the votes on disk.
+pub const RAFT_HASTE_STAGGER_MS: u64 = 100;
+
+/// How long the controller may take over one call other than a proposal, in milliseconds.
+pub const CONTROL_CALL_MS_MAX: u64 = 2_000;
+
+/// Pause before a call to the controller is made again, in milliseconds.
+pub const CONTROL_RETRY_MS: u64 = 20;
+
+/// Calls that may wait for the controller's task.
+pub const CONTROLLER_QUEUE_MAX: usize = 4_096;
+
+/// Milliseconds between two looks at the membership of the Raft group.
+pub const MEMBERSHIP_CHECK_MS: u64 = 200;
+
+/// How long one change of the membership may take, in milliseconds.
+pub const MEMBERSHIP_CHANGE_MS_MAX: u64 = 10_000;
+
+/// Entries that a learner may lack when it is made a voter.
+pub const MEMBERSHIP_LAG_ENTRIES_MAX: u64 = 128;
+
+/// Preferred leaders that are elected by one command.
+pub const LEADER_REBALANCE_PARTITIONS_MAX: usize = 1_000;
+
+/// Producer ids that a broker takes at a time (Kafka's own block).
+pub const PRODUCER_ID_BLOCK: i32 = 1_000;
+
+/// How long the start waits for the metadata group to take this node in.
+pub const REGISTRATION_MS_MAX: u64 = 60_000;
+
+/// How far two nodes' clocks may differ before that is said, in milliseconds.
+pub const CLOCK_DIFFERENCE_MS_MAX: i64 = 10_000;
+
+/// Partitions of the offsets topic in a cluster that begins with one node.
+pub const GROUP_SHARDS_ALONE: i32 = 10;
+
+/// Bytes of a group's name. Kafka has no such bound; names are kept for as long as their groups.
+pub const GROUP_NAME_BYTES_MAX: usize = 1024;
+
+const _: () = assert!(PARTITIONS_PER_TOPIC_MAX <= PARTITIONS_MAX);
+const _: () = assert!(METADATA_BROKERS_MAX <= METADATA_NODES_EVER_MAX);
+const _: () = assert!(METADATA_ENTRIES_KEPT < METADATA_SNAPSHOT_ENTRIES);
+const _: () = assert!(METADATA_SNAPSHOTS_KEPT >= 2);
+const _: () = assert!(RAFT_HEARTBEAT_MS < RAFT_ELECTION_MS_MIN);
+const _: () = assert!(RAFT_ELECTION_MS_MIN < RAFT_ELECTION_MS_MAX);
+const _: () = assert!(RAFT_APPEND_MS_MAX <= METADATA_PROPOSAL_TIMEOUT_MS);
+const _: () = assert!(RAFT_SNAPSHOT_PIECE_BYTES < METADATA_SNAPSHOT_BYTES_MAX as u64);
+const _: () = assert!(RAFT_SNAPSHOT_PIECE_MS_MAX < RAFT_SNAPSHOT_IDLE_MS);

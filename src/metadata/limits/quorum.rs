@@ -1,0 +1,43 @@
+//! Bounds of quorum fault handling and of connection budgets.
+
+/// Leases after which a metadata write is overdue, and a heartbeat or survey is abandoned.
+pub(crate) const OVERDUE_LEASES: u32 = 5;
+
+/// On a disk that is always slow, a write is overdue after this many times the previous one's time.
+pub(crate) const OVERDUE_WRITES: u32 = 8;
+
+/// Cap on the write time that timeouts adapt to.
+pub(crate) const WRITE_TIME_MS_MAX: u64 = 1_000;
+
+/// Leases that a restarted voter waits for the other voters before it trusts its own files.
+pub(crate) const RESTART_LEASES: u32 = 8;
+
+/// Leases for which a follower believes a leader that responds to surveys but sends nothing.
+pub(crate) const BUSY_LEADER_LEASES: u32 = 12;
+
+/// How often an election timeout doubles.
+pub(crate) const ELECTION_DOUBLINGS_MAX: u32 = 4;
+
+/// Surveys in which a voter leaves the election to one with a longer log.
+pub(crate) const DEFERRALS_MAX: u32 = 3;
+
+/// Pause between two surveys, and the first wait for late responses to one.
+pub(crate) const SURVEY_PAUSE_MS: u64 = 40;
+
+/// Pause between two checks for the snapshot that a purge waits for.
+pub(crate) const SNAPSHOT_POLL_MS: u64 = 5;
+
+/// Retries of a metadata flush that found no free descriptor; about a minute's worth.
+pub(crate) const FLUSH_RETRIES_MAX: u32 = 300;
+
+/// Corrupt metadata logs that are kept for inspection.
+pub(crate) const QUARANTINED_LOGS_MAX: usize = 3;
+
+/// Bytes of a corrupt entry in which repair searches for one flipped bit.
+pub(crate) const BIT_SEARCH_BYTES_MAX: usize = 16 * 1024;
+
+/// Free space below which a node runs without sled, which handles a full disk badly.
+pub(crate) const STATE_STORE_FREE_BYTES_MIN: u64 = 8 * 1024 * 1024;
+
+/// Milliseconds by which the controller's own session is shorter than the others, at most.
+pub(crate) const CONTROLLER_SESSION_CUT_MS_MAX: u64 = 300;

@@ -1,0 +1,39 @@
+//! A client's properties file, in kcat's syntax or Java's. Errors never quote its lines.
+
+use super::file::{self, Entries, is_bare_key};
+use super::{Error, properties};
+use std::path::Path;
+
+/// Prefixes of keys that only Java has. Java reads a backslash as an escape; kcat does not.
+const JAVA_KEYS: [&str; 3] = ["sasl.jaas.config", "ssl.keystore.", "ssl.truststore."];
+
+/// The keys and values of the file, in order.
+pub fn read_client_file(path: &Path) -> Result<Entries, String> {
+    let text = file::read_text(path).map_err(|error| match error {
+        Error::Unreadable { error, .. } => error.to_string(),
+        Error::Syntax { reason, .. } => reason,
+        other => other.to_string(),
+    })?;
+    parse(&text.replace("\r\n", "\n").replace('\r', "\n"))
+}
+
+pub fn parse(text: &str) -> Result<Entries, String> {
+    let lines = || text.lines().map(str::trim);
+    if lines().any(|line| JAVA_KEYS.iter().any(|key| line.starts_with(key))) {
+        return properties::parse(text)
+            .map_err(|reason| reason.split(": ").next().unwrap_or_default().to_owned());
+    }
+    let entry = |(index, line): (usize, &str)| match line.split_once('=') {
+        Some((key, value)) if is_bare_key(key.trim()) => {
+            // `Properties.store` escapes the colons of addresses.
+            let value = match key.trim() {
+                "bootstrap.servers" => value.replace("\\:", ":"),
+                _ => value.to_owned(),
+            };
+            Ok((key.trim().to_owned(), value.trim().to_owned()))
+        }
+        _ => Err(format!("line {} is not KEY=VALUE", index + 1)),
+    };
+    let is_setting = |(_, line): &(usize, &str)| !line.is_empty() && !line.starts_with(['#', '!']);
+    lines().enumerate().filter(is_setting).map(entry).collect()
+}

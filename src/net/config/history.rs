@@ -1,0 +1,57 @@
+//! Where a node's settings came from, and what a reload has changed since the start.
+
+use super::BrokerConfig;
+use super::layer::Origin;
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock};
+
+/// Carried by [`BrokerConfig`], because `NodeConfig` is exhaustive and cannot gain a field.
+#[derive(Debug, Clone, Default)]
+pub(super) struct History {
+    pub(super) origins: BTreeMap<String, Origin>,
+    /// Shared by all clones. `None` is a setting that was removed.
+    reloaded: Arc<RwLock<BTreeMap<String, Option<String>>>>,
+}
+
+/// Configs with the same values are equal, whatever their sources.
+impl PartialEq for History {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for History {}
+
+impl BrokerConfig {
+    /// The value in force now. [`Self::get`] returns the value at startup.
+    pub(super) fn current(&self, name: &str) -> Option<String> {
+        let reloaded = self.history.reloaded.read().unwrap_or_else(PoisonError::into_inner);
+        reloaded.get(name).cloned().unwrap_or_else(|| self.get(name).map(str::to_owned))
+    }
+
+    /// Changes settings of the running node, all at once.
+    #[doc(hidden)]
+    pub fn reload(&self, changes: BTreeMap<String, Option<String>>) {
+        self.history.reloaded.write().unwrap_or_else(PoisonError::into_inner).extend(changes);
+    }
+
+    /// `at_startup` with the changes of all reloads applied; nothing if there were none.
+    #[doc(hidden)]
+    pub fn with_reloads(
+        &self,
+        at_startup: &BTreeMap<String, String>,
+    ) -> Option<BTreeMap<String, String>> {
+        let reloaded = self.history.reloaded.read().unwrap_or_else(PoisonError::into_inner);
+        if reloaded.is_empty() {
+            return None;
+        }
+        let mut values = at_startup.clone();
+        for (name, value) in reloaded.iter() {
+            match value {
+                Some(value) => values.insert(name.clone(), value.clone()),
+                None => values.remove(name),
+            };
+        }
+        Some(values)
+    }
+}

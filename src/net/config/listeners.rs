@@ -1,0 +1,278 @@
+//! The client listeners of a node: names, addresses and security protocols.
+//!
+//! Without `listeners`, there is one, at `--kafka`. With it, `--kafka` and `--advertise` stand for
+//! the addresses of the first.
+
+use super::layer::{Layer, Origin, Setting, excerpt};
+use super::listener_security::{ListenerSecurity, split_listener_key};
+use super::{Error, HostPort, NodeConfig};
+use crate::limits::login::LISTENERS_MAX;
+use crate::security::login::Protocol;
+use std::net::IpAddr;
+
+pub(super) const LISTENERS: &str = "listeners";
+pub(super) const ADVERTISED: &str = "advertised.listeners";
+const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+const PROTOCOL: &str = "purlin.security.protocol";
+
+/// One listener's settings.
+#[derive(Debug, Clone)]
+pub struct ListenerConfig {
+    /// In upper case.
+    pub name: String,
+    pub protocol: Protocol,
+    pub bind: HostPort,
+    /// `None`: derived from the bound address.
+    pub advertise: Option<HostPort>,
+    pub security: ListenerSecurity,
+}
+
+/// A setting that does not fit, and why.
+#[derive(Debug)]
+pub(super) struct Invalid {
+    pub(super) key: String,
+    pub(super) reason: String,
+}
+
+impl Invalid {
+    pub(super) fn new(key: &str, reason: impl Into<String>) -> Self {
+        Self { key: key.to_owned(), reason: reason.into() }
+    }
+}
+
+/// `NAME://HOST:PORT`. The host may be empty.
+type Entry = (String, HostPort);
+
+pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+fn is_name(name: &str) -> bool {
+    (1..=100).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+}
+
+fn entries(key: &str, list: Option<&str>) -> Result<Vec<Entry>, Invalid> {
+    let mut entries: Vec<Entry> = Vec::new();
+    for item in items(list.unwrap_or_default()) {
+        let entry =
+            item.split_once("://").filter(|(name, _)| is_name(name)).and_then(|(name, rest)| {
+                let port = rest.strip_prefix(':').and_then(|port| port.parse().ok());
+                let hostless = port.map(|port| HostPort { host: String::new(), port });
+                Some((name.to_ascii_uppercase(), hostless.or_else(|| HostPort::parse(rest))?))
+            });
+        let Some(entry) = entry else {
+            let reason = format!("write '{}' as NAME://HOST:PORT", excerpt(item));
+            return Err(Invalid::new(key, reason));
+        };
+        if entries.iter().any(|(name, _)| *name == entry.0) {
+            return Err(Invalid::new(key, format!("{} occurs twice; names must differ", entry.0)));
+        }
+        if entries.len() == LISTENERS_MAX {
+            return Err(Invalid::new(key, format!("a node has at most {LISTENERS_MAX} listeners")));
+        }
+        entries.push(entry);
+    }
+    Ok(entries)
+}
+
+fn render(entries: &[Entry]) -> String {
+    let items: Vec<String> = entries.iter().map(|(name, at)| format!("{name}://{at}")).collect();
+    items.join(",")
+}
+
+/// An empty host binds every interface.
+fn bind_address(address: &HostPort) -> HostPort {
+    let host = if address.host.is_empty() { "0.0.0.0" } else { &address.host };
+    HostPort { host: host.to_owned(), port: address.port }
+}
+
+impl HostPort {
+    /// Whether the host stands for every interface.
+    #[doc(hidden)]
+    pub fn is_wildcard(&self) -> bool {
+        self.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
+    }
+
+    /// Whether the host means the machine that uses the address.
+    #[doc(hidden)]
+    pub fn is_loopback(&self) -> bool {
+        self.host.eq_ignore_ascii_case("localhost")
+            || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    }
+}
+
+fn protocol_map(list: &str) -> Result<Vec<(&str, Protocol)>, Invalid> {
+    let pair = |item| {
+        let parsed = str::split_once(item, ':')
+            .and_then(|(name, protocol)| Some((name.trim(), Protocol::from_name(protocol)?)));
+        parsed.ok_or_else(|| {
+            let reason =
+                format!("write '{}' as NAME:PROTOCOL; {}", excerpt(item), Protocol::EXPECTED);
+            Invalid::new(PROTOCOL_MAP, reason)
+        })
+    };
+    items(list).map(pair).collect()
+}
+
+impl NodeConfig {
+    /// The client listeners; there is at least one.
+    ///
+    /// # Errors
+    /// The first setting that does not fit the others.
+    #[doc(hidden)]
+    pub fn listeners(&self) -> Result<Vec<ListenerConfig>, Error> {
+        self.resolve_listeners(Protocol::Plaintext).map_err(|Invalid { key, reason }| {
+            let value = self.broker.get(&key).unwrap_or_default();
+            Setting::new(value, "the node's settings", Origin::Unknown).invalid(&key, reason)
+        })
+    }
+
+    /// Finds the mistakes that show before the node knows whether it is secure.
+    pub(super) fn check_listeners(&self, settings: &Layer) -> Result<(), Error> {
+        let advertised = entries(ADVERTISED, self.broker.get(ADVERTISED)).unwrap_or_default();
+        let likely = advertised.first().and_then(|(name, _)| Protocol::from_name(name));
+        let Err(Invalid { key, reason }) = self.resolve_listeners(likely.unwrap_or_default())
+        else {
+            return Ok(());
+        };
+        let unset = Setting::new("", "the node's settings", Origin::Unknown);
+        Err(settings.get(&key).unwrap_or(&unset).invalid(&key, reason))
+    }
+
+    fn resolve_listeners(&self, fallback: Protocol) -> Result<Vec<ListenerConfig>, Invalid> {
+        let settings = &self.broker;
+        let mut bound = entries(LISTENERS, settings.get(LISTENERS))?;
+        if bound.is_empty() {
+            let protocol = settings.get(PROTOCOL).map_or(Some(fallback), Protocol::from_name);
+            let protocol = protocol.ok_or_else(|| Invalid::new(PROTOCOL, Protocol::EXPECTED))?;
+            bound.push((protocol.name().to_owned(), self.kafka.clone()));
+        }
+        let advertised = entries(ADVERTISED, settings.get(ADVERTISED))?;
+        check_addresses(&bound, &advertised)?;
+        for key in settings.given().keys() {
+            // A listener without its own `ssl.client.auth`, say, would let anyone in.
+            if let Some((name, _)) = split_listener_key(key)
+                && settings.get(LISTENERS).is_some()
+                && !bound.iter().any(|(known, _)| known.eq_ignore_ascii_case(name))
+            {
+                return Err(Invalid::new(key, "`listeners` has no listener of this name"));
+            }
+        }
+        let map = protocol_map(settings.get(PROTOCOL_MAP).unwrap_or_default())?;
+        let listener = |(index, (name, address)): (usize, &Entry)| {
+            let mapped = map.iter().find(|(mapped, _)| mapped.eq_ignore_ascii_case(name));
+            let protocol = mapped.map(|(_, protocol)| *protocol).or(Protocol::from_name(name));
+            let protocol = protocol.ok_or_else(|| {
+                let reason = format!(
+                    "{name} has no security protocol; add {name}:PLAINTEXT, {name}:SSL or \
+                     {name}:SASL_SSL to {PROTOCOL_MAP}"
+                );
+                Invalid::new(LISTENERS, reason)
+            })?;
+            let named =
+                advertised.iter().find(|(other, _)| other == name).map(|(_, at)| at.clone());
+            Ok(ListenerConfig {
+                name: name.clone(),
+                protocol,
+                bind: bind_address(address),
+                advertise: named.or_else(|| self.advertise.clone().filter(|_| index == 0)),
+                security: ListenerSecurity::of(self, name, protocol)?,
+            })
+        };
+        bound.iter().enumerate().map(listener).collect()
+    }
+
+    /// Makes `kafka` and `advertise` agree with the first listener. The source with the higher
+    /// precedence wins, and within one source the flag's key does.
+    pub(super) fn align_first_listener(&mut self, settings: &Layer) {
+        let rank = |key: &str| {
+            settings.get(key).map(|setting| match setting.origin {
+                _ if setting.saved => 0,
+                Origin::Flag => 3,
+                Origin::Variable => 2,
+                _ => 1,
+            })
+        };
+        // `node.toml` has both, and a person who edits it means the list.
+        let wins = |own: &str, list: &str| rank(own) >= rank(list) && rank(own) > Some(0);
+        let (Ok(mut bound), Ok(mut advertised)) = (
+            entries(LISTENERS, self.broker.get(LISTENERS)),
+            entries(ADVERTISED, self.broker.get(ADVERTISED)),
+        ) else {
+            return;
+        };
+        let mut derived = Vec::new();
+        match bound.first_mut() {
+            Some((_, address)) if wins("kafka", LISTENERS) => {
+                *address = self.kafka.clone();
+                self.broker.set(LISTENERS, &render(&bound));
+            }
+            Some((_, address)) => {
+                // A saved `advertise` names the port of the listener that was first back then.
+                if let Some(advertise) = &mut self.advertise
+                    && rank("advertise") == Some(0)
+                    && self.kafka.port != address.port
+                {
+                    advertise.port = 0;
+                }
+                self.kafka = bind_address(address);
+                derived.push(("kafka", LISTENERS));
+            }
+            None => {}
+        }
+        let is_first = |name: &str| bound.first().is_none_or(|(first, _)| first == name);
+        match (advertised.iter_mut().find(|(name, _)| is_first(name)), &self.advertise) {
+            (Some((_, address)), Some(own)) if wins("advertise", ADVERTISED) => {
+                *address = own.clone();
+                self.broker.set(ADVERTISED, &render(&advertised));
+            }
+            (Some((_, address)), _) if !address.host.is_empty() => {
+                self.advertise = Some(address.clone());
+                derived.push(("advertise", ADVERTISED));
+            }
+            _ => {}
+        }
+        for (own, list) in derived {
+            let origin = settings.get(list).map(|setting| (own.to_owned(), setting.origin));
+            self.broker.history.origins.extend(origin);
+        }
+    }
+}
+
+/// Rejects addresses that cannot be bound, or that clients could not use.
+fn check_addresses(bound: &[Entry], advertised: &[Entry]) -> Result<(), Invalid> {
+    for (index, (name, address)) in bound.iter().enumerate() {
+        let clashes = |(_, other): &&Entry| {
+            let (one, other) = (bind_address(address), bind_address(other));
+            one.port == other.port
+                && one.port != 0
+                && (one.host == other.host || one.is_wildcard() || other.is_wildcard())
+        };
+        if let Some((other, _)) = bound[..index].iter().find(clashes) {
+            let reason = format!("{other} and {name} have the same port; give each its own");
+            return Err(Invalid::new(LISTENERS, reason));
+        }
+    }
+    for (index, (name, address)) in advertised.iter().enumerate() {
+        let shares = |(_, other): &&Entry| other == address && address.port != 0;
+        let reason = if !bound.iter().any(|(known, _)| known == name) {
+            let known: Vec<&str> = bound.iter().map(|(known, _)| known.as_str()).collect();
+            format!(
+                "{name} is not among the listeners ({}); add it to `listeners`",
+                known.join(", ")
+            )
+        } else if address.is_wildcard() {
+            format!(
+                "clients cannot connect to {}; give {name} a host that they reach",
+                address.host
+            )
+        } else if let Some((other, _)) = advertised[..index].iter().find(shares) {
+            format!("{other} and {name} have the same address, which can lead to only one of them")
+        } else {
+            continue;
+        };
+        return Err(Invalid::new(ADVERTISED, reason));
+    }
+    Ok(())
+}

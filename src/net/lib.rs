@@ -1,0 +1,12 @@
+//! Node settings and calls between nodes.
+//!
+//! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
+
+pub mod config;
+pub mod limits;
+pub mod rpc;
+
+#[cfg(test)]
+use purlin_base::testing::seed;
+use purlin_base::{env, metrics, types};
+use purlin_security::security;

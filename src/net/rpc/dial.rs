@@ -1,0 +1,374 @@
+//! Reaching another node: name, socket, handshake.
+
+use super::handshake::{
+    self, Class, Hello, Identity, NoAnswer, Reason, Refusal, VERSIONS, Welcome,
+};
+use super::relay::{Order, Relay};
+use super::tls::{self, Socket};
+use super::{Error, Own};
+use crate::limits::{RPC_CONNECT_MS_MAX, RPC_PROBE_MS};
+use crate::security::trust::Trust;
+use crate::types::{IncarnationId, NodeId};
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// What a probe found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Alive {
+    /// A node answers, of whatever cluster.
+    Answers(Identity),
+    /// Nothing listens there: the machine answered that the port is closed.
+    Refused,
+    /// No answer in time, or one that says nothing about the process.
+    Unknown,
+}
+
+/// Our release, for people on the other side.
+pub(super) fn release() -> String {
+    env!("CARGO_PKG_VERSION").to_owned()
+}
+
+/// What a member of a cluster says of itself.
+pub(super) fn hello_of(own: &Own, wanted: Option<NodeId>) -> Hello {
+    Hello {
+        cluster_id: Some(own.cluster_id),
+        node_id: Some(own.node_id),
+        incarnation: own.incarnation,
+        rpc: own.rpc.clone(),
+        release: release(),
+        versions: VERSIONS,
+        wanted,
+    }
+}
+
+/// What a process says that belongs to no cluster.
+pub(super) fn hello_of_nobody(incarnation: IncarnationId, rpc: &str) -> Hello {
+    Hello {
+        cluster_id: None,
+        node_id: None,
+        incarnation,
+        rpc: rpc.to_owned(),
+        release: release(),
+        versions: VERSIONS,
+        wanted: None,
+    }
+}
+
+/// Connects and shakes hands, within `RPC_CONNECT_MS_MAX`.
+///
+/// # Errors
+/// All of them mean that nothing was sent but the hello.
+pub(super) async fn dial(
+    address: &str,
+    class: Class,
+    hello: &Hello,
+    trust: Option<&Trust>,
+) -> Result<(Socket, Welcome), Error> {
+    dial_by(address, class, hello, trust, None).await
+}
+
+/// The relay to connect through; `None` to connect directly.
+type Detour<'a> = Option<(&'a Relay, Order)>;
+
+/// As [`dial`]. A detour gets twice the time.
+pub(super) async fn dial_by(
+    address: &str,
+    class: Class,
+    hello: &Hello,
+    trust: Option<&Trust>,
+    detour: Detour<'_>,
+) -> Result<(Socket, Welcome), Error> {
+    match greet_in_time(address, class, hello, trust, detour).await? {
+        (socket, Ok(welcome)) => check(address, hello, welcome).map(|welcome| (socket, welcome)),
+        (_, Err(refusal)) => Err(refused(address, hello, refusal)),
+    }
+}
+
+type Greeted = (Socket, Result<Welcome, Refusal>);
+
+/// Why a hello got no answer.
+enum Unanswered {
+    Connect(io::Error),
+    /// The connection ended during the TLS handshake, as that of a plaintext node does.
+    Closed(io::Error),
+    Untrusted(String),
+    Answer(NoAnswer),
+}
+
+async fn greet_in_time(
+    address: &str,
+    class: Class,
+    hello: &Hello,
+    trust: Option<&Trust>,
+    detour: Detour<'_>,
+) -> Result<Greeted, Error> {
+    let limit_ms = RPC_CONNECT_MS_MAX * if detour.is_some() { 2 } else { 1 };
+    let until = Instant::now() + Duration::from_millis(limit_ms);
+    let reason = match timeout_at(until, greet(address, class, hello, trust, detour, until)).await {
+        Ok(Ok(greeted)) => return Ok(greeted),
+        Err(_) => format!("no response within {limit_ms} ms"),
+        Ok(Err(Unanswered::Connect(error))) => plain(&error),
+        Ok(Err(Unanswered::Untrusted(reason))) => reason,
+        Ok(Err(Unanswered::Closed(error))) => format!(
+            "the TLS handshake was cut off ({}); if that node is not secure yet, start this one \
+             with --allow-plaintext",
+            plain(&error)
+        ),
+        Ok(Err(Unanswered::Answer(NoAnswer::Nothing(error)))) => format!(
+            "it closed the connection without a response ({}); \
+             if that goes on, it may not be a node's rpc port",
+            plain(&error)
+        ),
+        Ok(Err(Unanswered::Answer(NoAnswer::Other(reason)))) => {
+            return Err(Error::NotANode { address: address.to_owned(), reason });
+        }
+        Ok(Err(Unanswered::Answer(NoAnswer::TooNew))) => {
+            return Err(Error::ProtocolVersion {
+                address: address.to_owned(),
+                theirs: "newer than this release knows".to_owned(),
+                ours: range(VERSIONS),
+                ours_is_older: true,
+            });
+        }
+    };
+    Err(Error::Unreachable { address: address.to_owned(), reason })
+}
+
+/// Says hello: over TLS with `trust`, else or as its permitted fallback in plaintext.
+async fn greet(
+    address: &str,
+    class: Class,
+    hello: &Hello,
+    trust: Option<&Trust>,
+    detour: Detour<'_>,
+    until: Instant,
+) -> Result<Greeted, Unanswered> {
+    let bytes = handshake::hello_bytes(class, hello);
+    let open = || async {
+        match detour {
+            Some((relay, order)) => relay.connect(order, until).await,
+            None => connect(address, until).await,
+        }
+    };
+    if let Some(trust) = trust {
+        let socket = open().await.map_err(Unanswered::Connect)?;
+        match greet_over_tls(socket, &bytes, &hello.rpc, trust).await {
+            Err(Unanswered::Closed(_)) if trust.allows_plaintext() => {}
+            outcome => return outcome,
+        }
+    }
+    let mut socket = open().await.map_err(Unanswered::Connect)?;
+    socket.write_all(&bytes).await.map_err(Unanswered::Connect)?;
+    let answer = handshake::read_answer(&mut socket).await.map_err(Unanswered::Answer)?;
+    Ok((Box::new(socket), answer))
+}
+
+async fn greet_over_tls(
+    socket: TcpStream,
+    hello: &[u8],
+    own_rpc: &str,
+    trust: &Trust,
+) -> Result<Greeted, Unanswered> {
+    let credentials = trust.credentials();
+    let connecting = tls::connect(socket, credentials.client(tls::peer_protocols(own_rpc)));
+    let mut stream = connecting.await.map_err(|error| {
+        tls::explain(&error).map_or(Unanswered::Closed(error), Unanswered::Untrusted)
+    })?;
+    let peer = tls::peer(&credentials, stream.get_ref().1).map_err(Unanswered::Untrusted)?;
+    // TLS 1.3 rejects a client certificate after the handshake. Only the read tells why.
+    if stream.write_all(hello).await.is_ok() {
+        let _ = stream.flush().await;
+    }
+    let answer = handshake::read_answer(&mut stream).await.map_err(|missing| {
+        let rejection = match &missing {
+            NoAnswer::Nothing(error) => tls::explain(error),
+            _ => None,
+        };
+        rejection.map_or(Unanswered::Answer(missing), Unanswered::Untrusted)
+    })?;
+    let claimed = identity_in(&answer).node_id;
+    if peer.node != Some(claimed) {
+        let reason = format!("it claims to be node {claimed}, but its certificate is for {peer}");
+        return Err(Unanswered::Untrusted(tls::counted("wrong_name", reason)));
+    }
+    Ok((Box::new(stream), answer))
+}
+
+fn identity_in(answer: &Result<Welcome, Refusal>) -> &Identity {
+    match answer {
+        Ok(Welcome { identity, .. }) | Err(Refusal { identity, .. }) => identity,
+    }
+}
+
+/// Connects to the first of the name's addresses that answers. Each gets a fair share of the time,
+/// so that one that swallows packets does not hide the next.
+pub(super) async fn connect(address: &str, until: Instant) -> io::Result<TcpStream> {
+    let addresses: Vec<SocketAddr> = tokio::net::lookup_host(address).await?.collect();
+    let mut failure = io::Error::other("the name has no address");
+    for (tried, one) in addresses.iter().enumerate() {
+        let left = until.saturating_duration_since(Instant::now());
+        let share = left / u32::try_from(addresses.len() - tried).unwrap_or(1);
+        failure = match timeout(share, TcpStream::connect(one)).await {
+            Ok(Ok(socket)) => {
+                socket.set_nodelay(true)?;
+                return Ok(socket);
+            }
+            Ok(Err(error)) => error,
+            Err(_) => io::Error::new(io::ErrorKind::TimedOut, "no answer"),
+        };
+    }
+    Err(failure)
+}
+
+/// An I/O error in words.
+pub(super) fn plain(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::ConnectionRefused => "the port is closed".to_owned(),
+        io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
+            "the connection was reset".to_owned()
+        }
+        io::ErrorKind::UnexpectedEof => "it ended".to_owned(),
+        _ => error.to_string(),
+    }
+}
+
+fn range((oldest, newest): (u16, u16)) -> String {
+    if oldest == newest { oldest.to_string() } else { format!("{oldest} to {newest}") }
+}
+
+/// The caller believes nothing that it can check itself.
+fn check(address: &str, hello: &Hello, welcome: Welcome) -> Result<Welcome, Error> {
+    let address = || address.to_owned();
+    let (oldest, newest) = hello.versions;
+    if !(oldest..=newest).contains(&welcome.version) {
+        return Err(Error::ProtocolVersion {
+            address: address(),
+            theirs: range((welcome.version, welcome.version)),
+            ours: range(hello.versions),
+            ours_is_older: welcome.version > newest,
+        });
+    }
+    match (hello.cluster_id, hello.wanted) {
+        (Some(ours), _) if ours != welcome.identity.cluster_id => Err(Error::OtherCluster {
+            address: address(),
+            theirs: welcome.identity.cluster_id,
+            ours,
+        }),
+        (_, Some(wanted)) if wanted != welcome.identity.node_id => {
+            Err(Error::OtherNode { address: address(), found: welcome.identity.node_id, wanted })
+        }
+        _ => Ok(welcome),
+    }
+}
+
+/// A refusal as this side's error.
+fn refused(address: &str, hello: &Hello, refusal: Refusal) -> Error {
+    let address = address.to_owned();
+    match (refusal.reason(), hello.cluster_id, hello.wanted) {
+        (Some(Reason::OtherCluster), Some(ours), _) => {
+            Error::OtherCluster { address, theirs: refusal.identity.cluster_id, ours }
+        }
+        (Some(Reason::OtherNode), _, Some(wanted)) => {
+            Error::OtherNode { address, found: refusal.identity.node_id, wanted }
+        }
+        (Some(Reason::Version), _, _) => Error::ProtocolVersion {
+            address,
+            theirs: format!("{} (release {})", range(refusal.versions), refusal.identity.version),
+            ours: format!("{} (release {})", range(hello.versions), hello.release),
+            ours_is_older: refusal.versions.1 > hello.versions.1,
+        },
+        (Some(Reason::Removed), _, _) => Error::Removed { address, reason: refusal.text },
+        (Some(Reason::Busy), _, _) => Error::Unreachable { address, reason: refusal.text },
+        _ => Error::Refused { address, reason: refusal.text },
+    }
+}
+
+/// Asks who is at `address`, as a process that belongs to no cluster.
+///
+/// # Errors
+/// See [`Error`].
+pub async fn identify(address: &str) -> Result<Identity, Error> {
+    identify_with(address, None).await
+}
+
+/// As [`identify`]. With `trust` the answer is authenticated.
+pub async fn identify_with(address: &str, trust: Option<&Trust>) -> Result<Identity, Error> {
+    let hello = hello_of_nobody(IncarnationId::ZERO, "");
+    match greet_in_time(address, Class::Probe, &hello, trust, None).await {
+        Ok((_, Ok(welcome))) => Ok(check(address, &hello, welcome)?.identity),
+        Ok((_, Err(refusal))) if refusal.requires_tls() => Ok(refusal.identity),
+        Ok((_, Err(refusal))) => Err(refused(address, &hello, refusal)),
+        Err(error) => Err(name_the_port(address, error).await),
+    }
+}
+
+/// The node at `address`, if it accepts plaintext. An error if no node listens there.
+pub(super) async fn plaintext_node(address: &str) -> Result<Option<NodeId>, Error> {
+    let hello = hello_of_nobody(IncarnationId::ZERO, "");
+    match dial(address, Class::Probe, &hello, None).await {
+        Ok((_, welcome)) => Ok(Some(welcome.identity.node_id)),
+        Err(error) => match name_the_port(address, error).await {
+            error @ Error::NotANode { .. } => Err(error),
+            _ => Ok(None),
+        },
+    }
+}
+
+/// Who is at `address`, within `RPC_PROBE_MS`, or twice that for the round trips of TLS.
+pub(super) async fn probe(address: &str, trust: Option<&Trust>) -> Alive {
+    let patience = Duration::from_millis(RPC_PROBE_MS) * if trust.is_some() { 2 } else { 1 };
+    let until = Instant::now() + patience;
+    timeout(patience, probe_now(address, trust, until)).await.unwrap_or(Alive::Unknown)
+}
+
+async fn probe_now(address: &str, trust: Option<&Trust>, until: Instant) -> Alive {
+    let hello = hello_of_nobody(IncarnationId::ZERO, "");
+    // A process that dies resets what waited to be accepted, and only the next attempt is refused.
+    for _ in 0..3 {
+        match greet(address, Class::Probe, &hello, trust, None, until).await {
+            Ok((_, answer)) => return Alive::Answers(identity_in(&answer).clone()),
+            Err(Unanswered::Connect(error)) => match error.kind() {
+                io::ErrorKind::ConnectionRefused => return Alive::Refused,
+                io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => continue,
+                _ => return Alive::Unknown,
+            },
+            Err(Unanswered::Closed(_) | Unanswered::Answer(NoAnswer::Nothing(_))) => {}
+            Err(_) => return Alive::Unknown,
+        }
+        tokio::time::sleep(patience_between()).await;
+    }
+    Alive::Unknown
+}
+
+fn patience_between() -> Duration {
+    Duration::from_millis(RPC_PROBE_MS / 25)
+}
+
+/// A port that closes without a word may be a Kafka client port: the commonest mix-up. Asks it the
+/// one question that each of them answers.
+pub(super) async fn name_the_port(address: &str, error: Error) -> Error {
+    let silent =
+        matches!(&error, Error::Unreachable { reason, .. } if reason.starts_with("it closed"));
+    let patience = Duration::from_millis(RPC_CONNECT_MS_MAX);
+    if silent && timeout(patience, speaks_kafka(address)).await.unwrap_or(false) {
+        return Error::NotANode {
+            address: address.to_owned(),
+            reason: "a Kafka client port listens there".to_owned(),
+        };
+    }
+    error
+}
+
+async fn speaks_kafka(address: &str) -> bool {
+    // ApiVersions, version 0, correlation id "PRLN", no client id.
+    const QUESTION: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, b'P', b'R', b'L', b'N', 0xff, 0xff];
+    let until = Instant::now() + Duration::from_millis(RPC_CONNECT_MS_MAX);
+    let Ok(mut socket) = connect(address, until).await else { return false };
+    let mut answer = [0; 8];
+    let asked = socket.write_all(&QUESTION).await.is_ok();
+    asked && socket.read_exact(&mut answer).await.is_ok() && answer.ends_with(b"PRLN")
+}

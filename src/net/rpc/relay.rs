@@ -1,0 +1,231 @@
+//! Connections through other nodes, for peers that cannot be reached directly.
+//!
+//! The caller gets a ticket from the next node over an authenticated call, and presents it on a new
+//! connection. That node connects onwards in the same way, and copies bytes. The last node treats
+//! what follows as a new connection, so TLS and the handshake stay end to end.
+//!
+//! ```text
+//! 0   magic   0xF7 "PRL"
+//! 4   ticket  16 bytes
+//! 20  length  u16, big-endian
+//! 22  the caller's rpc address; unauthenticated, for proxies that tell callers apart
+//! ```
+//!
+//! The response is one zero byte, once the whole path is connected.
+//!
+//! Invariants:
+//! - A ticket is issued only to a member, and works once.
+//! - A relay connects only to addresses from its own routes.
+
+use super::dial;
+use super::handshake::Class;
+use super::live::Live;
+use super::peer::ControlPeer;
+use super::pool::SlotsOf;
+use super::service::{ClusterRequest, ClusterResponse};
+use super::{Declined, Own};
+use crate::env::rng;
+use crate::limits::RPC_ADDRESS_BYTES_MAX;
+use crate::limits::links::{
+    RELAY_BUFFER_BYTES, RELAY_SILENCE_MS, RELAYS_MAX, TICKET_MS, TICKETS_MAX,
+};
+use crate::types::NodeId;
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+
+/// Its first byte begins neither a hello nor TLS.
+const MAGIC: [u8; 4] = *b"\xF7PRL";
+
+pub(super) type Ticket = [u8; 16];
+
+/// The next node on the way to a peer: the peer itself if the link works.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hop {
+    pub node: NodeId,
+    pub address: String,
+}
+
+/// What a ticket is for.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Order {
+    pub(super) target: NodeId,
+    pub(super) is_bulk: bool,
+    /// How many more nodes may relay it. Routes can form a loop for a moment.
+    relays_left: u8,
+}
+
+impl Order {
+    pub(super) fn new(target: NodeId, class: Class) -> Self {
+        Self { target, is_bulk: class == Class::Bulk, relays_left: RELAYS_MAX }
+    }
+}
+
+/// The routes of one node, and the tickets that it has issued.
+#[derive(Debug)]
+pub(super) struct Relay {
+    own: Arc<Own>,
+    live: Arc<Live>,
+    /// Connections that are never relayed.
+    pub(super) direct: SlotsOf<ClusterRequest, ClusterResponse>,
+    routes: Mutex<BTreeMap<NodeId, Hop>>,
+    tickets: Mutex<BTreeMap<Ticket, (Instant, Order)>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Relay {
+    pub(super) fn new(own: Arc<Own>, live: Arc<Live>) -> Arc<Self> {
+        let (routes, tickets) = (Mutex::default(), Mutex::default());
+        Arc::new(Self { own, live, direct: SlotsOf::default(), routes, tickets })
+    }
+
+    /// Calls to `node` over its own link.
+    pub(super) fn direct(&self, node: NodeId, address: &str) -> ControlPeer {
+        ControlPeer(self.direct.of(node, address, Class::Control, (&self.own, &self.live, None)))
+    }
+
+    /// The node that connections to `target` go through, if any.
+    pub(super) fn via(&self, target: NodeId) -> Option<NodeId> {
+        lock(&self.routes).get(&target).map(|hop| hop.node).filter(|node| *node != target)
+    }
+
+    /// Replaces the routes, and returns the peers whose connections must be made again.
+    pub(super) fn set_routes(&self, routes: BTreeMap<NodeId, Hop>) -> Vec<NodeId> {
+        let mut known = lock(&self.routes);
+        let mut changed = Vec::new();
+        for (target, hop) in &routes {
+            if known.get(target).map_or(*target, |before| before.node) != hop.node {
+                changed.push(*target);
+            }
+        }
+        *known = routes;
+        changed
+    }
+
+    pub(super) fn issue(&self, order: Order) -> Result<Ticket, Declined> {
+        let mut tickets = lock(&self.tickets);
+        let now = Instant::now();
+        tickets.retain(|_, (until, _)| *until > now);
+        if tickets.len() >= TICKETS_MAX {
+            return Err(Declined("too many relayed connections are being made".to_owned()));
+        }
+        let ticket = rng::id_bytes();
+        tickets.insert(ticket, (now + Duration::from_millis(TICKET_MS), order));
+        Ok(ticket)
+    }
+
+    /// A socket that ends at the order's target. Boxed, because connecting makes a call.
+    pub(super) fn connect(
+        &self,
+        order: Order,
+        until: Instant,
+    ) -> BoxFuture<'_, io::Result<TcpStream>> {
+        Box::pin(async move {
+            let hop = lock(&self.routes).get(&order.target).cloned();
+            let Hop { node, address } = hop.ok_or_else(|| io::Error::other("no route"))?;
+            let failed = |what: &dyn std::fmt::Display| {
+                io::Error::other(format!("node {node} does not relay: {what}"))
+            };
+            let left = until.saturating_duration_since(Instant::now());
+            let ticket = self.direct(node, &address).ticket(order, left).await;
+            let ticket = ticket.map_err(|error| failed(&error))?;
+            let presenting = async {
+                let mut socket = dial::connect(&address, until).await?;
+                socket.write_all(&preface(&ticket, &self.own.rpc)).await?;
+                match socket.read_u8().await? {
+                    0 => Ok(socket),
+                    // Only a full port responds before it has read anything.
+                    _ => {
+                        Err(io::Error::other("it is out of connections; raise its open file limit"))
+                    }
+                }
+            };
+            presenting.await.map_err(|error| failed(&dial::plain(&error)))
+        })
+    }
+
+    /// Redeems the ticket of a new connection. Returns the onward connection, unless this node is
+    /// the target.
+    pub(super) async fn accept(
+        &self,
+        socket: &mut TcpStream,
+        until: Instant,
+    ) -> io::Result<Option<(TcpStream, Order)>> {
+        let (ticket, _) = read_preface(socket).await?;
+        let issued = lock(&self.tickets).remove(&ticket);
+        let issued = issued.filter(|(valid_until, _)| *valid_until > Instant::now());
+        let (_, order) = issued.ok_or_else(|| io::Error::other("its relay ticket is not valid"))?;
+        let mut onward = None;
+        if order.target != self.own.node_id {
+            let left = order.relays_left.min(RELAYS_MAX).checked_sub(1);
+            let relays_left = left.ok_or_else(|| io::Error::other("the route is too long"))?;
+            onward = Some((self.connect(Order { relays_left, ..order }, until).await?, order));
+        }
+        socket.write_u8(0).await?;
+        Ok(onward)
+    }
+}
+
+/// Whether a connection that begins with this byte presents a ticket.
+pub fn is_relayed(first: u8) -> bool {
+    first == MAGIC[0]
+}
+
+/// The first bytes of a relayed connection.
+pub fn preface(ticket: &[u8; 16], rpc: &str) -> Vec<u8> {
+    let rpc = &rpc.as_bytes()[..rpc.len().min(RPC_ADDRESS_BYTES_MAX)];
+    [&MAGIC[..], ticket, &(rpc.len() as u16).to_be_bytes(), rpc].concat()
+}
+
+/// Reads the ticket and the caller's address.
+pub async fn read_preface(
+    socket: &mut (dyn AsyncRead + Unpin + Send),
+) -> io::Result<([u8; 16], String)> {
+    let (mut magic, mut ticket) = ([0; 4], [0; 16]);
+    socket.read_exact(&mut magic).await?;
+    if magic != MAGIC {
+        return Err(io::Error::other("it does not speak the protocol of nodes"));
+    }
+    socket.read_exact(&mut ticket).await?;
+    let length = usize::from(socket.read_u16().await?);
+    if length > RPC_ADDRESS_BYTES_MAX {
+        return Err(io::Error::other("its address is too long"));
+    }
+    let mut rpc = vec![0; length];
+    socket.read_exact(&mut rpc).await?;
+    Ok((ticket, String::from_utf8(rpc).map_err(io::Error::other)?))
+}
+
+/// Copies bytes both ways, until either side closes or falls silent.
+pub(super) async fn splice(mut one: TcpStream, mut other: TcpStream) {
+    let (mut from_one, mut to_one) = one.split();
+    let (mut from_other, mut to_other) = other.split();
+    let ended = tokio::select! {
+        ended = copy(&mut from_one, &mut to_other) => ended,
+        ended = copy(&mut from_other, &mut to_one) => ended,
+    };
+    purlin_base::debug!(?ended, "a relayed connection ended");
+}
+
+async fn copy(
+    from: &mut (dyn AsyncRead + Unpin + Send),
+    to: &mut (dyn AsyncWrite + Unpin + Send),
+) -> io::Result<()> {
+    let patience = Duration::from_millis(RELAY_SILENCE_MS);
+    let mut buffer = vec![0; RELAY_BUFFER_BYTES];
+    loop {
+        match timeout(patience, from.read(&mut buffer)).await?? {
+            0 => return Ok(()),
+            count => timeout(patience, to.write_all(&buffer[..count])).await??,
+        }
+    }
+}

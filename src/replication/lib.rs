@@ -1,0 +1,11 @@
+//! The replication rules and local replicas.
+//!
+//! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
+
+pub mod limits;
+pub mod partition;
+pub mod replica;
+
+use purlin_base::{env, protocol, types};
+use purlin_net::rpc;
+use purlin_storage::{log, remote};

@@ -1,0 +1,243 @@
+//! Writing: append in request order, then wait for the high watermark.
+
+use super::waiters::{Outcome, WaiterKey};
+use super::{Aftermath, Error, Inner, Partition};
+use crate::env::spawn;
+use crate::log::{self, AppendError, Incoming, Origin};
+use crate::protocol::records::BatchHeader;
+use crate::replica::Input;
+use crate::types::mutant::Mutant;
+use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use bytes::Bytes;
+use std::sync::Weak;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+/// When a produce counts as done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Acks {
+    /// 0: nobody waits for an answer.
+    None,
+    /// 1: once the leader has appended.
+    Leader,
+    /// -1: once the high watermark passed it.
+    All,
+}
+
+impl Acks {
+    /// Reads the number on the wire; nothing for numbers without a meaning.
+    #[must_use]
+    pub fn from_wire(acks: i16) -> Option<Self> {
+        match acks {
+            0 => Some(Self::None),
+            1 => Some(Self::Leader),
+            -1 => Some(Self::All),
+            _ => None,
+        }
+    }
+}
+
+/// What an append did.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Appended {
+    /// Offset of the first record; of the original batch, for a duplicate.
+    pub base_offset: Offset,
+    /// Offset of the last record; of the original batch, for a duplicate.
+    pub last_offset: Offset,
+    /// The leader's time, if the topic stamps it.
+    pub append_time: Option<TimestampMs>,
+    /// Where the log starts.
+    pub log_start_offset: Offset,
+    /// Whether the producer had sent this batch before; then nothing was written.
+    pub duplicate: bool,
+    /// The leadership that took it. Once that is over, nothing is known about the write.
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl Partition {
+    /// Appends one record batch of a client. Appends of one connection must be called in the
+    /// order of its requests.
+    ///
+    /// # Errors
+    /// [`Error::NotLeader`], [`Error::NotEnoughReplicas`] (with [`Acks::All`]), [`Error::Storage`]
+    /// and [`Error::Append`]. Nothing was written in any of these.
+    pub fn append(&self, batch: Bytes, acks: Acks) -> Result<Appended, Error> {
+        self.append_from(batch, acks, Origin::Client)
+    }
+
+    /// As [`Self::append`], for any origin.
+    ///
+    /// # Errors
+    /// As [`Self::append`].
+    pub fn append_from(&self, batch: Bytes, acks: Acks, origin: Origin) -> Result<Appended, Error> {
+        self.append_with(batch, origin, |inner, batch| Ok(inner.append(batch, acks, origin)))
+    }
+
+    /// Calls `append` under the lock. An expensive validation comes first.
+    pub(super) fn append_with(
+        &self,
+        batch: Bytes,
+        origin: Origin,
+        append: impl FnOnce(&mut Inner, Incoming) -> Result<(Result<Appended, Error>, Aftermath), Error>,
+    ) -> Result<Appended, Error> {
+        spawn::in_place_if(Incoming::is_slow(&batch), || {
+            let config = || Some(self.lock().led_log(LeaderEpoch::NONE).ok()?.config().clone());
+            let batch = match Incoming::is_expensive(&batch).then(config).flatten() {
+                Some(config) => Incoming::checked(batch, &config, origin, self.clock.now()),
+                None => batch.into(),
+            };
+            let (result, aftermath) = append(&mut self.lock(), batch)?;
+            self.finish(aftermath);
+            result
+        })
+    }
+
+    /// Waits until the high watermark passed the append, that is, until it is on the disks of all
+    /// in-sync replicas.
+    ///
+    /// # Errors
+    /// [`Error::Timeout`] after `deadline`; [`Error::NotLeader`] when the leadership that took the
+    /// append is over; [`Error::Storage`]; [`Error::NotEnoughReplicasAfterAppend`]. What became of
+    /// the write is then unknown.
+    pub async fn committed(&self, appended: &Appended, deadline: Instant) -> Result<(), Error> {
+        self.watch_commit(appended).until(deadline).await
+    }
+
+    /// Begins the wait of [`Self::committed`]. Its outcome is kept until it is asked for.
+    #[doc(hidden)]
+    pub fn watch_commit(&self, appended: &Appended) -> CommitWait {
+        CommitWait(self.register(appended))
+    }
+
+    fn register(&self, appended: &Appended) -> Result<Option<Registration>, Error> {
+        if Mutant::AcksNotAwaited.is_active() {
+            return Ok(None);
+        }
+        let needed = appended.last_offset.next();
+        let mut inner = self.lock();
+        inner.check_leader(LeaderEpoch::NONE)?;
+        if inner.replica.leader_epoch() != appended.leader_epoch {
+            return Err(Error::NotLeader);
+        }
+        if inner.replica.high_watermark() >= needed {
+            return if inner.replica.has_enough_replicas() {
+                Ok(None)
+            } else {
+                Err(Error::NotEnoughReplicasAfterAppend)
+            };
+        }
+        // "Timed out" is what a client may retry without knowing what happened.
+        let (key, outcome) = inner.waiters.add(needed).ok_or(Error::Timeout)?;
+        Ok(Some(Registration { partition: self.myself.clone(), key, outcome }))
+    }
+
+    /// How many produces wait for the high watermark.
+    #[cfg(test)]
+    pub(super) fn waiter_count(&self) -> usize {
+        self.lock().waiters.len()
+    }
+}
+
+/// A wait for the high watermark, or its result if that was known at once.
+pub struct CommitWait(Result<Option<Registration>, Error>);
+
+impl CommitWait {
+    /// Fails as [`Partition::committed`] does.
+    pub async fn until(self, deadline: Instant) -> Result<(), Error> {
+        let Some(mut registration) = self.0? else { return Ok(()) };
+        let outcome = tokio::time::timeout_at(deadline, &mut registration.outcome).await;
+        let outcome = outcome.map_err(|_| Error::Timeout)?;
+        // The waiter is gone already.
+        registration.partition = Weak::new();
+        // Without an outcome, the partition was closed or deleted.
+        outcome.map_or(Err(Error::NotLeader), Outcome::into_result)
+    }
+}
+
+/// Forgets the waiter when its future is dropped or times out.
+struct Registration {
+    partition: Weak<Partition>,
+    key: WaiterKey,
+    outcome: oneshot::Receiver<Outcome>,
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        if let Some(partition) = self.partition.upgrade() {
+            partition.lock().waiters.remove(self.key);
+        }
+    }
+}
+
+impl Inner {
+    pub(super) fn append(
+        &mut self,
+        batch: Incoming,
+        acks: Acks,
+        origin: Origin,
+    ) -> (Result<Appended, Error>, Aftermath) {
+        if let Err(error) = self.check_leader(LeaderEpoch::NONE) {
+            return (Err(error), Aftermath::default());
+        }
+        let header = BatchHeader::parse(&batch.batch).ok();
+        let Some(header) = header.filter(|h| origin == Origin::Client && h.has_producer()) else {
+            return self.append_in_order(batch, acks, origin);
+        };
+        let epoch = self.replica.leader_epoch();
+        if let Err(error) = self.rejected.check(&header, epoch) {
+            return (Err(error), Aftermath::default());
+        }
+        let (result, aftermath) = self.append_in_order(batch, acks, origin);
+        self.rejected.record(&header, epoch, result.as_ref().err());
+        (result, aftermath)
+    }
+
+    fn append_in_order(
+        &mut self,
+        batch: Incoming,
+        acks: Acks,
+        origin: Origin,
+    ) -> (Result<Appended, Error>, Aftermath) {
+        if acks == Acks::All && !self.replica.has_enough_replicas() {
+            return (Err(Error::NotEnoughReplicas), Aftermath::default());
+        }
+        let leader_epoch = self.replica.leader_epoch();
+        let Some(log) = self.log.as_mut() else {
+            return (Err(Error::NotLeader), Aftermath::default());
+        };
+        // This node has started a moment ago, and its metadata is older than its log.
+        if log.first_epoch_after(leader_epoch).is_some() {
+            return (Err(Error::NotLeader), Aftermath::default());
+        }
+        let batch = if acks == Acks::All { batch } else { batch.written_at_once() };
+        match log.append_incoming(batch, leader_epoch, origin) {
+            Ok(done) => {
+                let end = log.log_end_offset();
+                let aftermath = if done.duplicate {
+                    Aftermath::default()
+                } else {
+                    let aftermath = self.step(Input::Appended { end });
+                    Aftermath { followers: true, ..aftermath }
+                };
+                let log_start_offset = self.history.start_below(done.log_start_offset);
+                (Ok(Appended { log_start_offset, ..answer(&done, leader_epoch) }), aftermath)
+            }
+            Err(AppendError::Failed(reason)) => {
+                let aftermath = self.fail(&reason);
+                (Err(Error::Storage(reason)), aftermath)
+            }
+            Err(error) => (Err(error.into()), Aftermath::default()),
+        }
+    }
+}
+
+fn answer(done: &log::Appended, leader_epoch: LeaderEpoch) -> Appended {
+    Appended {
+        base_offset: done.base_offset,
+        last_offset: done.last_offset,
+        append_time: done.append_time,
+        log_start_offset: done.log_start_offset,
+        duplicate: done.duplicate,
+        leader_epoch,
+    }
+}

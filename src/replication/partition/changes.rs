@@ -1,0 +1,123 @@
+//! One-shot watches for consumer fetches. A fetch session keeps them between requests, and one that
+//! its client abandoned costs a partition a single call.
+
+use super::Partition;
+use crate::limits::WATCHERS_PER_PARTITION_MAX;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+
+/// Is told of one change. Must not block.
+pub trait Watcher: Send + fmt::Debug {
+    fn changed(&self);
+}
+
+/// How often a partition's high watermark, log start offset or leadership has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ChangeCount(u64);
+
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    /// Written only under the lock of `watching`.
+    count: AtomicU64,
+    watching: Mutex<Watching>,
+}
+
+#[derive(Debug, Default)]
+struct Watching {
+    last_id: u64,
+    by_id: BTreeMap<u64, Box<dyn Watcher>>,
+}
+
+impl Changes {
+    pub(super) fn announce(&self) {
+        let watchers = {
+            let mut watching = self.lock();
+            self.count.fetch_add(1, Ordering::Release);
+            std::mem::take(&mut watching.by_id)
+        };
+        watchers.values().for_each(|watcher| watcher.changed());
+    }
+
+    fn count(&self) -> ChangeCount {
+        ChangeCount(self.count.load(Ordering::Acquire))
+    }
+
+    fn add(&self, seen: ChangeCount, watcher: Box<dyn Watcher>) -> Option<u64> {
+        let mut watching = self.lock();
+        watching.last_id += 1;
+        let id = watching.last_id;
+        if self.count() != seen {
+            drop(watching);
+            watcher.changed();
+        } else if watching.by_id.len() < WATCHERS_PER_PARTITION_MAX {
+            watching.by_id.insert(id, watcher);
+        } else {
+            return None;
+        }
+        Some(id)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Watching> {
+        self.watching.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Cancels its watch when dropped.
+#[derive(Debug)]
+pub struct ChangeGuard {
+    partition: Weak<Partition>,
+    id: u64,
+}
+
+impl Drop for ChangeGuard {
+    fn drop(&mut self) {
+        if let Some(partition) = self.partition.upgrade() {
+            partition.changes.lock().by_id.remove(&self.id);
+        }
+    }
+}
+
+impl Partition {
+    /// Take this before a read, and pass it to [`Self::watch_once`] afterwards.
+    #[doc(hidden)]
+    pub fn change_count(&self) -> ChangeCount {
+        self.changes.count()
+    }
+
+    /// Calls the watcher at the first change after `seen`, which may be at once. `None` if the
+    /// partition has too many watchers.
+    #[doc(hidden)]
+    pub fn watch_once(&self, seen: ChangeCount, watcher: Box<dyn Watcher>) -> Option<ChangeGuard> {
+        let id = self.changes.add(seen, watcher)?;
+        Some(ChangeGuard { partition: self.myself.clone(), id })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+
+    impl Watcher for Arc<AtomicU64> {
+        fn changed(&self) {
+            self.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn a_watcher_hears_of_one_change_even_if_it_came_before_the_watch() {
+        let (changes, calls) = (Changes::default(), Arc::new(AtomicU64::new(0)));
+        let seen = changes.count();
+        changes.add(seen, Box::new(Arc::clone(&calls)));
+        assert_eq!(calls.load(Ordering::Relaxed), 0);
+        changes.announce();
+        changes.announce();
+        assert_eq!(calls.load(Ordering::Relaxed), 1);
+
+        changes.add(seen, Box::new(Arc::clone(&calls)));
+        assert_eq!(calls.load(Ordering::Relaxed), 2);
+        assert!(changes.lock().by_id.is_empty());
+    }
+}

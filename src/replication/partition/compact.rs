@@ -1,0 +1,129 @@
+//! Compaction of one partition: the log's own work, with the lock taken for its short steps alone.
+
+use super::{Error, Partition};
+use crate::log::compact::{self, Allowance, CompactTarget, Compacted, Dirtiness, Expiry};
+use crate::log::{self, Log};
+use crate::types::Offset;
+
+/// The log of a partition that is neither stopped nor about to end, while the expiry stays allowed.
+struct Target<'a>(&'a Partition, Expiry);
+
+impl CompactTarget for Target<'_> {
+    fn with_log<T>(&self, step: impl FnOnce(&mut Log) -> T) -> Option<T> {
+        let mut inner = self.0.lock();
+        let is_revoked = matches!(self.1, Expiry::Below(limit) if !inner.may_expire_below(limit));
+        if inner.failure.is_some() || inner.ending || is_revoked {
+            return None;
+        }
+        inner.log.as_mut().map(step)
+    }
+}
+
+impl Partition {
+    /// Up to where this replica may be compacted: every transaction below has ended, and all of it
+    /// is committed.
+    fn stable_offset(&self) -> Option<Offset> {
+        let inner = self.lock();
+        let high_watermark = inner.replica.high_watermark();
+        inner.log.as_ref().map(|log| log.last_stable_offset(high_watermark))
+    }
+
+    /// How much of the log waits for compaction, if it is due: enough of it is dirty, or a record has
+    /// waited for too long. `None` where the topic is not compacted.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] and [`Error::Corrupt`], when the log cannot be looked at.
+    pub fn compaction_due(&self) -> Result<Option<Dirtiness>, Error> {
+        let Some(stable) = self.stable_offset() else { return Ok(None) };
+        let look = |log: &mut Log| {
+            if !log.config().compact {
+                return Ok(None);
+            }
+            log.roll_for_compaction()?;
+            let ratio_min = log.config().dirty_ratio_min;
+            let found = log.dirtiness(stable)?;
+            Ok(found.filter(|found| {
+                found.dirty_bytes > 0 && (found.is_overdue || found.ratio() > ratio_min)
+            }))
+        };
+        let looked: Result<_, log::Error> =
+            Target(self, Expiry::Deferred).with_log(look).unwrap_or(Ok(None));
+        looked.map_err(|error| self.compaction_failed(error))
+    }
+
+    /// Does one round of compaction, with at most so many bytes of memory for keys. `pace` is called
+    /// with the bytes that were read or written since the last call; it may wait, or end the round by
+    /// saying no. Takes long, and holds up neither writers nor readers. `None` when there was nothing to
+    /// do, or the partition was cut, closed or stopped meanwhile.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] and [`Error::Corrupt`]. The segments that could not be compacted are as they
+    /// were.
+    pub fn compact(
+        &self,
+        keys_bytes_max: usize,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Option<Compacted>, Error> {
+        self.compact_with(keys_bytes_max, Expiry::Allowed, pace)
+    }
+
+    /// As [`Self::compact`], with a choice of expiry.
+    #[doc(hidden)]
+    pub fn compact_with(
+        &self,
+        keys_bytes_max: usize,
+        expiry: Expiry,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Option<Compacted>, Error> {
+        self.compact_below(None, keys_bytes_max, expiry, pace)
+    }
+
+    /// As [`Self::compact_with`], but leaves the records from `held_from` on alone.
+    #[doc(hidden)]
+    pub fn compact_below(
+        &self,
+        held_from: Option<Offset>,
+        keys_bytes_max: usize,
+        expiry: Expiry,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Option<Compacted>, Error> {
+        let Some(stable) = self.stable_offset() else { return Ok(None) };
+        let stable = held_from.map_or(stable, |from| from.min(stable));
+        let allowance = Allowance { stable, keys_bytes_max };
+        let expiry = match expiry {
+            Expiry::Below(limit) if !self.lock().may_expire_below(limit) => Expiry::Deferred,
+            other => other,
+        };
+        match compact::compact_with(&Target(self, expiry), &allowance, expiry, pace) {
+            Ok(done) => Ok(done),
+            Err(log::Error::Moved | log::Error::CalledOff) => Ok(None),
+            Err(error) => Err(self.compaction_failed(error)),
+        }
+    }
+
+    /// Draws the consequences: damage is for the replicas to repair, and a log that failed stops its
+    /// replica. All else concerns the compaction alone.
+    fn compaction_failed(&self, error: log::Error) -> Error {
+        if matches!(error, log::Error::Corrupt { .. }) {
+            self.found_damage(&error);
+        }
+        let failed = self.lock().log.as_ref().and_then(|log| log.failure().map(str::to_owned));
+        if let Some(reason) = failed {
+            self.fail(&reason);
+        }
+        error.into()
+    }
+
+    /// Takes up what a checkpoint remembers of an earlier run's compaction.
+    pub fn restore_compacted_offset(&self, offset: Offset) {
+        if let Some(log) = self.lock().log.as_mut() {
+            log.restore_compacted_offset(offset);
+        }
+    }
+
+    /// Up to where the log is compacted; `None` once it was closed or deleted.
+    #[must_use]
+    pub fn compacted_offset(&self) -> Option<Offset> {
+        self.lock().log.as_ref().map(Log::compacted_offset)
+    }
+}

@@ -1,0 +1,263 @@
+//! Damaged bytes: never served, and repaired from another replica.
+//!
+//! Where the metadata version allows it, a replica keeps its role and [`super::repair`] replaces the
+//! damaged range. The rest of this page is the fallback, which also covers compacted ranges.
+//!
+//! A leader that finds some gives up, if another in-sync replica has the records. A follower asks
+//! its leader from the damage on, which makes the leader take it out of ISR and ELR; once it is out,
+//! and the leader has answered that it counts no more than that, it cuts its log there, and copies.
+//! It must not cut while it may still be elected.
+
+use super::follow::view_of;
+use super::{Aftermath, Inner, Partition};
+use crate::env::spawn;
+use crate::limits::storage::{ELECTION_VERIFY_BYTES_MAX, REPAIR_READ_BYTES_MAX};
+use crate::log::{self, Damage, Log, ReadPlan, Reason};
+use crate::replica::{FlushReport, Input};
+use crate::rpc::replica::ReplicaError;
+use crate::types::mutant::Planted;
+use crate::types::version::Feature;
+use crate::types::{LeaderEpoch, NodeId, Offset, TopicPartition};
+use bytes::Bytes;
+
+/// What a replica's log holds, for elections and health.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogSummary {
+    /// The leader epoch of the last record; [`LeaderEpoch::NONE`] for an empty log.
+    pub last_epoch: LeaderEpoch,
+    /// The leader epochs that have records, each with its first offset.
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The log start offset.
+    pub start: Offset,
+    /// The log end offset.
+    pub end: Offset,
+    /// See [`Log::damage`].
+    pub damage: Vec<Damage>,
+}
+
+impl Partition {
+    /// The state of the log; `None` if the replica is stopped or closed.
+    #[must_use]
+    pub fn log_summary(&self) -> Option<LogSummary> {
+        let inner = self.lock();
+        let log = inner.log.as_ref().filter(|_| inner.failure.is_none())?;
+        let epochs = log.epochs_with_records();
+        Some(LogSummary {
+            last_epoch: epochs.last().map_or(LeaderEpoch::NONE, |last| last.0),
+            epochs,
+            start: log.log_start_offset(),
+            end: log.log_end_offset(),
+            damage: log.damage(),
+        })
+    }
+
+    /// The first offset from which on this replica's bytes cannot be trusted, if there is one.
+    #[must_use]
+    pub fn damaged_from(&self) -> Option<Offset> {
+        self.lock().log.as_ref().and_then(Log::damaged_from)
+    }
+
+    /// Reads the records above the high watermark, once in a leader epoch. No other replica may have
+    /// them, so an election has to know whether they are intact. May wait for the disk.
+    #[doc(hidden)]
+    pub fn verify_tail(&self) {
+        let mut from = {
+            let mut inner = self.lock();
+            let epoch = Some(inner.replica.leader_epoch());
+            let is_verified = std::mem::replace(&mut inner.tail_verified_in, epoch) == epoch;
+            if is_verified || Planted::DamagedTailOutranks.is_active() {
+                return;
+            }
+            inner.replica.high_watermark()
+        };
+        let mut budget = ELECTION_VERIFY_BYTES_MAX;
+        while budget > 0 {
+            let plan =
+                |log: &Log| log.read(from, log.log_end_offset(), REPAIR_READ_BYTES_MAX, true);
+            let Some(Ok(plan)) = self.lock().log.as_ref().map(plan) else { return };
+            let batches = match plan.execute() {
+                Ok(batches) => batches,
+                Err(error) => return self.found_damage(&error),
+            };
+            let Some(next) = super::next_offset(&batches) else { return };
+            (from, budget) = (next, budget.saturating_sub(batches.len()));
+        }
+    }
+
+    /// No leader epoch newer than `newest` was ever decided: a log that has one is damaged there. (No
+    /// checksum covers the epoch of a batch.) To be called only with metadata that is newer than all
+    /// that this node has written before it started.
+    pub fn distrust_epochs_after(&self, newest: LeaderEpoch) {
+        let aftermath = {
+            let mut inner = self.lock();
+            let alone = inner.replica.leader().is_some_and(|leader| leader.isr().len() == 1);
+            let Some(log) = inner.log.as_mut() else { return };
+            let Some(offset) = log.first_epoch_after(newest) else { return };
+            let name = &self.name;
+            purlin_base::error!(partition = %name, %offset, %newest, "the log has a leader epoch that never was");
+            if alone {
+                // Nobody has better records.
+                log.forget_epochs_after(newest);
+                log.assign_epoch(newest, log.log_end_offset());
+                return;
+            }
+            inner.must_refetch = true;
+            inner.damaged_at(name, offset)
+        };
+        self.finish(aftermath);
+    }
+
+    /// The leader of `epoch` counts with nothing of this replica's log above an offset: see
+    /// [`Fetched::spared_above`](crate::rpc::replica::Fetched::spared_above).
+    pub(super) fn spared_above(&self, epoch: LeaderEpoch, offset: Offset) {
+        let aftermath = spawn::in_place(|| self.lock().repair(self.node, epoch, offset));
+        self.finish(aftermath);
+    }
+
+    /// Reads cold records for a follower. May wait for the disk.
+    pub(super) fn read_for_replica(&self, plan: &ReadPlan) -> Result<Bytes, ReplicaError> {
+        match plan.execute() {
+            // Deleted meanwhile, or the first batch is larger than what is left of the answer.
+            Ok(bytes) if bytes.is_empty() => Err(ReplicaError::NameAgain),
+            Ok(bytes) => Ok(bytes),
+            Err(log::Error::Moved) => Err(ReplicaError::NameAgain),
+            Err(error @ log::Error::Corrupt { .. }) => {
+                self.found_damage(&error);
+                Err(ReplicaError::Storage)
+            }
+            // Nothing is wrong with the disk.
+            Err(error) if error.is_shortage() => Err(ReplicaError::Busy),
+            Err(error) => {
+                self.fail(&error.to_string());
+                Err(ReplicaError::Storage)
+            }
+        }
+    }
+
+    /// Remembers damage that a read has found.
+    pub(super) fn found_damage(&self, error: &log::Error) {
+        let log::Error::Corrupt { offset, .. } = error else { return };
+        let aftermath = {
+            let mut inner = self.lock();
+            if !inner.log.as_ref().is_some_and(|log| log.knows_damage_at(*offset)) {
+                purlin_base::error!(partition = %self.name, %error, "corrupt records are not served");
+            }
+            inner.damaged_at(&self.name, *offset)
+        };
+        self.finish(aftermath);
+    }
+}
+
+impl Inner {
+    /// Remembers damage.
+    fn damaged_at(&mut self, name: &TopicPartition, offset: Offset) -> Aftermath {
+        let Some(log) = self.log.as_mut() else { return Aftermath::default() };
+        if let Err(error) = log.mark_damaged(offset) {
+            purlin_base::error!(partition = %name, %error, "the corruption could not be recorded");
+        }
+        self.damage_changed()
+    }
+
+    /// Whether damage is repaired in place, rather than by truncating and fetching again.
+    pub(super) fn repairs_ranges(&self) -> bool {
+        !self.must_refetch
+            && self.log.as_ref().is_some_and(|log| {
+                log.shared().supports(Feature::RangeRepair)
+                    && log.damaged_from().is_none_or(|from| !self.history.would_mix(log, from))
+            })
+    }
+
+    /// Flushes new placeholders, and begins the fallback where it applies.
+    pub(super) fn damage_changed(&mut self) -> Aftermath {
+        let mut aftermath = Aftermath { flush: true, ..Aftermath::default() };
+        let from = self.log.as_ref().and_then(Log::damaged_from);
+        if let Some(from) = from.filter(|_| !self.repairs_ranges()) {
+            // An idle follower has no other reason to tell its leader a new position.
+            aftermath.report = self.replica.follower().map(|follower| FlushReport {
+                leader: follower.leader(),
+                leader_epoch: follower.epoch(),
+                end: from,
+                flushed: from,
+                agreed: false,
+            });
+            aftermath.merge(self.yield_leadership(from));
+        }
+        aftermath
+    }
+
+    /// Stops a leader if another in-sync replica can take over. The node reopens it as a follower.
+    pub(super) fn yield_leadership(&mut self, damaged_at: Offset) -> Aftermath {
+        if self.replica.leader().is_none_or(|leader| leader.isr().len() == 1) {
+            return Aftermath::default();
+        }
+        self.resign(damaged_at)
+    }
+
+    /// Stops a leader, which also takes it out of the ISR and the ELR.
+    pub(super) fn resign(&mut self, damaged_at: Offset) -> Aftermath {
+        self.has_yielded = true;
+        self.fail(&format!("corrupt at {damaged_at}; another replica takes over"))
+    }
+
+    /// A replica that leads although its tail is missing was the best there was: it continues after
+    /// the missing offsets.
+    pub(super) fn skip_missing_tail(&mut self) -> Aftermath {
+        let (Some(leader), Some(log)) = (self.replica.leader(), self.log.as_mut()) else {
+            return Aftermath::default();
+        };
+        let before = log.log_end_offset();
+        if let Err(error) = log.skip_missing_tail(leader.epoch()) {
+            // It must not take writes at the missing offsets. Reopening tries again.
+            self.has_yielded = true;
+            return self.fail(&error.to_string());
+        }
+        let end = log.log_end_offset();
+        if end > before { self.step(Input::Appended { end }) } else { Aftermath::default() }
+    }
+
+    /// Where the log ends for the leader: at the damage, if the leader can do without this replica.
+    pub(super) fn trusted_end(&self, log: &Log, node: NodeId) -> Offset {
+        let end = log.log_end_offset();
+        let needed = self.replica.settings().min_insync_replicas.min(self.replica_count).max(1);
+        // If the minimum ISR is all replicas, no wait would ever make one of them dispensable.
+        let is_whole =
+            self.isr.len() == self.replica_count && log.shared().supports(Feature::RangeRepair);
+        let spared = !self.isr.contains(&node) || self.isr.len() > needed || is_whole;
+        self.refetch_from(log).filter(|_| spared).unwrap_or(end)
+    }
+
+    /// Where the fallback fetches from, if it applies. A leader serves nothing below the log start.
+    pub(super) fn refetch_from(&self, log: &Log) -> Option<Offset> {
+        let from = log.damaged_from().filter(|_| !self.repairs_ranges())?;
+        Some(from.max(self.history.log_start()).min(log.log_end_offset()))
+    }
+
+    /// Cuts damage away, if this replica follows and will not be elected: by the metadata it is in
+    /// neither the ISR nor the ELR, and the leader has said that it does not count with what lies
+    /// above `spared_above`, where the damage begins. The metadata alone would not do: the leader
+    /// may know of a fetch at the full end, and be about to ask for this replica's return.
+    fn repair(&mut self, node: NodeId, epoch: LeaderEpoch, spared_above: Offset) -> Aftermath {
+        let safe = !self.isr.contains(&node) && !self.elr.contains(&node);
+        let follows = self.replica.follower().is_some_and(|follower| follower.epoch() == epoch);
+        let from = self.log.as_ref().and_then(Log::damaged_from);
+        let asked = self.log.as_ref().and_then(|log| self.refetch_from(log));
+        let usable = self.failure.is_none() && !self.ending;
+        let (Some(from), Some(log)) = (from, self.log.as_mut()) else {
+            return Aftermath::default();
+        };
+        let end = log.log_end_offset();
+        if !(safe && follows && usable && asked == Some(spared_above)) {
+            return Aftermath::default();
+        }
+        let dir = log.dir().display();
+        purlin_base::warn!(%dir, %from, %end, "truncating corrupt records, to fetch them from the leader");
+        match log.quarantine_from(from, Reason::Corrupt).and_then(|()| log.truncate_to(from)) {
+            Ok(()) => {
+                let view = view_of(log);
+                self.was_cut(view)
+            }
+            Err(error) => self.stop_or_retry(&error).1,
+        }
+    }
+}

@@ -1,0 +1,436 @@
+//! The follower's side of replication: what the leader's answers do to the local log.
+
+use super::{Aftermath, Inner, Order, Partition};
+use crate::env::spawn;
+use crate::log::{self, AppendError, Appended, Log, Origin, Reason};
+use crate::protocol::records::BatchIter;
+use crate::replica::{Answer, Input, LogView};
+use crate::types::{LeaderEpoch, NodeId, Offset};
+use bytes::Bytes;
+
+/// Where a follower stands: what it asks its leader from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FetchPosition {
+    /// Whom it copies from.
+    pub leader: NodeId,
+    /// In which leader epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// Its log end offset.
+    pub end: Offset,
+    /// The newest leader epoch that its log knows; [`LeaderEpoch::NONE`] if there is none.
+    pub last_epoch: LeaderEpoch,
+    /// Everything below is on disk.
+    pub flushed: Offset,
+    /// Its log start offset.
+    pub log_start: Offset,
+    /// The high watermark that it knows; [`Offset::NONE`] to make an idle leader respond.
+    pub high_watermark: Offset,
+}
+
+/// What a leader answered about one partition.
+#[derive(Debug, Clone)]
+pub enum LeaderAnswer {
+    /// The next batches, or none.
+    Records {
+        /// The leader's high watermark.
+        high_watermark: Offset,
+        /// The leader's log start offset.
+        log_start: Offset,
+        /// Whole batches, as the leader stores them.
+        records: Bytes,
+    },
+    /// The logs part before the follower's end (KIP-595).
+    Diverging {
+        /// The leader's largest epoch that is not above the follower's last.
+        epoch: LeaderEpoch,
+        /// Where it ends at the leader.
+        end: Offset,
+        /// The leader's log start offset.
+        log_start: Offset,
+    },
+    /// The leader has nothing at the offset that was asked for.
+    OutOfRange {
+        /// The leader's log start offset.
+        start: Offset,
+        /// The leader's log end offset.
+        end: Offset,
+    },
+}
+
+/// What an answer did to the local log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Took {
+    /// Nothing: the answer is of an older leader epoch, or of a fetch from before the log was cut.
+    Stale,
+    /// The records were appended, if there were any, and the watermarks taken.
+    Records {
+        /// Bytes that were appended.
+        bytes: usize,
+        /// Whether the leader has committed more than this log has: this replica is behind.
+        behind: bool,
+    },
+    /// The log or its epochs were cut, or are about to be: fetch again from where it ends now.
+    Cut,
+}
+
+/// Why an answer was not taken, by what the follower does next.
+#[derive(Debug, thiserror::Error)]
+pub enum FollowError {
+    /// The disk is full: stop fetching, and try again when there may be room.
+    #[error("the disk is full: {0}")]
+    DiskFull(String),
+    /// The bytes are damaged, or do not continue this log: fetch them again.
+    #[error("what the leader sent cannot be appended: {0}")]
+    Refused(String),
+    /// The local storage failed, or the partition was closed: stop for good.
+    #[error("the replica is stopped: {0}")]
+    Stopped(String),
+}
+
+impl Partition {
+    /// Where this replica stands, if it follows and can append.
+    #[must_use]
+    pub fn fetch_position(&self) -> Option<FetchPosition> {
+        let inner = self.lock();
+        let follower = inner.replica.follower()?;
+        if inner.failure.is_some() || inner.ending {
+            return None;
+        }
+        let log = inner.log.as_ref()?;
+        let end = inner.trusted_end(log, self.node);
+        let last_epoch = if end < log.log_end_offset() {
+            log.epoch_for_offset(Offset(end.0 - 1))
+        } else {
+            log.latest_epoch()
+        };
+        // Repairs need the leader's word that the logs agree, and it responds only if it has news.
+        let needs_response = !follower.is_matched() && inner.repairs_ranges();
+        let high_watermark =
+            if needs_response { Offset::NONE } else { inner.replica.high_watermark() };
+        Some(FetchPosition {
+            leader: follower.leader(),
+            leader_epoch: follower.epoch(),
+            end,
+            last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE),
+            flushed: log.flushed_offset().min(end),
+            log_start: log.log_start_offset(),
+            high_watermark,
+        })
+    }
+
+    /// The log end offset, if it is not yet flushed and the leader waits for that.
+    pub(super) fn flush_target(&self) -> Option<Offset> {
+        let inner = self.lock();
+        let log = inner.replica.log();
+        (log.flushed < log.end && !inner.replica.settings().write_caching).then_some(log.end)
+    }
+
+    /// Takes a leader's answer to a fetch that was made in `leader_epoch` from the log end `asked`.
+    /// May wait for the disk.
+    ///
+    /// # Errors
+    /// [`FollowError`]. What was appended before the error stays.
+    pub fn append_from_leader(
+        &self,
+        leader_epoch: LeaderEpoch,
+        asked: Offset,
+        answer: LeaderAnswer,
+    ) -> Result<Took, FollowError> {
+        self.follow_leader(leader_epoch, asked, answer, Bytes::new())
+    }
+
+    /// As [`Self::append_from_leader`]. A log that has to restart gets the producers of `seed`.
+    pub(super) fn follow_leader(
+        &self,
+        leader_epoch: LeaderEpoch,
+        asked: Offset,
+        answer: LeaderAnswer,
+        seed: Bytes,
+    ) -> Result<Took, FollowError> {
+        let mut inner = self.lock();
+        let before = inner.replica.log().start;
+        let (result, aftermath) = inner.take_answer(leader_epoch, asked, answer, seed);
+        let start_moved = inner.replica.log().start != before;
+        drop(inner);
+        self.finish(aftermath);
+        let took = result?;
+        if start_moved {
+            self.notices.log_start_moved(&self.name);
+        }
+        Ok(took)
+    }
+}
+
+impl Inner {
+    fn take_answer(
+        &mut self,
+        leader_epoch: LeaderEpoch,
+        asked: Offset,
+        answer: LeaderAnswer,
+        seed: Bytes,
+    ) -> (Result<Took, FollowError>, Aftermath) {
+        let log = match (&self.failure, &self.log) {
+            (Some(reason), _) => return stopped(reason),
+            (None, Some(log)) if !self.ending => log,
+            _ => return stopped("the partition is closed"),
+        };
+        let (answer, records) = match answer {
+            LeaderAnswer::Records { high_watermark, log_start, records } => {
+                (Answer::Records { high_watermark, log_start }, records)
+            }
+            LeaderAnswer::Diverging { epoch, end, log_start } => {
+                let local = log.epoch_end_offset(epoch);
+                (Answer::Diverging { epoch, end, log_start, local }, seed)
+            }
+            LeaderAnswer::OutOfRange { start, end } => (Answer::OutOfRange { start, end }, seed),
+        };
+        // If the leader rejects the log up to its damage, it rejects the whole log too.
+        let is_rejected =
+            !matches!(answer, Answer::Records { .. }) && self.refetch_from(log) == Some(asked);
+        let asked = if is_rejected { log.log_end_offset() } else { asked };
+        let mut aftermath = self.step(Input::Answered { leader_epoch, asked, answer });
+        if let (Answer::Records { log_start, .. }, Some(log)) = (answer, &self.log)
+            && aftermath.orders.contains(&Order::Append)
+            && self.history.is_overtaken(log, leader_epoch)
+        {
+            aftermath.orders =
+                vec![Order::CopyAfresh { at: log_start.max(log.log_start_offset()) }];
+        }
+        let mut result = Ok(Took::Stale);
+        for order in std::mem::take(&mut aftermath.orders) {
+            let obey = || self.obey(order, leader_epoch, &records);
+            let (done, more) = spawn::in_place_if(order != Order::Append, obey);
+            aftermath.merge(more);
+            match (done, &result) {
+                (Ok(Took::Stale), _) => {}
+                (done, _) => result = done,
+            }
+            if result.is_err() {
+                break;
+            }
+        }
+        if let Ok(Took::Records { behind, .. }) = &mut result {
+            *behind = self.replica.follower().is_some_and(|f| f.told() > self.replica.log().end);
+            if let Some(log) = self.log.as_mut().filter(|_| !*behind && records.is_empty())
+                && let Err(error) = log.forget_missing_tail()
+            {
+                purlin_base::warn!(%error, "the record of a repaired loss was not removed");
+            }
+        }
+        (result, aftermath)
+    }
+
+    fn obey(
+        &mut self,
+        order: Order,
+        leader_epoch: LeaderEpoch,
+        records: &Bytes,
+    ) -> (Result<Took, FollowError>, Aftermath) {
+        let Some(log) = self.log.as_mut() else { return stopped("the partition is closed") };
+        // What the order removes, if that may have been acknowledged.
+        let at_risk = match order {
+            Order::Truncate { to, unclean: true } | Order::Restart { at: to, unclean: true } => {
+                Some((to, Reason::Committed))
+            }
+            Order::Truncate { to, .. } | Order::Restart { at: to, .. }
+                if to < self.recovered_end =>
+            {
+                Some((to, Reason::Divergent))
+            }
+            _ => None,
+        };
+        let (to, unclean, is_reset) = match order {
+            Order::Append => return self.append_answered(leader_epoch, records),
+            Order::RaiseStart(start) => {
+                return match log.raise_log_start(start) {
+                    Ok(_) => {
+                        let start = log.log_start_offset();
+                        let mut aftermath = self.step(Input::StartRaised { start });
+                        aftermath.wake = true;
+                        // Says nothing new about the records.
+                        (Ok(Took::Stale), aftermath)
+                    }
+                    Err(error) => self.stop_or_retry(&error),
+                };
+            }
+            Order::Truncate { to, .. } if to < log.compacted_offset() => {
+                // What was compacted away below may have been overtaken by what is about to go, and
+                // the leader may have it still: only a copy from the start on is sure to be whole.
+                (log.log_start_offset(), true, true)
+            }
+            Order::Truncate { to, unclean } => (to, unclean, false),
+            Order::Restart { at, unclean } => (at, unclean, true),
+            Order::CopyAfresh { at } => (at, false, true),
+        };
+        let is_promised = to < self.checkpointed;
+        if is_promised && self.cut_ahead.is_none_or(|told| to < told) {
+            // First the checkpoint file has to promise less: a power cut in the middle of the work would
+            // look like a loss otherwise. The leader will say the same again.
+            self.cut_ahead = Some(to);
+            let aftermath = Aftermath { recovery_point_lowered: true, ..Aftermath::default() };
+            return (Ok(Took::Cut), aftermath);
+        }
+        if let Order::CopyAfresh { .. } = order {
+            purlin_base::warn!(
+                dir = %log.dir().display(), end = %log.log_end_offset(),
+                horizon = %self.history.horizon(),
+                "the log ends below the compaction horizon, and is copied afresh"
+            );
+        } else {
+            tell_cut(log, to, unclean);
+        }
+        let saved = at_risk.map_or(Ok(()), |(from, reason)| log.quarantine_from(from, reason));
+        let diverges = !matches!(order, Order::CopyAfresh { .. }) && to < log.log_end_offset();
+        let seed: &[u8] = if matches!(order, Order::Restart { .. }) { records } else { &[] };
+        let cut = saved
+            .and_then(|()| if is_reset { log.restart_at(to, seed) } else { log.truncate_to(to) })
+            // A tail that was lost after divergent records was divergent too.
+            .and_then(|()| if diverges { log.forget_missing_tail() } else { Ok(()) });
+        if let Err(error) = cut {
+            return self.stop_or_retry(&error);
+        }
+        let view = view_of(log);
+        (Ok(Took::Cut), self.was_cut(view))
+    }
+
+    /// The log was cut, and this is what is left.
+    pub(super) fn was_cut(&mut self, view: LogView) -> Aftermath {
+        self.cut_ahead = None;
+        self.recovered_end = self.recovered_end.min(view.end);
+        self.history.was_cut();
+        if let Some(log) = self.log.as_ref().filter(|log| log.damaged_from().is_none())
+            && std::mem::take(&mut self.must_refetch)
+        {
+            log.forget_fresh_copy();
+        }
+        let lowered = self.recovery_point() < self.checkpointed;
+        let mut aftermath = self.step(Input::Cut(view));
+        aftermath.recovery_point_lowered = lowered;
+        aftermath.wake = true;
+        aftermath
+    }
+
+    /// What a checkpoint may promise now.
+    pub(super) fn recovery_point(&self) -> Offset {
+        let point = self.log.as_ref().map_or(self.checkpointed, Log::recovery_point);
+        self.cut_ahead.map_or(point, |to| to.min(point))
+    }
+
+    fn append_answered(
+        &mut self,
+        leader_epoch: LeaderEpoch,
+        records: &Bytes,
+    ) -> (Result<Took, FollowError>, Aftermath) {
+        let nothing = Took::Records { bytes: 0, behind: false };
+        let Some(log) = self.log.as_mut() else { return stopped("the partition is closed") };
+        if records.is_empty() {
+            return (Ok(nothing), Aftermath::default());
+        }
+        if let Err(error) = check_epochs(log, leader_epoch, records) {
+            return (Err(error), Aftermath::default());
+        }
+        self.cut_ahead = None;
+        let before = log.log_end_offset();
+        let appended = append(log, records);
+        let end = log.log_end_offset();
+        let lowered = log.recovery_point() < self.checkpointed;
+        let mut aftermath =
+            if end > before { self.step(Input::Appended { end }) } else { Aftermath::default() };
+        aftermath.recovery_point_lowered = lowered;
+        match appended {
+            Ok(_) => (Ok(Took::Records { bytes: records.len(), behind: false }), aftermath),
+            Err(AppendError::Failed(reason)) => {
+                let (result, mut failed) = self.stop(&reason);
+                failed.merge(aftermath);
+                (result, failed)
+            }
+            Err(AppendError::DiskFull(reason)) => (Err(FollowError::DiskFull(reason)), aftermath),
+            Err(error) => (Err(FollowError::Refused(error.to_string())), aftermath),
+        }
+    }
+
+    /// Stops the replica, unless the log only lacked a file descriptor and is unchanged.
+    pub(super) fn stop_or_retry(
+        &mut self,
+        error: &log::Error,
+    ) -> (Result<Took, FollowError>, Aftermath) {
+        if error.is_descriptor_shortage()
+            && self.log.as_ref().is_some_and(|log| log.failure().is_none())
+        {
+            return (Err(FollowError::Refused(error.to_string())), Aftermath::default());
+        }
+        self.stop(&error.to_string())
+    }
+
+    fn stop(&mut self, reason: &str) -> (Result<Took, FollowError>, Aftermath) {
+        let aftermath = self.fail(reason);
+        (Err(FollowError::Stopped(reason.to_owned())), aftermath)
+    }
+}
+
+/// Appends what the leader sent. A follower that begins at the leader's log start may get a batch
+/// that reaches back beyond it, because DeleteRecords went to the middle of it: the empty log then
+/// begins with the whole batch, and starts where it did.
+fn append(log: &mut Log, records: &Bytes) -> Result<Appended, AppendError> {
+    let (start, end) = (log.log_start_offset(), log.log_end_offset());
+    let first = BatchIter::new(records).next().and_then(Result::ok).map(|(header, _)| header);
+    let reaches_back = first
+        .filter(|first| start == end && first.base_offset < start && first.last_offset() >= start);
+    let Some(first) = reaches_back else {
+        return log.append_as_follower(records.clone(), Origin::Replica);
+    };
+    let failed = |error: log::Error| AppendError::Failed(error.to_string());
+    spawn::in_place(|| {
+        log.reset_to(first.base_offset).map_err(failed)?;
+        let appended = log.append_as_follower(records.clone(), Origin::Replica);
+        if appended.is_err() && log.log_end_offset() < start {
+            log.reset_to(start).map_err(failed)?;
+        } else {
+            log.raise_log_start(start).map_err(failed)?;
+        }
+        appended
+    })
+}
+
+/// The offsets of a log that the rules look at.
+pub(super) fn view_of(log: &Log) -> LogView {
+    LogView {
+        start: log.log_start_offset(),
+        end: log.log_end_offset(),
+        flushed: log.flushed_offset(),
+    }
+}
+
+fn stopped(reason: &str) -> (Result<Took, FollowError>, Aftermath) {
+    (Err(FollowError::Stopped(reason.to_owned())), Aftermath::default())
+}
+
+/// Batches carry the epochs of the leaders that took them: never older than the log's newest, and
+/// never newer than the leader that sends them.
+fn check_epochs(log: &Log, leader_epoch: LeaderEpoch, records: &Bytes) -> Result<(), FollowError> {
+    let mut newest = log.latest_epoch().unwrap_or(LeaderEpoch::NONE);
+    for batch in BatchIter::new(records) {
+        let (header, _) = batch.map_err(|error| FollowError::Refused(error.to_string()))?;
+        if header.leader_epoch < newest || header.leader_epoch > leader_epoch {
+            return Err(FollowError::Refused(format!(
+                "a batch at {} has epoch {}, between {newest} and {leader_epoch} was expected",
+                header.base_offset, header.leader_epoch
+            )));
+        }
+        newest = header.leader_epoch;
+    }
+    Ok(())
+}
+
+fn tell_cut(log: &Log, to: Offset, unclean: bool) {
+    let (dir, end) = (log.dir().display(), log.log_end_offset());
+    if unclean {
+        purlin_base::error!(
+            %dir, %to, %end,
+            "cutting records that were committed: the leader does not have them, so its election \
+             was unclean, or its disk lost them"
+        );
+    } else if to < end {
+        purlin_base::info!(%dir, %to, %end, "cutting what the leader does not have");
+    }
+}

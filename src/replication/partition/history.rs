@@ -1,0 +1,225 @@
+//! The log start and the compaction horizon of the metadata, applied to one replica (decision 050).
+//!
+//! Invariants:
+//! - A leader serves nothing below the decided log start, and assigns no offset below the horizon.
+//! - A replica drops tombstones and markers only below the horizon.
+//! - A replica continues a log that ends below the horizon only if it copied all of it from the
+//!   current leader, and that leader drops nothing until every follower has passed the horizon.
+//! - No range below the horizon, or below what the replica has compacted, comes from a peer.
+
+use super::follow::view_of;
+use super::{Aftermath, Error, Inner, Partition};
+use crate::log::{self, Log, Removed};
+use crate::replica::Input;
+use crate::types::bounds::{Horizon, LogBounds};
+use crate::types::mutant::Planted;
+use crate::types::{LeaderEpoch, Offset, PartitionEpoch};
+
+/// What a replica knows about the history that all replicas share.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    bounds: LogBounds,
+    /// The leader epoch in which all of the log was copied, if there is one.
+    copied_in: Option<LeaderEpoch>,
+}
+
+impl History {
+    pub(super) fn bounds(&self) -> &LogBounds {
+        &self.bounds
+    }
+
+    /// The log start over both tiers, for a replica with this local start.
+    pub(super) fn start_below(&self, local: Offset) -> Offset {
+        self.bounds.pointer().map_or(local, |_| self.bounds.start().min(local))
+    }
+
+    /// The end of the remote tier, if `log` lacks its last record or has another one there. Only an
+    /// unclean election lets such a log lead.
+    fn uploaded_beyond(&self, log: &Log) -> Option<Offset> {
+        let pointer = self.bounds.pointer()?;
+        let is_same = pointer.end <= log.log_end_offset()
+            && log.epoch_for_offset(pointer.end.plus(-1)) == Some(pointer.last_epoch);
+        (!is_same).then_some(pointer.end)
+    }
+
+    pub(super) fn log_start(&self) -> Offset {
+        self.bounds.log_start
+    }
+
+    pub(super) fn horizon(&self) -> Offset {
+        self.bounds.horizon
+    }
+
+    /// Whether `log` may lack a tombstone or marker that the leader of `epoch` cannot send any
+    /// more. Asked before each of that leader's responses is appended.
+    pub(super) fn is_overtaken(&mut self, log: &Log, epoch: LeaderEpoch) -> bool {
+        if log.is_pristine() {
+            self.copied_in = Some(epoch);
+        }
+        log.log_end_offset() < self.bounds.horizon
+            && self.copied_in != Some(epoch)
+            && !Planted::HorizonIgnored.is_active()
+    }
+
+    pub(super) fn was_cut(&mut self) {
+        self.copied_in = None;
+    }
+
+    /// Whether another replica may lack a tombstone or marker at `offset` that this one has, or the
+    /// other way round.
+    pub(super) fn may_differ_at(&self, offset: Offset) -> bool {
+        offset < self.bounds.horizon && !Planted::RepairMixesCompaction.is_active()
+    }
+
+    /// Whether a peer's batches at `offset` would not fit the rest of `log`.
+    pub(super) fn would_mix(&self, log: &Log, offset: Offset) -> bool {
+        let is_compacted = log.config().compact && offset < log.compacted_offset();
+        self.may_differ_at(offset) || (is_compacted && !Planted::RepairMixesCompaction.is_active())
+    }
+}
+
+impl Partition {
+    /// Notes what the metadata says. The log start takes effect with the next leader epoch, or with
+    /// [`Self::adopt_log_start`]; this call does not touch the disk.
+    #[doc(hidden)]
+    pub fn set_bounds(&self, bounds: LogBounds) {
+        let wake = {
+            let known = &mut self.lock().history.bounds;
+            let before = std::mem::replace(known, known.merged(bounds));
+            before.tier.is_some() && before.start() != known.start()
+        };
+        self.finish(Aftermath { wake, ..Aftermath::default() });
+    }
+
+    /// Deletes the records below the decided log start. May wait for the disk.
+    #[doc(hidden)]
+    pub fn adopt_log_start(&self) {
+        let (aftermath, has_moved) = {
+            let mut inner = self.lock();
+            let before = inner.replica.log().start;
+            (inner.adopt_log_start(false), inner.replica.log().start != before)
+        };
+        self.finish(aftermath);
+        if has_moved {
+            self.notices.log_start_moved(&self.name);
+        }
+    }
+
+    /// Whether the metadata proves that this replica lacks committed records.
+    #[doc(hidden)]
+    pub fn lacks_committed(&self) -> bool {
+        let inner = self.lock();
+        inner.replica.log().end < inner.history.bounds.committed()
+    }
+
+    /// The log start that retention asks for, with the leader epoch. `None` unless this replica
+    /// leads and that offset has yet to be decided. May wait for the disk.
+    #[doc(hidden)]
+    pub fn retention_start(&self) -> Result<Option<(Offset, LeaderEpoch)>, Error> {
+        let now = self.clock.now();
+        let inner = self.lock();
+        let Ok(log) = inner.led_log(LeaderEpoch::NONE) else { return Ok(None) };
+        let start = log.retention_start(now, inner.replica.high_watermark())?;
+        // The local start says nothing about a remote tier.
+        let is_new = start > inner.history.log_start() && inner.history.bounds.pointer().is_none();
+        Ok(is_new.then_some((start, inner.replica.leader_epoch())))
+    }
+
+    /// Removes the segments below the log start, and forgets expired producers. May wait for the
+    /// disk.
+    #[doc(hidden)]
+    pub fn remove_deleted(&self) -> Result<Vec<Removed>, Error> {
+        self.remove_segments(Log::remove_deleted)
+    }
+
+    /// The horizon that would let this leader drop its expired tombstones and markers, if it is
+    /// higher than the decided one and every replica has flushed up to it.
+    #[doc(hidden)]
+    pub fn wanted_horizon(&self) -> Option<(Offset, (LeaderEpoch, PartitionEpoch))> {
+        let now = self.clock.now();
+        let inner = self.lock();
+        let due = inner.led_log(LeaderEpoch::NONE).ok()?.expired_upto(now)?;
+        let leader = inner.replica.leader()?;
+        let mut flushed = leader.followers().map(|(_, progress)| progress.flushed);
+        let horizon = flushed.try_fold(due, |least, flushed| Some(least.min(flushed?)))?;
+        let epochs = (leader.epoch(), leader.partition_epoch());
+        (horizon > inner.history.horizon()).then_some((horizon, epochs))
+    }
+
+    /// The compaction horizon as readers see it; `None` once the partition is closed.
+    #[doc(hidden)]
+    pub fn horizon(&self) -> Option<Horizon> {
+        let inner = self.lock();
+        Some(Horizon { offset: inner.history.horizon(), expiries: inner.log.as_ref()?.expiries() })
+    }
+
+    /// Gives up this replica's contents, because they differ from those of the others. A leader
+    /// yields. A follower leaves the ISR, quarantines its log, and copies the leader's.
+    #[doc(hidden)]
+    pub fn copy_afresh(&self, reason: &str) {
+        let aftermath = {
+            let mut inner = self.lock();
+            let has_records = |log: &&mut Log| log.log_start_offset() < log.log_end_offset();
+            let Some(log) = inner.log.as_mut().filter(has_records) else { return };
+            purlin_base::error!(partition = %self.name, reason, "the replica will be copied afresh");
+            if let Err(error) = log.owe_fresh_copy() {
+                purlin_base::error!(partition = %self.name, %error, "that could not be recorded");
+            }
+            inner.must_refetch = true;
+            inner.damage_changed()
+        };
+        self.finish(aftermath);
+    }
+}
+
+impl Inner {
+    /// Brings the log within the bounds, before the replica takes its role in a new leader epoch.
+    pub(super) fn enter_epoch(&mut self, leads: bool) -> Aftermath {
+        let mut aftermath = Aftermath::default();
+        if !Planted::LogStartForgotten.is_active() {
+            aftermath = self.adopt_log_start(leads);
+        }
+        if let Some(log) = self.log.as_mut().filter(|_| leads) {
+            log.note_missing(self.history.bounds.horizon);
+        }
+        aftermath
+    }
+
+    fn adopt_log_start(&mut self, is_elected: bool) -> Aftermath {
+        // Above its high watermark, a follower or a deposed leader may hold records that were never
+        // committed. A log start above them would acknowledge them.
+        let limit = if is_elected { Offset(i64::MAX) } else { self.replica.high_watermark() };
+        let elected = self.log.as_ref().filter(|_| is_elected);
+        let uploaded = elected.and_then(|log| self.history.uploaded_beyond(log));
+        let start = self.history.bounds.log_start.max(uploaded.unwrap_or_default()).min(limit);
+        let is_usable = self.failure.is_none() && !self.ending;
+        let Some(log) = self.log.as_mut().filter(|log| is_usable && log.log_start_offset() < start)
+        else {
+            return Aftermath::default();
+        };
+        let adopted = if start > log.log_end_offset() {
+            log.reset_to(start).map(|()| view_of(log)).map(|view| self.was_cut(view))
+        } else {
+            log.raise_log_start(start).map(|_| self.step(Input::StartRaised { start }))
+        };
+        match adopted {
+            Ok(aftermath) => Aftermath { wake: true, ..aftermath },
+            Err(error) => self.refuse_deleted(&error),
+        }
+    }
+
+    /// A replica that cannot hide deleted records must not serve. Reopening tries again.
+    fn refuse_deleted(&mut self, error: &log::Error) -> Aftermath {
+        self.has_yielded |= error.is_descriptor_shortage();
+        self.fail(&error.to_string())
+    }
+
+    /// Whether tombstones and markers below `limit` may be dropped now: a leader must not drop what
+    /// a follower has yet to copy.
+    pub(super) fn may_expire_below(&self, limit: Offset) -> bool {
+        limit <= self.history.horizon()
+            && self.replica.leader().is_none_or(|leader| {
+                leader.followers().all(|(_, progress)| progress.end.is_some_and(|end| end >= limit))
+            })
+    }
+}

@@ -1,0 +1,114 @@
+//! Reads for the replica audit, on a leader or a follower. May wait for the disk.
+
+use super::{Inner, Partition, next_offset};
+use crate::log::{self, AbortedTransaction, Log};
+use crate::protocol::records::BatchIter;
+use crate::types::{LeaderEpoch, Offset};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Where a replica's log stands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    pub log_start: Offset,
+    /// This replica's cleaner has worked up to here.
+    pub compacted: Offset,
+    pub last_stable: Offset,
+    pub high_watermark: Offset,
+    pub log_end: Offset,
+    /// Whether the cleanup policy includes `compact`.
+    pub is_compacted: bool,
+}
+
+/// Why a replica cannot be read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// It should pass soon.
+    Busy(String),
+    /// The log start has moved up to this offset.
+    Overtaken(Offset),
+    Unavailable(String),
+}
+
+/// Whole batches with verified checksums.
+#[derive(Debug)]
+pub struct Chunk {
+    pub batches: Bytes,
+    /// The aborted transactions that overlap them.
+    pub aborted: Vec<AbortedTransaction>,
+}
+
+impl Partition {
+    /// The position of an intact replica that is in `epoch`.
+    #[doc(hidden)]
+    pub fn audit_position(&self, epoch: LeaderEpoch) -> Result<Position, Obstacle> {
+        let inner = self.lock();
+        let log = inner.audited_log(epoch)?;
+        if inner.replica.leader().is_some() && !inner.replica.knows_high_watermark() {
+            return Err(Obstacle::Busy("was just elected".to_owned()));
+        }
+        let high_watermark = inner.replica.high_watermark();
+        Ok(Position {
+            log_start: log.log_start_offset(),
+            compacted: log.compacted_offset(),
+            last_stable: log.last_stable_offset(high_watermark),
+            high_watermark,
+            log_end: log.log_end_offset(),
+            is_compacted: log.config().compact,
+        })
+    }
+
+    /// Reads from the batch that holds `from`. The chunk is empty if no batch ends before `upto`.
+    /// The caller must keep the log from being compacted meanwhile.
+    #[doc(hidden)]
+    pub fn audit_read(
+        &self,
+        epoch: LeaderEpoch,
+        from: Offset,
+        upto: Offset,
+        bytes_max: usize,
+    ) -> Result<Chunk, Obstacle> {
+        let plan = self.lock().audited_log(epoch)?.read(from, upto, bytes_max, true);
+        let batches = plan.and_then(|plan| plan.execute()).map_err(|error| self.obstacle(error))?;
+        let mut headers = BatchIter::new(&batches).map_while(Result::ok);
+        let has_transactions = headers.any(|(header, _)| header.is_transactional());
+        let aborted = {
+            let inner = self.lock();
+            let log = inner.audited_log(epoch)?;
+            // A deleted segment takes its transaction index with it.
+            if from < log.log_start_offset() {
+                return Err(Obstacle::Overtaken(log.log_start_offset()));
+            }
+            let next = next_offset(&batches).filter(|_| has_transactions);
+            next.map_or(Ok(Vec::new()), |next| log.aborted_transactions(from, next))
+        };
+        Ok(Chunk { batches, aborted: aborted.map_err(|error| self.obstacle(error))? })
+    }
+
+    fn obstacle(&self, error: log::Error) -> Obstacle {
+        self.found_damage(&error);
+        match error {
+            log::Error::OutOfRange { asked, start, .. } if asked < start => {
+                Obstacle::Overtaken(start)
+            }
+            log::Error::Moved => Obstacle::Busy("is changing its segments".to_owned()),
+            error => Obstacle::Unavailable(format!("cannot read its log ({error})")),
+        }
+    }
+}
+
+impl Inner {
+    fn audited_log(&self, epoch: LeaderEpoch) -> Result<&Log, Obstacle> {
+        let unavailable = |why: &str| Err(Obstacle::Unavailable(why.to_owned()));
+        let log = self.log.as_ref().filter(|_| self.failure.is_none() && !self.ending);
+        match log {
+            None => unavailable("is stopped"),
+            Some(log) if log.damaged_from().is_some() => unavailable("awaits a repair"),
+            Some(_) if self.replica.leader_epoch() > epoch => unavailable("has another leader"),
+            Some(_) if self.replica.leader_epoch() < epoch => {
+                Err(Obstacle::Busy("lags in metadata".to_owned()))
+            }
+            Some(log) => Ok(log),
+        }
+    }
+}

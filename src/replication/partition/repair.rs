@@ -1,0 +1,250 @@
+//! Scrubbing a replica, and repairing its holes with batches from peers.
+//!
+//! Two replicas exchange a range only while both are known to be prefixes of the same leader's log,
+//! so a repair never mixes two histories. Everything here is synchronous and may wait for the disk.
+
+use super::{Error, Inner, Partition};
+use crate::limits::storage::{REPAIR_READ_BYTES_MAX, SCRUB_SEGMENT_COST_BYTES};
+use crate::log::{self, Log, RepairJob, is_filler};
+use crate::protocol::records::BatchIter;
+use crate::replica::Follower;
+use crate::rpc::replica::{RangeRequest, ReplicaError};
+use crate::types::mutant::Planted;
+use crate::types::{LeaderEpoch, Offset};
+use bytes::Bytes;
+
+impl Partition {
+    /// Verifies every segment, and isolates what is corrupt. `pace` is told the bytes that were read;
+    /// it may wait, or cancel by returning false.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] if a segment cannot be opened or isolated. A replica with peers is then
+    /// stopped. Bad blocks are no error: they count as corrupt.
+    pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<(), Error> {
+        let mut next = Some(Offset::ZERO);
+        while let Some(offset) = next.filter(|_| pace(SCRUB_SEGMENT_COST_BYTES)) {
+            next = self.scrub_segment(offset, pace)?;
+        }
+        self.rebuild_txn_indexes()
+    }
+
+    /// Whether [`Self::repair`] has something to do.
+    #[doc(hidden)]
+    pub fn needs_repair(&self) -> bool {
+        self.lock().log.as_ref().is_some_and(Log::needs_repair)
+    }
+
+    /// Rebuilds the transaction indexes that failed their check.
+    fn rebuild_txn_indexes(&self) -> Result<(), Error> {
+        let segments = self.lock().log.as_ref().map_or(0, Log::segment_count);
+        for _ in 0..segments {
+            let rebuilt = self.change_log(|log| log.start_txn_rebuild()).and_then(|job| {
+                let Some(mut job) = job else { return Ok(false) };
+                job.run()?;
+                self.change_log(|log| log.finish_txn_rebuild(job)).map(|()| true)
+            });
+            match rebuilt {
+                Ok(true) => self.request_flush(),
+                Ok(false) | Err(log::Error::Moved | log::Error::CalledOff) => return Ok(()),
+                Err(error @ log::Error::Corrupt { .. }) => {
+                    self.found_damage(&error);
+                    return Ok(());
+                }
+                Err(error) => return Err(self.cannot_serve(Offset::ZERO, error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// A leader that cannot mend its own files yields to an in-sync replica.
+    fn cannot_serve(&self, from: Offset, error: log::Error) -> Error {
+        if !error.is_shortage() {
+            let aftermath = self.lock().yield_leadership(from);
+            self.finish(aftermath);
+        }
+        error.into()
+    }
+
+    /// Returns the base offset of the next segment.
+    fn scrub_segment(
+        &self,
+        offset: Offset,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Option<Offset>, Error> {
+        let Ok(mut job) = self.change_log(|log| Ok(log.start_scrub(offset))) else {
+            return Ok(None);
+        };
+        match job.run(pace).and_then(|()| self.change_log(|log| log.finish_scrub(&job))) {
+            Ok(()) | Err(log::Error::Moved) => Ok(job.next()),
+            Err(log::Error::CalledOff) => Ok(None),
+            Err(error) => {
+                let is_fault = error.is_disk_fault() && !Planted::ScrubReadErrorIgnored.is_active();
+                if is_fault && self.lock().replica_count > 1 {
+                    // In the ISR, it would count as a good copy.
+                    self.fail(&error.to_string());
+                }
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Runs a step under the lock, and draws the consequences of what it found.
+    fn change_log<T>(
+        &self,
+        step: impl FnOnce(&mut Log) -> Result<T, log::Error>,
+    ) -> Result<T, log::Error> {
+        let (result, aftermath) = {
+            let mut inner = self.lock();
+            let is_usable = inner.failure.is_none() && !inner.ending && !inner.must_refetch;
+            let log = inner.log.as_mut().filter(|_| is_usable).ok_or(log::Error::CalledOff)?;
+            let before = log.damage();
+            let result = step(log);
+            let aftermath = match log.failure().map(str::to_owned) {
+                Some(reason) => inner.fail(&reason),
+                None if log.damage() != before => inner.damage_changed(),
+                None => return result,
+            };
+            (result, aftermath)
+        };
+        self.finish(aftermath);
+        result
+    }
+
+    /// Locates reported corruption, and repairs each hole for which `fetch` finds a peer to answer
+    /// with [`Self::read_range`]. Rebuilds corrupt transaction indexes. Returns the number of holes
+    /// that were repaired.
+    ///
+    /// # Errors
+    /// [`Error::Storage`]; the hole stays, and the repair can be repeated.
+    pub fn repair(
+        &self,
+        fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
+    ) -> Result<usize, Error> {
+        let suspects = |log: &Log| (log.reported_damage(), log.take_suspect_segments());
+        let (reported, others) = self.lock().log.as_ref().map(suspects).unwrap_or_default();
+        for offset in reported.into_iter().chain(others) {
+            self.scrub_segment(offset, &mut |_| true)?;
+        }
+        let repaired = self.repair_holes(fetch)?;
+        self.rebuild_txn_indexes().map(|()| repaired)
+    }
+
+    fn repair_holes(
+        &self,
+        fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
+    ) -> Result<usize, Error> {
+        let (holes, epoch) = {
+            let mut inner = self.lock();
+            if !inner.repairs_ranges() {
+                // The damage may be older than this role, or than the compaction horizon.
+                let aftermath = inner.damage_changed();
+                drop(inner);
+                self.finish(aftermath);
+                return Ok(0);
+            }
+            match inner.log.as_ref().zip(inner.agreed_epoch()) {
+                Some((log, epoch)) => (log.holes().collect::<Vec<_>>(), epoch),
+                None => return Ok(0),
+            }
+        };
+        let mut repaired = 0;
+        for hole in holes {
+            let request =
+                RangeRequest::new(self.topic_id, self.name.partition, epoch, hole.from..hole.upto);
+            let Some(batches) = fetch(&request) else {
+                self.yield_if_uncommitted(hole);
+                continue;
+            };
+            match self.repair_hole(request, batches, fetch) {
+                Ok(()) => repaired += 1,
+                Err(log::Error::Moved | log::Error::CalledOff) => {}
+                Err(error) => return Err(self.cannot_serve(hole.from, error)),
+            }
+        }
+        Ok(repaired)
+    }
+
+    fn repair_hole(
+        &self,
+        mut request: RangeRequest,
+        first: Bytes,
+        fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
+    ) -> Result<(), log::Error> {
+        let mut job: RepairJob = self.change_log(|log| log.start_repair(request.from))?;
+        // From here on, the job itself notices a truncation.
+        if self.leader_epoch() != request.leader_epoch {
+            return Err(log::Error::Moved);
+        }
+        if job.wanted() == Some(request.from..request.upto) {
+            job.add(&first)?;
+        }
+        while let Some(wanted) = job.wanted() {
+            (request.from, request.upto) = (wanted.start, wanted.end);
+            job.add(&fetch(&request).ok_or(log::Error::CalledOff)?)?;
+        }
+        job.copy_rest()?;
+        self.change_log(|log| log.finish_repair(job))
+    }
+
+    /// Followers cannot copy past a hole that none of them has, so nothing more would be committed.
+    fn yield_if_uncommitted(&self, hole: log::Damage) {
+        let aftermath = {
+            let mut inner = self.lock();
+            let Some(leader) = inner.replica.leader() else { return };
+            // An electable replica has every committed record, so one that ends before the hole
+            // does proves that the rest is uncommitted, whatever this leader knows.
+            let high_watermark = inner.replica.high_watermark();
+            let is_alone = leader.isr().len() == 1;
+            let electable = if is_alone { &inner.elr } else { leader.isr() };
+            let ends: Vec<_> = leader
+                .followers()
+                .filter(|(node, one)| electable.contains(node) && one.broker_epoch.is_some())
+                .filter_map(|(_, progress)| progress.end)
+                .collect();
+            let is_stuck = |end: &Offset| (high_watermark..hole.upto).contains(end);
+            let is_kept = Planted::DamagedTailOutranks.is_active()
+                && (is_alone || hole.upto <= leader.epoch_start());
+            if is_kept || ends.is_empty() || !ends.iter().all(is_stuck) {
+                return;
+            }
+            inner.resign(hole.from)
+        };
+        self.finish(aftermath);
+    }
+
+    /// The first batches of a range, for a peer's repair. Empty if no records remain in the range.
+    ///
+    /// # Errors
+    /// Why this replica cannot supply the range.
+    pub fn read_range(&self, request: &RangeRequest) -> Result<Bytes, ReplicaError> {
+        let (plan, leads, is_compacted) = {
+            let inner = self.lock();
+            let agrees = inner.agreed_epoch() == Some(request.leader_epoch);
+            let log =
+                inner.log.as_ref().filter(|_| agrees).ok_or(ReplicaError::UnknownLeaderEpoch)?;
+            let (start, end) = (log.log_start_offset(), log.log_end_offset());
+            let plan = log.read(request.from, request.upto, REPAIR_READ_BYTES_MAX, true).ok();
+            let plan = plan.filter(|_| request.from < request.upto && request.upto <= end);
+            let plan = plan.filter(|_| !inner.history.may_differ_at(request.from));
+            let plan = plan.ok_or(ReplicaError::OffsetOutOfRange { start, end })?;
+            (plan, inner.replica.leader().is_some(), log.config().compact)
+        };
+        let batches = plan.execute().map_err(|error| {
+            self.found_damage(&error);
+            ReplicaError::Storage
+        })?;
+        // Only the leader passes a loss on: what a follower gave up, another may still have.
+        let has_loss = (batches.is_empty() && !is_compacted)
+            || BatchIter::new(&batches).map_while(Result::ok).any(|(header, _)| is_filler(&header));
+        if has_loss && !leads { Err(ReplicaError::Storage) } else { Ok(batches) }
+    }
+}
+
+impl Inner {
+    /// The current leader epoch, if this log is known to be a prefix of that leader's.
+    fn agreed_epoch(&self) -> Option<LeaderEpoch> {
+        let agrees = self.replica.leader().is_some()
+            || self.replica.follower().is_some_and(Follower::is_matched);
+        agrees.then(|| self.replica.leader_epoch())
+    }
+}

@@ -1,0 +1,62 @@
+//! The leader's side of a restore: batches keep their offsets, and replicate like any others.
+
+use super::{Aftermath, Appended, Error, Inner, Partition};
+use crate::env::spawn;
+use crate::log::{AppendError, RestoredBatches};
+use crate::replica::Input;
+use crate::types::{LeaderEpoch, Offset};
+
+impl Partition {
+    /// Appends the batches that the log lacks. [`Self::committed`] then waits for all of them.
+    ///
+    /// # Errors
+    /// As [`Self::append`], except that a full disk may leave some of the batches appended.
+    #[doc(hidden)]
+    pub fn restore(&self, batches: &[u8]) -> Result<Appended, Error> {
+        spawn::in_place(|| {
+            let batches = RestoredBatches::check(batches)?;
+            let mut aftermath = Aftermath::default();
+            let result = self.lock().restore(batches, &mut aftermath);
+            self.finish(aftermath);
+            result
+        })
+    }
+}
+
+impl Inner {
+    fn restore(
+        &mut self,
+        batches: RestoredBatches,
+        aftermath: &mut Aftermath,
+    ) -> Result<Appended, Error> {
+        self.check_leader(LeaderEpoch::NONE)?;
+        if !self.replica.has_enough_replicas() {
+            return Err(Error::NotEnoughReplicas);
+        }
+        let leader_epoch = self.replica.leader_epoch();
+        let log = self.log.as_mut().ok_or(Error::NotLeader)?;
+        // After a restart, the metadata may be older than the log.
+        if log.first_epoch_after(leader_epoch).is_some() {
+            return Err(Error::NotLeader);
+        }
+        let (before, last_offset) = (log.log_end_offset(), Offset(batches.end().0 - 1));
+        let result = log.append_restored(batches, leader_epoch);
+        let (log_start_offset, end) = (log.log_start_offset(), log.log_end_offset());
+        if let Err(AppendError::Failed(reason)) = result {
+            *aftermath = self.fail(&reason);
+            return Err(Error::Storage(reason));
+        }
+        if end > before {
+            *aftermath = Aftermath { followers: true, ..self.step(Input::Appended { end }) };
+        }
+        result?;
+        Ok(Appended {
+            base_offset: before,
+            last_offset,
+            append_time: None,
+            log_start_offset,
+            duplicate: end == before,
+            leader_epoch,
+        })
+    }
+}

@@ -1,0 +1,79 @@
+//! What the delivery of share groups needs of a partition.
+
+use super::{Acks, Appended, Error, Offsets, Partition};
+use crate::log::Origin;
+use crate::types::{LeaderEpoch, Offset};
+use bytes::Bytes;
+use std::sync::atomic::{AtomicI64, Ordering};
+use tokio::time::Instant;
+
+/// Not stored: a replica that has just opened holds all its dead letters.
+#[derive(Debug, Default)]
+pub(super) struct Settled(AtomicI64);
+
+impl Partition {
+    /// No share group will search for a dead letter below this offset.
+    #[doc(hidden)]
+    pub fn settled_offset(&self) -> Offset {
+        Offset(self.settled.0.load(Ordering::Relaxed))
+    }
+
+    #[doc(hidden)]
+    pub fn set_settled_offset(&self, offset: Offset) {
+        self.settled.0.store(offset.0, Ordering::Relaxed);
+    }
+
+    /// Whether every replica that could be elected has fetched in `epoch`, and so has truncated the
+    /// records that this leader lacks.
+    #[doc(hidden)]
+    pub fn have_candidates_fetched(&self, epoch: LeaderEpoch) -> bool {
+        let inner = self.lock();
+        inner.replica.leader().filter(|leader| leader.epoch() == epoch).is_some_and(|leader| {
+            leader.followers().all(|(node, progress)| {
+                progress.end.is_some() || !(inner.isr.contains(&node) || inner.elr.contains(&node))
+            })
+        })
+    }
+
+    /// The offsets, if this node leads in `epoch`, or in any if that is negative.
+    #[doc(hidden)]
+    pub fn led_offsets(&self, epoch: LeaderEpoch) -> Result<Offsets, Error> {
+        let inner = self.lock();
+        let log = inner.led_log(epoch)?;
+        let high_watermark = inner.replica.high_watermark();
+        Ok(Offsets {
+            log_start: inner.log_start(log),
+            last_stable: log.last_stable_offset(high_watermark),
+            high_watermark,
+            flushed: log.flushed_offset(),
+            log_end: log.log_end_offset(),
+            leader_epoch: inner.replica.leader_epoch(),
+        })
+    }
+
+    /// Waits until everything that was in the log at `offsets` is committed.
+    #[doc(hidden)]
+    pub async fn drained(&self, offsets: &Offsets, deadline: Instant) -> Result<(), Error> {
+        if offsets.high_watermark >= offsets.log_end {
+            return Ok(());
+        }
+        let tail = Appended {
+            base_offset: offsets.high_watermark,
+            last_offset: offsets.log_end.plus(-1),
+            append_time: None,
+            log_start_offset: offsets.log_start,
+            duplicate: false,
+            leader_epoch: offsets.leader_epoch,
+        };
+        self.committed(&tail, deadline).await
+    }
+
+    /// As [`Self::append`] with [`Acks::All`], but only in `epoch`.
+    #[doc(hidden)]
+    pub fn append_in(&self, batch: Bytes, epoch: LeaderEpoch) -> Result<Appended, Error> {
+        self.append_with(batch, Origin::Client, |inner, batch| {
+            inner.check_leader(epoch)?;
+            Ok(inner.append(batch, Acks::All, Origin::Client))
+        })
+    }
+}

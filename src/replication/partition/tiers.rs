@@ -1,0 +1,263 @@
+//! Joins the local log and the remote tier for readers (decision 080).
+//!
+//! Replication and the [`Log`] know only the *local start*. Readers see the *log start*, and the
+//! offsets between the two come from the bucket.
+//!
+//! Invariants:
+//! - No request to the bucket is awaited under the lock, or by a fetch.
+//! - A remote offset that cannot be read is an error. It is never skipped or out of range.
+
+use super::{
+    Aftermath, Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition, ReadAnswer,
+    ReadRequest, Records,
+};
+use crate::limits::remote::EMPTY_BLOCKS_MAX;
+use crate::log::Log;
+use crate::log::compact::occupied::{Occupied, occupied};
+use crate::remote::{self, Miss, Remote, Source, settled};
+use crate::types::tier::Pointer;
+use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use tokio::time::{Instant, timeout_at};
+
+/// A partition's access to the remote tier.
+#[derive(Debug, Default)]
+pub(super) struct Tiers {
+    pub(super) remote: OnceLock<Arc<Remote>>,
+    fault: Mutex<Option<Box<Fault>>>,
+}
+
+/// The last failed read.
+#[derive(Debug)]
+struct Fault {
+    offset: Offset,
+    error: remote::Error,
+}
+
+/// The offsets that only the bucket has.
+pub(super) struct Evicted {
+    pointer: Pointer,
+    offsets: Range<Offset>,
+    max_timestamp: TimestampMs,
+}
+
+/// Checks the replica's role and the offset for one kind of read.
+pub(super) type Admit = for<'a> fn(&'a Inner, &ReadRequest) -> Result<&'a Log, Error>;
+
+impl From<remote::Error> for Error {
+    fn from(error: remote::Error) -> Self {
+        match error {
+            remote::Error::Unavailable(cause) => Self::Storage(cause),
+            lost => Self::Corrupt(lost.to_string()),
+        }
+    }
+}
+
+impl remote::Wake for Partition {
+    fn wake(&self) {
+        self.finish(Aftermath { wake: true, ..Aftermath::default() });
+    }
+}
+
+impl Inner {
+    /// The first offset of both tiers.
+    pub(super) fn log_start(&self, log: &Log) -> Offset {
+        self.history.start_below(log.log_start_offset())
+    }
+
+    pub(super) fn evicted(&self, log: &Log) -> Option<Evicted> {
+        let bounds = self.history.bounds();
+        let (tier, offsets) = (bounds.tier?, self.log_start(log)..log.log_start_offset());
+        let pointer = tier.pointer.filter(|_| !offsets.is_empty())?;
+        // An unclean election moves the local start before the metadata does.
+        let is_decided = offsets.end <= bounds.log_start;
+        let max_timestamp =
+            if is_decided { tier.evicted_max_timestamp } else { pointer.max_timestamp };
+        Some(Evicted { pointer, offsets, max_timestamp })
+    }
+}
+
+impl Partition {
+    /// The remote tier as `pointer` describes it.
+    #[doc(hidden)]
+    pub fn source(&self, pointer: Pointer) -> Source {
+        Source {
+            remote: Arc::clone(self.tiers.remote.get_or_init(Arc::default)),
+            topic: self.topic_id,
+            index: self.name.partition,
+            pointer,
+            reader: self.myself.clone(),
+        }
+    }
+
+    fn evicted(&self) -> Option<Evicted> {
+        let inner = self.lock();
+        inner.evicted(inner.log.as_ref()?)
+    }
+
+    /// Whether only the bucket has this offset.
+    #[doc(hidden)]
+    pub fn is_remote(&self, offset: Offset) -> bool {
+        self.evicted().is_some_and(|evicted| evicted.offsets.contains(&offset))
+    }
+
+    /// As [`Self::read`], but waits for the download of remote records.
+    #[doc(hidden)]
+    pub async fn read_loaded(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
+        settled(|| match self.read_tiers(Inner::admit_led, request) {
+            Ok((_, Some(loading))) => Err(loading),
+            done => Ok(done.map(|(answer, _)| answer)),
+        })
+        .await?
+    }
+
+    /// Reads from the tier that has the offset. While remote records are on their way, the answer
+    /// is empty and comes with their download.
+    pub(super) fn read_tiers(
+        &self,
+        admit: Admit,
+        mut request: ReadRequest,
+    ) -> Result<(ReadAnswer, Option<Miss>), Error> {
+        let (mut without_records, mut skips) = (None, 0);
+        loop {
+            let inner = self.lock();
+            let log = admit(&inner, &request)?;
+            let Some(evicted) = inner.evicted(log).filter(|it| request.offset < it.offsets.end)
+            else {
+                let mut answer = inner.read(log, request)?;
+                if let Some(batch) = without_records.filter(|_| answer.records.is_empty()) {
+                    answer.records = Records::Ready(batch);
+                }
+                return Ok((answer, None));
+            };
+            let mut answer =
+                inner.read(log, ReadRequest { offset: log.log_end_offset(), ..request })?;
+            drop(inner);
+            if request.bytes_max == 0 && !request.at_least_one {
+                return Ok((answer, None));
+            }
+            let (source, offsets) =
+                (self.source(evicted.pointer), request.offset..evicted.offsets.end);
+            let batches = match source.read(offsets, request.bytes_max, request.at_least_one) {
+                Ok(batches) => batches,
+                Err(Miss::Failed(error)) => return Err(self.note_fault(request.offset, error)),
+                Err(loading) => return Ok((answer, Some(loading))),
+            };
+            self.clear_fault(request.offset..batches.next);
+            match occupied(&batches.bytes) {
+                Occupied::Some { batches: records, .. } => {
+                    answer.records = Records::Ready(records);
+                    let is_committed = request.isolation == Isolation::ReadCommitted;
+                    answer.aborted = is_committed.then_some(batches.aborted);
+                    return Ok((answer, None));
+                }
+                Occupied::None { last, .. } => without_records = Some(last),
+                Occupied::Nothing => {}
+            }
+            if batches.next == request.offset || skips == EMPTY_BLOCKS_MAX {
+                answer.records = Records::Ready(without_records.unwrap_or_default());
+                return Ok((answer, None));
+            }
+            (request.offset, skips) = (batches.next, skips + 1);
+        }
+    }
+
+    /// Completes a look-up by time, whose result in the local log was `local`.
+    pub(super) async fn search_evicted(
+        &self,
+        spec: OffsetSpec,
+        (local, evicted): (ListedOffset, Option<Evicted>),
+    ) -> Result<ListedOffset, Error> {
+        let floor = match spec {
+            OffsetSpec::Timestamp(target) => target,
+            OffsetSpec::MaxTimestamp => local.timestamp.max(TimestampMs(0)),
+            _ => return Ok(local),
+        };
+        let Some(evicted) = evicted.filter(|it| it.max_timestamp >= floor) else {
+            return Ok(local);
+        };
+        let source = self.source(evicted.pointer);
+        let found = match spec {
+            OffsetSpec::MaxTimestamp => source.newest(floor, &evicted.offsets).await,
+            _ => source.first_since(floor, &evicted.offsets).await,
+        };
+        let listed =
+            |(timestamp, offset, leader_epoch)| ListedOffset { offset, timestamp, leader_epoch };
+        match found {
+            Ok(found) => Ok(found.map_or(local, listed)),
+            // Expiry may have deleted what the older manifest lists.
+            Err(_) if self.evicted().is_none_or(|now| now.pointer != evicted.pointer) => {
+                Err(Error::OffsetNotAvailable)
+            }
+            Err(error) => Err(self.note_fault(evicted.offsets.start, error)),
+        }
+    }
+
+    /// Refines the end of an epoch that the local log no longer has. If the bucket is slow, the
+    /// local start stands in for it, which makes no reader of committed records rewind.
+    #[doc(hidden)]
+    pub async fn epoch_end_in_tiers(
+        &self,
+        asked: LeaderEpoch,
+        local: (LeaderEpoch, Offset),
+        deadline: Instant,
+    ) -> (LeaderEpoch, Offset) {
+        let evicted = self.evicted().filter(|it| local.0.is_known() && local.1 <= it.offsets.end);
+        let Some(evicted) = evicted.filter(|it| asked < it.pointer.last_epoch) else {
+            return local;
+        };
+        let source = self.source(evicted.pointer);
+        match timeout_at(deadline, settled(|| source.manifest())).await {
+            Ok(Ok(manifest)) => manifest.epoch_end(asked).unwrap_or(local),
+            _ => local,
+        }
+    }
+
+    fn fault(&self) -> MutexGuard<'_, Option<Box<Fault>>> {
+        self.tiers.fault.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes health report a remote offset until it can be read.
+    #[doc(hidden)]
+    pub fn note_fault(&self, offset: Offset, error: remote::Error) -> Error {
+        let fault = Fault { offset, error: error.clone() };
+        if self.fault().replace(Box::new(fault)).is_none() {
+            // For the leader's task, which repeats the read.
+            self.watchers.wake_all();
+            purlin_base::error!(partition = %self.name, %offset, %error, "cannot read from the bucket");
+        }
+        error.into()
+    }
+
+    fn clear_fault(&self, read: Range<Offset>) {
+        self.fault().take_if(|fault| read.contains(&fault.offset));
+    }
+
+    /// Fails if the last download of `offset` did, even while it is being repeated.
+    #[doc(hidden)]
+    pub fn check_download(&self, offset: Offset) -> Result<(), Error> {
+        let fault = self.fault();
+        let known = fault.as_ref().filter(|fault| fault.offset == offset);
+        known.map_or(Ok(()), |fault| Err(fault.error.clone().into()))
+    }
+
+    /// Why remote records could not be read, unless they were read or deleted since.
+    #[doc(hidden)]
+    pub fn unreadable(&self) -> Option<String> {
+        self.fault().as_ref().map(|fault| format!("offset {}: {}", fault.offset, fault.error))
+    }
+
+    /// Repeats the last failed read, so that health recovers without a client.
+    #[doc(hidden)]
+    pub fn retry_unreadable(&self) {
+        let Some(offset) = self.fault().as_ref().map(|fault| fault.offset) else { return };
+        if let Some(evicted) = self.evicted().filter(|it| it.offsets.contains(&offset)) {
+            let source = self.source(evicted.pointer);
+            if source.read(offset..offset.next(), 0, false).is_err() {
+                return;
+            }
+        }
+        self.clear_fault(offset..offset.next());
+    }
+}

@@ -1,0 +1,151 @@
+//! Transactional appends and markers.
+//!
+//! A leader asks the coordinator about a batch without holding the lock. A [`TxnGuard`] taken before
+//! that, and checked with the append, detects a marker that landed in between.
+
+use super::{Acks, Appended, Error, Inner, Partition};
+use crate::log::Origin;
+use crate::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
+use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The control record that ends a transaction in one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Marker {
+    pub producer_id: ProducerId,
+    pub producer_epoch: ProducerEpoch,
+    pub commit: bool,
+    pub coordinator_epoch: i32,
+    /// Whether its epoch is above that of the transaction's batches.
+    pub bumps_epoch: bool,
+}
+
+impl Marker {
+    fn to_batch(self, time: TimestampMs) -> Bytes {
+        let kind = if self.commit { ControlKind::Commit } else { ControlKind::Abort };
+        let record = ControlRecord { kind, coordinator_epoch: self.coordinator_epoch };
+        let mut builder = BatchBuilder::with_capacity(Compression::None, 32);
+        builder.set_producer(self.producer_id, self.producer_epoch, Sequence::NONE);
+        builder.set_transactional(true);
+        builder.set_control(true);
+        builder.append(time, Some(&record.key()), Some(&record.value()), &[]);
+        builder.build()
+    }
+}
+
+/// The state of a partition when a producer's transactional write began.
+#[derive(Debug, Clone, Copy)]
+pub struct TxnGuard {
+    id: ProducerId,
+    epoch: ProducerEpoch,
+    sequence: Option<Sequence>,
+    starts_at_zero: bool,
+    leader_epoch: LeaderEpoch,
+    log_end: Offset,
+    is_open: bool,
+}
+
+impl TxnGuard {
+    /// Whether the transaction was open in the partition, so that the coordinator need not be asked.
+    pub fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    pub fn producer(&self) -> (ProducerId, ProducerEpoch) {
+        (self.id, self.epoch)
+    }
+}
+
+impl Partition {
+    /// Begins a transactional write. With `starts_at_zero`, a producer that is new here must start
+    /// at sequence 0, as in transaction version 2.
+    #[doc(hidden)]
+    pub fn guard_transaction(
+        &self,
+        (id, epoch): (ProducerId, ProducerEpoch),
+        sequence: Option<Sequence>,
+        starts_at_zero: bool,
+    ) -> Result<TxnGuard, Error> {
+        let mut inner = self.lock();
+        inner.check_leader(LeaderEpoch::NONE)?;
+        let leader_epoch = inner.replica.leader_epoch();
+        let log = inner.log.as_mut().ok_or(Error::NotLeader)?;
+        if let Some(sequence) = sequence {
+            log.await_batch(id, epoch, sequence);
+        }
+        let (log_end, is_open) = (log.log_end_offset(), log.is_in_transaction(id, epoch));
+        Ok(TxnGuard { id, epoch, sequence, starts_at_zero, leader_epoch, log_end, is_open })
+    }
+
+    /// Whether the guarded write may still be appended.
+    #[doc(hidden)]
+    pub fn check_transaction(&self, guard: &TxnGuard) -> Result<(), Error> {
+        self.lock().check_guard(guard)
+    }
+
+    /// As [`Self::append`], for the batch that `guard` was taken for.
+    #[doc(hidden)]
+    pub fn append_transactional(
+        &self,
+        batch: Bytes,
+        acks: Acks,
+        guard: &TxnGuard,
+    ) -> Result<Appended, Error> {
+        self.append_with(batch, Origin::Client, |inner, batch| {
+            inner.check_guard(guard)?;
+            Ok(inner.append(batch, acks, Origin::Client))
+        })
+    }
+
+    /// Appends a marker as the leader of `epoch`, or of any epoch if that is unknown.
+    /// `is_current` gets the leader epoch under the lock, and can reject a delayed marker.
+    #[doc(hidden)]
+    pub fn append_marker(
+        &self,
+        marker: &Marker,
+        epoch: LeaderEpoch,
+        is_current: &dyn Fn(LeaderEpoch) -> bool,
+    ) -> Result<Appended, Error> {
+        let batch = marker.to_batch(self.clock.now());
+        self.append_with(batch, Origin::Coordinator, |inner, batch| {
+            let log = inner.led_log(epoch)?;
+            if !is_current(inner.replica.leader_epoch()) {
+                return Err(Error::FencedEpoch);
+            }
+            if marker.bumps_epoch {
+                log.check_bumped(marker.producer_id, marker.producer_epoch)?;
+            }
+            let (result, aftermath) = inner.append(batch, Acks::All, Origin::Coordinator);
+            if let (Ok(appended), Some(log), false) = (&result, &mut inner.log, marker.bumps_epoch)
+            {
+                log.note_unbumped_marker(marker.producer_id, appended.base_offset);
+            }
+            Ok((result, aftermath))
+        })
+    }
+
+    /// The producer and first offset of each transaction that has been open for longer than
+    /// `age_ms`. Empty on a follower.
+    #[doc(hidden)]
+    pub fn transactions_older_than(&self, age_ms: i64) -> Vec<(ProducerId, Offset)> {
+        let inner = self.lock();
+        let log = inner.led_log(LeaderEpoch::NONE);
+        log.map(|log| log.transactions_older_than(age_ms)).unwrap_or_default()
+    }
+}
+
+impl Inner {
+    fn check_guard(&self, guard: &TxnGuard) -> Result<(), Error> {
+        let log = self.led_log(LeaderEpoch::NONE)?;
+        // Another leader may have appended the marker.
+        if self.replica.leader_epoch() != guard.leader_epoch {
+            return Err(Error::NotLeader);
+        }
+        log.check_transaction(guard.id, guard.epoch, guard.log_end)?;
+        if let Some(sequence) = guard.sequence {
+            log.check_first_sequence(guard.id, guard.epoch, sequence, guard.starts_at_zero)?;
+        }
+        Ok(())
+    }
+}

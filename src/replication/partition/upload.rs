@@ -1,0 +1,103 @@
+//! What a leader's uploads read from its log, each within one leader epoch. May wait for the disk.
+
+use super::{Error, Partition};
+use crate::log::{Log, Position};
+use crate::remote::format::Aborted;
+use crate::types::tier::{Retention, TierConfig};
+use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use bytes::Bytes;
+use std::ops::Range;
+
+/// A leader's local log, measured against its topic's tiering configs.
+#[derive(Debug, Clone, Copy)]
+pub struct LocalLog {
+    pub start: Offset,
+    /// Records below this may be uploaded: they are stable, and past the copy lag.
+    pub copy_upto: Offset,
+    /// The local start that local retention asks for.
+    pub evict_upto: Offset,
+    /// The log start that retention asks for, once the remote tier is empty.
+    pub expire_upto: Offset,
+    /// Bytes that are not uploaded.
+    pub pending_bytes: u64,
+    pub segment_bytes: u64,
+}
+
+impl Partition {
+    /// `position` caches where `uploaded` lies.
+    #[doc(hidden)]
+    pub fn local_log(
+        &self,
+        epoch: LeaderEpoch,
+        config: &TierConfig,
+        uploaded: Offset,
+        position: &mut Option<Position>,
+    ) -> Result<LocalLog, Error> {
+        let now = self.clock.now();
+        let inner = self.lock();
+        let log = inner.led_log(epoch)?;
+        let (start, high_watermark) = (log.log_start_offset(), inner.replica.high_watermark());
+        let pending = match position.filter(|known| known.offset == uploaded.max(start)) {
+            Some(known) => known,
+            None => *position.insert(log.position_of(uploaded.max(start))?),
+        };
+        let within = |limit: Retention| log.local_start_within(limit, now, high_watermark);
+        let (stable, evict_upto) = (log.last_stable_offset(high_watermark), within(config.local)?);
+        let past_lag = config.copy_lag.map(within).transpose()?;
+        Ok(LocalLog {
+            start,
+            copy_upto: past_lag.map_or(stable, |upto| upto.max(evict_upto).min(stable)),
+            evict_upto,
+            expire_upto: log.start_within(config.total, now, high_watermark)?,
+            pending_bytes: log.bytes_from(pending),
+            segment_bytes: log.config().segment_bytes.into(),
+        })
+    }
+
+    /// Verified batches, including those without records.
+    #[doc(hidden)]
+    pub fn read_for_upload(
+        &self,
+        epoch: LeaderEpoch,
+        offsets: Range<Offset>,
+        bytes_max: usize,
+    ) -> Result<Bytes, Error> {
+        let plan = self.lock().led_log(epoch)?.read(offsets.start, offsets.end, bytes_max, true)?;
+        Ok(plan.execute().inspect_err(|error| self.found_damage(error))?)
+    }
+
+    /// The aborted transactions that overlap stable offsets.
+    #[doc(hidden)]
+    pub fn aborted_among(
+        &self,
+        epoch: LeaderEpoch,
+        offsets: Range<Offset>,
+    ) -> Result<Vec<Aborted>, Error> {
+        let inner = self.lock();
+        let log = inner.led_log(epoch)?;
+        let found = log.aborted_transactions(offsets.start, offsets.end)?;
+        let found = found.into_iter().map(|one| Aborted {
+            producer_id: one.producer_id,
+            first_offset: one.first_offset,
+            last_offset: one.last_offset,
+        });
+        Ok(found.collect())
+    }
+
+    /// An upper bound on the timestamps of the local records below `offset`, if the log can tell.
+    #[doc(hidden)]
+    pub fn max_timestamp_below(&self, offset: Offset) -> Option<TimestampMs> {
+        let inner = self.lock();
+        let is_whole = |log: &&Log| {
+            log.damaged_from().is_none() && log.log_start_offset() <= inner.history.log_start()
+        };
+        inner.log.as_ref().filter(is_whole)?.max_timestamp_below(offset).ok()
+    }
+
+    /// The producers that a follower misses if it restarts at the local start of a tiered log.
+    pub(super) fn seed(&self, start: Offset) -> Option<Bytes> {
+        let inner = self.lock();
+        inner.history.bounds().pointer()?;
+        inner.log.as_ref()?.producers_below(start).map(Bytes::from)
+    }
+}

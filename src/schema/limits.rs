@@ -1,0 +1,3 @@
+//! The limits that this crate uses.
+
+pub mod schema;

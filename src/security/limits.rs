@@ -1,0 +1,5 @@
+//! The limits that this crate uses.
+
+pub mod access;
+pub mod login;
+pub mod trust;

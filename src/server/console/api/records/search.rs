@@ -1,0 +1,95 @@
+//! Searches a topic, and streams matches and progress as lines of JSON.
+//!
+//! A search is one more consumer to the brokers, with connections of its own. It ends with its
+//! response, at its limit of matches or at its time limit. Its cursor has the next offset of each
+//! unfinished partition, and never passes a match that was not sent.
+
+mod criteria;
+mod query;
+mod scan;
+
+use super::decode::Decoding;
+use crate::console::api::{Call, topics};
+use crate::console::error::Error;
+use crate::console::login::Permissions;
+use crate::console::{Local, fields, login};
+use crate::limits::console as limits;
+use crate::schema_client::Registry;
+use crate::security::access::{Operation, Resource};
+use crate::security::trust::AdminLogin;
+use axum::body::Body;
+use axum::http::header;
+use axum::response::{IntoResponse as _, Response};
+use futures::{FutureExt as _, StreamExt as _};
+use query::Query;
+use scan::{Lines, Scan, send};
+use serde_json::json;
+use std::cell::RefCell;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+
+pub(in crate::console::api) async fn start(
+    call: &Call<'_>,
+    topic: &str,
+    body: Body,
+) -> Result<Response, Error> {
+    call.check_exposure()?;
+    topics::find(call, topic).await?;
+    call.may.require(Operation::Read, Resource::topic(topic), "read this topic")?;
+    let query = Query::parse(topic, &fields::read(body).await?)?;
+    let (lines, mut received) = mpsc::channel(limits::SEARCH_LINES_MAX);
+    let (local, login) = (call.local.clone(), call.caller.login.clone());
+    let may = Permissions::of(&local, call.caller);
+    let search = move || async move {
+        tokio::select! {
+            () = run(&query, &local, login.as_ref(), &may, &lines) => {}
+            () = lines.closed() => {}
+        }
+    };
+    call.console.searches.start(Box::new(move || search().boxed_local())).await?;
+    let first = received.recv().await.ok_or(Error::Internal)?;
+    let rest = futures::stream::poll_fn(move |context| received.poll_recv(context));
+    let body = Body::from_stream(futures::stream::iter([Ok(first?)]).chain(rest));
+    // The second header keeps nginx from holding the lines back.
+    let kind = [(header::CONTENT_TYPE, "application/x-ndjson")];
+    Ok((kind, [("x-accel-buffering", "no")], body).into_response())
+}
+
+async fn run(
+    query: &Query,
+    local: &Local,
+    login: Option<&AdminLogin>,
+    may: &Permissions,
+    lines: &Lines,
+) {
+    let open = async {
+        let cluster = login::connect(local, login).await?;
+        let decoding = Decoding::new(local, &Registry::through(&cluster), may);
+        Ok::<_, Error>((Scan::open(query, cluster).await?, decoding))
+    };
+    let (mut scan, tally, decoding) = match open.await {
+        Ok(((scan, tally), decoding)) => (scan, RefCell::new(tally), decoding),
+        Err(error) => return drop(lines.try_send(Err(error))),
+    };
+    let report = async {
+        loop {
+            let line = json!({ "progress": tally.borrow().to_json() });
+            send(lines, line).await;
+            sleep(Duration::from_millis(limits::SEARCH_PROGRESS_MS)).await;
+        }
+    };
+    let outcome: Result<&str, Error> = tokio::select! {
+        biased;
+        () = report => return,
+        () = sleep(Duration::from_millis(limits::SEARCH_MS_MAX)) => Ok("time_limit"),
+        outcome = scan.read(query, &decoding, &tally, lines) => outcome,
+    };
+    drop(scan);
+    let last = json!({
+        "progress": tally.borrow().to_json(),
+        "end": outcome.as_ref().unwrap_or(&"failed"),
+        "error": outcome.as_ref().err().map(Error::to_json),
+    });
+    let _ = timeout(Duration::from_millis(limits::NODE_WAIT_MS), send(lines, last)).await;
+}

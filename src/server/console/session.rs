@@ -1,0 +1,105 @@
+//! One Kafka client per user, kept between requests.
+
+use super::Local;
+use super::cached::Cached;
+use super::error::Error;
+use super::login;
+use super::survey::{self, Disks};
+use crate::client::admin::health::Facts;
+use crate::client::cluster::Snapshot;
+use crate::client::{Admin, Cluster};
+use crate::limits::console::{METADATA_AGE_MS, SESSION_IDLE_MS, SESSIONS_MAX, SIZES_AGE_MS};
+use crate::schema_client::Registry;
+use crate::security::trust::{AdminCaller, AdminLogin};
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::OnceCell;
+
+/// A user's client, and what it last learned.
+pub(super) struct Session {
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) admin: Admin,
+    pub(super) registry: Registry,
+    topics: Cached<Snapshot>,
+    facts: Cached<Facts>,
+    disks: Cached<Disks>,
+}
+
+impl Session {
+    /// The metadata of all topics that the brokers show this user.
+    pub(super) async fn topics(&self) -> Result<Arc<Snapshot>, Error> {
+        Ok(self.topics.get(METADATA_AGE_MS, self.admin.all_topics()).await?)
+    }
+
+    /// After a change, so that the user sees it at once.
+    pub(super) async fn forget_topics(&self) {
+        self.topics.clear().await;
+    }
+
+    pub(super) async fn facts(&self) -> Result<Arc<Facts>, Error> {
+        Ok(self.facts.get(METADATA_AGE_MS, self.admin.health_facts()).await?)
+    }
+
+    pub(super) async fn disks(&self) -> Arc<Disks> {
+        let load = async { Ok::<_, Infallible>(survey::disks(&self.cluster).await) };
+        let Ok(disks) = self.disks.get(SIZES_AGE_MS, load).await;
+        disks
+    }
+}
+
+struct Entry {
+    login: Option<AdminLogin>,
+    used: Instant,
+    session: Arc<OnceCell<Arc<Session>>>,
+}
+
+/// The open sessions, least recently used first.
+#[derive(Default)]
+pub(super) struct Sessions(Mutex<Vec<Entry>>);
+
+impl Sessions {
+    pub(super) async fn open(
+        &self,
+        local: &Local,
+        caller: &AdminCaller,
+    ) -> Result<Arc<Session>, Error> {
+        let cell = self.cell_of(caller.login.as_ref());
+        let connect = || async {
+            let cluster = login::connect(local, caller.login.as_ref()).await?;
+            Ok::<_, Error>(Arc::new(Session {
+                admin: Admin::new(Arc::clone(&cluster)),
+                registry: Registry::through(&cluster),
+                cluster,
+                topics: Cached::default(),
+                facts: Cached::default(),
+                disks: Cached::default(),
+            }))
+        };
+        cell.get_or_try_init(connect).await.cloned()
+    }
+
+    fn cell_of(&self, login: Option<&AdminLogin>) -> Arc<OnceCell<Arc<Session>>> {
+        let is_same = |entry: &Entry| match (&entry.login, login) {
+            (Some(one), Some(other)) => one.user == other.user && one.password == other.password,
+            (one, other) => one.is_none() && other.is_none(),
+        };
+        let mut entries = self.lock();
+        let known = entries.iter().position(is_same).map(|index| entries.remove(index).session);
+        if entries.len() == SESSIONS_MAX {
+            entries.remove(0);
+        }
+        let session = known.unwrap_or_default();
+        let login = login.cloned();
+        entries.push(Entry { login, used: Instant::now(), session: Arc::clone(&session) });
+        session
+    }
+
+    pub(super) fn close_idle(&self) {
+        self.lock().retain(|entry| entry.used.elapsed() < Duration::from_millis(SESSION_IDLE_MS));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Entry>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

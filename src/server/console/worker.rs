@@ -1,0 +1,131 @@
+//! The thread that serves API requests. The first request starts it.
+
+use super::cached::Cached;
+use super::error::Error;
+use super::searches::{Searches, Work};
+use super::session::Sessions;
+use super::{Host, api};
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::limits::console::{
+    METADATA_AGE_MS, RECORD_READS_MAX, REQUEST_MS_MAX, REQUESTS_MAX, SESSION_IDLE_MS,
+};
+use crate::types::queues::ClusterQueues;
+use axum::extract::Request;
+use axum::response::Response;
+use futures::{FutureExt as _, StreamExt as _};
+use std::convert::Infallible;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+/// The state that requests share.
+pub(super) struct Console {
+    pub(super) host: Arc<dyn Host>,
+    pub(super) sessions: Sessions,
+    pub(super) record_reads: Semaphore,
+    pub(super) searches: Searches,
+    queues: Cached<ClusterQueues>,
+}
+
+impl Console {
+    /// The same for all users, so each request must apply the ACLs.
+    pub(super) async fn queues(&self) -> Arc<ClusterQueues> {
+        let load = async { Ok::<_, Infallible>(self.host.queues().await) };
+        let Ok(queues) = self.queues.get(METADATA_AGE_MS, load).await;
+        queues
+    }
+}
+
+struct Job {
+    request: Request,
+    reply: oneshot::Sender<Result<Response, Error>>,
+}
+
+pub(super) struct Worker {
+    host: Arc<dyn Host>,
+    shutdown: Shutdown,
+    jobs: Mutex<Option<mpsc::Sender<Job>>>,
+}
+
+impl Worker {
+    pub(super) fn new(host: Arc<dyn Host>, shutdown: Shutdown) -> Self {
+        Self { host, shutdown, jobs: Mutex::default() }
+    }
+
+    /// Dropping the future cancels the work.
+    pub(super) async fn call(&self, request: Request) -> Result<Response, Error> {
+        let late = if request.uri().path().starts_with("/api/v1/actions/") {
+            Error::OutcomeUnknown(Error::Timeout.to_string())
+        } else {
+            Error::Timeout
+        };
+        let (reply, response) = oneshot::channel();
+        let jobs = self.jobs();
+        let call = async {
+            jobs.send(Job { request, reply }).await.map_err(|_| Error::Internal)?;
+            response.await.unwrap_or(Err(Error::Internal))
+        };
+        let limit = Duration::from_millis(REQUEST_MS_MAX);
+        tokio::time::timeout(limit, call).await.unwrap_or(Err(late))
+    }
+
+    fn jobs(&self) -> mpsc::Sender<Job> {
+        let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        // A thread that could not start is tried again.
+        jobs.take_if(|sender| sender.is_closed());
+        jobs.get_or_insert_with(|| self.start()).clone()
+    }
+
+    fn start(&self) -> mpsc::Sender<Job> {
+        let (sender, jobs) = mpsc::channel(REQUESTS_MAX);
+        let (host, shutdown) = (Arc::clone(&self.host), self.shutdown.clone());
+        start_thread("purlin-console", Box::new(move || serve(host, jobs, shutdown).boxed_local()));
+        sender
+    }
+}
+
+/// Runs `work` on a new thread with a runtime of its own. If that fails, `work` is dropped.
+pub(super) fn start_thread(name: &'static str, work: Work) {
+    let failed =
+        move |error: std::io::Error| purlin_base::error!(%error, name, "cannot start a thread");
+    let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime.block_on(work()),
+        Err(error) => failed(error),
+    };
+    spawn::thread(name, run).map_or_else(failed, drop);
+}
+
+async fn serve(host: Arc<dyn Host>, mut jobs: mpsc::Receiver<Job>, mut shutdown: Shutdown) {
+    let console = Console {
+        host,
+        sessions: Sessions::default(),
+        record_reads: Semaphore::new(RECORD_READS_MAX),
+        searches: Searches::new(shutdown.clone()),
+        queues: Cached::default(),
+    };
+    let jobs = futures::stream::poll_fn(|context| jobs.poll_recv(context));
+    let close_idle_sessions = async {
+        let pause = Duration::from_millis(SESSION_IDLE_MS / 4);
+        while tokio::time::timeout(pause, shutdown.wait()).await.is_err() {
+            console.sessions.close_idle();
+        }
+    };
+    tokio::select! {
+        () = jobs.for_each_concurrent(REQUESTS_MAX, |job| run(&console, job)) => {}
+        () = close_idle_sessions => {}
+    }
+}
+
+async fn run(console: &Console, Job { request, mut reply }: Job) {
+    let (head, body) = request.into_parts();
+    let outcome = tokio::select! {
+        outcome = AssertUnwindSafe(api::respond(console, &head, body)).catch_unwind() => outcome,
+        () = reply.closed() => return,
+    };
+    match outcome {
+        Ok(response) => drop(reply.send(response)),
+        Err(panic) => spawn::count_panic("console request", panic.as_ref()),
+    }
+}

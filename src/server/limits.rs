@@ -1,0 +1,82 @@
+//! The limits that this crate uses.
+
+pub mod access;
+pub(crate) mod audit;
+pub(crate) mod backup;
+pub(crate) mod console;
+pub(crate) mod health;
+pub(crate) mod links;
+pub(crate) mod login;
+pub(crate) mod metrics;
+pub(crate) mod quorum;
+pub(crate) mod read_only;
+pub(crate) mod rebalance;
+pub(crate) mod recovery;
+pub(crate) mod storage;
+pub mod trust;
+
+pub(crate) use purlin_base::limits::{CONFIG_VALUE_BYTES_MAX, REQUEST_BYTES_MAX};
+pub(crate) use purlin_broker::limits::delivery;
+pub(crate) use purlin_broker::limits::remote;
+pub(crate) use purlin_coordinator::limits::GROUP_MEMBERS_MAX;
+pub(crate) use purlin_metadata::limits::{
+    CLOCK_DIFFERENCE_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS,
+    PARTITIONS_PER_TOPIC_MAX, REGISTRATION_MS_MAX,
+};
+pub(crate) use purlin_net::limits::{FETCH_BYTES_MAX, JOIN_MS_MAX};
+pub(crate) use purlin_storage::limits::{
+    COMPACT_BATCH_BYTES_MAX, DISK_RESERVE_BYTES, RECOVERY_POINT_BYTES,
+};
+pub(crate) use purlin_tools::limits::jq;
+
+/// Bytes of memory for the newest offset of each key while a log is compacted (Kafka's default of
+/// `log.cleaner.dedupe.buffer.size`). Taken as needed, and given back after each round.
+pub const COMPACT_KEYS_BYTES_DEFAULT: usize = 128 * 1024 * 1024;
+
+/// Milliseconds that compaction rests when nothing is due (Kafka's `log.cleaner.backoff.ms`).
+pub const CLEANER_BACKOFF_MS_DEFAULT: u64 = 15_000;
+
+/// How long a start waits for the lock of its data directory, in milliseconds.
+pub const DIR_LOCK_MS_MAX: u64 = 2_000;
+
+/// Threads of the data runtime, which serves clients: one per core, up to this.
+pub const DATA_THREADS_MAX: usize = 16;
+
+/// Threads of the data runtime that may wait for a disk at once: cold reads, look-ups by time.
+pub const DATA_BLOCKING_THREADS_MAX: usize = 16;
+
+/// Threads of the control runtime, which serves metadata, other nodes and probes.
+pub const CONTROL_THREADS: usize = 2;
+
+/// Threads of the control runtime that may wait for a disk at once.
+pub const CONTROL_BLOCKING_THREADS_MAX: usize = 8;
+
+/// Bytes by which a node may grow before it looks for free memory to give back.
+pub const MEMORY_GROWTH_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
+/// Threads that sync for all logs of the node.
+pub const FLUSH_THREADS: usize = 4;
+
+/// Partitions that are opened, closed or deleted at once.
+pub const PARTITION_OPENERS_MAX: usize = 8;
+
+/// How long a stopping node waits for its clients before it closes their connections.
+pub const STOP_MS_MAX: u64 = 30_000;
+
+/// How long `node init` waits for its seeds to say that they have a cluster already.
+pub const FOUNDING_ANSWER_MS_MAX: u64 = 3_000;
+
+/// How long a stopping node waits until others lead what it led.
+pub const LEAVE_MS_MAX: u64 = 10_000;
+
+/// ISR changes and storage failures that go to the controller in one command.
+pub const ISR_CHANGES_PER_COMMAND_MAX: usize = 10_000;
+
+/// How long the check of the advertised address waits for a connection.
+pub const ADVERTISED_CHECK_MS_MAX: u64 = 3_000;
+
+/// Milliseconds between two looks at how far groups are behind.
+pub const GROUP_LAG_LOOK_MS: u64 = 10_000;
+
+/// Committed offsets of a node that are looked at for that.
+pub const GROUP_LAG_OFFSETS_MAX: usize = 100_000;

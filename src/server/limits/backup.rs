@@ -1,0 +1,15 @@
+//! Bounds of backup and restore.
+
+/// Time between two updates of the catalog, unless the upload interval is shorter.
+pub(crate) const CATALOG_LOOK_MS: u64 = 5_000;
+
+/// The pause after an update is at least this multiple of its working time.
+pub(crate) const CATALOG_PAUSE_FACTOR: u32 = 10;
+
+/// The longest such pause.
+pub(crate) const CATALOG_PAUSE_MS_MAX: u64 = 60_000;
+
+/// Time without a complete update after which the catalog counts as stale.
+pub(crate) const CATALOG_STALE_MS: u64 = 60_000;
+
+const _: () = assert!(CATALOG_LOOK_MS <= CATALOG_PAUSE_MS_MAX);

@@ -1,0 +1,216 @@
+//! What clients are told to connect to, and whether that works from here.
+
+use super::Error;
+use super::admin::Vitals;
+use crate::config::{HostPort, NodeConfig};
+use crate::env::disk::{Disk as _, OpenMode, RealDisk};
+use crate::limits::ADVERTISED_CHECK_MS_MAX;
+use crate::limits::rebalance::TAKEN_ADDRESS_CHECK_MS_MAX;
+use crate::metadata::state::Endpoint;
+use crate::metadata::state::configs::ROUTING_PROXY;
+use crate::types::NodeId;
+use crate::types::health::{Finding, Impact};
+use crate::types::rebalance::code::ADDRESS_SHARED;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+/// An address as it was set. A port 0 stands for the bound one, and an empty host for the machine's name.
+fn as_set(wanted: &HostPort, bound: SocketAddr) -> HostPort {
+    let port = if wanted.port == 0 { bound.port() } else { wanted.port };
+    let host = if wanted.host.is_empty() { machine_name() } else { wanted.host.clone() };
+    HostPort { host, port }
+}
+
+/// The address that clients are told: as set, or the bound one; behind a listener on all addresses,
+/// the machine's name.
+pub(super) fn advertised(
+    bind: &HostPort,
+    wanted: Option<&HostPort>,
+    bound: SocketAddr,
+) -> HostPort {
+    match wanted {
+        Some(wanted) => as_set(wanted, bound),
+        None if bound.ip().is_unspecified() => {
+            HostPort { host: machine_name(), port: bound.port() }
+        }
+        // A name that was given as the listener is what its giver calls this machine.
+        None => HostPort { host: bind.host.clone(), port: bound.port() },
+    }
+}
+
+/// The address that other nodes are told: as set, or the bound one; behind a listener on all addresses,
+/// the host that clients are told, or the machine's name.
+pub(super) fn advertised_rpc(config: &NodeConfig, bound: SocketAddr) -> HostPort {
+    if let Some(wanted) = &config.advertise_rpc {
+        return as_set(wanted, bound);
+    }
+    let host = match &config.advertise {
+        _ if !bound.ip().is_unspecified() => config.rpc.host.clone(),
+        Some(wanted) => wanted.host.clone(),
+        None => machine_name(),
+    };
+    HostPort { host, port: bound.port() }
+}
+
+pub(super) fn machine_name() -> String {
+    const NAME_BYTES_MAX: usize = 256;
+    let read = || -> std::io::Result<String> {
+        let file = RealDisk.open(Path::new("/proc/sys/kernel/hostname"), OpenMode::Read)?;
+        let mut bytes = vec![0; NAME_BYTES_MAX];
+        let filled = file.read_at(&mut bytes, 0)?;
+        bytes.truncate(filled);
+        Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
+    };
+    read().ok().filter(|name| !name.is_empty()).unwrap_or_else(|| "localhost".to_owned())
+}
+
+/// Tries to connect to the advertised address, and warns when that fails: clients get this address
+/// with their first answer, and cannot go on without it.
+pub(super) async fn check(advertised: HostPort) {
+    let patience = Duration::from_millis(ADVERTISED_CHECK_MS_MAX);
+    let target = (advertised.host.as_str(), advertised.port);
+    let reason = match tokio::time::timeout(patience, tokio::net::TcpStream::connect(target)).await
+    {
+        Ok(Ok(_)) => return,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("no response within {ADVERTISED_CHECK_MS_MAX} ms"),
+    };
+    purlin_base::warn!(
+        "clients are told to connect to {advertised}, which cannot be reached from here ({reason}); \
+         if it cannot be reached from the clients' machines either, set --advertise HOST:PORT or advertised.listeners"
+    );
+}
+
+/// Refuses a new node whose advertised rpc address belongs to a running one, because no peer could
+/// reach it. Call it before this node listens: whoever responds is then another.
+pub(super) async fn refuse_taken_rpc(config: &NodeConfig) -> Result<(), Error> {
+    let Some(wanted) = config.advertise_rpc.as_ref().filter(|wanted| wanted.port != 0) else {
+        return Ok(());
+    };
+    let (address, limit) = (wanted.to_string(), Duration::from_millis(TAKEN_ADDRESS_CHECK_MS_MAX));
+    let Ok(Ok(other)) = tokio::time::timeout(limit, crate::rpc::identify(&address)).await else {
+        return Ok(());
+    };
+    let reason = format!(
+        "--advertise-rpc {address} is the address of node {}; give each node one of its own",
+        other.node_id
+    );
+    Err(Error::NotAdmitted { seed: address, reason })
+}
+
+/// The ways in which another node's listeners strand the clients of ours.
+pub(super) fn conflicts(ours: &[Endpoint], other: NodeId, theirs: &[Endpoint]) -> Vec<String> {
+    let conflict = |own: &Endpoint| {
+        let Endpoint { listener: name, host, port, .. } = own;
+        Some(match theirs.iter().find(|their| their.listener == *name) {
+            None => format!(
+                "node {other} has no listener {name}, so clients of that listener cannot use its \
+                 partitions; give every node the same listener names"
+            ),
+            Some(their) if their.security_protocol != own.security_protocol => format!(
+                "listener {name} has another security protocol on node {other}, so no client can \
+                 use both nodes; give every node the same listener.security.protocol.map"
+            ),
+            Some(their) if is_same_address(own, their) => format!(
+                "node {other} also advertises {host}:{port} for listener {name}, so clients reach \
+                 the wrong node unless a proxy routes them; give each node an address of its own"
+            ),
+            Some(_) => return None,
+        })
+    };
+    ours.iter().filter_map(conflict).collect()
+}
+
+/// Compares names as DNS does. No name is resolved: a client may resolve it differently.
+fn is_same_address(one: &Endpoint, other: &Endpoint) -> bool {
+    let host = |endpoint: &Endpoint| {
+        let host = endpoint.host.trim_end_matches('.').to_ascii_lowercase();
+        match host.parse::<std::net::IpAddr>() {
+            Ok(address) => address.to_canonical().to_string(),
+            Err(_) if host == "localhost" => "127.0.0.1".to_owned(),
+            Err(_) => host,
+        }
+    };
+    one.port == other.port && host(one) == host(other)
+}
+
+/// Reports this node's addresses that another live node advertises too. A node that is down does
+/// not count, because its replacement may take over its address.
+pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
+    let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
+    let statics = vitals.reconciler.statics();
+    let has_proxy = image.config_layers(None, node, &statics).broker_flag(ROUTING_PROXY);
+    let Some(own) = image.broker(node).filter(|own| !own.fenced && has_proxy != Some(true)) else {
+        return Vec::new();
+    };
+    let finding = |endpoint: &Endpoint| {
+        let sharing = image
+            .brokers_alive()
+            .filter(|other| other.endpoints.iter().any(|theirs| is_same_address(endpoint, theirs)));
+        let ids: BTreeSet<NodeId> = sharing.map(|other| other.id).collect();
+        let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
+        (ids.len() > 1).then(|| Finding {
+            code: ADDRESS_SHARED.to_owned(),
+            impact: Impact::Impaired,
+            message: format!(
+                "nodes {} advertise the same address {}:{}, so clients reach only one of them; give \
+                 each its own --advertise, or set {ROUTING_PROXY}=true if a proxy there routes \
+                 each request to the right node",
+                ids.join(", "),
+                endpoint.host,
+                endpoint.port
+            ),
+        })
+    };
+    own.endpoints.iter().filter_map(finding).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::StartMode;
+
+    #[test]
+    fn spellings_of_one_address_are_the_same() {
+        let at = |host: &str, port| Endpoint {
+            listener: "PLAINTEXT".to_owned(),
+            host: host.to_owned(),
+            port,
+            security_protocol: 0,
+        };
+        for (one, other) in
+            [("Kafka.example.", "kafka.example"), ("localhost", "127.0.0.1"), ("::1", "0::1")]
+        {
+            assert!(is_same_address(&at(one, 9092), &at(other, 9092)), "{one}");
+            assert!(!is_same_address(&at(one, 9092), &at(other, 9093)), "{one}");
+        }
+        assert!(!is_same_address(&at("a.example", 9092), &at("b.example", 9092)));
+    }
+
+    #[test]
+    fn clients_are_told_an_address_that_they_can_use() {
+        let mut config = NodeConfig::new(StartMode::Init, "unused".into());
+        let advertised = |config: &NodeConfig, bound| {
+            advertised(&config.kafka, config.advertise.as_ref(), bound)
+        };
+        let bound = |text: &str| text.parse::<SocketAddr>().expect("valid");
+        config.kafka = HostPort::parse("localhost:0").expect("valid");
+        assert_eq!(advertised(&config, bound("127.0.0.1:5555")).to_string(), "localhost:5555");
+        config.kafka = HostPort::parse("0.0.0.0:0").expect("valid");
+        let everywhere = advertised(&config, bound("0.0.0.0:5555"));
+        assert!(everywhere.host != "0.0.0.0" && everywhere.port == 5555, "{everywhere}");
+        config.advertise = HostPort::parse("broker.example.com:0");
+        let named = advertised(&config, bound("0.0.0.0:5555"));
+        assert_eq!(named.to_string(), "broker.example.com:5555");
+        let nodes = advertised_rpc(&config, bound("0.0.0.0:6666"));
+        assert_eq!(nodes.to_string(), "broker.example.com:6666");
+        config.rpc = HostPort::parse("10.1.2.3:0").expect("valid");
+        let nodes = advertised_rpc(&config, bound("10.1.2.3:6666"));
+        assert_eq!(nodes.to_string(), "10.1.2.3:6666");
+        config.advertise_rpc = HostPort::parse("outside.example.com:7");
+        let nodes = advertised_rpc(&config, bound("10.1.2.3:6666"));
+        assert_eq!(nodes.to_string(), "outside.example.com:7");
+    }
+}

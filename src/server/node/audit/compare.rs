@@ -1,0 +1,325 @@
+//! The leader's side of an audit: it picks the offsets, collects the digests, and concludes.
+
+use super::Auditor;
+use super::messages::{Answer, AuditId, Call, Conclusion, Method, Response, Step, View};
+use super::tally::{Tally, Verdict, is_unanimous};
+use crate::limits::audit::{BUSY_MS_MAX, BUSY_RETRY_MS, OVERTAKEN_MAX, PAUSE_MS_MAX};
+use crate::metadata::state::Partition;
+use crate::partition::inspect::{Obstacle, Position};
+use crate::types::audit::{Outcome, Status};
+use crate::types::{NodeId, Offset};
+use futures::future::join_all;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How an audit goes on.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Pace {
+    Stop,
+    /// At most so many bytes per second on each node.
+    Limited(u64),
+    Unlimited,
+}
+
+/// Asked before every call, with the bytes that the leader has read.
+pub(super) type Pacer<'a> = &'a (dyn Fn(u64) -> Pace + Sync);
+
+/// The offsets to compare.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Scope {
+    start: Offset,
+    /// Compaction may have changed the log before this offset, so only keys are compared there.
+    keys_end: Offset,
+    end: Offset,
+    /// See [`Step::committed`].
+    committed: Offset,
+}
+
+impl Scope {
+    /// A cleaner works below its last stable offset, and all cleaners are paused. So no replica has
+    /// dropped a record because of one at or after the highest last stable offset.
+    fn of(leader: &Position, all: &[Position]) -> Self {
+        let highest =
+            |of: fn(&Position) -> Offset| all.iter().map(of).fold(of(leader), Offset::max);
+        let start = highest(|one| one.log_start);
+        let end = highest(|one| one.last_stable).max(start);
+        let is_compacted = all.iter().any(|one| one.is_compacted);
+        let keys_end = if is_compacted { end } else { highest(|one| one.compacted) };
+        let committed = highest(|one| one.high_watermark).max(leader.log_end);
+        Self { start, keys_end: keys_end.clamp(start, end), end, committed }
+    }
+}
+
+/// Why a range has no result.
+enum Halt {
+    Overtaken(Offset),
+    /// The audit ends. [`Audit::obstacles`] has the reason.
+    Abandoned,
+}
+
+struct Audit<'a> {
+    auditor: &'a Arc<Auditor>,
+    id: AuditId,
+    pacer: Pacer<'a>,
+    /// The replicas that still take part, this node first.
+    nodes: Vec<NodeId>,
+    /// Why replicas or offsets were left out.
+    obstacles: Vec<String>,
+    tally: Tally,
+    scope: Option<Scope>,
+    /// Batches differed where a replica had copied them from a compacted log.
+    has_met_compaction: bool,
+    scans: u32,
+    bytes: u64,
+}
+
+/// Audits a partition that this node leads, in the state `decided`.
+pub(super) async fn run(
+    auditor: &Arc<Auditor>,
+    id: AuditId,
+    decided: &Partition,
+    pacer: Pacer<'_>,
+) -> Outcome {
+    let own = auditor.reconciler.node;
+    let is_voter = |node: &&NodeId| decided.isr.contains(node) || !decided.adding.contains(node);
+    let voters: Vec<NodeId> = decided.replicas.iter().filter(is_voter).copied().collect();
+    if voters.len() < 2 {
+        return Outcome { compared: voters, ..Outcome::bare(Status::Unreplicated, None) };
+    }
+    let absent = voters.iter().filter(|node| !decided.isr.contains(node));
+    let mut audit = Audit {
+        auditor,
+        id,
+        pacer,
+        nodes: vec![own],
+        obstacles: absent.map(|node| format!("node {node} is not in sync")).collect(),
+        tally: Tally::new(voters.len()),
+        scope: None,
+        has_met_compaction: false,
+        scans: 0,
+        bytes: 0,
+    };
+    let followers = decided.isr.iter().copied().filter(|node| *node != own);
+    let is_finished = audit.compare(followers.collect()).await.is_ok();
+    let verdict = audit.tally.verdict(&audit.nodes);
+    // The ranges that were not reached could change who is in the majority.
+    let verdict = is_finished.then_some(verdict);
+    let close = |node: &NodeId| audit.close(*node, verdict.as_ref());
+    join_all(decided.isr.iter().map(close)).await;
+    audit.outcome(verdict)
+}
+
+impl Audit<'_> {
+    async fn compare(&mut self, followers: Vec<NodeId>) -> Result<(), Halt> {
+        // The leader's own session comes first, so that two audits never hold each other up.
+        self.call_all(|_| Call::Open).await?;
+        self.nodes.extend(followers);
+        let opened = self.call_all(|_| Call::Open).await?.into_iter();
+        let position = |(_, response)| match response {
+            Response::Opened(position) => Some(position),
+            _ => None,
+        };
+        let positions: Vec<Position> = opened.filter_map(position).collect();
+        let Some(leader) = positions.first().filter(|_| positions.len() > 1) else {
+            return Err(Halt::Abandoned);
+        };
+        let scope = Scope::of(leader, &positions);
+        self.scope = Some(scope);
+        self.compare_keys(scope.start..scope.keys_end).await?;
+        self.compare_batches(scope.keys_end..scope.end).await?;
+        if self.has_met_compaction {
+            // No replica knows how far that log was compacted.
+            self.compare_keys(scope.start..scope.end).await?;
+        }
+        Ok(())
+    }
+
+    async fn compare_keys(&mut self, mut range: Range<Offset>) -> Result<(), Halt> {
+        for _ in 0..=OVERTAKEN_MAX {
+            if range.is_empty() {
+                return Ok(());
+            }
+            match self.vote(true, &range).await {
+                Err(Halt::Overtaken(start)) => range.start = start,
+                other => return other.map(drop),
+            }
+        }
+        self.obstacles.push("retention deletes faster than the keys can be compared".to_owned());
+        Ok(())
+    }
+
+    async fn compare_batches(&mut self, mut range: Range<Offset>) -> Result<(), Halt> {
+        while !range.is_empty() {
+            match self.vote(false, &range).await {
+                Ok(next) | Err(Halt::Overtaken(next)) => range.start = next.max(range.start.next()),
+                Err(halt) => return Err(halt),
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares the range, or its first batches, and returns the offset to continue at.
+    async fn vote(&mut self, by_key: bool, range: &Range<Offset>) -> Result<Offset, Halt> {
+        let mut views = self.views(by_key, range).await?;
+        let furthest = |views: &[(NodeId, View)]| {
+            views.iter().map(|(_, view)| view.digest.next).max().unwrap_or(range.end)
+        };
+        if !is_unanimous(&views) {
+            if !by_key && self.shows_compaction(range.start..furthest(&views)).await? {
+                self.has_met_compaction = true;
+                return Ok(furthest(&views));
+            }
+            // Only a difference that is stored counts, not one misreading.
+            views = self.views(by_key, range).await?;
+        }
+        let furthest = furthest(&views);
+        let majority = self.tally.count(range.start..furthest, &views);
+        Ok(majority.map_or(furthest, |view| view.digest.next))
+    }
+
+    /// Whether any replica's first batches of the range were compacted. A replica that copied them
+    /// so does not know that, and the topic's policy may have changed since.
+    async fn shows_compaction(&mut self, range: Range<Offset>) -> Result<bool, Halt> {
+        let (method, from, upto) = (Method::Batches, range.start, range.end);
+        let step =
+            |bytes_per_second| Step { method, from, upto, committed: upto, bytes_per_second };
+        let responses = self.call_all(|rate| Call::Inspect(step(rate))).await?;
+        Ok(responses.iter().any(|(_, it)| matches!(it, Response::Inspected { is_compacted: true })))
+    }
+
+    async fn views(
+        &mut self,
+        by_key: bool,
+        range: &Range<Offset>,
+    ) -> Result<Vec<(NodeId, View)>, Halt> {
+        self.scans = self.scans.wrapping_add(1);
+        let method = if by_key { Method::Keys { scan: self.scans } } else { Method::Batches };
+        let (from, upto) = (range.start, range.end);
+        let committed = self.scope.map_or(upto, |scope| scope.committed);
+        let step =
+            |bytes_per_second| Call::Step(Step { method, from, upto, committed, bytes_per_second });
+        loop {
+            let (mut views, mut pause_ms_max) = (Vec::new(), 0);
+            for (node, response) in self.call_all(step).await? {
+                let Response::Stepped { view, bytes, pause_ms } = response else {
+                    self.obstacles.push(format!("node {node} sent an unexpected response"));
+                    return Err(Halt::Abandoned);
+                };
+                if node == self.auditor.reconciler.node {
+                    self.bytes += bytes;
+                }
+                views.extend(view.map(|view| (node, view)));
+                pause_ms_max = pause_ms.max(pause_ms_max);
+            }
+            if pause_ms_max > 0 {
+                sleep(Duration::from_millis(pause_ms_max.min(PAUSE_MS_MAX))).await;
+            }
+            if views.len() == self.nodes.len() {
+                return Ok(views);
+            }
+        }
+    }
+
+    /// Calls every replica until none is busy, and leaves out those that cannot take part. `call`
+    /// gets the current rate.
+    async fn call_all(
+        &mut self,
+        call: impl Fn(Option<u64>) -> Call,
+    ) -> Result<Vec<(NodeId, Response)>, Halt> {
+        let deadline = Instant::now() + Duration::from_millis(BUSY_MS_MAX);
+        let mut responses: Vec<(NodeId, Response)> = Vec::new();
+        loop {
+            let call = match (self.pacer)(self.bytes) {
+                Pace::Limited(rate) => call(Some(rate)),
+                Pace::Unlimited => call(None),
+                Pace::Stop => {
+                    self.obstacles.push("the audit was stopped".to_owned());
+                    return Err(Halt::Abandoned);
+                }
+            };
+            // Those that have responded only keep their sessions alive.
+            let has_responded = |node: &NodeId| responses.iter().any(|(other, _)| other == node);
+            let calls = self.nodes.iter().map(|node| {
+                let is_repeated = has_responded(node);
+                let call = if is_repeated { Call::Open } else { call };
+                let (node, answer) = (*node, self.auditor.call(*node, self.id, call));
+                async move { (!is_repeated).then_some((node, answer.await)) }
+            });
+            let answers: Vec<(NodeId, Answer)> =
+                join_all(calls).await.into_iter().flatten().collect();
+            for (node, answer) in answers {
+                match answer {
+                    Ok(response) => responses.push((node, response)),
+                    Err(Obstacle::Overtaken(start)) => return Err(Halt::Overtaken(start)),
+                    Err(Obstacle::Busy(_)) if Instant::now() < deadline => {}
+                    Err(Obstacle::Busy(why) | Obstacle::Unavailable(why)) => {
+                        self.obstacles.push(format!("node {node} {why}"));
+                        self.nodes.retain(|other| *other != node);
+                        if node == self.auditor.reconciler.node || self.nodes.len() < 2 {
+                            return Err(Halt::Abandoned);
+                        }
+                    }
+                }
+            }
+            if responses.len() == self.nodes.len() {
+                responses.sort_by_key(|(node, _)| *node != self.auditor.reconciler.node);
+                return Ok(responses);
+            }
+            sleep(Duration::from_millis(BUSY_RETRY_MS)).await;
+        }
+    }
+
+    /// Tells a replica what the audit means for it. If the call is lost, the next audit does.
+    async fn close(&self, node: NodeId, verdict: Option<&Verdict>) {
+        let own = self.auditor.reconciler.node;
+        let conclusion = match verdict.filter(|_| self.nodes.contains(&node)) {
+            Some(Verdict::Equal) if self.tally.is_majority(self.nodes.len()) => {
+                Conclusion::InMajority
+            }
+            Some(Verdict::Minority(nodes, _)) if !nodes.contains(&node) => Conclusion::InMajority,
+            // A follower must not copy from a leader that is wrong too.
+            Some(Verdict::Minority(nodes, _)) if node == own || !nodes.contains(&own) => {
+                Conclusion::Outvoted
+            }
+            Some(Verdict::NoMajority(_)) => Conclusion::Disputed,
+            _ => Conclusion::Unknown,
+        };
+        if let Err(obstacle) = self.auditor.call(node, self.id, Call::Close(conclusion)).await {
+            purlin_base::debug!(%node, ?obstacle, "an audit was not closed");
+        }
+    }
+
+    fn outcome(mut self, verdict: Option<Verdict>) -> Outcome {
+        let within =
+            |range: Range<Offset>| format!("offsets {} to {}", range.start, range.end.0 - 1);
+        let (status, diverged, found) = match verdict {
+            Some(Verdict::Equal) if self.obstacles.is_empty() => {
+                (Status::Consistent, BTreeSet::new(), None)
+            }
+            Some(Verdict::Equal) | None => (Status::Incomplete, BTreeSet::new(), None),
+            Some(Verdict::Minority(nodes, range)) => {
+                let found =
+                    format!("a minority differs within {}, and is copied again", within(range));
+                (Status::Diverged, nodes, Some(found))
+            }
+            Some(Verdict::NoMajority(range)) => {
+                let found = format!("replicas differ within {}, without a majority", within(range));
+                (Status::Disputed, BTreeSet::new(), Some(found))
+            }
+        };
+        let details: Vec<String> = found.into_iter().chain(self.obstacles).collect();
+        self.nodes.sort();
+        Outcome {
+            status,
+            compared: if self.scope.is_some() { self.nodes } else { Vec::new() },
+            diverged: diverged.into_iter().collect(),
+            start_offset: self.scope.map(|scope| scope.start),
+            end_offset: self.scope.map(|scope| scope.end),
+            bytes: self.bytes,
+            detail: (!details.is_empty()).then(|| details.join("; ")),
+        }
+    }
+}

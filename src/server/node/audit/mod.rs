@@ -1,0 +1,190 @@
+//! The replica audit: replicas compare digests of what a reader would see.
+//!
+//! A partition's leader runs each audit (`compare`), in the background or for `cluster verify`
+//! (`requests`). Each in-sync replica pauses its cleaner (`sessions`) and hashes its log step by
+//! step (`replica`, `digest`). `tally` decides who is in the minority.
+//!
+//! Invariants:
+//! - A log is discarded only if a majority of all replicas agrees on every compared range, and the
+//!   difference showed twice within one leader epoch.
+//! - Calls leave from the control runtime. Partitions are read on the data runtime's blocking pool.
+
+mod background;
+mod compare;
+mod digest;
+mod messages;
+mod replica;
+mod requests;
+mod sessions;
+mod tally;
+
+pub(super) use sessions::Sessions;
+
+use super::counts::Count;
+use super::reconcile::Reconciler;
+use crate::env::spawn;
+use crate::limits::audit::{CALL_MS, OUTVOTED_NOTICE_MS};
+use crate::metadata;
+use crate::partition::inspect::Obstacle;
+use crate::rpc::{Declined, Payload, Pool};
+use crate::types::audit::{Outcome, Status};
+use crate::types::{NodeId, PartitionIndex, TopicId, TopicPartition};
+use compare::Pacer;
+use messages::{Answer, AuditId, Call};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tracing::Instrument as _;
+
+type Place = (TopicId, PartitionIndex);
+
+/// This node's part in audits, as a leader and as a replica.
+#[derive(Debug)]
+pub(super) struct Auditor {
+    reconciler: Arc<Reconciler>,
+    metadata: metadata::Handle,
+    pool: Pool,
+    control: Handle,
+    data: Handle,
+    pub(super) sessions: Arc<Sessions>,
+    pub(super) counts: Counts,
+    requests: requests::Requests,
+    /// Bounded by the partitions of this node.
+    marks: Mutex<BTreeMap<Place, Mark>>,
+    last_number: AtomicU64,
+}
+
+/// Counters for `/metrics`.
+#[derive(Debug, Default)]
+pub(super) struct Counts {
+    pub(super) bytes: Count,
+    pub(super) passes: Count,
+    pub(super) partitions: Count,
+    pub(super) incomplete: Count,
+    pub(super) diverged: Count,
+}
+
+/// What an audit found wrong with a replica on this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mark {
+    /// The replicas differ, without a majority.
+    Disputed,
+    /// It was told to copy its log again, at this monotonic time.
+    Outvoted { at_ms: i64 },
+}
+
+impl Auditor {
+    pub(super) fn new(
+        reconciler: Arc<Reconciler>,
+        metadata: metadata::Handle,
+        pool: Pool,
+        control: Handle,
+        data: Handle,
+    ) -> Self {
+        Self {
+            sessions: Arc::new(Sessions::new(Arc::clone(&reconciler.clock))),
+            reconciler,
+            metadata,
+            pool,
+            control,
+            data,
+            counts: Counts::default(),
+            requests: requests::Requests::default(),
+            marks: Mutex::default(),
+            last_number: AtomicU64::new(0),
+        }
+    }
+
+    /// Serves a leader's call.
+    pub(super) async fn serve_peer(self: &Arc<Self>, call: &Payload) -> Result<Payload, Declined> {
+        let (id, call) = call.decode()?;
+        Ok(Payload::encode(&self.call_here(id, call).await))
+    }
+
+    /// The marks that still apply. Takes no partition's lock.
+    pub(super) fn marks(&self) -> Vec<(TopicPartition, Mark)> {
+        let (image, now_ms) = (self.metadata.image(), self.reconciler.clock.monotonic_ms());
+        let mut current = Vec::new();
+        self.lock_marks().retain(|(topic, index), mark| {
+            let Some(topic) = image.topic_by_id(*topic) else { return false };
+            let replicas = topic.partition(*index).map_or(&[][..], |decided| &decided.replicas);
+            let applies = replicas.contains(&self.reconciler.node)
+                && match mark {
+                    Mark::Disputed => replicas.len() > 1,
+                    Mark::Outvoted { at_ms } => now_ms - *at_ms < OUTVOTED_NOTICE_MS,
+                };
+            current
+                .extend(applies.then(|| (TopicPartition::new(topic.name.clone(), *index), *mark)));
+            applies
+        });
+        current
+    }
+
+    fn lock_marks(&self) -> MutexGuard<'_, BTreeMap<Place, Mark>> {
+        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Audits a partition. `None` if this node does not lead it, or lost the leadership before
+    /// there was a result.
+    async fn audit(
+        self: &Arc<Self>,
+        (topic, partition): Place,
+        is_requested: bool,
+        pacer: Pacer<'_>,
+    ) -> Option<Outcome> {
+        let led = || {
+            let image = self.metadata.image();
+            let topic = image.topic_by_id(topic)?;
+            let decided = topic.partition(partition)?.clone();
+            let name = TopicPartition::new(topic.name.clone(), partition);
+            (decided.leader == Some(self.reconciler.node)).then_some((name, decided))
+        };
+        let (name, decided) = led()?;
+        let number = self.last_number.fetch_add(1, Ordering::Relaxed);
+        let leader_epoch = decided.leader_epoch;
+        let id = AuditId { topic, partition, leader_epoch, is_requested, number };
+        let span =
+            tracing::debug_span!(target: purlin_base::log_target!(), "audit", partition = %name);
+        let outcome = compare::run(self, id, &decided, pacer).instrument(span).await;
+        let (detail, diverged) = (outcome.detail.as_deref(), &outcome.diverged);
+        match outcome.status {
+            Status::Unreplicated => {}
+            Status::Consistent => self.counts.partitions.add_one(),
+            Status::Incomplete => {
+                self.counts.incomplete.add_one();
+                purlin_base::debug!(partition = %name, detail, "the audit is incomplete");
+                led().filter(|(_, now)| now.leader_epoch == leader_epoch)?;
+            }
+            Status::Diverged | Status::Disputed => {
+                self.counts.partitions.add_one();
+                purlin_base::error!(partition = %name, detail, ?diverged, "replicas differ");
+            }
+        }
+        Some(outcome)
+    }
+
+    async fn call(self: &Arc<Self>, node: NodeId, id: AuditId, call: Call) -> Answer {
+        let deadline = Duration::from_millis(CALL_MS);
+        let silent = |why: String| Obstacle::Unavailable(format!("does not respond ({why})"));
+        if node == self.reconciler.node {
+            let answer = tokio::time::timeout(deadline, self.call_here(id, call)).await;
+            return answer.map_err(|error| silent(error.to_string()))?;
+        }
+        let address = self.metadata.image().broker(node).map(|broker| broker.rpc.clone());
+        let peer = self.pool.control(node, &address.ok_or_else(|| silent("removed".to_owned()))?);
+        let response = peer.audit(Payload::encode(&(id, call)), deadline).await;
+        response.and_then(|payload| payload.decode()).map_err(|error| silent(error.to_string()))?
+    }
+
+    async fn call_here(self: &Arc<Self>, id: AuditId, call: Call) -> Answer {
+        let this = Arc::clone(self);
+        let task = {
+            let _inside = self.data.enter();
+            spawn::spawn("audit step", spawn::blocking("audit step", move || this.answer(id, call)))
+        };
+        let answer = task.await.ok().flatten().flatten();
+        answer.unwrap_or_else(|| Err(Obstacle::Unavailable("is stopping".to_owned())))
+    }
+}

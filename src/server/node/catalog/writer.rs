@@ -1,0 +1,140 @@
+//! One controller's versions of the catalog.
+
+use super::super::admin::Vitals;
+use super::describe::describe;
+use crate::backup::tier::catalog::{self, Catalog};
+use crate::bucket::{Bucket, ConnectOptions};
+use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
+use crate::limits::remote::RETRY_MS;
+use crate::types::ClusterId;
+use crate::types::tier::TierSettings;
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Versions that stay in the bucket: a reader falls back if the newest is corrupt.
+const VERSIONS_KEPT: usize = 2;
+
+pub(super) struct Writer {
+    bucket: Bucket,
+    cluster: ClusterId,
+    /// The last known state.
+    known: Catalog,
+    /// False at first, so that a version follows whatever a predecessor still writes.
+    is_stored: bool,
+    sequence: u64,
+    /// The stored versions; `None` when only a listing can tell.
+    versions: Option<BTreeSet<String>>,
+}
+
+impl Writer {
+    pub(super) async fn take_over(
+        vitals: &Vitals,
+        settings: &TierSettings,
+    ) -> Result<Self, String> {
+        // With connections of its own, because they run on the runtime that opens them.
+        let options = ConnectOptions {
+            instance_credentials: settings.instance_credentials,
+            retry_timeout: Duration::from_millis(RETRY_MS),
+        };
+        let bucket = Bucket::open(settings.url.as_deref().unwrap_or_default(), options)?;
+        let cluster = vitals.metadata.image().cluster_id();
+        let skipped = |name: &str| purlin_base::warn!(name, "a version of the catalog is corrupt");
+        let known = Catalog::newest(&bucket, cluster, skipped).await;
+        let known = known.map_err(|error| error.to_string())?.unwrap_or_default();
+        // An empty entry puts this node's image, and so its names, beyond every predecessor's.
+        let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+        let barrier = vitals.metadata.advance_bounds(vec![std::iter::empty().collect()], deadline);
+        barrier.await.map_err(|error| error.to_string())?;
+        Ok(Self { bucket, cluster, known, is_stored: false, sequence: 0, versions: None })
+    }
+
+    /// Stores what has changed, and fails if that is not all. Adds its working time to `busy`.
+    pub(super) async fn update(
+        &mut self,
+        vitals: &Vitals,
+        busy: &mut Duration,
+    ) -> Result<(), String> {
+        let schemas = async {
+            let begun = Instant::now();
+            let entries = vitals.registry.get()?.registry.entries().await.ok()?;
+            Some((entries, begun.elapsed()))
+        };
+        let (groups, schemas) = tokio::join!(vitals.coordinators.export(), schemas);
+        let unread = match (groups.is_complete(), &schemas) {
+            (false, _) => Some("a group coordinator is unavailable"),
+            (true, None) => Some("the schema registry is unavailable"),
+            (true, Some(_)) => None,
+        };
+        let (begun, now) = (Instant::now(), vitals.reconciler.clock.now());
+        let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
+        if image.controller() != Some(node) {
+            return Ok(());
+        }
+        let known = &self.known;
+        let mut next = describe(&image, node, &vitals.reconciler.statics());
+        next.set_groups(&groups.positions, known, |it| groups.lacks(&vitals.coordinators, it));
+        let (schemas, reading) = schemas.unwrap_or_else(|| (known.schemas.clone(), Duration::ZERO));
+        (next.schemas, next.taken_ms) = (schemas, known.taken_ms);
+        next.partial_since_ms = unread.map(|_| known.partial_since_ms.unwrap_or(now));
+        next.deleted.clone_from(&known.deleted);
+        let is_due = !self.is_stored || next != *known;
+        *busy += groups.busy.max(reading) + begun.elapsed();
+
+        if is_due {
+            next.taken_ms = now;
+            self.note_deleted(&mut next).await;
+            (self.known, self.is_stored) = (next, false);
+            self.sequence += 1;
+            let name = catalog::version(self.cluster, image.applied_count(), self.sequence, node);
+            self.store(name, busy).await.map_err(|error| error.to_string())?;
+        }
+        unread.map_or(Ok(()), |cause| Err(cause.to_owned()))
+    }
+
+    /// Lists a deleted topic until its heads are gone.
+    async fn note_deleted(&self, next: &mut Catalog) {
+        if !next.deleted.is_empty()
+            && let Ok(left) = self.bucket.directories(&format!("{}/heads", self.cluster)).await
+        {
+            next.deleted = left.into_iter().filter(|id| next.deleted.contains(id)).collect();
+        }
+        let gone = self.known.topics.keys().filter(|id| !next.topics.contains_key(*id));
+        next.deleted.extend(gone.cloned());
+    }
+
+    async fn store(&mut self, name: String, busy: &mut Duration) -> io::Result<()> {
+        let (versions, begun) = (self.versions.take(), Instant::now());
+        let bytes = self.known.encode()?;
+        *busy += begun.elapsed();
+        self.bucket.put(&name, bytes).await?;
+        self.is_stored = true;
+        // The catalog is current all the same, and the next version tries again.
+        match self.remove_older(versions, name).await {
+            Ok(left) => self.versions = Some(left),
+            Err(error) => {
+                purlin_base::debug!(%error, "old versions of the catalog were not removed")
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the versions that are left.
+    async fn remove_older(
+        &self,
+        versions: Option<BTreeSet<String>>,
+        newest: String,
+    ) -> io::Result<BTreeSet<String>> {
+        let mut versions = match versions {
+            Some(versions) => versions,
+            None => catalog::versions(&self.bucket, self.cluster).await?,
+        };
+        versions.retain(|name| *name < newest);
+        versions.insert(newest);
+        let excess = versions.len().saturating_sub(VERSIONS_KEPT);
+        let old: Vec<String> = (0..excess).filter_map(|_| versions.pop_first()).collect();
+        self.bucket.remove(&old).await?;
+        Ok(versions)
+    }
+}

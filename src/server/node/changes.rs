@@ -1,0 +1,148 @@
+//! Logs what changes in the metadata, whoever caused it.
+//!
+//! Every node logs topics and configs. A partition's leader, ISR and replicas are logged by its
+//! replicas and by the controller.
+
+use crate::env::shutdown::Shutdown;
+use crate::limits::metrics::LOGGED_CHANGES_MAX;
+use crate::metadata::state::configs::{BROKER_CONFIGS, ConfigKind, ConfigResource};
+use crate::metadata::state::{LeaderRecoveryState, Partition, Topic, TopicChange};
+use crate::metadata::{self, Delta, Image};
+use crate::types::{NodeId, PartitionIndex};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Follows the metadata until the shutdown.
+pub(super) async fn log(metadata: metadata::Handle, node: NodeId, mut shutdown: Shutdown) {
+    let mut news = metadata.subscribe();
+    let mut before = metadata.image();
+    loop {
+        let next = tokio::select! {
+            () = shutdown.wait() => return,
+            next = news.next() => next,
+        };
+        let Some((after, delta)) = next else { return };
+        Update { node, before: &before, after: &after, counts: BTreeMap::new() }.log(&delta);
+        before = after;
+    }
+}
+
+struct Update<'a> {
+    node: NodeId,
+    before: &'a Image,
+    after: &'a Image,
+    /// Changes so far, by kind.
+    counts: BTreeMap<&'static str, usize>,
+}
+
+impl Update<'_> {
+    fn log(mut self, delta: &Delta) {
+        for (id, change) in &delta.topics {
+            match (self.before.topic_by_id(*id), self.after.topic_by_id(*id), change) {
+                (None, Some(new), _) if self.admits("topic") => purlin_base::info!(
+                    topic = %new.name, %id, partitions = new.partition_count(),
+                    replication_factor = new.replication_factor(), "topic created"
+                ),
+                (Some(old), None, _) if self.admits("topic") => {
+                    purlin_base::info!(topic = %old.name, %id, "topic deleted");
+                }
+                (Some(old), Some(new), TopicChange::Changed(indexes)) => {
+                    self.topic(old, new, indexes);
+                }
+                _ => {}
+            }
+        }
+        delta.configs.iter().for_each(|resource| self.configs(resource));
+        for (kind, count) in self.counts {
+            if count > LOGGED_CHANGES_MAX {
+                purlin_base::info!(
+                    kind,
+                    count = count - LOGGED_CHANGES_MAX,
+                    "more changes not shown"
+                );
+            }
+        }
+    }
+
+    /// Counts a change, and says whether it gets a line of its own.
+    fn admits(&mut self, kind: &'static str) -> bool {
+        let count = self.counts.entry(kind).or_default();
+        *count += 1;
+        *count <= LOGGED_CHANGES_MAX
+    }
+
+    fn topic(&mut self, old: &Topic, new: &Topic, indexes: &BTreeSet<PartitionIndex>) {
+        let (from, to) = (old.partition_count(), new.partition_count());
+        if from != to && self.admits("topic") {
+            purlin_base::info!(topic = %new.name, from, to, "partitions added");
+        }
+        for index in indexes {
+            if let (Some(before), Some(after)) = (old.partition(*index), new.partition(*index)) {
+                self.partition(&format!("{}-{index}", new.name), before, after);
+            }
+        }
+    }
+
+    fn partition(&mut self, partition: &str, old: &Partition, new: &Partition) {
+        let is_replica = old.replicas.contains(&self.node) || new.replicas.contains(&self.node);
+        if !is_replica && self.after.controller() != Some(self.node) {
+            return;
+        }
+        if old.leader != new.leader && self.admits("leader") {
+            let (from, to) = (list(old.leader.as_slice()), list(new.leader.as_slice()));
+            let epoch = new.leader_epoch.0;
+            if new.leader.is_none() {
+                purlin_base::warn!(partition, %from, epoch, "partition has no leader");
+            } else if new.recovery == LeaderRecoveryState::Recovering {
+                purlin_base::warn!(partition, %from, %to, epoch, "leader changed in an unclean election");
+            } else {
+                purlin_base::info!(partition, %from, %to, epoch, "leader changed");
+            }
+        }
+        if old.isr != new.isr && self.admits("isr") {
+            purlin_base::info!(partition, from = %list(&old.isr), to = %list(&new.isr), "ISR changed");
+        }
+        if old.replicas != new.replicas && self.admits("replicas") {
+            let (from, to) = (list(&old.replicas), list(&new.replicas));
+            purlin_base::info!(partition, %from, %to, "replicas changed");
+        }
+    }
+
+    fn configs(&mut self, resource: &ConfigResource) {
+        if matches!(resource, ConfigResource::Topic(name) if self.after.topic_by_name(name.as_str()).is_none())
+        {
+            return;
+        }
+        let [old, new] = [self.before, self.after].map(|image| image.state().configs(resource));
+        let keys: BTreeSet<&String> =
+            old.into_iter().chain(new).flat_map(|map| map.keys()).collect();
+        for key in keys {
+            let [from, to] = [old, new].map(|map| map.and_then(|map| map.get(key)));
+            if from != to && self.admits("config") {
+                let [from, to] = [from, to].map(|value| match value {
+                    None => "(default)",
+                    Some(_) if is_secret(key) => "(hidden)",
+                    Some(value) => value,
+                });
+                purlin_base::info!(
+                    resource = resource.to_string(),
+                    key,
+                    from,
+                    to,
+                    "config changed"
+                );
+            }
+        }
+    }
+}
+
+/// A suffix counts too, because of `listener.name.<name>.<key>`.
+fn is_secret(key: &str) -> bool {
+    BROKER_CONFIGS.iter().any(|one| one.kind == ConfigKind::Password && key.ends_with(one.name))
+}
+
+fn list(nodes: &[NodeId]) -> String {
+    if nodes.is_empty() {
+        return "none".to_owned();
+    }
+    nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(",")
+}

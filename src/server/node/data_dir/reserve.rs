@@ -1,0 +1,80 @@
+//! A file of zeros that shrinks when the disk is full, so that the metadata can still be written.
+//!
+//! Produce requests stop well before that, but other programs may fill the disk. A node needs a few
+//! entries to register, to learn that it lost leadership, and to delete topics.
+
+use crate::env::disk::{Disk, OpenMode};
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::limits::DISK_RESERVE_BYTES;
+use crate::limits::quorum::{RESERVE_CHECK_MS, RESERVE_FILE_BYTES, RESERVE_RELEASE_BYTES};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+const FILE: &str = "reserve";
+
+/// Halves the reserve if the disk is full, but keeps `kept` bytes.
+pub(super) fn release(disk: &dyn Disk, root: &Path, kept: u64) -> io::Result<()> {
+    if disk.space(root)?.available_bytes >= RESERVE_RELEASE_BYTES {
+        return Ok(());
+    }
+    let file = disk.open(&root.join(FILE), OpenMode::Write)?;
+    let length = file.len()?;
+    if length > kept {
+        purlin_base::warn!("the disk is full; releasing reserved space for the metadata");
+        file.set_len((length / 2).max(kept))?;
+    }
+    Ok(())
+}
+
+fn refill(disk: &dyn Disk, root: &Path) -> io::Result<()> {
+    if disk.space(root)?.available_bytes < DISK_RESERVE_BYTES + RESERVE_FILE_BYTES {
+        return Ok(());
+    }
+    let file = disk.open(&root.join(FILE), OpenMode::CreateOrWrite)?;
+    let length = file.len()?;
+    if length < RESERVE_FILE_BYTES {
+        file.write_all_at(&vec![0; (RESERVE_FILE_BYTES - length) as usize], length)?;
+    }
+    Ok(())
+}
+
+/// Maintains the reserve until the shutdown. Half of it is kept for the next start.
+pub(in crate::node) async fn maintain(disk: Arc<dyn Disk>, root: PathBuf, mut stop: Shutdown) {
+    loop {
+        let (disk, root) = (Arc::clone(&disk), root.clone());
+        let adjust =
+            move || refill(&*disk, &root).and(release(&*disk, &root, RESERVE_FILE_BYTES / 2));
+        if let Some(Err(error)) = spawn::blocking("disk reserve", adjust).await {
+            purlin_base::debug!(%error, "cannot adjust the disk reserve");
+        }
+        if tokio::time::timeout(Duration::from_millis(RESERVE_CHECK_MS), stop.wait()).await.is_ok()
+        {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::disk_memory::MemoryDisk;
+
+    #[test]
+    fn a_disk_that_fills_again_still_has_space_for_a_start() {
+        let (disk, root, half) = (MemoryDisk::new(), Path::new("/data"), RESERVE_FILE_BYTES / 2);
+        disk.create_dir_all(root).expect("made");
+        refill(&disk, root).expect("filled");
+        let free_after = |capacity, kept| {
+            disk.set_capacity(capacity);
+            release(&disk, root, kept).and(refill(&disk, root)).expect("adjusted");
+            disk.space(root).expect("known").available_bytes
+        };
+        assert_eq!(free_after(2 * half, half), half);
+        assert_eq!(free_after(half, half), 0);
+        assert_eq!(free_after(half, 0), half / 2);
+        assert_eq!(free_after(100 * half, 0), 98 * half);
+    }
+}

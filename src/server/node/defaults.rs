@@ -1,0 +1,47 @@
+//! Publishes this node's defaults for retention, cleanup and expiry.
+
+use super::reconcile::{Fetchers, Reconciler};
+use crate::env::shutdown::Shutdown;
+use crate::limits::CONTROL_RETRY_MS;
+use crate::limits::audit::DEFAULTS_CHECK_MS;
+use crate::metadata::state::configs::defaults;
+use crate::metadata::{self, Command, Image};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The command to propose, unless `image` has this node's current defaults.
+pub(super) fn publication<F: Fetchers>(
+    reconciler: &Reconciler<F>,
+    image: &Image,
+) -> Option<Command> {
+    defaults::publication(image.state(), reconciler.node, &reconciler.statics())
+}
+
+/// Returns once the controller has responded. A refused publication is left to [`maintain`].
+pub(super) async fn publish(reconciler: &Reconciler, metadata: &metadata::Handle) {
+    loop {
+        let Some(command) = publication(reconciler, &metadata.image()) else { return };
+        let Err(error) = metadata.propose(command).await else { return };
+        purlin_base::debug!(%error, "cannot publish this node's defaults; retrying");
+        sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
+    }
+}
+
+/// Publishes again after a reload or an upgrade of the metadata version, until the shutdown.
+pub(super) async fn maintain(
+    reconciler: Arc<Reconciler>,
+    metadata: metadata::Handle,
+    mut shutdown: Shutdown,
+) {
+    let publishing = async {
+        loop {
+            sleep(Duration::from_millis(DEFAULTS_CHECK_MS)).await;
+            publish(&reconciler, &metadata).await;
+        }
+    };
+    tokio::select! {
+        () = shutdown.wait() => {}
+        () = publishing => {}
+    }
+}

@@ -1,0 +1,110 @@
+//! Watches the disk, reports faults through heartbeats, and sends clients elsewhere.
+//!
+//! It has a thread of its own and takes no partition lock: a hung disk can block every async worker.
+
+use super::super::admin::Vitals;
+use super::disk_state::{DiskFault, DiskState, Observation};
+use crate::env::disk::{Disk, OpenMode};
+use crate::env::disk_watch::Activity;
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::kafka::ClientSockets;
+use crate::limits::health::DISK_CHECK_MS;
+use crate::metadata::state::configs::DISK_TIMEOUT;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak, mpsc};
+use std::time::Duration;
+
+const PROBE_FILE: &str = "disk-probe";
+
+/// Starts monitoring the data directory `root`, until the shutdown.
+pub(in crate::node) fn start(
+    vitals: &Arc<Vitals>,
+    root: PathBuf,
+    activity: Arc<Activity>,
+    clients: Arc<ClientSockets>,
+    shutdown: Shutdown,
+) -> io::Result<()> {
+    let (requests, requested) = mpsc::sync_channel(0);
+    let (finished, results) = mpsc::sync_channel(1);
+    let disk = Arc::clone(&vitals.reconciler.disk);
+    spawn::thread("disk-probe", move || {
+        for write in requested {
+            let _ = finished.try_send(probe(&*disk, &root, write));
+        }
+    })?;
+    let state = DiskState::default();
+    let monitor =
+        Monitor { activity, clients, requests, results, state, available_bytes: u64::MAX };
+    let vitals = Arc::downgrade(vitals);
+    spawn::thread("disk-monitor", move || monitor.run(&vitals, &shutdown)).map(drop)
+}
+
+/// Returns the free bytes. With `write`, first makes one block durable.
+fn probe(disk: &dyn Disk, root: &Path, write: bool) -> io::Result<u64> {
+    if write {
+        let path = root.join(PROBE_FILE);
+        let file = disk.open(&path, OpenMode::CreateOrTruncate)?;
+        let written = file.write_all_at(&[1; 4096], 0).and_then(|()| file.sync_data());
+        drop(file);
+        disk.remove_file(&path).and(written)?;
+    }
+    Ok(disk.space(root).map_or(u64::MAX, |space| space.available_bytes))
+}
+
+struct Monitor {
+    activity: Arc<Activity>,
+    clients: Arc<ClientSockets>,
+    /// Accepts a request only while no probe is in flight.
+    requests: mpsc::SyncSender<bool>,
+    results: mpsc::Receiver<io::Result<u64>>,
+    state: DiskState,
+    available_bytes: u64,
+}
+
+impl Monitor {
+    fn run(mut self, vitals: &Weak<Vitals>, shutdown: &Shutdown) {
+        while let Some(vitals) = vitals.upgrade().filter(|_| !shutdown.has_begun()) {
+            self.check(&vitals);
+            drop(vitals);
+            std::thread::sleep(Duration::from_millis(DISK_CHECK_MS));
+        }
+    }
+
+    fn check(&mut self, vitals: &Vitals) {
+        let ms = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+        let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
+        let statics = vitals.reconciler.statics();
+        let configs = image.config_layers(None, node, &statics);
+        let probed = self.results.try_recv().ok().and_then(Result::ok);
+        self.available_bytes = probed.unwrap_or(self.available_bytes);
+        let sample = self.activity.take_sample();
+        let seen = Observation {
+            // Syncs that each stay below the timeout can still queue up for much longer.
+            slowest_ms: ms(sample.slowest.max(vitals.reconciler.flusher.longest_wait())),
+            timeout_ms: configs.broker_number(DISK_TIMEOUT).map_or(u64::MAX, i64::unsigned_abs),
+            available_bytes: self.available_bytes,
+            out_of_space: vitals.reconciler.shared.take_space_rejection() || sample.out_of_space,
+            probed: probed.is_some(),
+        };
+        let fault = self.state.step(ms(vitals.started.elapsed()), seen);
+        let _ = self.requests.try_send(fault.is_some());
+        if std::mem::replace(&mut vitals.conditions.lock().disk, fault) != fault {
+            vitals.broker.set_disk_healthy(fault.is_none());
+            match fault {
+                Some(fault) => purlin_base::error!(?fault, "the disk cannot take writes"),
+                None => purlin_base::info!("the disk recovered"),
+            }
+        }
+
+        // Requests that wait here for partitions that others now lead would only time out.
+        let standing = vitals.broker.standing().borrow().clone();
+        let replaced = standing.may_stop || !standing.unfenced;
+        let unaware = replaced && image.state().is_active(node) && !vitals.is_read_only();
+        let blocked = fault == Some(DiskFault::Hung)
+            && image.state().broker_count() > 1
+            && (replaced || vitals.metadata.is_isolated());
+        self.clients.sweep(vitals.is_serving() && (unaware || blocked));
+    }
+}

@@ -1,0 +1,37 @@
+//! Compares this node's applied metadata with the controller's.
+
+use super::super::admin::Vitals;
+use crate::env::shutdown::Shutdown;
+use crate::limits::health::METADATA_CHECK_MS;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Checks for a stall and for a different digest, until the shutdown.
+pub(in crate::node) async fn run(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
+    loop {
+        tokio::select! {
+            () = shutdown.wait() => return,
+            () = check(&vitals) => {}
+        }
+    }
+}
+
+async fn check(vitals: &Vitals) {
+    let metadata = &vitals.metadata;
+    let committed = metadata.quorum().await.map_or(0, |quorum| quorum.high_watermark);
+    let applied = metadata.image().applied_count();
+    tokio::time::sleep(Duration::from_millis(METADATA_CHECK_MS)).await;
+    let stalled = applied < committed && metadata.image().applied_count() == applied;
+    let stalled_at = stalled.then_some(applied);
+    let before = std::mem::replace(&mut vitals.conditions.lock().stalled_at, stalled_at);
+    if stalled {
+        if before != stalled_at {
+            purlin_base::error!(applied, committed, "this node has stopped applying metadata");
+        }
+    } else if let Some(matches) = metadata.matches_controller().await {
+        let reported = std::mem::replace(&mut vitals.conditions.lock().diverged, !matches);
+        if !matches && !reported {
+            purlin_base::error!("this node's metadata differs from the controller's");
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Decides what this node's partitions discard: retention, and the expiry of tombstones and markers.
+//!
+//! A leader proposes, the metadata quorum commits, and every replica adopts (decision 050). The
+//! synchronous steps are shared with the simulation.
+
+use super::reconcile::Reconciler;
+use crate::delivery::DeadLetterTopics;
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
+use crate::log::Removed;
+use crate::log::compact::Expiry;
+use crate::metadata::state::bounds::{Advance, AdvanceBounds};
+use crate::metadata::{self, Image};
+use crate::partition::{self, Partition, Table};
+use crate::types::bounds::LogBounds;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Applies retention at each interval, until the shutdown.
+pub(super) async fn run_retention(
+    reconciler: Arc<Reconciler>,
+    metadata: metadata::Handle,
+    interval: Duration,
+    mut shutdown: Shutdown,
+) {
+    while super::maintenance::sleep(interval, &mut shutdown).await {
+        let (node, handle) = (Arc::clone(&reconciler), metadata.clone());
+        let decide = move || retain(&node, &handle.image(), !handle.may_be_fenced());
+        let commands = spawn::blocking("retention", decide).await.unwrap_or_default();
+        if commit(&metadata, commands, &mut shutdown).await {
+            let (partitions, image) = (Arc::clone(&reconciler.table), metadata.image());
+            spawn::blocking("retention", move || adopt(&partitions, &image)).await;
+        }
+    }
+}
+
+/// Advances the horizons of the partitions that this node leads, so that the cleaner's next rounds
+/// can drop what has expired.
+pub(super) async fn advance_horizons(
+    table: &Arc<Table>,
+    metadata: &metadata::Handle,
+    shutdown: &mut Shutdown,
+) {
+    let (table, image) = (Arc::clone(table), metadata.image());
+    let commands = spawn::blocking("horizons", move || horizons(&table, &image)).await;
+    commit(metadata, commands.unwrap_or_default(), shutdown).await;
+}
+
+/// Returns whether anything was committed. A failed proposal is made again in the next pass.
+async fn commit(
+    metadata: &metadata::Handle,
+    commands: Vec<AdvanceBounds>,
+    shutdown: &mut Shutdown,
+) -> bool {
+    if commands.is_empty() {
+        return false;
+    }
+    let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+    tokio::select! {
+        () = shutdown.wait() => false,
+        committed = metadata.advance_bounds(commands, deadline) => committed
+            .inspect_err(|error| purlin_base::warn!(%error, "retention and tombstone expiry wait for the controller"))
+            .is_ok(),
+    }
+}
+
+/// One retention pass: removes what was decided earlier, and returns this leader's new decisions.
+/// Before the metadata holds log starts, a leader with a lease deletes at once.
+pub(super) fn retain<P>(
+    node: &Reconciler<P>,
+    image: &Image,
+    has_lease: bool,
+) -> Vec<AdvanceBounds> {
+    let (table, letters) = (&node.table, DeadLetterTopics::of(image, node.node, &node.statics));
+    adopt(table, image);
+    let mut advances = Vec::new();
+    for partition in table.all().iter().filter(|one| has_lease && one.is_leader()) {
+        if !image.state().holds_bounds() {
+            report(partition, partition.apply_retention());
+            continue;
+        }
+        let (topic_id, index) = (partition.topic_id(), partition.topic_partition().partition);
+        // Its retention spans both tiers, and waits for uploads.
+        if image.topic_by_id(topic_id).is_none_or(|topic| image.is_tiered(topic)) {
+            continue;
+        }
+        match partition.retention_start() {
+            Ok(Some((start, epoch))) => {
+                let start = letters.held_from(partition).map_or(start, |from| from.min(start));
+                let is_new = start > bounds(image, partition).log_start;
+                advances.extend(is_new.then(|| Advance::log_start(topic_id, index, epoch, start)));
+            }
+            Ok(None) => {}
+            Err(error) => report(partition, Err(error)),
+        }
+    }
+    AdvanceBounds::batches(advances)
+}
+
+/// Deletes the records below each decided log start, on leaders and followers alike.
+pub(super) fn adopt(table: &Table, image: &Image) {
+    for partition in table.all() {
+        partition.set_bounds(bounds(image, &partition));
+        partition.adopt_log_start();
+        report(&partition, partition.remove_deleted());
+    }
+}
+
+fn report(partition: &Partition, removed: Result<Vec<Removed>, partition::Error>) {
+    let partition = partition.topic_partition();
+    match removed {
+        Ok(removed) if removed.is_empty() => {}
+        Ok(removed) => purlin_base::info!(
+            %partition,
+            segments = removed.len(),
+            bytes = removed.iter().map(|segment| segment.bytes).sum::<u64>(),
+            "retention removed old segments"
+        ),
+        Err(error) => purlin_base::error!(%partition, %error, "retention failed"),
+    }
+}
+
+/// The horizons that this node's leaders want.
+pub(super) fn horizons(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
+    let wanted = |partition: Arc<Partition>| {
+        matches!(expiry(image, &partition), Expiry::Below(_)).then_some(())?;
+        let (horizon, epochs) = partition.wanted_horizon()?;
+        let index = partition.topic_partition().partition;
+        Some(Advance::horizon(partition.topic_id(), index, epochs, horizon))
+    };
+    AdvanceBounds::batches(table.all().into_iter().filter_map(wanted).collect())
+}
+
+/// Which tombstones and markers the next round may drop. While a replica is out of sync none
+/// expires, so that it can return without copying the log afresh.
+pub(super) fn expiry(image: &Image, partition: &Partition) -> Expiry {
+    let decided = image.partition(partition.topic_partition());
+    if decided.is_none_or(|decided| decided.isr.len() < decided.replicas.len()) {
+        return Expiry::Deferred;
+    }
+    if !image.state().holds_bounds() {
+        return Expiry::Allowed;
+    }
+    // The reconciler may not have seen this image yet.
+    let bounds = bounds(image, partition);
+    partition.set_bounds(bounds);
+    Expiry::Below(bounds.horizon)
+}
+
+fn bounds(image: &Image, partition: &Partition) -> LogBounds {
+    let topic = image.topic_by_id(partition.topic_id());
+    topic.map(|topic| topic.bounds(partition.topic_partition().partition)).unwrap_or_default()
+}

@@ -1,0 +1,173 @@
+//! Pings every other node, and reroutes the connections whose link is broken (decision 061).
+
+mod routes;
+
+use crate::env::shutdown::Shutdown;
+use crate::limits::links::{PING_MS_MAX, PING_MS_MIN, PINGS_PER_S_MAX};
+use crate::metadata::{self, Image};
+use crate::rpc::{Declined, Hop, Payload, Pool};
+use crate::types::version::Feature;
+use crate::types::{IncarnationId, NodeId};
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use routes::{Ping, Pong, Routes};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// This node's links.
+#[derive(Debug)]
+pub(super) struct Monitor(Mutex<Routes>);
+
+/// A peer, and the node that a ping to it goes through.
+type Way = (NodeId, Option<NodeId>);
+
+impl Monitor {
+    pub(super) fn new(own: NodeId) -> Self {
+        Self(Mutex::new(Routes::new(own)))
+    }
+
+    fn routes(&self) -> MutexGuard<'_, Routes> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn respond(&self, sender: NodeId, ping: &Payload) -> Result<Payload, Declined> {
+        Ok(Payload::encode(&self.routes().respond(sender, &ping.decode()?)))
+    }
+
+    /// The peers whose link is broken, each with the node that relays instead.
+    pub(super) fn detours(&self) -> Vec<(NodeId, NodeId)> {
+        self.routes().detours()
+    }
+
+    /// Runs until the shutdown.
+    pub(super) async fn run(
+        self: Arc<Self>,
+        metadata: metadata::Handle,
+        pool: Pool,
+        mut shutdown: Shutdown,
+    ) {
+        let mut task = Task { monitor: self, pool, peers: BTreeMap::new(), open: Vec::new() };
+        let mut pings = FuturesUnordered::new();
+        let mut due = Instant::now();
+        loop {
+            tokio::select! {
+                // Responses first, so that a busy process counts no false silence.
+                biased;
+                () = shutdown.wait() => return,
+                Some((way, pong)) = pings.next() => task.take(way, pong),
+                () = sleep_until(due) => {
+                    task.follow(&metadata.image());
+                    pings.extend(task.ping());
+                    metadata.set_links(task.monitor.routes().links());
+                    let pause_ms = task.peers.len() as u64 * 1000 / PINGS_PER_S_MAX;
+                    due = Instant::now() + Duration::from_millis(pause_ms.max(PING_MS_MIN));
+                }
+            }
+        }
+    }
+}
+
+struct Task {
+    monitor: Arc<Monitor>,
+    pool: Pool,
+    peers: BTreeMap<NodeId, Peer>,
+    /// The pings in flight: one per way at most.
+    open: Vec<Way>,
+}
+
+#[derive(Default)]
+struct Peer {
+    address: String,
+    incarnation: Option<IncarnationId>,
+    /// As the pool was last told.
+    via: Option<NodeId>,
+}
+
+impl Task {
+    /// Follows the cluster's membership.
+    fn follow(&mut self, image: &Image) {
+        let state = image.state();
+        if !state.metadata_version().supports(Feature::SelfHealing) {
+            return;
+        }
+        let mut routes = self.monitor.routes();
+        for node in state.nodes().filter(|node| node.id != self.pool.own().node_id) {
+            if node.removed {
+                self.peers.remove(&node.id);
+                routes.forget(node.id);
+                continue;
+            }
+            let incarnation = state.broker(node.id).map(|broker| broker.incarnation);
+            let peer = self.peers.entry(node.id).or_default();
+            if peer.address != node.rpc || peer.incarnation != incarnation {
+                (peer.address, peer.incarnation) = (node.rpc.clone(), incarnation);
+                routes.watch(node.id);
+            }
+        }
+        drop(routes);
+        self.reroute();
+    }
+
+    fn ping(&mut self) -> Vec<BoxFuture<'static, (Way, Option<Pong>)>> {
+        let ping: Ping = self.monitor.routes().tick();
+        self.reroute();
+        let mut pings: Vec<BoxFuture<'static, _>> = Vec::new();
+        for (node, peer) in &self.peers {
+            for via in [None].into_iter().chain(peer.via.map(Some)) {
+                let way = (*node, via);
+                if self.open.contains(&way) {
+                    continue;
+                }
+                self.open.push(way);
+                let calls = match via {
+                    None => self.pool.direct(*node, &peer.address),
+                    Some(_) => self.pool.control(*node, &peer.address),
+                };
+                let ping = Payload::encode(&ping);
+                pings.push(Box::pin(async move {
+                    let pong = calls.ping(ping, Duration::from_millis(PING_MS_MAX)).await;
+                    (way, pong.and_then(|pong| pong.decode()).ok())
+                }));
+            }
+        }
+        pings
+    }
+
+    fn take(&mut self, way: Way, pong: Option<Pong>) {
+        self.open.retain(|open| *open != way);
+        let Some(pong) = pong else { return };
+        let mut routes = self.monitor.routes();
+        match way {
+            (node, None) => routes.heard_directly(node, &pong),
+            (node, Some(via)) => routes.heard_through(node, via, &pong),
+        }
+        let has_changed = self.peers.iter().any(|(node, peer)| routes.via(*node) != peer.via);
+        drop(routes);
+        if has_changed {
+            self.reroute();
+        }
+    }
+
+    /// Tells the pool the current routes.
+    fn reroute(&mut self) {
+        let routes = self.monitor.routes();
+        for (node, peer) in &mut self.peers {
+            let via = routes.via(*node);
+            match (std::mem::replace(&mut peer.via, via) != via, via) {
+                (false, _) => {}
+                (true, Some(via)) => purlin_base::warn!(%node, %via, "a link is broken; relaying"),
+                (true, None) => purlin_base::info!(%node, "connections to a node are direct again"),
+            }
+        }
+        drop(routes);
+        let mut hops = BTreeMap::new();
+        for (target, peer) in &self.peers {
+            let node = peer.via.filter(|via| self.peers.contains_key(via)).unwrap_or(*target);
+            hops.insert(*target, Hop { node, address: self.peers[&node].address.clone() });
+        }
+        self.pool.set_routes(hops);
+    }
+}

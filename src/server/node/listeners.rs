@@ -1,0 +1,264 @@
+//! The client listeners of a running node: binding them, and keeping certificates and keys current.
+
+use super::{Error, advertise, registry, start};
+use crate::config::{self, HostPort, ListenerConfig, NodeConfig};
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::kafka::{Listener, Sasl, Tls};
+use crate::limits::login::CERTIFICATE_CHECK_MS;
+use crate::metadata::{self, state::Endpoint};
+use crate::security::login::TokenValidator;
+use crate::security::tls::{Acceptor, ClientAuth};
+use crate::types::NodeId;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(CERTIFICATE_CHECK_MS);
+
+/// The bound listeners; there is at least one.
+#[derive(Debug)]
+pub(super) struct Listeners {
+    kafka: Vec<Bound>,
+    /// The schema registry's port, until the registry takes it.
+    pub(super) registry: Option<start::Listener>,
+    registry_host: Option<String>,
+}
+
+#[derive(Debug)]
+struct Bound {
+    config: ListenerConfig,
+    /// Until the client port takes it.
+    socket: Option<TcpListener>,
+    address: SocketAddr,
+    advertised: HostPort,
+    acceptor: Option<Arc<Acceptor>>,
+    tokens: Option<Arc<TokenValidator>>,
+}
+
+/// Loads the certificate of a TLS listener, if it is of the wanted kind.
+fn load(listener: &ListenerConfig, built_in: bool) -> Result<Option<Arc<Acceptor>>, config::Error> {
+    let Some(tls) = listener.security.tls.as_ref().filter(|tls| tls.is_built_in == built_in) else {
+        return Ok(None);
+    };
+    let path = &tls.files.certificate;
+    let invalid = |reason| config::Error::BadValue {
+        key: "ssl.keystore.location".to_owned(),
+        value: if built_in { String::new() } else { path.display().to_string() },
+        source_name: format!("the settings of listener {}", listener.name),
+        reason,
+    };
+    let acceptor = Acceptor::load(&listener.name, tls.files.clone()).map_err(|error| {
+        invalid(if built_in {
+            format!("TLS needs a PEM file here, or the built-in CA of --secure ({error})")
+        } else {
+            error.to_string()
+        })
+    })?;
+    Ok(Some(Arc::new(acceptor)))
+}
+
+/// Checks the operator's certificate files and the registry's address, as a start would.
+pub fn check_certificates(config: &NodeConfig) -> Result<(), config::Error> {
+    registry::wanted(config)?;
+    let listeners = config.listeners().unwrap_or_default();
+    listeners.iter().try_for_each(|listener| load(listener, false).map(drop))
+}
+
+impl Listeners {
+    /// Binds every listener, and loads the operator's certificates.
+    pub(super) async fn bind(config: &NodeConfig) -> Result<Self, Error> {
+        let flag = if config.broker.get("listeners").is_some() { "set listeners" } else { "kafka" };
+        let mut all = Vec::new();
+        for config in config.listeners()? {
+            let start::Listener { socket, address } = start::listen(&config.bind, flag).await?;
+            let tokens = config.security.sasl.as_ref().and_then(|sasl| sasl.tokens.clone());
+            all.push(Bound {
+                socket: Some(socket),
+                address,
+                advertised: advertise::advertised(&config.bind, config.advertise.as_ref(), address),
+                acceptor: load(&config, false)?,
+                tokens: tokens.map(TokenValidator::new),
+                config,
+            });
+        }
+        let registry_host = registry::wanted(config)?.map(|address| address.host);
+        Ok(Self { kafka: all, registry: registry::bind(config).await?, registry_host })
+    }
+
+    /// Loads the node's own certificate, which it has once it is a member.
+    pub(super) fn load_built_in(&mut self) -> Result<(), Error> {
+        for bound in self.kafka.iter_mut().filter(|bound| bound.acceptor.is_none()) {
+            bound.acceptor = load(&bound.config, true)?;
+        }
+        Ok(())
+    }
+
+    /// The bound address of the first listener.
+    pub(super) fn address(&self) -> SocketAddr {
+        self.kafka[0].address
+    }
+
+    pub(super) fn first_advertised(&self) -> &HostPort {
+        &self.kafka[0].advertised
+    }
+
+    fn advertised(&self) -> impl Iterator<Item = &HostPort> {
+        self.kafka.iter().map(|bound| &bound.advertised)
+    }
+
+    /// The hosts that the node's certificate must name.
+    pub(super) fn advertised_hosts(&self) -> Vec<String> {
+        let hosts = self.advertised().map(|address| address.host.clone());
+        hosts.chain(self.registry_host.clone()).collect()
+    }
+
+    pub(super) fn configs(&self) -> impl Iterator<Item = &ListenerConfig> {
+        self.kafka.iter().map(|bound| &bound.config)
+    }
+
+    /// That of the first listener that takes OAuth tokens.
+    pub(super) fn token_validator(&self) -> Option<Arc<TokenValidator>> {
+        self.kafka.iter().find_map(|bound| bound.tokens.clone())
+    }
+
+    pub(super) fn endpoints(&self) -> Vec<Endpoint> {
+        let endpoint = |bound: &Bound| Endpoint {
+            listener: bound.config.name.clone(),
+            host: bound.advertised.host.clone(),
+            port: bound.advertised.port,
+            security_protocol: bound.config.protocol as i16,
+        };
+        self.kafka.iter().map(endpoint).collect()
+    }
+
+    /// The values of `listeners` and `advertised.listeners`.
+    pub(super) fn describe(&self) -> [String; 2] {
+        let list = |address: fn(&Bound) -> &HostPort| {
+            let items =
+                self.kafka.iter().map(|one| format!("{}://{}", one.config.name, address(one)));
+            items.collect::<Vec<_>>().join(",")
+        };
+        [list(|bound| &bound.config.bind), list(|bound| &bound.advertised)]
+    }
+
+    /// Hands the sockets to the client port.
+    pub(super) fn take(&mut self) -> Vec<(TcpListener, Listener)> {
+        let open = |bound: &mut Bound| {
+            let security = bound.config.security.clone();
+            let tls = security.tls.map(|settings| Tls {
+                acceptor: bound.acceptor.clone().expect("invariant: every certificate is loaded"),
+                mapping: settings.mapping,
+            });
+            let sasl =
+                security.sasl.map(|settings| Sasl { settings, tokens: bound.tokens.clone() });
+            let listener = Listener { name: bound.config.name.as_str().into(), tls, sasl };
+            Some((bound.socket.take()?, listener))
+        };
+        self.kafka.iter_mut().filter_map(open).collect()
+    }
+
+    /// Logs settings that expose the node, or that clients will fail on. `rpc` is the address that
+    /// other nodes use.
+    pub(super) fn warn(&self, rpc: Option<HostPort>) {
+        let is_remote = |ip: IpAddr| !ip.is_loopback() && !ip.is_unspecified();
+        for Bound { config, address, advertised, acceptor, .. } in &self.kafka {
+            let (name, security) = (&config.name, &config.security);
+            let demands_certificate = security
+                .tls
+                .as_ref()
+                .is_some_and(|tls| tls.files.client_auth == ClientAuth::Required);
+            if !address.ip().is_loopback() && security.sasl.is_none() && !demands_certificate {
+                purlin_base::warn!(
+                    "listener {name} on {address} accepts clients without authentication; on a \
+                     shared network, use --secure or a SASL_SSL listener"
+                );
+            }
+            if address.ip().is_loopback() && advertised.host.parse::<IpAddr>().is_ok_and(is_remote)
+            {
+                purlin_base::warn!(
+                    "listener {name} advertises {advertised}, but is bound to {address}; without \
+                     a proxy, bind it to 0.0.0.0"
+                );
+            }
+            if advertised.is_wildcard() {
+                purlin_base::warn!(
+                    "listener {name} advertises {advertised}, which only clients on this machine \
+                     reach; set --advertise HOST:PORT"
+                );
+            }
+            if acceptor.as_ref().is_some_and(|tls| !tls.is_valid_for(&advertised.host)) {
+                purlin_base::warn!(
+                    "the certificate of listener {name} is not valid for its advertised host {}, so \
+                     clients will reject it; add the host to its subjectAltName",
+                    advertised.host
+                );
+            }
+            let tokens = security.sasl.as_ref().and_then(|sasl| sasl.tokens.as_ref());
+            if let Some(tokens) = tokens.filter(|tokens| tokens.jwks.is_exposed()) {
+                purlin_base::warn!(
+                    "anyone who can alter {} can log in as anyone; use https",
+                    tokens.jwks
+                );
+            }
+        }
+        if let Some(rpc) = rpc.filter(|rpc| !rpc.is_loopback())
+            && self.advertised().all(HostPort::is_loopback)
+        {
+            purlin_base::warn!(
+                "other nodes reach this one at {rpc}, but clients are sent to {}, which fails on \
+                 other machines; set --kafka or --advertise",
+                self.kafka[0].advertised
+            );
+        }
+    }
+
+    /// Reloads changed certificates and token keys, and compares listeners with the other nodes,
+    /// until the shutdown.
+    pub(super) fn maintain(
+        &self,
+        (here, metadata): (NodeId, metadata::Handle),
+        mut shutdown: Shutdown,
+    ) -> impl Future<Output = ()> + use<> {
+        let acceptors: Vec<_> =
+            self.kafka.iter().filter_map(|bound| bound.acceptor.clone()).collect();
+        let validators: Vec<_> =
+            self.kafka.iter().filter_map(|bound| bound.tokens.clone()).collect();
+        let endpoints = self.endpoints();
+        let certificates = async move {
+            while !acceptors.is_empty() {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                let acceptors = acceptors.clone();
+                let refresh = move || acceptors.iter().for_each(|acceptor| acceptor.refresh());
+                spawn::blocking("certificates", refresh).await;
+            }
+        };
+        let keys = futures::future::join_all(validators.into_iter().map(|tokens| async move {
+            loop {
+                tokens.maintain().await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+        }));
+        let comparison = async move {
+            let mut reported = BTreeSet::new();
+            loop {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                let image = metadata.image();
+                let others = image.brokers_alive().filter(|other| other.id != here);
+                let found: BTreeSet<String> = others
+                    .flat_map(|other| advertise::conflicts(&endpoints, other.id, &other.endpoints))
+                    .collect();
+                found.difference(&reported).for_each(|conflict| purlin_base::warn!("{conflict}"));
+                reported = found;
+            }
+        };
+        async move {
+            tokio::select! {
+                () = shutdown.wait() => {}
+                _ = futures::future::join3(certificates, keys, comparison) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! What a node does by the clock: checkpoints, ISR upkeep, second attempts, memory that is free.
+
+mod integrity;
+
+use super::petitions::Petitions;
+use super::reconcile::Reconciler;
+use crate::env::shutdown::Shutdown;
+use crate::env::{memory, spawn, usage};
+use crate::limits;
+use crate::log::Shared;
+use crate::metadata;
+use crate::partition::Notices;
+use crate::partition::fetcher::Manager;
+use crate::replica::{FlushReport, IsrProposal};
+use crate::types::{TopicId, TopicPartition};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// Time between two looks for partitions that did not open, and at most between two looks for
+/// followers that fell behind.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// Looks for followers that fell behind, in the time that they may be behind for.
+const LOOKS_PER_LAG_MAX: u64 = 4;
+
+/// Time between two looks at how much memory there is.
+const MEMORY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// How soon a moved log start is checkpointed. Others that move meanwhile are written along.
+const CHECKPOINT_SOON: Duration = Duration::from_millis(500);
+
+/// Time between two looks at how much was written.
+const FLUSHED_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What partitions tell the node.
+#[derive(Debug, Default)]
+pub(super) struct NodeNotices {
+    checkpoint_soon: Notify,
+    pub(super) petitions: Arc<Petitions>,
+    /// Who writes the checkpoints; set once the node has them.
+    reconciler: OnceLock<Weak<Reconciler>>,
+    /// Who copies from leaders; set once the node is registered.
+    fetchers: OnceLock<Arc<Manager>>,
+}
+
+impl NodeNotices {
+    /// Takes the parts that themselves need the notices. Done once, before any partition opens.
+    pub(super) fn connect(&self, reconciler: &Arc<Reconciler>, fetchers: Arc<Manager>) {
+        let first = self.reconciler.set(Arc::downgrade(reconciler)).is_ok()
+            && self.fetchers.set(fetchers).is_ok();
+        assert!(first, "a node's notices are connected once");
+    }
+}
+
+impl Notices for NodeNotices {
+    fn isr_wanted(&self, partition: &TopicPartition, topic_id: TopicId, proposal: IsrProposal) {
+        self.petitions.isr((topic_id, partition.partition), proposal);
+    }
+
+    fn storage_failed(&self, partition: &TopicPartition, topic_id: TopicId, reason: &str) {
+        purlin_base::error!(
+            %partition, reason,
+            "the partition is stopped on this node, and others take over; unless it reopens by \
+             itself, check the disk and restart the node"
+        );
+        self.petitions.failed((topic_id, partition.partition));
+    }
+
+    fn log_start_moved(&self, _: &TopicPartition) {
+        self.checkpoint_soon.notify_one();
+    }
+
+    fn flushed_as_follower(
+        &self,
+        partition: &TopicPartition,
+        topic_id: TopicId,
+        report: FlushReport,
+    ) {
+        if let Some(fetchers) = self.fetchers.get() {
+            fetchers.flushed(topic_id, partition.partition, report);
+        }
+    }
+
+    fn recovery_point_lowered(&self, _: &TopicPartition) {
+        if let Some(reconciler) = self.reconciler.get().and_then(Weak::upgrade) {
+            reconciler.write_checkpoints_for_truncation();
+        }
+    }
+}
+
+/// Writes the checkpoint files now and then, soon after a log start moved, and after much was
+/// written, until the shutdown.
+pub(super) async fn checkpoint(
+    reconciler: Arc<Reconciler>,
+    notices: Arc<NodeNotices>,
+    interval: Duration,
+    mut shutdown: Shutdown,
+) {
+    let mut due = Instant::now() + interval;
+    loop {
+        tokio::select! {
+            () = shutdown.wait() => return,
+            () = tokio::time::sleep_until(due) => {}
+            () = flushed(limits::RECOVERY_POINT_BYTES, &reconciler.shared) => {}
+            () = notices.checkpoint_soon.notified() => {
+                if !sleep(CHECKPOINT_SOON, &mut shutdown).await {
+                    return;
+                }
+            }
+        }
+        let is_due = Instant::now() >= due;
+        if is_due {
+            due = Instant::now() + interval;
+        }
+        let reconciler = Arc::clone(&reconciler);
+        spawn::blocking("checkpoint", move || {
+            // Topics with write.caching flush through this alone.
+            if is_due {
+                reconciler.table.all().iter().for_each(|partition| partition.request_flush());
+            }
+            reconciler.checkpoint();
+        })
+        .await;
+    }
+}
+
+/// Waits until so many bytes were flushed.
+async fn flushed(bytes: u64, logs: &Shared) {
+    let before = logs.flushed_bytes();
+    while logs.flushed_bytes() - before < bytes {
+        tokio::time::sleep(FLUSHED_LOOK_INTERVAL).await;
+    }
+}
+
+/// Keeps the replicas in sync, open and intact, until the shutdown.
+pub(super) async fn keep_up(
+    reconciler: Arc<Reconciler>,
+    metadata: metadata::Handle,
+    shutdown: Shutdown,
+) {
+    let integrity = integrity::guard(Arc::clone(&reconciler), metadata.clone(), shutdown.clone());
+    let rebalance =
+        super::rebalance::run(Arc::clone(&reconciler), metadata.clone(), shutdown.clone());
+    let _ = tokio::join!(
+        spawn::spawn("integrity", integrity),
+        rebalance,
+        tick(reconciler, metadata, shutdown)
+    );
+}
+
+/// Lets laggards leave their ISRs and opens what did not open, now and then, until the shutdown.
+async fn tick(reconciler: Arc<Reconciler>, metadata: metadata::Handle, mut shutdown: Shutdown) {
+    let lag_ms_max = u64::try_from(reconciler.config.replica_lag_ms_max()).unwrap_or(0);
+    let interval = Duration::from_millis((lag_ms_max / LOOKS_PER_LAG_MAX).max(50));
+    let interval = interval.min(UPKEEP_INTERVAL);
+    let mut tried = Instant::now();
+    while sleep(interval, &mut shutdown).await {
+        for partition in reconciler.table.all() {
+            partition.tick();
+        }
+        if reconciler.failed_count() > 0 && tried.elapsed() >= UPKEEP_INTERVAL {
+            tried = Instant::now();
+            let (reconciler, metadata) = (Arc::clone(&reconciler), metadata.clone());
+            let retry = move || reconciler.retry_failed(|| metadata.image());
+            spawn::blocking("open partition", retry).await;
+        }
+    }
+}
+
+/// Gives memory back that a burst needed, until the shutdown.
+pub(super) async fn give_memory_back(mut shutdown: Shutdown) {
+    let resident_bytes = || usage::of(None).map_or(0, |usage| usage.resident_bytes);
+    let mut settled_bytes = 0;
+    while sleep(MEMORY_INTERVAL, &mut shutdown).await {
+        if resident_bytes() > settled_bytes + limits::MEMORY_GROWTH_BYTES_MAX {
+            spawn::blocking("memory", memory::give_back).await;
+            settled_bytes = resident_bytes();
+        }
+        settled_bytes = settled_bytes.min(resident_bytes());
+    }
+}
+
+/// Sleeps; false when the shutdown came first.
+pub(super) async fn sleep(span: Duration, shutdown: &mut Shutdown) -> bool {
+    tokio::select! {
+        () = shutdown.wait() => false,
+        () = tokio::time::sleep(span) => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::clock::SystemClock;
+    use crate::env::disk_memory::MemoryDisk;
+    use crate::log::{Log, LogConfig, OpenHints, Origin};
+    use crate::protocol::records::{BatchBuilder, Compression};
+    use crate::types::{LeaderEpoch, TimestampMs};
+    use std::path::Path;
+    use std::task::Poll;
+
+    #[tokio::test(start_paused = true)]
+    async fn what_is_flushed_in_any_log_brings_the_next_recovery_point_near() {
+        let disk = Arc::new(MemoryDisk::new());
+        let logs = Shared::new(disk.clone(), Path::new("/data"));
+        let open = |name: &str| {
+            let hints = OpenHints { shared: Some(Arc::clone(&logs)), ..OpenHints::default() };
+            let dir = Path::new("/data").join(name);
+            let clock = Arc::new(SystemClock);
+            Log::open(disk.clone(), &dir, LogConfig::default(), clock, hints).expect("open").0
+        };
+        let append = |log: &mut Log| {
+            let mut batch = BatchBuilder::new(Compression::None);
+            batch.append(TimestampMs(1), None, Some(&[0; 1000]), &[]);
+            log.append_as_leader(batch.build(), LeaderEpoch(0), Origin::Client).expect("append");
+            let job = log.start_flush().expect("there is something to flush");
+            let result = job.run();
+            log.finish_flush(job, result).expect("flush");
+        };
+        let (mut one, mut two) = (open("one-0"), open("two-0"));
+        append(&mut one);
+        let mut wait = std::pin::pin!(flushed(2000, &logs));
+        assert_eq!(futures::poll!(&mut wait), Poll::Pending);
+        append(&mut one);
+        tokio::time::sleep(2 * FLUSHED_LOOK_INTERVAL).await;
+        assert_eq!(futures::poll!(&mut wait), Poll::Pending, "a thousand bytes");
+        append(&mut two);
+        wait.await;
+    }
+}

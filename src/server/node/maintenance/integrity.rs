@@ -1,0 +1,172 @@
+//! Background work that keeps stored records intact: scrub, repair from peers, `durable-offsets`.
+
+use super::super::cleaner::Throttle;
+use super::super::reconcile::Reconciler;
+use super::sleep;
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::limits::storage::{
+    DURABLE_OFFSETS_SYNC_MS, REPAIR_INTERVAL_MS, SCRUB_PAUSE_FACTOR, SCRUB_PAUSE_MS_MIN,
+    SWEEP_PARTITIONS, SWEEP_STRETCH_MAX,
+};
+use crate::metadata::{self, Image};
+use crate::partition::Partition;
+use crate::rpc::replica::RangeRequest;
+use crate::types::{PartitionIndex, TopicId};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Runs until the shutdown.
+pub(super) async fn guard(
+    reconciler: Arc<Reconciler>,
+    metadata: metadata::Handle,
+    shutdown: Shutdown,
+) {
+    tokio::join!(
+        scrub(&reconciler, shutdown.clone()),
+        repair(&reconciler, &metadata, shutdown.clone()),
+        resume(&reconciler, &metadata, shutdown.clone()),
+        sync_evidence(&reconciler, &metadata, shutdown),
+    );
+}
+
+/// How many times less often than usual a task looks at every partition, so that an idle node with
+/// many of them stays idle.
+fn stretch(reconciler: &Reconciler) -> u64 {
+    (reconciler.table.len() as u64 / SWEEP_PARTITIONS).clamp(1, SWEEP_STRETCH_MAX)
+}
+
+fn repair_interval(reconciler: &Reconciler) -> Duration {
+    Duration::from_millis(REPAIR_INTERVAL_MS * stretch(reconciler))
+}
+
+/// Verifies all logs, pass after pass, at the configured rate.
+async fn scrub(reconciler: &Arc<Reconciler>, mut shutdown: Shutdown) {
+    let rate = reconciler.config.scrub_bytes_per_second();
+    let pause_min = Duration::from_millis(SCRUB_PAUSE_MS_MIN);
+    let mut pause = pause_min;
+    while rate > 0 && sleep(pause, &mut shutdown).await {
+        let (reconciler, stopping, began) =
+            (Arc::clone(reconciler), shutdown.clone(), Instant::now());
+        spawn::blocking("scrub", move || {
+            let mut throttle = Throttle::new(rate as f64);
+            for partition in reconciler.table.all() {
+                if let Err(error) = partition.scrub(&mut |bytes| throttle.pass(bytes, &stopping)) {
+                    purlin_base::error!(partition = %partition.topic_partition(), %error, "scrub failed");
+                }
+            }
+            reconciler.shared.note_scrub_pass();
+        })
+        .await;
+        pause = pause_min.max(began.elapsed() * SCRUB_PAUSE_FACTOR);
+    }
+}
+
+/// Repairs damaged replicas, one at a time.
+async fn repair(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut shutdown: Shutdown) {
+    while sleep(repair_interval(reconciler), &mut shutdown).await {
+        let (reconciler, metadata, stopping) =
+            (Arc::clone(reconciler), metadata.clone(), shutdown.clone());
+        spawn::blocking("repair", move || {
+            for partition in reconciler.table.all() {
+                if partition.needs_repair() && !stopping.has_begun() {
+                    repair_one(&reconciler, &metadata.image(), &partition, &stopping);
+                }
+            }
+        })
+        .await;
+    }
+}
+
+fn repair_one(reconciler: &Reconciler, image: &Image, partition: &Partition, stopping: &Shutdown) {
+    let name = partition.topic_partition();
+    let topic = image.topic_by_id(partition.topic_id());
+    let Some(decided) = topic.and_then(|topic| topic.partition(name.partition)) else { return };
+    let others = decided.replicas.iter().filter(|id| **id != reconciler.node);
+    let mut peers: Vec<_> =
+        others.filter_map(|id| image.broker(*id)).filter(|peer| !peer.fenced).collect();
+    // The leader is the busiest, and the only peer that would pass a loss on.
+    peers.sort_by_key(|peer| decided.leader == Some(peer.id));
+    let runtime = tokio::runtime::Handle::current();
+    let mut throttle = Throttle::new(reconciler.config.follower_throttled_rate() as f64);
+    let mut fetch = |request: &RangeRequest| {
+        let ask = async {
+            for (rank, peer) in peers.iter().enumerate() {
+                match reconciler.fetchers.read_range(peer.id, &peer.rpc, request).await {
+                    Ok(batches) => return Some((rank, batches)),
+                    Err(error) => {
+                        purlin_base::debug!(partition = %name, peer = %peer.id, %error, "a peer cannot supply a range")
+                    }
+                }
+            }
+            None
+        };
+        let mut shutdown = stopping.clone();
+        let (rank, batches) = runtime.block_on(async {
+            tokio::select! {
+                () = shutdown.wait() => None,
+                found = ask => found,
+            }
+        })?;
+        // A peer that timed out is not waited for with every request.
+        peers.rotate_left(rank);
+        throttle.pass(batches.len() as u64, stopping).then_some(batches)
+    };
+    if let Err(error) = partition.repair(&mut fetch) {
+        purlin_base::warn!(partition = %name, %error, "repair failed; it will be retried");
+    }
+}
+
+/// Retries postponed flushes, and reopens replicas that stopped although their disk works.
+async fn resume(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut shutdown: Shutdown) {
+    while sleep(repair_interval(reconciler), &mut shutdown).await {
+        let (reconciler, metadata) = (Arc::clone(reconciler), metadata.clone());
+        spawn::blocking("resume", move || {
+            let image = metadata.image();
+            for partition in reconciler.table.all() {
+                partition.retry_flush();
+                if reconciler.can_reopen(&image, &partition) {
+                    reconciler.reopen(&metadata.image(), &partition);
+                }
+            }
+        })
+        .await;
+    }
+}
+
+async fn sync_evidence(
+    reconciler: &Arc<Reconciler>,
+    metadata: &metadata::Handle,
+    mut shutdown: Shutdown,
+) {
+    for round in 0_u64.. {
+        let prunes = round.is_multiple_of(stretch(reconciler));
+        let (reconciler, image) = (Arc::clone(reconciler), metadata.image());
+        spawn::blocking("durable offsets", move || {
+            let node = reconciler.node;
+            let is_current =
+                image.broker(node).is_some_and(|own| own.incarnation == reconciler.incarnation);
+            let assigned = |topic: TopicId, index: PartitionIndex| {
+                let decided = || image.topic_by_id(topic).and_then(|topic| topic.partition(index));
+                !is_current
+                    || reconciler.table.by_id(topic, index).is_some()
+                    || decided().is_some_and(|decided| decided.replicas.contains(&node))
+            };
+            let logs = &reconciler.shared;
+            let refreshed = logs.refresh_quarantine();
+            let synced = if prunes {
+                logs.sync_durable_offsets(assigned)
+            } else {
+                logs.sync_all_durable_offsets()
+            };
+            if let Err(error) = refreshed.and(synced) {
+                purlin_base::warn!(%error, "storage bookkeeping failed; it will be retried");
+            }
+        })
+        .await;
+        if !sleep(Duration::from_millis(DURABLE_OFFSETS_SYNC_MS), &mut shutdown).await {
+            return;
+        }
+    }
+}

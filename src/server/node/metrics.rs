@@ -1,0 +1,437 @@
+//! What `/metrics` shows: the recorded counters, and gauges that are computed for each scrape.
+//!
+//! Base units, low cardinality: what exists per partition is summed per topic.
+
+use super::admin::Vitals;
+use crate::delivery::state::Totals;
+use crate::env::{spawn, usage};
+use crate::kafka;
+use crate::limits::metrics::SERIES_MAX;
+use crate::log::WalStats;
+use crate::metadata::state::Partition;
+use crate::metrics::{self, Page};
+use crate::tiering::{PartitionStatus, Status};
+use crate::types::NodeId;
+use crate::types::health::{Finding, Impact, is_ready};
+use crate::types::queues::QueueFigures;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+/// Keeps the [`SERIES_MAX`] largest values, in the order of their labels.
+fn largest<L: Ord, V: Ord>(rows: impl IntoIterator<Item = (L, V)>) -> BTreeMap<L, V> {
+    let mut rows: Vec<_> = rows.into_iter().collect();
+    rows.sort_by(|a, b| b.1.cmp(&a.1));
+    rows.into_iter().take(SERIES_MAX).collect()
+}
+
+/// Everything, as text.
+pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
+    let mut out = Page::default();
+    process(&mut out, vitals.started);
+    clients(&mut out, &vitals.kafka);
+    health(&mut out, findings);
+    // A hung disk can hold partition locks, and the scrape must still report it.
+    if !vitals.conditions.is_disk_hung() {
+        partitions(&mut out, vitals);
+        follower_lag(&mut out, vitals);
+        integrity(&mut out, vitals);
+        storage(&mut out, vitals);
+        if let Some(running) = vitals.registry.get() {
+            running.registry.export_metrics(&mut out);
+        }
+        let open = vitals.coordinators.open_transactions();
+        out.gauge(
+            "purlin_transactions_open",
+            "Open transactions that this node coordinates.",
+            open,
+        );
+    }
+    if let Some(recorder) = metrics::current() {
+        let image = vitals.metadata.image();
+        recorder.retain_topics(|topic| image.topic_by_name(topic).is_some());
+        recorder.export(&mut out);
+    }
+    compaction(&mut out, vitals);
+    audit(&mut out, vitals);
+    groups(&mut out, vitals);
+    share_groups(&mut out, vitals);
+    tiering(&mut out, &vitals.tiering.status());
+    replication(&mut out, vitals);
+    metadata(&mut out, vitals);
+    super::rebalance::metrics(&mut out, vitals);
+    out.finish()
+}
+
+/// The metrics of a node that has not loaded its metadata yet.
+pub(super) fn render_starting(started: Instant, findings: &[Finding]) -> String {
+    let mut out = Page::default();
+    process(&mut out, started);
+    health(&mut out, findings);
+    out.finish()
+}
+
+fn process(out: &mut Page, started: Instant) {
+    let version = [env!("CARGO_PKG_VERSION").to_owned()];
+    out.gauges("purlin_build_info", "The release that runs.", ["version"], [(version, 1)]);
+    let uptime = started.elapsed().as_secs_f64();
+    out.gauge("purlin_uptime_seconds", "Time since the start of the process.", uptime);
+    out.counter(
+        "purlin_panics_caught",
+        "Panics that ended a task. Anything above zero is a bug.",
+        spawn::panics_caught(),
+    );
+    if let Some(usage) = usage::of(None) {
+        let (bytes, seconds) = (usage.resident_bytes, usage.cpu_ms as f64 / 1000.0);
+        out.gauge("process_resident_memory_bytes", "Resident memory of the process.", bytes);
+        out.seconds("process_cpu_seconds", "User and system CPU time of the process.", seconds);
+    }
+    if let Some((open, limit)) = usage::descriptors() {
+        out.gauge("process_open_fds", "Open file descriptors.", open);
+        out.gauge("process_max_fds", "The limit of open file descriptors.", limit);
+    }
+    let files = crate::env::file_cache::FileCache::global();
+    let help = "Descriptors that partitions hold. They yield to client connections.";
+    out.gauge("purlin_log_files_open", help, files.open_count() as u64);
+    let help = "Files of partitions that were reopened after the descriptor limit had closed them.";
+    out.counter("purlin_log_file_reopens", help, files.reopens());
+}
+
+fn storage(out: &mut Page, vitals: &Vitals) {
+    if let Ok(space) = vitals.reconciler.disk.space(&vitals.reconciler.logs_dir) {
+        out.gauge("purlin_disk_size_bytes", "Size of the data disk.", space.total_bytes);
+        out.gauge("purlin_disk_free_bytes", "Free space of the data disk.", space.available_bytes);
+    }
+    let WalStats { bytes, rejections } = vitals.reconciler.shared.wal_stats();
+    out.gauge("purlin_wal_bytes", "Size of the write-ahead log's files.", bytes);
+    let help = "Writes that the write-ahead log could not take, because it was full or failed.";
+    out.counter("purlin_wal_rejections", help, rejections);
+}
+
+fn health(out: &mut Page, findings: &[Finding]) {
+    out.flag("purlin_ready", "Whether /readyz reports ready.", is_ready(findings));
+    let healthy = findings.iter().all(|finding| finding.impact == Impact::Notice);
+    out.flag("purlin_healthy", "Whether the node has no problem.", healthy);
+    let codes: BTreeSet<&str> = findings.iter().map(|finding| finding.code.as_str()).collect();
+    let rows = codes.into_iter().map(|code| ([code.to_owned()], 1));
+    out.gauges("purlin_health_finding", "Current problems of this node, by code.", ["code"], rows);
+}
+
+fn integrity(out: &mut Page, vitals: &Vitals) {
+    let counts = vitals.reconciler.shared.integrity();
+    out.counter("purlin_scrub_bytes", "Bytes verified by the scrub.", counts.scrubbed_bytes);
+    out.counter("purlin_scrub_passes", "Completed scrubs of all logs.", counts.scrub_passes);
+    out.counter("purlin_corrupt_ranges", "Corrupt ranges found.", counts.corrupt_ranges);
+    out.counter("purlin_repaired_ranges", "Ranges repaired.", counts.repaired_ranges);
+    let bytes: u64 = counts.quarantined.iter().map(|file| file.bytes).sum();
+    out.gauge("purlin_quarantine_bytes", "Size of the quarantine directory.", bytes);
+}
+
+fn clients(out: &mut Page, kafka: &kafka::Metrics) {
+    let get = kafka::Metrics::get;
+    out.gauge(
+        "purlin_kafka_connections",
+        "Client connections that are open.",
+        get(&kafka.connections_open),
+    );
+    out.counter(
+        "purlin_kafka_connections_refused",
+        "Client connections refused because a cap was reached.",
+        get(&kafka.connections_refused),
+    );
+    out.counter("purlin_kafka_requests", "Requests handled.", get(&kafka.requests));
+    out.counter(
+        "purlin_kafka_requests_rejected",
+        "Connections closed because a request made no sense.",
+        get(&kafka.requests_rejected),
+    );
+    out.counter(
+        "purlin_kafka_produce_bytes",
+        "Bytes of record batches taken in.",
+        get(&kafka.produce_bytes),
+    );
+    out.counter(
+        "purlin_kafka_fetch_bytes",
+        "Bytes of record batches handed out.",
+        get(&kafka.fetch_bytes),
+    );
+    out.gauge(
+        "purlin_kafka_fetch_sessions",
+        "Fetch sessions that are remembered.",
+        get(&kafka.fetch_sessions),
+    );
+}
+
+fn partitions(out: &mut Page, vitals: &Vitals) {
+    let all = vitals.reconciler.table.all();
+    let count = |what: &dyn Fn(&crate::partition::Partition) -> bool| {
+        all.iter().filter(|partition| what(partition)).count()
+    };
+    out.gauge("purlin_partitions", "Partition replicas on this node.", all.len());
+    out.gauge(
+        "purlin_partitions_led",
+        "Partitions that this node leads.",
+        count(&|partition| partition.is_leader()),
+    );
+    out.gauge(
+        "purlin_partitions_under_replicated",
+        "Led partitions with fewer in-sync replicas than replicas.",
+        count(&|partition| partition.is_under_replicated()),
+    );
+    let failed = vitals.reconciler.open_failures() + count(&|p| p.failure().is_some());
+    out.gauge(
+        "purlin_partitions_failed",
+        "Partition replicas that are stopped because their storage failed.",
+        failed,
+    );
+    let mut sizes: BTreeMap<String, u64> = BTreeMap::new();
+    for partition in &all {
+        let topic = partition.topic_partition().topic.to_string();
+        *sizes.entry(topic).or_default() += partition.size_bytes();
+    }
+    let rows = largest(sizes).into_iter().map(|(topic, bytes)| ([topic], bytes));
+    let help = "Bytes of segment files on this node, by topic.";
+    out.gauges("purlin_log_size_bytes", help, ["topic"], rows);
+}
+
+/// How far the groups are behind that this node coordinates.
+fn groups(out: &mut Page, vitals: &Vitals) {
+    out.gauges(
+        "purlin_group_lag_records",
+        "Records between what a group has committed and the end, by group and topic; on its coordinator.",
+        ["group", "topic"],
+        largest(vitals.lags.get()).into_iter().map(|((group, topic), lag)| ([group, topic], lag)),
+    );
+}
+
+/// The share-partitions that this node leads, by group and topic.
+fn share_groups(out: &mut Page, vitals: &Vitals) {
+    let all = vitals.delivery.figures();
+    out.gauge("purlin_share_sessions", "Open share sessions.", vitals.delivery.session_count());
+    out.gauge("purlin_share_partitions", "Share-partitions that this node leads.", all.len());
+    let rows = |value: fn(&QueueFigures) -> u64, join: fn(u64, u64) -> u64| {
+        let mut rows: BTreeMap<[String; 2], u64> = BTreeMap::new();
+        for queue in &all {
+            let row = rows.entry([queue.group.clone(), queue.topic.clone()]).or_default();
+            *row = join(*row, value(queue));
+        }
+        largest(rows)
+    };
+    let sums = |value| rows(value, u64::saturating_add);
+    let labels = ["group", "topic"];
+    let help = "Records that a share group has not finished; on their leaders.";
+    out.gauges("purlin_share_backlog_records", help, labels, sums(|it| it.backlog));
+    let help = "Records that members have acquired.";
+    out.gauges("purlin_share_in_flight_records", help, labels, sums(|it| it.in_flight));
+    let help = "Records that wait for their next delivery.";
+    out.gauges("purlin_share_backing_off_records", help, labels, sums(|it| it.backing_off));
+    let help = "Records whose dead letter is not written yet.";
+    out.gauges(
+        "purlin_share_dead_letters_waiting",
+        help,
+        labels,
+        sums(|it| it.dead_letters_waiting),
+    );
+    let ages = rows(|it| it.oldest_age_ms.unwrap_or(0), u64::max);
+    let ages = ages.into_iter().map(|(row, ms)| (row, ms as f64 / 1000.0));
+    let help = "Age of the oldest unfinished record, by its timestamp.";
+    out.gauges("purlin_share_oldest_record_age_seconds", help, labels, ages);
+    let totals = vitals.delivery.totals();
+    let counts = |value: fn(&Totals) -> u64| {
+        largest(totals.iter().map(|(row, totals)| (row.clone(), value(totals))))
+    };
+    let help = "Records that members have accepted.";
+    out.counters("purlin_share_accepted_records", help, labels, counts(|it| it.accepted));
+    let help = "Deliveries of a record after its first.";
+    out.counters("purlin_share_redeliveries", help, labels, counts(|it| it.redelivered));
+    let help = "Dead letters that were written.";
+    out.counters("purlin_share_dead_letters", help, labels, counts(|it| it.dead_lettered));
+}
+
+/// The object store, and the tiered partitions that this node leads.
+fn tiering(out: &mut Page, Status { url, problem, partitions, counts, .. }: &Status) {
+    if url.is_none() && partitions.is_empty() {
+        return;
+    }
+    let rows = |value: fn(&PartitionStatus) -> u64, join: fn(u64, u64) -> u64| {
+        let mut rows: BTreeMap<[String; 1], u64> = BTreeMap::new();
+        for partition in partitions {
+            let row = rows.entry([partition.name.topic.to_string()]).or_default();
+            *row = join(*row, value(partition));
+        }
+        largest(rows)
+    };
+    let sums = |value| rows(value, u64::saturating_add);
+    let help = "Bytes of records in the object store, by topic; on their leaders.";
+    out.gauges("purlin_remote_bytes", help, ["topic"], sums(|it| it.remote_bytes));
+    let help = "Bytes of tiered partitions that are not uploaded.";
+    out.gauges("purlin_remote_upload_lag_bytes", help, ["topic"], sums(|it| it.lag_bytes));
+    let lags =
+        rows(|it| it.lag_ms, u64::max).into_iter().map(|(row, ms)| (row, ms as f64 / 1000.0));
+    let help = "The longest time for which an upload has been due.";
+    out.gauges("purlin_remote_upload_lag_seconds", help, ["topic"], lags);
+    let failing = partitions.iter().filter(|it| it.problem.is_some()).count();
+    let help = "Led partitions whose uploads or remote expiry fail.";
+    out.gauge("purlin_remote_failing_partitions", help, failing);
+    let unreadable = partitions.iter().filter(|it| it.unreadable.is_some()).count();
+    let help = "Led partitions with remote records that could not be read.";
+    out.gauge("purlin_remote_unreadable_partitions", help, unreadable);
+    let help = "0 while this node cannot open the object store, or find its cluster there.";
+    out.flag("purlin_remote_bucket_usable", help, problem.is_none());
+    let requests = [
+        ("delete", counts.deletes),
+        ("get", counts.gets),
+        ("list", counts.lists),
+        ("put", counts.puts),
+    ];
+    let requests = requests.map(|(kind, count)| ([kind.to_owned()], count));
+    out.counters("purlin_remote_requests", "Requests to the object store.", ["kind"], requests);
+    out.counter("purlin_remote_errors", "Failed requests to the object store.", counts.errors);
+    out.counter("purlin_remote_uploaded_bytes", "Bytes uploaded.", counts.uploaded_bytes);
+    out.counter("purlin_remote_downloaded_bytes", "Bytes downloaded.", counts.downloaded_bytes);
+    let help = "Bytes of remote records that were served to readers.";
+    out.counter("purlin_remote_served_bytes", help, counts.served_bytes);
+    out.gauge("purlin_remote_cache_bytes", "Memory that holds downloads.", counts.cache_bytes);
+}
+
+/// What the background cleaner has done.
+fn compaction(out: &mut Page, vitals: &Vitals) {
+    let counts = &vitals.reconciler.petitions.counts;
+    out.counter(
+        "purlin_compaction_rounds",
+        "Logs that were compacted, each round counted.",
+        counts.cleaner_rounds.get(),
+    );
+    out.counter(
+        "purlin_compaction_failures",
+        "Rounds of compaction that failed; the log says why.",
+        counts.cleaner_failures.get(),
+    );
+    out.counter(
+        "purlin_compaction_bytes",
+        "Bytes that compaction read or wrote.",
+        counts.cleaner_bytes.get(),
+    );
+    out.counter(
+        "purlin_compaction_records_removed",
+        "Records that compaction removed.",
+        counts.cleaner_records_removed.get(),
+    );
+}
+
+fn audit(out: &mut Page, vitals: &Vitals) {
+    let counts = &vitals.auditor.counts;
+    out.counter("purlin_audit_bytes", "Bytes read to compare replicas.", counts.bytes.get());
+    let help = "Completed background audits of all partitions that this node leads.";
+    out.counter("purlin_audit_passes", help, counts.passes.get());
+    let help = "Audits led by this node that found the replicas equal or different.";
+    out.counter("purlin_audit_partitions", help, counts.partitions.get());
+    let help = "Audits led by this node that could not compare everything.";
+    out.counter("purlin_audit_incomplete", help, counts.incomplete.get());
+    let help = "Replicas on this node that differed from the majority.";
+    out.counter("purlin_diverged_replicas", help, counts.diverged.get());
+}
+
+/// What this node is to its cluster, and how far its copies are.
+fn replication(out: &mut Page, vitals: &Vitals) {
+    let standing = vitals.broker.standing().borrow().clone();
+    out.flag(
+        "purlin_broker_fenced",
+        "Whether the controller keeps this node from leading.",
+        !standing.unfenced,
+    );
+    out.gauge("purlin_broker_epoch", "The registration of this node.", vitals.broker.epoch().0);
+    let counts = &vitals.reconciler.petitions.counts;
+    out.counter(
+        "purlin_isr_shrinks",
+        "ISRs that this node, as leader, made smaller.",
+        counts.isr_shrinks.get(),
+    );
+    out.counter(
+        "purlin_isr_expands",
+        "ISRs that this node, as leader, made larger.",
+        counts.isr_expands.get(),
+    );
+    out.counter(
+        "purlin_isr_refused",
+        "ISR changes that the controller refused.",
+        counts.isr_refused.get(),
+    );
+    out.counter(
+        "purlin_leader_elections",
+        "Leaderships of partitions that began on this node.",
+        counts.leaderships.get(),
+    );
+    let image = vitals.metadata.image();
+    let offline = image.topics().flat_map(|topic| topic.partitions());
+    let is_lost = |leader| vitals.is_without_quorum() && !vitals.is_alive(leader);
+    let offline = offline.filter(|(_, partition)| partition.leader.is_none_or(is_lost)).count();
+    out.gauge("purlin_partitions_offline", "Partitions of the cluster without a leader.", offline);
+    let led = |partition: &Partition| partition.leader == Some(vitals.reconciler.node);
+    let below =
+        image.topics().flat_map(|topic| topic.partitions().map(move |(_, one)| (topic, one)));
+    let below = below
+        .filter(|(topic, one)| led(one) && one.isr.len() < image.insync_replicas_min(topic, one));
+    out.gauge(
+        "purlin_partitions_under_min_isr",
+        "Led partitions with fewer in-sync replicas than min.insync.replicas.",
+        below.count(),
+    );
+}
+
+fn follower_lag(out: &mut Page, vitals: &Vitals) {
+    let mut lags: BTreeMap<NodeId, i64> = BTreeMap::new();
+    for partition in vitals.reconciler.table.all() {
+        for (follower, lag) in partition.follower_lags() {
+            *lags.entry(follower).or_default() += lag;
+        }
+    }
+    out.gauges(
+        "purlin_replica_lag_offsets",
+        "Offsets that a follower is behind the partitions that this node leads, all together.",
+        ["follower"],
+        lags.into_iter().map(|(follower, lag)| ([follower.to_string()], lag)),
+    );
+    out.gauge(
+        "purlin_partitions_catching_up",
+        "Partitions that this node copies, and is far behind in.",
+        vitals.reconciler.fetchers.behind_count(),
+    );
+}
+
+fn metadata(out: &mut Page, vitals: &Vitals) {
+    let status = vitals.metadata.status();
+    out.flag(
+        "purlin_metadata_is_controller",
+        "Whether this node leads the metadata quorum.",
+        status.controller == Some(status.node_id),
+    );
+    out.flag(
+        "purlin_metadata_has_quorum",
+        "Whether a controller responds.",
+        !vitals.is_without_quorum(),
+    );
+    out.gauge("purlin_metadata_term", "Term of the metadata quorum.", status.term);
+    out.gauge(
+        "purlin_metadata_voters",
+        "Voting nodes of the metadata quorum.",
+        status.voters.len(),
+    );
+    if let Some(index) = status.last_applied_index {
+        out.gauge("purlin_metadata_applied_index", "Last metadata entry applied here.", index);
+    }
+    let image = vitals.metadata.image();
+    let version = i64::from(image.state().metadata_version().0);
+    out.gauge("purlin_metadata_version", "The finalised metadata version.", version);
+    out.gauge("purlin_topics", "Topics of the cluster.", image.state().topic_count());
+    out.gauge("purlin_brokers", "Registered brokers, alive or not.", image.brokers().count());
+    out.gauge(
+        "purlin_brokers_alive",
+        "Brokers that are not fenced; without a quorum, those that this node reaches.",
+        image.brokers().filter(|broker| vitals.is_alive(broker.id)).count(),
+    );
+    out.flag(
+        "purlin_read_only",
+        "Whether this node serves reads without a quorum.",
+        vitals.is_read_only(),
+    );
+}

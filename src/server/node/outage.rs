@@ -1,0 +1,226 @@
+//! Detects that no controller responds, switches read-only mode, and records the high watermarks
+//! that the mode relies on after a restart.
+
+use super::admin::Vitals;
+use super::reconcile::Watermarks;
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::kafka::{Outage, ReadOnly};
+use crate::limits::links::LEASELESS_WAIT_MS_MAX;
+use crate::limits::read_only::{
+    CHECK_MS, PROBE_INTERVAL_MS, WATERMARKS_MS_MIN, WATERMARKS_PAUSE_FACTOR,
+    WATERMARKS_PER_SECOND_MAX,
+};
+use crate::metadata::Peers as _;
+use crate::rpc::Alive;
+use crate::types::NodeId;
+use futures::future::join_all;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+/// What the monitor has found.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// How long no controller has responded. Counted in checks, so that a paused process does not
+    /// take its own pause for an outage.
+    silent_ms: AtomicU64,
+    /// The other nodes that responded to the last probe.
+    reachable: watch::Sender<BTreeSet<NodeId>>,
+    pub(super) read_only: Arc<ReadOnly>,
+    /// Whether the client port accepts connections. Never cleared.
+    pub(super) accepts_clients: watch::Sender<bool>,
+}
+
+impl Vitals {
+    /// Whether the controller has been silent for one and a half sessions. A node counts as
+    /// isolated after two, and by then read-only mode must be prepared.
+    fn is_controller_silent(&self) -> bool {
+        let session_ms = self.reconciler.config.session_timeout_ms();
+        self.outage.silent_ms.load(Ordering::Relaxed) >= session_ms.saturating_add(session_ms / 2)
+    }
+
+    /// Whether the controller has been silent for a few heartbeats.
+    fn is_controller_late(&self) -> bool {
+        let session_ms = self.reconciler.config.session_timeout_ms();
+        self.outage.silent_ms.load(Ordering::Relaxed) >= session_ms / 10 * 3
+    }
+
+    /// Whether this node has lost its lease because others cannot connect to it. It gets responses,
+    /// but no metadata, so its clients must be sent elsewhere as if it had no quorum.
+    pub(super) fn is_locked_out(&self) -> bool {
+        self.metadata.may_be_fenced() && !self.metadata.links().locked_out.is_empty()
+    }
+
+    /// Whether this node has lost its quorum, or has not found it since it started.
+    pub(super) fn is_without_quorum(&self) -> bool {
+        self.is_controller_silent() && self.metadata.is_isolated()
+    }
+
+    /// Waits until this node is without a quorum.
+    pub(super) async fn quorum_lost(&self) {
+        while !self.is_without_quorum() {
+            sleep(Duration::from_millis(CHECK_MS)).await;
+        }
+    }
+
+    pub(super) fn is_read_only(&self) -> bool {
+        self.is_without_quorum()
+            && self.reconciler.config.reads_without_quorum()
+            && *self.outage.accepts_clients.borrow()
+    }
+
+    /// Whether a node is up. Without a quorum the metadata is outdated, so probes decide.
+    pub(super) fn is_alive(&self, node: NodeId) -> bool {
+        if self.is_without_quorum() {
+            node == self.broker.node_id() || self.outage.reachable.borrow().contains(&node)
+        } else {
+            self.metadata.image().is_alive(node)
+        }
+    }
+}
+
+/// Runs until the shutdown.
+pub(super) async fn monitor(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
+    tokio::select! {
+        () = shutdown.wait() => {}
+        () = measure_silence(&vitals) => {}
+        () = probe(&vitals) => {}
+        () = switch(&vitals) => {}
+        () = release_waiting(&vitals) => {}
+    }
+}
+
+async fn measure_silence(vitals: &Vitals) {
+    let mut responses = vitals.broker.responses();
+    loop {
+        sleep(Duration::from_millis(CHECK_MS)).await;
+        let is_silent = std::mem::replace(&mut responses, vitals.broker.responses()) == responses;
+        if is_silent || vitals.is_locked_out() {
+            vitals.outage.silent_ms.fetch_add(CHECK_MS, Ordering::Relaxed);
+        } else {
+            vitals.outage.silent_ms.store(0, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Starts before read-only mode does, so that its first responses are already informed.
+async fn probe(vitals: &Vitals) {
+    let session_ms = vitals.reconciler.config.session_timeout_ms();
+    loop {
+        if vitals.outage.silent_ms.load(Ordering::Relaxed) < session_ms {
+            sleep(Duration::from_millis(CHECK_MS)).await;
+            continue;
+        }
+        let image = vitals.metadata.image();
+        let others = image.brokers().filter(|broker| broker.id != vitals.broker.node_id());
+        let probes = others.map(|broker| async {
+            let is_up = matches!(
+                vitals.broker.peers.probe(&broker.rpc).await,
+                Alive::Answers(found)
+                    if found.cluster_id == image.cluster_id() && found.node_id == broker.id
+            );
+            is_up.then_some(broker.id)
+        });
+        let reachable = join_all(probes).await.into_iter().flatten().collect();
+        vitals.outage.reachable.send_replace(reachable);
+        sleep(Duration::from_millis(PROBE_INTERVAL_MS)).await;
+    }
+}
+
+async fn switch(vitals: &Vitals) {
+    let (state, mut was_lost) = (&vitals.outage, false);
+    loop {
+        sleep(Duration::from_millis(CHECK_MS)).await;
+        let is_lost = vitals.is_without_quorum();
+        match (std::mem::replace(&mut was_lost, is_lost), is_lost) {
+            (false, true) => purlin_base::warn!("no controller responds; waiting for the quorum"),
+            (true, false) => purlin_base::info!("a controller responds again"),
+            _ => {}
+        }
+        if !vitals.reconciler.config.reads_without_quorum() {
+            continue;
+        }
+        let image = vitals.metadata.image();
+        // A node that never registered holds nothing.
+        let has_served = image.broker(vitals.broker.node_id()).is_some();
+        let opens = is_lost && has_served && !*state.accepts_clients.borrow();
+        if opens {
+            let reconciler = Arc::clone(&vitals.reconciler);
+            spawn::blocking("open partition", move || reconciler.open_for_reading(&image)).await;
+        }
+        state.read_only.set(outage(vitals), !is_lost && vitals.is_controller_late());
+        if opens {
+            state.accepts_clients.send_replace(true);
+        }
+    }
+}
+
+/// Without a lease this node may have been replaced, and would not hear of it. Requests that wait
+/// for its followers would then last until their own timeout.
+async fn release_waiting(vitals: &Vitals) {
+    loop {
+        sleep(Duration::from_millis(CHECK_MS)).await;
+        if vitals.metadata.may_be_fenced() && vitals.metadata.has_caught_up() {
+            let (table, began) = (Arc::clone(&vitals.reconciler.table), Instant::now());
+            let release = move || {
+                table.all().iter().for_each(|one| one.release_stalled(LEASELESS_WAIT_MS_MAX));
+            };
+            spawn::blocking("lease", release).await;
+            // Bounds the cost with many partitions.
+            sleep((began.elapsed() * 20).min(Duration::from_secs(1))).await;
+        }
+    }
+}
+
+fn outage(vitals: &Vitals) -> Option<Outage> {
+    if vitals.is_controller_silent() {
+        return Some(Outage::NoQuorum {
+            reachable: vitals.outage.reachable.borrow().clone(),
+            endpoints: vitals.broker.registration.endpoints.clone(),
+        });
+    }
+    let image = vitals.metadata.image();
+    let is_alone = image.brokers_alive().map(|broker| broker.id).eq([vitals.broker.node_id()]);
+    (image.state().broker_count() == 2 && is_alone).then_some(Outage::PeerDown)
+}
+
+/// Records the high watermarks whenever they change, until the shutdown. Losing the quorum also
+/// writes the checkpoints, which are durable and exist at every metadata version.
+pub(super) async fn record_watermarks(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
+    let pause_min = Duration::from_millis(WATERMARKS_MS_MIN);
+    let (mut written, mut pause, mut was_lost) = (Watermarks::new(), pause_min, false);
+    loop {
+        tokio::select! {
+            () = shutdown.wait() => return,
+            () = sleep(pause) => {}
+        }
+        let is_lost = vitals.is_without_quorum();
+        let checkpoint = !std::mem::replace(&mut was_lost, is_lost) && is_lost;
+        let reconciler = Arc::clone(&vitals.reconciler);
+        let record = move || {
+            let began = Instant::now();
+            let current = reconciler.watermarks();
+            let took = began.elapsed();
+            if current != written {
+                match reconciler.write_watermarks(&current) {
+                    Ok(()) => written = current,
+                    Err(error) => purlin_base::debug!(%error, "high watermarks not recorded"),
+                }
+            }
+            if checkpoint {
+                reconciler.write_checkpoints();
+            }
+            (written, took)
+        };
+        let took;
+        (written, took) = spawn::blocking("high watermarks", record).await.unwrap_or_default();
+        // A contended lock must not postpone the next record for long.
+        let count = vitals.reconciler.table.len() as u64;
+        let pause_max = Duration::from_secs((count / WATERMARKS_PER_SECOND_MAX).max(1));
+        pause = took.saturating_mul(WATERMARKS_PAUSE_FACTOR).clamp(pause_min, pause_max);
+    }
+}

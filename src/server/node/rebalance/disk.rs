@@ -1,0 +1,59 @@
+//! Keeps the metadata informed of this node's disk.
+
+use super::super::reconcile::Reconciler;
+use crate::env::{spawn, usage};
+use crate::limits::DISK_RESERVE_BYTES;
+use crate::limits::rebalance::DISK_MEASURE_MS;
+use crate::metadata::state::rebalance::Disk;
+use crate::metadata::{self, Image};
+use crate::types::rebalance::{DISK_CAPACITY_CONFIG, DISK_THRESHOLD_CONFIG};
+use crate::types::version::Feature;
+use std::cell::LazyCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Runs until it is dropped.
+pub(super) async fn report(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle) {
+    loop {
+        let image = metadata.image();
+        // A single node has nowhere else to put a replica.
+        if image.state().metadata_version().supports(Feature::SelfHealing)
+            && image.state().broker_count() > 1
+            && image.is_alive(reconciler.node)
+        {
+            let local = Arc::clone(reconciler);
+            if let Some(Some(disk)) =
+                spawn::blocking("disk usage", move || news(&local, &image)).await
+                && let Err(error) = metadata.report_disk(reconciler.node, disk).await
+            {
+                purlin_base::debug!(%error, "cannot report the disk usage; retrying");
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(DISK_MEASURE_MS)).await;
+    }
+}
+
+/// The disk, if it has changed since the last report. May wait for the disk.
+fn news(reconciler: &Reconciler, image: &Image) -> Option<Disk> {
+    let (state, node, statics) = (image.state(), reconciler.node, reconciler.statics());
+    let configs = image.config_layers(None, node, &statics);
+    // This takes every partition's lock, so most measurements do without it.
+    let log_bytes =
+        LazyCell::new(|| reconciler.table.all().iter().map(|one| one.size_bytes()).sum::<u64>());
+    // Writes stop at the reserve.
+    let measured = usage::disk(&reconciler.logs_dir)
+        .map(|(used, available)| (used, available.saturating_sub(DISK_RESERVE_BYTES)));
+    let (used, available) = match configs.broker_number(DISK_CAPACITY_CONFIG) {
+        Some(capacity) => {
+            let left = capacity.unsigned_abs().saturating_sub(*log_bytes);
+            (*log_bytes, measured.map_or(left, |(_, available)| left.min(available)))
+        }
+        None => measured.unwrap_or_default(),
+    };
+    let threshold = configs.broker_number(DISK_THRESHOLD_CONFIG);
+    let mut disk = Disk::measured(state, node, used, available, threshold);
+    disk.is_news(state, node).then(|| {
+        disk.log_bytes = *log_bytes;
+        disk
+    })
+}

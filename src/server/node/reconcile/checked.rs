@@ -1,0 +1,86 @@
+//! `replica-checkpoint`: the checksummed counterpart of Kafka's plain-text offset checkpoints.
+//!
+//! The file is a value in the form of [`codec`], followed by its big-endian CRC-32C.
+
+use crate::env::disk::Disk;
+use crate::log::{self, read_small, replace_small};
+use crate::metadata::state::codec;
+use crate::types::{BrokerEpoch, Offset, TopicId, TopicPartition};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+const FILE: &str = "replica-checkpoint";
+const VERSION: u8 = 1;
+
+/// The file's content.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Checked {
+    /// The registration of the process that wrote it.
+    pub(super) broker_epoch: BrokerEpoch,
+    pub(super) rows: BTreeMap<TopicPartition, Known>,
+}
+
+/// What the checkpoints say of one partition.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Known {
+    /// `None` for offsets from the text files, which only name the partition.
+    pub(super) topic_id: Option<TopicId>,
+    pub(super) flushed: Option<Offset>,
+    pub(super) high_watermark: Option<Offset>,
+    pub(super) log_start: Option<Offset>,
+    pub(super) compacted: Option<Offset>,
+    /// The replica lost records and has not been in sync since.
+    pub(super) incomplete: bool,
+}
+
+impl Checked {
+    /// Returns `None` if the file is missing, unreadable or corrupt.
+    pub(super) fn read(disk: &dyn Disk, logs_dir: &Path) -> Option<Self> {
+        let path = logs_dir.join(FILE);
+        let bytes = read_small(disk, &path).transpose()?;
+        let checked = bytes.ok().and_then(|bytes| Self::decode(&bytes));
+        if checked.is_none() {
+            purlin_base::error!(file = %path.display(), "corrupt or unreadable; cross-checking the text checkpoints instead");
+        }
+        checked
+    }
+
+    pub(super) fn write(&self, disk: &dyn Disk, logs_dir: &Path) -> Result<(), log::Error> {
+        let path = logs_dir.join(FILE);
+        replace_small(disk, &path, &self.encode()).map_err(|source| log::Error::Io { path, source })
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut bytes = codec::encode(VERSION, self);
+        bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+        bytes
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (body, crc) = bytes.split_last_chunk()?;
+        (crc32c::crc32c(body) == u32::from_be_bytes(*crc))
+            .then(|| codec::decode(VERSION, body).ok())?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_is_stable_and_every_flip_or_truncation_is_detected() {
+        let row = Known { flushed: Some(Offset(5)), incomplete: true, ..Known::default() };
+        let rows = BTreeMap::from([(TopicPartition::parse("t-1").expect("valid"), row)]);
+        let checked = Checked { broker_epoch: BrokerEpoch(7), rows };
+        let bytes = checked.encode();
+        assert_eq!(bytes[..bytes.len() - 4], [1, 14, 1, 1, b't', 2, 0, 1, 10, 0, 0, 0, 1]);
+        assert_eq!(Checked::decode(&bytes), Some(checked));
+        for bit in 0..bytes.len() * 8 {
+            let mut flipped = bytes.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(Checked::decode(&flipped), None, "bit {bit}");
+            assert_eq!(Checked::decode(&bytes[..bit / 8]), None);
+        }
+    }
+}

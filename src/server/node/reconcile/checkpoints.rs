@@ -1,0 +1,132 @@
+//! Writes the node's offset checkpoints.
+
+use super::checked::{Checked, Known};
+use super::{Fetchers, Reconciler};
+use crate::log::checkpoint::{self, COMPACTED, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
+use crate::metadata::Image;
+use crate::partition::{Checkpoint, Partition};
+use crate::types::version::Feature;
+use crate::types::{BrokerEpoch, Offset, TopicPartition};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+/// The state of the checkpoint writer.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Checkpoints {
+    /// Held while gathering and writing, so that older offsets never replace newer ones.
+    writing: Mutex<()>,
+    /// This process's registration; set once the checksummed file may be written.
+    checked_as: OnceLock<BrokerEpoch>,
+    /// Set until all stored partitions are open, because a write would drop the rows of the others.
+    suspended: AtomicBool,
+}
+
+impl Checkpoints {
+    pub(super) fn suspend(&self, suspended: bool) {
+        self.suspended.store(suspended, Ordering::Release);
+    }
+
+    pub(super) fn is_suspended(&self) -> bool {
+        self.suspended.load(Ordering::Acquire)
+    }
+}
+
+impl<F: Fetchers> Reconciler<F> {
+    /// Enables the checksummed file if the metadata version allows it. True the first time.
+    pub(super) fn enable_checked_file(&self, image: &Image) -> bool {
+        let enable = |epoch| self.checkpoints.checked_as.set(epoch).is_ok();
+        image.state().metadata_version().supports(Feature::CheckedFiles)
+            && image.broker(self.node).is_some_and(|broker| enable(broker.epoch))
+    }
+
+    pub(super) fn known(&self, partition: &Partition, found: &Checkpoint) -> Known {
+        let (name, topic_id) = (partition.topic_partition(), partition.topic_id());
+        Known {
+            topic_id: Some(topic_id),
+            flushed: Some(found.flushed),
+            high_watermark: Some(found.high_watermark),
+            log_start: Some(found.log_start),
+            compacted: Some(found.compacted).filter(|offset| *offset > Offset::ZERO),
+            incomplete: self.petitions.evidence.is_incomplete((topic_id, name.partition)),
+        }
+    }
+
+    /// Moves the recovery points to the flushed offsets, and writes them.
+    pub(in crate::node) fn checkpoint(&self) {
+        let partitions = self.table.all();
+        // First, so that the sync covers what the recovery checkpoints describe.
+        partitions.iter().for_each(|partition| partition.advance_recovery_point());
+        // It logs its error, and holds back the recovery points of the logs that it concerns.
+        let _ = self.shared.checkpoint_wal();
+        partitions.iter().for_each(|partition| partition.record_recovery_point());
+        self.write_checkpoints();
+    }
+
+    /// Replaces the checkpoint files by what is true now. When that fails, they stay as they are.
+    pub(in crate::node) fn write_checkpoints(&self) {
+        self.write_capped(false);
+    }
+
+    /// As [`Self::write_checkpoints`], before a truncation. After a failover many logs truncate
+    /// their uncommitted records, so no log's are promised: one write then serves them all.
+    pub(in crate::node) fn write_checkpoints_for_truncation(&self) {
+        // Without `durable-offsets`, the checkpoint is the only evidence of what was flushed.
+        self.write_capped(self.shared.supports(Feature::CheckedFiles));
+    }
+
+    fn write_capped(&self, committed_only: bool) {
+        let _alone = self.checkpoints.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut found, mut capped) = (BTreeMap::new(), Vec::new());
+        for partition in self.table.all() {
+            // One that was deleted meanwhile has nothing to be remembered.
+            let Some(mut checkpoint) = partition.checkpoint() else { continue };
+            if committed_only && checkpoint.high_watermark < checkpoint.flushed {
+                checkpoint.flushed = checkpoint.high_watermark;
+                capped.push((Arc::clone(&partition), checkpoint.flushed));
+            }
+            found.insert(partition.topic_partition().clone(), checkpoint);
+        }
+        let is_written = !self.checkpoints.is_suspended();
+        match self.save_checkpoints(&found) {
+            Ok(()) if is_written => capped.iter().for_each(|(one, at)| one.checkpointed_at(*at)),
+            Ok(()) => {}
+            Err(error) => {
+                purlin_base::warn!(%error, "checkpoints not written; recovery takes longer")
+            }
+        }
+    }
+
+    /// Replaces the checkpoint files. What did not open keeps what they said of it.
+    pub(in crate::node) fn save_checkpoints(
+        &self,
+        found: &BTreeMap<TopicPartition, Checkpoint>,
+    ) -> Result<(), crate::log::Error> {
+        if self.checkpoints.is_suspended() {
+            return Ok(());
+        }
+        let mut known: BTreeMap<_, _> =
+            self.failed().values().map(|one| (one.name.clone(), one.known)).collect();
+        for partition in self.table.all() {
+            let name = partition.topic_partition();
+            let Some(found) = found.get(name) else { continue };
+            known.insert(name.clone(), self.known(&partition, found));
+        }
+        if let Some(&broker_epoch) = self.checkpoints.checked_as.get() {
+            Checked { broker_epoch, rows: known.clone() }.write(&*self.disk, &self.logs_dir)?;
+        }
+        let write = |file: &str, column: fn(&Known) -> Option<Offset>| {
+            let rows = known.iter().filter_map(|(name, row)| Some((name.clone(), column(row)?)));
+            checkpoint::write_offsets(&self.disk, &self.logs_dir, file, &rows.collect())
+        };
+        write(RECOVERY_POINT, |row| row.flushed)?;
+        write(HIGH_WATERMARK, |row| row.high_watermark)?;
+        write(LOG_START, |row| row.log_start)?;
+        // Most nodes have nothing to say here, and then need no file.
+        let unused = known.values().all(|row| row.compacted.is_none());
+        if unused && matches!(self.disk.exists(&self.logs_dir.join(COMPACTED)), Ok(false)) {
+            return Ok(());
+        }
+        write(COMPACTED, |row| row.compacted)
+    }
+}

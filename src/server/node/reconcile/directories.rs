@@ -1,0 +1,252 @@
+//! Partition directories: whose they are, and setting them aside or removing them.
+
+use super::super::data_dir::rename_aside;
+use super::{Fetchers, Reconciler};
+use crate::env::chores::Chores;
+use crate::env::disk::Disk;
+use crate::log::checkpoint::{self, PARTITION_METADATA, resembles};
+use crate::log::{self, remove_dir};
+use crate::metadata::Image;
+use crate::metadata::state::{LeaderRecoveryState, Topic};
+use crate::partition::Partition;
+use crate::types::mutant::Planted;
+use crate::types::{TopicId, TopicPartition};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError};
+
+/// Suffix of directories whose partition was deleted, until they are gone.
+const DELETED: &str = "deleted";
+/// Suffix of directories that the metadata does not know.
+const STRAY: &str = "stray";
+
+/// Removes the directories of deleted partitions, in the background: what the metadata decides next
+/// must not wait for that. The next start goes on with what is left.
+pub(in crate::node) fn removal(disk: Arc<dyn Disk>) -> Arc<Chores<PathBuf>> {
+    Chores::new("remove partitions", move |dir: PathBuf| remove(&*disk, &dir))
+}
+
+fn remove(disk: &dyn Disk, dir: &Path) {
+    if let Err(error) = remove_dir(disk, dir) {
+        purlin_base::error!(%error, dir = %dir.display(), "cannot be removed; the next start tries again");
+    }
+}
+
+/// What becomes of the directory of a replica that the metadata no longer puts on this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Leftover {
+    /// The replica moved away, and the partition's replicas are all in sync.
+    Redundant,
+    /// The replica moved away, but the others are not known to be complete yet.
+    Pending,
+    /// The metadata does not know the partition, or the others may have lost what this one holds.
+    Stray,
+}
+
+fn leftover(image: &Image, name: &TopicPartition, id: TopicId) -> Leftover {
+    let state = image.state();
+    let topic = state.topic_by_id(id).filter(|topic| topic.name == name.topic);
+    let Some((topic, partition)) = topic.and_then(|t| Some((t, t.partition(name.partition)?)))
+    else {
+        return Leftover::Stray;
+    };
+    // Older metadata versions keep no record of elections that lost data.
+    if !state.holds_recovery_elections() || topic.had_risky_election(name.partition) {
+        return Leftover::Stray;
+    }
+    let is_whole = partition.leader.is_some_and(|leader| state.is_active(leader))
+        && partition.isr.len() == partition.replicas.len()
+        && partition.recovery == LeaderRecoveryState::Recovered;
+    if is_whole { Leftover::Redundant } else { Leftover::Pending }
+}
+
+impl<F: Fetchers> Reconciler<F> {
+    /// Returns whether `dir` exists and belongs to `topic`, and sets it aside if it belongs to
+    /// another. `partition.metadata` has no checksum, so it is compared with the metadata and with
+    /// `checkpointed`, the owner according to the checksummed checkpoint.
+    pub(super) fn claim_directory(
+        &self,
+        topic: &Topic,
+        dir: &Path,
+        checkpointed: Option<TopicId>,
+    ) -> io::Result<bool> {
+        if !self.disk.exists(dir)? {
+            return Ok(false);
+        }
+        let checks = !Planted::CheckpointsTrusted.is_active();
+        let owner = match checkpoint::read_topic_id(&self.disk, dir) {
+            Ok(Some(found)) if found == topic.id => return Ok(true),
+            Ok(Some(found)) if !(checks && resembles(found, topic.id)) => found,
+            Ok(_) => checkpointed.unwrap_or(topic.id),
+            Err(log::Error::Malformed { .. }) if checks => checkpointed.unwrap_or_else(|| {
+                // It may be of an older topic of this name. With peers, nothing has to be guessed.
+                let is_sole = topic.partitions().any(|(_, one)| one.replicas.len() == 1);
+                let is_known = self.shared.has_durable_offsets(topic.id, dir);
+                if is_known || is_sole { topic.id } else { TopicId([0; 16]) }
+            }),
+            Err(error) if error.is_disk_fault() && checkpointed == Some(topic.id) => topic.id,
+            Err(error) => return Err(io::Error::other(error.to_string())),
+        };
+        if owner == topic.id {
+            let file = dir.join(PARTITION_METADATA);
+            if self.disk.exists(&file)? {
+                purlin_base::error!(file = %file.display(), "corrupt file; recreating it from the metadata");
+                // Opening the log writes it again.
+                self.disk.remove_file(&file)?;
+            }
+            return Ok(true);
+        }
+        let aside = rename_aside(&self.disk, dir, &owner.to_string(), STRAY)?;
+        self.sync_names();
+        purlin_base::warn!(
+            dir = %dir.display(), aside = %aside.display(),
+            "the directory belongs to an older topic of this name; it was set aside"
+        );
+        Ok(false)
+    }
+
+    /// Moves a stray back if the metadata knows its partition again, as after a start with
+    /// rolled-back metadata. A replica that is not needed for an election is copied from its leader.
+    fn restore_stray(&self, image: &Image, stray: &Path, stem: &str) -> Option<()> {
+        let (name, id) = stem.rsplit_once('.')?;
+        let partition = TopicPartition::parse(name)?;
+        let topic = image.topic_by_id(TopicId::parse(id)?)?;
+        let dir = self.logs_dir.join(name);
+        let needed = topic.name == partition.topic
+            && topic.partition(partition.partition)?.elr.contains(&self.node);
+        if needed && !self.disk.exists(&dir).ok()? {
+            match self.disk.rename(stray, &dir) {
+                Ok(()) => purlin_base::warn!(%partition, "restored a directory that was set aside"),
+                Err(error) => {
+                    purlin_base::error!(%partition, %error, "cannot restore a stray directory")
+                }
+            }
+        }
+        Some(())
+    }
+
+    pub(super) fn remove_directories(&self, dirs: Vec<PathBuf>) {
+        if F::THREADED {
+            self.removal.add(dirs);
+        } else {
+            dirs.iter().for_each(|dir| remove(&*self.disk, dir));
+        }
+    }
+
+    /// Sets aside the directories that the metadata does not know, and removes what an earlier
+    /// run began to remove. Replicas that moved away are left to [`Self::remove_moved`].
+    pub(super) fn tidy_up(&self, image: &Image) {
+        let entries = match self.disk.list(&self.logs_dir) {
+            Ok(entries) => entries,
+            Err(error) => {
+                purlin_base::error!(%error, dir = %self.logs_dir.display(), "cannot be listed");
+                return;
+            }
+        };
+        for entry in entries.into_iter().filter(|entry| entry.is_dir) {
+            let dir = self.logs_dir.join(&entry.name);
+            if entry.name.ends_with(&format!(".{DELETED}")) {
+                self.remove_directories(vec![dir]);
+                continue;
+            }
+            if let Some(stem) = entry.name.strip_suffix(&format!(".{STRAY}")) {
+                self.restore_stray(image, &dir, stem);
+                continue;
+            }
+            if let Some((id, Leftover::Stray)) = self.unassigned(image, &entry.name) {
+                self.keep_as_stray(&dir, id);
+            }
+        }
+        self.sync_names();
+    }
+
+    fn keep_as_stray(&self, dir: &Path, id: TopicId) {
+        match rename_aside(&self.disk, dir, &id.to_string(), STRAY) {
+            Ok(aside) => purlin_base::warn!(
+                dir = %dir.display(), aside = %aside.display(),
+                "the metadata does not know this replica; its directory was set aside, \
+                 remove it by hand once you are sure"
+            ),
+            Err(error) => purlin_base::error!(%error, dir = %dir.display(), "cannot be set aside"),
+        }
+    }
+
+    /// The topic id and the fate of a partition directory that the metadata does not put here.
+    fn unassigned(&self, image: &Image, dir_name: &str) -> Option<(TopicId, Leftover)> {
+        let name = TopicPartition::parse(dir_name)?;
+        let known = image.topic_by_name(name.topic.as_str());
+        if known.is_some_and(|topic| self.is_ours(topic, name.partition)) {
+            return None;
+        }
+        let id =
+            checkpoint::read_topic_id(&self.disk, &self.logs_dir.join(dir_name)).ok().flatten();
+        let id = id.unwrap_or(TopicId::ZERO);
+        // An open replica is removed by the change that takes it away.
+        self.table.by_id(id, name.partition).is_none().then(|| (id, leftover(image, &name, id)))
+    }
+
+    /// Removes the replicas that moved away while this node was down, once they are redundant.
+    /// Returns whether none is left to wait for. The image is asked for under the lock, so that it
+    /// is no older than the open partitions.
+    pub(in crate::node) fn remove_moved(&self, image: impl FnOnce() -> Arc<Image>) -> bool {
+        let turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let image = &*image();
+        if !self.is_current(image) || turn.start.is_some() {
+            return false;
+        }
+        let Ok(entries) = self.disk.list(&self.logs_dir) else { return false };
+        let (mut doomed, mut moved, mut is_done) = (Vec::new(), BTreeSet::new(), true);
+        for entry in entries.into_iter().filter(|entry| entry.is_dir) {
+            let dir = self.logs_dir.join(&entry.name);
+            match self.unassigned(image, &entry.name) {
+                Some((id, Leftover::Redundant)) => {
+                    moved.extend(TopicPartition::parse(&entry.name).map(|one| (id, one.partition)));
+                    match rename_aside(&self.disk, &dir, &id.to_string(), DELETED) {
+                        Ok(aside) => doomed.push(aside),
+                        Err(error) => {
+                            purlin_base::error!(%error, dir = %dir.display(), "cannot remove a moved replica")
+                        }
+                    }
+                }
+                Some((_, Leftover::Pending)) => is_done = false,
+                Some((id, Leftover::Stray)) => self.keep_as_stray(&dir, id),
+                None => {}
+            }
+        }
+        if !doomed.is_empty() {
+            purlin_base::info!(
+                replicas = doomed.len(),
+                "removing replicas that moved to other nodes"
+            );
+            self.sync_names();
+            // First, or a replica without its directory would look lost.
+            let stays = |topic, index| !moved.contains(&(topic, index));
+            if let Err(error) = self.shared.sync_durable_offsets(stays) {
+                purlin_base::warn!(%error, "cannot drop the flushed offsets of moved replicas");
+            }
+            self.remove_directories(doomed);
+        }
+        is_done
+    }
+
+    /// Makes renames among the partitions' directories durable. When that fails, a crash may bring a
+    /// directory back under its old name; the next start then sets it aside.
+    pub(super) fn sync_names(&self) {
+        if let Err(error) = self.disk.sync_dir(&self.logs_dir) {
+            purlin_base::error!(%error, dir = %self.logs_dir.display(), "cannot be synced");
+        }
+    }
+
+    /// Renames a deleted partition's directory, so that its name is free.
+    pub(super) fn set_aside(&self, partition: &Partition) -> Option<PathBuf> {
+        let dir = self.logs_dir.join(partition.topic_partition().to_string());
+        match rename_aside(&self.disk, &dir, &partition.topic_id().to_string(), DELETED) {
+            Ok(aside) => Some(aside),
+            Err(error) => {
+                purlin_base::error!(%error, dir = %dir.display(), "a deleted partition's directory cannot be renamed");
+                None
+            }
+        }
+    }
+}

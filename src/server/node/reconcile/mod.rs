@@ -1,0 +1,246 @@
+//! Makes this node's partitions what the metadata says they are.
+//!
+//! The only place where `metadata` and `partition` meet. Takes each image with what changed in
+//! it, and opens, assigns, configures and deletes; all of it synchronous, for a thread that may
+//! wait for the disk, but for what is left of deleted partitions.
+//!
+//! Invariants:
+//! - A directory is served only under the topic id that it was made for, and the checkpoint files,
+//!   which know names alone, never say of a topic what was true of an older one of that name.
+//! - Nothing is deleted but what the metadata says was deleted: a directory that the metadata
+//!   does not know is renamed aside and reported.
+//! - Metadata from before this process registered changes nothing: it may be rolled back. It only
+//!   selects the directories that are opened for reading.
+
+mod assign;
+mod checked;
+mod checkpoints;
+mod directories;
+mod fetchers;
+mod open;
+mod reload;
+mod remembered;
+mod watermarks;
+
+pub(super) use directories::removal;
+pub(super) use fetchers::Fetchers;
+pub(super) use watermarks::Watermarks;
+
+use super::petitions::Petitions;
+use crate::config::BrokerConfig;
+use crate::env::chores::Chores;
+use crate::env::clock::Clock;
+use crate::env::disk::Disk;
+use crate::log::Shared;
+use crate::log::flush::Flusher;
+use crate::metadata::state::configs::StaticConfigs;
+use crate::metadata::state::{Topic, TopicChange};
+use crate::metadata::{Delta, Image};
+use crate::partition::fetcher::Manager;
+use crate::partition::{Notices, Partition, Table};
+use crate::types::{IncarnationId, NodeId, PartitionIndex, TopicId};
+use checked::Known;
+use checkpoints::Checkpoints;
+use open::{Moment, Unopened};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// What the reconciler works with.
+#[derive(Debug)]
+pub(super) struct Reconciler<F = Manager> {
+    pub(super) node: NodeId,
+    /// This start of the process.
+    pub(super) incarnation: IncarnationId,
+    pub(super) logs_dir: PathBuf,
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) flusher: Flusher,
+    pub(super) shared: Arc<Shared>,
+    pub(super) config: Arc<BrokerConfig>,
+    pub(super) statics: Arc<StaticConfigs>,
+    pub(super) notices: Arc<dyn Notices>,
+    /// Where directories of deleted partitions go.
+    pub(super) removal: Arc<Chores<PathBuf>>,
+    /// Where replicas that cannot be opened are reported.
+    pub(super) petitions: Arc<Petitions>,
+    /// Who copies from the leaders.
+    pub(super) fetchers: Arc<F>,
+    pub(super) table: Arc<Table>,
+    /// Partitions that did not open, to be tried again, with what the checkpoints say of them.
+    pub(super) failed: Mutex<BTreeMap<(TopicId, PartitionIndex), Unopened>>,
+    pub(super) checkpoints: Checkpoints,
+    /// Held by whoever opens or deletes, so that no directory is opened twice.
+    pub(super) turn: Mutex<Deferred>,
+}
+
+/// Work that waits for current metadata.
+#[derive(Debug, Default)]
+pub(super) struct Deferred {
+    /// The stored partitions are not open yet; whether the previous run stopped cleanly.
+    start: Option<bool>,
+    /// Changes were skipped.
+    changes: bool,
+}
+
+impl<F: Fetchers> Reconciler<F> {
+    /// Opens everything that the metadata says is here, in parallel, and sets aside what it does
+    /// not know. The replicas stay idle: leadership comes with the first [`Self::apply`].
+    pub(super) fn open_all(&self, image: &Image, clean_shutdown: bool) {
+        let mut deferred = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.is_current(image) {
+            self.open_stored(image, clean_shutdown);
+        } else {
+            deferred.start = Some(clean_shutdown);
+            self.checkpoints.suspend(true);
+        }
+    }
+
+    /// Opens the stored partitions that outdated metadata knows, unless current metadata has opened
+    /// them already. They stay idle, and are kept if current metadata confirms them.
+    pub(super) fn open_for_reading(&self, image: &Image) {
+        let deferred = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(clean_shutdown) = deferred.start {
+            self.open_unconfirmed(image, clean_shutdown);
+        }
+    }
+
+    /// Whether closing the open logs makes a clean stop. Before current metadata has opened them
+    /// all, that depends on the previous run.
+    pub(super) fn can_stop_cleanly(&self) -> bool {
+        !self.checkpoints.is_suspended()
+            || self.turn.try_lock().is_ok_and(|deferred| deferred.start == Some(true))
+    }
+
+    /// Whether the image contains this process's registration, and so everything that an earlier
+    /// process acted on.
+    fn is_current(&self, image: &Image) -> bool {
+        image.broker(self.node).is_some_and(|broker| broker.incarnation == self.incarnation)
+    }
+
+    /// Takes one image with what changed in it.
+    pub(super) fn apply(&self, image: &Image, delta: &Delta) {
+        let mut deferred = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.is_current(image) {
+            deferred.changes = true;
+            return;
+        }
+        if let Some(clean_shutdown) = deferred.start.take() {
+            self.open_stored(image, clean_shutdown);
+        }
+        self.apply_changes(image, delta);
+        if std::mem::take(&mut deferred.changes) {
+            self.apply_changes(image, &Delta::everything(image.state()));
+        }
+        let evidence = &self.petitions.evidence;
+        evidence.report_soon();
+        let (upgraded, caught_up) = (self.enable_checked_file(image), evidence.take_caught_up());
+        if upgraded || caught_up {
+            self.write_checkpoints();
+        }
+    }
+
+    fn apply_changes(&self, image: &Image, delta: &Delta) {
+        let mut doomed = Vec::new();
+        for (topic_id, change) in &delta.topics {
+            if matches!(change, TopicChange::Deleted(_)) {
+                let held = self.table.indexes_of(*topic_id);
+                doomed.extend(held.into_iter().filter_map(|index| self.take_out(*topic_id, index)));
+                self.failed().retain(|(failed, _), _| failed != topic_id);
+                self.petitions.forget(*topic_id);
+            }
+        }
+        let mut openings = Vec::new();
+        for (topic_id, change) in &delta.topics {
+            let Some(topic) = image.topic_by_id(*topic_id) else { continue };
+            if let TopicChange::Changed(changed) = change {
+                let left = changed.iter().filter(|index| !self.is_ours(topic, **index));
+                doomed.extend(left.filter_map(|index| self.take_out(*topic_id, *index)));
+            }
+            let missing = |index: &PartitionIndex| self.table.by_id(*topic_id, *index).is_none();
+            let concerned = self.concerned(topic, change).into_iter();
+            openings.extend(concerned.filter(missing).map(|index| (topic, index)));
+        }
+        let removed: BTreeSet<_> =
+            doomed.iter().map(|one| (one.topic_id(), one.topic_partition().partition)).collect();
+        // Names are free again before a new topic takes one of them.
+        let doomed: Vec<PathBuf> =
+            doomed.iter().filter_map(|partition| self.set_aside(partition)).collect();
+        if !doomed.is_empty() {
+            self.sync_names();
+            // Before a new topic of an old name takes its first record: after a crash it would
+            // begin where the old one was cut, and what was acknowledged below would be gone.
+            self.write_checkpoints();
+            // A replica that is assigned here again starts empty, and has lost nothing.
+            let stays = |topic, index| !removed.contains(&(topic, index));
+            if let Err(error) = self.shared.sync_durable_offsets(stays) {
+                purlin_base::warn!(%error, "cannot drop the flushed offsets of removed replicas");
+            }
+        }
+        self.open_each(image, openings, Moment::Running, |_| Known::default());
+        self.configure_changed(image, delta);
+        for broker in delta.brokers.iter().filter_map(|id| image.broker(*id)) {
+            self.fetchers.set_address(broker.id, &broker.rpc);
+            if broker.id == self.node {
+                // A leader counts nothing that is said with an older registration.
+                self.fetchers.set_broker_epoch(broker.epoch);
+            }
+        }
+        self.assign_changed(image, delta);
+        self.remove_directories(doomed);
+    }
+
+    /// As [`Self::failed_count`], without those whose first attempt is still running.
+    pub(super) fn open_failures(&self) -> usize {
+        self.failed().values().filter(|one| one.has_failed).count()
+    }
+
+    /// The names of the partitions that [`Self::open_failures`] counts.
+    pub(super) fn unopened(&self) -> Vec<String> {
+        let failed = self.failed();
+        failed.values().filter(|one| one.has_failed).map(|one| one.name.to_string()).collect()
+    }
+
+    /// How many partitions did not open.
+    pub(super) fn failed_count(&self) -> usize {
+        self.failed().len()
+    }
+
+    fn failed(&self) -> std::sync::MutexGuard<'_, BTreeMap<(TopicId, PartitionIndex), Unopened>> {
+        // The map is only ever changed by whole inserts and removes.
+        self.failed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The partitions of a topic that have a replica here.
+    fn ours<'a>(&self, topic: &'a Topic) -> impl Iterator<Item = PartitionIndex> + use<'a, F> {
+        let node = self.node;
+        topic
+            .partitions()
+            .filter(move |(_, partition)| partition.replicas.contains(&node))
+            .map(|(index, _)| index)
+    }
+
+    fn is_ours(&self, topic: &Topic, index: PartitionIndex) -> bool {
+        topic.partition(index).is_some_and(|partition| partition.replicas.contains(&self.node))
+    }
+
+    /// The partitions with a replica here that a change of their topic concerns.
+    fn concerned(&self, topic: &Topic, change: &TopicChange) -> Vec<PartitionIndex> {
+        match change {
+            TopicChange::Changed(changed) => {
+                changed.iter().copied().filter(|index| self.is_ours(topic, *index)).collect()
+            }
+            _ => self.ours(topic).collect(),
+        }
+    }
+
+    /// Takes a partition out of the table, so that nobody finds it any more.
+    fn take_out(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Arc<Partition>> {
+        let partition = self.table.by_id(topic_id, index)?;
+        self.fetchers.remove(topic_id, index);
+        self.table.remove(topic_id, index);
+        self.petitions.evidence.forget((topic_id, index));
+        partition.retire();
+        Some(partition)
+    }
+}

@@ -1,0 +1,333 @@
+//! Opens partitions, and records which of them lost records or did not open.
+
+use super::checked::Known;
+use super::remembered::Remembered;
+use super::{Fetchers, Reconciler, watermarks};
+use crate::env::spawn;
+use crate::limits::PARTITION_OPENERS_MAX;
+use crate::log::{OpenHints, Redundancy, checkpoint};
+use crate::metadata::Image;
+use crate::metadata::state::Topic;
+use crate::partition::{OpenOptions, Partition};
+use crate::types::{Offset, PartitionIndex, TopicPartition};
+use std::sync::{Arc, PoisonError};
+
+/// A partition that did not open.
+#[derive(Debug)]
+pub(in crate::node) struct Unopened {
+    pub(super) name: TopicPartition,
+    pub(super) known: Known,
+    /// False during the first attempt.
+    pub(super) has_failed: bool,
+}
+
+/// When a partition is opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Moment {
+    /// At the start, with metadata from before this process registered.
+    Unconfirmed {
+        clean_shutdown: bool,
+    },
+    Start {
+        clean_shutdown: bool,
+    },
+    Running,
+}
+
+impl Moment {
+    fn follows_clean_shutdown(self) -> bool {
+        matches!(self, Self::Start { clean_shutdown } | Self::Unconfirmed { clean_shutdown } if clean_shutdown)
+    }
+}
+
+impl<F: Fetchers> Reconciler<F> {
+    /// Opens the partitions that the previous run left, and sets aside unknown directories.
+    pub(super) fn open_stored(&self, image: &Image, clean_shutdown: bool) {
+        let remembered = Remembered::read(&self.disk, &self.logs_dir);
+        let (stored, served) = (remembered.broker_epoch(), image.state().last_served(self.node));
+        let rolled_back = stored.is_some() && stored < served;
+        if rolled_back {
+            purlin_base::error!(
+                ?stored,
+                ?served,
+                "the partition data was rolled back to an earlier run; its replicas count as \
+                 incomplete until they are in sync again"
+            );
+        }
+        let moment = Moment::Start { clean_shutdown };
+        self.confirm_open(image, moment, rolled_back);
+        self.tidy_up(image);
+        let mut openings = self.assigned(image);
+        let count = openings.len();
+        openings.retain(|(topic, index)| self.table.by_id(topic.id, *index).is_none());
+        self.open_each(image, openings, moment, |name| {
+            let known = remembered.of(name);
+            Known { incomplete: known.incomplete || rolled_back, ..known }
+        });
+        self.restore_watermarks();
+        self.checkpoints.suspend(false);
+        self.enable_checked_file(image);
+        // Before anything is appended: a recovery point above what recovery left would vouch for
+        // bytes that are written only now, and rows of a topic that went meanwhile would be taken
+        // for those of the next one of its name.
+        self.write_checkpoints();
+        if count > 0 {
+            purlin_base::info!(partitions = count, clean_shutdown, "opened the partitions");
+        }
+    }
+
+    /// Opens the directories that `image` assigns to this node and that carry the right topic id.
+    /// Creates, renames and deletes none.
+    pub(super) fn open_unconfirmed(&self, image: &Image, clean_shutdown: bool) {
+        let remembered = Remembered::read(&self.disk, &self.logs_dir);
+        let moment = Moment::Unconfirmed { clean_shutdown };
+        let (threads, openings) = (PARTITION_OPENERS_MAX, self.assigned(image));
+        spawn::in_parallel("open partition", threads, openings, |(topic, index)| {
+            let name = TopicPartition::new(topic.name.clone(), index);
+            let owner =
+                checkpoint::read_topic_id(&self.disk, &self.logs_dir.join(name.to_string()));
+            if !owner.is_ok_and(|owner| owner == Some(topic.id)) {
+                return;
+            }
+            match self.try_open(image, topic, &name, remembered.of(&name), moment) {
+                Ok(partition) => {
+                    partition.set_bounds(topic.bounds(index));
+                    self.table.insert(partition);
+                }
+                Err(error) => {
+                    purlin_base::error!(partition = %name, error, "cannot open it for reading")
+                }
+            }
+        });
+        self.restore_watermarks();
+        purlin_base::info!(partitions = self.table.len(), "opened the partitions for reading");
+    }
+
+    /// Checks the partitions that were opened for reading against current metadata.
+    fn confirm_open(&self, image: &Image, moment: Moment, rolled_back: bool) {
+        let evidence = &self.petitions.evidence;
+        for partition in self.table.all() {
+            let (topic_id, index) = (partition.topic_id(), partition.topic_partition().partition);
+            match image.topic_by_id(topic_id).filter(|topic| self.is_ours(topic, index)) {
+                None => drop(self.take_out(topic_id, index)),
+                Some(topic) if rolled_back || evidence.is_incomplete((topic_id, index)) => {
+                    evidence.forget((topic_id, index));
+                    self.tell_loss(image, topic, index, moment);
+                }
+                Some(_) => {}
+            }
+        }
+    }
+
+    fn assigned<'a>(&self, image: &'a Image) -> Vec<(&'a Topic, PartitionIndex)> {
+        let ours = |topic| self.ours(topic).map(move |index| (topic, index));
+        image.topics().flat_map(ours).collect()
+    }
+
+    fn restore_watermarks(&self) {
+        for ((topic_id, index), watermark) in watermarks::read(&*self.disk, &self.logs_dir) {
+            if let Some(partition) = self.table.by_id(topic_id, index) {
+                partition.restore_watermark(watermark);
+            }
+        }
+    }
+
+    pub(super) fn open_each(
+        &self,
+        image: &Image,
+        openings: Vec<(&Topic, PartitionIndex)>,
+        moment: Moment,
+        known: impl Fn(&TopicPartition) -> Known + Sync,
+    ) {
+        let threads = if F::THREADED { PARTITION_OPENERS_MAX } else { 1 };
+        spawn::in_parallel("open partition", threads, openings, |(topic, index)| {
+            let known = known(&TopicPartition::new(topic.name.clone(), index));
+            self.open(image, topic, index, known, moment);
+        });
+    }
+
+    /// Tries again to open what did not open before. The image is asked for once nobody else opens
+    /// or deletes: an older one could bring a deleted topic back.
+    pub(in crate::node) fn retry_failed(&self, image: impl FnOnce() -> Arc<Image>) {
+        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let image = &*image();
+        if !self.is_current(image) {
+            return;
+        }
+        let failed: Vec<_> =
+            self.failed().iter().map(|(place, unopened)| (*place, unopened.known)).collect();
+        for ((topic_id, index), known) in failed {
+            let topic = image.topic_by_id(topic_id).filter(|topic| self.is_ours(topic, index));
+            let Some(topic) = topic else {
+                self.failed().remove(&(topic_id, index));
+                continue;
+            };
+            self.open(image, topic, index, known, Moment::Running);
+            if let Some(partition) = self.table.by_id(topic_id, index) {
+                self.assign(image, topic, &partition);
+            }
+        }
+    }
+
+    /// Whether a replica is stopped although its disk works: by its own account, or because its
+    /// directory was removed and peers can refill it.
+    pub(in crate::node) fn can_reopen(&self, image: &Image, partition: &Partition) -> bool {
+        let name = partition.topic_partition();
+        let is_gone = || {
+            matches!(self.disk.exists(&self.logs_dir), Ok(true))
+                && matches!(self.disk.exists(&self.logs_dir.join(name.to_string())), Ok(false))
+        };
+        let has_peers = || image.partition(name).is_some_and(|decided| decided.replicas.len() > 1);
+        partition.can_reopen() || (partition.failure().is_some() && has_peers() && is_gone())
+    }
+
+    /// Opens a stopped replica again, once the metadata shows it offline. Before that it could resume
+    /// its old leadership with a shorter log.
+    pub(in crate::node) fn reopen(&self, image: &Image, stopped: &Partition) {
+        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let (topic_id, name) = (stopped.topic_id(), stopped.topic_partition());
+        let index = name.partition;
+        // It may have been deleted while this waited for its turn.
+        let current = self.table.by_id(topic_id, index).filter(|one| std::ptr::eq(&**one, stopped));
+        let found = current.and_then(|one| one.checkpoint());
+        let (Some(topic), Some(found)) = (image.topic_by_id(topic_id), found) else { return };
+        if !topic.partition(index).is_some_and(|decided| decided.offline.contains(&self.node)) {
+            return;
+        }
+        let known = self.known(stopped, &found);
+        self.failed()
+            .insert((topic_id, index), Unopened { name: name.clone(), known, has_failed: true });
+        self.take_out(topic_id, index);
+        self.open(image, topic, index, known, Moment::Running);
+        // It gets its role with the change that brings it back online.
+    }
+
+    fn open(
+        &self,
+        image: &Image,
+        topic: &Topic,
+        index: PartitionIndex,
+        known: Known,
+        moment: Moment,
+    ) {
+        let name = TopicPartition::new(topic.name.clone(), index);
+        // Noted first, so that even a panic leaves it to be tried again.
+        // A second attempt keeps the checkpoints of the first.
+        let unopened = Unopened { name: name.clone(), known, has_failed: false };
+        let known = self.failed().entry((topic.id, index)).or_insert(unopened).known;
+        match self.try_open(image, topic, &name, known, moment) {
+            Ok(partition) => {
+                self.failed().remove(&(topic.id, index));
+                // A partition of an older topic id was taken out before.
+                let replaced = self.table.insert(partition);
+                if let Some(old) = replaced {
+                    old.retire();
+                }
+                self.petitions.opened((topic.id, index));
+            }
+            Err(error) => {
+                purlin_base::error!(partition = %name, error, "the partition cannot be opened; it is tried again");
+                self.failed().entry((topic.id, index)).and_modify(|one| one.has_failed = true);
+                // Others have to lead it meanwhile.
+                self.petitions.failed((topic.id, index));
+            }
+        }
+    }
+
+    fn try_open(
+        &self,
+        image: &Image,
+        topic: &Topic,
+        name: &TopicPartition,
+        known: Known,
+        moment: Moment,
+    ) -> Result<Arc<Partition>, String> {
+        let dir = self.logs_dir.join(name.to_string());
+        let is_its_own =
+            self.claim_directory(topic, &dir, known.topic_id).map_err(|error| error.to_string())?;
+        if !is_its_own && known.flushed.is_some_and(|flushed| flushed > Offset::ZERO) {
+            purlin_base::error!(
+                partition = %name, flushed = %known.flushed.unwrap_or(Offset::ZERO),
+                "no directory of this topic is here, although a checkpoint names the partition: \
+                 unless an older topic had the name, its records are lost; it begins empty"
+            );
+        }
+        if !is_its_own || known.incomplete {
+            self.tell_loss(image, topic, name.partition, moment);
+        }
+        // Offsets under the right topic id outlive the directory, and tell the log what it lost.
+        let applies = known.topic_id.map_or(is_its_own, |id| id == topic.id);
+        let known = if applies { known } else { Known::default() };
+        let hints = OpenHints {
+            topic_id: Some(topic.id),
+            flushed_checkpoint: known.flushed,
+            log_start_checkpoint: known.log_start,
+            clean_shutdown: is_its_own && moment.follows_clean_shutdown(),
+            shared: Some(Arc::clone(&self.shared)),
+        };
+        let values = image.topic_config(topic, self.node, &self.statics());
+        let options = OpenOptions {
+            name: name.clone(),
+            topic_id: topic.id,
+            node: self.node,
+            dir,
+            disk: Arc::clone(&self.disk),
+            config: self.log_config(image, &values),
+            settings: self.settings(image, topic, name.partition, &values),
+            hints,
+            high_watermark: known.high_watermark.unwrap_or(Offset::ZERO),
+            clock: Arc::clone(&self.clock),
+            flusher: self.flusher.clone(),
+            notices: Arc::clone(&self.notices),
+        };
+        let is_sole = topic.partition(name.partition).is_some_and(|one| one.replicas.len() == 1);
+        let redundancy = if is_sole { Redundancy::Sole } else { Redundancy::Replicated };
+        let (partition, report) =
+            Partition::open_with(options, redundancy).map_err(|error| error.to_string())?;
+        if let Some(compacted) = known.compacted {
+            partition.restore_compacted_offset(compacted);
+        }
+        if report.lost_flushed || report.damaged_from.is_some() {
+            purlin_base::error!(
+                partition = %name,
+                corrupt_from = report.damaged_from.map(|offset| offset.0),
+                tail_missing = report.lost_flushed,
+                truncated_bytes = report.cut_bytes,
+                "records that were durable before are corrupt or missing: check the disk"
+            );
+            // A recovery election is told of corrupt ranges separately: peers can repair them.
+            if report.lost_flushed || !image.state().holds_recovery_elections() {
+                self.tell_loss(image, topic, name.partition, moment);
+            }
+        } else if report.cut_bytes > 0 || report.removed_segments > 0 {
+            purlin_base::warn!(
+                partition = %name,
+                truncated_bytes = report.cut_bytes,
+                removed_segments = report.removed_segments,
+                "recovered after an unclean stop"
+            );
+        } else if report.scanned_bytes > 0 {
+            purlin_base::debug!(partition = %name, scanned_bytes = report.scanned_bytes, "recovered");
+        }
+        Ok(partition)
+    }
+
+    /// Keeps this replica from being elected for records that it lacks. On a running node, an ISR
+    /// member without a directory belongs to a new partition and has lost nothing.
+    fn tell_loss(&self, image: &Image, topic: &Topic, index: PartitionIndex, moment: Moment) {
+        if matches!(moment, Moment::Unconfirmed { .. }) {
+            // Reported by `confirm_open`, which has the current replica sets.
+            return self.petitions.evidence.lost((topic.id, index));
+        }
+        let Some(decided) = topic.partition(index) else { return };
+        let is_new = moment == Moment::Running && decided.isr.contains(&self.node);
+        if is_new || decided.replicas.len() == 1 {
+            return;
+        }
+        if image.state().holds_recovery_elections() {
+            self.petitions.evidence.lost((topic.id, index));
+        } else if decided.elr.contains(&self.node) || decided.isr.contains(&self.node) {
+            self.petitions.lost((topic.id, index));
+        }
+    }
+}

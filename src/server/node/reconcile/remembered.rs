@@ -1,0 +1,117 @@
+//! Reads the previous run's checkpoints and decides which offsets to believe.
+//!
+//! Invariant: no offset rests on one unchecked file where a second can contradict it. Every offset
+//! is safe to underestimate, so a disagreement yields the lower one.
+
+use super::checked::{Checked, Known};
+use crate::env::disk::Disk;
+use crate::log::checkpoint::{self, COMPACTED, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
+use crate::log::read_small;
+use crate::types::mutant::Planted;
+use crate::types::{BrokerEpoch, Offset, TopicPartition};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The checkpoint files of the previous run.
+#[derive(Debug)]
+pub(super) struct Remembered<'a> {
+    disk: &'a dyn Disk,
+    logs_dir: &'a Path,
+    checked: Option<Checked>,
+    flushed: BTreeMap<TopicPartition, Offset>,
+    high_watermark: BTreeMap<TopicPartition, Offset>,
+    log_start: BTreeMap<TopicPartition, Offset>,
+    compacted: BTreeMap<TopicPartition, Offset>,
+}
+
+impl<'a> Remembered<'a> {
+    pub(super) fn read(disk: &'a Arc<dyn Disk>, logs_dir: &'a Path) -> Self {
+        let read = |file| {
+            checkpoint::read_offsets(disk, logs_dir, file).unwrap_or_else(|error| {
+                purlin_base::warn!(%error, "a checkpoint cannot be read; recovery takes longer");
+                BTreeMap::new()
+            })
+        };
+        Self {
+            disk: &**disk,
+            logs_dir,
+            checked: Checked::read(&**disk, logs_dir),
+            flushed: read(RECOVERY_POINT),
+            high_watermark: read(HIGH_WATERMARK),
+            log_start: read(LOG_START),
+            compacted: read(COMPACTED),
+        }
+    }
+
+    /// The registration that last wrote the checkpoints, if known.
+    pub(super) fn broker_epoch(&self) -> Option<BrokerEpoch> {
+        self.checked.as_ref().map(|checked| checked.broker_epoch)
+    }
+
+    pub(super) fn of(&self, name: &TopicPartition) -> Known {
+        let text = Known {
+            flushed: self.flushed.get(name).copied(),
+            high_watermark: self.high_watermark.get(name).copied(),
+            log_start: self.plausible_log_start(name),
+            compacted: self.compacted.get(name).copied(),
+            ..Known::default()
+        };
+        if Planted::CheckpointsTrusted.is_active() {
+            return text;
+        }
+        if let Some(checked) = &self.checked {
+            // The file is written first, so a row that only the text files have is outdated.
+            return checked.rows.get(name).copied().unwrap_or_default();
+        }
+        let lower = text.flushed.into_iter().chain(text.high_watermark).min();
+        Known {
+            flushed: text.flushed.and(lower),
+            high_watermark: text.high_watermark.and(lower),
+            log_start: text.log_start.and_then(|start| self.confirm_log_start(name, start)),
+            // Nothing confirms the cleaner's offset, and one that is too high drops tombstones
+            // before the records that they delete. The log is compacted again from its start.
+            ..Known::default()
+        }
+    }
+
+    /// The log start never passes the high watermark.
+    fn plausible_log_start(&self, name: &TopicPartition) -> Option<Offset> {
+        let (start, high_watermark) = (self.log_start.get(name)?, self.high_watermark.get(name));
+        if high_watermark.is_some_and(|high_watermark| start > high_watermark) {
+            purlin_base::error!(
+                partition = %name, %start, ?high_watermark,
+                "the checkpointed log start lies above the high watermark, so it is wrong and not used"
+            );
+            return None;
+        }
+        Some(*start)
+    }
+
+    /// A log's first leader epoch begins at its start. A log without epochs is empty, and starts at
+    /// its high watermark.
+    fn confirm_log_start(&self, name: &TopicPartition, start: Offset) -> Option<Offset> {
+        if start == Offset::ZERO {
+            return Some(start);
+        }
+        let confirmed = match self.first_epoch_start(name) {
+            Some(first) => Some(start.min(first)),
+            None => (self.high_watermark.get(name) == Some(&start)).then_some(start),
+        };
+        if confirmed != Some(start) {
+            purlin_base::warn!(
+                partition = %name, %start, ?confirmed,
+                "no second file confirms the checkpointed log start; keeping the records below it"
+            );
+        }
+        confirmed
+    }
+
+    fn first_epoch_start(&self, name: &TopicPartition) -> Option<Offset> {
+        let path = self.logs_dir.join(name.to_string()).join("leader-epoch-checkpoint");
+        let text = String::from_utf8(read_small(self.disk, &path).ok()??).ok()?;
+        // A version and a count precede the rows.
+        let (_, start) = text.lines().nth(2)?.split_once(' ')?;
+        start.parse().ok().map(Offset)
+    }
+}

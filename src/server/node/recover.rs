@@ -1,0 +1,334 @@
+//! Forced recovery of a stopped node's directory, after the metadata majority is gone for good.
+//!
+//! Planning changes no file. The caller holds the directory's lock.
+
+use super::data_dir::generation::{self, Generation};
+use super::data_dir::{self, Joining};
+use crate::config::HostPort;
+use crate::env::disk::{Disk, RealDisk};
+use crate::env::rng;
+use crate::limits::recovery::FORCED_CALL_MS_MAX;
+use crate::log::OfflineLogs;
+use crate::log::checkpoint::MetaProperties;
+use crate::metadata::state::forced::{self, Fate};
+use crate::metadata::state::{Node, Topic};
+use crate::metadata::{self, Admission, Compared, Survivor};
+use crate::rpc::{self, Own, Pool};
+use crate::security::trust::Trust;
+use crate::types::version::{Feature, MetadataVersion};
+use crate::types::{ClusterId, IncarnationId, NodeId, TopicPartition};
+use futures::future::join_all;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Why a recovery is refused: the cause and the next step.
+#[derive(Debug)]
+pub struct Refused(pub String, pub String);
+
+fn refused<T>(cause: impl Into<String>, next: impl Into<String>) -> Result<T, Refused> {
+    Err(Refused(cause.into(), next.into()))
+}
+
+/// What a recovery keeps and loses.
+#[derive(Debug, Serialize)]
+pub struct Plan {
+    pub node: NodeId,
+    pub cluster: String,
+    pub metadata_term: u64,
+    pub metadata_index: u64,
+    pub metadata_faults: Vec<String>,
+    /// The other nodes that stay members.
+    pub survivors: Vec<NodeId>,
+    pub removed: Vec<NodeId>,
+    /// Whether replication factors return by themselves as nodes join.
+    pub restores_replication: bool,
+    /// This node's replicas with corrupt or missing records.
+    pub corrupt: Vec<String>,
+    pub topics: Vec<TopicPlan>,
+}
+
+/// One topic's partitions, by [`Fate`].
+#[derive(Debug, Serialize)]
+pub struct TopicPlan {
+    pub topic: String,
+    pub(crate) replication_factor: i16,
+    pub kept: Vec<i32>,
+    pub stale: Vec<i32>,
+    pub lost: Vec<i32>,
+}
+
+/// A stopped node's data directory.
+pub struct Stopped {
+    disk: Arc<dyn Disk>,
+    root: PathBuf,
+    identity: MetaProperties,
+    version: MetadataVersion,
+    trust: Option<Arc<Trust>>,
+}
+
+impl Stopped {
+    /// Reads the identity, after completing a recovery that was interrupted.
+    pub fn open(root: &Path) -> Result<Self, Refused> {
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+        generation::finish(&*disk, root).map_err(|error| unwritable(root, &error))?;
+        match MetaProperties::read_versioned(&disk, root) {
+            Ok(Some((identity, version))) => {
+                let trust = Trust::of_stopped(root, identity.node_id)
+                    .map_err(|error| Refused(error.0, "recover on another survivor".to_owned()))?;
+                Ok(Self { disk, root: root.to_owned(), identity, version, trust })
+            }
+            Ok(None) => refused(format!("{} holds no node", root.display()), "check --data-dir"),
+            Err(error) => refused(error.to_string(), "recover on another survivor"),
+        }
+    }
+
+    pub fn identity(&self) -> &MetaProperties {
+        &self.identity
+    }
+
+    /// Reads the metadata.
+    pub fn metadata(&self) -> Result<Survivor, Refused> {
+        let (raft, state) = (data_dir::raft_dir(&self.root), data_dir::state_dir(&self.root));
+        let elsewhere = "recover on another survivor, or restore a backup";
+        let found = Survivor::read(&*self.disk, &raft, &state, &self.identity)
+            .map_err(|error| Refused(error, elsewhere.to_owned()))?;
+        match found.state().node(self.identity.node_id) {
+            Some(node) if !node.removed => Ok(found),
+            Some(node) => {
+                refused(format!("node {} was removed from the cluster", node.id), elsewhere)
+            }
+            None => refused(format!("{} holds no usable metadata", self.root.display()), elsewhere),
+        }
+    }
+
+    /// Plans a new generation with this node, those in `keep`, and those that are running.
+    /// With `verify`, every local log is read, and announced to it.
+    pub async fn plan(
+        &self,
+        found: &Survivor,
+        keep: &[NodeId],
+        verify: Option<&dyn Fn(&TopicPartition)>,
+    ) -> Result<Plan, Refused> {
+        let (own, state) = (self.identity.node_id, found.state());
+        let members: BTreeSet<NodeId> =
+            state.nodes().filter(|node| !node.removed).map(|node| node.id).collect();
+        if let Some(unknown) = keep.iter().find(|id| !members.contains(id)) {
+            return refused(
+                format!("node {own} knows no node {unknown}; the members are {}", list(&members)),
+                "check --keep, or recover on a survivor with newer metadata",
+            );
+        }
+        let running = self.survey(found).await?;
+        let mut survivors: BTreeSet<NodeId> = running.keys().chain(keep).copied().collect();
+        survivors.insert(own);
+        let votes = |id| survivors.contains(&id) && running.get(&id) != Some(&Compared::Abstains);
+        // A sole voter cannot otherwise give up a lost node that held the only replica of something.
+        let sole_voter_drops = found.voters() == [own].into() && survivors != members;
+        if found.is_quorum(votes) && !sole_voter_drops {
+            let voters: BTreeSet<NodeId> =
+                found.voters().intersection(&survivors).copied().collect();
+            return refused(
+                format!(
+                    "no recovery is needed: the surviving voters ({}) are a quorum",
+                    list(&voters)
+                ),
+                "start them with `purlin node start`, then use `purlin node remove` for lost nodes",
+            );
+        }
+        if let Some((newer, _)) = running.iter().find(|(_, log)| **log == Compared::Newer) {
+            return refused(
+                format!("node {newer} is running, and has newer metadata than node {own}"),
+                format!("stop node {newer}, and recover there with --keep {own}"),
+            );
+        }
+        let corrupt = verify.map(|show| self.corrupt_logs(show)).transpose()?.unwrap_or_default();
+        let (metadata_term, metadata_index) = found.position();
+        Ok(Plan {
+            node: own,
+            cluster: self.identity.cluster_id.to_string(),
+            metadata_term,
+            metadata_index,
+            metadata_faults: found.faults.clone(),
+            removed: members.difference(&survivors).copied().collect(),
+            restores_replication: state.metadata_version().supports(Feature::ForcedRecovery),
+            corrupt: corrupt.iter().map(ToString::to_string).collect(),
+            topics: state.topics().map(|it| self.plan_topic(it, &survivors, &corrupt)).collect(),
+            survivors: survivors.into_iter().filter(|id| *id != own).collect(),
+        })
+    }
+
+    /// Asks every other member at its last known address. Silent ones are left out.
+    async fn survey(&self, found: &Survivor) -> Result<BTreeMap<NodeId, Compared>, Refused> {
+        let MetaProperties { node_id, cluster_id, .. } = self.identity;
+        let incarnation = IncarnationId(rng::id_bytes());
+        let own = Own { cluster_id, node_id, incarnation, rpc: self.address(found) };
+        let pool = Pool::with_trust(own, self.trust.clone());
+        let is_other = |node: &&Arc<Node>| !node.removed && node.id != node_id;
+        let others: Vec<_> = found.state().nodes().filter(is_other).collect();
+        let responses =
+            join_all(others.iter().map(|node| found.compare(&pool, node.id, &node.rpc)));
+        let mut running = BTreeMap::new();
+        for (node, response) in others.iter().zip(responses.await) {
+            match response {
+                Ok(compared) => drop(running.insert(node.id, compared)),
+                Err(rpc::Error::OtherCluster { theirs, .. }) if theirs.supersedes(cluster_id) => {
+                    return refused(
+                        format!(
+                            "the cluster was already recovered, and node {} serves it",
+                            node.id
+                        ),
+                        format!("add --seed {} to rejoin it", node.rpc),
+                    );
+                }
+                Err(error @ (rpc::Error::Removed { .. } | rpc::Error::Refused { .. })) => {
+                    return refused(error.to_string(), format!("recover on node {}", node.id));
+                }
+                // A node that runs must not be given up for lost because TLS fails.
+                Err(error @ rpc::Error::Unreachable { .. }) if self.trust.is_some() => {
+                    let found = rpc::identify(&node.rpc).await;
+                    if found.is_ok_and(|it| (it.cluster_id, it.node_id) == (cluster_id, node.id)) {
+                        let next = format!("stop node {0}, and add --keep {0}", node.id);
+                        return refused(format!("node {} is running, but {error}", node.id), next);
+                    }
+                }
+                Err(_) => {}
+            }
+        }
+        Ok(running)
+    }
+
+    fn address(&self, found: &Survivor) -> String {
+        found.state().node(self.identity.node_id).map(|node| node.rpc.clone()).unwrap_or_default()
+    }
+
+    fn corrupt_logs(
+        &self,
+        show: &dyn Fn(&TopicPartition),
+    ) -> Result<BTreeSet<TopicPartition>, Refused> {
+        let logs = OfflineLogs::new(Arc::clone(&self.disk), &self.root)
+            .map_err(|error| Refused(error.to_string(), "check the disk".to_owned()))?;
+        let is_corrupt = |name: &&TopicPartition| {
+            show(name);
+            !logs.inspect(name).is_ok_and(|found| found.damage.is_empty())
+        };
+        Ok(logs.partitions().iter().filter(is_corrupt).cloned().collect())
+    }
+
+    fn plan_topic(
+        &self,
+        topic: &Topic,
+        survivors: &BTreeSet<NodeId>,
+        corrupt: &BTreeSet<TopicPartition>,
+    ) -> TopicPlan {
+        let mut plan = TopicPlan {
+            topic: topic.name.to_string(),
+            replication_factor: topic.replenish_to().unwrap_or(topic.replication_factor()),
+            kept: Vec::new(),
+            stale: Vec::new(),
+            lost: Vec::new(),
+        };
+        for (index, partition) in topic.partitions() {
+            let name = TopicPartition::new(topic.name.clone(), index);
+            let stored = self.disk.exists(&data_dir::logs_dir(&self.root).join(name.to_string()));
+            let stored = stored.unwrap_or(false);
+            let holds = |id| survivors.contains(&id) && (stored || id != self.identity.node_id);
+            let intact =
+                |id| holds(id) && !(id == self.identity.node_id && corrupt.contains(&name));
+            match forced::fate(partition, holds) {
+                Fate::Kept if forced::fate(partition, intact) != Fate::Kept => {
+                    plan.stale.push(index.0);
+                }
+                Fate::Kept => plan.kept.push(index.0),
+                Fate::Stale => plan.stale.push(index.0),
+                Fate::Lost => plan.lost.push(index.0),
+            }
+        }
+        plan
+    }
+
+    /// Carries out a plan, and returns the new cluster id.
+    pub fn recover(&self, found: &Survivor, plan: &Plan) -> Result<ClusterId, Refused> {
+        let survivors = plan.survivors.iter().copied().chain([plan.node]).collect();
+        let state = forced::recover(found.state(), plan.node, &survivors);
+        let cluster_id = self.identity.cluster_id.next_generation(rng::id_bytes());
+        let version = self.version.max(state.metadata_version());
+        self.switch(cluster_id, version, None, |dir| {
+            found.write_generation(&self.disk, dir, cluster_id, state)
+        })?;
+        Ok(cluster_id)
+    }
+
+    /// The id of the recovered cluster at `seed`.
+    pub async fn find_recovered(&self, seed: &HostPort) -> Result<ClusterId, Refused> {
+        let found = rpc::identify_with(&seed.to_string(), self.trust.as_deref()).await.map_err(
+            |error| {
+                let next = "start the recovered node first; --seed takes its rpc address";
+                Refused(error.to_string(), next.to_owned())
+            },
+        )?;
+        let (ours, theirs) = (self.identity.cluster_id, found.cluster_id);
+        if theirs == ours {
+            let cause = format!("this node already belongs to the cluster at {seed}");
+            refused(cause, "start it with `purlin node start`")
+        } else if theirs.supersedes(ours) {
+            Ok(theirs)
+        } else {
+            let cause = format!("cluster {theirs} at {seed} was not recovered from cluster {ours}");
+            refused(cause, "give the rpc address of the node that was recovered")
+        }
+    }
+
+    /// Moves this node and its records to the recovered cluster at `seed`, if that kept it.
+    pub async fn rejoin(&self, seed: &HostPort, cluster_id: ClusterId) -> Result<(), Refused> {
+        let MetaProperties { node_id, directory_id, .. } = self.identity;
+        // The next start announces the real address, so the old metadata need not be readable.
+        let rpc = self.metadata().map(|found| self.address(&found)).unwrap_or_default();
+        let admission =
+            Admission { directory: directory_id, wanted: Some(node_id), rpc: rpc.clone() };
+        let (address, call) = (seed.to_string(), metadata::admission_call(&admission));
+        let within = Duration::from_millis(FORCED_CALL_MS_MAX);
+        let retry = |cause: String| Refused(cause, "try again once the seed is ready".to_owned());
+        let (incarnation, trust) = (IncarnationId(rng::id_bytes()), self.trust.as_deref());
+        let not_kept =
+            "see \"A node that was not kept\" in docs/operating/RECOVERY.md for its records";
+        let response = match rpc::admit_with(&address, incarnation, &rpc, call, within, trust).await
+        {
+            Ok((_, response)) => response,
+            Err(rpc::Error::Removed { reason, .. }) => return refused(reason, not_kept),
+            Err(error) => return Err(retry(error.to_string())),
+        };
+        match metadata::admission_answer(&response).map_err(|error| retry(error.to_string()))? {
+            Ok(_) => {}
+            Err(refusal) => return refused(refusal.message, not_kept),
+        }
+        let joining = Joining { directory_id, seeds: vec![seed.clone()] };
+        self.switch(cluster_id, self.version, Some(joining), |_| Ok(()))
+    }
+
+    fn switch(
+        &self,
+        cluster_id: ClusterId,
+        version: MetadataVersion,
+        joining: Option<Joining>,
+        write_raft: impl FnOnce(&Path) -> io::Result<()>,
+    ) -> Result<(), Refused> {
+        let identity = MetaProperties { cluster_id, ..self.identity };
+        let next = Generation { identity, version, joining };
+        generation::switch(&self.disk, &self.root, &next, write_raft)
+            .map_err(|error| unwritable(&self.root, &error))
+    }
+}
+
+fn unwritable(root: &Path, error: &io::Error) -> Refused {
+    let cause = format!("cannot write to {}: {error}", root.display());
+    Refused(cause, "fix the disk, and repeat the command".to_owned())
+}
+
+/// Node ids, separated by commas.
+pub fn list<'a>(ids: impl IntoIterator<Item = &'a NodeId>) -> String {
+    ids.into_iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
+}

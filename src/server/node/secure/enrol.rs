@@ -1,0 +1,39 @@
+//! Gets the cluster's CA from a seed, with a token or the pre-shared secret.
+
+use crate::config::HostPort;
+use crate::limits::JOIN_MS_MAX;
+use crate::node::Error;
+use crate::node::join::{PAUSE, no_seed_answers};
+use crate::rpc;
+use crate::security::trust::Keyring;
+use crate::security::trust::join::Pass;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// Asks the seeds in turn for a while, because they may still be starting.
+pub(super) async fn enrol(seeds: &[HostPort], pass: &Pass) -> Result<Keyring, Error> {
+    let begun = Instant::now();
+    let mut tried = BTreeMap::new();
+    loop {
+        for seed in seeds.iter().map(HostPort::to_string) {
+            match rpc::enrol(&seed, pass).await {
+                Ok(keyring) => return Ok(keyring),
+                Err(rpc::Error::Refused { reason, .. }) => {
+                    return Err(Error::NotAdmitted { seed, reason });
+                }
+                Err(error @ rpc::Error::NotANode { .. }) => {
+                    return Err(Error::BadSeed(error.to_string()));
+                }
+                Err(error) => {
+                    if tried.insert(seed.clone(), error.to_string()).is_none() {
+                        purlin_base::info!(seed, %error, "the seed does not let this node in yet");
+                    }
+                }
+            }
+        }
+        if begun.elapsed() >= Duration::from_millis(JOIN_MS_MAX) {
+            return Err(no_seed_answers(tried, begun));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}

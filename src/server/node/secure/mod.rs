@@ -1,0 +1,294 @@
+//! Makes a node secure: decides whether it is, sets the defaults that follow, and gets its
+//! certificate.
+//!
+//! Invariant: a directory that was once secure never starts as a plaintext node.
+
+mod administrator;
+mod enrol;
+mod upkeep;
+
+pub(super) use upkeep::Upkeep;
+
+use super::Error;
+use super::data_dir::DataDir;
+use crate::config::{BrokerConfig, HostPort, NodeConfig, StartMode};
+use crate::limits::trust::CERTIFICATE_LIFETIME_S;
+use crate::security::tls::Secret;
+use crate::security::trust::join::{ClusterSecret, Pass};
+use crate::security::trust::{
+    self, Issuance, Keyring, PeerFiles, Source, Token, Trust, now_s, store,
+};
+use crate::types::NodeId;
+use crate::types::version::Feature;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+/// The security flags of one start.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    pub is_secure: bool,
+    pub token: Option<Token>,
+    pub secret: Option<ClusterSecret>,
+    pub admin_password: Option<Secret>,
+    pub names: Vec<String>,
+    pub lifetime_s: Option<i64>,
+    pub files: Option<PeerFiles>,
+    pub allows_plaintext: bool,
+    pub creates_ca: bool,
+    pub resets_admin: bool,
+}
+
+/// A failure that another start would not change: exit code 2. [`Error`] cannot gain a variant.
+fn misuse(cause: impl Into<String>, advice: &'static str) -> Error {
+    Error::OtherProtocol { cause: cause.into(), advice }
+}
+
+fn unusable(error: trust::Error) -> Error {
+    Error::System { what: "this node's certificates", error: std::io::Error::other(error) }
+}
+
+fn bad_files(error: trust::Error) -> Error {
+    misuse(error.0, "see \"Your own certificates\" in docs/securing/SECURITY.md")
+}
+
+impl Options {
+    pub(super) fn asks_for_security(&self) -> bool {
+        self.is_secure
+            || self.creates_ca
+            || self.resets_admin
+            || self.files.is_some()
+            || self.pass().is_some()
+    }
+
+    fn pass(&self) -> Option<Pass> {
+        self.token.clone().map(Pass::Token).or_else(|| self.secret.clone().map(Pass::Secret))
+    }
+
+    /// Checks the flags before the directory is touched. The operator's certificate sets the node id.
+    pub(super) fn prepare(&self, config: &mut NodeConfig) -> Result<(), Error> {
+        if !self.asks_for_security() && !store::is_secure(&config.data_dir) {
+            let has_others = self.allows_plaintext || self.admin_password.is_some();
+            if has_others || !self.names.is_empty() || self.lifetime_s.is_some() {
+                return Err(misuse(
+                    "security options are set, but this node is not secure",
+                    "add --secure",
+                ));
+            }
+        }
+        if config.mode == StartMode::Init && self.token.is_some() {
+            return Err(misuse("a token is for an existing cluster", "use `purlin node join`"));
+        }
+        let can_join = self.pass().is_some() || self.files.is_some();
+        if config.mode == StartMode::Join
+            && self.is_secure
+            && !can_join
+            && !store::is_secure(&config.data_dir)
+        {
+            return Err(misuse("joining a secure cluster needs a credential", GIVE_PASS));
+        }
+        let Some(node) =
+            self.files.as_ref().map(PeerFiles::node).transpose().map_err(bad_files)?.flatten()
+        else {
+            return Ok(());
+        };
+        match config.node_id.replace(node) {
+            Some(wanted) if wanted != node => {
+                let cause = format!("the certificate is for node {node}, not {wanted}");
+                Err(misuse(cause, "check --peer-cert and --node-id"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+const GIVE_PASS: &str =
+    "add --token with the output of `purlin node token`, or --cluster-secret-file";
+
+/// How the node gets its certificate.
+#[derive(Debug)]
+enum Plan {
+    Stored(Source),
+    Files(PeerFiles),
+    Create,
+    Enrol(Pass, Vec<HostPort>),
+}
+
+/// A secure node during its start.
+#[derive(Debug)]
+pub(super) struct Security {
+    options: Options,
+    root: PathBuf,
+    plan: Plan,
+    /// Whether this start secures the cluster, and so creates its administrator.
+    is_founder: bool,
+    /// Empty until [`Self::establish`]. The admin port serves earlier.
+    trust: Arc<OnceLock<Arc<Trust>>>,
+}
+
+impl Security {
+    /// `None` for a plaintext node. Changes no file.
+    pub(super) fn plan(
+        options: Options,
+        config: &mut NodeConfig,
+        dir: &DataDir,
+    ) -> Result<Option<Self>, Error> {
+        if !options.asks_for_security() && !store::is_secure(dir.root()) {
+            return Ok(None);
+        }
+        if store::is_erased(dir.root()) {
+            let reason = "it was removed from the cluster; join with an empty --data-dir";
+            return Err(Error::NotAMember(reason.to_owned()));
+        }
+        let is_new = dir.is_initialising() || dir.joining().is_some();
+        if !is_new && !store::is_secure(dir.root()) {
+            let enabled = dir.version_gate().version().require(Feature::Security, "--secure");
+            enabled.map_err(|cause| misuse(cause, "until then, start without it"))?;
+        }
+        let seeds = dir.joining().map_or(&config.seeds, |joining| &joining.seeds).clone();
+        let plan = match (&options.files, options.pass()) {
+            (Some(files), _) => Plan::Files(files.clone()),
+            // An interrupted `init` or `join` may have left the CA of another cluster.
+            _ if config.mode == StartMode::Init => Plan::Create,
+            (_, Some(pass)) if !dir.has_identity() => Plan::Enrol(pass, seeds),
+            (_, pass) => match (store::load(dir.root()), pass) {
+                (Ok(Some(source)), _) => Plan::Stored(source),
+                (Ok(None), _) if options.creates_ca || dir.is_initialising() => Plan::Create,
+                (_, Some(pass)) if !seeds.is_empty() => Plan::Enrol(pass, seeds),
+                (Err(error), _) => return Err(Error::Damaged(error.0)),
+                _ => {
+                    return Err(misuse(
+                        format!("{} has no CA", dir.root().display()),
+                        "add --seed with a secure node's rpc address, and --token or \
+                         --cluster-secret-file; only the first node of a cluster that you are \
+                         securing takes --create-ca",
+                    ));
+                }
+            },
+        };
+        set_defaults(&mut config.broker, &plan, options.allows_plaintext);
+        // With the operator's files no node is first, so a given password marks the founder.
+        let is_founder = dir.is_initialising()
+            || options.creates_ca
+            || (matches!(plan, Plan::Files(_))
+                && !is_new
+                && !store::is_secure(dir.root())
+                && options.admin_password.is_some());
+        let root = std::path::absolute(dir.root()).unwrap_or_else(|_| dir.root().to_owned());
+        Ok(Some(Self { options, root, plan, is_founder, trust: Arc::default() }))
+    }
+
+    /// Creates, fetches or loads the CA, and gets a certificate for these hosts.
+    pub(super) async fn establish(&self, dir: &DataDir, hosts: Vec<String>) -> Result<(), Error> {
+        let source = match &self.plan {
+            Plan::Stored(source) => source.clone(),
+            Plan::Files(files) => Source::Files(files.clone()),
+            Plan::Enrol(pass, seeds) => Source::BuiltIn(enrol::enrol(seeds, pass).await?.into()),
+            Plan::Create => {
+                let cluster = dir.identity().cluster_id.to_string();
+                Source::BuiltIn(Keyring::generate(&cluster, now_s()).map_err(unusable)?.into())
+            }
+        };
+        let Options { names, lifetime_s, secret, allows_plaintext, .. } = &self.options;
+        let issuance = Issuance {
+            names: certificate_names(hosts.into_iter().chain(names.iter().cloned())),
+            lifetime_s: lifetime_s.unwrap_or(CERTIFICATE_LIFETIME_S),
+        };
+        let failed = if matches!(source, Source::Files(_)) { bad_files } else { unusable };
+        let node = dir.has_identity().then(|| dir.identity().node_id);
+        let trust = Trust::new(&self.root, source.clone(), node, issuance).map_err(failed)?;
+        store::save(&self.root, &source).map_err(unusable)?;
+        if *allows_plaintext {
+            purlin_base::warn!("--allow-plaintext is set: this node serves anyone without a login");
+        }
+        let trust = trust.with_secret(secret.clone()).with_plaintext(*allows_plaintext);
+        self.trust.get_or_init(|| Arc::new(trust));
+        Ok(())
+    }
+
+    /// # Panics
+    /// Before [`Self::establish`].
+    pub(super) fn trust(&self) -> Arc<Trust> {
+        Arc::clone(self.trust.get().expect("invariant: trust is established before any call"))
+    }
+
+    /// Gets the certificate for this node id, and writes it out for the Kafka listeners.
+    pub(super) fn admitted_as(&self, node: NodeId) -> Result<(), Error> {
+        let trust = self.trust();
+        trust.admitted_as(node).map_err(unusable)?;
+        match trust.refresh(now_s()) {
+            // A full disk must not stop a node. `Upkeep` retries, and logs the error.
+            Err(error) if !trust.has_published() => Err(unusable(error)),
+            _ => Ok(()),
+        }
+    }
+
+    /// What the admin port requires.
+    pub(super) fn admin_guard(&self) -> Result<super::admin::Guard, Error> {
+        super::admin::Guard::new(Arc::clone(&self.trust), self.options.allows_plaintext)
+            .map_err(unusable)
+    }
+}
+
+/// Deletes `admin.properties` if the node ended because it was removed. It may know that only from
+/// a peer, whose word is not enough to delete the CA's key.
+pub(super) fn forget_password_if_removed(dir: &Path, end: &Error) {
+    // [`Error`] cannot gain a variant for this.
+    if matches!(end, Error::NotAMember(reason) if reason.contains("was removed from"))
+        && store::is_secure(dir)
+        && let Err(error) = store::erase_password(dir)
+    {
+        purlin_base::error!(%error, "the administrator's password remains; delete the data directory");
+    }
+}
+
+/// Warns about the ports of a plaintext node that other machines can reach.
+pub(super) fn warn_of_open_ports(rpc: SocketAddr, admin: SocketAddr) {
+    let ports =
+        [(rpc, "rpc", "join the cluster"), (admin, "admin", "read metrics and the console")];
+    for (address, name, risk) in ports {
+        if !address.ip().to_canonical().is_loopback() {
+            purlin_base::warn!(
+                %address,
+                "the {name} port has no TLS or login, so anyone who reaches it can {risk}; see \
+                 --secure in docs/securing/SECURITY.md"
+            );
+        }
+    }
+}
+
+/// Settings that the operator did not give. They are derived at each start, and never saved.
+fn set_defaults(broker: &mut BrokerConfig, plan: &Plan, allows_plaintext: bool) {
+    let mut super_users = vec![format!("User:{}", administrator::NAME)];
+    super_users.extend(broker.get("super.users").map(str::to_owned));
+    if broker.get("authorizer.class.name").is_none_or(str::is_empty) {
+        broker.set("authorizer.class.name", "standard");
+        // ACLs can then be prepared while existing clients go on as before.
+        super_users.extend(allows_plaintext.then(|| "User:ANONYMOUS".to_owned()));
+    }
+    broker.set("super.users", &super_users.join(";"));
+    if !allows_plaintext && broker.get("purlin.security.protocol").is_none() {
+        broker.set("purlin.security.protocol", "SASL_SSL");
+    }
+    if let Plan::Files(files) | Plan::Stored(Source::Files(files)) = plan
+        && broker.get("ssl.keystore.location").is_none()
+    {
+        broker.set("ssl.keystore.location", &files.certificate.to_string_lossy());
+        broker.set("ssl.key.location", &files.key.to_string_lossy());
+    }
+}
+
+/// The names that clients may reach this node by. Wildcard addresses are not names.
+fn certificate_names(hosts: impl Iterator<Item = String>) -> Vec<String> {
+    let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
+    let mut names: Vec<String> =
+        hosts.chain([super::advertise::machine_name()]).chain(local).collect();
+    names.retain(|name| {
+        !name.is_empty()
+            && name.is_ascii()
+            && !name.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
+    });
+    names.sort();
+    names.dedup();
+    names
+}

@@ -1,0 +1,247 @@
+//! A secure node's background work: renews its certificate, disconnects removed nodes, and rotates
+//! the CA. Also responds to `node token` and `node ca`.
+
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::limits::trust::{
+    CA_WARNING_S, RETIRE_DELAY_MS, TOKEN_LIFETIME_S_MAX, UPKEEP_MS, WARNING_INTERVAL_MS,
+};
+use crate::metadata;
+use crate::metrics;
+use crate::rpc::{self, Pool};
+use crate::security::trust::control::{
+    Authorities, AuthorityRow, Handler, IssuedToken, Request, Response,
+};
+use crate::security::trust::{Keyring, Revision, Stage, Token, Trust, now_s, time_text};
+use crate::types::{BrokerEpoch, NodeId};
+use futures::future::{BoxFuture, join_all};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const PERIOD: Duration = Duration::from_millis(UPKEEP_MS);
+
+/// A member's keyring. It holds for one registration, because a restart may be from an older disk.
+type Confirmation = (Option<BrokerEpoch>, Revision);
+
+#[derive(Debug)]
+pub(in crate::node) struct Upkeep {
+    trust: Arc<Trust>,
+    metadata: metadata::Handle,
+    pool: Pool,
+    confirmed: Mutex<BTreeMap<NodeId, Confirmation>>,
+}
+
+impl Upkeep {
+    pub(in crate::node) fn new(
+        trust: Arc<Trust>,
+        metadata: metadata::Handle,
+        pool: Pool,
+    ) -> Arc<Self> {
+        Arc::new(Self { trust, metadata, pool, confirmed: Mutex::default() })
+    }
+
+    /// Runs until the shutdown. The loops are separate, so that a hung disk or peer delays only one.
+    pub(in crate::node) async fn run(self: Arc<Self>, mut shutdown: Shutdown) {
+        let spreading = async {
+            loop {
+                if let Some(keyring) = self.trust.keyring() {
+                    self.spread(&keyring).await;
+                }
+                sleep(PERIOD).await;
+            }
+        };
+        tokio::select! {
+            () = shutdown.wait() => {}
+            () = self.renew() => {}
+            () = self.disconnect() => {}
+            () = spreading => {}
+        }
+        let image = self.metadata.image();
+        if image.state().node(self.pool.own().node_id).is_some_and(|own| own.removed) {
+            let trust = Arc::clone(&self.trust);
+            if let Some(Err(error)) = spawn::blocking("erase keys", move || trust.erase()).await {
+                purlin_base::error!(%error, "the keys remain; delete the data directory");
+            }
+        }
+    }
+
+    async fn renew(&self) {
+        let mut warned: Option<(Instant, String)> = None;
+        loop {
+            let trust = Arc::clone(&self.trust);
+            let problem = spawn::blocking("certificates", move || refresh(&trust)).await.flatten();
+            let interval = Duration::from_millis(WARNING_INTERVAL_MS);
+            warned
+                .take_if(|(at, text)| at.elapsed() >= interval || Some(&*text) != problem.as_ref());
+            if let Some(problem) = problem.filter(|_| warned.is_none()) {
+                purlin_base::warn!("{problem}");
+                warned = Some((Instant::now(), problem));
+            }
+            sleep(PERIOD).await;
+        }
+    }
+
+    /// Closes connections that a new handshake would not allow.
+    async fn disconnect(&self) {
+        let oldest_ca = || Some(self.trust.keyring()?.authorities().next()?.fingerprint());
+        let mut trusted = oldest_ca();
+        loop {
+            let before = std::mem::replace(&mut trusted, oldest_ca());
+            let (image, voters) = (self.metadata.image(), self.metadata.status().voters);
+            for node in self.pool.connected() {
+                // A removed voter is still needed for the change of voters that follows at once.
+                let is_removed = image.state().node(node).is_some_and(|node| node.removed);
+                if before != trusted || (is_removed && !voters.contains(&node)) {
+                    self.pool.forget(node);
+                }
+            }
+            sleep(PERIOD).await;
+        }
+    }
+
+    fn confirmed(&self) -> MutexGuard<'_, BTreeMap<NodeId, Confirmation>> {
+        self.confirmed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends `keyring` to the members that may lack it, and names those that still do.
+    async fn spread(&self, keyring: &Keyring) -> Vec<String> {
+        let revision = keyring.revision();
+        if revision.is_first() {
+            return Vec::new();
+        }
+        // Stale metadata could name a removed node.
+        if !self.metadata.has_caught_up() || self.metadata.is_isolated() {
+            return vec!["this node has no controller".to_owned()];
+        }
+        let image = self.metadata.image();
+        let others =
+            image.state().nodes().filter(|it| !it.removed && it.id != self.pool.own().node_id);
+        let offers = others.map(|node| async {
+            let wanted = (image.broker(node.id).map(|broker| broker.epoch), revision);
+            if self.confirmed().get(&node.id) == Some(&wanted) {
+                return None;
+            }
+            match rpc::offer(&self.trust, keyring, node.id, &node.rpc).await {
+                Ok(theirs) if theirs == revision => {
+                    self.confirmed().insert(node.id, wanted);
+                    None
+                }
+                Ok(_) => Some(format!("node {}: it is further in a rotation", node.id)),
+                Err(reason) => Some(format!("node {}: {reason}", node.id)),
+            }
+        });
+        join_all(offers).await.into_iter().flatten().collect()
+    }
+
+    fn keyring(&self) -> Result<Arc<Keyring>, String> {
+        self.trust.keyring().ok_or_else(|| {
+            "this cluster uses your own certificates, not the built-in CA; a new node joins with \
+             --peer-cert, --peer-key and --peer-ca"
+                .to_owned()
+        })
+    }
+
+    async fn advance(&self, keyring: Arc<Keyring>) -> Result<(), String> {
+        let trust = Arc::clone(&self.trust);
+        let adopting =
+            spawn::blocking("CA rotation", move || trust.adopt(keyring.advance(now_s())?));
+        let outcome = adopting.await.ok_or("the rotation failed; see the node's log")?;
+        outcome.map(drop).map_err(|error| error.0)
+    }
+
+    async fn finish_rotation(&self) -> Result<(), String> {
+        let mut keyring = self.keyring()?;
+        if keyring.stage() == Stage::Stable {
+            return Err("no rotation is in progress; begin one with `purlin node ca rotate`".into());
+        }
+        while keyring.stage() != Stage::Stable {
+            let waiting = self.spread(&keyring).await;
+            if !waiting.is_empty() {
+                return Err(format!(
+                    "not every node has the new CA ({}); start or remove those, and repeat the command",
+                    waiting.join("; ")
+                ));
+            }
+            if keyring.stage() == Stage::Switched {
+                sleep(Duration::from_millis(RETIRE_DELAY_MS)).await;
+            }
+            self.advance(keyring).await?;
+            keyring = self.keyring()?;
+        }
+        Ok(())
+    }
+
+    fn token(&self, lifetime_s: i64) -> Result<IssuedToken, String> {
+        if !(1..=TOKEN_LIFETIME_S_MAX).contains(&lifetime_s) {
+            return Err(format!("a token lasts from 1 to {TOKEN_LIFETIME_S_MAX} seconds"));
+        }
+        let token = Token::issue(&*self.keyring()?, now_s() + lifetime_s);
+        Ok(IssuedToken {
+            token: token.expose(),
+            id: token.claim.id(),
+            expires: time_text(token.claim.expires_at_s),
+            seed: self.pool.own().rpc.clone(),
+        })
+    }
+
+    async fn describe(&self) -> Result<Authorities, String> {
+        let keyring = self.keyring()?;
+        let rows = keyring.authorities().map(|authority| AuthorityRow {
+            sha256: authority.fingerprint().map(|byte| format!("{byte:02X}")).join(":"),
+            expires: time_text(authority.expires_at_s()),
+            signs: authority.fingerprint() == keyring.signer().fingerprint(),
+        });
+        let authorities = rows.collect();
+        let waiting_for = self.spread(&keyring).await;
+        Ok(Authorities {
+            stage: keyring.stage(),
+            authorities,
+            pem: keyring.certificates(),
+            waiting_for,
+        })
+    }
+}
+
+/// Refreshes the certificate and its metrics. Returns what the operator has to attend to.
+fn refresh(trust: &Trust) -> Option<String> {
+    let outcome = trust.refresh(now_s());
+    let credentials = trust.credentials();
+    let (expiry_s, ca_expiry_s) = (credentials.expires_at_s(), credentials.ca_expires_at_s());
+    metrics::certificate_expiry("node", expiry_s);
+    metrics::certificate_expiry("ca", ca_expiry_s);
+    if let Err(error) = outcome {
+        Some(format!("keeping the current certificate: {error}"))
+    } else if expiry_s < now_s() {
+        Some(format!("this node's certificate expired at {}; renew it", time_text(expiry_s)))
+    } else if trust.keyring().is_some() && ca_expiry_s < now_s() + CA_WARNING_S {
+        Some(format!("the CA expires at {}; run `purlin node ca rotate`", time_text(ca_expiry_s)))
+    } else {
+        None
+    }
+}
+
+impl Handler for Upkeep {
+    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Result<Response, String>> {
+        Box::pin(async move {
+            match request {
+                Request::Token { lifetime_s } => {
+                    return self.token(lifetime_s).map(Response::Token);
+                }
+                Request::Describe => {}
+                Request::BeginRotation => {
+                    let keyring = self.keyring()?;
+                    if keyring.stage() != Stage::Stable {
+                        return Err("a rotation is in progress; complete it with `purlin node ca \
+                                    rotate --finish`"
+                            .to_owned());
+                    }
+                    self.advance(keyring).await?;
+                }
+                Request::FinishRotation => self.finish_rotation().await?,
+            }
+            self.describe().await.map(Response::Authorities)
+        })
+    }
+}

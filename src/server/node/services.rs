@@ -1,0 +1,121 @@
+//! What this node answers to other nodes.
+
+use super::audit::Auditor;
+use super::clock::CheckedClock;
+use super::links;
+use crate::coordinator::Coordinators;
+use crate::delivery::Delivery;
+use crate::metadata::{self, RaftCall};
+use crate::partition::serve::ReplicaServer;
+use crate::registry::Registry;
+use crate::rpc::replica::{
+    FetchRequest, FetchResponse, RangeRequest, ReplicaError, Report, ReportResponse,
+};
+use crate::rpc::{Caller, ControlHandler, Declined, Payload, RaftHandler, ReplicaHandler};
+use crate::types::{NodeId, TimestampMs};
+use bytes::Bytes;
+use std::sync::{Arc, OnceLock};
+
+/// Answers the members of the Raft group.
+#[derive(Debug)]
+pub(super) struct RaftService {
+    pub(super) metadata: metadata::Handle,
+}
+
+impl RaftHandler for RaftService {
+    async fn append_entries(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.metadata.heard_from(&caller);
+        self.metadata.serve_raft_boxed(RaftCall::Append(request)).await
+    }
+
+    async fn vote(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.metadata.heard_from(&caller);
+        self.metadata.serve_raft_boxed(RaftCall::Vote(request)).await
+    }
+
+    async fn install_snapshot(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.metadata.serve_raft_boxed(RaftCall::Snapshot(request)).await
+    }
+}
+
+/// Answers registrations, heartbeats, forwarded proposals, transaction calls, audits, and those who
+/// want to join.
+#[derive(Debug)]
+pub(super) struct ControlService {
+    pub(super) coordinators: Arc<Coordinators>,
+    pub(super) delivery: Arc<Delivery>,
+    pub(super) clock: Arc<CheckedClock>,
+    pub(super) links: Arc<links::Monitor>,
+    /// Set once the node has partitions.
+    pub(super) auditor: OnceLock<Arc<Auditor>>,
+    pub(super) registry: Arc<Registry>,
+    pub(super) metadata: metadata::Handle,
+}
+
+impl ControlHandler for ControlService {
+    async fn control(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.metadata.serve_control_boxed(&request).await
+    }
+
+    async fn admit(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.metadata.serve_admission(&request).await
+    }
+
+    async fn transaction(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.coordinators.transactions().serve_peer(&request).await
+    }
+
+    async fn audit(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        let starting = || Declined("this node is starting".to_owned());
+        self.auditor.get().ok_or_else(starting)?.serve_peer(&request).await
+    }
+
+    async fn delivery(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.delivery.serve_peer(&request).await
+    }
+
+    fn ping(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.links.respond(caller.node.unwrap_or(NodeId::NONE), &request)
+    }
+
+    async fn registry(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        self.registry.serve_peer(request).await
+    }
+
+    fn wall_clock(&self) -> Option<TimestampMs> {
+        Some(self.clock.own_time())
+    }
+
+    fn refuses(&self, node: NodeId) -> Option<String> {
+        let image = self.metadata.image();
+        let removed = image.state().node(node).is_some_and(|node| node.removed);
+        removed.then(|| format!("node {node} was removed from the cluster"))
+    }
+}
+
+/// Answers followers.
+#[derive(Debug)]
+pub(super) struct ReplicaService {
+    pub(super) server: Arc<ReplicaServer>,
+}
+
+impl ReplicaHandler for ReplicaService {
+    async fn fetch(&self, caller: Caller, request: FetchRequest) -> FetchResponse {
+        match caller.node {
+            Some(node) => self.server.fetch_boxed(node, request).await,
+            None => FetchResponse::refused(ReplicaError::NotReplica),
+        }
+    }
+
+    async fn read_range(&self, caller: Caller, range: RangeRequest) -> Result<Bytes, ReplicaError> {
+        caller.node.ok_or(ReplicaError::NotReplica)?;
+        self.server.read_range(range).await
+    }
+
+    async fn report(&self, caller: Caller, report: Report) -> ReportResponse {
+        match caller.node {
+            Some(node) => self.server.report(node, &report),
+            None => ReportResponse { error: Some(ReplicaError::NotReplica), failed: Vec::new() },
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! The settings of a node process: loading them, saving them, and reloading them on SIGHUP.
+
+mod ineffective;
+pub(super) mod remote;
+
+use super::reconcile::Reconciler;
+use super::{DERIVED, Error, secure};
+use crate::config::{
+    self, KEPT_SETTINGS_FILE, KnownBrokerKeys, NodeFlags, Resolved, Sources, StartMode,
+};
+use crate::env::disk::RealDisk;
+use crate::env::spawn;
+use crate::log::replace_small;
+use crate::metadata;
+use crate::metadata::state::configs::{
+    BROKER_CONFIGS, ConfigDef, DISK_TIMEOUT, TOPIC_CONFIGS, tier,
+};
+use crate::security::trust::store;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// Settings that are read at each use, besides the defaults of topic configs.
+const RELOADABLE: [&str; 22] = [
+    "auto.create.topics.enable",
+    "default.replication.factor",
+    "delete.topic.enable",
+    "follower.replication.throttled.rate",
+    "log.cleaner.backoff.ms",
+    "log.cleaner.dedupe.buffer.size",
+    "log.cleaner.io.max.bytes.per.second",
+    "max.connections",
+    "max.connections.per.ip",
+    "num.partitions",
+    "producer.id.expiration.ms",
+    crate::types::audit::INTERVAL_CONFIG,
+    crate::types::audit::RATE_CONFIG,
+    DISK_TIMEOUT,
+    crate::metadata::state::configs::ROUTING_PROXY,
+    crate::types::rebalance::DISK_CAPACITY_CONFIG,
+    crate::types::rebalance::DISK_THRESHOLD_CONFIG,
+    crate::types::rebalance::NODE_TIMEOUT_CONFIG,
+    tier::COPY_RATE,
+    tier::FETCH_RATE,
+    tier::SWEEP_INTERVAL,
+    tier::UPLOAD_INTERVAL,
+];
+
+/// Whether a reload applies a change of this setting.
+pub fn is_reloadable(key: &str) -> bool {
+    let mut topic_defaults = TOPIC_CONFIGS.iter().flat_map(|definition| definition.synonyms);
+    RELOADABLE.contains(&key) || topic_defaults.any(|synonym| synonym.name == key)
+}
+
+/// The broker configs that a node's settings may name.
+pub fn definitions() -> impl Iterator<Item = &'static ConfigDef> {
+    BROKER_CONFIGS.iter().filter(|definition| !DERIVED.contains(&definition.name))
+}
+
+pub(super) fn with_known_keys<T>(work: impl FnOnce(KnownBrokerKeys<'_>) -> T) -> T {
+    let names: Vec<&str> = definitions().map(|definition| definition.name).collect();
+    let check = |name: &str, value: &str| {
+        let definition = definitions().find(|definition| definition.name == name);
+        definition.map_or(Ok(()), |definition| definition.check_setting(value))
+    };
+    work(KnownBrokerKeys { names: &names, check: &check })
+}
+
+/// The process's variables. `std::env::vars` panics on one that is not UTF-8.
+pub(super) fn variables() -> impl Iterator<Item = (String, String)> {
+    let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+    std::env::vars_os().map(move |(name, value)| (lossy(name), lossy(value)))
+}
+
+fn read(flags: &NodeFlags) -> Sources {
+    with_known_keys(|known| Sources::read(flags, variables(), known))
+}
+
+/// The settings that `node start` would use. Changes nothing, and needs no data directory.
+pub fn inspect(flags: &NodeFlags, is_secure: bool) -> Resolved {
+    let merged = with_known_keys(|known| read(flags).merge(StartMode::Start, known));
+    let mut resolved = reviewed(merged, is_secure);
+    // The service may have variables that this process lacks.
+    let unusable = remote::unusable(&resolved);
+    resolved.problems.warnings.extend(unusable.map(|error| error.to_string()));
+    resolved
+}
+
+/// Adds the problems that no single definition shows.
+fn reviewed(mut resolved: Resolved, is_secure: bool) -> Resolved {
+    let dir = &resolved.config.data_dir;
+    let is_secure = is_secure || (!dir.as_os_str().is_empty() && store::is_secure(dir));
+    let warnings = ineffective::warnings(&resolved, is_secure);
+    resolved.problems.warnings.extend(warnings);
+    resolved.problems.errors.extend(remote::invalid(&resolved));
+    resolved.problems.errors.extend(remote::url_as_data_dir(&resolved));
+    resolved
+}
+
+/// Runs a node as [`super::run`] does, and reloads its settings on SIGHUP. With `or_start`, a
+/// directory that holds a node is started whatever `mode` says.
+pub fn serve(
+    mode: StartMode,
+    flags: NodeFlags,
+    security: secure::Options,
+    or_start: bool,
+) -> Result<(), Error> {
+    let hangups = listen_for_hangups()?;
+    let sources = read(&flags);
+    let file = sources.file().map(Path::to_owned);
+    let mode = match sources.data_dir() {
+        Some(dir) if or_start && super::holds_node(&dir)? => StartMode::Start,
+        _ => mode,
+    };
+    let mut resolved = reviewed(
+        with_known_keys(|known| sources.resolve(mode, known)),
+        security.asks_for_security(),
+    );
+    resolved.problems.errors.extend(remote::unusable(&resolved));
+    let Resolved { config, to_save, problems, .. } = resolved;
+    problems.log()?;
+    let (data_dir, running) = (config.data_dir.clone(), config.values());
+    let root = data_dir.clone();
+    super::run_with(config, security, move |parts| {
+        // A new node has just saved all its settings.
+        save(&data_dir, to_save.filter(|_| mode == StartMode::Start));
+        let (reconciler, metadata) = (Arc::clone(&parts.reconciler), parts.metadata.clone());
+        let reloader = Reloader { flags, file, data_dir, running, reconciler, metadata };
+        spawn::spawn("reload", reloader.run(hangups));
+    })
+    .inspect_err(|end| secure::forget_password_if_removed(&root, end))
+}
+
+/// Installs the handler before the node has a runtime, so that a SIGHUP during a long recovery is
+/// queued instead of ending the process. Any later runtime delivers the signal.
+fn listen_for_hangups() -> Result<Signal, Error> {
+    let refused = |error| Error::System { what: "signal handlers", error };
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_io().build().map_err(refused)?;
+    let _inside = runtime.enter();
+    signal(SignalKind::hangup()).map_err(refused)
+}
+
+/// A full disk must not stop a node, so a failure is only logged.
+fn save(data_dir: &Path, text: Option<String>) {
+    let path = data_dir.join(KEPT_SETTINGS_FILE);
+    if let Some(text) = text
+        && let Err(error) = replace_small(&RealDisk, &path, text.as_bytes())
+    {
+        purlin_base::error!(
+            %error, path = %path.display(),
+            "cannot save the settings; a start without --config would use the previous ones"
+        );
+    }
+}
+
+struct Reloader {
+    flags: NodeFlags,
+    file: Option<PathBuf>,
+    data_dir: PathBuf,
+    /// The values in force.
+    running: BTreeMap<String, String>,
+    reconciler: Arc<Reconciler>,
+    metadata: metadata::Handle,
+}
+
+impl Reloader {
+    async fn run(mut self, mut hangups: Signal) {
+        while hangups.recv().await.is_some() {
+            let reloading = spawn::blocking("reload", move || {
+                if let Err(error) = self.reload() {
+                    purlin_base::error!(%error, "reload failed; keeping the current settings");
+                }
+                self
+            });
+            let Some(reloader) = reloading.await else { return };
+            self = reloader;
+        }
+    }
+
+    fn reload(&mut self) -> Result<(), String> {
+        // A pipe is empty the second time, which would reset every setting to its default.
+        let path = self.file.clone().unwrap_or_else(|| self.data_dir.join(KEPT_SETTINGS_FILE));
+        if !path.is_file() {
+            return Err(format!("{} is missing, or is not a regular file", path.display()));
+        }
+        let Resolved { config, to_save, problems, .. } = inspect(&self.flags, false);
+        problems.log().map_err(|error: config::Error| error.to_string())?;
+        if config.data_dir != self.data_dir {
+            return Err("data-dir changed, which needs a restart".to_owned());
+        }
+        let wanted = config.values();
+        let keys: BTreeSet<&String> = wanted.keys().chain(self.running.keys()).collect();
+        let (changes, deferred): (BTreeMap<_, _>, BTreeMap<_, _>) = keys
+            .into_iter()
+            .filter(|key| wanted.get(*key) != self.running.get(*key))
+            .map(|key| (key.clone(), wanted.get(key).cloned()))
+            .partition(|(key, _)| is_reloadable(key));
+        let mut applied = Vec::new();
+        for (key, value) in &changes {
+            applied.push(format!("{key}={}", value.as_deref().unwrap_or("(default)")));
+            match value {
+                Some(value) => self.running.insert(key.clone(), value.clone()),
+                None => self.running.remove(key),
+            };
+        }
+        if !changes.is_empty() {
+            self.reconciler.config.reload(changes);
+            self.reconciler.reconfigure(&self.metadata);
+        }
+        save(&self.data_dir, to_save);
+        if !deferred.is_empty() {
+            let keys = deferred.into_keys().collect::<Vec<_>>().join(", ");
+            purlin_base::warn!("these changed settings need a restart: {keys}");
+        }
+        purlin_base::info!(applied = applied.join(" "), "settings reloaded");
+        Ok(())
+    }
+}

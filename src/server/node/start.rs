@@ -1,0 +1,875 @@
+//! The start: directory, listeners, metadata, registration, partitions, clients.
+
+use super::admin::{self, Phase, Probes, Vitals};
+use super::advertise;
+use super::audit::Auditor;
+use super::broker::{Broker, Gone};
+use super::changes;
+use super::cleaner;
+use super::clock::{self, CheckedClock};
+use super::data_dir::{self, DataDir};
+use super::founding;
+use super::health;
+use super::join::{self, Joiner};
+use super::lag;
+use super::lifecycle::{Parts, RunningNode, Signals, Task};
+use super::listeners::Listeners;
+use super::maintenance::{self, NodeNotices};
+use super::outage;
+use super::peers::PoolPeers;
+use super::petitions;
+use super::reconcile::{Reconciler, removal};
+use super::secure::{self, Security, Upkeep};
+use super::services::{ControlService, RaftService, ReplicaService};
+use super::{Error, defaults, discovery, registry, replenish, version};
+use crate::config::{HostPort, NodeConfig, StartMode};
+use crate::coordinator::Coordinators;
+use crate::coordinator::transactions::Network;
+use crate::delivery::{self, Delivery};
+use crate::env::clock::{Clock, SystemClock};
+use crate::env::descriptors::{self, Shares};
+use crate::env::disk::{Disk, RealDisk};
+use crate::env::disk_watch::Activity;
+use crate::env::file_cache::FileCache;
+use crate::env::memory;
+use crate::env::rng;
+use crate::env::shutdown::{self, Shutdown, Trigger};
+use crate::env::spawn;
+use crate::kafka;
+use crate::limits::{
+    CONTROL_BLOCKING_THREADS_MAX, CONTROL_THREADS, DATA_BLOCKING_THREADS_MAX, DATA_THREADS_MAX,
+    FLUSH_THREADS, REGISTRATION_MS_MAX,
+};
+use crate::log::flush::Flusher;
+use crate::log::{Shared, SharedBounds, WalBounds, checkpoint};
+use crate::metadata::state::configs::{StaticConfigs, VERSION};
+use crate::metadata::state::{RegisterBroker, features};
+use crate::metadata::{
+    self, Admission, ControllerOptions, MetadataOptions, RaftTiming, SnapshotOptions, StartAs,
+};
+use crate::metrics::{self, Recorder};
+use crate::partition::Table;
+use crate::partition::fetcher::{Manager, ManagerOptions};
+use crate::partition::serve::ReplicaServer;
+use crate::rpc::{self, Own, Pool};
+use crate::security::trust::Trust;
+use crate::types::IncarnationId;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::watch;
+
+/// Starts a node, and returns once it is ready. Without a quorum it waits indefinitely, and serves
+/// reads meanwhile. The `ready` line is left to the caller
+/// ([`RunningNode::ready_line`]), so that tests and `purlin dev` can start several in a process.
+///
+/// Must not be called from within an async task: it builds the node's own runtimes.
+///
+/// # Errors
+/// Everything that people meet at a start, each with its cause and the next step.
+pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
+    let mut node = launch(config, secure::Options::default())?;
+    node.become_ready(std::future::pending())?;
+    Ok(node.into_running())
+}
+
+/// As [`start`], but SIGTERM or SIGINT stops a node that is not ready yet, which gives `None`.
+pub(super) fn start_unless_signalled(
+    config: NodeConfig,
+    security: secure::Options,
+    launched: impl FnOnce(&Parts),
+) -> Result<Option<(RunningNode, Signals)>, Error> {
+    let mut node = launch(config, security)?;
+    let mut signals = node.startup.control.block_on(async { Signals::listen() })?;
+    node.startup.control.block_on(async { launched(&node.parts) });
+    let signalled = async {
+        let signal = signals.next().await;
+        purlin_base::info!(signal, "stopping");
+    };
+    match node.become_ready(signalled)? {
+        Outcome::Ready => Ok(Some((node.into_running(), signals))),
+        Outcome::Interrupted => node.into_running().stop().map(|()| None),
+    }
+}
+
+/// Starts everything that needs no controller.
+fn launch(mut config: NodeConfig, security: secure::Options) -> Result<Launched, Error> {
+    let started = Instant::now();
+    descriptors::raise_limit();
+    memory::reuse_large_blocks();
+    security.prepare(&mut config)?;
+    let recorder = Arc::new(Recorder::new(config.broker.has_detailed_metrics()));
+    metrics::install(Some(Arc::clone(&recorder)));
+    let disk_activity = Arc::new(Activity::observed_by(recorder));
+    let disk = disk_activity.watch(Arc::new(RealDisk));
+    let checked_clock = Arc::new(CheckedClock::new(Arc::new(SystemClock)));
+    let clock: Arc<dyn Clock> = Arc::<CheckedClock>::clone(&checked_clock);
+    let control = runtime("purlin-control", CONTROL_THREADS, CONTROL_BLOCKING_THREADS_MAX)?;
+    if config.mode == StartMode::Init && !data_dir::holds_node(&config.data_dir)? {
+        control.block_on(founding::refuse_if_there_is_a_cluster(&config))?;
+    }
+    if config.mode == StartMode::Join && !data_dir::holds_node(&config.data_dir)? {
+        control.block_on(advertise::refuse_taken_rpc(&config))?;
+    }
+    let dir = DataDir::take(&config, Arc::clone(&disk))?;
+    let security = Security::plan(security, &mut config, &dir)?;
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let data = runtime("purlin-data", cores.min(DATA_THREADS_MAX), DATA_BLOCKING_THREADS_MAX)?;
+
+    // Listeners first: a port that is taken should be said before anything is changed.
+    let listeners = data.block_on(Listeners::bind(&config))?;
+    let rpc = control.block_on(listen(&config.rpc, "rpc"))?;
+    let admin = control.block_on(listen(&config.admin, "admin"))?;
+
+    let startup = Startup {
+        incarnation: IncarnationId(rng::id_bytes()),
+        advertised_rpc: advertise::advertised_rpc(&config, rpc.address).to_string(),
+        addresses: [listeners.address(), rpc.address, admin.address],
+        listeners,
+        security,
+        config,
+        disk,
+        disk_activity,
+        clock,
+        checked_clock,
+        dir,
+        started,
+        control,
+        data,
+    };
+    startup.launch(Sockets { rpc: rpc.socket, admin: admin.socket })
+}
+
+struct Sockets {
+    rpc: TcpListener,
+    admin: TcpListener,
+}
+
+#[derive(Debug)]
+pub(super) struct Listener {
+    pub(super) socket: TcpListener,
+    pub(super) address: SocketAddr,
+}
+
+struct Startup {
+    incarnation: IncarnationId,
+    listeners: Listeners,
+    /// `None` on a plaintext node.
+    security: Option<Security>,
+    /// What other nodes are told.
+    advertised_rpc: String,
+    addresses: [SocketAddr; 3],
+    config: NodeConfig,
+    disk: Arc<dyn Disk>,
+    disk_activity: Arc<Activity>,
+    clock: Arc<dyn Clock>,
+    /// The same clock.
+    checked_clock: Arc<CheckedClock>,
+    dir: DataDir,
+    started: Instant,
+    control: Runtime,
+    data: Runtime,
+}
+
+/// A node that runs, and is not ready yet.
+struct Launched {
+    startup: Startup,
+    parts: Parts,
+    coordinators: Arc<Coordinators>,
+    sockets: Arc<kafka::ClientSockets>,
+    clients: Trigger,
+    serving: Task,
+}
+
+enum Outcome {
+    Ready,
+    Interrupted,
+}
+
+/// The node's part of the cluster, before it holds any partition.
+struct Membership {
+    metadata: metadata::Handle,
+    broker: Arc<Broker>,
+    pool: Pool,
+}
+
+fn runtime(name: &str, threads: usize, blocking_threads: usize) -> Result<Runtime, Error> {
+    let recorder = metrics::current();
+    Builder::new_multi_thread()
+        .on_thread_start(move || {
+            metrics::install(recorder.clone());
+            spawn::allow_handover();
+        })
+        .thread_name(name)
+        .worker_threads(threads)
+        .max_blocking_threads(blocking_threads)
+        .enable_all()
+        .build()
+        .map_err(|error| Error::System { what: "a runtime's threads", error })
+}
+
+pub(super) async fn listen(wanted: &HostPort, flag: &'static str) -> Result<Listener, Error> {
+    let cannot = |error: io::Error| match error.kind() {
+        io::ErrorKind::AddrInUse => Error::PortTaken { address: wanted.to_string(), flag },
+        _ => Error::CannotListen { address: wanted.to_string(), flag, error },
+    };
+    let socket = TcpListener::bind((wanted.host.as_str(), wanted.port)).await.map_err(cannot)?;
+    let address = socket.local_addr().map_err(cannot)?;
+    Ok(Listener { socket, address })
+}
+
+impl Startup {
+    fn launch(mut self, sockets: Sockets) -> Result<Launched, Error> {
+        let (background, stop_background) = shutdown::channel();
+        let is_joining = self.dir.joining().is_some();
+        let probes = Arc::new(Probes {
+            started: self.started,
+            data: self.data.handle().clone(),
+            stage: if is_joining {
+                "starting: waiting for a seed to admit this node"
+            } else {
+                "starting: loading the metadata"
+            },
+            vitals: OnceLock::new(),
+        });
+        let guard = self.security.as_ref().map(Security::admin_guard).transpose()?;
+        let probed =
+            admin::serve(sockets.admin, guard, Arc::clone(&probes), stop_background.clone());
+        let mut tasks = vec![self.spawn_control("admin port", probed)];
+        match &self.security {
+            Some(security) => self.control.block_on(security.establish(&self.dir, self.hosts()))?,
+            None => secure::warn_of_open_ports(self.addresses[1], self.addresses[2]),
+        }
+        if is_joining {
+            self.be_admitted()?;
+        }
+        if let Some(security) = &self.security {
+            security.admitted_as(self.dir.identity().node_id)?;
+        }
+        self.listeners.load_built_in()?;
+        self.listeners.warn(HostPort::parse(&self.advertised_rpc));
+        let membership = self.become_member()?;
+        let table = Arc::new(Table::new());
+        let coordinators = self.coordinators(&membership, &table);
+        let (registry, task) = self.registry(&membership, &coordinators, &stop_background)?;
+        tasks.push(task);
+        let control = Arc::new(ControlService {
+            delivery: self.delivery(&membership, &table, &coordinators, &stop_background),
+            metadata: membership.metadata.clone(),
+            coordinators: Arc::clone(&coordinators),
+            clock: Arc::clone(&self.checked_clock),
+            links: Arc::new(super::links::Monitor::new(membership.broker.node_id())),
+            auditor: OnceLock::new(),
+            registry: Arc::clone(&registry.registry),
+        });
+        tasks.extend(self.serve_nodes(
+            sockets.rpc,
+            &membership,
+            &table,
+            &control,
+            &stop_background,
+        ));
+        let Membership { metadata, broker, pool } = membership;
+        let upkeep = self.trust().map(|trust| Upkeep::new(trust, metadata.clone(), pool.clone()));
+        if let Some(upkeep) = upkeep.clone() {
+            tasks.push(self.spawn_control("certificates", upkeep.run(stop_background.clone())));
+        }
+        let (reconciler, notices) = self.reconciler(table, &broker, pool.clone())?;
+        let auditor = Arc::clone(control.auditor.get_or_init(|| {
+            let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
+            let reconciler = Arc::clone(&reconciler);
+            Arc::new(Auditor::new(reconciler, metadata.clone(), pool.clone(), control, data))
+        }));
+        let comparing = clock::compare(
+            Arc::clone(&self.checked_clock),
+            Arc::clone(&broker),
+            pool,
+            stop_background.clone(),
+        );
+        tasks.push(self.spawn_control("clocks", comparing));
+        // Deferred until the metadata contains this process's registration.
+        reconciler.open_all(&metadata.image(), broker.registration.clean_shutdown);
+
+        let vitals = Vitals::new(
+            self.started,
+            Arc::clone(&reconciler),
+            Arc::clone(&broker),
+            auditor,
+            &control,
+        );
+        let vitals = Arc::clone(probes.vitals.get_or_init(|| Arc::new(vitals)));
+        vitals.registry.get_or_init(|| registry);
+        let monitoring = outage::monitor(Arc::clone(&vitals), stop_background.clone());
+        tasks.push(self.spawn_control("quorum monitor", monitoring));
+        tasks.push({
+            // Before the node is ready, because read-only mode reads from the bucket too.
+            let _inside = self.data.enter();
+            spawn::spawn("tiering", Arc::clone(&vitals.tiering).run(stop_background.clone()))
+        });
+        let node = (broker.node_id(), metadata.clone());
+        let maintaining = self.listeners.maintain(node, stop_background.clone());
+        tasks.push(self.spawn_control("listeners", maintaining));
+        let parts = Parts {
+            reconciler,
+            notices,
+            metadata,
+            broker,
+            vitals,
+            background,
+            stop_background,
+            tasks,
+        };
+        Ok(self.serve_clients(parts, upkeep))
+    }
+
+    fn trust(&self) -> Option<Arc<Trust>> {
+        self.security.as_ref().map(Security::trust)
+    }
+
+    /// The hosts that this node is known by.
+    fn hosts(&self) -> Vec<String> {
+        let others =
+            HostPort::parse(&self.advertised_rpc).into_iter().chain([self.config.admin.clone()]);
+        self.listeners.advertised_hosts().into_iter().chain(others.map(|it| it.host)).collect()
+    }
+
+    fn spawn_control(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> Task {
+        let _inside = self.control.enter();
+        spawn::spawn(name, task)
+    }
+
+    /// Asks the seeds until the cluster has let this directory in.
+    fn be_admitted(&mut self) -> Result<(), Error> {
+        let trust = self.trust();
+        let joiner = Joiner {
+            incarnation: self.incarnation,
+            rpc: &self.advertised_rpc,
+            wanted: self.config.node_id,
+            trust: trust.as_deref(),
+        };
+        self.control.block_on(join::ask_in(&mut self.dir, &joiner))
+    }
+
+    /// Starts this node's part of the metadata group, without waiting for the others.
+    fn become_member(&self) -> Result<Membership, Error> {
+        let identity = self.dir.identity();
+        let _inside = self.control.enter();
+        let own = Own {
+            cluster_id: identity.cluster_id,
+            node_id: identity.node_id,
+            incarnation: self.incarnation,
+            rpc: self.advertised_rpc.clone(),
+        };
+        let pool = Pool::with_trust(own, self.trust());
+        let peers = Arc::new(PoolPeers::new(pool.clone()));
+        let start_as = if self.dir.is_initialising() {
+            StartAs::Founder
+        } else if self.dir.joining().is_some() {
+            StartAs::Joiner
+        } else {
+            StartAs::Member
+        };
+        let settings = &self.config.broker;
+        let starting = metadata::start_boxed(MetadataOptions {
+            disk: Arc::clone(&self.disk),
+            dir: self.dir.raft_dir(),
+            state_dir: self.dir.state_dir(),
+            cluster_id: identity.cluster_id,
+            node_id: identity.node_id,
+            rpc: self.advertised_rpc.clone(),
+            start_as,
+            peers: Arc::<PoolPeers>::clone(&peers),
+            timing: RaftTiming {
+                heartbeat_ms: settings.metadata_heartbeat_ms(),
+                election_ms_min: settings.metadata_election_timeout_ms() / 2,
+                election_ms_max: settings.metadata_election_timeout_ms(),
+            },
+            snapshots: SnapshotOptions::default(),
+            controller: ControllerOptions {
+                heartbeat_ms: settings.heartbeat_interval_ms(),
+                voters: settings.metadata_voters(),
+                session_timeout_ms: settings.session_timeout_ms(),
+                auto_leader_rebalance: settings.auto_leader_rebalance(),
+                rebalance_interval_s: settings.leader_rebalance_interval_s(),
+            },
+            clock: Arc::clone(&self.clock),
+        });
+        let metadata =
+            self.control.block_on(starting).map_err(|error| Error::Metadata(error.to_string()))?;
+        // Removed once the metadata can no longer refuse the start, and before any partition opens.
+        let clean_shutdown = checkpoint::take_clean_shutdown(&self.disk, &self.dir.logs_dir())
+            .map_err(|error| Error::Damaged(error.to_string()))?;
+        let registration = self.registration(clean_shutdown);
+        let clock = Arc::clone(&self.clock);
+        let broker = Arc::new(Broker::new(metadata.clone(), peers, clock, registration));
+        Ok(Membership { metadata, broker, pool })
+    }
+
+    /// What makes and holds the partitions.
+    fn reconciler(
+        &self,
+        table: Arc<Table>,
+        broker: &Broker,
+        pool: Pool,
+    ) -> Result<(Arc<Reconciler>, Arc<NodeNotices>), Error> {
+        let flusher = Flusher::start(Arc::clone(&self.disk), self.dir.root(), FLUSH_THREADS)
+            .map_err(|error| Error::System { what: "the flusher's threads", error })?;
+        let node = self.dir.identity().node_id;
+        let fetchers = {
+            // Followers copy on the runtime that serves clients.
+            let _inside = self.data.enter();
+            Manager::new(ManagerOptions {
+                node,
+                broker_epoch: broker.epoch(),
+                pool,
+                clock: Arc::clone(&self.clock),
+                throttled_rate: self.config.broker.follower_throttled_rate(),
+            })
+        };
+        let notices = Arc::new(NodeNotices::default());
+        let page_window_bytes = self.config.broker.page_cache_bytes();
+        let open_files_max = Shares::current().sealed_segments;
+        let bounds = SharedBounds { open_files_max, page_window_bytes, ..SharedBounds::default() };
+        // The write-ahead log and the other files of the whole node always stay open.
+        let logs_disk = FileCache::global().wrap(Arc::clone(&self.disk));
+        let reconciler = Arc::new(Reconciler {
+            node,
+            incarnation: self.incarnation,
+            shared: Shared::with_bounds(Arc::clone(&self.disk), self.dir.root(), bounds)
+                .gated(self.dir.version_gate())
+                .with_wal(
+                    (Arc::clone(&self.disk), Arc::clone(&self.clock)),
+                    (self.dir.root(), &self.dir.logs_dir()),
+                    WalBounds::NODE,
+                )
+                .with_direct_writes(self.config.broker.direct_writes()),
+            logs_dir: self.dir.logs_dir(),
+            disk: Arc::clone(&logs_disk),
+            clock: Arc::clone(&self.clock),
+            flusher,
+            removal: removal(logs_disk),
+            config: Arc::new(self.config.broker.clone()),
+            statics: Arc::new(self.static_configs()),
+            notices: Arc::<NodeNotices>::clone(&notices),
+            petitions: Arc::clone(&notices.petitions),
+            fetchers: Arc::clone(&fetchers),
+            table,
+            failed: Default::default(),
+            checkpoints: Default::default(),
+            turn: Default::default(),
+        });
+        notices.connect(&reconciler, fetchers);
+        Ok((reconciler, notices))
+    }
+
+    /// The group and transaction coordinators. They serve once this node leads their partitions.
+    fn coordinators(&self, membership: &Membership, table: &Arc<Table>) -> Arc<Coordinators> {
+        let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
+        Coordinators::of_node(
+            membership.metadata.clone(),
+            Arc::clone(table),
+            Arc::clone(&self.clock),
+            &self.config.broker,
+            Network::new(membership.pool.clone(), control, data),
+        )
+    }
+
+    /// Delivers the records of this node's partitions to share groups.
+    fn delivery(
+        &self,
+        membership: &Membership,
+        table: &Arc<Table>,
+        coordinators: &Coordinators,
+        stop: &Shutdown,
+    ) -> Arc<Delivery> {
+        let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
+        Delivery::new(delivery::Host {
+            node_id: self.dir.identity().node_id,
+            metadata: membership.metadata.clone(),
+            partitions: Arc::clone(table),
+            shares: Arc::clone(coordinators.shares()),
+            clock: Arc::clone(&self.clock),
+            config: self.config.broker.clone(),
+            statics: self.static_configs(),
+            peers: delivery::Peers::new(membership.pool.clone(), control, data),
+            stop: stop.clone(),
+        })
+    }
+
+    /// Answers other nodes from now on: the metadata group needs that before it can take this node
+    /// in.
+    fn serve_nodes(
+        &self,
+        listener: TcpListener,
+        membership: &Membership,
+        table: &Arc<Table>,
+        control: &Arc<ControlService>,
+        stop: &Shutdown,
+    ) -> Vec<Task> {
+        let metadata = &membership.metadata;
+        let server = ReplicaServer::new(Arc::clone(table), Arc::clone(&self.clock));
+        let handlers = rpc::Handlers {
+            raft: Arc::new(RaftService { metadata: metadata.clone() }),
+            control: Arc::clone(control),
+            replica: Arc::new(ReplicaService { server }),
+        };
+        let _inside = self.control.enter();
+        let server = rpc::Server::new(membership.pool.clone(), handlers)
+            .bulk_on(self.data.handle().clone())
+            .within_descriptors(Shares::current().rpc);
+        let (broker, seeds) = (Arc::clone(&membership.broker), self.config.seeds.clone());
+        let replenishing = replenish::run(broker.node_id(), metadata.clone(), stop.clone());
+        let pinging =
+            Arc::clone(&control.links).run(metadata.clone(), membership.pool.clone(), stop.clone());
+        vec![
+            spawn::spawn("links", pinging),
+            spawn::spawn("rpc port", server.serve(listener, stop.clone())),
+            spawn::spawn("discovery", discovery::run(broker, seeds, stop.clone())),
+            spawn::spawn("replenish", replenishing),
+        ]
+    }
+
+    /// Starts the schema registry, and its port if it has one.
+    fn registry(
+        &mut self,
+        membership: &Membership,
+        coordinators: &Coordinators,
+        stop: &Shutdown,
+    ) -> Result<(registry::Running, Task), Error> {
+        let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
+        let inputs = registry::Inputs {
+            config: &self.config,
+            trust: self.trust(),
+            metadata: membership.metadata.clone(),
+            coordinators,
+            peers: crate::registry::Peers::new(membership.pool.clone(), control, data),
+        };
+        let _inside = self.data.enter();
+        registry::launch(inputs, &mut self.listeners, stop.clone())
+    }
+
+    /// Makes this start of the node known to the cluster, as the node that the directory says.
+    async fn register(&self, metadata: &metadata::Handle, broker: &Broker) -> Result<(), Error> {
+        let identity = self.dir.identity();
+        if self.dir.is_initialising() {
+            version::bootstrap(metadata).await?;
+            // The first node lets itself in.
+            let admission = Admission {
+                directory: identity.directory_id,
+                wanted: Some(identity.node_id),
+                rpc: self.advertised_rpc.clone(),
+            };
+            let admitted = metadata.admit(admission).await;
+            let outcome = admitted.map_err(|error| Error::Metadata(error.to_string()))?;
+            outcome.map_err(|refusal| Error::NotRegistered(refusal.message))?;
+        }
+        // A member waits indefinitely. A first registration that fails suggests a wrong address.
+        let is_new = self.dir.is_initialising() || self.dir.joining().is_some();
+        broker.register(is_new.then_some(Duration::from_millis(REGISTRATION_MS_MAX))).await?;
+        let Some(security) = &self.security else { return Ok(()) };
+        let endpoints = self.listeners.endpoints();
+        security.provide_administrator(metadata, &self.config.broker, &endpoints).await
+    }
+
+    /// Starts the tasks of a registered broker. The result shows the last reconciled image.
+    fn follow_metadata(&self, parts: &mut Parts) -> watch::Receiver<Option<Taken>> {
+        let Parts { reconciler, notices, metadata, broker, stop_background, tasks, .. } = parts;
+        let stop = || stop_background.clone();
+        reconciler.fetchers.set_broker_epoch(broker.epoch());
+        let interval = Duration::from_millis(self.config.broker.heartbeat_interval_ms());
+        tasks.push(self.spawn_control("heartbeats", Arc::clone(broker).beat(interval, stop())));
+        let recorder = version::Recorder::new(&self.dir, Arc::clone(&self.disk), metadata.clone());
+        recorder.record();
+
+        let (taken, taking) = watch::channel(None);
+        let following = follow(Arc::clone(reconciler), Arc::clone(broker), taken, stop());
+        let petitioning = petitions::carry(
+            Arc::clone(&notices.petitions),
+            Arc::clone(broker),
+            Arc::clone(&reconciler.table),
+            stop(),
+        );
+        let (disk, root) = (Arc::clone(&self.disk), self.dir.root().to_owned());
+        tasks.extend([
+            self.spawn_control("disk reserve", data_dir::reserve::maintain(disk, root, stop())),
+            self.spawn_control("reconcile", following),
+            self.spawn_control(
+                "change log",
+                changes::log(metadata.clone(), broker.node_id(), stop()),
+            ),
+            self.spawn_control("petitions", petitioning),
+            self.spawn_control("metadata version", recorder.follow(stop())),
+        ]);
+        taking
+    }
+
+    /// Starts the client port. It accepts connections once the node is ready or read-only.
+    fn serve_clients(mut self, parts: Parts, upkeep: Option<Arc<Upkeep>>) -> Launched {
+        let listeners = self.listeners.take();
+        let node_id = self.dir.identity().node_id;
+        let (clients, mut stop_clients) = shutdown::channel();
+        let coordinators = Arc::clone(&parts.vitals.coordinators);
+        let context = kafka::Context {
+            node_id,
+            listener_name: Arc::clone(&listeners[0].1.name),
+            metadata: parts.metadata.clone(),
+            partitions: Arc::clone(&parts.reconciler.table),
+            coordinators: Arc::clone(&coordinators),
+            clock: Arc::clone(&self.clock),
+            config: Arc::clone(&parts.reconciler.config),
+            static_configs: Arc::clone(&parts.reconciler.statics),
+            data_dir: std::path::absolute(&parts.reconciler.logs_dir)
+                .unwrap_or_else(|_| parts.reconciler.logs_dir.clone()),
+            disk: Arc::clone(&self.disk),
+            metrics: Arc::clone(&parts.vitals.kafka),
+        };
+        let sockets = Arc::new(kafka::ClientSockets::default());
+        let hooks = kafka::Hooks {
+            registry: parts.vitals.registry.get().map(|it| Arc::clone(&it.registry) as _),
+            sockets: Arc::clone(&sockets),
+            read_only: Arc::clone(&parts.vitals.outage.read_only),
+            reporter: Some(Arc::<Vitals>::clone(&parts.vitals)),
+            trust: upkeep.map(|upkeep| upkeep as _),
+            delivery: Some(Arc::clone(&parts.vitals.delivery)),
+            tiering: Some(Arc::clone(&parts.vitals.tiering)),
+        };
+        let mut accepts = parts.vitals.outage.accepts_clients.subscribe();
+        let serving = {
+            let _inside = self.data.enter();
+            spawn::spawn("client port", async move {
+                tokio::select! {
+                    () = stop_clients.wait() => return,
+                    _ = accepts.wait_for(|accepts| *accepts) => {}
+                }
+                kafka::serve_with(context, hooks, listeners, stop_clients).await;
+            })
+        };
+        Launched { startup: self, parts, coordinators, sockets, clients, serving }
+    }
+
+    /// Starts the background health checks.
+    fn monitor_health(
+        &self,
+        parts: &mut Parts,
+        sockets: Arc<kafka::ClientSockets>,
+    ) -> Result<(), Error> {
+        let (vitals, stop) = (Arc::clone(&parts.vitals), parts.stop_background.clone());
+        let (root, activity) = (self.dir.root().to_owned(), Arc::clone(&self.disk_activity));
+        health::disk_monitor::start(&vitals, root, activity, sockets, stop.clone())
+            .map_err(|error| Error::System { what: "the disk monitor's threads", error })?;
+        let auditing = Arc::clone(&vitals.auditor).run(stop.clone());
+        parts.tasks.push(self.spawn_control("replica audit", auditing));
+        let (reconciler, metadata) = (Arc::clone(&parts.reconciler), parts.metadata.clone());
+        let publishing = defaults::maintain(reconciler, metadata, stop.clone());
+        parts.tasks.push(self.spawn_control("defaults", publishing));
+        let checking = health::metadata_check::run(vitals, stop);
+        parts.tasks.push(self.spawn_control("metadata check", checking));
+        Ok(())
+    }
+
+    fn maintenance(&self, parts: &Parts) -> [Task; 6] {
+        let stop = || parts.stop_background.clone();
+        let broker = &parts.reconciler.config;
+        let retain = super::history::run_retention(
+            Arc::clone(&parts.reconciler),
+            parts.metadata.clone(),
+            Duration::from_millis(broker.retention_check_interval_ms()),
+            stop(),
+        );
+        let checkpoint = maintenance::checkpoint(
+            Arc::clone(&parts.reconciler),
+            Arc::clone(&parts.notices),
+            Duration::from_millis(broker.checkpoint_interval_ms()),
+            stop(),
+        );
+        let keep_up =
+            maintenance::keep_up(Arc::clone(&parts.reconciler), parts.metadata.clone(), stop());
+        let audits = Arc::clone(&parts.vitals.auditor.sessions);
+        let clean =
+            cleaner::clean(Arc::clone(&parts.reconciler), parts.metadata.clone(), audits, stop());
+        [
+            spawn::spawn("compaction", clean),
+            spawn::spawn("retention", retain),
+            spawn::spawn("checkpoints", checkpoint),
+            spawn::spawn(
+                "high watermarks",
+                outage::record_watermarks(Arc::clone(&parts.vitals), stop()),
+            ),
+            spawn::spawn("upkeep", keep_up),
+            spawn::spawn("memory", maintenance::give_memory_back(stop())),
+        ]
+    }
+
+    /// What the process was started with, under the names that tools ask for.
+    fn static_configs(&self) -> StaticConfigs {
+        let identity = self.dir.identity();
+        let mut values = self.config.broker.given().clone();
+        let mut put = |name: &str, value: String| values.insert(name.to_owned(), value);
+        let [bound, advertised] = self.listeners.describe();
+        put("node.id", identity.node_id.to_string());
+        put("broker.id", identity.node_id.to_string());
+        put("cluster.id", identity.cluster_id.to_string());
+        put("listeners", bound);
+        put("advertised.listeners", advertised);
+        put("log.dirs", self.dir.logs_dir().display().to_string());
+        put("process.roles", "broker,controller".to_owned());
+        put(VERSION, env!("CARGO_PKG_VERSION").to_owned());
+        if let Some(rack) = &self.config.rack {
+            put("broker.rack", rack.clone());
+        }
+        StaticConfigs(values)
+    }
+
+    /// What this start of the node is to the cluster.
+    fn registration(&self, clean_shutdown: bool) -> RegisterBroker {
+        let identity = self.dir.identity();
+        RegisterBroker {
+            node_id: identity.node_id,
+            incarnation: self.incarnation,
+            endpoints: self.listeners.endpoints(),
+            rpc: self.advertised_rpc.clone(),
+            rack: self.config.rack.clone(),
+            directories: vec![identity.directory_id],
+            clean_shutdown,
+            features: features::advertised(),
+            now: self.clock.now(),
+        }
+    }
+}
+
+impl Launched {
+    /// Registers, opens the partitions and starts serving, unless `interrupt` completes first.
+    fn become_ready(&mut self, interrupt: impl Future<Output = ()>) -> Result<Outcome, Error> {
+        let Self { startup, parts, .. } = self;
+        let mut interrupt = std::pin::pin!(interrupt);
+        let registered = startup.control.block_on(async {
+            tokio::select! {
+                () = &mut interrupt => Ok(false),
+                result = startup.register(&parts.metadata, &parts.broker) => result.map(|()| true),
+            }
+        })?;
+        if !registered {
+            return Ok(Outcome::Interrupted);
+        }
+        startup.dir.initialised()?;
+        startup.dir.joined()?;
+        let taken = startup.follow_metadata(parts);
+        let outcome = startup.control.block_on(async {
+            tokio::select! {
+                () = &mut interrupt => Ok(Outcome::Interrupted),
+                error = parts.broker.ended() => Err(error),
+                result = take_up(parts, taken) => result.map(|()| Outcome::Ready),
+            }
+        })?;
+        if matches!(outcome, Outcome::Ready) {
+            self.serve()?;
+        }
+        Ok(outcome)
+    }
+
+    /// Starts the periodic work, and lets clients in.
+    fn serve(&mut self) -> Result<(), Error> {
+        let Self { startup, parts, coordinators, sockets, .. } = self;
+        startup.monitor_health(parts, Arc::clone(sockets))?;
+        {
+            let _inside = startup.data.enter();
+            let maintaining = startup.maintenance(parts);
+            parts.tasks.extend(maintaining);
+            let watching = lag::watch(
+                Arc::clone(&parts.vitals.lags),
+                Arc::clone(coordinators),
+                Arc::clone(&parts.reconciler.table),
+                parts.metadata.clone(),
+                parts.stop_background.clone(),
+            );
+            parts.tasks.push(spawn::spawn("group lags", watching));
+            let overseeing = Arc::clone(coordinators).oversee_boxed(parts.stop_background.clone());
+            parts.tasks.push(spawn::spawn("groups", overseeing));
+            let delivering = Arc::clone(&parts.vitals.delivery).oversee();
+            parts.tasks.push(spawn::spawn("share-partitions", delivering));
+            let (vitals, stop) = (Arc::clone(&parts.vitals), parts.stop_background.clone());
+            parts.tasks.push(spawn::spawn("catalog", super::catalog::maintain(vitals, stop)));
+        }
+        // Another listener may advertise a port that only a host or a load balancer forwards.
+        let first = startup.listeners.first_advertised().clone();
+        drop(startup.spawn_control("advertised address", advertise::check(first)));
+        parts.vitals.outage.accepts_clients.send_replace(true);
+        parts.vitals.enter(Phase::Ready);
+        let identity = startup.dir.identity();
+        purlin_base::info!(
+            node = %identity.node_id, cluster = %identity.cluster_id,
+            advertised = startup.listeners.describe()[1], rpc = startup.advertised_rpc,
+            settings = startup.config.broker.summary(), version = crate::version::VERSION,
+            took_ms = startup.started.elapsed().as_millis(),
+            "the node serves"
+        );
+        Ok(())
+    }
+
+    fn into_running(self) -> RunningNode {
+        let Startup { dir, addresses, control, data, .. } = self.startup;
+        RunningNode::new(dir, addresses, control, data, self.parts, self.clients, self.serving)
+    }
+}
+
+/// Waits until the partitions are open, the controller has unfenced this node, and the partitions
+/// reflect that.
+async fn take_up(parts: &Parts, mut taken: watch::Receiver<Option<Taken>>) -> Result<(), Error> {
+    let ended = |_| Error::Metadata("the partitions could not be taken up".to_owned());
+    // The first image that is taken up is as new as the registration.
+    taken.wait_for(Option::is_some).await.map_err(ended)?;
+    // Else it could be elected for records that were lost here.
+    parts.notices.petitions.all_told().await;
+    // Before it gets any records that the other nodes' defaults might delete.
+    defaults::publish(&parts.reconciler, &parts.metadata).await;
+    parts.broker.set_ready();
+    parts.broker.unfenced().await;
+    // The word of the controller runs ahead of what is applied here.
+    taken.wait_for(|taken| taken.is_some_and(|one| one.alive)).await.map_err(ended)?;
+    Ok(())
+}
+
+/// What was made of the newest image.
+#[derive(Debug, Clone, Copy)]
+struct Taken {
+    /// Whether it says that this node may lead.
+    alive: bool,
+}
+
+/// Follows the metadata and makes the partitions so, until the shutdown.
+async fn follow(
+    reconciler: Arc<Reconciler>,
+    broker: Arc<Broker>,
+    taken: watch::Sender<Option<Taken>>,
+    mut shutdown: Shutdown,
+) {
+    let mut news = broker.metadata.subscribe();
+    loop {
+        let next = tokio::select! {
+            () = shutdown.wait() => return,
+            next = news.next() => next,
+        };
+        let Some((image, delta)) = next else { return };
+        let alive = image.is_alive(broker.node_id());
+        if image.state().node(broker.node_id()).is_some_and(|node| node.removed) {
+            let reason = format!("node {} was removed from the cluster", broker.node_id());
+            broker.gone(Gone::for_good(reason));
+        }
+        let worker = Arc::clone(&reconciler);
+        let applied_count = image.applied_count();
+        let done = spawn::blocking("reconcile", move || worker.apply(&image, &delta)).await;
+        if done.is_none() {
+            purlin_base::error!("the partitions no longer follow the metadata; restart the node");
+            return;
+        }
+        broker.metadata.set_taken_up(applied_count);
+        taken.send_replace(Some(Taken { alive }));
+    }
+}

@@ -1,0 +1,231 @@
+//! A store's credentials, region and endpoint, from its provider's environment variables.
+//!
+//! Without credentials, `object_store` asks the cloud's metadata service. So they are checked here.
+
+use super::location::{BucketUrl, Provider};
+use crate::limits::bucket::{BACKOFF_MS_MAX, CONNECT_MS, REQUEST_MS, SECRET_FILE_BYTES_MAX};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
+use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
+use std::collections::BTreeMap;
+use std::io::{self, Read as _};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The names that Azure's own tools use, with those of `object_store`.
+const ALIASES: [(&str, &str); 2] = [
+    ("AZURE_STORAGE_ACCOUNT", "AZURE_STORAGE_ACCOUNT_NAME"),
+    ("AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY"),
+];
+
+/// Shorter values are not removed from errors, where they would match ordinary words.
+const SECRET_BYTES_MIN: usize = 8;
+
+/// The operator's choices, besides the variables.
+#[derive(Debug, Clone, Copy)]
+pub struct ConnectOptions {
+    /// Without keys, ask the metadata service of this machine or container.
+    pub instance_credentials: bool,
+    /// How long a failing request is retried.
+    pub retry_timeout: Duration,
+}
+
+/// One provider's variables, by name.
+pub(super) struct Settings {
+    provider: Provider,
+    values: BTreeMap<String, String>,
+}
+
+fn key_of<K: FromStr>(name: &str) -> Option<K> {
+    name.to_ascii_lowercase().parse().ok()
+}
+
+fn read_secret(path: &str) -> io::Result<String> {
+    let mut text = String::new();
+    // It may be a pipe, which has no length.
+    let count =
+        std::fs::File::open(path)?.take(SECRET_FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
+    if count as u64 > SECRET_FILE_BYTES_MAX {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    match text.trim_start_matches('\u{feff}').trim() {
+        "" => Err(io::Error::other("the file is empty")),
+        text => Ok(text.to_owned()),
+    }
+}
+
+impl Settings {
+    /// `NAME_FILE` names a file with the value of `NAME`. An empty variable counts as unset.
+    pub(super) fn read(
+        provider: Provider,
+        variables: impl Iterator<Item = (String, String)>,
+    ) -> Result<Self, String> {
+        let known = |name: &str| {
+            let name = ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |it| it.1);
+            let (prefix, is_key) = match provider {
+                Provider::S3 => ("AWS_", key_of::<AmazonS3ConfigKey>(name).is_some()),
+                Provider::Google => ("GOOGLE_", key_of::<GoogleConfigKey>(name).is_some()),
+                Provider::Azure => ("AZURE_", key_of::<AzureConfigKey>(name).is_some()),
+            };
+            (is_key && name.starts_with(prefix)).then(|| name.to_owned())
+        };
+        let mut values = BTreeMap::new();
+        for (name, value) in variables.filter(|(_, value)| !value.trim().is_empty()) {
+            let (key, value) = if let Some(key) = known(&name) {
+                (key, value.trim().to_owned())
+            } else if let Some(key) = name.strip_suffix("_FILE").and_then(known) {
+                (key, read_secret(&value).map_err(|error| format!("{name}: {value}: {error}"))?)
+            } else {
+                continue;
+            };
+            // The library panics on a value that cannot be part of a header.
+            let is_json = key.ends_with("SERVICE_ACCOUNT_KEY");
+            if !is_json && value.contains(char::is_control) {
+                return Err(format!("{name} holds a line break or another control character"));
+            }
+            if values.insert(key.clone(), value.clone()).is_some_and(|other| other != value) {
+                return Err(format!("{name} and another variable give {key} different values"));
+            }
+        }
+        Ok(Self { provider, values })
+    }
+
+    fn typed<K: FromStr>(&self) -> impl Iterator<Item = (K, &String)> {
+        self.values.iter().filter_map(|(name, value)| Some((key_of(name)?, value)))
+    }
+
+    fn has_one_of<K: FromStr + PartialEq>(&self, sets: &[&[K]]) -> bool {
+        let has = |wanted: &K| self.typed::<K>().any(|(key, _)| key == *wanted);
+        sets.iter().any(|set| set.iter().all(has))
+    }
+
+    pub(super) fn secrets(&self) -> Vec<String> {
+        let is_secret = |name: &str| {
+            !name.ends_with("_FILE")
+                && ["KEY", "SECRET", "TOKEN"].iter().any(|it| name.contains(it))
+        };
+        let secrets = self.values.iter().filter(|(name, _)| is_secret(name)).map(|(_, it)| it);
+        secrets.filter(|value| value.len() >= SECRET_BYTES_MIN).cloned().collect()
+    }
+
+    /// Fails if the store would have to ask a metadata service, and may not.
+    pub(super) fn check(&self, instance_credentials: bool) -> Result<(), String> {
+        let (has_credentials, usual) = match self.provider {
+            Provider::S3 => {
+                use AmazonS3ConfigKey::{
+                    AccessKeyId, RoleArn, SecretAccessKey, WebIdentityTokenFile,
+                };
+                let sets: [&[_]; 2] =
+                    [&[AccessKeyId, SecretAccessKey], &[RoleArn, WebIdentityTokenFile]];
+                (self.has_one_of(&sets), "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+            }
+            Provider::Google => {
+                use GoogleConfigKey::{
+                    ApplicationCredentials, BearerToken, ServiceAccount, ServiceAccountKey,
+                };
+                let sets: [&[_]; 4] = [
+                    &[ApplicationCredentials],
+                    &[BearerToken],
+                    &[ServiceAccount],
+                    &[ServiceAccountKey],
+                ];
+                (self.has_one_of(&sets), "GOOGLE_APPLICATION_CREDENTIALS")
+            }
+            Provider::Azure => {
+                use AzureConfigKey::{
+                    AccessKey, AuthorityId, ClientId, ClientSecret, CredentialType,
+                    FederatedTokenFile, SasKey, Token,
+                };
+                let sets: [&[_]; 5] = [
+                    &[AccessKey],
+                    &[SasKey],
+                    &[Token],
+                    &[AuthorityId, ClientId, ClientSecret],
+                    &[AuthorityId, ClientId, FederatedTokenFile],
+                ];
+                let is_managed = |(key, value): (AzureConfigKey, &String)| {
+                    key == CredentialType && value == "managed_identity"
+                };
+                let has = self.has_one_of(&sets) && !self.typed().any(is_managed);
+                (has, "AZURE_STORAGE_ACCOUNT and AZURE_STORAGE_KEY")
+            }
+        };
+        if has_credentials || instance_credentials {
+            return Ok(());
+        }
+        Err(format!("there are no credentials: set {usual}, or allow instance credentials"))
+    }
+
+    /// Whether an endpoint is plain HTTP. The library panics on one that is no URL.
+    pub(super) fn has_plain_endpoint(&self) -> Result<bool, String> {
+        let is_endpoint = |name: &str| name.contains("ENDPOINT") || name.ends_with("BASE_URL");
+        let mut is_plain = false;
+        for (name, value) in &self.values {
+            if is_endpoint(name) && !name.contains("FABRIC") {
+                let url = url::Url::parse(value).ok().filter(|url| {
+                    let has_login = !url.username().is_empty() || url.password().is_some();
+                    let uri = value.parse::<ureq::http::Uri>();
+                    !has_login && uri.is_ok_and(|uri| uri.host().is_some())
+                });
+                match url.as_ref().map(url::Url::scheme) {
+                    Some("http") => is_plain = true,
+                    Some("https") => {}
+                    _ => {
+                        return Err(format!(
+                            "{name} must be https://HOST[:PORT] or http://HOST[:PORT]"
+                        ));
+                    }
+                }
+            }
+        }
+        Ok(is_plain)
+    }
+
+    /// Over TLS, which protects a request's body already, that body is not signed: its SHA-256 can
+    /// cost more CPU than all the rest of an upload.
+    pub(super) fn s3_builder(&self, client: ClientOptions) -> Result<AmazonS3Builder, String> {
+        let builder = AmazonS3Builder::new()
+            .with_client_options(client)
+            .with_unsigned_payload(!self.has_plain_endpoint()?);
+        Ok(self.typed().fold(builder, |it, (key, to)| it.with_config(key, to)))
+    }
+
+    pub(super) fn build(
+        &self,
+        url: &BucketUrl,
+        options: ConnectOptions,
+    ) -> Result<Arc<dyn ObjectStore>, String> {
+        self.check(options.instance_credentials)?;
+        let client = ClientOptions::new()
+            .with_allow_http(self.has_plain_endpoint()?)
+            .with_connect_timeout(Duration::from_millis(CONNECT_MS))
+            .with_timeout(Duration::from_millis(REQUEST_MS));
+        let max_backoff = Duration::from_millis(BACKOFF_MS_MAX);
+        let retry = RetryConfig {
+            backoff: BackoffConfig { max_backoff, ..Default::default() },
+            max_retries: 1_000,
+            retry_timeout: options.retry_timeout,
+        };
+        let built: object_store::Result<Arc<dyn ObjectStore>> = match self.provider {
+            Provider::S3 => {
+                let builder = self.s3_builder(client)?.with_retry(retry);
+                builder.with_bucket_name(&url.bucket).build().map(|it| Arc::new(it) as _)
+            }
+            Provider::Google => {
+                let builder =
+                    GoogleCloudStorageBuilder::new().with_client_options(client).with_retry(retry);
+                let builder = self.typed().fold(builder, |it, (key, to)| it.with_config(key, to));
+                builder.with_bucket_name(&url.bucket).build().map(|it| Arc::new(it) as _)
+            }
+            Provider::Azure => {
+                let builder =
+                    MicrosoftAzureBuilder::new().with_client_options(client).with_retry(retry);
+                let builder = self.typed().fold(builder, |it, (key, to)| it.with_config(key, to));
+                builder.with_container_name(&url.bucket).build().map(|it| Arc::new(it) as _)
+            }
+        };
+        built.map_err(|error| error.to_string())
+    }
+}

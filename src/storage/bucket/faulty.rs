@@ -1,0 +1,135 @@
+//! A store in memory that fails, stalls or loses responses, for tests.
+
+use super::Bucket;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+use object_store::memory::InMemory;
+use object_store::path::Path as Key;
+use object_store::{
+    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
+    PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+};
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// Quoted by every injected error, as a store quotes a rejected request.
+pub(crate) const SECRET: &str = "the-secret-key";
+
+/// What happens to one client. Requests count from 0.
+#[derive(Debug, Clone, Copy)]
+pub enum Fault {
+    None,
+    /// This request fails, and so does every later one.
+    FailFrom(usize),
+    /// The process is paused for this long before it sends this request.
+    PauseAt(usize, Duration),
+    /// Every conditional write takes effect, and then reports an error.
+    LoseResponses,
+    IgnoreConditions,
+}
+
+/// The objects, shared by all clients.
+#[derive(Debug, Clone, Default)]
+pub struct Server(Arc<InMemory>);
+
+impl Server {
+    pub fn client(&self, fault: Fault) -> Bucket {
+        let (objects, requests, gate) = (Arc::clone(&self.0), Arc::default(), Arc::default());
+        let store = Arc::new(Client { objects, fault, requests, gate });
+        Bucket { store, prefix: Key::from("some/prefix"), secrets: [SECRET.to_owned()].into() }
+    }
+
+    pub fn fork(&self) -> Self {
+        Self(Arc::new(self.0.fork()))
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Client {
+    objects: Arc<InMemory>,
+    fault: Fault,
+    requests: Arc<AtomicUsize>,
+    /// Held during a pause, which so stops the client's other tasks too.
+    gate: Arc<tokio::sync::Mutex<()>>,
+}
+
+fn injected() -> object_store::Error {
+    object_store::Error::Generic { store: "test", source: format!("503 for {SECRET}").into() }
+}
+
+impl Client {
+    async fn admit(&self) -> Result<()> {
+        let _gate = self.gate.lock().await;
+        match (self.fault, self.requests.fetch_add(1, Ordering::SeqCst)) {
+            (Fault::FailFrom(first), request) if request >= first => return Err(injected()),
+            (Fault::PauseAt(at, time), request) if request == at => tokio::time::sleep(time).await,
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Client {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{:?}", self.fault)
+    }
+}
+
+#[async_trait::async_trait]
+impl ObjectStore for Client {
+    async fn put_opts(&self, key: &Key, body: PutPayload, how: PutOptions) -> Result<PutResult> {
+        self.admit().await?;
+        match self.fault {
+            Fault::IgnoreConditions => {
+                self.objects.put_opts(key, body, PutOptions::default()).await
+            }
+            Fault::LoseResponses if how.mode != PutMode::Overwrite => {
+                self.objects.put_opts(key, body, how).await.and_then(|_| Err(injected()))
+            }
+            _ => self.objects.put_opts(key, body, how).await,
+        }
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        key: &Key,
+        how: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        self.admit().await?;
+        self.objects.put_multipart_opts(key, how).await
+    }
+
+    async fn get_opts(&self, key: &Key, how: GetOptions) -> Result<GetResult> {
+        self.admit().await?;
+        self.objects.get_opts(key, how).await
+    }
+
+    fn delete_stream(
+        &self,
+        keys: BoxStream<'static, Result<Key>>,
+    ) -> BoxStream<'static, Result<Key>> {
+        let client = self.clone();
+        let admitted =
+            async move { client.admit().await.map(|()| client.objects.delete_stream(keys)) };
+        stream::once(admitted).try_flatten().boxed()
+    }
+
+    fn list(&self, prefix: Option<&Key>) -> BoxStream<'static, Result<ObjectMeta>> {
+        let (client, prefix) = (self.clone(), prefix.cloned());
+        let admitted =
+            async move { client.admit().await.map(|()| client.objects.list(prefix.as_ref())) };
+        stream::once(admitted).try_flatten().boxed()
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Key>) -> Result<ListResult> {
+        self.admit().await?;
+        self.objects.list_with_delimiter(prefix).await
+    }
+
+    async fn copy_opts(&self, from: &Key, to: &Key, how: CopyOptions) -> Result<()> {
+        self.admit().await?;
+        self.objects.copy_opts(from, to, how).await
+    }
+}

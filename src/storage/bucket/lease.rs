@@ -1,0 +1,124 @@
+//! An object that one process holds by rewriting it.
+//!
+//! No clocks are compared: a lease is taken over after it was seen not to change. A paused holder
+//! can thus lose it, and must call [`Lease::is_held`] before each step that needs it.
+
+use super::{Bucket, Version};
+use crate::env::{rng, spawn};
+use crate::limits::bucket::{LEASE_BYTES_MAX, LEASE_MS, LEASE_RENEW_MS};
+use crate::types::TopicId;
+use bytes::Bytes;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep};
+
+const FREE: &[u8] = b"free\n";
+
+/// Time between two looks at another holder's lease.
+const POLL: Duration = Duration::from_millis(500);
+
+/// Renewed in the background until it is released or dropped.
+#[derive(Debug)]
+pub struct Lease {
+    holder: Holder,
+    renewal: AbortHandle,
+}
+
+#[derive(Debug, Clone)]
+struct Holder {
+    bucket: Bucket,
+    name: &'static str,
+    id: String,
+}
+
+impl Holder {
+    /// Each `step` gives other content, and so another version.
+    async fn write(&self, step: u64, over: Option<Version>) -> io::Result<Option<Version>> {
+        self.bucket.put_if(self.name, format!("{} {step}\n", self.id).into(), over).await
+    }
+
+    /// The lease's version, if it is ours.
+    async fn current(&self) -> io::Result<Option<Version>> {
+        let found = self.bucket.get(self.name, LEASE_BYTES_MAX).await?;
+        Ok(found.filter(|(text, _)| text.starts_with(self.id.as_bytes())).map(|(_, it)| it))
+    }
+
+    /// Returns whether the lease was free or abandoned, and is now ours.
+    async fn take(&self) -> io::Result<bool> {
+        let mut seen = self.bucket.get(self.name, LEASE_BYTES_MAX).await?;
+        let is_free = |seen: &Option<(Bytes, Version)>| seen.as_ref().is_none_or(|it| it.0 == FREE);
+        let deadline = Instant::now() + Duration::from_millis(LEASE_MS);
+        while !is_free(&seen) && Instant::now() < deadline {
+            sleep(POLL).await;
+            let now = self.bucket.get(self.name, LEASE_BYTES_MAX).await?;
+            if now != seen && !is_free(&now) {
+                return Ok(false);
+            }
+            seen = now;
+        }
+        let Some(first) = self.write(0, seen.map(|(_, it)| it)).await? else { return Ok(false) };
+        if self.write(1, Some(first.clone())).await?.is_none() {
+            return Ok(false);
+        }
+        // Some S3-compatible stores accept a condition and ignore it.
+        if self.write(2, Some(first)).await?.is_some() || self.write(3, None).await?.is_some() {
+            let cause = "the store ignores conditional writes (If-Match and If-None-Match)";
+            return Err(io::Error::new(ErrorKind::Unsupported, cause));
+        }
+        Ok(true)
+    }
+
+    async fn renew(self) {
+        for step in 4.. {
+            sleep(Duration::from_millis(LEASE_RENEW_MS)).await;
+            // The holder's own requests report a store that stays unreachable.
+            match self.current().await {
+                Ok(None) => return,
+                Ok(version) => drop(self.write(step, version).await),
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+impl Lease {
+    /// `None` if a live process holds it. Waits for the lease of a dead one to run out.
+    pub async fn acquire(bucket: &Bucket, name: &'static str) -> io::Result<Option<Self>> {
+        let id = TopicId(rng::id_bytes()).to_string();
+        let holder = Holder { bucket: bucket.clone(), name, id };
+        if !holder.take().await? {
+            return Ok(None);
+        }
+        let renewal = spawn::spawn("renew a lease", holder.clone().renew()).abort_handle();
+        Ok(Some(Self { holder, renewal }))
+    }
+
+    /// True if no other process has held the lease since it was acquired.
+    pub async fn is_held(&self) -> io::Result<bool> {
+        Ok(self.holder.current().await?.is_some())
+    }
+
+    /// Spares the next holder its wait. A failure costs only that.
+    pub async fn release(self) {
+        self.renewal.abort();
+        let Holder { bucket, name, .. } = &self.holder;
+        let release = async {
+            // A renewal may still be on its way.
+            while let Ok(Some(version)) = self.holder.current().await {
+                let written = bucket.put_if(name, Bytes::from_static(FREE), Some(version)).await;
+                if !matches!(written, Ok(None)) {
+                    break;
+                }
+                sleep(POLL).await;
+            }
+        };
+        let _ = tokio::time::timeout(Duration::from_millis(LEASE_MS), release).await;
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.renewal.abort();
+    }
+}

@@ -1,0 +1,215 @@
+//! Objects under one prefix of an object store.
+//!
+//! Invariants:
+//! - Credentials appear in no error.
+//! - No metadata service is asked for credentials unless the operator allows it.
+
+mod credentials;
+#[cfg(any(test, feature = "testing"))]
+pub mod faulty;
+mod lease;
+mod location;
+#[cfg(test)]
+mod tests;
+
+pub use credentials::ConnectOptions;
+pub use lease::Lease;
+pub(crate) use location::BucketUrl;
+pub use location::Location;
+pub use location::url_scheme;
+
+use crate::limits::bucket::ERROR_CHARS_MAX;
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path as Key;
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion};
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Changes whenever an object's content does.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Version(UpdateVersion);
+
+/// A stored object. Its name is relative to the prefix.
+#[derive(Debug)]
+pub struct Object {
+    pub name: String,
+    pub bytes: u64,
+    pub version: Version,
+}
+
+/// A prefix in a bucket. Clones share their connections.
+#[derive(Clone)]
+pub struct Bucket {
+    store: Arc<dyn ObjectStore>,
+    prefix: Key,
+    /// Removed from errors, because stores quote the request that they reject.
+    secrets: Arc<[String]>,
+}
+
+impl fmt::Debug for Bucket {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Bucket").field("prefix", &self.prefix).finish_non_exhaustive()
+    }
+}
+
+impl Bucket {
+    /// Takes its credentials from the environment. Sends no request.
+    pub fn connect(url: &BucketUrl, options: ConnectOptions) -> Result<Self, String> {
+        let variables = std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
+        let settings = credentials::Settings::read(url.provider, variables)?;
+        let secrets: Arc<[String]> = settings.secrets().into();
+        let store = settings.build(url, options).map_err(|cause| redacted(cause, &secrets))?;
+        Ok(Self { store, prefix: url.prefix.clone(), secrets })
+    }
+
+    /// As [`Self::connect`], also for a `file://` URL. A directory has no conditional updates.
+    pub fn open(url: &str, options: ConnectOptions) -> Result<Self, String> {
+        match Location::parse(url.into())? {
+            Location::Bucket(url) => Self::connect(&url, options),
+            Location::Directory(path) if url_scheme(url).is_some() => {
+                let prefix = Key::from_absolute_path(path).map_err(|error| error.to_string())?;
+                let store = LocalFileSystem::new().with_fsync(true).with_automatic_cleanup(true);
+                Ok(Self { store: Arc::new(store), prefix, secrets: Arc::default() })
+            }
+            Location::Directory(_) => {
+                Err("expected a URL that begins with s3://, gs://, az:// or file:///".to_owned())
+            }
+        }
+    }
+
+    fn key(&self, name: &str) -> io::Result<Key> {
+        Key::parse(format!("{}/{name}", self.prefix)).map_err(io::Error::other)
+    }
+
+    fn object(&self, meta: ObjectMeta) -> Object {
+        let key = meta.location.as_ref();
+        let name = key.strip_prefix(self.prefix.as_ref()).unwrap_or(key).trim_start_matches('/');
+        let version = Version(UpdateVersion { e_tag: meta.e_tag, version: meta.version });
+        Object { name: name.to_owned(), bytes: meta.size, version }
+    }
+
+    fn explain(&self, error: object_store::Error) -> io::Error {
+        let kind = match error {
+            object_store::Error::NotFound { .. } => ErrorKind::NotFound,
+            object_store::Error::PermissionDenied { .. }
+            | object_store::Error::Unauthenticated { .. } => ErrorKind::PermissionDenied,
+            _ => ErrorKind::Other,
+        };
+        // Only the innermost error tells a refused connection from a bad certificate.
+        let outermost: &dyn std::error::Error = &error;
+        let innermost = std::iter::successors(Some(outermost), |it| it.source()).last();
+        let (mut text, cause) = (error.to_string(), innermost.unwrap_or(outermost).to_string());
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+        io::Error::new(kind, redacted(summary(&text).unwrap_or(text), &self.secrets))
+    }
+
+    /// `None` if there is no such object.
+    pub async fn head(&self, name: &str) -> io::Result<Option<Object>> {
+        match self.store.head(&self.key(name)?).await {
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            found => found.map(|meta| Some(self.object(meta))).map_err(|it| self.explain(it)),
+        }
+    }
+
+    /// The whole object, or `None` if there is none. Fails if it is larger than `limit`.
+    pub async fn get(&self, name: &str, limit: u64) -> io::Result<Option<(Bytes, Version)>> {
+        let found = match self.store.get(&self.key(name)?).await {
+            Err(object_store::Error::NotFound { .. }) => return Ok(None),
+            found => found.map_err(|it| self.explain(it))?,
+        };
+        let object = self.object(found.meta.clone());
+        if object.bytes > limit {
+            return Err(ErrorKind::FileTooLarge.into());
+        }
+        Ok(Some((found.bytes().await.map_err(|it| self.explain(it))?, object.version)))
+    }
+
+    pub async fn get_range(&self, name: &str, range: Range<u64>) -> io::Result<Bytes> {
+        self.store.get_range(&self.key(name)?, range).await.map_err(|it| self.explain(it))
+    }
+
+    /// For names that are never used for other content, so that the request can be repeated.
+    pub async fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {
+        self.put_chunks(name, vec![bytes]).await
+    }
+
+    /// As [`Self::put`], without joining the content first.
+    pub(crate) async fn put_chunks(&self, name: &str, chunks: Vec<Bytes>) -> io::Result<()> {
+        let result = self.store.put(&self.key(name)?, chunks.into_iter().collect()).await;
+        result.map(drop).map_err(|it| self.explain(it))
+    }
+
+    /// Writes only over the `expected` version, or over no object. Returns `None` if it finds
+    /// other content there.
+    pub async fn put_if(
+        &self,
+        name: &str,
+        bytes: Bytes,
+        expected: Option<Version>,
+    ) -> io::Result<Option<Version>> {
+        let mode = expected.map_or(PutMode::Create, |Version(it)| PutMode::Update(it));
+        let (key, payload) = (self.key(name)?, bytes.clone().into());
+        let error = match self.store.put_opts(&key, payload, mode.into()).await {
+            Ok(written) => return Ok(Some(Version(written.into()))),
+            Err(error) => error,
+        };
+        // If only the response was lost, a retry conflicts with the first attempt.
+        match (self.get(name, bytes.len() as u64).await, error) {
+            (Ok(Some((stored, version))), _) if stored == bytes => Ok(Some(version)),
+            (
+                _,
+                object_store::Error::AlreadyExists { .. }
+                | object_store::Error::Precondition { .. },
+            ) => Ok(None),
+            (_, error) => Err(self.explain(error)),
+        }
+    }
+
+    /// Every object below `directory`, in no particular order.
+    pub fn list(&self, directory: &str) -> io::Result<BoxStream<'_, io::Result<Object>>> {
+        let listed = self.store.list(Some(&self.key(directory)?));
+        Ok(listed.map_ok(|meta| self.object(meta)).map_err(|it| self.explain(it)).boxed())
+    }
+
+    /// The names of the directories in `directory`.
+    pub async fn directories(&self, directory: &str) -> io::Result<Vec<String>> {
+        let listed = self.store.list_with_delimiter(Some(&self.key(directory)?)).await;
+        let found = listed.map_err(|it| self.explain(it))?.common_prefixes;
+        Ok(found.iter().filter_map(Key::filename).map(str::to_owned).collect())
+    }
+
+    /// An object that is already gone is no error.
+    pub async fn remove(&self, names: &[String]) -> io::Result<()> {
+        let keys = names.iter().map(|name| self.key(name)).collect::<io::Result<Vec<_>>>()?;
+        let mut results = self.store.delete_stream(stream::iter(keys).map(Ok).boxed());
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(self.explain(error)),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The code and message of a store's error document, which can be long.
+fn summary(text: &str) -> Option<String> {
+    let element = |name: &str| Some(text.split_once(name)?.1.split_once("</")?.0.to_owned());
+    Some(format!("{}: {}", element("<Code>")?, element("<Message>")?))
+}
+
+/// One short line without the secrets.
+fn redacted(text: String, secrets: &[String]) -> String {
+    let text = secrets.iter().fold(text, |text, secret| text.replace(secret, "[redacted]"));
+    let words: Vec<&str> = text.split_whitespace().collect();
+    words.join(" ").chars().take(ERROR_CHARS_MAX).collect()
+}

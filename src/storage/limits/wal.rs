@@ -1,0 +1,81 @@
+//! Limits of the write-ahead log and of recovery checkpoints.
+
+/// A larger flush of one log syncs its segment instead. Writing this much twice costs about as much
+/// as a sync.
+pub(crate) const WAL_ENTRY_BYTES_MAX: u64 = 128 * 1024;
+
+/// A request of at most this size appends to all its partitions before it asks for a flush.
+pub(crate) const FLUSH_BATCH_BYTES_MAX: usize = 512 * 1024;
+
+/// Size from which a write-ahead log file takes no more entries.
+pub(crate) const WAL_FILE_BYTES: u64 = 32 * 1024 * 1024;
+
+/// Files of one write-ahead log. With [`WAL_FILE_BYTES`], this bounds the replay at startup.
+pub(crate) const WAL_FILES_MAX: usize = 16;
+
+/// Full files that start a background sync of the segments. So does one, if a single segment has a
+/// file's worth of unsynced bytes: a longer sync could count as a hung disk.
+pub(crate) const WAL_RECLAIM_FILES: usize = 4;
+
+/// Writes are padded to this. A partial write of an uncached page would first have to read it.
+pub(crate) const WAL_BLOCK_BYTES: u64 = 4096;
+
+/// Zeros that are written ahead of a growing file, so that most syncs leave its length unchanged.
+pub(crate) const WAL_PREALLOCATED_BYTES_MAX: u64 = 1024 * 1024;
+
+/// Bytes that are gathered for one write call.
+pub(crate) const WAL_BUFFER_BYTES: usize = 1024 * 1024;
+
+/// How far replay searches for the next entry after the last intact one.
+pub(crate) const WAL_RESYNC_BYTES_MAX: u64 = 512 * 1024;
+
+/// The write-ahead log grows only while the usable disk space is this many times its size.
+pub(crate) const WAL_FREE_SPACE_FACTOR: u64 = 4;
+
+/// Background syncs that follow each other within this time use several threads, which is faster but
+/// delays other writes.
+pub(crate) const WAL_BUSY_INTERVAL_MS: u64 = 5_000;
+
+/// Threads that replay the write-ahead log at startup, or sync segments under heavy load.
+pub(crate) const WAL_THREADS: usize = 16;
+
+/// Bytes appended to a segment before its recovery checkpoint is written again.
+pub(crate) const RESUME_INTERVAL_BYTES: u64 = 256 * 1024;
+
+/// The scrub leaves a segment in the page cache for this long after a write or read.
+pub(crate) const SCRUB_KEEPS_CACHE_MS: i64 = 3_600_000;
+
+/// A larger batch is validated before its partition is locked, as is any compressed one.
+pub(crate) const LOCKED_VALIDATION_BYTES_MAX: usize = 16 * 1024;
+
+/// Appended bytes of all logs that are not in their segment files yet. Writing begins at half of it.
+pub(crate) const STAGE_BYTES_MAX: u64 = 48 * 1024 * 1024;
+
+/// How long appended bytes wait for others to share their write to the segment.
+pub(crate) const STAGE_MS_MAX: u64 = 1_000;
+
+/// Bytes of one write to a segment.
+pub(crate) const STAGE_WRITE_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// Buffers for those writes that are kept while there is load.
+pub(crate) const STAGE_BUFFERS_BYTES_MAX: usize = 6 * STAGE_WRITE_BYTES_MAX;
+
+/// Disk space that is reserved ahead of a small segment.
+pub(crate) const RESERVED_BYTES_MIN: u64 = 32 * 1024;
+
+/// A smaller write goes through the page cache: a direct one costs two more trips to the device.
+pub(crate) const DIRECT_WRITE_BYTES_MIN: u64 = 256 * 1024;
+
+/// From this mean size on, a write for each batch costs less than copying them together.
+pub(crate) const UNCOPIED_BATCH_BYTES_MIN: u64 = 128 * 1024;
+
+/// Alignment of a direct write's address, position and length. It suits all common devices.
+pub(crate) const DIRECT_ALIGNMENT_BYTES: usize = 4096;
+
+/// Bytes of a log that are written through the page cache after a read from its files.
+pub(crate) const CACHED_AFTER_READ_BYTES: u64 = 256 * 1024 * 1024;
+
+const _: () = assert!(STAGE_WRITE_BYTES_MAX.is_multiple_of(DIRECT_ALIGNMENT_BYTES));
+const _: () = assert!(DIRECT_WRITE_BYTES_MIN >= 2 * DIRECT_ALIGNMENT_BYTES as u64);
+const _: () = assert!(WAL_RECLAIM_FILES < WAL_FILES_MAX);
+const _: () = assert!(2 * WAL_ENTRY_BYTES_MAX < WAL_RESYNC_BYTES_MAX);

@@ -1,0 +1,434 @@
+//! Appending: check, stamp, roll if need be, queue or write, then the books.
+//!
+//! Nothing is written before every check has passed, and a write that stops half-way is cut off
+//! again, so a batch is on the log as a whole or not at all. Async workers append, so every system
+//! call on the way is made with [`spawn::in_place`].
+
+use super::config::{Appended, Origin};
+use super::core::Log;
+use super::error::{AppendError, Error, is_descriptor_shortage};
+use super::files::FileKind;
+use super::page_window::{Access, whole_steps};
+use super::producers;
+use super::segment::Segment;
+use super::staged::Route;
+use super::validate::{self, Checked, Incoming};
+use super::{records, txn_index};
+use crate::env::spawn;
+use crate::limits;
+use crate::protocol::records::{BatchHeader, BatchIter, ControlRecord, TimestampKind};
+use crate::types::mutant::Mutant;
+use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use bytes::{Bytes, BytesMut};
+use std::io;
+use std::ops::Range;
+
+/// A batch that is about to be written.
+struct Planned {
+    header: BatchHeader,
+    marker: Option<(ControlRecord, TimestampMs)>,
+    /// Where it lies in the bytes to be written.
+    at: Range<usize>,
+}
+
+/// A segment's positions and relative offsets must fit Kafka's signed 32 bits.
+const SEGMENT_SPAN_MAX: i64 = i32::MAX as i64;
+
+pub(super) fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+impl Log {
+    /// Appends exactly one batch as leader: checks it, gives it the next offset, stamps it. A batch
+    /// that an idempotent producer sent before is not appended again but answered with where it is.
+    ///
+    /// Nothing is synced. The caller flushes, and waits if it promised to.
+    ///
+    /// # Errors
+    /// By what the caller answers; nothing was appended.
+    ///
+    /// # Panics
+    /// When the epoch is older than the log's newest: the caller was to check its leadership.
+    pub fn append_as_leader(
+        &mut self,
+        batch: Bytes,
+        epoch: LeaderEpoch,
+        origin: Origin,
+    ) -> Result<Appended, AppendError> {
+        self.append_incoming(batch.into(), epoch, origin)
+    }
+
+    /// As [`Self::append_as_leader`], for a batch that may be validated already.
+    #[doc(hidden)]
+    pub fn append_incoming(
+        &mut self,
+        incoming: Incoming,
+        epoch: LeaderEpoch,
+        origin: Origin,
+    ) -> Result<Appended, AppendError> {
+        self.check_open()?;
+        assert!(
+            self.epochs.latest().is_none_or(|latest| latest <= epoch),
+            "appending in epoch {epoch} after {:?}",
+            self.epochs.latest()
+        );
+        let now = self.clock.now();
+        let Incoming { batch, checked, may_queue } = incoming;
+        let Checked { mut header, max_timestamp } =
+            checked.unwrap_or_else(|| validate::check(&batch, &self.config, origin, now))?;
+        let mut marker = self.marker_of(&header, &batch)?;
+        if let Some(seen) = self.producers.check(&header, marker.map(|found| found.0), origin)?
+            && !Mutant::DuplicateAppended.is_active()
+        {
+            if !may_queue {
+                self.write_staged().map_err(|error| self.refused("appending", error))?;
+            }
+            return Ok(self.duplicate(seen));
+        }
+        let segment_bytes = self.config.segment_bytes as usize;
+        // A coordinator could only give up on what it decided, so its batch gets a segment that large.
+        if batch.len() > segment_bytes && origin != Origin::Coordinator {
+            let bytes = batch.len();
+            return Err(AppendError::LargerThanSegment { bytes, bytes_max: segment_bytes });
+        }
+        self.shared.space.admit(batch.len(), origin).map_err(AppendError::DiskFull)?;
+
+        // The bytes are the producer's own where nobody else holds them; else they are copied once.
+        let mut bytes = batch.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
+        BatchHeader::stamp(&mut bytes, self.end, epoch);
+        header.base_offset = self.end;
+        header.leader_epoch = epoch;
+        let stamps_time = self.config.timestamp_kind == TimestampKind::LogAppendTime;
+        if stamps_time {
+            BatchHeader::stamp_append_time(&mut bytes, now);
+            header.attributes |= 1 << 3;
+            header.max_timestamp = now;
+            marker = marker.map(|(control, _)| (control, now));
+        } else if header.max_timestamp != max_timestamp {
+            // From here on everybody believes the header, and need not unpack the records.
+            BatchHeader::stamp_max_timestamp(&mut bytes, max_timestamp);
+            header.max_timestamp = max_timestamp;
+        }
+        let bytes = bytes.freeze();
+        let at = 0..bytes.len();
+        let (base_offset, last_offset) = (header.base_offset, header.last_offset());
+        let route = Route { may_queue, is_follower: false };
+        self.write(&bytes, &[Planned { header, marker, at }], route)?;
+        Ok(Appended {
+            base_offset,
+            last_offset,
+            append_time: stamps_time.then_some(now),
+            log_start_offset: self.start,
+            duplicate: false,
+            bytes,
+        })
+    }
+
+    /// Appends batches that a leader has stamped: copied from it by a follower, or Raft entries.
+    /// They must begin at the log's end or later (compaction leaves gaps).
+    ///
+    /// # Errors
+    /// [`AppendError::Corrupt`] and [`AppendError::UnexpectedOffset`] before anything is appended.
+    /// A full or failed disk may come when some of the batches are on the log; its end says which.
+    pub fn append_as_follower(
+        &mut self,
+        batches: Bytes,
+        origin: Origin,
+    ) -> Result<Appended, AppendError> {
+        self.check_open()?;
+        let planned = self.plan_replicated(&batches)?;
+        let (Some(first), Some(last)) = (planned.first(), planned.last()) else {
+            return Err(AppendError::Corrupt("there is no record batch".to_owned()));
+        };
+        let (base_offset, last_offset) = (first.header.base_offset, last.header.last_offset());
+        self.shared.space.admit(batches.len(), origin).map_err(AppendError::DiskFull)?;
+        let mut from = 0;
+        while from < planned.len() {
+            let run = self.run_length(&planned[from..]);
+            let until = from + run;
+            let bytes = batches.slice(planned[from].at.start..planned[until - 1].at.end);
+            let shift = planned[from].at.start;
+            let run: Vec<Planned> = planned[from..until]
+                .iter()
+                .map(|batch| Planned {
+                    header: batch.header.clone(),
+                    at: batch.at.start - shift..batch.at.end - shift,
+                    ..*batch
+                })
+                .collect();
+            self.write(&bytes, &run, Route { may_queue: true, is_follower: true })?;
+            from = until;
+        }
+        Ok(Appended {
+            base_offset,
+            last_offset,
+            append_time: None,
+            log_start_offset: self.start,
+            duplicate: false,
+            bytes: batches,
+        })
+    }
+
+    /// Whether the disk has room for a small batch.
+    ///
+    /// # Errors
+    /// [`AppendError::DiskFull`].
+    pub fn check_room(&self, origin: Origin) -> Result<(), AppendError> {
+        self.shared.space.admit(limits::SMALL_BATCH_BYTES, origin).map_err(AppendError::DiskFull)
+    }
+
+    fn check_open(&self) -> Result<(), AppendError> {
+        self.failure.as_ref().map_or(Ok(()), |why| Err(AppendError::Failed(why.clone())))
+    }
+
+    fn duplicate(&self, seen: producers::Seen) -> Appended {
+        let stamped = self.config.timestamp_kind == TimestampKind::LogAppendTime;
+        Appended {
+            base_offset: seen.first_offset,
+            last_offset: seen.last_offset,
+            append_time: stamped.then_some(seen.timestamp),
+            log_start_offset: self.start,
+            duplicate: true,
+            bytes: Bytes::new(),
+        }
+    }
+
+    fn marker_of(
+        &self,
+        header: &BatchHeader,
+        batch: &[u8],
+    ) -> Result<Option<(ControlRecord, TimestampMs)>, AppendError> {
+        if !header.is_control() || !header.has_producer() {
+            return Ok(None);
+        }
+        records::marker(header, batch).map_err(|error| AppendError::InvalidRecord {
+            message: error.to_string(),
+            records: Vec::new(),
+        })
+    }
+
+    fn plan_replicated(&self, batches: &Bytes) -> Result<Vec<Planned>, AppendError> {
+        let mut planned = Vec::new();
+        let mut next = self.end;
+        let mut at = 0;
+        for batch in BatchIter::new(batches) {
+            let corrupt = |error: &dyn std::fmt::Display| AppendError::Corrupt(error.to_string());
+            let (_, bytes) = batch.map_err(|error| corrupt(&error))?;
+            let header = BatchHeader::parse_checked(bytes).map_err(|error| corrupt(&error))?;
+            if header.last_offset_delta < 0 {
+                return Err(corrupt(&"the batch has a negative offset range"));
+            }
+            if header.base_offset < next {
+                return Err(AppendError::UnexpectedOffset { end: next, got: header.base_offset });
+            }
+            next = header.next_offset();
+            let marker = self.marker_of(&header, bytes).unwrap_or_else(|error| {
+                // Its leader took it, so the replica has to.
+                purlin_base::warn!(%error, "a control batch without a readable marker");
+                None
+            });
+            let end = at + bytes.len();
+            planned.push(Planned { header, marker, at: at..end });
+            at = end;
+        }
+        Ok(planned)
+    }
+
+    /// How many of the batches go into one segment with one write.
+    fn run_length(&self, planned: &[Planned]) -> usize {
+        let Some(first) = planned.first() else {
+            return 0;
+        };
+        let limit = u64::from(self.config.segment_bytes).min(SEGMENT_SPAN_MAX.unsigned_abs());
+        // The rest of this segment, if the first fits there; else a new one.
+        let active = self.segments.back();
+        let (size, base) = match active {
+            Some(active) if !self.must_roll(active, first, first.at.len()) => {
+                (active.size, active.base())
+            }
+            _ => (0, self.end),
+        };
+        let mut bytes = size;
+        let mut count = 0;
+        for batch in planned {
+            bytes += batch.at.len() as u64;
+            let fits = bytes <= limit && batch.header.last_offset().since(base) <= SEGMENT_SPAN_MAX;
+            if count > 0 && !fits {
+                break;
+            }
+            count += 1;
+        }
+        count
+    }
+
+    fn must_roll(&self, active: &Segment, first: &Planned, bytes: usize) -> bool {
+        if active.size == 0 {
+            // Only a jump of two thousand million offsets asks for another empty segment.
+            return first.header.last_offset().since(active.base()) > SEGMENT_SPAN_MAX;
+        }
+        let limit = u64::from(self.config.segment_bytes).min(SEGMENT_SPAN_MAX.unsigned_abs());
+        let index_max = u64::from(self.config.index_bytes_max).saturating_sub(24);
+        let waited = match active.first_timestamp() {
+            Ok(Some(start)) if start > TimestampMs::NONE => {
+                first.header.max_timestamp.since(start).0
+            }
+            _ => self.clock.now().since(active.created).0,
+        };
+        active.size + bytes as u64 > limit
+            || first.header.last_offset().since(active.base()) > SEGMENT_SPAN_MAX
+            || active.positions.bytes() > index_max
+            || active.times.bytes() > index_max
+            || waited > self.config.roll_ms()
+    }
+
+    /// Stores a run of batches in one segment, and keeps the books.
+    fn write(&mut self, bytes: &Bytes, run: &[Planned], route: Route) -> Result<(), AppendError> {
+        let Some(first) = run.first() else {
+            return Ok(());
+        };
+        let roll =
+            self.segments.back().is_none_or(|active| self.must_roll(active, first, bytes.len()));
+        if roll {
+            let span = first.header.last_offset().since(self.end);
+            let base = if span > SEGMENT_SPAN_MAX { first.header.base_offset } else { self.end };
+            match spawn::in_place(|| self.roll(base)) {
+                // The next append rolls instead.
+                Err(error) if is_descriptor_shortage(&error) && self.can_overfill(bytes, run) => {}
+                rolled => rolled.map_err(|error| self.refused("rolling a segment", error))?,
+            }
+        }
+        self.require_continuation(run, bytes.len() as u64)
+            .map_err(|error| AppendError::Failed(error.to_string()))?;
+        self.store(bytes, route).map_err(|error| self.refused("appending", error))?;
+        self.unflushed_bytes += bytes.len() as u64;
+        let interval = u64::from(self.config.index_interval_bytes);
+        let now = self.clock.now();
+        for batch in run {
+            let header = &batch.header;
+            self.active().note(header, interval);
+            self.epochs.assign(header.leader_epoch, header.base_offset);
+            self.end = header.next_offset();
+            let completed = self.producers.apply(header, batch.marker, now);
+            if let Some(completed) = completed.filter(|completed| completed.aborted) {
+                spawn::in_place(|| self.note_aborted(&completed))?;
+            }
+            let stored = bytes.slice(batch.at.clone());
+            let (base, last) = (header.base_offset, header.last_offset());
+            self.shared.tails.push(&self.tail, base, last, stored);
+        }
+        let active = self.segments.back().expect("invariant: it was just written to");
+        let written = whole_steps(active.size - bytes.len() as u64, active.size);
+        active.files.passed(written, Access::Written, &self.readers);
+        Ok(())
+    }
+
+    /// Asserts that the run continues the log, and that the indexes can address it.
+    fn require_continuation(&mut self, run: &[Planned], bytes: u64) -> Result<(), Error> {
+        let (start, flushed, mut next) = (self.start, self.flushed, self.end);
+        let active = self.active();
+        let (base, size) = (active.base(), active.size);
+        self.require(
+            start <= next && flushed <= next && size + bytes <= u64::from(u32::MAX),
+            format_args!(
+                "{bytes} bytes at position {size} of a log from {start} to {next}, flushed to {flushed}"
+            ),
+        )?;
+        for Planned { header, .. } in run {
+            let (first, last) = (header.base_offset, header.last_offset());
+            self.require(
+                next.max(base) <= first && first <= last && last.since(base) <= i64::from(u32::MAX),
+                format_args!("offsets {first} to {last} after {next} in segment {base}"),
+            )?;
+            next = last.next();
+        }
+        Ok(())
+    }
+
+    /// Whether the active segment's format can hold the run, whatever `segment.bytes` says.
+    fn can_overfill(&self, bytes: &Bytes, run: &[Planned]) -> bool {
+        self.segments.back().zip(run.last()).is_some_and(|(active, last)| {
+            active.size + bytes.len() as u64 <= SEGMENT_SPAN_MAX.unsigned_abs()
+                && last.header.last_offset().since(active.base()) <= SEGMENT_SPAN_MAX
+        })
+    }
+
+    fn refused(&mut self, doing: &str, error: io::Error) -> AppendError {
+        if is_full(&error) || is_descriptor_shortage(&error) {
+            return AppendError::DiskFull(format!("{doing}: {error}"));
+        }
+        let why = format!("{doing}: {error}");
+        self.fail(&why);
+        AppendError::Failed(why)
+    }
+
+    fn note_aborted(&mut self, completed: &producers::Completed) -> Result<(), AppendError> {
+        let active = self.active();
+        if !active.has_txn_index {
+            active.has_txn_index = true;
+            self.names_changed = true;
+        }
+        match txn_index::append(self.active(), &aborted(completed)) {
+            Ok(file) => {
+                self.unsynced_files.push(file);
+                Ok(())
+            }
+            // The marker is on the log already, so this cannot be refused any more.
+            Err(error) => {
+                let why = format!("writing the transaction index: {error}");
+                self.failed_for_shortage = is_descriptor_shortage(&error) || is_full(&error);
+                self.fail(&why);
+                Err(AppendError::Failed(why))
+            }
+        }
+    }
+
+    /// Seals the segment that is written to, and begins the next at `base`.
+    pub(super) fn roll(&mut self, base: Offset) -> io::Result<()> {
+        // Opened first: once the next segment exists, sealing must not fail for lack of a descriptor.
+        if let Some(old) = self.segments.back() {
+            old.files.log_for_writing()?;
+            old.files.write_staged()?;
+        }
+        let next = Segment::create(&self.disk, &self.shared, &self.dir, base, self.clock.now())?;
+        self.names_changed = true;
+        let old = self.segments.back_mut();
+        if let Some(old) = old {
+            let files = old.finish()?;
+            self.unsynced_files.extend(files);
+        }
+        self.segments.push_back(next);
+        // A hint, guarded by a checksum: without it the next open reads more.
+        if let Err(error) = self.write_snapshot() {
+            purlin_base::warn!(%error, dir = %self.dir.display(), "no producer snapshot was written");
+        }
+        Ok(())
+    }
+
+    /// Writes the producers as they are at the log's end, even if there are none: that spares
+    /// the next open from looking for some.
+    pub(super) fn write_snapshot(&mut self) -> Result<(), Error> {
+        if self.producers.is_undecided() {
+            // The next start has to meet the corrupt range again.
+            return Ok(());
+        }
+        let path = super::files::path_of(&self.dir, self.end, FileKind::Snapshot);
+        let bytes = producers::encode(&self.producers);
+        let written = self
+            .disk
+            .open(&path, crate::env::disk::OpenMode::CreateOrTruncate)
+            .and_then(|file| file.write_all_at(&bytes, 0).map(|()| file));
+        self.unsynced_files.push(written.map_err(Error::io(&path))?);
+        self.names_changed = true;
+        self.record_txn_checksums();
+        Ok(())
+    }
+}
+
+pub(super) fn aborted(completed: &producers::Completed) -> super::config::AbortedTransaction {
+    super::config::AbortedTransaction {
+        first_offset: completed.first_offset,
+        producer_id: completed.producer_id,
+        last_offset: completed.last_offset,
+        last_stable_offset: completed.last_stable_offset,
+    }
+}

@@ -1,0 +1,370 @@
+//! What becomes of one batch: kept byte for byte, packed anew with fewer records, or dropped.
+//!
+//! The rules are those of Kafka's cleaner (KIP-98, KIP-534), and one of ours: the first batch of
+//! each leader epoch stays, without records if need be, so that the epochs can always be told from
+//! the batches, here and on every replica that copies them.
+
+use super::Expiry;
+use super::expiring::Expiring;
+use super::keys::KeyMap;
+use crate::limits::COMPACT_BATCH_BYTES_MAX;
+use crate::log::config::AbortedTransaction;
+use crate::log::producers::Producers;
+use crate::log::records;
+use crate::protocol::records::{
+    BatchError, BatchHeader, ControlKind, RawRecords, TimestampKind, pack_records, unpack_records,
+};
+use crate::types::mutant::Mutant;
+use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+/// What becomes of a batch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Fate {
+    /// It stays as it is.
+    Keep,
+    /// It stays in these bytes: with some of its records, with none, or with a delete horizon.
+    Change(Vec<u8>),
+    /// Nothing of it stays.
+    Drop,
+}
+
+/// A batch's fate, and the largest timestamp of the records that stay.
+#[derive(Debug)]
+pub(super) struct Judged {
+    pub(super) fate: Fate,
+    pub(super) timestamp: TimestampMs,
+}
+
+/// The state of an active producer that must stay recoverable from the log.
+#[derive(Debug)]
+struct Active {
+    epoch: ProducerEpoch,
+    /// Whether it has written data in this epoch.
+    has_batches: bool,
+    /// The last offset of its newest batch that no truncation can remove.
+    last_settled: Option<Offset>,
+}
+
+/// The aborted transactions that reach into a log's part, by producer and marker.
+#[derive(Debug, Default)]
+pub(super) struct Aborted(BTreeMap<(ProducerId, Offset), AbortedTransaction>);
+
+impl Aborted {
+    pub(super) fn new(transactions: Vec<AbortedTransaction>) -> Self {
+        let by_marker = |one: AbortedTransaction| ((one.producer_id, one.last_offset), one);
+        Self(transactions.into_iter().map(by_marker).collect())
+    }
+
+    /// Whether the batch holds records of an aborted transaction.
+    pub(super) fn covers(&self, header: &BatchHeader) -> bool {
+        let id = header.producer_id;
+        header.is_transactional()
+            && self.0.range((id, header.base_offset)..).next().is_some_and(|((owner, _), one)| {
+                *owner == id && one.first_offset <= header.base_offset
+            })
+    }
+
+    fn ended_by(&self, header: &BatchHeader) -> Option<AbortedTransaction> {
+        self.0.get(&(header.producer_id, header.last_offset())).copied()
+    }
+}
+
+/// Judges the batches of a log, from its first one on, in order.
+#[derive(Debug)]
+pub(super) struct Filter {
+    keys: KeyMap,
+    /// What ends here or later is left alone: its keys are not all in the map.
+    upto: Offset,
+    now: TimestampMs,
+    expiry: Expiry,
+    delete_retention_ms: i64,
+    producers: HashMap<ProducerId, Active>,
+    aborted: Aborted,
+    /// Producers of whose transaction records were seen, and no end yet.
+    in_transaction: HashSet<ProducerId>,
+    last_epoch: Option<LeaderEpoch>,
+    /// Aborted transactions whose markers stay: the transaction index of what is written.
+    pub(super) still_aborted: Vec<AbortedTransaction>,
+    /// Records that did not stay.
+    pub(super) records_removed: u64,
+    /// Whether an expired tombstone or marker was among them.
+    pub(super) has_expired_any: bool,
+    pub(super) expiring: Expiring,
+}
+
+impl Filter {
+    pub(super) fn new(
+        keys: KeyMap,
+        upto: Offset,
+        (now, delete_retention_ms, expiry): (TimestampMs, i64, Expiry),
+        (producers, settled): (&Producers, Offset),
+        aborted: Aborted,
+    ) -> Self {
+        let active = |producer: &crate::log::producers::Producer| Active {
+            epoch: producer.epoch,
+            has_batches: !producer.batches.is_empty(),
+            last_settled: (producer.batches.iter().map(|seen| seen.last_offset))
+                .rfind(|offset| *offset < settled),
+        };
+        Self {
+            keys,
+            upto,
+            now,
+            expiry,
+            delete_retention_ms,
+            producers: producers.iter().map(|(id, producer)| (id, active(producer))).collect(),
+            aborted,
+            in_transaction: HashSet::new(),
+            last_epoch: None,
+            still_aborted: Vec::new(),
+            records_removed: 0,
+            has_expired_any: false,
+            expiring: Expiring::default(),
+        }
+    }
+
+    /// Judges the next batch, whose checksum was checked. One that has to grow by more than
+    /// `growth_max` bytes stays as it is.
+    pub(super) fn judge(
+        &mut self,
+        header: &BatchHeader,
+        batch: &[u8],
+        growth_max: usize,
+    ) -> Judged {
+        let begins_epoch = self.last_epoch != Some(header.leader_epoch);
+        self.last_epoch = Some(header.leader_epoch);
+        let fits = |bytes: &Vec<u8>| bytes.len() <= batch.len().saturating_add(growth_max);
+        let judged = if header.is_control() {
+            self.judge_control(header, batch)
+        } else {
+            self.judge_data(header, batch)
+        };
+        let judged = match judged.fate {
+            Fate::Drop if begins_epoch => empty(header, Keeping::Place),
+            _ => judged,
+        };
+        let judged = match judged.fate {
+            Fate::Change(bytes) if bytes == batch => Judged { fate: Fate::Keep, ..judged },
+            Fate::Change(bytes) if !fits(&bytes) => keep(header),
+            fate => Judged { fate, ..judged },
+        };
+        let kept = match &judged.fate {
+            Fate::Keep => Some(header.clone()),
+            Fate::Change(bytes) => BatchHeader::parse(bytes).ok(),
+            Fate::Drop => None,
+        };
+        // A batch keeps its delete horizon after its tombstones are gone.
+        if let Some(kept) =
+            kept.filter(|kept| kept.has_delete_horizon() && !self.has_expired(header))
+        {
+            self.expiring.note(kept.base_timestamp, kept.next_offset());
+        }
+        judged
+    }
+
+    fn judge_data(&mut self, header: &BatchHeader, batch: &[u8]) -> Judged {
+        if header.is_transactional() {
+            self.in_transaction.insert(header.producer_id);
+        }
+        if header.last_offset() >= self.upto {
+            return keep(header);
+        }
+        let remembered = self.remembers(header);
+        if header.record_count == 0 {
+            return if remembered { keep(header) } else { dropped() };
+        }
+        let left = if self.aborted.covers(header) {
+            self.records_removed += u64::from(header.record_count.unsigned_abs());
+            None
+        } else {
+            match self.select(header, batch) {
+                Ok(judged) => judged,
+                Err(error) => {
+                    // It was taken like this, so it is not ours to throw away.
+                    purlin_base::warn!(
+                        offset = %header.base_offset, %error,
+                        "records that cannot be decompressed are left as they are by compaction"
+                    );
+                    return keep(header);
+                }
+            }
+        };
+        match left {
+            Some(judged) => judged,
+            None if remembered => empty(header, Keeping::Producer),
+            None => dropped(),
+        }
+    }
+
+    /// Whether this batch holds its producer's last sequence number.
+    fn remembers(&self, header: &BatchHeader) -> bool {
+        let active = self.producers.get(&header.producer_id);
+        active.is_some_and(|active| active.last_settled == Some(header.last_offset()))
+    }
+
+    /// Picks the records that stay; `None` when there are none.
+    fn select(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<Option<Judged>, BatchError> {
+        let (records, count) = unpack_records(batch, COMPACT_BATCH_BYTES_MAX)?;
+        let mut kept = Vec::with_capacity(records.len());
+        let (mut kept_count, mut has_tombstone) = (0, false);
+        let mut max = TimestampMs::NONE;
+        for record in RawRecords::new(&records, count) {
+            let record = record?;
+            let offset = header.base_offset.plus(i64::from(record.offset_delta));
+            // As Kafka does: without a key a record has no place in a compacted log.
+            let Some(key) = record.key else { continue };
+            let is_newest = self.keys.newest(key).is_none_or(|newest| {
+                (offset >= newest) != Mutant::NewestRecordCompacted.is_active()
+            });
+            let is_due = self.has_expired(header);
+            if !is_newest || (!record.has_value && is_due) {
+                self.has_expired_any |= is_newest;
+                continue;
+            }
+            kept_count += 1;
+            has_tombstone |= !record.has_value;
+            max = max.max(header.record_timestamp(record.timestamp_delta));
+            kept.extend_from_slice(record.bytes);
+        }
+        self.records_removed += (count - kept_count) as u64;
+        if kept_count == 0 {
+            return Ok(None);
+        }
+        let needs_horizon = has_tombstone && !header.has_delete_horizon();
+        if kept_count == count && !needs_horizon {
+            return Ok(Some(Judged { fate: Fate::Keep, timestamp: max }));
+        }
+        let mut changed = BatchHeader {
+            record_count: i32::try_from(kept_count).unwrap_or(header.record_count),
+            ..header.clone()
+        };
+        if header.timestamp_kind() == TimestampKind::CreateTime {
+            changed.max_timestamp = max;
+        }
+        let bytes = if needs_horizon {
+            self.with_horizon(&changed, &kept, kept_count)?
+        } else {
+            pack_records(&changed, &kept)?
+        };
+        Ok(Some(Judged { fate: Fate::Change(bytes), timestamp: max }))
+    }
+
+    fn has_expired(&self, header: &BatchHeader) -> bool {
+        let is_allowed = match self.expiry {
+            Expiry::Allowed => true,
+            Expiry::Below(horizon) => header.last_offset() < horizon,
+            Expiry::Deferred => false,
+        };
+        is_allowed && header.has_delete_horizon() && header.base_timestamp <= self.now
+    }
+
+    /// Packs records with a delete horizon for a base timestamp (KIP-534): until then readers get
+    /// to see the tombstones.
+    fn with_horizon(
+        &self,
+        header: &BatchHeader,
+        records: &[u8],
+        count: usize,
+    ) -> Result<Vec<u8>, BatchError> {
+        let horizon = TimestampMs(self.now.0.saturating_add(self.delete_retention_ms));
+        let mut moved = Vec::with_capacity(records.len() + 8 * count);
+        for record in RawRecords::new(records, count) {
+            let record = record?;
+            let time = header.base_timestamp.0.wrapping_add(record.timestamp_delta);
+            record.write_with_delta(time.wrapping_sub(horizon.0), &mut moved);
+        }
+        let header = BatchHeader {
+            attributes: header.attributes | BatchHeader::DELETE_HORIZON_BIT,
+            base_timestamp: horizon,
+            ..header.clone()
+        };
+        pack_records(&header, &moved)
+    }
+
+    /// A marker stays as long as records of its transaction do, and then for as long as a tombstone:
+    /// a reader that has seen some of them must see the end, too.
+    fn judge_control(&mut self, header: &BatchHeader, batch: &[u8]) -> Judged {
+        let marker = records::marker(header, batch).ok().flatten().map(|(marker, _)| marker.kind);
+        let ends = matches!(marker, Some(ControlKind::Abort | ControlKind::Commit));
+        let has_records = ends && self.in_transaction.remove(&header.producer_id);
+        let in_reach = header.last_offset() < self.upto;
+        if has_records || !in_reach {
+            self.still_aborted.extend(self.aborted.ended_by(header));
+            return keep(header);
+        }
+        let remembered = self.producers.get(&header.producer_id).is_some_and(|active| {
+            // Nothing else tells the producer's epoch, by which older ones are fenced.
+            !active.has_batches && active.epoch == header.producer_epoch
+        });
+        match marker {
+            _ if header.record_count == 0 && remembered => keep(header),
+            _ if header.record_count == 0 => dropped(),
+            Some(ControlKind::Other(_)) | None => keep(header),
+            _ if !header.has_delete_horizon() => self.marker_with_horizon(header, batch),
+            _ if !self.has_expired(header) => keep(header),
+            _ => {
+                self.has_expired_any = true;
+                if remembered { empty(header, Keeping::Producer) } else { dropped() }
+            }
+        }
+    }
+
+    fn marker_with_horizon(&self, header: &BatchHeader, batch: &[u8]) -> Judged {
+        let changed = unpack_records(batch, COMPACT_BATCH_BYTES_MAX)
+            .and_then(|(records, count)| self.with_horizon(header, &records, count));
+        let kept = keep(header);
+        match changed {
+            Ok(bytes) => Judged { fate: Fate::Change(bytes), ..kept },
+            Err(_) => kept,
+        }
+    }
+}
+
+fn keep(header: &BatchHeader) -> Judged {
+    Judged { fate: Fate::Keep, timestamp: header.max_timestamp }
+}
+
+fn dropped() -> Judged {
+    Judged { fate: Fate::Drop, timestamp: TimestampMs::NONE }
+}
+
+/// Why a batch stays without records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Keeping {
+    /// For what it says of its producer.
+    Producer,
+    /// For its offsets and its epoch.
+    Place,
+}
+
+/// The batch without its records. Its offsets, its epoch and its largest timestamp stay.
+fn empty(header: &BatchHeader, keeping: Keeping) -> Judged {
+    let about_producer = BatchHeader::TRANSACTIONAL_BIT | BatchHeader::CONTROL_BIT;
+    let mut left = BatchHeader {
+        attributes: header.attributes & (BatchHeader::LOG_APPEND_TIME_BIT | about_producer),
+        base_timestamp: TimestampMs::NONE,
+        record_count: 0,
+        ..header.clone()
+    };
+    if keeping == Keeping::Place {
+        left.attributes &= !about_producer;
+        left.producer_id = ProducerId::NONE;
+        left.producer_epoch = ProducerEpoch::NONE;
+        left.base_sequence = Sequence::NONE;
+    }
+    let timestamp = match header.timestamp_kind() {
+        TimestampKind::CreateTime => TimestampMs::NONE,
+        TimestampKind::LogAppendTime => header.max_timestamp,
+    };
+    match pack_records(&left, &[]) {
+        Ok(bytes) => Judged { fate: Fate::Change(bytes), timestamp },
+        // No codec is named, and nothing is long.
+        Err(_) => Judged { fate: Fate::Keep, timestamp },
+    }
+}
+
+/// The batch's place without anything else: offsets and epoch.
+pub(super) fn placeholder(header: &BatchHeader) -> Judged {
+    empty(header, Keeping::Place)
+}

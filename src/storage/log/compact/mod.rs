@@ -1,0 +1,103 @@
+//! Compaction: of every key the last record stays, at its own offset.
+//!
+//! [`compact`] does one round over one log: it notes the newest offset of each key in the part that
+//! was not compacted yet, then writes the segments from the first on anew without what was
+//! overtaken. Nearly all of that happens without the log's lock; under it are only the short steps
+//! that plan, and that put finished segments in the place of old ones (`replace`).
+//!
+//! Invariants:
+//! - Only flushed records below the last stable offset are touched, and never the segment that is
+//!   written to. Old segments are replaced oldest first: while a tombstone is there, so may be what
+//!   it deletes, never the other way round.
+//! - Offsets, leader epochs, and what the log knows of active producers stay as they were. A segment
+//!   ends where it ended, if need be with a batch without records: a gap between segments always
+//!   means that something was lost.
+//! - Damage is never copied: the round ends with an error, and the segment stays as it is.
+//! - At any moment, a crash leaves each record in an old segment or in a new one.
+//!
+//! Must never: hold the lock while it reads or writes records, or decide when to run.
+
+mod expiring;
+mod filter;
+mod keys;
+pub mod occupied;
+mod output;
+mod plan;
+mod replace;
+mod round;
+
+pub(super) use expiring::Expiring;
+pub(super) use output::Finished;
+pub(super) use replace::Replaced;
+pub use round::compact;
+pub use round::compact_with;
+
+use super::core::Log;
+use crate::types::Offset;
+
+/// A log that can be compacted, with its lock inside.
+pub trait CompactTarget {
+    /// Does one short step under the lock. `None` when the log was closed, deleted or given up.
+    fn with_log<T>(&self, step: impl FnOnce(&mut Log) -> T) -> Option<T>;
+}
+
+/// What one round may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Allowance {
+    /// Records at this offset and later are left alone: the last stable offset.
+    pub stable: Offset,
+    /// Bytes of memory for the newest offset of each key (`log.cleaner.dedupe.buffer.size`). When
+    /// the keys do not fit, the rest of the log waits for the next round.
+    pub keys_bytes_max: usize,
+}
+
+/// Whether tombstones and transaction markers may be removed once their delete horizon has passed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Expiry {
+    Allowed,
+    /// Only those below the compaction horizon.
+    Below(Offset),
+    /// A replica is out of sync. If it missed one, it would keep a deleted or aborted record.
+    Deferred,
+}
+
+/// How much of a log waits to be compacted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Dirtiness {
+    /// Bytes of segments that earlier rounds went through.
+    pub clean_bytes: u64,
+    /// Bytes of segments that the next round would go through for the first time.
+    pub dirty_bytes: u64,
+    /// Whether a record has waited for longer than `max.compaction.lag.ms`.
+    pub is_overdue: bool,
+}
+
+impl Dirtiness {
+    /// The dirty part, from 0 to 1.
+    #[must_use]
+    pub fn ratio(&self) -> f64 {
+        match self.clean_bytes + self.dirty_bytes {
+            0 => 0.0,
+            all => self.dirty_bytes as f64 / all as f64,
+        }
+    }
+}
+
+/// What a round did.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Compacted {
+    /// Up to where the log is compacted now.
+    pub upto: Offset,
+    /// Different keys in the part that was dirty.
+    pub keys: usize,
+    /// Bytes of segments that were read, each counted once.
+    pub bytes_before: u64,
+    /// Bytes of the segments that took their place.
+    pub bytes_after: u64,
+    /// Records that are gone.
+    pub records_removed: u64,
+    /// Segments before.
+    pub segments_before: usize,
+    /// Segments after.
+    pub segments_after: usize,
+}

@@ -1,0 +1,228 @@
+//! A segment that is being written, under temporary names, to take the place of one or more.
+
+use super::filter::{Fate, Judged, placeholder};
+use super::plan::{Plan, Source};
+use crate::env::disk::{DiskFile, OpenMode};
+use crate::limits::{COMPACT_SEGMENTS_MERGED_MAX, COMPACT_SYNC_BYTES, COMPACT_WRITE_BYTES};
+use crate::log::config::{AbortedTransaction, Origin};
+use crate::log::error::Error;
+use crate::log::files::{FileKind, path_of};
+use crate::log::index::Entry;
+use crate::log::segment::Indexed;
+use crate::log::txn_index;
+use crate::protocol::records::BatchHeader;
+use crate::types::{Offset, TimestampMs};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Positions and relative offsets must fit Kafka's signed 32 bits.
+pub(super) const SPAN_MAX: u64 = i32::MAX as u64;
+
+/// Where the files of a segment are written before they take their names.
+pub(super) fn cleaned_path(dir: &Path, base: Offset, kind: FileKind) -> PathBuf {
+    let mut path = path_of(dir, base, kind).into_os_string();
+    path.push(".cleaned");
+    path.into()
+}
+
+/// A segment on its way.
+pub(super) struct Output<'a> {
+    plan: &'a Plan,
+    base: Offset,
+    file: Arc<dyn DiskFile>,
+    buffer: Vec<u8>,
+    written: u64,
+    unsynced: u64,
+    indexed: Indexed,
+    sources: Vec<Source>,
+    /// The last batch of the source, if nothing of it stayed so far.
+    dropped: Option<(BatchHeader, Vec<u8>)>,
+    /// Batches that were changed or dropped.
+    changes: u64,
+}
+
+/// A segment that is written and synced, under temporary names.
+#[derive(Debug)]
+pub(in crate::log) struct Finished {
+    pub(in crate::log) base: Offset,
+    pub(in crate::log) size: u64,
+    pub(in crate::log) indexed: Indexed,
+    pub(in crate::log) has_txn_index: bool,
+    pub(in crate::log) txn_crc: u32,
+    pub(super) sources: Vec<Source>,
+}
+
+impl<'a> Output<'a> {
+    pub(super) fn create(plan: &'a Plan, base: Offset) -> Result<Self, Error> {
+        let path = cleaned_path(&plan.dir, base, FileKind::Log);
+        let file = plan.disk.open(&path, OpenMode::CreateOrTruncate).map_err(Error::io(&path))?;
+        Ok(Self {
+            plan,
+            base,
+            file,
+            buffer: Vec::new(),
+            written: 0,
+            unsynced: 0,
+            indexed: Indexed::default(),
+            sources: Vec::new(),
+            dropped: None,
+            changes: 0,
+        })
+    }
+
+    fn size(&self) -> u64 {
+        self.written + self.buffer.len() as u64
+    }
+
+    /// By how many bytes a batch may grow, with so many of its segment still to come.
+    pub(super) fn growth_max(&self, to_come: u64) -> usize {
+        usize::try_from(SPAN_MAX.saturating_sub(self.size() + to_come)).unwrap_or(usize::MAX)
+    }
+
+    /// Whether another segment still fits behind what is here.
+    pub(super) fn has_room_for(&self, source: &Source) -> bool {
+        let span = source.end.since(self.base);
+        self.sources.len() < COMPACT_SEGMENTS_MERGED_MAX
+            && self.size() + source.size <= self.plan.segment_bytes.min(SPAN_MAX)
+            && u64::try_from(span).is_ok_and(|span| span <= SPAN_MAX)
+    }
+
+    /// All of a segment's batches were added.
+    pub(super) fn end_source(&mut self, source: &Source) {
+        self.sources.push(source.clone());
+    }
+
+    /// Adds what stays of a batch.
+    pub(super) fn add(
+        &mut self,
+        header: &BatchHeader,
+        batch: &[u8],
+        judged: Judged,
+    ) -> Result<(), Error> {
+        match judged.fate {
+            Fate::Keep => self.push(header, batch, judged.timestamp),
+            Fate::Change(bytes) => {
+                self.changes += 1;
+                // It was packed just now.
+                let changed = BatchHeader::parse(&bytes).unwrap_or_else(|_| header.clone());
+                self.push(&changed, &bytes, judged.timestamp)
+            }
+            Fate::Drop => {
+                self.changes += 1;
+                let small = batch.len() <= BatchHeader::SIZE;
+                let same = if small { batch.to_vec() } else { Vec::new() };
+                self.dropped = Some((header.clone(), same));
+                Ok(())
+            }
+        }
+    }
+
+    fn push(
+        &mut self,
+        header: &BatchHeader,
+        bytes: &[u8],
+        timestamp: TimestampMs,
+    ) -> Result<(), Error> {
+        self.dropped = None;
+        let position = self.size();
+        self.indexed.add(position, header, timestamp, self.plan.index_interval_bytes);
+        self.buffer.extend_from_slice(bytes);
+        if self.buffer.len() >= COMPACT_WRITE_BYTES { self.write() } else { Ok(()) }
+    }
+
+    fn write(&mut self) -> Result<(), Error> {
+        let path = cleaned_path(&self.plan.dir, self.base, FileKind::Log);
+        // The reserve is for the metadata, here as everywhere.
+        self.plan
+            .shared
+            .space
+            .admit(self.buffer.len(), Origin::Replica)
+            .map_err(|why| Error::io(&path)(io::Error::new(io::ErrorKind::StorageFull, why)))?;
+        self.file.write_all_at(&self.buffer, self.written).map_err(Error::io(&path))?;
+        self.written += self.buffer.len() as u64;
+        self.unsynced += self.buffer.len() as u64;
+        self.buffer.clear();
+        if self.unsynced >= COMPACT_SYNC_BYTES {
+            // Little by little: a sync of a whole segment at once would hold up those of others.
+            self.file.sync_data().map_err(Error::io(&path))?;
+            self.unsynced = 0;
+        }
+        Ok(())
+    }
+
+    /// Writes the rest, the indexes and the mark by which a start knows where to look, all durably.
+    /// `None` when the segment would be the same as before.
+    pub(super) fn finish(
+        mut self,
+        aborted: &[AbortedTransaction],
+    ) -> Result<Option<Finished>, Error> {
+        if let Some((header, before)) = self.dropped.take() {
+            // The segment has to end where it ended.
+            let Judged { fate, timestamp } = placeholder(&header);
+            if let Fate::Change(bytes) = fate {
+                self.changes -= u64::from(bytes == before);
+                self.push(&header, &bytes, timestamp)?;
+            }
+        }
+        if self.changes == 0 && self.sources.len() == 1 {
+            self.discard();
+            return Ok(None);
+        }
+        if !self.buffer.is_empty() {
+            self.write()?;
+        }
+        self.file.sync_data().map_err(Error::io(&self.plan.dir))?;
+        self.indexed.add_time();
+        let base = self.base;
+        self.write_small(FileKind::Index, &encode(&self.indexed.positions, base))?;
+        self.write_small(FileKind::TimeIndex, &encode(&self.indexed.times, base))?;
+        if !aborted.is_empty() {
+            let bytes: Vec<u8> = aborted.iter().flat_map(txn_index::encode).collect();
+            self.write_small(FileKind::TxnIndex, &bytes)?;
+        }
+        let Self { plan, written: size, indexed, sources, .. } = self;
+        let mark = super::replace::mark_path(&plan.dir, base);
+        plan.disk.open(&mark, OpenMode::CreateOrWrite).map_err(Error::io(&mark))?;
+        plan.disk.sync_dir(&plan.dir).map_err(Error::io(&plan.dir))?;
+        let (has_txn_index, txn_crc) = (!aborted.is_empty(), txn_index::checksum_of(aborted));
+        Ok(Some(Finished { base, size, indexed, has_txn_index, txn_crc, sources }))
+    }
+
+    fn write_small(&self, kind: FileKind, bytes: &[u8]) -> Result<(), Error> {
+        let path = cleaned_path(&self.plan.dir, self.base, kind);
+        let file = self.plan.disk.open(&path, OpenMode::CreateOrTruncate);
+        let written = file.and_then(|file| {
+            if !bytes.is_empty() {
+                file.write_all_at(bytes, 0)?;
+            }
+            file.sync_data()
+        });
+        written.map_err(Error::io(&path))
+    }
+
+    fn discard(&self) {
+        discard(self.plan, self.base);
+    }
+}
+
+/// Removes what was written under temporary names. What stays is removed at the next start.
+pub(super) fn discard(plan: &Plan, base: Offset) {
+    for kind in FileKind::ALL {
+        let path = cleaned_path(&plan.dir, base, kind);
+        match plan.disk.remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                purlin_base::debug!(path = %path.display(), %error, "a temporary file stays for now");
+            }
+            _ => {}
+        }
+    }
+}
+
+fn encode<E: Entry>(entries: &[E], base: Offset) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(entries.len() * E::SIZE);
+    for entry in entries {
+        entry.encode(base, &mut bytes);
+    }
+    bytes
+}

@@ -1,0 +1,203 @@
+//! What there is to compact: asked under the log's lock.
+
+use super::filter::Aborted;
+use super::{Allowance, Dirtiness};
+use crate::env::disk::Disk;
+use crate::log::core::Log;
+use crate::log::error::Error;
+use crate::log::producers::Producers;
+use crate::log::segment::Segment;
+use crate::log::segment_files::SegmentFiles;
+use crate::log::shared::Shared;
+use crate::types::{Offset, TimestampMs};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// One segment as it was when the round was planned.
+#[derive(Debug, Clone)]
+pub(super) struct Source {
+    pub(super) files: Arc<SegmentFiles>,
+    pub(super) size: u64,
+    /// Where the next segment begins.
+    pub(super) end: Offset,
+    pub(super) created: TimestampMs,
+}
+
+/// Everything that a round needs to know of its log.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) dir: PathBuf,
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) shared: Arc<Shared>,
+    /// From the first segment on.
+    pub(super) sources: Vec<Source>,
+    /// Before this offset the log is compacted.
+    pub(super) first_dirty: Offset,
+    /// No round of this process has confirmed `first_dirty`.
+    pub(super) is_hint: bool,
+    pub(super) segment_bytes: u64,
+    pub(super) index_interval_bytes: u64,
+    pub(super) delete_retention_ms: i64,
+    pub(super) now: TimestampMs,
+    pub(super) producers: Producers,
+    /// Records before this offset are committed and flushed.
+    pub(super) settled: Offset,
+    pub(super) aborted: Aborted,
+    /// The log's count of truncations and replacements, and what it was.
+    pub(super) moves: Arc<AtomicU64>,
+    pub(super) moves_seen: u64,
+}
+
+impl Plan {
+    /// Whether the log was cut or given up since the round was planned.
+    pub(super) fn is_stale(&self) -> bool {
+        self.moves.load(Ordering::Acquire) != self.moves_seen
+    }
+}
+
+impl Log {
+    /// Up to where the log is compacted.
+    #[must_use]
+    pub fn compacted_offset(&self) -> Offset {
+        self.compacted
+    }
+
+    /// The offset after the last tombstone or marker that a round would drop, if it were allowed.
+    #[doc(hidden)]
+    pub fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
+        self.expiring
+            .due(now)
+            .filter(|_| self.clock.is_trusted())
+            .map(|upto| upto.min(self.compacted))
+    }
+
+    /// Changes whenever compaction drops an expired tombstone or marker.
+    #[doc(hidden)]
+    pub fn expiries(&self) -> i64 {
+        self.expiries
+    }
+
+    /// Takes up what a checkpoint remembers of an earlier run. A hint: an offset that cannot be
+    /// right makes the next round begin at the log start.
+    pub fn restore_compacted_offset(&mut self, offset: Offset) {
+        self.compacted = if offset <= self.end { offset } else { Offset::ZERO };
+        self.is_compacted_hint = true;
+    }
+
+    /// How much there is to do; `None` where the topic is not compacted, and for a log that failed
+    /// or has damage that must be repaired first.
+    ///
+    /// # Errors
+    /// Those of the disk, and [`Error::Corrupt`].
+    pub fn dirtiness(&self, stable: Offset) -> Result<Option<Dirtiness>, Error> {
+        if !self.config.compact || self.failure.is_some() || self.damaged_from().is_some() {
+            return Ok(None);
+        }
+        let count = self.compactable(stable)?;
+        let first_dirty = self.first_dirty();
+        let mut found = Dirtiness { clean_bytes: 0, dirty_bytes: 0, is_overdue: false };
+        let overdue = self.clock.now().0.saturating_sub(self.config.compaction_lag_ms_max);
+        for (place, segment) in self.segments.iter().enumerate().take(count) {
+            if self.segment_end(place) <= first_dirty {
+                found.clean_bytes += segment.size;
+                continue;
+            }
+            found.dirty_bytes += segment.size;
+            // Costs a read, which nobody pays for where no lag is too long.
+            if self.config.compaction_lag_ms_max < i64::MAX {
+                let first = segment.first_timestamp()?.filter(|time| *time > TimestampMs::NONE);
+                found.is_overdue |= first.unwrap_or(segment.created).0 < overdue;
+            }
+        }
+        Ok(Some(found))
+    }
+
+    /// Begins another segment if the one that is written to has waited for too long, so that a log
+    /// that nobody writes to any more is compacted, too.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn roll_for_compaction(&mut self) -> Result<(), Error> {
+        self.check_failure()?;
+        let now = self.clock.now();
+        let roll_ms = self.config.roll_ms();
+        let end = self.end;
+        let active = self.active();
+        if active.size == 0 {
+            return Ok(());
+        }
+        let first = active.first_timestamp()?.filter(|time| *time > TimestampMs::NONE);
+        if now.since(first.unwrap_or(active.created)).0 > roll_ms {
+            self.roll(end).map_err(Error::io(&self.dir.clone()))?;
+        }
+        Ok(())
+    }
+
+    fn first_dirty(&self) -> Offset {
+        self.compacted.max(self.start)
+    }
+
+    /// How many segments, from the first on, may be compacted.
+    fn compactable(&self, stable: Offset) -> Result<usize, Error> {
+        if !self.clock.is_trusted() {
+            // A slow clock would stamp early delete horizons, and a fast one cut the minimum lag.
+            return Ok(0);
+        }
+        let limit = stable.min(self.flushed);
+        let lag_ms = self.config.compaction_lag_ms_min;
+        let too_young = self.clock.now().0.saturating_sub(lag_ms);
+        let mut count = 0;
+        for (place, segment) in self.segments.iter().enumerate() {
+            let is_active = place + 1 == self.segments.len();
+            if is_active || segment.dirty || self.segment_end(place) > limit {
+                break;
+            }
+            let was_compacted = self.segment_end(place) <= self.compacted;
+            if lag_ms > 0 && !was_compacted && segment.max()?.timestamp.0 > too_young {
+                break;
+            }
+            count += 1;
+        }
+        Ok(count)
+    }
+
+    /// Plans a round; `None` when nothing is dirty.
+    pub(super) fn plan_compaction(&self, allowance: &Allowance) -> Result<Option<Plan>, Error> {
+        self.check_failure()?;
+        let count = self.compactable(allowance.stable)?;
+        let source = |(place, segment): (usize, &Segment)| Source {
+            files: Arc::clone(&segment.files),
+            size: segment.size,
+            end: self.segment_end(place),
+            created: segment.created,
+        };
+        let sources: Vec<Source> =
+            self.segments.iter().enumerate().take(count).map(source).collect();
+        let (Some(first), Some(last)) = (sources.first(), sources.last()) else {
+            return Ok(None);
+        };
+        let first_dirty = self.first_dirty();
+        if last.end <= first_dirty {
+            return Ok(None);
+        }
+        let aborted = self.aborted_transactions(first.files.base, last.end)?;
+        Ok(Some(Plan {
+            dir: self.dir.clone(),
+            disk: Arc::clone(&self.disk),
+            shared: Arc::clone(&self.shared),
+            sources,
+            first_dirty,
+            is_hint: self.is_compacted_hint,
+            segment_bytes: u64::from(self.config.segment_bytes),
+            index_interval_bytes: u64::from(self.config.index_interval_bytes),
+            delete_retention_ms: self.config.delete_retention_ms,
+            now: self.clock.now(),
+            producers: self.producers.clone(),
+            settled: allowance.stable.min(self.flushed),
+            aborted: Aborted::new(aborted),
+            moves: Arc::clone(&self.moves),
+            moves_seen: self.moves.load(Ordering::Acquire),
+        }))
+    }
+}

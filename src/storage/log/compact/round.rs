@@ -1,0 +1,325 @@
+//! One round over one log, nearly all of it without the log's lock.
+
+use super::filter::{Aborted, Filter};
+use super::keys::KeyMap;
+use super::output::{Finished, Output, discard};
+use super::plan::{Plan, Source};
+use super::replace::mark_path;
+use super::{Allowance, CompactTarget, Compacted, Expiry};
+use crate::limits::{COMPACT_BATCH_BYTES_MAX, COMPACT_PACE_BYTES};
+use crate::log::error::Error;
+use crate::log::files::FileKind;
+use crate::log::walk::{End, Extent, Item, Walker};
+use crate::protocol::records::{BatchHeader, RawRecords, unpack_records};
+use crate::types::Offset;
+use std::io;
+
+/// Asked again and again during the work, with the bytes that were read or written since: may take
+/// its time, so that the disk is left to others, or say no to end the round.
+type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
+
+/// Counts bytes for a [`Pace`].
+struct Meter<'a> {
+    pace: Pace<'a>,
+    bytes: u64,
+}
+
+impl Meter<'_> {
+    /// Hands on what was counted since.
+    fn end(&mut self) {
+        if self.bytes > 0 {
+            // The work is done: it can't be called off any more.
+            let _ = (self.pace)(std::mem::take(&mut self.bytes));
+        }
+    }
+
+    fn count(&mut self, bytes: usize) -> Result<(), Error> {
+        self.bytes += bytes as u64;
+        if self.bytes < COMPACT_PACE_BYTES || (self.pace)(std::mem::take(&mut self.bytes)) {
+            Ok(())
+        } else {
+            Err(Error::CalledOff)
+        }
+    }
+}
+
+/// Compacts what is dirty of a log, as far as the keys fit into memory. `None` when there is nothing
+/// to do. What was done before an error stays done, and the next round begins where this one did.
+///
+/// # Errors
+/// [`Error::Moved`] when the log was cut, closed or given up meanwhile, [`Error::CalledOff`] when
+/// `pace` said no, [`Error::Corrupt`] for a damaged batch, and those of the disk.
+pub fn compact(
+    target: &impl CompactTarget,
+    allowance: &Allowance,
+    pace: &mut dyn FnMut(u64) -> bool,
+) -> Result<Option<Compacted>, Error> {
+    compact_with(target, allowance, Expiry::Allowed, pace)
+}
+
+/// As [`compact`], with a choice of expiry.
+pub fn compact_with(
+    target: &impl CompactTarget,
+    allowance: &Allowance,
+    expiry: Expiry,
+    pace: &mut dyn FnMut(u64) -> bool,
+) -> Result<Option<Compacted>, Error> {
+    let planned = target.with_log(|log| log.plan_compaction(allowance)).ok_or(Error::Moved)?;
+    let Some(mut plan) = planned? else { return Ok(None) };
+    let mut meter = Meter { pace, bytes: 0 };
+    let done = run(target, &mut plan, allowance, expiry, &mut meter);
+    meter.end();
+    match done {
+        // What was read of a log that changed meanwhile says nothing about the disk.
+        Err(Error::Corrupt { .. } | Error::Io { .. }) if plan.is_stale() => Err(Error::Moved),
+        Err(Error::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+            Err(Error::Moved)
+        }
+        Err(error) => Err(error),
+        Ok(done) => Ok(Some(done)),
+    }
+}
+
+fn run(
+    target: &impl CompactTarget,
+    plan: &mut Plan,
+    allowance: &Allowance,
+    expiry: Expiry,
+    meter: &mut Meter<'_>,
+) -> Result<Compacted, Error> {
+    let (keys, upto) = read_keys(plan, allowance.keys_bytes_max, meter)?;
+    let mut done = Compacted { upto, keys: keys.len(), ..Compacted::default() };
+    let aborted: Aborted = std::mem::take(&mut plan.aborted);
+    let times = (plan.now, plan.delete_retention_ms, expiry);
+    let mut filter = Filter::new(keys, upto, times, (&plan.producers, plan.settled), aborted);
+    let count = plan.sources.iter().take_while(|source| source.files.base < upto).count();
+    let mut at = 0;
+    while at < count {
+        let written = write_next(plan, &plan.sources[at..count], &mut filter, meter);
+        let (taken, finished) = match written {
+            Ok(written) => written,
+            Err(error) => {
+                discard(plan, plan.sources[at].files.base);
+                return Err(error);
+            }
+        };
+        let before: u64 = plan.sources[at..at + taken].iter().map(|source| source.size).sum();
+        done.segments_before += taken;
+        done.segments_after += 1;
+        done.bytes_before += before;
+        done.bytes_after += finished.as_ref().map_or(before, |finished| finished.size);
+        at += taken;
+        if let Some(finished) = finished {
+            let base = finished.base;
+            let expires = std::mem::take(&mut filter.has_expired_any);
+            put_in_place(target, plan, finished, expires).inspect_err(|_| discard(plan, base))?;
+        }
+    }
+    done.records_removed = filter.records_removed;
+    let noted = target.with_log(|log| {
+        let is_current = !plan.is_stale();
+        if is_current {
+            log.compacted = upto;
+            log.is_compacted_hint = false;
+            log.expiring = filter.expiring;
+        }
+        is_current
+    });
+    if noted == Some(true) { Ok(done) } else { Err(Error::Moved) }
+}
+
+/// Notes the newest offset of every key in the dirty part. Gives up to where that is complete.
+fn read_keys(
+    plan: &Plan,
+    bytes_max: usize,
+    meter: &mut Meter<'_>,
+) -> Result<(KeyMap, Offset), Error> {
+    let mut keys = KeyMap::new(bytes_max);
+    if plan.is_hint
+        && let Some(full_at) = read_tombstones(plan, &mut keys, meter)?
+    {
+        return Ok((keys, full_at));
+    }
+    let mut upto = plan.first_dirty;
+    for source in plan.sources.iter().filter(|source| source.end > plan.first_dirty) {
+        let mut full_at = None;
+        each_batch(plan, source, |header, batch, _| {
+            meter.count(batch.len())?;
+            if header.last_offset() < plan.first_dirty {
+                return Ok(true);
+            }
+            let fits = note_keys(plan, header, batch, &mut keys);
+            if !fits && upto > plan.first_dirty {
+                full_at = Some(header.base_offset);
+                return Ok(false);
+            }
+            upto = header.next_offset();
+            if !fits {
+                // One batch alone has more keys than fit, and must not hold up all that follow.
+                keys.lift_bound();
+                note_keys(plan, header, batch, &mut keys);
+                full_at = Some(upto);
+                return Ok(false);
+            }
+            Ok(true)
+        })?;
+        if let Some(full_at) = full_at {
+            return Ok((keys, full_at));
+        }
+        upto = source.end;
+    }
+    Ok((keys, upto))
+}
+
+/// Notes the tombstones of the part that is said to be clean. If it is not, one would otherwise
+/// expire before the values that it deletes. Gives the offset at which they no longer fit.
+fn read_tombstones(
+    plan: &Plan,
+    keys: &mut KeyMap,
+    meter: &mut Meter<'_>,
+) -> Result<Option<Offset>, Error> {
+    let mut full_at = None;
+    for source in plan.sources.iter().take_while(|source| source.files.base < plan.first_dirty) {
+        each_batch(plan, source, |header, batch, _| {
+            meter.count(batch.len())?;
+            let is_clean = header.base_offset < plan.first_dirty;
+            if is_clean && !note_keys(plan, header, batch, keys) {
+                full_at = Some(header.base_offset);
+            }
+            Ok(is_clean && full_at.is_none())
+        })?;
+        if full_at.is_some() {
+            break;
+        }
+    }
+    Ok(full_at)
+}
+
+/// Notes the keys of a batch's dirty records and tombstones. False when they do not all fit; those
+/// that were noted are right all the same.
+fn note_keys(plan: &Plan, header: &BatchHeader, batch: &[u8], keys: &mut KeyMap) -> bool {
+    if header.is_control() || plan.aborted.covers(header) {
+        return true;
+    }
+    let Ok((records, count)) = unpack_records(batch, COMPACT_BATCH_BYTES_MAX) else {
+        // It will stay as it is, and so does all that it overtakes.
+        return true;
+    };
+    let whole = RawRecords::new(&records, count).all(|record| record.is_ok());
+    !whole
+        || RawRecords::new(&records, count).map_while(Result::ok).all(|record| {
+            let offset = header.base_offset.plus(i64::from(record.offset_delta));
+            let is_settled = offset < plan.first_dirty && (record.has_value || !plan.is_hint);
+            record.key.is_none_or(|key| is_settled || keys.note(key, offset))
+        })
+}
+
+/// Writes the next segment from as many old ones as fit. Gives how many those are, and nothing new
+/// when there is nothing to change.
+fn write_next(
+    plan: &Plan,
+    sources: &[Source],
+    filter: &mut Filter,
+    meter: &mut Meter<'_>,
+) -> Result<(usize, Option<Finished>), Error> {
+    let mut output = Output::create(plan, sources[0].files.base)?;
+    filter.still_aborted.clear();
+    let mut taken = 0;
+    for source in sources {
+        if taken > 0 && !output.has_room_for(source) {
+            break;
+        }
+        each_batch(plan, source, |header, batch, position| {
+            let judged = filter.judge(header, batch, output.growth_max(source.size - position));
+            output.add(header, batch, judged)?;
+            // Read, and for the most part written.
+            meter.count(2 * batch.len())?;
+            Ok(true)
+        })?;
+        output.end_source(source);
+        taken += 1;
+    }
+    Ok((taken, output.finish(&filter.still_aborted)?))
+}
+
+/// Goes through the batches of a segment, checksums checked, until `look` says that it is enough.
+fn each_batch(
+    plan: &Plan,
+    source: &Source,
+    mut look: impl FnMut(&BatchHeader, &[u8], u64) -> Result<bool, Error>,
+) -> Result<(), Error> {
+    let path = || source.files.path(FileKind::Log);
+    let io = |error| Error::Io { path: path(), source: error };
+    let file = source.files.log().map_err(io)?;
+    let extent =
+        Extent { base: source.files.base, size: source.size, end: End::Sealed(source.end) };
+    let mut walker = Walker::new(&*file, extent);
+    loop {
+        if plan.is_stale() || source.files.is_removed() {
+            return Err(Error::Moved);
+        }
+        let (position, header) = match walker.step().map_err(io)? {
+            Some(Item::Batch { position, header }) => (position, header),
+            Some(Item::Hole(hole)) if !hole.offsets.is_empty() => {
+                return Err(Error::Corrupt {
+                    offset: hole.offsets.start,
+                    path: path(),
+                    what: hole.describe(),
+                });
+            }
+            _ => return Ok(()),
+        };
+        let batch = walker.bytes(position, header.total_bytes()).map_err(io)?;
+        if !look(&header, batch, position)? {
+            return Ok(());
+        }
+    }
+}
+
+/// Puts a finished segment in the place of the old ones. Each step leaves a log that a start makes
+/// whole; what waits for the disk happens without the lock.
+fn put_in_place(
+    target: &impl CompactTarget,
+    plan: &mut Plan,
+    finished: Finished,
+    expires: bool,
+) -> Result<(), Error> {
+    let mark = mark_path(&plan.dir, finished.base);
+    let replaced = target.with_log(|log| {
+        log.expiries += i64::from(expires);
+        log.replace_segments(finished, plan.moves_seen)
+    });
+    plan.moves_seen = match replaced.unwrap_or(Err(Error::Moved)) {
+        Err(Error::Moved) => {
+            // Nothing was done. A mark that stays costs the next start a look, and no more.
+            let _ = plan.disk.remove_file(&mark);
+            return Err(Error::Moved);
+        }
+        replaced => replaced?,
+    };
+    // The new segment's names have to last before the old ones go.
+    sync_names(target, plan)?;
+    let gone = target.with_log(|log| log.set_replaced_aside()).ok_or(Error::Moved)??;
+    if !gone.is_empty() {
+        sync_names(target, plan)?;
+    }
+    target.with_log(|log| log.forget_replaced()).ok_or(Error::Moved)??;
+    for path in gone {
+        if let Err(error) = plan.disk.remove_file(&path) {
+            purlin_base::warn!(path = %path.display(), %error, "cannot be removed; the next start does");
+        }
+    }
+    Ok(())
+}
+
+fn sync_names(target: &impl CompactTarget, plan: &Plan) -> Result<(), Error> {
+    let synced = plan.disk.sync_dir(&plan.dir).map_err(Error::io(&plan.dir));
+    if let Err(error) = &synced
+        && !error.is_descriptor_shortage()
+        && !plan.is_stale()
+    {
+        // Nothing is known any more of which names would last.
+        target.with_log(|log| log.fail(&format!("syncing the names of segments: {error}")));
+    }
+    synced
+}

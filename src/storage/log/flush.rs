@@ -1,0 +1,194 @@
+//! Group commit: one sync serves all that was appended before it began.
+//!
+//! [`super::Log::start_flush`] collects, under the log's lock, what has to be synced;
+//! [`FlushJob::run`] syncs without the lock; [`super::Log::finish_flush`] moves the flushed
+//! offset. [`Flusher`] does that for many logs on a few threads. A small flush writes an entry to
+//! the node's write-ahead log instead of syncing the segment.
+//!
+//! Invariants:
+//! - The flushed offset moves only after a sync that began after the bytes were written.
+//! - One flush per log at a time.
+//! - A failed sync fails its log for good; with `sync_file_system`, every log that it was for.
+
+pub use super::flusher::{FlushTarget, Flusher};
+
+use super::core::Log;
+use super::durable::DurableUpdate;
+use super::error::{Error, is_descriptor_shortage};
+use super::wal::{Entry, Member};
+use crate::env::disk::{Disk, DiskFile};
+use crate::types::Offset;
+use crate::types::mutant::Mutant;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// What has to be synced; made under the log's lock, run without it, given back to the log.
+#[derive(Debug)]
+#[must_use = "a log whose flush job is lost is never flushed again"]
+pub struct FlushJob {
+    files: Vec<Arc<dyn DiskFile>>,
+    /// The log's directory, if names have changed.
+    dir: Option<(Arc<dyn Disk>, PathBuf)>,
+    upto: Offset,
+    bytes: u64,
+    /// `None` unless the log may use the write-ahead log.
+    pub(super) member: Option<Arc<Member>>,
+    /// For a small flush. Syncing the segment is then only the fallback.
+    pub(super) entry: Option<Entry>,
+    /// To be written along with those of other entries, once they are durable.
+    pub(super) durable: Option<DurableUpdate>,
+    pub(super) is_recorded: bool,
+}
+
+impl FlushJob {
+    /// Where the log ended when the job was made.
+    #[must_use]
+    pub fn upto(&self) -> Offset {
+        self.upto
+    }
+
+    /// Whether `durable-offsets` has this flush already.
+    #[doc(hidden)]
+    pub fn is_recorded(&self) -> bool {
+        self.is_recorded
+    }
+
+    /// Writes the entry of a small flush, or syncs every file, and the directory if names changed.
+    ///
+    /// # Errors
+    /// Those of the disk. Do not run the job again: give the error to the log.
+    pub fn run(&self) -> io::Result<()> {
+        if let Some(entry) = &self.entry
+            && entry.member.wal().is_some_and(|wal| wal.append(&[entry]))
+        {
+            return Ok(());
+        }
+        match &self.member {
+            Some(member) => member.sync_with(&self.files)?,
+            None => self.files.iter().try_for_each(|file| file.sync_data())?,
+        }
+        self.dir.as_ref().map_or(Ok(()), |(disk, dir)| disk.sync_dir(dir))
+    }
+}
+
+impl Log {
+    /// Collects what has to be synced so that all that was appended so far is durable. `None`
+    /// when nothing has to, while another flush of this log is under way, or when the log failed.
+    pub fn start_flush(&mut self) -> Option<FlushJob> {
+        if !self.can_flush() || !self.needs_flush() {
+            return None;
+        }
+        self.start_small_flush().or_else(|| self.start_sync())
+    }
+
+    /// As [`Self::start_flush`], if the write-ahead log can take the flush. Never waits for the disk.
+    #[doc(hidden)]
+    pub fn start_small_flush(&mut self) -> Option<FlushJob> {
+        let entry = self.can_flush().then(|| self.wal_entry())??;
+        self.active().dirty = false;
+        let job = self.job(Vec::new());
+        Some(FlushJob { entry: Some(entry), durable: self.durable_update(true), ..job })
+    }
+
+    /// Whether [`Self::start_flush`] has nothing to sync and no failure to report.
+    #[doc(hidden)]
+    pub fn is_flushed(&self) -> bool {
+        !self.needs_flush() && self.failure.is_none() && !self.has_failed_in_background()
+    }
+
+    fn can_flush(&mut self) -> bool {
+        if self.has_failed_in_background() {
+            let why = self.member.as_ref().and_then(|member| member.failure());
+            self.fail(&format!("a sync failed: {}", why.unwrap_or_default()));
+        }
+        self.failure.is_none() && self.flush_limit.is_none()
+    }
+
+    /// Starts a flush that syncs the segments.
+    fn start_sync(&mut self) -> Option<FlushJob> {
+        self.must_sync_segment = false;
+        let mut files = std::mem::take(&mut self.unsynced_files);
+        let last = self.segments.len().saturating_sub(1);
+        let mut unopened = None;
+        for (place, segment) in self.segments.iter_mut().enumerate() {
+            if segment.dirty {
+                match segment.files.log_for_writing() {
+                    Ok(file) => files.push(file),
+                    Err(error) => unopened = Some(error),
+                }
+                segment.dirty = false;
+            }
+            if place < last {
+                segment.files.unpin();
+            }
+        }
+        if let Some(error) = unopened {
+            self.failed_for_shortage = is_descriptor_shortage(&error);
+            self.fail(&format!("opening a segment to sync it: {error}"));
+            return None;
+        }
+        Some(self.job(files))
+    }
+
+    fn job(&mut self, files: Vec<Arc<dyn DiskFile>>) -> FlushJob {
+        self.flush_limit = Some(self.end);
+        let names_changed = std::mem::take(&mut self.names_changed);
+        FlushJob {
+            files,
+            dir: names_changed.then(|| (Arc::clone(&self.disk), self.dir.clone())),
+            upto: self.end,
+            bytes: std::mem::take(&mut self.unflushed_bytes),
+            member: self.wal().and(self.member.clone()),
+            entry: None,
+            durable: None,
+            is_recorded: false,
+        }
+    }
+
+    fn needs_flush(&self) -> bool {
+        self.flushed < self.end
+            || self.names_changed
+            || !self.unsynced_files.is_empty()
+            || self.segments.iter().any(|segment| segment.dirty)
+    }
+
+    /// Takes note of a flush that ended. Gives the flushed offset.
+    ///
+    /// # Errors
+    /// [`Error::Failed`] when the sync failed: the log then takes no more writes, for good.
+    /// [`Error::Io`] when there was no file descriptor for a sync: flush again.
+    pub fn finish_flush(&mut self, job: FlushJob, result: io::Result<()>) -> Result<Offset, Error> {
+        let limit = self.flush_limit.take().unwrap_or(Offset::ZERO);
+        if result.as_ref().is_err_and(is_descriptor_shortage) {
+            self.unsynced_files.extend(job.files);
+            self.names_changed = true;
+            return result.map(|()| self.flushed).map_err(Error::io(&self.dir));
+        }
+        if let Err(error) = result
+            && !Mutant::SyncErrorIgnored.is_active()
+        {
+            self.fail(&format!("a sync failed: {error}"));
+        }
+        self.check_failure()?;
+        let (flushed, end) = (self.flushed.max(job.upto.min(limit)), self.end);
+        self.require(flushed <= end, format_args!("flushed to {flushed}, but the end is {end}"))?;
+        self.flushed = flushed;
+        self.shared.note_flushed(job.bytes);
+        Ok(self.flushed)
+    }
+
+    /// Makes everything durable in the log's own files, here and now.
+    pub(super) fn flush_now(&mut self) -> Result<(), Error> {
+        self.check_failure()?;
+        let is_logged = self.member.as_ref().is_some_and(|one| one.unsynced_from().is_some());
+        if self.can_flush()
+            && (is_logged || self.needs_flush())
+            && let Some(job) = self.start_sync()
+        {
+            let result = job.run();
+            self.finish_flush(job, result)?;
+        }
+        self.check_failure()
+    }
+}

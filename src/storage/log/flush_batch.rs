@@ -1,0 +1,84 @@
+//! Holds back a thread's flush requests while it appends to several logs.
+//!
+//! Otherwise the first append would start a sync of the write-ahead log for itself, and the rest of
+//! the request would need a second one.
+
+use super::flusher::{FlushTarget, Flusher};
+use crate::env::wakeups;
+use crate::limits::wal::FLUSH_BATCH_BYTES_MAX;
+use std::cell::RefCell;
+use std::sync::Arc;
+
+type Request = (Flusher, Arc<dyn FlushTarget>);
+
+thread_local! {
+    /// `Some` during [`batch_flushes`].
+    static HELD: RefCell<Option<Vec<Request>>> = const { RefCell::new(None) };
+}
+
+/// Queues the held requests, after a panic too.
+struct Release;
+
+impl Drop for Release {
+    fn drop(&mut self) {
+        let held = HELD.take().unwrap_or_default();
+        for run in held.chunk_by(|one, next| one.0.is(&next.0)) {
+            run[0].0.enqueue(run.iter().map(|(_, target)| target));
+        }
+    }
+}
+
+/// Runs `append`, which writes about `bytes`, and then queues its flush requests and wakes its
+/// readers. It must not wait for one of them. Larger writes are flushed as they come, so that they
+/// overlap with syncs.
+pub fn batch_flushes<T>(bytes: usize, append: impl FnOnce() -> T) -> T {
+    let begins = bytes <= FLUSH_BATCH_BYTES_MAX && HELD.with_borrow(Option::is_none);
+    wakeups::together(|| {
+        let _release = begins.then(|| {
+            HELD.set(Some(Vec::new()));
+            Release
+        });
+        append()
+    })
+}
+
+/// Takes the request if this thread is in a batch.
+pub(super) fn hold(flusher: &Flusher, target: &Arc<dyn FlushTarget>) -> bool {
+    HELD.with_borrow_mut(|held| {
+        held.as_mut().map(|held| held.push((flusher.clone(), Arc::clone(target)))).is_some()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::disk_memory::MemoryDisk;
+    use crate::log::FlushJob;
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    struct Idle;
+
+    impl FlushTarget for Idle {
+        fn start_flush(&self) -> Option<FlushJob> {
+            None
+        }
+
+        fn finish_flush(&self, _: FlushJob, _: std::io::Result<()>) {}
+    }
+
+    #[test]
+    fn requests_are_queued_when_the_outermost_small_batch_ends() {
+        let flusher = Flusher::manual(Arc::new(MemoryDisk::new()), "/".as_ref());
+        let request = || {
+            flusher.request(Arc::new(Idle));
+            flusher.waiting_count()
+        };
+        assert_eq!(batch_flushes(1, || batch_flushes(1, request) + request()), 0);
+        assert_eq!(flusher.waiting_count(), 2);
+        assert_eq!(batch_flushes(FLUSH_BATCH_BYTES_MAX + 1, request), 3);
+
+        let panics = || batch_flushes(1, || panic!("after {} requests", request()));
+        assert!(catch_unwind(AssertUnwindSafe(panics)).is_err());
+        assert_eq!(request(), 5);
+    }
+}

@@ -1,0 +1,429 @@
+//! The threads that flush a node's logs.
+//!
+//! One thread at a time collects the requests. It writes all small flushes to the write-ahead log
+//! with one sync, and leaves the rest to other threads. It never waits for a log's lock, whose
+//! holder may be stuck in a write.
+
+use super::durable::DurableUpdate;
+use super::flush::FlushJob;
+use super::flush_batch;
+use super::sync_costs::SyncCosts;
+use crate::env::disk::Disk;
+use crate::env::{spawn, wakeups};
+use std::collections::{HashMap, VecDeque};
+use std::fmt;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+/// A log that can be flushed, with its lock inside.
+pub trait FlushTarget: Send + Sync {
+    /// Takes the lock; [`super::Log::start_flush`].
+    fn start_flush(&self) -> Option<FlushJob>;
+    /// Takes the lock; [`super::Log::finish_flush`], and wakes who waits.
+    fn finish_flush(&self, job: FlushJob, result: io::Result<()>);
+
+    /// As [`Self::start_flush`], without waiting, for a flush that the write-ahead log can take.
+    /// After `Pending`, another thread calls [`Self::start_flush`].
+    fn start_small_flush(&self) -> Poll<Option<FlushJob>> {
+        Poll::Pending
+    }
+
+    /// Whether taking the lock would wait.
+    fn is_busy(&self) -> bool {
+        false
+    }
+}
+
+type Target = Arc<dyn FlushTarget>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Queued,
+    Running,
+    /// Asked for again while running.
+    RunningAgain,
+}
+
+/// What a thread does next.
+enum Step {
+    /// Commit the small flushes among these requests, along with these started ones.
+    Collect(VecDeque<(Instant, Target)>, Vec<(Target, FlushJob)>),
+    Flush(Target),
+    /// Flush these with one sync of the file system.
+    FlushAll(Vec<Target>),
+    /// Sync the segment, because the write-ahead log did not take the entry.
+    Sync(Target, FlushJob),
+    /// The entry is durable, but the log's lock was taken.
+    Finish(Target, FlushJob),
+}
+
+/// Each target is in at most one list, so the number of logs bounds them all. Times are those of queueing.
+#[derive(Default)]
+struct Queue {
+    phases: HashMap<usize, Phase>,
+    /// For the collecting thread: requests, and small flushes that another thread has started.
+    requested: VecDeque<(Instant, Target)>,
+    started: Vec<(Target, FlushJob)>,
+    /// For the other threads: requests, and the rest of small flushes.
+    waiting: VecDeque<(Instant, Target)>,
+    handed_over: VecDeque<(Instant, Step)>,
+    prefers_requests: bool,
+    is_collecting: bool,
+    /// Threads that work on `waiting` and `handed_over`.
+    syncing: usize,
+    stopped: bool,
+    costs: SyncCosts,
+    /// Whether a thread is in `sync_file_system`; one is enough.
+    syncing_all: bool,
+    /// Whether `sync_file_system` is of no use: there is a write-ahead log, it is not honoured here,
+    /// or it failed once. The system tells such an error once, to whoever asks first, whatever file
+    /// it was about: a second call proves nothing. Files are then synced each by itself, which tells
+    /// the error of each.
+    each_only: bool,
+}
+
+impl Queue {
+    fn can_collect(&self) -> bool {
+        !self.is_collecting && (!self.requested.is_empty() || !self.started.is_empty())
+    }
+
+    fn can_sync(&self, threads: usize) -> bool {
+        self.syncing < threads && (!self.waiting.is_empty() || !self.handed_over.is_empty())
+    }
+
+    fn set(&mut self, target: &Target, phase: Phase) {
+        self.phases.insert(identity(target), phase);
+    }
+
+    /// Ends a target's flush, and queues the next if it was asked for.
+    fn done(&mut self, target: &Target) {
+        if self.phases.remove(&identity(target)) == Some(Phase::RunningAgain) {
+            self.set(target, Phase::Queued);
+            self.requested.push_back((Instant::now(), Arc::clone(target)));
+        }
+    }
+}
+
+struct Work {
+    started: Instant,
+    /// How many may sync segments at once.
+    threads: usize,
+    disk: Arc<dyn Disk>,
+    data_dir: PathBuf,
+    queue: Mutex<Queue>,
+    more: Condvar,
+}
+
+/// Stops the threads when the last handle goes.
+struct Handle(Arc<Work>);
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.0.queue().stopped = true;
+        self.0.more.notify_all();
+    }
+}
+
+/// The node's flusher threads. They end, after what was asked for is done, when the last handle is
+/// dropped.
+#[derive(Clone)]
+pub struct Flusher(Arc<Handle>);
+
+impl fmt::Debug for Flusher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Flusher({} waiting)", self.waiting_count())
+    }
+}
+
+/// Which target it is, as long as it lives; it lives while it is in the queue.
+fn identity(target: &Target) -> usize {
+    Arc::as_ptr(target).cast::<()>() as usize
+}
+
+/// Runs a target's code. A panic ends only that flush.
+fn guarded<T>(work: impl FnOnce() -> T) -> Option<T> {
+    catch_unwind(AssertUnwindSafe(work))
+        .map_err(|panic| spawn::count_panic("flusher", &*panic))
+        .ok()
+}
+
+impl Flusher {
+    /// Starts the threads: so many for syncing segments, and one more for the write-ahead log. With
+    /// none, nothing is flushed until [`Self::flush_waiting`] is called: a simulation or a test then
+    /// decides when a flush happens.
+    ///
+    /// # Errors
+    /// When the system refuses a thread.
+    pub fn start(disk: Arc<dyn Disk>, data_dir: &Path, threads: usize) -> io::Result<Self> {
+        let data_dir = data_dir.to_owned();
+        disk.watch_file_system(&data_dir)?;
+        let work = Arc::new(Work::new(disk, data_dir, threads.max(1)));
+        let flusher = Self(Arc::new(Handle(Arc::clone(&work))));
+        for _ in 0..threads + usize::from(threads > 0) {
+            let work = Arc::clone(&work);
+            spawn::thread("flusher", move || work.serve())?;
+        }
+        Ok(flusher)
+    }
+
+    /// A flusher without threads: nothing is flushed until [`Self::flush_waiting`] is called. For
+    /// simulations and tests, which decide when a flush happens.
+    #[must_use]
+    pub fn manual(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
+        Self(Arc::new(Handle(Arc::new(Work::new(disk, data_dir.to_owned(), 1)))))
+    }
+
+    /// How many logs wait to be flushed.
+    #[must_use]
+    pub fn waiting_count(&self) -> usize {
+        let queue = self.0.0.queue();
+        queue.requested.len() + queue.started.len() + queue.waiting.len() + queue.handed_over.len()
+    }
+
+    /// How long the oldest request has waited for a thread.
+    #[doc(hidden)]
+    pub fn longest_wait(&self) -> Duration {
+        let queue = self.0.0.queue();
+        let requests = queue.requested.front().into_iter().chain(queue.waiting.front());
+        let times =
+            requests.map(|first| first.0).chain(queue.handed_over.front().map(|first| first.0));
+        times.min().map(|since| since.elapsed()).unwrap_or_default()
+    }
+
+    /// Asks for a flush of all that `target` has appended so far. Asking again before it has
+    /// begun costs nothing.
+    pub fn request(&self, target: Arc<dyn FlushTarget>) {
+        if !flush_batch::hold(self, &target) {
+            self.enqueue([&target].into_iter());
+        }
+    }
+
+    pub(super) fn enqueue<'a>(&self, targets: impl Iterator<Item = &'a Target>) {
+        let (work, now) = (&self.0.0, Instant::now());
+        let mut queue = work.queue();
+        // Otherwise a thread is on its way, or will look again when it is done.
+        let was_idle = !queue.is_collecting && !queue.can_collect();
+        for target in targets {
+            match queue.phases.get(&identity(target)) {
+                Some(Phase::Queued | Phase::RunningAgain) => {}
+                Some(Phase::Running) => queue.set(target, Phase::RunningAgain),
+                None => {
+                    queue.set(target, Phase::Queued);
+                    queue.requested.push_back((now, Arc::clone(target)));
+                }
+            }
+        }
+        let wakes = was_idle && queue.can_collect();
+        drop(queue);
+        if wakes {
+            work.more.notify_one();
+        }
+    }
+
+    pub(super) fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    /// Flushes, on the calling thread, everything that was asked for by now.
+    pub fn flush_waiting(&self) {
+        let work = &self.0.0;
+        let mut takes_requests = true;
+        loop {
+            let step = work.next(&mut work.queue(), takes_requests);
+            let Some(step) = step else { return };
+            takes_requests = false;
+            work.run(step);
+        }
+    }
+}
+
+impl Work {
+    fn new(disk: Arc<dyn Disk>, data_dir: PathBuf, threads: usize) -> Self {
+        let (queue, more) = (Mutex::default(), Condvar::new());
+        Self { started: Instant::now(), threads, disk, data_dir, queue, more }
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        // Targets run without this lock, so a panic never leaves it half done.
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn serve(&self) {
+        let mut queue = self.queue();
+        loop {
+            queue = match self.next(&mut queue, true) {
+                Some(step) => {
+                    let has_more = queue.can_collect() || queue.can_sync(self.threads);
+                    drop(queue);
+                    if has_more {
+                        self.more.notify_one();
+                    }
+                    self.run(step);
+                    self.queue()
+                }
+                None if queue.stopped => return,
+                None => self.more.wait(queue).unwrap_or_else(PoisonError::into_inner),
+            };
+        }
+    }
+
+    fn next(&self, queue: &mut Queue, takes_requests: bool) -> Option<Step> {
+        if queue.can_collect() && (takes_requests || !queue.started.is_empty()) {
+            queue.is_collecting = true;
+            let requested = std::mem::take(&mut queue.requested);
+            requested.iter().for_each(|(_, target)| queue.set(target, Phase::Running));
+            return Some(Step::Collect(requested, std::mem::take(&mut queue.started)));
+        }
+        if !queue.can_sync(self.threads) {
+            return None;
+        }
+        queue.syncing += 1;
+        // In turns, so that neither list starves.
+        queue.prefers_requests = !queue.prefers_requests && !queue.waiting.is_empty();
+        if !queue.prefers_requests
+            && let Some((_, step)) = queue.handed_over.pop_front()
+        {
+            return Some(step);
+        }
+        let together = !queue.syncing_all && !queue.each_only;
+        if together && queue.costs.prefers_all(queue.waiting.len(), self.threads, self.now_ms()) {
+            queue.syncing_all = true;
+            let targets: Vec<_> = queue.waiting.drain(..).map(|(_, target)| target).collect();
+            targets.iter().for_each(|target| queue.set(target, Phase::Running));
+            return Some(Step::FlushAll(targets));
+        }
+        let (_, target) = queue.waiting.pop_front()?;
+        queue.set(&target, Phase::Running);
+        Some(Step::Flush(target))
+    }
+
+    /// Wakes nobody for the work that it leaves in the queue: the caller looks there next.
+    fn run(&self, step: Step) {
+        let is_all = matches!(step, Step::FlushAll(_));
+        let done = match step {
+            Step::Collect(requested, started) => return self.collect(requested, started),
+            Step::Flush(target) => match guarded(|| target.start_flush()).flatten() {
+                Some(job) if job.entry.is_some() => {
+                    self.queue().started.push((target, job));
+                    Vec::new()
+                }
+                Some(job) => vec![self.sync(target, job)],
+                None => vec![target],
+            },
+            Step::FlushAll(targets) => {
+                guarded(|| self.flush_together(&targets));
+                targets
+            }
+            Step::Sync(target, job) => vec![self.sync(target, job)],
+            Step::Finish(target, job) => {
+                guarded(|| target.finish_flush(job, Ok(())));
+                vec![target]
+            }
+        };
+        let mut queue = self.queue();
+        queue.syncing -= 1;
+        queue.syncing_all &= !is_all;
+        done.iter().for_each(|target| queue.done(target));
+        // Before the targets: one may hold the last handle, whose drop takes the lock.
+        drop(queue);
+    }
+
+    fn collect(&self, requested: VecDeque<(Instant, Target)>, mut small: Vec<(Target, FlushJob)>) {
+        let (mut done, mut others) = (Vec::new(), Vec::new());
+        for (since, target) in requested {
+            match guarded(|| target.start_small_flush()) {
+                Some(Poll::Ready(Some(job))) => small.push((target, job)),
+                Some(Poll::Ready(None)) | None => done.push(target),
+                Some(Poll::Pending) => others.push((since, target)),
+            }
+        }
+        if !others.is_empty() {
+            let mut queue = self.queue();
+            others.iter().for_each(|(_, target)| queue.set(target, Phase::Queued));
+            queue.waiting.extend(others);
+            drop(queue);
+            if !small.is_empty() {
+                self.more.notify_one();
+            }
+        }
+        let is_durable = guarded(|| commit(&mut small)) == Some(true);
+        let mut rest = Vec::new();
+        wakeups::together(|| {
+            for (target, mut job) in small {
+                if !is_durable {
+                    job.entry = None;
+                    rest.push(Step::Sync(target, job));
+                } else if target.is_busy() {
+                    rest.push(Step::Finish(target, job));
+                } else {
+                    guarded(|| target.finish_flush(job, Ok(())));
+                    done.push(target);
+                }
+            }
+        });
+        let mut queue = self.queue();
+        queue.handed_over.extend(rest.into_iter().map(|step| (Instant::now(), step)));
+        done.iter().for_each(|target| queue.done(target));
+        queue.is_collecting = false;
+        drop(queue);
+    }
+
+    fn sync(&self, target: Target, job: FlushJob) -> Target {
+        guarded(|| {
+            let began = Instant::now();
+            let result = job.run();
+            let mut queue = self.queue();
+            queue.costs.synced_each(began.elapsed());
+            queue.each_only |= job.member.is_some();
+            drop(queue);
+            target.finish_flush(job, result);
+        });
+        target
+    }
+
+    /// Only for logs without a write-ahead log, as before metadata version 7.
+    fn flush_together(&self, targets: &[Target]) {
+        let started = targets.iter().filter_map(|target| Some((target, target.start_flush()?)));
+        let jobs: Vec<_> = started.collect();
+        let began = Instant::now();
+        let has_wal = jobs.iter().any(|(_, job)| job.member.is_some());
+        let synced = if has_wal { Ok(false) } else { self.disk.sync_file_system(&self.data_dir) };
+        {
+            let mut queue = self.queue();
+            match synced {
+                Ok(true) => queue.costs.synced_all(began.elapsed(), self.now_ms()),
+                Ok(false) | Err(_) => queue.each_only = true,
+            }
+        }
+        for (target, job) in jobs {
+            let result = match &synced {
+                Ok(true) => Ok(()),
+                Ok(false) => job.run(),
+                Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
+            };
+            target.finish_flush(job, result);
+        }
+    }
+}
+
+/// Writes the jobs' entries with one sync, and records their offsets. Returns whether they are durable.
+fn commit(jobs: &mut [(Target, FlushJob)]) -> bool {
+    let entries: Vec<_> = jobs.iter().filter_map(|(_, job)| job.entry.as_ref()).collect();
+    let Some(wal) = entries.first().and_then(|entry| entry.member.wal()) else { return false };
+    let is_ours = entries.iter().all(|entry| entry.member.is_of(&wal));
+    if !is_ours || entries.len() < jobs.len() || !wal.append(&entries) {
+        return false;
+    }
+    let updates: Vec<_> = jobs.iter_mut().filter_map(|(_, job)| job.durable.take()).collect();
+    let is_recorded = DurableUpdate::write_all(&updates);
+    jobs.iter_mut().for_each(|(_, job)| job.is_recorded = is_recorded);
+    true
+}

@@ -1,0 +1,58 @@
+//! A log's part in keeping one history on all replicas (decision 050).
+
+use super::core::Log;
+use super::damage::{Damage, DamageKind};
+use super::error::Error;
+use super::files;
+use crate::types::Offset;
+use crate::types::version::Feature;
+use std::io;
+
+/// An empty file: the log's contents are wrong, although their checksums may be right.
+const COPY_AFRESH: &str = "copy-afresh";
+
+impl Log {
+    /// Whether nothing is left of any earlier contents.
+    #[doc(hidden)]
+    pub fn is_pristine(&self) -> bool {
+        self.start == self.end && self.size_bytes() == 0 && self.producers.iter().next().is_none()
+    }
+
+    /// Records that the offsets up to `upto` were committed, and that this log lacks them.
+    #[doc(hidden)]
+    pub fn note_missing(&mut self, upto: Offset) {
+        if self.end < upto {
+            self.damage.add_missing(Damage { from: self.end, upto, kind: DamageKind::Corrupt });
+        }
+    }
+
+    /// Marks the whole log as damaged, so that no scrub or restart takes it for intact again.
+    #[doc(hidden)]
+    pub fn owe_fresh_copy(&mut self) -> Result<(), Error> {
+        let marked = self.mark_damaged(self.start);
+        if self.shared.supports(Feature::SharedHistory) {
+            let path = self.dir.join(COPY_AFRESH);
+            files::replace_small(&*self.disk, &path, &[]).map_err(Error::io(&path))?;
+        }
+        marked
+    }
+
+    /// Whether [`Self::owe_fresh_copy`] was called on the present contents.
+    #[doc(hidden)]
+    pub fn owes_fresh_copy(&self) -> bool {
+        self.damage.reported.is_some()
+            && self.disk.exists(&self.dir.join(COPY_AFRESH)).unwrap_or(false)
+    }
+
+    /// Removes the mark once the contents are gone. One that stays only makes a later repair copy
+    /// more than it needs to.
+    #[doc(hidden)]
+    pub fn forget_fresh_copy(&self) {
+        match self.disk.remove_file(&self.dir.join(COPY_AFRESH)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                purlin_base::warn!(dir = %self.dir.display(), %error, "cannot remove {COPY_AFRESH}");
+            }
+            _ => {}
+        }
+    }
+}

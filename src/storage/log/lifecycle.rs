@@ -1,0 +1,147 @@
+//! Checkpoint and close.
+
+use super::core::Log;
+use super::epochs;
+use super::error::Error;
+use super::files;
+use super::resume;
+use crate::env::disk::Disk;
+use crate::types::Offset;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Leader epochs and a recovery checkpoint on their way to the disk: made under the log's lock, run without it, given back.
+#[derive(Debug)]
+#[must_use = "a log whose checkpoint job is lost never writes its epochs again"]
+pub struct CheckpointJob {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    /// The text of the epochs' file, and their version.
+    epochs: Option<(String, u64)>,
+    resume: Option<Vec<u8>>,
+}
+
+impl CheckpointJob {
+    /// Writes the files; that of the epochs durably.
+    ///
+    /// # Errors
+    /// Those of the disk. Give them to the log.
+    pub fn run(&self) -> io::Result<()> {
+        if let Some(bytes) = &self.resume
+            && let Err(error) = resume::write(&*self.disk, &self.dir, bytes)
+        {
+            purlin_base::debug!(%error, dir = %self.dir.display(), "no recovery checkpoint was written");
+        }
+        let Some((text, _)) = &self.epochs else { return Ok(()) };
+        files::replace_small(&*self.disk, &self.dir.join(epochs::FILE), text.as_bytes())
+    }
+}
+
+impl Log {
+    /// From where on batches have to be read after a crash: what lies before is durable, and all
+    /// that is derived from it, too. This is what a checkpoint file may remember.
+    #[must_use]
+    pub fn recovery_point(&self) -> Offset {
+        let unsaved = self.epochs.unsaved_from();
+        let unsynced = self.member.as_ref().and_then(|member| member.unsynced_from());
+        let points = unsaved.map(|from| from.max(self.start)).into_iter().chain(unsynced);
+        points.fold(self.flushed, Offset::min)
+    }
+
+    /// Writes what would otherwise wait for the next roll: index entries that were held back.
+    /// Repairs indexes that reads found damaged. What is left is the file of the leader epochs and
+    /// the recovery checkpoint, if they are old and nobody is writing them.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn start_checkpoint(&mut self) -> Result<Option<CheckpointJob>, Error> {
+        self.check_failure()?;
+        let active = self.active();
+        // An idle log opens no file.
+        if active.positions.has_waiting() || active.times.has_waiting() {
+            active.write_waiting();
+        }
+        self.settle_damage()?;
+        self.repair_indexes()?;
+        self.update_txn_checksums();
+        if self.writing_epochs {
+            return Ok(None);
+        }
+        // A log without records has nothing to recover, and its first file would cost two syncs.
+        let is_unused = self.end == Offset::ZERO && self.epochs_crc == 0;
+        let is_due = self.epochs.dirty && !is_unused;
+        let epochs = is_due.then(|| (self.epochs.encode(), self.epochs.version()));
+        let resume = self.next_resume();
+        self.writing_epochs = epochs.is_some() || resume.is_some();
+        let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
+        Ok(self.writing_epochs.then_some(CheckpointJob { disk, dir, epochs, resume }))
+    }
+
+    /// Takes note of a checkpoint that ended. The recovery point may have moved.
+    ///
+    /// # Errors
+    /// `result`'s: the file is as it was then, or as it should be, and will be written again.
+    pub fn finish_checkpoint(
+        &mut self,
+        job: &CheckpointJob,
+        result: io::Result<()>,
+    ) -> Result<(), Error> {
+        self.writing_epochs = false;
+        result.map_err(Error::io(&job.dir.join(epochs::FILE)))?;
+        if let Some((text, version)) = &job.epochs {
+            self.epochs_crc = crc32c::crc32c(text.as_bytes());
+            self.epochs.saved(*version);
+        }
+        Ok(())
+    }
+
+    /// A whole checkpoint, here and now.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn checkpoint(&mut self) -> Result<(), Error> {
+        let Some(job) = self.start_checkpoint()? else { return Ok(()) };
+        let result = job.run();
+        self.finish_checkpoint(&job, result)
+    }
+
+    fn write_epochs(&mut self) -> Result<(), Error> {
+        let path = self.dir.join(epochs::FILE);
+        let text = self.epochs.encode();
+        files::replace_small(&*self.disk, &path, text.as_bytes()).map_err(Error::io(&path))?;
+        self.epochs_crc = crc32c::crc32c(text.as_bytes());
+        self.epochs.saved(self.epochs.version());
+        Ok(())
+    }
+
+    /// Flushes, and writes everything that makes the next open quick. Gives the log end offset,
+    /// which is then also the flushed offset. Finish a flush or a checkpoint that is under way first.
+    ///
+    /// # Errors
+    /// Those of the disk, and [`Error::Failed`] for a log that failed before, or is still being
+    /// flushed: it must be scanned at the next open, so leave no clean mark.
+    pub fn close(mut self) -> Result<Offset, Error> {
+        self.check_failure()?;
+        if self.is_flushing() {
+            // Its sync may be told an error that another one of the same file is not told again.
+            let why = "a flush or a checkpoint of it is still in progress";
+            return Err(Error::Failed(why.to_owned()));
+        }
+        self.settle_replaced()?;
+        let active = self.active();
+        let indexes = active.finish().map_err(active.io())?;
+        self.unsynced_files.extend(indexes);
+        self.write_snapshot()?;
+        if self.epochs.dirty {
+            self.write_epochs()?;
+        }
+        self.flush_now()?;
+        self.settle_damage()?;
+        self.record_flushed();
+        for segment in &self.segments {
+            segment.files.close();
+        }
+        Ok(self.end)
+    }
+}

@@ -1,0 +1,107 @@
+//! One partition's bytes: segments, indexes, recovery, retention.
+//!
+//! Floor 1. Synchronous: callers hold their own lock around a [`Log`], and do without it what is
+//! slow: [`ReadPlan::execute`] and [`FlushJob::run`].
+//!
+//! Invariants:
+//! - What `flushed_offset` covers survives a power cut: bytes, file names, epochs. Bytes from the
+//!   recovery point on may be durable only in the node's write-ahead log.
+//! - Segment files hold whole record batches as they were sent, until compaction packs them anew.
+//!   Stamped are base offset, leader epoch, the largest timestamp if the header had another than
+//!   the records, and, where the topic asks for it, the append time.
+//! - Indexes and snapshots are hints: whatever they hold, a read gives the right batches or an
+//!   error. Batches are the truth, guarded by their checksums.
+//! - Corruption costs only the batches that it touches, and their offsets are not assigned again.
+//! - A failed sync, or a violated assertion, is final for the log.
+//!
+//! Must never: serve bytes whose checksum is wrong, wait for another node, or touch a file other
+//! than through `env::disk`.
+
+mod ahead;
+mod append;
+pub mod checkpoint;
+mod column;
+pub mod compact;
+mod config;
+mod core;
+mod damage;
+pub mod dump;
+mod durable;
+mod epochs;
+mod error;
+mod files;
+pub mod flush;
+mod flush_batch;
+mod flusher;
+mod history;
+mod index;
+mod index_check;
+mod lifecycle;
+mod logged;
+mod lookup;
+mod offline;
+mod open;
+mod page_window;
+mod placeholder;
+mod producers;
+mod quarantine;
+mod read;
+mod read_only;
+mod rebuild;
+mod records;
+mod recover;
+mod recover_epochs;
+mod removed;
+mod repair;
+mod restore;
+mod resume;
+mod retain;
+mod room;
+mod scan;
+mod scrub;
+mod segment;
+mod segment_files;
+mod shared;
+mod space;
+mod stage;
+mod staged;
+mod survey;
+mod sync_costs;
+mod tail;
+mod tier;
+mod truncate;
+mod txn_index;
+mod txn_rebuild;
+mod unreadable;
+mod validate;
+mod wal;
+mod walk;
+
+pub use self::core::{Log, OpenHints, RecoveryReport, Removed};
+pub use ahead::{AheadPlan, Piece};
+pub use config::{
+    AbortedTransaction, ActiveProducer, Appended, LogConfig, Origin, TimestampedOffset,
+};
+pub use damage::{Damage, DamageKind};
+pub use error::{AppendError, Error, RecordError};
+pub use files::{read_small, replace_small};
+pub use flush::FlushJob;
+pub use flush_batch::batch_flushes;
+pub use lifecycle::CheckpointJob;
+pub use offline::OfflineLogs;
+pub use placeholder::is_filler;
+pub use quarantine::{Quarantined, Reason};
+pub use read::ReadPlan;
+pub use removed::remove_dir;
+pub use repair::RepairJob;
+pub use restore::RestoredBatches;
+pub use shared::{Integrity, Shared, SharedBounds};
+pub use survey::Redundancy;
+pub use tier::Position;
+pub use validate::Incoming;
+pub use wal::DIR as WAL_DIR;
+pub use wal::WalBounds;
+pub use wal::WalStats;
+
+#[cfg(test)]
+mod tests;

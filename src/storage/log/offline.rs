@@ -1,0 +1,315 @@
+//! Verifying and repairing a log that no node has open.
+
+use super::checkpoint::{self, CLEAN_SHUTDOWN, HIGH_WATERMARK, RECOVERY_POINT};
+use super::config::LogConfig;
+use super::core::{Log, OpenHints};
+use super::damage::{Damage, DamageKind, Ledger};
+use super::durable::{Durable, Key, key_of};
+use super::error::Error;
+use super::files::{FileKind, copy_range, parse_name, path_of};
+use super::open::{Listing, is_set_aside};
+use super::read_only::ReadOnly;
+use super::shared::Shared;
+use super::survey::{Action, Evidence, Redundancy, Survey};
+use super::unreadable::BadBlocks;
+use super::wal::{self, Contents, Overlay, WalBounds};
+use super::walk::Extent;
+use crate::env::clock::Clock;
+use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The state of a log directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Inspection {
+    pub start: Offset,
+    /// Where the log ends after recovery.
+    pub end: Offset,
+    pub intact_bytes: u64,
+    /// An incomplete last write is no damage.
+    pub damage: Vec<Damage>,
+    /// Whether the directory is gone.
+    pub is_missing: bool,
+    /// The segments that have bad blocks.
+    unreadable: Vec<PathBuf>,
+}
+
+/// The partition logs of a stopped node.
+#[derive(Debug)]
+pub struct OfflineLogs {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    shared: Arc<Shared>,
+    partitions: Vec<TopicPartition>,
+    /// The partitions without a directory, each with its topic id if that is known.
+    missing: BTreeMap<TopicPartition, Option<TopicId>>,
+    unnamed: Vec<Key>,
+    flushed: BTreeMap<TopicPartition, Offset>,
+    clean_shutdown: bool,
+    data_dir: PathBuf,
+    /// Emptied by the replay that precedes the first repair.
+    wal: Mutex<Contents>,
+}
+
+impl OfflineLogs {
+    pub fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<Self, Error> {
+        let dir = data_dir.join("logs");
+        let entries = disk.list(&dir).map_err(Error::io(&dir))?;
+        let dirs = entries.iter().filter(|entry| entry.is_dir);
+        // Neither file has a checksum, so the lower offset counts.
+        let mut flushed = checkpoint::read_offsets(&disk, &dir, RECOVERY_POINT)?;
+        for (name, committed) in checkpoint::read_offsets(&disk, &dir, HIGH_WATERMARK)? {
+            flushed.entry(name).and_modify(|offset| *offset = committed.min(*offset));
+        }
+        let mut logs = Self {
+            missing: BTreeMap::new(),
+            unnamed: Vec::new(),
+            shared: Shared::new(Arc::clone(&disk), data_dir),
+            wal: Mutex::new(Contents::read(&*disk, &data_dir.join(wal::DIR))?),
+            data_dir: data_dir.to_owned(),
+            partitions: dirs.filter_map(|entry| TopicPartition::parse(&entry.name)).collect(),
+            clean_shutdown: entries.iter().any(|entry| entry.name == CLEAN_SHUTDOWN),
+            disk,
+            dir,
+            flushed,
+        };
+        logs.find_missing()?;
+        Ok(logs)
+    }
+
+    /// A node drops a replica from its checkpoints and from `durable-offsets` before it removes the
+    /// directory. So a replica that either still lists, and that has no directory, has lost it.
+    fn find_missing(&mut self) -> Result<(), Error> {
+        let id_of = |name: &TopicPartition| Some((self.locate(name).1.topic_id?, name.clone()));
+        let identified: Vec<_> = self.partitions.iter().filter_map(id_of).collect();
+        let mut topics: BTreeMap<_, _> =
+            identified.iter().map(|(id, name)| (*id, name.topic.clone())).collect();
+        for (name, stream) in &self.wal().streams {
+            topics.extend(TopicPartition::parse(name).map(|name| (stream.topic_id, name.topic)));
+        }
+        let present: BTreeSet<_> = self.partitions.iter().cloned().collect();
+        let known: BTreeSet<_> =
+            identified.iter().map(|(id, name)| (*id, name.partition)).collect();
+        let checkpointed = self.flushed.iter().filter(|(name, _)| !present.contains(*name));
+        let mut checkpointed: BTreeMap<_, _> = checkpointed.collect();
+        let mut unnamed = Vec::new();
+        let entries = self.shared.durable.entries()?;
+        for (key, entry) in entries.iter().copied() {
+            if known.contains(&key) {
+                continue;
+            }
+            let name = topics.get(&key.0).map(|topic| TopicPartition::new(topic.clone(), key.1));
+            if is_set_aside(&*self.disk, &self.dir, key)? {
+                checkpointed.retain(|one, _| one.partition != key.1);
+            } else if let Some(name) = name {
+                checkpointed.remove(&name);
+                if !present.contains(&name) {
+                    self.missing.insert(name, Some(key.0));
+                }
+            } else {
+                unnamed.push((key, entry));
+            }
+        }
+        for (&name, &flushed) in &checkpointed {
+            // Entries have no names, so one counts only if no other could be this partition's.
+            let fits = |((_, index), _): &(Key, Durable)| *index == name.partition;
+            let is_clear = unnamed.iter().filter(|one| fits(one)).count() == 1
+                && checkpointed.keys().filter(|one| one.partition == name.partition).count() == 1;
+            let id = unnamed.iter().find(|one| is_clear && fits(one)).map(|(key, _)| key.0);
+            if id.is_some() || *flushed > Offset::ZERO {
+                self.missing.insert(name.clone(), id);
+            }
+        }
+        // A directory whose `partition.metadata` is corrupt may be the one that an entry means.
+        let named: BTreeSet<_> = identified.iter().map(|(_, name)| name).collect();
+        let stored: BTreeSet<_> = entries.iter().map(|one| one.0).collect();
+        let unmatched =
+            identified.iter().filter(|(id, name)| !stored.contains(&(*id, name.partition)));
+        let doubtful = present.iter().filter(|name| !named.contains(name));
+        let explained: BTreeSet<_> = (doubtful.chain(unmatched.map(|one| &one.1)))
+            .chain(self.missing.keys())
+            .map(|name| name.partition)
+            .collect();
+        unnamed.retain(|(key, entry)| entry.flushed > entry.start && !explained.contains(&key.1));
+        self.unnamed = unnamed.into_iter().map(|(key, _)| key).collect();
+        self.partitions.extend(self.missing.keys().cloned());
+        Ok(())
+    }
+
+    /// The replicas that have lost their directory, and whose topic no file names.
+    pub fn unnamed_missing(&self) -> &[(TopicId, PartitionIndex)] {
+        &self.unnamed
+    }
+
+    pub fn partitions(&self) -> &[TopicPartition] {
+        &self.partitions
+    }
+
+    fn locate(&self, name: &TopicPartition) -> (PathBuf, OpenHints) {
+        let dir = self.dir.join(name.to_string());
+        let hints = OpenHints {
+            topic_id: match self.missing.get(name) {
+                Some(id) => *id,
+                None => checkpoint::read_topic_id(&self.disk, &dir).ok().flatten(),
+            },
+            flushed_checkpoint: self.flushed.get(name).copied(),
+            // Unchecked, it must not delete anything.
+            log_start_checkpoint: None,
+            clean_shutdown: self.clean_shutdown,
+            shared: Some(Arc::clone(&self.shared)),
+        };
+        (dir, hints)
+    }
+
+    /// Reads every batch of a log, as it will be after replay. Changes no file.
+    pub fn inspect(&self, name: &TopicPartition) -> Result<Inspection, Error> {
+        let (dir, hints) = self.locate(name);
+        let mut durable = self.shared.durable.get(key_of(hints.topic_id, &dir))?;
+        let overlay = match self.wal().streams.get(&name.to_string()) {
+            Some(stream) => wal::overlaid(&self.disk, &dir, stream, &mut durable)?,
+            None => None,
+        };
+        let found = inspect(&self.shared, &*self.disk, &dir, &hints, durable, overlay)?;
+        Ok(Inspection { is_missing: self.missing.contains_key(name), ..found })
+    }
+
+    fn wal(&self) -> MutexGuard<'_, Contents> {
+        self.wal.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The corrupt byte ranges of the write-ahead log, each with its file.
+    pub fn wal_corruptions(&self) -> Vec<(PathBuf, Range<u64>)> {
+        self.wal().corruptions.iter().map(|one| (one.path.clone(), one.bytes.clone())).collect()
+    }
+
+    /// Replays the write-ahead log and empties it, as a start does.
+    pub fn replay_wal(&self, clock: Arc<dyn Clock>) -> Result<(), Error> {
+        let (env, dirs) = ((Arc::clone(&self.disk), clock), (&*self.data_dir, &*self.dir));
+        Arc::clone(&self.shared).with_wal(env, dirs, WalBounds::NODE).clear_wal()?;
+        *self.wal() = Contents::default();
+        Ok(())
+    }
+
+    /// Gives up the damaged ranges of a log.
+    pub fn repair(&self, name: &TopicPartition, clock: Arc<dyn Clock>) -> Result<(), Error> {
+        self.replay_wal(Arc::clone(&clock))?;
+        for path in self.inspect(name)?.unreadable {
+            self.rewrite(&path).map_err(Error::io(&path))?;
+        }
+        let (dir, hints) = self.locate(name);
+        // As in the inspection, gaps are allowed.
+        let config = LogConfig { compact: true, ..LogConfig::default() };
+        let (mut log, _) =
+            Log::open_with(Arc::clone(&self.disk), &dir, config, clock, hints, Redundancy::Sole)?;
+        log.accept_losses()?;
+        log.close().map(drop)
+    }
+
+    /// Replaces a segment with a copy in which its bad blocks are corrupt bytes.
+    fn rewrite(&self, path: &Path) -> io::Result<()> {
+        let source = self.disk.open(path, OpenMode::Read)?;
+        let source = BadBlocks::new(path.to_owned(), Arc::default()).around(source);
+        let temporary = path.with_extension("tmp");
+        let copy = self.disk.open(&temporary, OpenMode::CreateOrTruncate)?;
+        copy_range(&*source, 0..source.len()?, &*copy, 0)?;
+        copy.sync_data()?;
+        self.disk.rename(&temporary, path)?;
+        self.disk.sync_dir(path.parent().unwrap_or(&self.dir))
+    }
+}
+
+/// Reads every batch of the log in `dir`, as its only replica would. Changes no file.
+fn inspect(
+    shared: &Shared,
+    disk: &dyn Disk,
+    dir: &Path,
+    hints: &OpenHints,
+    durable: Option<Durable>,
+    overlay: Option<Overlay>,
+) -> Result<Inspection, Error> {
+    // The topic's settings are not known here, so gaps are allowed.
+    let evidence = Evidence::new(hints, durable, Redundancy::Sole, true);
+    let mut listing = Listing::read(disk, dir)?;
+    let overlaid = overlay.as_ref().and_then(|one| parse_name(one.path.file_name()?.to_str()?));
+    if let Some((base, _)) = overlaid
+        && let Err(place) = listing.bases.binary_search(&base)
+    {
+        listing.bases.insert(place, base);
+    }
+    let overlay =
+        overlay.map(|one| (one.path.clone(), Arc::new(ReadOnly(one)) as Arc<dyn DiskFile>));
+    let mut unreadable = Vec::new();
+    let recorded_start = super::open::recorded_start(hints, durable);
+    let first = listing.bases.first().copied().unwrap_or(recorded_start);
+    let start = recorded_start.max(listing.missing_first(hints, durable, false).unwrap_or(first));
+    let mut survey = Survey::starting_at(first);
+    for (place, base) in listing.bases.iter().copied().enumerate() {
+        if !survey.covers(base) {
+            let path = path_of(dir, base, FileKind::Log);
+            let end = evidence.end(listing.bases.get(place + 1).copied());
+            let file = match &overlay {
+                Some((overlaid, file)) if *overlaid == path => Arc::clone(file),
+                _ => disk.open(&path, OpenMode::Read).map_err(Error::io(&path))?,
+            };
+            let bad = BadBlocks::new(path.clone(), Arc::default());
+            let extent = Extent { base, size: file.len().map_err(Error::io(&path))?, end };
+            survey.read(&*bad.around(file), extent, None, |_| {}).map_err(Error::io(&path))?;
+            unreadable.extend((!bad.is_empty()).then_some(path));
+        }
+    }
+    let intact_bytes = survey.intact_bytes;
+    let plan = survey.decide(&evidence);
+    let mut damage = vec![Damage { from: start, upto: first, kind: DamageKind::Corrupt }];
+    for (finding, action) in plan.actions {
+        let kind = match action {
+            Action::Isolate => DamageKind::Corrupt,
+            Action::Skip(kind) => kind,
+            Action::Trim | Action::Truncate => continue,
+        };
+        let offsets = finding.hole.offsets;
+        damage.push(Damage { from: offsets.start.max(start), upto: offsets.end, kind });
+    }
+    let mut ledger = Ledger::read(shared, disk, dir)?;
+    if let Some(missing) = plan.missing {
+        ledger.add_missing(missing);
+    }
+    let end = plan.end.max(start);
+    damage.extend(ledger.missing.map(|missing| Damage { from: end, ..missing }));
+    damage.retain(|damage| damage.from < damage.upto);
+    Ok(Inspection { start, end, intact_bytes, damage, is_missing: false, unreadable })
+}
+
+impl Inspection {
+    /// Whether a repair would change nothing.
+    pub fn is_intact(&self) -> bool {
+        self.damage.is_empty() && !self.is_missing && self.unreadable.is_empty()
+    }
+}
+
+impl Log {
+    pub(super) fn scrub_all(&mut self) -> Result<(), Error> {
+        let mut next = Some(self.start);
+        while let Some(offset) = next {
+            let mut job = self.start_scrub(offset);
+            job.run(&mut |_| true)?;
+            self.finish_scrub(&job)?;
+            next = job.next();
+        }
+        Ok(())
+    }
+
+    /// Verifies every segment, and gives up all damaged ranges: readers skip them from now on.
+    pub(super) fn accept_losses(&mut self) -> Result<(), Error> {
+        self.scrub_all()?;
+        for hole in self.holes().collect::<Vec<_>>() {
+            self.skip_hole(hole.from, true)?;
+        }
+        self.skip_missing_tail(self.latest_epoch().unwrap_or(LeaderEpoch::NONE))?;
+        self.flush_now()?;
+        self.settle_damage()
+    }
+}

@@ -1,0 +1,326 @@
+//! Opening a log: its identity, its list of segments and its start. [`super::recover`] finds its end.
+//!
+//! A damaged index, snapshot or checkpoint never keeps a log from opening.
+
+use super::checkpoint;
+use super::config::LogConfig;
+use super::core::{Log, OpenHints, RecoveryReport};
+use super::damage::{DamageKind, Ledger};
+use super::durable::{Durable, Key, key_of};
+use super::epochs::Epochs;
+use super::error::Error;
+use super::files::{FileKind, parse_name};
+use super::producers::Producers;
+use super::quarantine::Reason;
+use super::recover::unless_full;
+use super::segment::Segment;
+use super::shared::Shared;
+use super::survey::{Evidence, Redundancy};
+use super::tail::Tail;
+use super::wal::Member;
+use super::walk::Hole;
+use crate::env::clock::Clock;
+use crate::env::disk::Disk;
+use crate::types::version::Feature;
+use crate::types::{Offset, TopicId, TopicPartition};
+use std::collections::{BTreeSet, VecDeque};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+/// Endings of files that an earlier process did not finish with.
+const LEFTOVERS: [&str; 3] = [".tmp", ".deleted", ".cleaned"];
+
+/// The files of a log's directory.
+pub(super) struct Listing {
+    names: BTreeSet<String>,
+    /// Base offsets of the segments, in order.
+    pub(super) bases: Vec<Offset>,
+}
+
+impl Listing {
+    /// A missing directory is empty.
+    pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
+        let entries = match disk.list(dir) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+            listed => listed.map_err(Error::io(dir))?,
+        };
+        let names =
+            entries.into_iter().filter(|entry| !entry.is_dir).map(|entry| entry.name).collect();
+        let mut listing = Self { names, bases: Vec::new() };
+        listing.bases = listing.offsets_of(FileKind::Log).collect();
+        Ok(listing)
+    }
+
+    fn offsets_of(&self, kind: FileKind) -> impl Iterator<Item = Offset> {
+        let parsed = self.names.iter().filter_map(|name| parse_name(name));
+        parsed.filter(move |file| file.1 == kind).map(|file| file.0)
+    }
+
+    /// The base offset of the first segment, if it is gone and retention cannot have removed it.
+    /// With `has_peers` a doubt counts as a loss: a leader imposes its log start on intact replicas.
+    pub(super) fn missing_first(
+        &self,
+        hints: &OpenHints,
+        durable: Option<Durable>,
+        has_peers: bool,
+    ) -> Option<Offset> {
+        let first = *self.bases.first()?;
+        let start =
+            recorded_start(hints, durable).max(hints.log_start_checkpoint.unwrap_or_default());
+        let base = match durable {
+            _ if first <= start => None,
+            Some(durable) => (has_peers || durable.flushed > start).then_some(durable.first_base),
+            // A power loss can take back a new entry.
+            None if has_peers => Some(self.offsets_of(FileKind::Index).fold(start, Ord::min)),
+            // The checkpoint lags behind retention, except after a clean stop.
+            None => self.offsets_of(FileKind::Index).next().filter(|_| hints.clean_shutdown),
+        };
+        base.filter(|base| *base < first).map(|base| base.max(first.plus(-i64::from(i32::MAX))))
+    }
+}
+
+/// Whether the node has renamed a directory of this replica, to delete it or as a stray.
+pub(super) fn is_set_aside(disk: &dyn Disk, logs_dir: &Path, key: Key) -> Result<bool, Error> {
+    let (topic_id, index) = key;
+    let mark = format!(".{topic_id}");
+    // A long name is shortened, and loses its partition number.
+    let is_its = |name: &str| TopicPartition::parse(name).is_none_or(|one| one.partition == index);
+    let names = match disk.list(logs_dir) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+        listed => listed.map_err(Error::io(logs_dir))?,
+    };
+    Ok(names.iter().any(|entry| entry.name.split_once(&mark).is_some_and(|(name, _)| is_its(name))))
+}
+
+/// The log start offset that was recorded last, preferring the record with a checksum.
+pub(super) fn recorded_start(hints: &OpenHints, durable: Option<Durable>) -> Offset {
+    let start = durable.map(|durable| durable.start).or(hints.log_start_checkpoint);
+    start.unwrap_or_default().max(Offset::ZERO)
+}
+
+impl Log {
+    /// Opens the log in `dir`, which is made if it is missing, and recovers what a crash left.
+    ///
+    /// # Errors
+    /// When the disk refuses, or `dir` belongs to another topic id.
+    pub fn open(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        config: LogConfig,
+        clock: Arc<dyn Clock>,
+        hints: OpenHints,
+    ) -> Result<(Self, RecoveryReport), Error> {
+        Self::open_with(disk, dir, config, clock, hints, Redundancy::Unknown)
+    }
+
+    /// As [`Self::open`], for a partition whose number of replicas is known.
+    #[doc(hidden)]
+    pub fn open_with(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        config: LogConfig,
+        clock: Arc<dyn Clock>,
+        hints: OpenHints,
+        redundancy: Redundancy,
+    ) -> Result<(Self, RecoveryReport), Error> {
+        let parent = dir.parent().unwrap_or(Path::new("."));
+        let shared = hints.shared.clone().unwrap_or_else(|| Shared::new(Arc::clone(&disk), parent));
+        let key = key_of(hints.topic_id, dir);
+        let name = dir.file_name().unwrap_or_default().to_string_lossy();
+        let mut member = None;
+        if let (Some(wal), Some((topic_id, _))) = (shared.wal.get(), key) {
+            wal.prepare_open(&name)?;
+            member = Some(Member::new(wal, &name, topic_id));
+        }
+        let is_new = !disk.exists(dir).map_err(Error::io(dir))?;
+        if is_new {
+            disk.create_dir_all(dir).map_err(Error::io(dir))?;
+        }
+        let durable = shared.durable.get(key)?;
+        let evidence = Evidence::new(&hints, durable, redundancy, config.compact);
+        let damage = Ledger::read(&shared, &*disk, dir)?;
+        let mut log = Self {
+            key,
+            disk,
+            dir: dir.to_owned(),
+            config,
+            clock,
+            shared,
+            segments: VecDeque::new(),
+            start: recorded_start(&hints, durable),
+            end: Offset::ZERO,
+            flushed: Offset::ZERO,
+            epochs: Epochs::default(),
+            producers: Producers::default(),
+            tail: Arc::new(Tail::default()),
+            readers: Arc::default(),
+            moves: Arc::new(AtomicU64::new(0)),
+            unflushed_bytes: 0,
+            unsynced_files: Vec::new(),
+            names_changed: false,
+            writing_epochs: false,
+            flush_limit: None,
+            failure: None,
+            failed_for_shortage: false,
+            saved_damage: damage.clone(),
+            damage,
+            epochs_crc: 0,
+            txn_checksums_crc: None,
+            replayed_from: Offset(i64::MAX),
+            compacted: Offset::ZERO,
+            is_compacted_hint: false,
+            expiring: Default::default(),
+            expiries: 0,
+            replaced: None,
+            member,
+            must_sync_segment: false,
+            resumable: None,
+        };
+        let mut report = RecoveryReport::default();
+        let unwritten_id = log.check_identity(&hints)?;
+        let marks = log.end_replacements()?;
+        log.load_segments(&hints, durable, redundancy, &mut report)?;
+        let has_txn_checksums = log.has_txn_checksums()?;
+        log.recover(&hints, durable, &evidence, &mut report)?;
+        if !has_txn_checksums {
+            log.rebuild_unvouched()?;
+        }
+        log.settle_start()?;
+        log.active().load_for_writing()?;
+        log.remove_stray_snapshots()?;
+        // All that a new log needs is made first and synced last: file systems make what was changed
+        // before a sync durable with it, and the next one then has nothing to wait for.
+        if let Some(id) = unwritten_id {
+            checkpoint::write_topic_id(&*log.disk, &log.dir, id)?;
+        }
+        log.flush_now()?;
+        // Its name may be new although it is there: an earlier attempt may have ended half-way.
+        if is_new || (log.end == Offset::ZERO && !hints.clean_shutdown) {
+            log.disk.sync_dir(parent).map_err(Error::io(parent))?;
+        }
+        log.flushed = log.end;
+        for mark in marks {
+            log.disk.remove_file(&mark).map_err(Error::io(&mark))?;
+        }
+        // Or the recovery point would go back, and what lies above it could be lost unnoticed.
+        unless_full(log.checkpoint())?;
+        log.settle_damage()?;
+        log.record_flushed();
+        report.damaged_from = log.damaged_from();
+        report.lost_flushed |=
+            log.missing_tail().is_some_and(|tail| tail.kind == DamageKind::Corrupt);
+        if report.cut_bytes > 0 || report.removed_segments > 0 || report.damaged_batches > 0 {
+            purlin_base::warn!(
+                dir = %log.dir.display(),
+                truncated_bytes = report.cut_bytes,
+                removed_segments = report.removed_segments,
+                corrupt_batches = report.damaged_batches,
+                "recovered a log"
+            );
+        }
+        Ok((log, report))
+    }
+
+    /// Whether the directory is of the topic that is wanted. Gives the topic's id if it has to be
+    /// written.
+    fn check_identity(&self, hints: &OpenHints) -> Result<Option<TopicId>, Error> {
+        let Some(wanted) = hints.topic_id else {
+            return Ok(None);
+        };
+        match checkpoint::read_topic_id(&self.disk, &self.dir) {
+            Ok(Some(found)) if found == wanted => Ok(None),
+            Ok(Some(found)) => Err(Error::Malformed {
+                path: self.dir.join(checkpoint::PARTITION_METADATA),
+                what: format!("topic id {found} is there, {wanted} was expected"),
+            }),
+            // Missing, or torn by a crash while it was new: the metadata knows.
+            Ok(None) | Err(Error::Malformed { .. }) => Ok(Some(wanted)),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn load_segments(
+        &mut self,
+        hints: &OpenHints,
+        durable: Option<Durable>,
+        redundancy: Redundancy,
+        report: &mut RecoveryReport,
+    ) -> Result<(), Error> {
+        let listing = Listing::read(&*self.disk, &self.dir)?;
+        let has_peers =
+            redundancy == Redundancy::Replicated && self.shared.supports(Feature::CheckedFiles);
+        let missing_first = listing.missing_first(hints, durable, has_peers);
+        let Listing { names, bases } = listing;
+        for name in &names {
+            match parse_name(name) {
+                Some((_, FileKind::Log | FileKind::Snapshot)) => {}
+                Some((base, _)) if Some(base) == missing_first => {}
+                Some((base, _)) if !names.contains(&log_name(base)) => self.remove_name(name)?,
+                Some(_) => {}
+                None if LEFTOVERS.iter().any(|end| name.ends_with(end)) => {
+                    self.remove_name(name)?
+                }
+                None => {}
+            }
+        }
+        let now = self.clock.now();
+        let interval = u64::from(self.config.index_interval_bytes);
+        for base in bases {
+            let segment = Segment::existing(&self.disk, &self.shared, &self.dir, base, now)?;
+            self.segments.push_back(segment);
+        }
+        for segment in &mut self.segments {
+            let has = |kind| names.contains(&index_name(segment.base(), kind));
+            if !has(FileKind::Index) || !has(FileKind::TimeIndex) {
+                report.rebuilt_files += 2;
+                self.names_changed = true;
+                if let Err(error) = segment.rebuild_indexes(interval) {
+                    segment.files.distrust(&error.to_string());
+                }
+            }
+        }
+        if self.segments.is_empty() {
+            self.insert_segment(0, self.start)?;
+        }
+        if let Some(base) = missing_first {
+            let offsets = base..self.segments[0].base();
+            self.insert_segment(0, base)?;
+            let hole = Hole { bytes: 0..0, offsets, has_placeholder: false };
+            unless_full(self.isolate(base, &hole, Reason::Corrupt))?;
+        }
+        self.start = self.start.max(self.segments[0].base());
+        self.damage.reported = self.damage.reported.map(|from| from.max(self.start));
+        Ok(())
+    }
+
+    fn remove_name(&mut self, name: &str) -> Result<(), Error> {
+        let path = self.dir.join(name);
+        self.names_changed = true;
+        self.disk.remove_file(&path).map_err(Error::io(&path))
+    }
+
+    /// Earlier stops left snapshots in the middle of segments; only the newest of them is of use.
+    fn remove_stray_snapshots(&self) -> Result<(), Error> {
+        let newest = self.snapshot_offsets()?.last().copied();
+        let bases: BTreeSet<Offset> = self.segments.iter().map(Segment::base).collect();
+        self.remove_snapshots(|offset| Some(offset) != newest && !bases.contains(&offset))
+    }
+
+    fn settle_start(&mut self) -> Result<(), Error> {
+        if self.start > self.end {
+            let start = self.start;
+            self.reset_to(start)?;
+        }
+        self.epochs.truncate_from_start(self.start);
+        self.raise_durable_start(self.start)
+    }
+}
+
+fn log_name(base: Offset) -> String {
+    index_name(base, FileKind::Log)
+}
+
+fn index_name(base: Offset, kind: FileKind) -> String {
+    format!("{:020}{}", base.0, kind.suffix())
+}

@@ -1,0 +1,105 @@
+//! A leader's checks on transactional writes (KIP-890). They make sure that every appended batch
+//! is followed by a marker.
+
+use crate::limits::txn::AWAITED_PRODUCERS_MAX;
+use crate::log::core::Log;
+use crate::log::error::AppendError;
+use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence};
+
+impl Log {
+    /// Whether the producer has an open transaction here, at this epoch.
+    #[doc(hidden)]
+    pub fn is_in_transaction(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
+        let producer = self.producers.by_id.get(&id);
+        producer.is_some_and(|known| known.epoch == epoch && known.transaction_start.is_some())
+    }
+
+    /// Remembers a batch that awaits verification, so that a later one cannot overtake it. A known
+    /// producer's sequence does that by itself.
+    #[doc(hidden)]
+    pub fn await_batch(&mut self, id: ProducerId, epoch: ProducerEpoch, first: Sequence) {
+        let producers = &mut self.producers;
+        if producers.by_id.contains_key(&id) {
+            return;
+        }
+        if producers.awaited.len() >= AWAITED_PRODUCERS_MAX && !producers.awaited.contains_key(&id)
+        {
+            producers.awaited.pop_first();
+        }
+        let awaited = producers.awaited.entry(id).or_insert((epoch, first));
+        if epoch > awaited.0 || (epoch == awaited.0 && first.0 < awaited.1.0) {
+            *awaited = (epoch, first);
+        }
+    }
+
+    /// Fails if the producer was fenced, or its transaction ended at or after offset `since`.
+    #[doc(hidden)]
+    pub fn check_transaction(
+        &self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+        since: Offset,
+    ) -> Result<(), AppendError> {
+        let Some(producer) = self.producers.by_id.get(&id) else { return Ok(()) };
+        producer.check_epoch(id, epoch)?;
+        if producer.ended_at >= since {
+            return Err(AppendError::InvalidTransactionState(format!(
+                "the transaction of producer {id} ended before the batch was appended"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Fails if the first batch of a producer that is new here is not its first one.
+    #[doc(hidden)]
+    pub fn check_first_sequence(
+        &self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+        sequence: Sequence,
+        starts_at_zero: bool,
+    ) -> Result<(), AppendError> {
+        if self.producers.by_id.contains_key(&id) {
+            return Ok(());
+        }
+        let awaited = self.producers.awaited.get(&id).filter(|awaited| awaited.0 == epoch);
+        match if starts_at_zero { Some(Sequence(0)) } else { awaited.map(|awaited| awaited.1) } {
+            Some(first) if first.0 < sequence.0 => Err(AppendError::OutOfOrderSequence(format!(
+                "producer {id} sent sequence {sequence}, but {first} has to come first"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails for a marker that should have bumped the epoch but carries that of the open
+    /// transaction: it belongs to the one before (KIP-1228).
+    #[doc(hidden)]
+    pub fn check_bumped(&self, id: ProducerId, epoch: ProducerEpoch) -> Result<(), AppendError> {
+        if self.is_in_transaction(id, epoch) && epoch.0 < i16::MAX {
+            return Err(AppendError::InvalidProducerEpoch(format!(
+                "the marker of producer {id} has epoch {epoch}, as has its open transaction"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Records a marker that left the epoch alone, and so fences no write by itself.
+    #[doc(hidden)]
+    pub fn note_unbumped_marker(&mut self, id: ProducerId, offset: Offset) {
+        if let Some(producer) = self.producers.by_id.get_mut(&id) {
+            producer.ended_at = offset;
+        }
+    }
+
+    /// The producer and first offset of each transaction that this replica has seen open for longer
+    /// than `age_ms`.
+    #[doc(hidden)]
+    pub fn transactions_older_than(&self, age_ms: i64) -> Vec<(ProducerId, Offset)> {
+        let now = self.clock.now();
+        let is_old = |id: &ProducerId| {
+            self.producers.by_id.get(id).is_some_and(|known| now.since(known.opened).0 > age_ms)
+        };
+        let open = self.producers.open.iter();
+        open.filter(|(_, id)| is_old(id)).map(|(first, id)| (*id, *first)).collect()
+    }
+}

@@ -1,0 +1,311 @@
+//! `quarantine/`: bytes that left a log although they may have been acknowledged.
+//!
+//! A file is `LOG/FROM-UPTO-TIME.REASON` and holds segment bytes as they were. Its name is also the
+//! durable record of a loss, which health reports until an operator removes the file. At the size
+//! limit, files of milder reasons go first, then older ones; the record of a loss is only emptied.
+
+use super::append::is_full;
+use super::core::Log;
+use super::error::Error;
+use super::files::copy_range;
+use super::segment_files::SegmentFiles;
+use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::limits::storage::{QUARANTINE_BYTES_MAX, QUARANTINE_FILES_MAX};
+use crate::types::{Offset, TimestampMs};
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Why bytes were quarantined, from the mildest reason to the gravest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Reason {
+    /// An incomplete last write.
+    Torn,
+    /// Records from before a restart that the elected leader does not have.
+    Divergent,
+    /// A hole that either a power loss or corruption explains, and whatever was truncated with it.
+    Suspect,
+    /// Corrupt bytes, and whatever was truncated with them.
+    Corrupt,
+    /// Offsets that were given up, and that readers skip.
+    Lost,
+    /// Committed records that were truncated because the leader does not have them.
+    Committed,
+}
+
+impl Reason {
+    const ALL: [Self; 6] =
+        [Self::Torn, Self::Divergent, Self::Suspect, Self::Corrupt, Self::Lost, Self::Committed];
+
+    /// The file name extension.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Torn => "torn",
+            Self::Divergent => "divergent",
+            Self::Suspect => "suspect",
+            Self::Corrupt => "corrupt",
+            Self::Lost => "lost",
+            Self::Committed => "committed",
+        }
+    }
+
+    /// Whether consumers can no longer read records that were durable.
+    #[must_use]
+    pub fn is_loss(self) -> bool {
+        self >= Self::Lost
+    }
+}
+
+/// One file in the quarantine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Quarantined {
+    /// The name of the log's directory.
+    pub log: String,
+    /// The first offset.
+    pub from: Offset,
+    /// The offset after the last.
+    pub upto: Offset,
+    /// When it was quarantined.
+    pub time: TimestampMs,
+    /// Why.
+    pub reason: Reason,
+    /// The file's size.
+    pub bytes: u64,
+    /// The file.
+    pub path: PathBuf,
+}
+
+/// Bytes of a segment file.
+pub(super) type Piece<'a> = (&'a SegmentFiles, Range<u64>);
+
+/// A file to copy from.
+pub(super) trait Source {
+    fn open(&self) -> io::Result<Arc<dyn DiskFile>>;
+}
+
+impl Source for SegmentFiles {
+    fn open(&self) -> io::Result<Arc<dyn DiskFile>> {
+        self.log()
+    }
+}
+
+impl Source for Arc<dyn DiskFile> {
+    fn open(&self) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::clone(self))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Quarantine {
+    disk: Arc<dyn Disk>,
+    data_dir: PathBuf,
+    dir: PathBuf,
+    pub(super) bytes_max: u64,
+    /// Held during I/O. True once the directory has been listed.
+    writer: Mutex<bool>,
+    /// Never held during I/O, so that health can be assessed while the disk hangs.
+    listing: Mutex<Vec<Quarantined>>,
+}
+
+impl Quarantine {
+    pub(super) fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
+        Self {
+            disk,
+            data_dir: data_dir.to_owned(),
+            dir: data_dir.join("quarantine"),
+            bytes_max: QUARANTINE_BYTES_MAX,
+            writer: Mutex::default(),
+            listing: Mutex::default(),
+        }
+    }
+
+    pub(super) fn files(&self) -> Vec<Quarantined> {
+        self.listing.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn publish(&self, files: Vec<Quarantined>) {
+        *self.listing.lock().unwrap_or_else(PoisonError::into_inner) = files;
+    }
+
+    /// Lists the directory once, and afterwards forgets the files that an operator has removed.
+    pub(super) fn refresh(&self) -> Result<(), Error> {
+        let mut is_listed = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.known(&mut is_listed).map_err(Error::io(&self.dir))?;
+        files.retain(|file| self.disk.exists(&file.path).unwrap_or(true));
+        self.publish(files);
+        Ok(())
+    }
+
+    fn known(&self, is_listed: &mut bool) -> io::Result<Vec<Quarantined>> {
+        if !*is_listed && self.disk.exists(&self.dir)? {
+            let mut files = Vec::new();
+            for log in self.disk.list(&self.dir)?.into_iter().filter(|entry| entry.is_dir) {
+                for entry in self.disk.list(&self.dir.join(&log.name))? {
+                    if let Some(mut file) = self.parse(&log.name, &entry.name) {
+                        file.bytes = self.disk.open(&file.path, OpenMode::Read)?.len()?;
+                        files.push(file);
+                    }
+                }
+            }
+            self.publish(files);
+        }
+        *is_listed = true;
+        Ok(self.files())
+    }
+
+    fn parse(&self, log: &str, name: &str) -> Option<Quarantined> {
+        let (numbers, extension) = name.split_once('.')?;
+        let reason = Reason::ALL.into_iter().find(|reason| reason.name() == extension)?;
+        let mut numbers = numbers.splitn(3, '-').map(|number| number.parse().ok());
+        let offsets = Offset(numbers.next()??)..Offset(numbers.next()??);
+        let file = self.entry(log, &offsets, TimestampMs(numbers.next()??), reason);
+        file.path.ends_with(name).then_some(file)
+    }
+
+    fn entry(
+        &self,
+        log: &str,
+        offsets: &Range<Offset>,
+        time: TimestampMs,
+        reason: Reason,
+    ) -> Quarantined {
+        let (from, upto) = (offsets.start, offsets.end);
+        let path = self.dir.join(log).join(format!("{from}-{upto}-{}.{}", time.0, reason.name()));
+        Quarantined { log: log.to_owned(), from, upto, time, reason, bytes: 0, path }
+    }
+
+    /// Copies bytes here, durably. A full disk does not stop the caller.
+    pub(super) fn keep(
+        &self,
+        log: &str,
+        offsets: Range<Offset>,
+        (now, reason): (TimestampMs, Reason),
+        pieces: &[(&impl Source, Range<u64>)],
+    ) -> Result<(), Error> {
+        match self.add(log, &offsets, (now, reason), pieces) {
+            Err(error) if is_full(&error) => {
+                let (from, upto) = (offsets.start.0, offsets.end.0);
+                purlin_base::error!(%log, from, upto, ?reason, "the disk is full; nothing was quarantined");
+                Ok(())
+            }
+            result => result.map_err(Error::io(&self.dir)),
+        }
+    }
+
+    fn add(
+        &self,
+        log: &str,
+        offsets: &Range<Offset>,
+        (now, reason): (TimestampMs, Reason),
+        pieces: &[(&impl Source, Range<u64>)],
+    ) -> io::Result<()> {
+        let mut is_listed = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.known(&mut is_listed)?;
+        // Distinct times keep names distinct.
+        let time = files.iter().map(|file| TimestampMs(file.time.0 + 1)).fold(now, Ord::max);
+        let mut entry = self.entry(log, offsets, time, reason);
+        let wanted = pieces.iter().map(|(_, bytes)| bytes.end - bytes.start).sum();
+        let written = self.evict(&mut files, reason, wanted).and_then(|allowed| {
+            let Some(allowed) = allowed else { return Ok(()) };
+            entry.bytes = self.write(&entry, pieces, allowed)?;
+            purlin_base::warn!(path = %entry.path.display(), wanted, kept = entry.bytes, "quarantined part of a log");
+            files.push(entry);
+            Ok(())
+        });
+        // A failure may have left a file that has to count against the limit.
+        *is_listed = written.is_ok();
+        self.publish(files);
+        written
+    }
+
+    /// Frees space for a new file, and returns its allowed size. `None` if graver files leave none.
+    fn evict(
+        &self,
+        files: &mut Vec<Quarantined>,
+        reason: Reason,
+        wanted: u64,
+    ) -> io::Result<Option<u64>> {
+        files.sort_by_key(|file| (file.reason, file.time));
+        let mut used: u64 = files.iter().map(|file| file.bytes).sum();
+        let mut at = 0;
+        while at < files.len() && files[at].reason <= reason {
+            let is_crowded = files.len() >= QUARANTINE_FILES_MAX;
+            if !is_crowded && used + wanted <= self.bytes_max {
+                break;
+            }
+            used -= std::mem::take(&mut files[at].bytes);
+            let evicted = if is_crowded || !files[at].reason.is_loss() {
+                self.disk.remove_file(&files.remove(at).path)
+            } else {
+                at += 1;
+                self.disk
+                    .open(&files[at - 1].path, OpenMode::Write)
+                    .and_then(|file| file.set_len(0))
+            };
+            if evicted.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
+                evicted?;
+            }
+        }
+        Ok((files.len() < QUARANTINE_FILES_MAX).then_some(self.bytes_max.saturating_sub(used)))
+    }
+
+    fn write(
+        &self,
+        entry: &Quarantined,
+        pieces: &[(&impl Source, Range<u64>)],
+        bytes_max: u64,
+    ) -> io::Result<u64> {
+        let dir = self.dir.join(&entry.log);
+        self.disk.create_dir_all(&dir)?;
+        // The quarantine must not be what fills the disk.
+        let bytes_max = bytes_max.min(self.disk.space(&self.data_dir)?.available_bytes / 2);
+        let file = self.disk.open(&entry.path, OpenMode::CreateOrTruncate)?;
+        let mut size = 0;
+        for (source, bytes) in pieces {
+            let bytes = bytes.start..bytes.end.min(bytes.start + (bytes_max - size));
+            size += copy_range(&*source.open()?, bytes, &*file, size)?;
+        }
+        file.sync_data()?;
+        for dir in [&dir, &self.dir, &self.data_dir] {
+            self.disk.sync_dir(dir)?;
+        }
+        Ok(size)
+    }
+}
+
+impl Log {
+    /// Copies bytes to the quarantine, durably. A full disk does not stop the caller.
+    pub(super) fn quarantine(
+        &self,
+        offsets: Range<Offset>,
+        reason: Reason,
+        pieces: &[Piece<'_>],
+    ) -> Result<(), Error> {
+        let log = self.dir.file_name().unwrap_or_default().to_string_lossy();
+        self.shared.quarantine.keep(&log, offsets, (self.clock.now(), reason), pieces)
+    }
+
+    /// The log's bytes from a position of the segment at `place` on.
+    pub(super) fn pieces_from(&self, place: usize, mut position: u64) -> Vec<Piece<'_>> {
+        let segments = self.segments.range(place..);
+        segments
+            .map(|segment| (&*segment.files, std::mem::take(&mut position)..segment.size))
+            .collect()
+    }
+
+    /// Quarantines the batches that truncating to `offset` would remove.
+    #[doc(hidden)]
+    pub fn quarantine_from(&self, offset: Offset, reason: Reason) -> Result<(), Error> {
+        let offset = offset.max(self.start);
+        if offset >= self.end {
+            return Ok(());
+        }
+        let place = self.segment_at(offset);
+        let (position, _) = self.truncation_point(place, offset)?;
+        self.quarantine(offset..self.end, reason, &self.pieces_from(place, position))
+    }
+}

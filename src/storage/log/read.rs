@@ -1,0 +1,413 @@
+//! Reading whole batches: from the tail cache, or with one `pread` and every checksum checked. The
+//! leader epoch, which no checksum covers, is stamped anew where the log knows better.
+
+use super::column::find_written;
+use super::config::AbortedTransaction;
+use super::core::Log;
+use super::error::Error;
+use super::files::FileKind;
+use super::index::PositionEntry;
+use super::page_window::{Access, Readers};
+use super::placeholder::is_placeholder;
+use super::segment_files::SegmentFiles;
+use super::txn_index;
+use super::walk::{Extent, Item, Walker};
+use crate::env::buffers::Buffers;
+use crate::env::disk::DiskFile;
+use crate::limits::storage::STORED_BATCH_BYTES_MAX;
+use crate::protocol::records::BatchHeader;
+use crate::types::{LeaderEpoch, Offset};
+use bytes::Bytes;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// One segment as it was when the plan was made.
+#[derive(Debug)]
+struct View {
+    files: Arc<SegmentFiles>,
+    extent: Extent,
+    /// An index entry that is not in a file yet.
+    hint: Option<PositionEntry>,
+}
+
+#[derive(Debug)]
+enum Source {
+    Cached(Vec<Bytes>),
+    Disk {
+        /// At most two: when the first has nothing left behind the offset, the second begins behind
+        /// it.
+        views: Vec<View>,
+        /// The leader epochs of what is asked for, with their starts.
+        epochs: Vec<(LeaderEpoch, Offset)>,
+    },
+}
+
+/// Where the batches of one read are; made under the log's lock, executed without it.
+#[derive(Debug)]
+pub struct ReadPlan {
+    source: Source,
+    from: Offset,
+    pub(super) upto: Offset,
+    pub(super) bytes_max: usize,
+    pub(super) at_least_one: bool,
+    readers: Arc<Readers>,
+    moves: Arc<AtomicU64>,
+    pub(super) moves_before: u64,
+    buffers: Arc<Buffers>,
+}
+
+/// Read at a time while looking for the batch that holds the offset: an index entry is seldom further away.
+const LOOK_BYTES: usize = 8 * 1024;
+
+impl Log {
+    /// Plans to read whole batches: from the one that holds `from` on, as long as they end before
+    /// `upto` and fit into `bytes_max` together. The first is read whatever its size if
+    /// `at_least_one_batch`. The first may begin before `from`: readers skip.
+    ///
+    /// # Errors
+    /// [`Error::OutOfRange`] when `from` is below the log start or above the log end.
+    pub fn read(
+        &self,
+        from: Offset,
+        upto: Offset,
+        bytes_max: usize,
+        at_least_one_batch: bool,
+    ) -> Result<ReadPlan, Error> {
+        if from < self.start || from > self.end {
+            return Err(Error::OutOfRange { asked: from, start: self.start, end: self.end });
+        }
+        let upto = upto.min(self.end);
+        let cached = if from >= upto {
+            Some(Vec::new())
+        } else {
+            self.tail.read(from, upto, bytes_max, at_least_one_batch)
+        };
+        let source = match cached {
+            Some(chunks) => Source::Cached(chunks),
+            None => {
+                Source::Disk { views: self.views(from), epochs: self.epochs.between(from, upto) }
+            }
+        };
+        Ok(ReadPlan {
+            source,
+            from,
+            upto,
+            bytes_max,
+            at_least_one: at_least_one_batch,
+            readers: Arc::clone(&self.readers),
+            moves: Arc::clone(&self.moves),
+            moves_before: self.moves.load(Ordering::Acquire),
+            buffers: Arc::clone(&self.shared.buffers),
+        })
+    }
+
+    fn views(&self, from: Offset) -> Vec<View> {
+        let view = |place: usize| View {
+            files: Arc::clone(&self.segments[place].files),
+            extent: self.extent(place),
+            hint: self.segments[place].positions.last_waiting(|entry| entry.offset <= from),
+        };
+        let has_offsets = |place: &usize| self.segment_end(*place) > self.segments[*place].base();
+        (self.segment_at(from)..self.segments.len()).filter(has_offsets).take(2).map(view).collect()
+    }
+
+    /// Whether [`Self::aborted_transactions`] may have to read a file.
+    #[doc(hidden)]
+    pub fn has_txn_index_from(&self, from: Offset) -> bool {
+        let mut later = self.segments.range(self.segment_at(from)..);
+        later.any(|segment| segment.has_txn_index || segment.files.is_txn_index_suspect())
+    }
+
+    /// The aborted transactions that overlap `from` (inclusive) to `upto` (exclusive), by first
+    /// offset.
+    ///
+    /// # Errors
+    /// Those of the disk, and [`Error::Corrupt`] for a damaged transaction index, until a repair
+    /// or the next open has rebuilt it.
+    pub fn aborted_transactions(
+        &self,
+        from: Offset,
+        upto: Offset,
+    ) -> Result<Vec<AbortedTransaction>, Error> {
+        let mut found = Vec::new();
+        for segment in self.segments.iter().skip(self.segment_at(from)) {
+            let entries = txn_index::verified(segment).map_err(segment.io())?;
+            let damaged = "the transaction index is corrupt".to_owned();
+            let entries = entries.ok_or_else(|| segment.corrupt(segment.base(), damaged))?;
+            let overlaps = |entry: &&AbortedTransaction| {
+                entry.last_offset >= from && entry.first_offset < upto
+            };
+            found.extend(entries.iter().filter(overlaps));
+            if entries.last().is_some_and(|last| last.last_stable_offset >= upto) {
+                break;
+            }
+        }
+        found.sort_unstable();
+        Ok(found)
+    }
+}
+
+impl ReadPlan {
+    /// The same read, from an offset further on; `None` when that is beyond all that was planned for.
+    #[must_use]
+    pub fn read_on(&self, log: &Log, from: Offset) -> Option<Self> {
+        if from >= self.upto {
+            return None;
+        }
+        log.read(from, self.upto, self.bytes_max, self.at_least_one).ok()
+    }
+
+    /// The offset that was asked for.
+    #[must_use]
+    pub fn from(&self) -> Offset {
+        self.from
+    }
+
+    pub(super) fn is_cached(&self) -> bool {
+        matches!(self.source, Source::Cached(_))
+    }
+
+    /// The batches, if the tail cache holds them: as they were sent, joined if there are several.
+    #[must_use]
+    pub fn bytes_if_cached(&self) -> Option<Bytes> {
+        match &self.source {
+            Source::Cached(chunks) => Some(join(chunks)),
+            Source::Disk { .. } => None,
+        }
+    }
+
+    /// The batches, if the tail cache holds them, without joining them.
+    #[must_use]
+    pub fn chunks_if_cached(&self) -> Option<Vec<Bytes>> {
+        match &self.source {
+            Source::Cached(chunks) => Some(chunks.clone()),
+            Source::Disk { .. } => None,
+        }
+    }
+
+    /// The batches, from the cache or from the disk, where every checksum is verified. Empty when
+    /// nothing fits or nothing is there. May block on the disk.
+    ///
+    /// # Errors
+    /// [`Error::Moved`], [`Error::Corrupt`], and those of the disk.
+    pub fn execute(&self) -> Result<Bytes, Error> {
+        let views = match &self.source {
+            Source::Cached(chunks) => return Ok(join(chunks)),
+            Source::Disk { views, .. } => views,
+        };
+        let result = self.read_views(views);
+        if self.moves.load(Ordering::Acquire) != self.moves_before {
+            return Err(Error::Moved);
+        }
+        match result {
+            Err(Error::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+                Err(Error::Moved)
+            }
+            other => other,
+        }
+    }
+
+    fn read_views(&self, views: &[View]) -> Result<Bytes, Error> {
+        for view in views {
+            let entry = view.hint.or_else(|| {
+                find_written(&view.files, FileKind::Index, |entry: PositionEntry| {
+                    entry.offset <= self.from
+                })
+            });
+            match self.read_view(view, entry) {
+                Ok(None) => {}
+                Ok(Some(bytes)) => return Ok(bytes),
+                Err(Error::Io { path, source })
+                    if source.kind() == io::ErrorKind::NotFound
+                        && !view.files.is_leaving.load(Ordering::Acquire) =>
+                {
+                    let offset = self.from.max(view.extent.base);
+                    return Err(Error::Corrupt {
+                        offset,
+                        path,
+                        what: "the file is missing".to_owned(),
+                    });
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Bytes::new())
+    }
+
+    /// The batches of one segment; `None` when all of it lies before the offset.
+    fn read_view(&self, view: &View, entry: Option<PositionEntry>) -> Result<Option<Bytes>, Error> {
+        let path = || view.files.path(FileKind::Log);
+        let io = |source| Error::Io { path: path(), source };
+        let corrupt = |offset, what| Error::Corrupt { offset, path: path(), what };
+        let file = view.files.log().map_err(io)?;
+        let mut window = Window::new(&*file, view.extent.size);
+        let mut start = (0, view.extent.base);
+        if let Some(entry) = entry {
+            match window.header(entry.position).map_err(io)? {
+                Some(header) if header.last_offset() == entry.offset => {
+                    start = (entry.position, header.base_offset)
+                }
+                _ => view.files.distrust("an offset entry does not fit the log"),
+            }
+        }
+        if let Some((at, first)) = window.seek_contiguous(start, self.from).map_err(io)?
+            && let Some(bytes) = self.read_batches(view, &*file, at, &first).map_err(io)?
+        {
+            return Ok(Some(bytes));
+        }
+        // A gap from compaction, or corruption: unverified headers must not decide what is skipped.
+        match Walker::resume(&*file, view.extent, start).seek(self.from).map_err(io)? {
+            Some(Item::Batch { position, header }) => {
+                let bytes = self.read_batches(view, &*file, position, &header).map_err(io)?;
+                bytes
+                    .map(Some)
+                    .ok_or_else(|| corrupt(header.base_offset, "two reads differ".to_owned()))
+            }
+            Some(Item::Hole(hole)) if !hole.offsets.is_empty() => {
+                Err(corrupt(hole.offsets.start, hole.describe()))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// The batches from `first` on, which begins at `at`; `None` if it is corrupt.
+    fn read_batches(
+        &self,
+        view: &View,
+        file: &dyn DiskFile,
+        at: u64,
+        first: &BatchHeader,
+    ) -> io::Result<Option<Bytes>> {
+        let need = first.total_bytes();
+        if need > self.bytes_max && !self.at_least_one {
+            return Ok(Some(Bytes::new()));
+        }
+        let want = need.max(self.bytes_max);
+        let want = want.min(usize::try_from(view.extent.size - at).unwrap_or(usize::MAX));
+        let mut have = self.buffers.take(want).unwrap_or_else(|| vec![0; want]);
+        if have.len() < want {
+            have.resize(want, 0);
+        }
+        // Else what it had before is overwritten, or cut off.
+        let read = file.read_at(&mut have[..want], at)?;
+        let Some(whole) = self.whole_batches(&mut have[..read], first, view) else {
+            return Ok(None);
+        };
+        view.files.passed(at..at + whole as u64, Access::Read, &self.readers);
+        Ok(Some(self.buffers.lend(have).slice(..whole)))
+    }
+
+    /// The leader epoch that a batch must have, if that is known.
+    fn epoch_of(&self, batch: &BatchHeader) -> Option<LeaderEpoch> {
+        let Source::Disk { epochs, .. } = &self.source else { return None };
+        let later = epochs.partition_point(|entry| entry.1 <= batch.base_offset);
+        later.checked_sub(1).and_then(|index| epochs.get(index)).map(|entry| entry.0)
+    }
+
+    /// Bytes of the batches that end before the bound, every checksum checked. `None` if the first
+    /// is corrupt.
+    fn whole_batches(&self, bytes: &mut [u8], first: &BatchHeader, view: &View) -> Option<usize> {
+        let path = || view.files.path(FileKind::Log);
+        let (mut taken, mut next) = (0, first.base_offset);
+        while let Some(rest) = bytes.get_mut(taken..) {
+            let header = match BatchHeader::parse_checked(rest) {
+                Ok(header) if follows(next, &header, rest, view) => header,
+                _ if taken == 0 => return None,
+                // Cut short by the bound, or damaged: the next read begins here and will tell.
+                _ => break,
+            };
+            next = header.next_offset();
+            if header.last_offset() >= self.upto {
+                break;
+            }
+            if let Some(epoch) =
+                self.epoch_of(&header).filter(|epoch| *epoch != header.leader_epoch)
+            {
+                let (path, offset, found) = (path(), header.base_offset, header.leader_epoch);
+                purlin_base::warn!(path = %path.display(), %offset, %epoch, %found, "repaired a corrupt leader epoch");
+                BatchHeader::stamp(rest, offset, epoch);
+            }
+            taken += header.total_bytes();
+        }
+        Some(taken)
+    }
+}
+
+/// Whether the base offset of the batch at the start of `bytes` is confirmed: by its predecessor,
+/// which ended at `next`, or after a gap by what follows it.
+fn follows(next: Offset, header: &BatchHeader, bytes: &[u8], view: &View) -> bool {
+    if header.base_offset <= next {
+        return header.base_offset == next;
+    }
+    match BatchHeader::parse(&bytes[header.total_bytes()..]) {
+        Ok(successor) => successor.base_offset >= header.next_offset(),
+        Err(_) => {
+            bytes.len() == header.total_bytes()
+                && view.extent.end.offset() == Some(header.next_offset())
+        }
+    }
+}
+
+fn join(chunks: &[Bytes]) -> Bytes {
+    match chunks {
+        [] => Bytes::new(),
+        [one] => one.clone(),
+        many => Bytes::from(many.concat()),
+    }
+}
+
+/// A piece of a file, read once and again only when it does not reach.
+struct Window<'a> {
+    file: &'a dyn DiskFile,
+    end: u64,
+    bytes: Vec<u8>,
+    at: u64,
+}
+
+impl<'a> Window<'a> {
+    fn new(file: &'a dyn DiskFile, end: u64) -> Self {
+        Self { file, end, bytes: Vec::new(), at: 0 }
+    }
+
+    fn load(&mut self, at: u64, need: usize, want: usize) -> io::Result<()> {
+        let left = usize::try_from(self.end.saturating_sub(at)).unwrap_or(usize::MAX);
+        let need = need.min(left);
+        let covered = at >= self.at && at + need as u64 <= self.at + self.bytes.len() as u64;
+        if !covered || self.bytes.is_empty() {
+            self.bytes = vec![0; want.max(need).min(left)];
+            let read = self.file.read_at(&mut self.bytes, at)?;
+            self.bytes.truncate(read);
+            self.at = at;
+        }
+        Ok(())
+    }
+
+    fn index(&self, at: u64) -> usize {
+        usize::try_from(at - self.at).unwrap_or(usize::MAX).min(self.bytes.len())
+    }
+
+    fn header(&mut self, at: u64) -> io::Result<Option<BatchHeader>> {
+        self.load(at, BatchHeader::SIZE, LOOK_BYTES)?;
+        Ok(BatchHeader::parse(&self.bytes[self.index(at)..]).ok())
+    }
+
+    /// The batch that holds `target`, if each header from `start` to it continues the one before.
+    fn seek_contiguous(
+        &mut self,
+        start: (u64, Offset),
+        target: Offset,
+    ) -> io::Result<Option<(u64, BatchHeader)>> {
+        let (mut at, mut next) = start;
+        while let Some(header) = self.header(at)?
+            && header.base_offset == next
+            && header.total_bytes() as u64 <= (self.end - at).min(STORED_BATCH_BYTES_MAX as u64)
+        {
+            if header.last_offset() >= target {
+                return Ok((!is_placeholder(&header)).then_some((at, header)));
+            }
+            (at, next) = (at + header.total_bytes() as u64, header.next_offset());
+        }
+        Ok(None)
+    }
+}

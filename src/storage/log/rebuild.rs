@@ -1,0 +1,209 @@
+//! Producers and aborted transactions, from the newest producer snapshot and the batches behind it.
+
+use super::append::aborted;
+use super::config::AbortedTransaction;
+use super::core::Log;
+use super::error::Error;
+use super::files::{FileKind, parse_name, path_of};
+use super::producers::{self, Producers};
+use super::records;
+use super::resume::Resume;
+use super::segment::Segment;
+use super::walk::{End, Item, Walker};
+use crate::limits;
+use crate::protocol::records::BatchHeader;
+use crate::types::{Offset, TimestampMs};
+
+impl Log {
+    /// The offsets of the producer snapshots that are there, in order.
+    pub(super) fn snapshot_offsets(&self) -> Result<Vec<Offset>, Error> {
+        let names = self.disk.list(&self.dir).map_err(Error::io(&self.dir))?;
+        let snapshot = |name: &str| match parse_name(name) {
+            Some((offset, FileKind::Snapshot)) => Some(offset),
+            _ => None,
+        };
+        Ok(names.iter().filter_map(|entry| snapshot(&entry.name)).collect())
+    }
+
+    /// Makes the producers what they were when the log ended at `end`. Snapshots beyond go.
+    pub(super) fn rebuild_producers(&mut self, end: Offset) -> Result<(), Error> {
+        self.remove_snapshots(|offset| offset > end)?;
+        self.replay(None)
+    }
+
+    /// Makes the producers what the batches say, and fills the transaction indexes from the
+    /// segment at a place on. No snapshot may be newer than `from`, where that segment begins.
+    pub(super) fn rebuild_producers_and_aborted(
+        &mut self,
+        from: Offset,
+        place: usize,
+    ) -> Result<(), Error> {
+        self.remove_snapshots(|offset| offset > from)?;
+        if self.txn_checksums_crc.is_some() {
+            // New checksums end an owed rebuild, so outdated snapshots must be gone before.
+            self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
+        }
+        self.replay(Some(place))?;
+        self.record_txn_checksums();
+        Ok(())
+    }
+
+    /// As [`Self::rebuild_producers_and_aborted`], from a checkpoint in the segment at `place`.
+    pub(super) fn resume_producers_and_aborted(
+        &mut self,
+        place: usize,
+        resume: Resume,
+    ) -> Result<(), Error> {
+        let (base, now) = (self.segments[place].base(), self.clock.now());
+        self.remove_snapshots(|offset| offset > base)?;
+        self.producers = resume.producers;
+        self.replayed_from = self.replayed_from.min(resume.cursor.1);
+        self.replay_from(place, resume.cursor, Some(resume.aborted), now)?;
+        for later in place + 1..self.segments.len() {
+            self.replay_segment(later, base, true, now)?;
+        }
+        self.record_txn_checksums();
+        Ok(())
+    }
+
+    fn replay(&mut self, index_from: Option<usize>) -> Result<(), Error> {
+        let now = self.clock.now();
+        let first = self.segments.front().map_or(self.start, Segment::base);
+        self.producers = Producers::default();
+        let mut from = first;
+        // What lies between an older one and the first segment is gone: the state would be wrong.
+        let usable = self.snapshot_offsets()?.into_iter().filter(|offset| *offset >= first);
+        for offset in usable.rev() {
+            let path = path_of(&self.dir, offset, FileKind::Snapshot);
+            let bytes = self.shared.read_derived(&*self.disk, &path)?.unwrap_or_default();
+            if let Some(rows) = producers::decode(&bytes) {
+                for row in rows {
+                    self.producers.restore(row, now);
+                }
+                from = offset;
+                break;
+            }
+            purlin_base::warn!(path = %path.display(), "ignoring a corrupt producer snapshot");
+            self.disk.remove_file(&path).map_err(Error::io(&path))?;
+            self.names_changed = true;
+        }
+        self.replayed_from = self.replayed_from.min(from);
+        if !self.producers.is_empty() {
+            self.fill_windows(from)?;
+        }
+        for place in self.segment_at(from)..self.segments.len() {
+            let index = index_from.is_some_and(|index_from| place >= index_from);
+            self.replay_segment(place, from, index, now)?;
+        }
+        Ok(())
+    }
+
+    fn replay_segment(
+        &mut self,
+        place: usize,
+        from: Offset,
+        index: bool,
+        now: TimestampMs,
+    ) -> Result<(), Error> {
+        let Some(segment) = self.segments.get(place) else {
+            return Ok(());
+        };
+        let cursor = if from <= segment.base() {
+            Some((0, segment.base()))
+        } else {
+            let found = segment.locate(from)?;
+            found
+                .map(|(at, header)| (at, if at == 0 { segment.base() } else { header.base_offset }))
+        };
+        cursor.map_or(Ok(()), |cursor| self.replay_from(place, cursor, index.then(Vec::new), now))
+    }
+
+    /// Replays a segment from a position and its offset on. With `earlier`, the aborted transactions
+    /// before that, it also writes the transaction index.
+    fn replay_from(
+        &mut self,
+        place: usize,
+        cursor: (u64, Offset),
+        earlier: Option<Vec<AbortedTransaction>>,
+        now: TimestampMs,
+    ) -> Result<(), Error> {
+        let segment = &self.segments[place];
+        let file = segment.files.log().map_err(segment.io())?;
+        let mut walker = Walker::resume(&*file, segment.extent(End::UNKNOWN), cursor);
+        let (index, mut found) = (earlier.is_some(), earlier.unwrap_or_default());
+        while let Some(item) = walker.step().map_err(segment.io())? {
+            let (position, header) = match item {
+                Item::Batch { position, header } => (position, header),
+                Item::Hole(hole) => {
+                    if !hole.offsets.is_empty() && hole.offsets.end > self.start {
+                        self.producers.note_hole(hole.offsets.end);
+                    }
+                    continue;
+                }
+            };
+            if !header.has_producer() {
+                continue;
+            }
+            let mut marker = None;
+            if header.is_control() {
+                let batch = walker.bytes(position, header.total_bytes()).map_err(segment.io())?;
+                // One that cannot be read was no marker when it was appended either.
+                marker = records::marker(&header, batch).ok().flatten();
+            }
+            let completed = self.producers.apply(&header, marker, now);
+            found.extend(completed.filter(|done| done.aborted).as_ref().map(aborted));
+        }
+        if index { self.write_txn_index(place, &found) } else { Ok(()) }
+    }
+
+    /// A snapshot keeps one batch per producer. The others of each window lie shortly before it.
+    fn fill_windows(&mut self, upto: Offset) -> Result<(), Error> {
+        let mut left = limits::PRODUCER_WINDOW_SCAN_BYTES;
+        let mut place = self.segments.partition_point(|segment| segment.base() < upto);
+        while left > 0 && place > 0 {
+            place -= 1;
+            let headers = match self.segments.get(place) {
+                Some(segment) => idempotent_before(segment, upto, &mut left)?,
+                None => Vec::new(),
+            };
+            for header in headers.iter().rev() {
+                self.producers.recall(header, header.max_timestamp);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The headers of the last idempotent batches of a segment that begin before an offset, from at
+/// most `left` bytes, which are used up.
+fn idempotent_before(
+    segment: &Segment,
+    upto: Offset,
+    left: &mut u64,
+) -> Result<Vec<BatchHeader>, Error> {
+    let end = position(segment, upto)?.unwrap_or(segment.size);
+    let reach = end.saturating_sub(*left);
+    let mut start = 0;
+    if reach > 0 {
+        let entry = segment.positions.find(&segment.files, |entry| entry.position <= reach);
+        let fitting = entry.map(|entry| segment.scan_start(entry.offset));
+        start = fitting.transpose().map_err(segment.io())?.unwrap_or(0);
+    }
+    *left = left.saturating_sub(end - start);
+    let file = segment.files.log().map_err(segment.io())?;
+    let mut walker = segment.walk(&*file, start)?;
+    let mut headers = Vec::new();
+    while let Some((position, header)) = walker.next_batch().map_err(segment.io())?
+        && position < end
+    {
+        if header.has_producer() && !header.is_control() {
+            headers.push(header);
+        }
+    }
+    Ok(headers)
+}
+
+/// Where the first batch at or behind an offset begins; `None` when there is none.
+fn position(segment: &Segment, offset: Offset) -> Result<Option<u64>, Error> {
+    Ok(segment.locate(offset)?.map(|(position, _)| position))
+}

@@ -1,0 +1,272 @@
+//! Recovery: surveys the segments from the recovery point on, then carries out the survey's plan.
+//!
+//! No batch is touched before all of them have been read. A loss is recorded, and its bytes are
+//! quarantined, before anything is removed. Indexes, epochs, producers and aborted transactions are
+//! rebuilt from the intact batches. After a clean stop only the end of the log is read, and after a
+//! crash only what follows the recovery checkpoint.
+
+use super::append::is_full;
+use super::checkpoint::read_topic_id;
+use super::core::{Log, OpenHints, RecoveryReport};
+use super::damage::DamageKind;
+use super::durable::Durable;
+use super::error::Error;
+use super::files::copy_range;
+use super::page_window::{Access, whole_steps};
+use super::quarantine::Reason;
+use super::recover_epochs::EpochReader;
+use super::resume::Resume;
+use super::retain::remove_segment;
+use super::room::is_room;
+use super::segment::{Indexed, Segment};
+use super::survey::{Action, Evidence, Finding, Plan, Redundancy, Survey};
+use super::walk::{Item, Walker};
+use crate::limits::storage::RESYNC_BYTES_MAX;
+use crate::types::Offset;
+use crate::types::mutant::Planted;
+
+impl Log {
+    pub(super) fn recover(
+        &mut self,
+        hints: &OpenHints,
+        durable: Option<Durable>,
+        evidence: &Evidence,
+        report: &mut RecoveryReport,
+    ) -> Result<(), Error> {
+        let clean_end = if hints.clean_shutdown { self.clean_end(evidence)? } else { None };
+        let checkpoint = hints.flushed_checkpoint.unwrap_or(Offset::ZERO);
+        let point = durable.map_or(checkpoint, |durable| durable.recovery_point.min(checkpoint));
+        let damaged_txn_index = self.load_txn_checksums()?;
+        let unclean = clean_end.is_none().then(|| self.segment_at(point));
+        let Some(first) = unclean.into_iter().chain(damaged_txn_index).min() else {
+            self.end = clean_end.unwrap_or(self.end);
+            self.load_epochs(self.end, durable, report)?;
+            self.epochs.truncate_from_end(self.end);
+            return self.rebuild_producers(self.end);
+        };
+        let base = self.segments[first].base();
+        if let Some(before) = first.checked_sub(1).and_then(|place| self.segments.get_mut(place)) {
+            // All of it was durable, but that its room was given back when the next one began.
+            if let Err(error) = before.trim_sealed(base) {
+                purlin_base::warn!(%error, "the end of a segment cannot be read");
+            }
+        }
+        // The checkpoint has a checksum of its own for the aborted transactions before it.
+        let may_resume = hints.flushed_checkpoint.is_some() && unclean == Some(first);
+        let resume = if may_resume { self.read_resume(first, durable)? } else { None };
+        let from = resume.as_ref().map_or(base, |resume| resume.cursor.1);
+        let verified_upto = self.load_epochs(from, durable, report)?;
+        let mut epochs = EpochReader::new(self.epochs.clone(), verified_upto, durable);
+        let (survey, leftovers) =
+            self.survey(first, resume.as_ref(), evidence, &mut epochs, report)?;
+        let plan = survey.decide(evidence);
+        self.check_readable(&plan, evidence)?;
+        self.end = plan.end;
+        self.epochs = epochs.finish(plan.end);
+        self.names_changed = true;
+        if let Some(missing) = plan.missing {
+            self.damage.add_missing(missing);
+            self.save_damage()?;
+        }
+        for place in leftovers.into_iter().rev() {
+            let segment = &self.segments[place];
+            let offsets = segment.base()..segment.base();
+            self.quarantine(offsets, Reason::Suspect, &[(&segment.files, 0..segment.size)])?;
+            remove_segment(segment)?;
+            self.segments.remove(place);
+        }
+        self.carry_out(&plan, report)?;
+        self.lower_durable(self.end)?;
+        report.lost_flushed = evidence.flushed.is_none() && report.removed_segments > 0;
+        self.rewrite_unproven(evidence.flushed.map_or(base, |flushed| flushed.max(base)))?;
+        match resume {
+            Some(resume) => self.resume_producers_and_aborted(first, resume),
+            None => self.rebuild_producers_and_aborted(base, first),
+        }
+    }
+
+    /// A read error may be temporary, so only a replica with peers removes what it cannot read,
+    /// and only if another file shows that the disk reads at all.
+    fn check_readable(&self, plan: &Plan, evidence: &Evidence) -> Result<(), Error> {
+        let can_read = || matches!(read_topic_id(&self.disk, &self.dir), Ok(Some(_)));
+        let has_bad_blocks = self.segments.iter().any(|one| !one.files.bad_blocks.is_empty());
+        if !has_bad_blocks || (evidence.redundancy == Redundancy::Replicated && can_read()) {
+            return Ok(());
+        }
+        if self.key.is_none() {
+            // The metadata log has no scrub that would notice when the error has gone.
+            let check = |segment: &Segment| segment.files.bad_blocks.check().map_err(segment.io());
+            return self.segments.iter().try_for_each(check);
+        }
+        let removals = plan.actions.iter().filter(|(_, action)| *action != Action::Isolate);
+        for (finding, action) in removals {
+            let place = self.segment_at(finding.base);
+            let segment = &self.segments[place];
+            let bytes = finding.hole.bytes.start..segment.size;
+            // Skipping a hole rewrites its whole segment.
+            if matches!(action, Action::Skip(_)) || segment.files.bad_blocks.overlaps(&bytes) {
+                segment.files.bad_blocks.check().map_err(segment.io())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The log end offset, if the end of the last segment is as a clean stop leaves it.
+    fn clean_end(&self, evidence: &Evidence) -> Result<Option<Offset>, Error> {
+        let Some(last) = self.segments.back() else { return Ok(None) };
+        let file = last.files.log().map_err(last.io())?;
+        let start = last.scan_start(Offset(i64::MAX)).map_err(last.io())?;
+        let mut walker =
+            Walker::at(&*file, last.extent(evidence.end(None)), start).map_err(last.io())?;
+        while let Some(item) = walker.step().map_err(last.io())? {
+            if matches!(item, Item::Hole(_)) {
+                return Ok(None);
+            }
+        }
+        let (_, end) = walker.cursor();
+        Ok(evidence.flushed.is_none_or(|flushed| flushed <= end).then_some(end))
+    }
+
+    /// Reads the segments from `first` on, and rebuilds their indexes, which are only hints. Also
+    /// returns the places of segments that earlier ones overlap.
+    fn survey(
+        &mut self,
+        first: usize,
+        resume: Option<&Resume>,
+        evidence: &Evidence,
+        epochs: &mut EpochReader,
+        report: &mut RecoveryReport,
+    ) -> Result<(Survey, Vec<usize>), Error> {
+        let interval = u64::from(self.config.index_interval_bytes);
+        let mut survey = Survey::starting_at(self.segments[first].base());
+        let mut leftovers = Vec::new();
+        for place in first..self.segments.len() {
+            let end = evidence.end(self.segments.get(place + 1).map(Segment::base));
+            let segment = &mut self.segments[place];
+            if survey.covers(segment.base()) {
+                leftovers.push(place);
+                continue;
+            }
+            let file = segment.files.log().map_err(segment.io())?;
+            let mut indexed = Indexed::default();
+            let observe = |item: &Item| {
+                epochs.observe(item);
+                if let Item::Batch { position, header } = item {
+                    indexed.add(*position, header, header.max_timestamp, interval);
+                    let read = whole_steps(*position, position + header.total_bytes() as u64);
+                    segment.files.passed(read, Access::Read, &self.readers);
+                }
+            };
+            let resume = resume.filter(|_| place == first);
+            let cursor = resume.map(|resume| resume.cursor);
+            survey.read(&*file, segment.extent(end), cursor, observe).map_err(segment.io())?;
+            segment.dirty = true;
+            report.rebuilt_files += 2;
+            let rebuilt = match resume {
+                Some(resume) => segment.extend_indexes(resume, indexed),
+                None => segment.replace_indexes(indexed),
+            };
+            if let Err(error) = rebuilt {
+                segment.files.distrust(&error.to_string());
+            }
+        }
+        report.scanned_bytes = survey.intact_bytes;
+        let surveyed = self.segments[first].base();
+        self.damage.holes.retain(|from, _| *from < surveyed);
+        Ok((survey, leftovers))
+    }
+
+    /// Works from the end, because skipping a hole moves the bytes after it.
+    fn carry_out(&mut self, plan: &Plan, report: &mut RecoveryReport) -> Result<(), Error> {
+        for (finding, action) in plan.actions.iter().rev() {
+            let Finding { base, hole, .. } = finding;
+            match *action {
+                Action::Trim => self.trim_hole(*base, hole)?,
+                Action::Truncate => self.truncate_at(finding, plan, report)?,
+                Action::Isolate => {
+                    report.damaged_batches += usize::from(hole.offsets.end > self.start);
+                    unless_full(self.isolate(*base, hole, Reason::Corrupt))?;
+                }
+                Action::Skip(kind) => {
+                    let is_loss = kind == DamageKind::Corrupt;
+                    let isolated = self.isolate(*base, hole, reason_of(kind));
+                    unless_full(
+                        isolated.and_then(|()| self.skip_hole(hole.offsets.start, is_loss)),
+                    )?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn truncate_at(
+        &mut self,
+        finding: &Finding,
+        plan: &Plan,
+        report: &mut RecoveryReport,
+    ) -> Result<(), Error> {
+        let (place, position) = (self.segment_at(finding.base), finding.hole.bytes.start);
+        let segment = &self.segments[place];
+        let file = segment.files.log().map_err(segment.io())?;
+        let mut pieces = self.pieces_from(place, position);
+        if is_room(&*file, position, segment.size).map_err(segment.io())? {
+            pieces.remove(0);
+        }
+        report.cut_bytes = pieces.iter().map(|(_, bytes)| bytes.end - bytes.start).sum();
+        if report.cut_bytes > 0 {
+            let reason = plan.missing.map_or(Reason::Torn, |missing| reason_of(missing.kind));
+            let upto = plan.missing.map_or(plan.end, |missing| missing.upto);
+            self.quarantine(plan.end..upto, reason, &pieces)?;
+        }
+        report.removed_segments = self.remove_back_to(place + 1)?;
+        let segment = self.active();
+        if report.cut_bytes > 0 {
+            return segment.cut(position, plan.end);
+        }
+        segment.size = position;
+        segment.trim().map_err(segment.io())
+    }
+
+    /// Writes the bytes from `flushed` on again. After a failed fsync, Linux keeps the pages cached
+    /// and marks them clean: recovery has read them as intact, but no sync would ever store them.
+    fn rewrite_unproven(&mut self, flushed: Offset) -> Result<(), Error> {
+        let mut budget = RESYNC_BYTES_MAX;
+        let first = self.segment_at(flushed);
+        for segment in self.segments.range_mut(first..).rev() {
+            if budget == 0 || Planted::FailedSyncForgotten.is_active() {
+                break;
+            }
+            let from = segment.scan_start(flushed).map_err(segment.io())?;
+            budget = budget.saturating_sub(segment.size - from);
+            let file = segment.files.log_for_writing().map_err(segment.io())?;
+            // The failed sync may have been that of a truncation.
+            file.set_len(segment.size).map_err(segment.io())?;
+            if segment.files.bad_blocks.overlaps(&(from..segment.size)) {
+                // Its repair rewrites the file.
+                continue;
+            }
+            let copied = copy_range(&*file, from..segment.size, &*file, from);
+            unless_full(copied.map(drop).map_err(segment.io()))?;
+            segment.dirty = true;
+        }
+        Ok(())
+    }
+}
+
+fn reason_of(kind: DamageKind) -> Reason {
+    match kind {
+        DamageKind::Suspect => Reason::Suspect,
+        DamageKind::Corrupt => Reason::Corrupt,
+    }
+}
+
+/// A log has to open on a full disk. Reads detect a hole even without its placeholder.
+pub(super) fn unless_full(result: Result<(), Error>) -> Result<(), Error> {
+    match result {
+        Err(Error::Io { path, source }) if is_full(&source) => {
+            purlin_base::warn!(path = %path.display(), "the disk is full; a recovery step was skipped");
+            Ok(())
+        }
+        other => other,
+    }
+}

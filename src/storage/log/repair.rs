@@ -1,0 +1,277 @@
+//! Replacing a hole with a peer's batches, or with a filler.
+//!
+//! The segment is copied to a temporary file, with the replacement in place of the hole, and renamed
+//! over the original. A crash leaves either version. Only the bytes that were appended during the
+//! copy are copied under the log's lock.
+
+use super::core::Log;
+use super::error::Error;
+use super::files::{FileKind, copy_range};
+use super::placeholder::filler;
+use super::quarantine::Reason;
+use super::segment::{Indexed, Segment};
+use super::segment_files::SegmentFiles;
+use super::walk::{End, Extent, Hole, Item, Walker};
+use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::protocol::records::{BatchHeader, BatchIter};
+use crate::types::{LeaderEpoch, Offset};
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// The repair of one hole. Dropping it leaves the log as it was.
+#[derive(Debug)]
+pub struct RepairJob {
+    disk: Arc<dyn Disk>,
+    source: Arc<SegmentFiles>,
+    extent: Extent,
+    moves_before: u64,
+    hole: Hole,
+    /// The offsets that are still needed.
+    wanted: Range<Offset>,
+    /// Where the replacement ends so far.
+    written_upto: Offset,
+    /// For a filler at `written_upto`.
+    epoch: LeaderEpoch,
+    /// The leader epochs of the replacement, with their first offsets.
+    epochs: Vec<(LeaderEpoch, Offset)>,
+    has_transactions: bool,
+    segment_bytes: u64,
+    index_interval: u64,
+    path: PathBuf,
+    output: Arc<dyn DiskFile>,
+    size: u64,
+    indexed: Indexed,
+    indexed_upto: (u64, Offset),
+}
+
+impl Drop for RepairJob {
+    fn drop(&mut self) {
+        // Already renamed, or else the next start removes it.
+        let _ = self.disk.remove_file(&self.path);
+    }
+}
+
+impl RepairJob {
+    /// The offsets to fetch next; `None` when the job is ready for [`Self::copy_rest`].
+    pub fn wanted(&self) -> Option<Range<Offset>> {
+        // A hole of several missing segments is repaired one segment at a time.
+        let is_full = self.size >= self.segment_bytes
+            && !self.epochs.is_empty()
+            && matches!(self.extent.end, End::Sealed(end) if end == self.wanted.end);
+        (!self.wanted.is_empty() && !is_full).then(|| self.wanted.clone())
+    }
+
+    /// Adds a peer's batches from the wanted offsets. None at all means that no records remain there.
+    pub fn add(&mut self, batches: &[u8]) -> Result<(), Error> {
+        if batches.is_empty() {
+            self.wanted.start = self.wanted.end;
+        }
+        for batch in BatchIter::new(batches) {
+            let checked =
+                batch.and_then(|(_, bytes)| Ok((BatchHeader::parse_checked(bytes)?, bytes)));
+            let (header, bytes) = checked.map_err(|error| self.rejected(&error.to_string()))?;
+            let (base, next) = (header.base_offset, header.next_offset());
+            let overlaps = base < self.written_upto;
+            let advances = base < next && self.wanted.start < next && next <= self.wanted.end;
+            if !advances || (overlaps && header.record_count > 0) {
+                return Err(self.rejected(&format!("offsets {base} to {next} do not fit the hole")));
+            }
+            if !overlaps {
+                self.write(bytes).map_err(Error::io(&self.path))?;
+                if self.epochs.last().is_none_or(|last| last.0 != header.leader_epoch) {
+                    self.epochs.push((header.leader_epoch, base));
+                }
+                (self.written_upto, self.epoch) = (next, header.leader_epoch);
+                // Compaction drops an abort from the index together with its records.
+                self.has_transactions |= header.is_control() || header.is_transactional();
+            }
+            self.wanted.start = next;
+        }
+        Ok(())
+    }
+
+    fn rejected(&self, why: &str) -> Error {
+        Error::Malformed { path: self.path.clone(), what: format!("a peer's batch: {why}") }
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.output.write_all_at(bytes, self.size)?;
+        self.size += bytes.len() as u64;
+        Ok(())
+    }
+
+    /// Copies the rest of the segment around the replacement. Slow; needs no lock.
+    pub fn copy_rest(&mut self) -> Result<(), Error> {
+        let mut copy = || {
+            if self.written_upto < self.wanted.start {
+                self.write(&filler(self.written_upto..self.wanted.start, self.epoch))?;
+            }
+            copy_range(&*self.source.log()?, 0..self.hole.bytes.start, &*self.output, 0)?;
+            self.copy_tail(self.hole.bytes.end..self.extent.size)
+        };
+        copy().map_err(Error::io(&self.path))
+    }
+
+    /// Appends bytes of the original, indexes all that is new, and syncs.
+    fn copy_tail(&mut self, bytes: Range<u64>) -> io::Result<()> {
+        copy_range(&*self.source.log()?, bytes.clone(), &*self.output, self.size)?;
+        self.size += bytes.end - bytes.start;
+        if self.size > u64::from(u32::MAX) {
+            return Err(io::Error::other("the repaired segment is too large for its index"));
+        }
+        let extent = Extent { size: self.size, end: End::UNKNOWN, ..self.extent };
+        let mut walker = Walker::resume(&*self.output, extent, self.indexed_upto);
+        while let Some((position, header)) = walker.next_batch()? {
+            self.indexed.add(position, &header, header.max_timestamp, self.index_interval);
+        }
+        self.indexed_upto = walker.cursor();
+        self.output.sync_data()
+    }
+}
+
+impl Log {
+    /// Begins to repair the hole that holds `offset`.
+    ///
+    /// # Errors
+    /// [`Error::Moved`] if it is not isolated: it is then reported, to be located again.
+    #[doc(hidden)]
+    pub fn start_repair(&mut self, offset: Offset) -> Result<RepairJob, Error> {
+        self.check_failure()?;
+        let place = self.segment_at(offset);
+        match self.item_at(place, offset)? {
+            Some(Item::Hole(hole)) if self.is_isolated(place, &hole) => {
+                self.repair_job(place, hole)
+            }
+            _ => {
+                self.damage.reported.get_or_insert(offset);
+                Err(Error::Moved)
+            }
+        }
+    }
+
+    fn repair_job(&self, place: usize, hole: Hole) -> Result<RepairJob, Error> {
+        let (source, extent) = (Arc::clone(&self.segments[place].files), self.extent(place));
+        if self.disk.space(&self.dir).map_err(Error::io(&self.dir))?.available_bytes < extent.size {
+            return Err(Error::io(&self.dir)(io::ErrorKind::StorageFull.into()));
+        }
+        let path = self.dir.join(format!("repair-{}.tmp", self.shared.next_segment_id()));
+        let from = self.start.clamp(hole.offsets.start, hole.offsets.end);
+        // Before the first known epoch, that epoch stands in, as it does at the log start.
+        let known = self.epochs.first_start().map_or(from, |first| first.max(from));
+        Ok(RepairJob {
+            output: self.disk.open(&path, OpenMode::CreateOrTruncate).map_err(Error::io(&path))?,
+            disk: Arc::clone(&self.disk),
+            source,
+            extent,
+            moves_before: self.moves.load(Ordering::Acquire),
+            wanted: from..hole.offsets.end,
+            written_upto: hole.offsets.start,
+            epoch: self.epochs.epoch_for(known).unwrap_or(LeaderEpoch::NONE),
+            epochs: Vec::new(),
+            has_transactions: false,
+            segment_bytes: u64::from(self.config.segment_bytes),
+            index_interval: u64::from(self.config.index_interval_bytes),
+            path,
+            size: hole.bytes.start,
+            indexed: Indexed::default(),
+            indexed_upto: (0, extent.base),
+            hole,
+        })
+    }
+
+    /// Puts a repaired segment in place, after [`RepairJob::copy_rest`].
+    #[doc(hidden)]
+    pub fn finish_repair(&mut self, mut job: RepairJob) -> Result<(), Error> {
+        let place = self.unchanged_place(&job.source, job.moves_before)?;
+        // Producer state that was replayed across the hole lacks its batches.
+        let must_rebuild = job.has_transactions || job.hole.offsets.end > self.replayed_from;
+        if must_rebuild {
+            self.owe_rebuild(place)?;
+        }
+        self.swap_in(&mut job)?;
+        let (base, from) = (job.extent.base, job.hole.offsets.start);
+        self.damage.holes.remove(&from);
+        let ends = job.epochs.iter().skip(1).map(|next| next.1).chain([job.written_upto]);
+        for ((epoch, start), end) in
+            job.epochs.iter().zip(ends).filter(|(_, end)| *end > self.start)
+        {
+            self.epochs.learn(*epoch, self.start.max(*start)..end);
+        }
+        if !job.wanted.is_empty() {
+            let rest = Hole { bytes: 0..0, offsets: job.wanted.clone(), has_placeholder: false };
+            self.isolate(base, &rest, Reason::Corrupt)?;
+        }
+        if must_rebuild {
+            let rebuilt = self.rebuild_producers_and_aborted(base, place);
+            self.or_fail(rebuilt)?;
+        }
+        self.shared.counts.repaired_ranges.fetch_add(1, Ordering::Relaxed);
+        purlin_base::info!(dir = %self.dir.display(), %from, upto = %job.wanted.start, "repaired a corrupt range");
+        self.save_damage()
+    }
+
+    /// Gives up the hole that holds `offset`, so that readers skip it. Records a loss if `is_loss`.
+    pub(super) fn skip_hole(&mut self, offset: Offset, is_loss: bool) -> Result<(), Error> {
+        let mut job = self.start_repair(offset)?;
+        let lost = job.wanted.clone();
+        job.add(&[])?;
+        job.copy_rest()?;
+        if is_loss {
+            self.quarantine(lost, Reason::Lost, &[])?;
+        }
+        self.swap_in(&mut job)?;
+        self.damage.holes.remove(&job.hole.offsets.start);
+        if self.producers.is_undecided() {
+            self.rebuild_producers(self.end)?;
+        }
+        self.save_damage()
+    }
+
+    /// Writes a segment back from its open handle, after its file was deleted or replaced.
+    pub(super) fn restore_unlinked(&mut self, place: usize) -> Result<(), Error> {
+        let base = self.segments[place].base();
+        purlin_base::error!(dir = %self.dir.display(), %base, "an open segment was deleted or replaced; restoring it");
+        let nothing = Hole { bytes: 0..0, offsets: base..base, has_placeholder: false };
+        let mut job = self.repair_job(place, nothing)?;
+        job.copy_rest()?;
+        self.swap_in(&mut job).map(drop)
+    }
+
+    fn swap_in(&mut self, job: &mut RepairJob) -> Result<usize, Error> {
+        let place = self.unchanged_place(&job.source, job.moves_before)?;
+        let (base, written, upto) = (job.extent.base, job.written_upto, job.hole.offsets.end);
+        self.require(
+            written <= upto,
+            format_args!("a repair of segment {base} reaches {written}, beyond its hole at {upto}"),
+        )?;
+        self.settle_replaced()?;
+        // The job may have opened the file before the first of these appends.
+        job.source.write_staged().map_err(Error::io(&job.source.path(FileKind::Log)))?;
+        let appended = job.extent.size..self.segments[place].size;
+        if !appended.is_empty() {
+            job.copy_tail(appended).map_err(Error::io(&job.path))?;
+        }
+        self.begin_move()?;
+        let path = job.source.path(FileKind::Log);
+        self.disk.rename(&job.path, &path).map_err(Error::io(&path))?;
+        let (disk, shared) = (Arc::clone(&self.disk), Arc::clone(&self.shared));
+        let files = SegmentFiles::new(disk, shared, &self.dir, job.extent.base);
+        files.pin(Arc::clone(&job.output));
+        let mut segment = Segment::with_files(files, job.size, self.segments[place].created);
+        segment.has_txn_index = self.segments[place].has_txn_index;
+        segment.txn_crc = self.segments[place].txn_crc;
+        segment.files.set_txn_index_suspect(job.source.is_txn_index_suspect());
+        // Other bad blocks were copied as corrupt bytes.
+        segment.files.needs_scrub.store(!job.source.bad_blocks.is_empty(), Ordering::Relaxed);
+        if let Err(error) = segment.replace_indexes(std::mem::take(&mut job.indexed)) {
+            segment.files.distrust(&error.to_string());
+        }
+        self.segments[place] = segment;
+        self.names_changed = true;
+        let synced = self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir));
+        self.or_fail(synced).map(|()| place)
+    }
+}

@@ -1,0 +1,148 @@
+//! Appending a backup's batches at their original offsets.
+
+use super::config::Origin;
+use super::core::Log;
+use super::error::AppendError;
+use super::validate::invalid;
+use crate::limits;
+use crate::protocol::records::{BatchError, BatchHeader, BatchIter, scan_records};
+use crate::types::restore::RESTORED_PRODUCER_MIN;
+use crate::types::{LeaderEpoch, Offset};
+use bytes::{Bytes, BytesMut};
+
+/// Valid batches with contiguous offsets. Checking decompresses them, so it needs no lock.
+#[derive(Debug)]
+pub struct RestoredBatches {
+    bytes: BytesMut,
+    /// The base offset and position of each batch.
+    starts: Vec<(Offset, usize)>,
+    end: Offset,
+}
+
+impl RestoredBatches {
+    /// Checks at least one batch.
+    pub fn check(bytes: &[u8]) -> Result<Self, AppendError> {
+        let corrupt = |error: BatchError| AppendError::Corrupt(error.to_string());
+        let (mut starts, mut position, mut end) = (Vec::new(), 0, None);
+        for batch in BatchIter::new(bytes) {
+            let (_, batch) = batch.map_err(corrupt)?;
+            let header = BatchHeader::parse_checked(batch).map_err(corrupt)?;
+            if end.is_some_and(|end| end != header.base_offset) {
+                return Err(invalid("restored batches must have contiguous offsets"));
+            }
+            check_batch(&header, batch)?;
+            starts.push((header.base_offset, position));
+            position += batch.len();
+            end = Some(header.next_offset());
+        }
+        let end = end.ok_or_else(|| invalid("there is no record batch"))?;
+        Ok(Self { bytes: BytesMut::from(bytes), starts, end })
+    }
+
+    /// The offset after the last batch.
+    pub fn end(&self) -> Offset {
+        self.end
+    }
+}
+
+fn check_batch(header: &BatchHeader, batch: &[u8]) -> Result<(), AppendError> {
+    if header.base_offset < Offset::ZERO || header.last_offset_delta < 0 {
+        return Err(invalid("the batch has a negative offset"));
+    }
+    let has_allowed_producer = if header.is_transactional() {
+        header.producer_id >= RESTORED_PRODUCER_MIN
+    } else {
+        !header.has_producer() && !header.is_control()
+    };
+    if !has_allowed_producer {
+        return Err(invalid(format!("producer {} cannot be restored", header.producer_id)));
+    }
+    let (mut previous, mut ascends) = (-1, true);
+    scan_records(batch, limits::DECOMPRESSED_BYTES_MAX, |record| {
+        ascends &= previous < record.offset_delta;
+        previous = record.offset_delta;
+    })
+    .map_err(|error| invalid(error.to_string()))?;
+    if !ascends || previous > header.last_offset_delta {
+        return Err(invalid("the records' offsets do not ascend within the batch"));
+    }
+    Ok(())
+}
+
+impl Log {
+    /// Appends the batches that the log lacks, in `epoch`. Repeating a call changes nothing.
+    #[doc(hidden)]
+    pub fn append_restored(
+        &mut self,
+        batches: RestoredBatches,
+        epoch: LeaderEpoch,
+    ) -> Result<(), AppendError> {
+        // Produce requests are rejected during a restore, but a transaction marker also takes an
+        // offset, and the backup's record at that offset would count as a duplicate.
+        if let Some((id, _)) = self.producers.iter().next()
+            && id < RESTORED_PRODUCER_MIN
+        {
+            return Err(invalid(format!(
+                "producer {id} wrote to the partition during the restore"
+            )));
+        }
+        let RestoredBatches { mut bytes, starts, end } = batches;
+        if end <= self.end {
+            return Ok(());
+        }
+        let Ok(first) = starts.binary_search_by_key(&self.end, |(base, _)| *base) else {
+            return Err(invalid(format!("the log ends at {}, where no batch begins", self.end)));
+        };
+        // A batch of 61 bytes can span a whole segment's offsets, and each segment has four files.
+        let (size, bytes_max) = (bytes.len() - starts[first].1, self.config.segment_bytes as usize);
+        let segments =
+            size / bytes_max.max(1) + (end.since(self.end) / i64::from(i32::MAX)) as usize;
+        if segments.min(starts.len() - first) > limits::backup::SEGMENTS_PER_REQUEST {
+            return Err(AppendError::LargerThanSegment { bytes: size, bytes_max });
+        }
+        for (base, position) in &starts[first..] {
+            BatchHeader::stamp(&mut bytes[*position..], *base, epoch);
+        }
+        let missing: Bytes = bytes.freeze().slice(starts[first].1..);
+        self.append_as_follower(missing, Origin::Client).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::records::{BatchBuilder, Compression};
+    use crate::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
+
+    fn batch(base: i64, producer: ProducerId, transactional: bool) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.set_position(Offset(base), LeaderEpoch(9));
+        builder.set_producer(producer, ProducerEpoch(0), Sequence(0));
+        builder.set_transactional(transactional);
+        builder.append_at(1, TimestampMs(5), None, Some(b"value"), &[]);
+        builder.build().to_vec()
+    }
+
+    #[test]
+    fn only_contiguous_intact_batches_without_live_producers_pass() {
+        let plain = |base| batch(base, ProducerId::NONE, false);
+        let good = [plain(4), batch(6, RESTORED_PRODUCER_MIN, true)].concat();
+        assert_eq!(RestoredBatches::check(&good).expect("valid").end(), Offset(8));
+
+        let mut flipped = plain(0);
+        flipped[70] ^= 1;
+        for bad in [
+            Vec::new(),
+            flipped,
+            good[..good.len() - 1].to_vec(),
+            [plain(0), plain(3)].concat(),
+            [plain(0), plain(1)].concat(),
+            plain(-1),
+            batch(0, ProducerId(7), false),
+            batch(0, ProducerId(7), true),
+            batch(0, ProducerId::NONE, true),
+        ] {
+            assert!(RestoredBatches::check(&bad).is_err(), "{bad:?}");
+        }
+    }
+}

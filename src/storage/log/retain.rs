@@ -1,0 +1,250 @@
+//! Deleting from the front: retention, DeleteRecords, Raft purge.
+//!
+//! Segments go oldest first, each removal durable before the next, so a crash never leaves a hole.
+
+use super::core::{Log, Removed};
+use super::error::Error;
+use super::files::FileKind;
+use super::segment::Segment;
+use crate::types::tier::Retention;
+use crate::types::{Offset, TimestampMs};
+use std::sync::atomic::Ordering;
+
+impl Log {
+    /// Moves the log start offset up to `offset`, at most to the log end, and removes the segments
+    /// that lie wholly below it. A lower `offset` changes nothing. After a crash the log start is
+    /// what the log start checkpoint says, or the first segment that is left.
+    ///
+    /// # Errors
+    /// Those of the disk, which fail the log.
+    pub fn raise_log_start(&mut self, offset: Offset) -> Result<Vec<Removed>, Error> {
+        self.check_failure()?;
+        let offset = offset.min(self.end);
+        if offset <= self.start {
+            return Ok(Vec::new());
+        }
+        self.set_start(offset)?;
+        let count = self.segments_below(offset);
+        self.remove_front(count)
+    }
+
+    /// Removes what `retention.ms` and `retention.bytes` ask for, never above the high watermark,
+    /// and forgets producers that were not heard for long. Also repairs indexes that reads found
+    /// damaged.
+    ///
+    /// # Errors
+    /// Those of the disk; a failed removal fails the log.
+    pub fn apply_retention(
+        &mut self,
+        now: TimestampMs,
+        high_watermark: Offset,
+    ) -> Result<Vec<Removed>, Error> {
+        self.check_failure()?;
+        let start = self.retention_start(now, high_watermark)?;
+        self.remove_below(start, now, high_watermark)
+    }
+
+    /// As [`Self::apply_retention`], but removes only what lies below the log start.
+    #[doc(hidden)]
+    pub fn remove_deleted(
+        &mut self,
+        now: TimestampMs,
+        high_watermark: Offset,
+    ) -> Result<Vec<Removed>, Error> {
+        self.check_failure()?;
+        self.remove_below(self.start, now, high_watermark)
+    }
+
+    /// The log start that `retention.ms` and `retention.bytes` ask for, at least the present one.
+    #[doc(hidden)]
+    pub fn retention_start(
+        &self,
+        now: TimestampMs,
+        high_watermark: Offset,
+    ) -> Result<Offset, Error> {
+        if !self.config.delete {
+            return Ok(self.start);
+        }
+        let limit = Retention { ms: self.config.retention_ms, bytes: self.config.retention_bytes };
+        self.start_within(limit, now, high_watermark)
+    }
+
+    /// As [`Self::retention_start`], for another limit.
+    #[doc(hidden)]
+    pub fn start_within(
+        &self,
+        limit: Retention,
+        now: TimestampMs,
+        high_watermark: Offset,
+    ) -> Result<Offset, Error> {
+        let too_old = self.segments_too_old(limit.ms, now, false, high_watermark)?;
+        Ok(self.start_after(too_old, limit, high_watermark))
+    }
+
+    /// As [`Self::start_within`], for a limit that only moves records to another tier. Timestamps in
+    /// the future do not delay that.
+    #[doc(hidden)]
+    pub fn local_start_within(
+        &self,
+        limit: Retention,
+        now: TimestampMs,
+        high_watermark: Offset,
+    ) -> Result<Offset, Error> {
+        let too_old = self.segments_too_old(limit.ms, now, true, high_watermark)?;
+        Ok(self.start_after(too_old, limit, high_watermark))
+    }
+
+    fn start_after(&self, too_old: usize, limit: Retention, high_watermark: Offset) -> Offset {
+        let count = too_old.max(self.segments_too_many(limit.bytes, high_watermark));
+        self.segments.get(count).map_or(self.end, Segment::base).max(self.start)
+    }
+
+    fn remove_below(
+        &mut self,
+        start: Offset,
+        now: TimestampMs,
+        high_watermark: Offset,
+    ) -> Result<Vec<Removed>, Error> {
+        if self.clock.is_trusted() {
+            self.producers.expire(now, self.config.producer_expiration_ms, high_watermark);
+        }
+        self.repair_indexes()?;
+        if start == self.end && self.active().size > 0 {
+            // All of it goes: what is appended next needs a segment.
+            let rolled = self.roll(self.end);
+            let path = self.dir.clone();
+            let rolled = rolled.map_err(Error::io(&path));
+            self.or_retry(rolled)?;
+        }
+        let count = self.segments_below(start);
+        if count == 0 {
+            return Ok(Vec::new());
+        }
+        self.set_start(start)?;
+        self.remove_front(count)
+    }
+
+    fn set_start(&mut self, start: Offset) -> Result<(), Error> {
+        let recorded = self.raise_durable_start(start);
+        self.or_retry(recorded)?;
+        self.start = start;
+        self.producers.note_start(start);
+        self.epochs.truncate_from_start(start);
+        self.tail.drop_before(start);
+        Ok(())
+    }
+
+    /// Segments at the front that end at or before `start`; the last is kept.
+    fn segments_below(&self, start: Offset) -> usize {
+        let last = self.segments.len().saturating_sub(1);
+        (0..last).take_while(|place| self.segment_end(*place) <= start).count()
+    }
+
+    fn may_go(&self, place: usize, high_watermark: Offset) -> bool {
+        self.segment_end(place) <= high_watermark
+    }
+
+    fn segments_too_old(
+        &self,
+        ms: i64,
+        now: TimestampMs,
+        ignores_future: bool,
+        high_watermark: Offset,
+    ) -> Result<usize, Error> {
+        let mut count = 0;
+        if ms < 0 || !self.clock.is_trusted() {
+            return Ok(count);
+        }
+        for (place, segment) in self.segments.iter().enumerate() {
+            if segment.size == 0 && place + 1 == self.segments.len() {
+                break;
+            }
+            let mut newest = segment.max()?.timestamp;
+            if self.damage.holes.values().any(|upto| *upto == self.segment_end(place)) {
+                // Its newest records are unreadable, and are about as old as the next ones.
+                let next = self.segments.get(place + 1).map(Segment::first_timestamp);
+                newest =
+                    next.transpose()?.flatten().map_or(TimestampMs::NONE, |next| next.max(newest));
+            }
+            // Without timestamps, the time since the segment was made or the log was opened.
+            let is_usable = newest > TimestampMs::NONE && !(ignores_future && newest > now);
+            let newest = if is_usable { newest } else { segment.created };
+            let old = now.since(newest).0 > ms;
+            if !old || !self.may_go(place, high_watermark) {
+                break;
+            }
+            count += 1;
+        }
+        Ok(count)
+    }
+
+    fn segments_too_many(&self, bytes: i64, high_watermark: Offset) -> usize {
+        let Ok(bytes_max) = u64::try_from(bytes) else {
+            return 0;
+        };
+        let mut beyond = self.size_bytes().saturating_sub(bytes_max);
+        let mut count = 0;
+        for (place, segment) in self.segments.iter().enumerate() {
+            let goes = segment.size > 0 && beyond >= segment.size;
+            if !goes || !self.may_go(place, high_watermark) {
+                break;
+            }
+            beyond -= segment.size;
+            count += 1;
+        }
+        count
+    }
+
+    /// Removes segments at the front, and their producer snapshots. Without file descriptors, the rest
+    /// is left to the next retention run.
+    fn remove_front(&mut self, count: usize) -> Result<Vec<Removed>, Error> {
+        let mut removed = Vec::new();
+        match self.remove_front_into(count, &mut removed) {
+            Err(error) if !error.is_descriptor_shortage() => Err(error),
+            _ => Ok(removed),
+        }
+    }
+
+    fn remove_front_into(&mut self, count: usize, removed: &mut Vec<Removed>) -> Result<(), Error> {
+        if count > 0 {
+            self.settle_replaced()?;
+        }
+        if count > 0 && self.names_changed {
+            // Or a power cut could take what is left with it: names that were never synced.
+            let synced = self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir));
+            self.or_retry(synced)?;
+        }
+        for _ in 0..count {
+            let Some(segment) = self.segments.pop_front() else {
+                break;
+            };
+            let gone = remove_segment(&segment);
+            self.names_changed = true;
+            removed.push(self.or_retry(gone)?);
+        }
+        if let Some(first) = self.segments.front().map(Segment::base)
+            && !removed.is_empty()
+        {
+            self.remove_snapshots(|offset| offset < first)?;
+        }
+        self.settle_damage()
+    }
+
+    /// Builds anew the indexes that were found damaged.
+    pub(super) fn repair_indexes(&mut self) -> Result<(), Error> {
+        let interval = u64::from(self.config.index_interval_bytes);
+        for segment in &mut self.segments {
+            if segment.files.suspect.load(Ordering::Relaxed) {
+                segment.rebuild_indexes(interval)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Removes a segment's files, durably.
+pub(super) fn remove_segment(segment: &Segment) -> Result<Removed, Error> {
+    let path = segment.files.path(FileKind::Log);
+    segment.files.remove().map_err(Error::io(&path))?;
+    Ok(Removed { base_offset: segment.base(), bytes: segment.size, path })
+}

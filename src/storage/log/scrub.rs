@@ -1,0 +1,295 @@
+//! Verifying a segment of an open log, and isolating the holes that are found.
+
+use super::core::Log;
+use super::error::Error;
+use super::files::FileKind;
+use super::index_check::IndexCheck;
+use super::placeholder::placeholder;
+use super::quarantine::Reason;
+use super::room::is_room;
+use super::segment::Segment;
+use super::segment_files::SegmentFiles;
+use super::txn_index;
+use super::walk::{End, Extent, HEADER_BYTES, Hole, Item, Walker};
+use crate::env::disk::OpenMode;
+use crate::limits::SCAN_BUFFER_BYTES;
+use crate::types::Offset;
+use crate::types::mutant::Planted;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// One segment to verify: made under the log's lock, run without it, and given back.
+#[derive(Debug)]
+pub struct ScrubJob {
+    files: Arc<SegmentFiles>,
+    extent: Extent,
+    moves_before: u64,
+    reported: Option<Offset>,
+    /// Whether to drop the pages that were read.
+    evicts: bool,
+    holes: Vec<Hole>,
+    file: FileState,
+    has_wrong_index: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FileState {
+    Present,
+    /// Deleted or replaced from outside, but still open here.
+    Unlinked,
+    Missing,
+}
+
+impl ScrubJob {
+    /// The base offset of the next segment.
+    pub fn next(&self) -> Option<Offset> {
+        if let End::Sealed(next) = self.extent.end { Some(next) } else { None }
+    }
+
+    /// Reads the segment. `pace` is told the bytes read; it may wait, or cancel by returning false.
+    pub fn run(&mut self, pace: &mut dyn FnMut(u64) -> bool) -> Result<(), Error> {
+        let path = self.files.path(FileKind::Log);
+        self.files.forget_if_lost();
+        let file = match self.files.log() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let Extent { base, end, .. } = self.extent;
+                let offsets = base..end.offset().unwrap_or(base);
+                self.holes.push(Hole { bytes: 0..0, offsets, has_placeholder: false });
+                self.file = FileState::Missing;
+                return Ok(());
+            }
+            opened => opened.map_err(Error::io(&path))?,
+        };
+        if !file.has_name().map_err(Error::io(&path))? {
+            self.file = FileState::Unlinked;
+        }
+        let mut walker = Walker::new(&*file, self.extent);
+        let mut indexes = IndexCheck::load(&self.files, self.extent);
+        let mut paced = 0;
+        while let Some(item) = walker.step().map_err(Error::io(&path))? {
+            indexes.observe(&item);
+            if let Item::Hole(hole) = item {
+                self.holes.push(hole);
+            }
+            let (position, _) = walker.cursor();
+            if position - paced >= SCAN_BUFFER_BYTES as u64 || position == self.extent.size {
+                if self.evicts {
+                    // The next pass should test the device, and readers need the cache for others.
+                    self.files.release_pages(paced..position);
+                }
+                if !pace(position - std::mem::replace(&mut paced, position)) {
+                    return Err(Error::CalledOff);
+                }
+            }
+        }
+        self.has_wrong_index = indexes.is_wrong();
+        if Planted::ScrubReadErrorIgnored.is_active() {
+            self.files.bad_blocks.take_news();
+            self.files.bad_blocks.check().map_err(Error::io(&path))?;
+        }
+        Ok(())
+    }
+}
+
+impl Log {
+    /// Whether a repair has something to do: a corrupt range, or a file that a read found wrong.
+    #[doc(hidden)]
+    pub fn needs_repair(&self) -> bool {
+        let is_suspect = |segment: &Segment| {
+            segment.files.is_txn_index_suspect()
+                || segment.files.bad_blocks.has_news()
+                || segment.files.needs_scrub.load(Ordering::Relaxed)
+        };
+        self.damaged_from().is_some() || self.segments.iter().any(is_suspect)
+    }
+
+    /// The base offsets of the segments in which a read met a fault that it could not report.
+    #[doc(hidden)]
+    pub fn take_suspect_segments(&self) -> Vec<Offset> {
+        let suspect = self.segments.iter().filter(|segment| {
+            let files = &segment.files;
+            files.bad_blocks.take_news() | files.needs_scrub.swap(false, Ordering::Relaxed)
+        });
+        suspect.map(Segment::base).collect()
+    }
+
+    /// Whether a hole in the segment at `place` is ready for its repair.
+    pub(super) fn is_isolated(&self, place: usize, hole: &Hole) -> bool {
+        hole.has_placeholder || self.segments[place].files.bad_blocks.overlaps(&hole.bytes)
+    }
+
+    /// Prepares to verify the segment that holds `offset`.
+    #[doc(hidden)]
+    pub fn start_scrub(&self, offset: Offset) -> ScrubJob {
+        let place = self.segment_at(offset.max(self.start));
+        ScrubJob {
+            files: Arc::clone(&self.segments[place].files),
+            extent: self.extent(place),
+            moves_before: self.moves.load(Ordering::Acquire),
+            reported: self.damage.reported.filter(|from| self.segment_at(*from) == place),
+            evicts: place + 1 < self.segments.len()
+                && self.segments[place].files.is_cold(self.clock.now()),
+            holes: Vec::new(),
+            file: FileState::Present,
+            has_wrong_index: false,
+        }
+    }
+
+    /// Isolates the holes that a completed job found. They replace all that was known of its segment.
+    ///
+    /// # Errors
+    /// [`Error::Moved`] if the segment changed in the meantime, and those of the disk.
+    #[doc(hidden)]
+    pub fn finish_scrub(&mut self, job: &ScrubJob) -> Result<(), Error> {
+        let place = self.unchanged_place(&job.files, job.moves_before)?;
+        self.shared.counts.scrubbed_bytes.fetch_add(job.extent.size, Ordering::Relaxed);
+        if job.file != FileState::Present {
+            // The whole directory may be gone.
+            self.disk.create_dir_all(&self.dir).map_err(Error::io(&self.dir))?;
+            if let Some(parent) = self.dir.parent() {
+                self.disk.sync_dir(parent).map_err(Error::io(parent))?;
+            }
+        }
+        match job.file {
+            FileState::Present => {}
+            FileState::Unlinked => self.restore_unlinked(place)?,
+            FileState::Missing => {
+                let segment = &mut self.segments[place];
+                let path = segment.files.path(FileKind::Log);
+                self.disk.open(&path, OpenMode::CreateNew).map_err(Error::io(&path))?;
+                (segment.size, segment.length) = (0, 0);
+                self.names_changed = true;
+            }
+        }
+        let base = job.extent.base;
+        for hole in &job.holes {
+            if !hole.offsets.is_empty() {
+                self.isolate(base, hole, Reason::Corrupt)?;
+            } else if job.next().is_some() && !job.files.bad_blocks.overlaps(&hole.bytes) {
+                self.trim_hole(base, hole)?;
+            }
+        }
+        let scrubbed = base..job.extent.end.offset().unwrap_or(base);
+        let known = self.damage.holes.len();
+        self.damage.holes.retain(|from, _| {
+            !scrubbed.contains(from) || job.holes.iter().any(|hole| hole.offsets.start == *from)
+        });
+        let was_damaged = self.damage.holes.len() < known || !job.files.bad_blocks.is_empty();
+        self.check_derived(place, job, was_damaged && job.holes.is_empty())?;
+        self.damage.reported.take_if(|from| Some(*from) == job.reported);
+        self.settle_damage()
+    }
+
+    /// Has what is derived from a scrubbed segment rebuilt where it is wrong. If the segment
+    /// `has_healed` by itself, all of it may lack the batches that could not be read.
+    fn check_derived(
+        &mut self,
+        place: usize,
+        job: &ScrubJob,
+        has_healed: bool,
+    ) -> Result<(), Error> {
+        let segment = &self.segments[place];
+        if has_healed || job.has_wrong_index {
+            segment.files.distrust("it does not match the batches");
+            self.repair_indexes()?;
+        }
+        let segment = &self.segments[place];
+        let path = segment.files.path(FileKind::TxnIndex);
+        if segment.has_txn_index && !self.disk.exists(&path).map_err(Error::io(&path))? {
+            // A descriptor that is still open hides the deletion from reads.
+            segment.files.set_txn_index_suspect(true);
+        }
+        txn_index::verified(segment).map_err(segment.io())?;
+        if has_healed {
+            segment.files.bad_blocks.clear();
+            if self.segment_end(place) > self.replayed_from || self.txn_checksums_crc.is_some() {
+                self.owe_rebuild(place)?;
+                let rebuilt = self.rebuild_producers_and_aborted(job.extent.base, place);
+                self.or_fail(rebuilt)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The place of a segment that was read without the lock, if it is still as it was.
+    pub(super) fn unchanged_place(
+        &self,
+        files: &Arc<SegmentFiles>,
+        moves_before: u64,
+    ) -> Result<usize, Error> {
+        self.check_failure()?;
+        let place = self.segment_at(files.base);
+        let is_unchanged = self.moves.load(Ordering::Acquire) == moves_before
+            && Arc::ptr_eq(&self.segments[place].files, files);
+        if is_unchanged { Ok(place) } else { Err(Error::Moved) }
+    }
+
+    /// Records a hole of the segment at `base`, quarantines its bytes, and then writes its placeholder.
+    pub(super) fn isolate(
+        &mut self,
+        base: Offset,
+        hole: &Hole,
+        reason: Reason,
+    ) -> Result<(), Error> {
+        let (from, upto) = (hole.offsets.start, hole.offsets.end);
+        let is_new = self.damage.holes.insert(from, upto).is_none();
+        if hole.has_placeholder {
+            return Ok(());
+        }
+        self.shared.counts.corrupt_ranges.fetch_add(u64::from(is_new), Ordering::Relaxed);
+        if self.segments[self.segment_at(base)].files.bad_blocks.overlaps(&hole.bytes) {
+            purlin_base::error!(dir = %self.dir.display(), %from, %upto, "the disk cannot read a range");
+            return self.save_damage();
+        }
+        purlin_base::error!(dir = %self.dir.display(), %from, %upto, ?reason, "found an unreadable range");
+        self.save_damage()?;
+        let (mut place, mut bytes) = (self.segment_at(base), hole.bytes.clone());
+        self.quarantine(from..upto, reason, &[(&self.segments[place].files, bytes.clone())])?;
+        self.begin_move()?;
+        if bytes.is_empty() && from > base {
+            // Whole segments may be missing, whose batches would not fit into this one.
+            self.settle_replaced()?;
+            (place, bytes) = (place + 1, 0..0);
+            self.insert_segment(place, from)?;
+        }
+        // Only a hole at the end of the file can be shorter than a header.
+        bytes.end = bytes.end.max(bytes.start + HEADER_BYTES);
+        let segment = &mut self.segments[place];
+        let file = segment.files.log_for_writing().map_err(segment.io())?;
+        let header = placeholder(from..upto, bytes.end - bytes.start);
+        file.write_all_at(&header, bytes.start).map_err(segment.io())?;
+        if file.len().map_err(segment.io())? < bytes.end {
+            file.set_len(bytes.end).map_err(segment.io())?;
+        }
+        segment.size = segment.size.max(bytes.end);
+        segment.length = segment.length.max(segment.size);
+        // Left to the next flush: a sync here could consume an error that a running flush must see.
+        segment.dirty = true;
+        Ok(())
+    }
+
+    /// Removes bytes that follow the last batch of a complete segment.
+    pub(super) fn trim_hole(&mut self, base: Offset, hole: &Hole) -> Result<(), Error> {
+        let place = self.segment_at(base);
+        let segment = &self.segments[place];
+        let file = segment.files.log().map_err(segment.io())?;
+        if !is_room(&*file, hole.bytes.start, hole.bytes.end).map_err(segment.io())? {
+            self.quarantine(
+                hole.offsets.clone(),
+                Reason::Torn,
+                &[(&segment.files, hole.bytes.clone())],
+            )?;
+        }
+        let segment = &mut self.segments[place];
+        segment.size = hole.bytes.start;
+        segment.trim().map_err(segment.io())
+    }
+
+    pub(super) fn insert_segment(&mut self, place: usize, base: Offset) -> Result<(), Error> {
+        let segment = Segment::create(&self.disk, &self.shared, &self.dir, base, self.clock.now());
+        self.segments.insert(place, segment.map_err(Error::io(&self.dir))?);
+        self.names_changed = true;
+        Ok(())
+    }
+}

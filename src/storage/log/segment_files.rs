@@ -1,0 +1,267 @@
+//! The files of one segment, opened on use. Shared between the log and the reads under way.
+
+use super::files::{FileKind, path_of};
+use super::page_window::{Access, Readers, Span};
+use super::shared::Shared;
+use super::stage::StagedFile;
+use super::unreadable::BadBlocks;
+use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::env::spawn;
+use crate::limits::wal::SCRUB_KEEPS_CACHE_MS;
+use crate::types::{Offset, TimestampMs};
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The pages that Linux handles as one are this large at most, on the machines that we know.
+const FOLIO_BYTES_MAX: u64 = 2 * 1024 * 1024;
+
+/// Where the files of a segment are, and those that are open.
+#[derive(Debug)]
+pub(super) struct SegmentFiles {
+    id: u64,
+    pub(super) base: Offset,
+    dir: PathBuf,
+    disk: Arc<dyn Disk>,
+    shared: Arc<Shared>,
+    /// The log file, from the first write to it until it is sealed and flushed, and once it is
+    /// removed.
+    pinned: Mutex<Option<Arc<StagedFile>>>,
+    /// Whether the files were removed.
+    is_removed: AtomicBool,
+    /// Whether removal has begun, so that a missing file is no fault.
+    pub(super) is_leaving: AtomicBool,
+    /// Whether an index entry was found that does not fit the log.
+    pub(super) suspect: AtomicBool,
+    /// Whether the transaction index failed its check. It is not used until it is rebuilt.
+    txn_index_suspect: AtomicBool,
+    /// Whether a lookup met a hole that the log does not know.
+    pub(super) needs_scrub: AtomicBool,
+    pub(super) bad_blocks: Arc<BadBlocks>,
+    /// Whether it was written or read since [`Self::is_cold`] last looked, and when that last saw so.
+    was_used: AtomicBool,
+    used_ms: AtomicI64,
+}
+
+impl Drop for SegmentFiles {
+    /// A file that stays open keeps its room on the disk after it was removed.
+    fn drop(&mut self) {
+        let removed = self.pinned().filter(|_| self.is_removed());
+        self.close();
+        if let Some(file) = removed {
+            self.shared.removed.free(file);
+        }
+    }
+}
+
+impl SegmentFiles {
+    pub(super) fn new(disk: Arc<dyn Disk>, shared: Arc<Shared>, dir: &Path, base: Offset) -> Self {
+        Self {
+            id: shared.next_segment_id(),
+            bad_blocks: BadBlocks::new(
+                path_of(dir, base, FileKind::Log),
+                Arc::clone(&shared.read_errors),
+            ),
+            txn_index_suspect: AtomicBool::new(false),
+            needs_scrub: AtomicBool::new(false),
+            base,
+            dir: dir.to_owned(),
+            disk,
+            shared,
+            pinned: Mutex::new(None),
+            is_removed: AtomicBool::new(false),
+            is_leaving: AtomicBool::new(false),
+            suspect: AtomicBool::new(false),
+            was_used: AtomicBool::new(false),
+            used_ms: AtomicI64::new(i64::MIN),
+        }
+    }
+
+    pub(super) fn path(&self, kind: FileKind) -> PathBuf {
+        path_of(&self.dir, self.base, kind)
+    }
+
+    pub(super) fn pinned(&self) -> Option<Arc<StagedFile>> {
+        // No code that can panic runs under this lock.
+        self.pinned.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The log file, for reading. Its bad blocks read as corrupt bytes.
+    pub(super) fn log(&self) -> io::Result<Arc<dyn DiskFile>> {
+        self.bad_blocks.around_opened(match self.pinned() {
+            Some(file) => Ok(file),
+            None => self.shared.open_files.get((self.id, FileKind::Log), || {
+                self.disk.open(&self.path(FileKind::Log), OpenMode::Read)
+            }),
+        })
+    }
+
+    /// Takes note of bytes of the log file that were just written or read, and lets the system have
+    /// pages that nobody is likely to want any more.
+    pub(super) fn passed(self: &Arc<Self>, bytes: Range<u64>, access: Access, by: &Arc<Readers>) {
+        self.was_used.store(true, Ordering::Relaxed);
+        if access == Access::Read {
+            by.note_read();
+        }
+        if bytes.is_empty() || !self.shared.pages.is_enabled() {
+            return;
+        }
+        let piece = Span { file: Arc::downgrade(self), base: self.base, bytes };
+        for Span { file, bytes, .. } in self.shared.pages.pass(piece, access, by) {
+            if let Some(file) = file.upgrade().filter(|file| !file.is_removed()) {
+                spawn::in_place(|| file.release_pages(bytes));
+            }
+        }
+    }
+
+    /// Whether readers are unlikely to miss its pages.
+    pub(super) fn is_cold(&self, now: TimestampMs) -> bool {
+        if self.was_used.swap(false, Ordering::Relaxed) {
+            self.used_ms.store(now.0, Ordering::Relaxed);
+        }
+        self.shared.pages.is_enabled()
+            || now.0.saturating_sub(self.used_ms.load(Ordering::Relaxed)) > SCRUB_KEEPS_CACHE_MS
+    }
+
+    /// Lets the system drop bytes of the log file from its cache.
+    pub(super) fn release_pages(&self, bytes: Range<u64>) {
+        if let Ok(log) = self.log() {
+            // The system gives back whole folios, and one may reach over the start.
+            log.release_pages(bytes.start.saturating_sub(FOLIO_BYTES_MAX)..bytes.end);
+        }
+    }
+
+    /// Whether there is so much to spare on the disk, for what can be done without.
+    pub(super) fn can_spare(&self, bytes: u64) -> bool {
+        self.shared.space.can_spare(bytes)
+    }
+
+    /// Whether so many blocks can be set aside on the disk.
+    pub(super) fn can_set_aside(&self, bytes: u64) -> bool {
+        self.shared.space.can_set_aside(bytes)
+    }
+
+    /// The log file, for writing. It stays open.
+    pub(super) fn log_for_writing(&self) -> io::Result<Arc<dyn DiskFile>> {
+        if let Some(file) = self.pinned() {
+            return Ok(file);
+        }
+        let file = self.disk.open(&self.path(FileKind::Log), OpenMode::Write)?;
+        Ok(self.pin(file))
+    }
+
+    pub(super) fn pin(&self, file: Arc<dyn DiskFile>) -> Arc<StagedFile> {
+        let stage = self.shared.wal.get().map(|wal| Arc::clone(&wal.stage));
+        let file = StagedFile::new(file, stage);
+        *self.pinned.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&file));
+        // What was opened for reading is not needed any more.
+        self.shared.open_files.forget(self.id);
+        file
+    }
+
+    /// Writes the batches that are queued for the log file.
+    pub(super) fn write_staged(&self) -> io::Result<()> {
+        self.pinned().map_or(Ok(()), |file| file.write_queued())
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_pinned(&self) -> bool {
+        self.pinned().is_some()
+    }
+
+    /// Lets go of the log file.
+    pub(super) fn unpin(&self) {
+        *self.pinned.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    /// An index file, for reading.
+    pub(super) fn index(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
+        self.shared
+            .open_files
+            .get((self.id, kind), || self.disk.open(&self.path(kind), OpenMode::Write))
+    }
+
+    /// An index file, for writing; made if it is not there.
+    pub(super) fn index_for_writing(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
+        self.shared
+            .open_files
+            .get((self.id, kind), || self.disk.open(&self.path(kind), OpenMode::CreateOrWrite))
+    }
+
+    /// An empty index file in place of the old one, which may have been deleted while it was open.
+    pub(super) fn recreate_index(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
+        self.shared.open_files.forget(self.id);
+        self.shared
+            .open_files
+            .get((self.id, kind), || self.disk.open(&self.path(kind), OpenMode::CreateOrTruncate))
+    }
+
+    pub(super) fn is_txn_index_suspect(&self) -> bool {
+        self.txn_index_suspect.load(Ordering::Relaxed)
+    }
+
+    /// Returns the previous value.
+    pub(super) fn set_txn_index_suspect(&self, is_suspect: bool) -> bool {
+        self.txn_index_suspect.swap(is_suspect, Ordering::Relaxed)
+    }
+
+    /// Whether nothing is left but what is open.
+    pub(super) fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Relaxed)
+    }
+
+    /// Closes everything.
+    pub(super) fn close(&self) {
+        self.unpin();
+        self.shared.open_files.forget(self.id);
+    }
+
+    /// Drops the handles if the log file was removed or replaced while it had no descriptor, so
+    /// that the next use finds what has the name now.
+    pub(super) fn forget_if_lost(&self) {
+        let found = self.log().and_then(|file| file.has_name());
+        if found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            self.close();
+        }
+    }
+
+    /// Drops the cached handles, whose files may have been removed.
+    pub(super) fn forget_cached(&self) {
+        self.shared.open_files.forget(self.id);
+    }
+
+    /// Notes that the indexes contradict the log; they are rebuilt when there is time.
+    pub(super) fn distrust(&self, why: &str) {
+        if !self.suspect.swap(true, Ordering::Relaxed) {
+            let path = self.path(FileKind::Log);
+            purlin_base::warn!(path = %path.display(), why, "an index is unusable; reading without it");
+        }
+    }
+
+    /// Removes the files, the log file first and by a step of its own, so that a crash leaves
+    /// either a whole segment or one that is known to be gone. Reads under way go on with what they
+    /// have; with the last of them the room on the disk is free.
+    pub(super) fn remove(&self) -> io::Result<()> {
+        self.shared.open_files.forget(self.id);
+        // If it cannot be kept open, its room is freed at once.
+        let _ = self.log_for_writing();
+        self.is_leaving.store(true, Ordering::Release);
+        match self.disk.remove_file(&self.path(FileKind::Log)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        self.disk.sync_dir(&self.dir)?;
+        // Not before: what a power cut can bring back must be whole.
+        self.is_removed.store(true, Ordering::Relaxed);
+        for kind in FileKind::ALL.into_iter().filter(|kind| *kind != FileKind::Log) {
+            match self.disk.remove_file(&self.path(kind)) {
+                Ok(()) => {}
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}

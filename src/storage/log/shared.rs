@@ -1,0 +1,262 @@
+//! What all logs of one data directory share.
+
+use super::durable::DurableOffsets;
+use super::error::Error;
+use super::files::{OpenFiles, read_small};
+use super::page_window::PageWindow;
+use super::quarantine::{Quarantine, Quarantined};
+use super::removed::RemovedFiles;
+use super::segment_files::SegmentFiles;
+use super::space::Space;
+use super::tail::TailBudget;
+use super::unreadable::ReadErrors;
+use super::wal::{Wal, WalBounds, WalStats};
+use crate::env::buffers::Buffers;
+use crate::env::clock::Clock;
+use crate::env::disk::Disk;
+use crate::limits;
+use crate::types::direct_writes::DirectWrites;
+use crate::types::version::{Feature, VersionGate};
+use crate::types::{PartitionIndex, TopicId};
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use tokio::sync::Semaphore;
+
+/// The bounds of [`Shared`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SharedBounds {
+    /// Files of segments that are not written to, kept open.
+    pub open_files_max: usize,
+    /// Bytes of recent batches kept in memory.
+    pub tail_bytes_max: usize,
+    /// Bytes of the last accesses to log files that are left in the system's page cache.
+    /// `u64::MAX` leaves that to the system.
+    pub page_window_bytes: u64,
+    /// Room on the disk that produces leave alone.
+    pub reserve_bytes: u64,
+}
+
+impl Default for SharedBounds {
+    fn default() -> Self {
+        Self {
+            open_files_max: limits::OPEN_SEGMENT_FILES_MAX,
+            tail_bytes_max: limits::TAIL_CACHE_BYTES_MAX,
+            page_window_bytes: u64::MAX,
+            reserve_bytes: limits::DISK_RESERVE_BYTES,
+        }
+    }
+}
+
+/// The quarantine of a data directory, and counts since the node started.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Integrity {
+    /// The files in the quarantine.
+    pub quarantined: Vec<Quarantined>,
+    /// Bytes that the scrub has verified.
+    pub scrubbed_bytes: u64,
+    /// Scrub passes over all logs.
+    pub scrub_passes: u64,
+    /// Holes that were found.
+    pub corrupt_ranges: u64,
+    /// Holes that were repaired from a peer.
+    pub repaired_ranges: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Counts {
+    pub(super) scrubbed_bytes: AtomicU64,
+    scrub_passes: AtomicU64,
+    pub(super) corrupt_ranges: AtomicU64,
+    pub(super) repaired_ranges: AtomicU64,
+}
+
+/// What all logs of one data directory share: open files, what memory keeps of them, the room left.
+#[derive(Debug)]
+pub struct Shared {
+    pub(super) open_files: OpenFiles,
+    pub(super) tails: TailBudget,
+    pub(super) pages: PageWindow<Weak<SegmentFiles>>,
+    pub(super) space: Space,
+    pub(super) removed: RemovedFiles,
+    /// For what is read from the disk.
+    pub(super) buffers: Arc<Buffers>,
+    /// Room for bytes that are read before anybody asks.
+    pub(super) ahead_bytes: Arc<Semaphore>,
+    pub(super) durable: DurableOffsets,
+    pub(super) quarantine: Quarantine,
+    pub(super) counts: Counts,
+    pub(super) read_errors: Arc<ReadErrors>,
+    pub(super) wal: OnceLock<Arc<Wal>>,
+    gate: OnceLock<VersionGate>,
+    segments: AtomicU64,
+    flushed_bytes: AtomicU64,
+}
+
+impl Shared {
+    /// For the logs under `data_dir`, with the bounds of `limits`.
+    #[must_use]
+    pub fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Arc<Self> {
+        Self::with_bounds(disk, data_dir, SharedBounds::default())
+    }
+
+    /// For the logs under `data_dir`, with bounds of one's own.
+    #[must_use]
+    pub fn with_bounds(disk: Arc<dyn Disk>, data_dir: &Path, bounds: SharedBounds) -> Arc<Self> {
+        Arc::new(Self {
+            open_files: OpenFiles::new(bounds.open_files_max),
+            tails: TailBudget::new(bounds.tail_bytes_max),
+            pages: PageWindow::new(bounds.page_window_bytes),
+            durable: DurableOffsets::new(Arc::clone(&disk), data_dir),
+            quarantine: Quarantine::new(Arc::clone(&disk), data_dir),
+            counts: Counts::default(),
+            read_errors: Arc::default(),
+            wal: OnceLock::new(),
+            gate: OnceLock::new(),
+            space: Space::new(disk, data_dir, bounds.reserve_bytes),
+            removed: RemovedFiles::new(),
+            buffers: Buffers::new(limits::READ_BUFFER_BYTES_KEPT_MAX),
+            ahead_bytes: Arc::new(Semaphore::new(limits::READ_AHEAD_BYTES_MAX)),
+            segments: AtomicU64::new(0),
+            flushed_bytes: AtomicU64::new(0),
+        })
+    }
+
+    /// All that was appended to any of the logs, and flushed, since the start.
+    #[must_use]
+    pub fn flushed_bytes(&self) -> u64 {
+        self.flushed_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Lets the logs use what `gate` enables. Without one they stay at the first metadata version.
+    #[must_use]
+    pub fn gated(self: Arc<Self>, gate: VersionGate) -> Arc<Self> {
+        self.gate.get_or_init(|| gate);
+        self
+    }
+
+    /// Adds the write-ahead log of `data_dir` for the logs in `logs_dir`, and replays it. A log
+    /// whose entries cannot be replayed does not open until they are.
+    #[doc(hidden)]
+    pub fn with_wal(
+        self: Arc<Self>,
+        env: (Arc<dyn Disk>, Arc<dyn Clock>),
+        (data_dir, logs_dir): (&Path, &Path),
+        bounds: WalBounds,
+    ) -> Arc<Self> {
+        self.wal.get_or_init(|| Wal::new(&self, env, (data_dir, logs_dir), bounds));
+        // The error is logged, and every checkpoint tries again.
+        let _ = self.clear_wal();
+        self
+    }
+
+    /// Sets which large writes may bypass the page cache. Follows [`Self::with_wal`].
+    #[doc(hidden)]
+    pub fn with_direct_writes(self: Arc<Self>, writes: DirectWrites) -> Arc<Self> {
+        self.wal.get().inspect(|wal| wal.stage.set_direct_writes(writes));
+        self
+    }
+
+    /// Syncs the segments of all entries in the write-ahead log, and releases the entries.
+    #[doc(hidden)]
+    pub fn checkpoint_wal(&self) -> Result<(), Error> {
+        self.wal.get().map_or(Ok(()), |wal| wal.checkpoint())
+    }
+
+    /// As [`Self::checkpoint_wal`], and removes the files.
+    #[doc(hidden)]
+    pub fn clear_wal(&self) -> Result<(), Error> {
+        self.wal.get().map_or(Ok(()), |wal| wal.clear())
+    }
+
+    /// Never waits for the disk.
+    #[doc(hidden)]
+    pub fn wal_stats(&self) -> WalStats {
+        self.wal.get().map(|wal| wal.stats()).unwrap_or_default()
+    }
+
+    /// Whether `durable-offsets` knows the replica in `dir` under this topic id.
+    #[doc(hidden)]
+    pub fn has_durable_offsets(&self, topic_id: crate::types::TopicId, dir: &Path) -> bool {
+        matches!(self.durable.get(super::durable::key_of(Some(topic_id), dir)), Ok(Some(_)))
+    }
+
+    #[doc(hidden)]
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.gate.get().is_some_and(|gate| gate.supports(feature))
+    }
+
+    /// The state of the quarantine, the scrub and repairs. Never waits for the disk.
+    #[must_use]
+    pub fn integrity(&self) -> Integrity {
+        Integrity {
+            quarantined: self.quarantine.files(),
+            scrubbed_bytes: self.counts.scrubbed_bytes.load(Ordering::Relaxed),
+            scrub_passes: self.counts.scrub_passes.load(Ordering::Relaxed),
+            corrupt_ranges: self.counts.corrupt_ranges.load(Ordering::Relaxed),
+            repaired_ranges: self.counts.repaired_ranges.load(Ordering::Relaxed),
+        }
+    }
+
+    /// The logs in which a read has failed since the start. Never waits for the disk.
+    #[doc(hidden)]
+    pub fn logs_with_read_errors(&self) -> Vec<String> {
+        self.read_errors.dirs()
+    }
+
+    /// Reads a small file that the log can do without. One that cannot be read is returned empty,
+    /// which every format treats as corrupt.
+    pub(super) fn read_derived(
+        &self,
+        disk: &dyn Disk,
+        path: &Path,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        match read_small(disk, path).or_else(|_| read_small(disk, path)) {
+            Err(error) if error.is_shortage() => Err(error),
+            Err(error) => {
+                if let Error::Io { source, .. } = &error {
+                    self.read_errors.note(path, source);
+                }
+                Ok(Some(Vec::new()))
+            }
+            read => read,
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn note_scrub_pass(&self) {
+        self.counts.scrub_passes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Brings [`Integrity::quarantined`] up to date with the directory.
+    #[doc(hidden)]
+    pub fn refresh_quarantine(&self) -> Result<(), Error> {
+        self.quarantine.refresh()
+    }
+
+    /// Drops the entries of `durable-offsets` whose partitions are not `assigned`, and syncs it.
+    #[doc(hidden)]
+    pub fn sync_durable_offsets(
+        &self,
+        assigned: impl Fn(TopicId, PartitionIndex) -> bool,
+    ) -> Result<(), Error> {
+        self.durable.retain(|(topic, partition)| assigned(topic, partition))?;
+        self.sync_all_durable_offsets()
+    }
+
+    /// Syncs `durable-offsets` with all its entries.
+    #[doc(hidden)]
+    pub fn sync_all_durable_offsets(&self) -> Result<(), Error> {
+        self.durable.sync_if_dirty()
+    }
+
+    pub(super) fn note_flushed(&self, bytes: u64) {
+        self.flushed_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// A number that no other open segment has.
+    pub(super) fn next_segment_id(&self) -> u64 {
+        self.segments.fetch_add(1, Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,130 @@
+//! The disk-full guard: refuses an append before it begins, while there is still room for what
+//! must go on (metadata, indexes, checkpoints).
+//!
+//! The room is looked at again after so many bytes, and on every refusal, so appends go on by
+//! themselves once room returns.
+
+use super::config::Origin;
+use crate::env::disk::Disk;
+use crate::env::spawn;
+use crate::limits;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+
+/// The part of the room that may be set aside at a time: others may do so before the disk is asked again.
+const SET_ASIDE_DIVISOR: u64 = 16;
+
+/// The guard of one data directory.
+#[derive(Debug)]
+pub(super) struct Space {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    reserve_bytes: u64,
+    /// Bytes that may be appended before the disk is asked again.
+    granted: AtomicI64,
+    /// What could be appended when the disk was last asked.
+    usable_bytes: AtomicU64,
+    /// Whether the last look found too little room, so that the change is logged, once.
+    full: AtomicBool,
+    /// Whether an append was rejected since the disk monitor last asked.
+    rejected: AtomicBool,
+}
+
+impl super::Shared {
+    /// Whether an append was rejected for lack of space since the previous call.
+    #[doc(hidden)]
+    pub fn take_space_rejection(&self) -> bool {
+        self.space.rejected.swap(false, Ordering::Relaxed)
+    }
+}
+
+impl Space {
+    pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path, reserve_bytes: u64) -> Self {
+        Self {
+            disk,
+            dir: dir.to_owned(),
+            reserve_bytes,
+            granted: AtomicI64::new(0),
+            usable_bytes: AtomicU64::new(0),
+            full: AtomicBool::new(false),
+            rejected: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether `bytes` may be appended; if not, says why.
+    pub(super) fn admit(&self, bytes: usize, origin: Origin) -> Result<(), String> {
+        if self.can_spare(bytes as u64) {
+            return Ok(());
+        }
+        let space = match spawn::in_place(|| self.disk.space(&self.dir)) {
+            Ok(space) => space,
+            Err(error) => {
+                // The append will meet the trouble itself, if it is real.
+                purlin_base::warn!(%error, dir = %self.dir.display(), "the free space is unknown");
+                return Ok(());
+            }
+        };
+        let usable = space.available_bytes.saturating_sub(self.reserve_bytes);
+        self.usable_bytes.store(usable, Ordering::Relaxed);
+        let grant = usable.saturating_sub(bytes as u64).min(limits::DISK_RECHECK_BYTES);
+        self.granted.store(i64::try_from(grant).unwrap_or(i64::MAX), Ordering::Relaxed);
+        let enough = match origin {
+            Origin::Client | Origin::Coordinator | Origin::Replica => bytes as u64 <= usable,
+            Origin::Raft => bytes as u64 <= space.available_bytes,
+        };
+        self.report(enough, space.available_bytes);
+        if enough {
+            return Ok(());
+        }
+        self.rejected.store(true, Ordering::Relaxed);
+        Err(format!(
+            "{} bytes are available at {}, of which {} are held in reserve",
+            space.available_bytes,
+            self.dir.display(),
+            self.reserve_bytes
+        ))
+    }
+
+    /// The free bytes beyond the reserve; none if the disk does not say.
+    pub(super) fn usable_now(&self) -> u64 {
+        let space = self.disk.space(&self.dir);
+        space.map_or(0, |space| space.available_bytes.saturating_sub(self.reserve_bytes))
+    }
+
+    /// Takes bytes of what may be appended before the disk is asked again, if there are as many.
+    pub(super) fn can_spare(&self, bytes: u64) -> bool {
+        let want = i64::try_from(bytes).unwrap_or(i64::MAX);
+        self.granted.fetch_sub(want, Ordering::Relaxed) >= want
+    }
+
+    /// Whether there is so much room that `bytes` of it can be set aside. The disk is then asked before the
+    /// next append, since it counts them as taken.
+    pub(super) fn can_set_aside(&self, bytes: u64) -> bool {
+        // With a margin, so that the unused blocks of many logs cannot make the disk count as full.
+        let spare =
+            self.usable_bytes.load(Ordering::Relaxed).saturating_sub(self.reserve_bytes / 2);
+        let has_room = spare / SET_ASIDE_DIVISOR >= bytes;
+        if has_room {
+            self.granted.store(0, Ordering::Relaxed);
+        }
+        has_room
+    }
+
+    /// Tells the operator when the disk becomes full, and when there is room again.
+    fn report(&self, enough: bool, available_bytes: u64) {
+        let was_full = self.full.swap(!enough, Ordering::Relaxed);
+        let (dir, reserve_bytes) = (self.dir.display(), self.reserve_bytes);
+        match (was_full, enough) {
+            (false, false) => purlin_base::error!(
+                %dir, available_bytes, reserve_bytes,
+                "the disk is full: rejecting produce requests; delete topics, shorten retention, or \
+                 enlarge the disk"
+            ),
+            (true, true) => {
+                purlin_base::info!(%dir, available_bytes, "disk space recovered; accepting produce requests");
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! A segment file whose last bytes may still be in memory.
+
+use super::{Stage, lock};
+use crate::env::disk::{DiskFile, FileIdentity};
+use crate::env::spawn;
+use crate::limits::wal::{
+    DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, STAGE_WRITE_BYTES_MAX, UNCOPIED_BATCH_BYTES_MIN,
+};
+use crate::log::append::is_full;
+use crate::log::error::is_descriptor_shortage;
+use crate::types::mutant::Planted;
+use bytes::Bytes;
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Behaves like a file that holds the queued bytes already.
+#[derive(Debug)]
+pub(in crate::log) struct StagedFile {
+    file: Arc<dyn DiskFile>,
+    /// `None` for a log that never queues.
+    stage: Option<Arc<Stage>>,
+    /// Held while the queue is written. Taken before `queue`.
+    writing: Mutex<()>,
+    /// Never held during I/O.
+    queue: Mutex<Queue>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// Where the batches belong in the file.
+    bytes: Range<u64>,
+    batches: Vec<Bytes>,
+    /// Writes up to here cannot fail for lack of space.
+    reserved_end: u64,
+    cannot_reserve: bool,
+    /// Whether the batches should end up in the page cache.
+    is_cached: bool,
+    is_enlisted: bool,
+    /// Whether the last write failed. Appends then write for themselves, and so report the error.
+    is_failing: bool,
+}
+
+impl StagedFile {
+    pub(in crate::log) fn new(file: Arc<dyn DiskFile>, stage: Option<Arc<Stage>>) -> Arc<Self> {
+        Arc::new(Self { file, stage, writing: Mutex::default(), queue: Mutex::default() })
+    }
+
+    /// Whether a reservation is needed, and possible, before bytes up to `end` can be queued.
+    pub(in crate::log) fn lacks_space_for(&self, end: u64) -> bool {
+        let queue = lock(&self.queue);
+        end > queue.reserved_end && !queue.cannot_reserve
+    }
+
+    /// Queues `bytes` for `position`, the end of the batches so far, without a system call. After
+    /// `false` the caller has to write them.
+    pub(in crate::log) fn push(
+        self: &Arc<Self>,
+        bytes: &Bytes,
+        position: u64,
+        is_cached: bool,
+    ) -> bool {
+        let Some(stage) = &self.stage else { return false };
+        let (length, mut queue) = (bytes.len() as u64, lock(&self.queue));
+        let has_space =
+            position + length <= queue.reserved_end || Planted::StagedWithoutSpace.is_active();
+        let continues = queue.batches.is_empty() || queue.bytes.end == position;
+        assert!(continues, "position {position} after queued bytes {:?}", queue.bytes);
+        if !has_space || queue.is_failing || !stage.charge(length) {
+            return false;
+        }
+        let start = if queue.batches.is_empty() { position } else { queue.bytes.start };
+        queue.bytes = start..position + length;
+        queue.batches.push(bytes.clone());
+        queue.is_cached = is_cached;
+        let is_new = !std::mem::replace(&mut queue.is_enlisted, true);
+        drop(queue);
+        if is_new {
+            stage.enlist(Arc::downgrade(self));
+        }
+        true
+    }
+
+    /// Hands the queued bytes to the kernel. After an error they stay queued.
+    pub(in crate::log) fn write_queued(&self) -> io::Result<()> {
+        self.write_queue(false)
+    }
+
+    pub(super) fn write_in_background(&self) {
+        lock(&self.queue).is_enlisted = false;
+        if let Err(error) = self.write_queue(true) {
+            purlin_base::debug!(%error, "a segment write failed; the next append or sync repeats it");
+        }
+    }
+
+    /// Forgets the queued batches that end after `position`.
+    pub(in crate::log) fn discard_from(&self, position: u64) {
+        let _alone = spawn::lock_in_place(&self.writing).unwrap_or_else(PoisonError::into_inner);
+        let mut queue = lock(&self.queue);
+        while queue.bytes.end > position
+            && let Some(batch) = queue.batches.pop()
+        {
+            queue.bytes.end -= batch.len() as u64;
+            self.refund(batch.len() as u64);
+        }
+    }
+
+    fn refund(&self, bytes: u64) {
+        self.stage.iter().for_each(|stage| stage.refund(bytes));
+    }
+
+    /// A direct write waits for the device, so it is only for callers that can.
+    fn write_queue(&self, can_wait: bool) -> io::Result<()> {
+        let Some(stage) = self.stage.as_ref().filter(|_| !lock(&self.queue).batches.is_empty())
+        else {
+            return Ok(());
+        };
+        spawn::in_place(|| {
+            let _alone = lock(&self.writing);
+            let (bytes, batches, is_cached) = {
+                let queue = lock(&self.queue);
+                (queue.bytes.clone(), queue.batches.clone(), queue.is_cached)
+            };
+            if batches.is_empty() {
+                return Ok(());
+            }
+            let is_direct =
+                can_wait && !is_cached && bytes.end - bytes.start >= DIRECT_WRITE_BYTES_MIN;
+            let result = self.write_batches(stage, &bytes, &batches, is_direct);
+            let mut queue = lock(&self.queue);
+            queue.is_failing = result.is_err();
+            if result.is_ok() {
+                queue.batches = queue.batches.split_off(batches.len());
+                queue.bytes.start = bytes.end;
+                stage.refund(bytes.end - bytes.start);
+            }
+            result
+        })
+    }
+
+    fn write_batches(
+        &self,
+        stage: &Stage,
+        bytes: &Range<u64>,
+        batches: &[Bytes],
+        is_direct: bool,
+    ) -> io::Result<()> {
+        let mean_bytes = (bytes.end - bytes.start) / batches.len() as u64;
+        if !is_direct && (batches.len() == 1 || mean_bytes >= UNCOPIED_BATCH_BYTES_MIN) {
+            let write = |at: u64, batch: &Bytes| {
+                self.file.write_all_at(batch, at).map(|()| at + batch.len() as u64)
+            };
+            return batches.iter().try_fold(bytes.start, write).map(drop);
+        }
+        const BLOCK: u64 = DIRECT_ALIGNMENT_BYTES as u64;
+        let capacity = STAGE_WRITE_BYTES_MAX + DIRECT_ALIGNMENT_BYTES;
+        let mut buffer = stage.buffers.take(capacity).unwrap_or_else(|| vec![0; capacity]);
+        let skipped = buffer.as_ptr().addr().wrapping_neg() % DIRECT_ALIGNMENT_BYTES;
+        let blocks = bytes.start.next_multiple_of(BLOCK)..bytes.end / BLOCK * BLOCK;
+        let mut at = bytes.start;
+        while at < bytes.end {
+            // Partial blocks go through the page cache, so that no stored byte is written again.
+            let is_aligned = is_direct && blocks.contains(&at);
+            let end = match () {
+                () if is_aligned => blocks.end,
+                () if is_direct && at < blocks.start => blocks.start,
+                () => bytes.end,
+            };
+            let length = (end - at).min(STAGE_WRITE_BYTES_MAX as u64);
+            let piece = &mut buffer[skipped..][..length as usize];
+            copy_from(batches, at - bytes.start, piece);
+            if is_aligned {
+                self.file.write_direct_at(piece, at)?;
+            } else {
+                self.file.write_all_at(piece, at)?;
+            }
+            at += length;
+        }
+        stage.buffers.give_back(buffer);
+        Ok(())
+    }
+}
+
+/// Fills `out` from the concatenation of `batches`, beginning `skipped` bytes into it.
+fn copy_from(batches: &[Bytes], skipped: u64, mut out: &mut [u8]) {
+    let mut skipped = skipped as usize;
+    for batch in batches {
+        let rest = batch.get(skipped..).unwrap_or_default();
+        skipped = skipped.saturating_sub(batch.len());
+        let (filled, unfilled) = out.split_at_mut(rest.len().min(out.len()));
+        filled.copy_from_slice(&rest[..filled.len()]);
+        out = unfilled;
+    }
+}
+
+impl Drop for StagedFile {
+    fn drop(&mut self) {
+        self.discard_from(0);
+    }
+}
+
+#[warn(clippy::missing_trait_methods, reason = "a default would bypass the wrapped file")]
+impl DiskFile for StagedFile {
+    /// Never writes, so a failing disk does not make queued bytes look corrupt.
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let end = position.saturating_add(buffer.len() as u64);
+        let queue = lock(&self.queue);
+        let queued = queue.bytes.start.max(position)..queue.bytes.end.min(end);
+        if queued.is_empty() || Planted::StagedUnreadable.is_active() {
+            drop(queue);
+            return self.file.read_at(buffer, position);
+        }
+        let (start, batches) = (queue.bytes.start, queue.batches.clone());
+        drop(queue);
+        let (before, rest) = buffer.split_at_mut((queued.start - position) as usize);
+        let (middle, after) = rest.split_at_mut((queued.end - queued.start) as usize);
+        let read = |part: &mut [u8], at| match part {
+            [] => Ok(0),
+            part => self.file.read_at(part, at),
+        };
+        let count = read(before, position)?;
+        if count < before.len() {
+            return Ok(count);
+        }
+        copy_from(&batches, queued.start - start, middle);
+        Ok(count + middle.len() + read(after, queued.end)?)
+    }
+
+    fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.write_queued()?;
+        self.file.write_all_at(bytes, position)
+    }
+
+    fn write_direct_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.write_queued()?;
+        self.file.write_direct_at(bytes, position)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        // The queue first: its bytes are in the file before they leave it.
+        let queued = Some(lock(&self.queue).bytes.clone()).filter(|bytes| !bytes.is_empty());
+        Ok(self.file.len()?.max(queued.map_or(0, |bytes| bytes.end)))
+    }
+
+    fn is_empty(&self) -> io::Result<bool> {
+        Ok(self.len()? == 0)
+    }
+
+    fn has_name(&self) -> io::Result<bool> {
+        self.file.has_name()
+    }
+
+    fn identity(&self) -> io::Result<Option<FileIdentity>> {
+        self.file.identity()
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.write_queued()?;
+        lock(&self.queue).reserved_end = 0;
+        self.file.set_len(length)
+    }
+
+    fn set_aside(&self, bytes: Range<u64>) {
+        self.file.set_aside(bytes);
+    }
+
+    fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
+        let result = self.file.reserve(bytes.clone());
+        let mut queue = lock(&self.queue);
+        match &result {
+            Ok(()) => queue.reserved_end = bytes.end,
+            Err(error) => queue.cannot_reserve = !is_full(error) && !is_descriptor_shortage(error),
+        }
+        result
+    }
+
+    fn release_pages(&self, bytes: Range<u64>) {
+        self.file.release_pages(bytes);
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        if !Planted::StagedNotSynced.is_active() {
+            self.write_queue(true)?;
+        }
+        self.file.sync_data()
+    }
+}

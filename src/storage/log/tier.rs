@@ -1,0 +1,50 @@
+//! What tiering asks of the local files. The log itself knows nothing of the remote tier.
+
+use super::core::Log;
+use super::error::Error;
+use super::producers;
+use crate::types::{Offset, TimestampMs};
+
+/// Where an offset lies in the files.
+#[derive(Debug, Clone, Copy)]
+pub struct Position {
+    pub offset: Offset,
+    segment: Offset,
+    bytes: u64,
+}
+
+impl Log {
+    /// May read the disk.
+    #[doc(hidden)]
+    pub fn position_of(&self, offset: Offset) -> Result<Position, Error> {
+        let segment = &self.segments[self.segment_at(offset)];
+        let found = if offset < self.end { segment.locate(offset)? } else { None };
+        Ok(Position {
+            offset,
+            segment: segment.base(),
+            bytes: found.map_or(segment.size, |it| it.0),
+        })
+    }
+
+    /// The bytes from a position to the log end.
+    #[doc(hidden)]
+    pub fn bytes_from(&self, position: Position) -> u64 {
+        let later = self.segments.iter().rev().take_while(|it| it.base() >= position.segment);
+        let skipped = |base| if base == position.segment { position.bytes } else { 0 };
+        later.map(|segment| segment.size.saturating_sub(skipped(segment.base()))).sum()
+    }
+
+    /// The largest timestamp of the segments that begin below `offset`.
+    #[doc(hidden)]
+    pub fn max_timestamp_below(&self, offset: Offset) -> Result<TimestampMs, Error> {
+        let mut earlier = self.segments.iter().take_while(|segment| segment.base() < offset);
+        earlier.try_fold(TimestampMs::NONE, |max, segment| Ok(max.max(segment.max()?.timestamp)))
+    }
+
+    /// What a replica that copies from `start` on cannot learn about producers, as a snapshot for
+    /// [`Self::restart_at`]. Every transaction that began below `start` must be decided.
+    #[doc(hidden)]
+    pub fn producers_below(&self, start: Offset) -> Option<Vec<u8>> {
+        producers::encode_below(&self.producers, start)
+    }
+}

@@ -1,0 +1,225 @@
+//! Cutting from the end: a follower that diverged, a Raft log with a conflict, a full resync.
+//!
+//! Durable on return, and in an order that a crash at any point leaves a log that once was: whole
+//! segments go newest first, each removal durable before the next; then the file that remains is
+//! cut and synced. Nothing is ever appended over bytes whose cut is not durable.
+
+use super::core::Log;
+use super::error::Error;
+use super::files::{FileKind, path_of, replace_small};
+use super::retain::remove_segment;
+use super::segment::Segment;
+use super::txn_index;
+use super::walk::Item;
+use crate::types::Offset;
+use crate::types::mutant::Mutant;
+use std::io;
+
+impl Log {
+    /// Cuts the log so that it ends at `offset`, or at the start of the batch that `offset` lies
+    /// in. Epochs, producers and aborted transactions go back with it. An offset at or beyond the
+    /// end only trims the epochs; one below the log start resets the log to it. Durable on return.
+    ///
+    /// If the recovery point checkpoint on disk says more than [`Self::flushed_offset`] does now,
+    /// write it again before the next append.
+    ///
+    /// # Errors
+    /// Those of the disk, which fail the log.
+    pub fn truncate_to(&mut self, offset: Offset) -> Result<(), Error> {
+        self.check_failure()?;
+        if offset < self.start {
+            return self.reset_to(offset);
+        }
+        if offset >= self.end {
+            self.epochs.truncate_from_end(offset);
+            return Ok(());
+        }
+        self.begin_move()?;
+        self.settle_replaced()?;
+        self.epochs.truncate_from_end(offset);
+        let cut = self.cut_from(offset);
+        self.or_fail(cut)?;
+        if self.end < self.start {
+            // The cut batch reached across the log start.
+            return self.reset_to(self.start);
+        }
+        let settled = self.settle_damage();
+        self.or_fail(settled)
+    }
+
+    /// The size of the segment at `place`, and the log end offset, after truncating to `offset`.
+    pub(super) fn truncation_point(
+        &self,
+        place: usize,
+        offset: Offset,
+    ) -> Result<(u64, Offset), Error> {
+        let segment = &self.segments[place];
+        Ok(match self.item_at(place, offset)? {
+            // Compaction leaves gaps. Above what was compacted the log ends with what is there, or
+            // records would be passed over.
+            Some(Item::Batch { position, header }) if header.base_offset > offset => {
+                (position, end_before(segment, position)?.max(self.compacted).min(offset))
+            }
+            Some(Item::Batch { position, header }) => (position, header.base_offset),
+            Some(Item::Hole(hole)) => (hole.bytes.start, hole.offsets.start),
+            // The end lies in a gap that compaction left, or at a segment's end.
+            None => (segment.size, self.segment_end(place).min(offset)),
+        })
+    }
+
+    fn cut_from(&mut self, offset: Offset) -> Result<(), Error> {
+        let place = self.segment_at(offset.plus(-1));
+        let (position, end) = self.truncation_point(place, offset)?;
+        let (base, size) = (self.segments[place].base(), self.segments[place].size);
+        self.require(
+            end <= offset && position <= size,
+            format_args!("truncating to {offset} at {end}, position {position} of segment {base}"),
+        )?;
+        self.lower_durable(end)?;
+        self.remove_back_to(place + 1)?;
+        if position < self.active().size {
+            self.active().cut(position, end)?;
+        } else {
+            self.active().load_for_writing()?;
+        }
+        self.end = end;
+        self.tail.truncate(end);
+        self.compacted = self.compacted.min(end);
+        self.flushed = self.flushed.min(end);
+        self.flush_limit = self.flush_limit.map(|limit| limit.min(end));
+        self.epochs.truncate_from_end(end);
+        self.cut_txn_index(end)?;
+        if !Mutant::ProducersNotRolledBack.is_active() {
+            self.rebuild_producers(end)?;
+        }
+        Ok(())
+    }
+
+    fn cut_txn_index(&mut self, end: Offset) -> Result<(), Error> {
+        let active = self.active();
+        if !active.has_txn_index {
+            return Ok(());
+        }
+        let path = active.files.path(FileKind::TxnIndex);
+        let mut cut = || -> io::Result<()> {
+            let entries =
+                if active.size == 0 { Some(Vec::new()) } else { txn_index::verified(active)? };
+            // A corrupt index is not used until it is rebuilt from the batches that remain.
+            let Some(mut entries) = entries else { return Ok(()) };
+            entries.retain(|entry| entry.last_offset < end);
+            txn_index::replace(active, &entries)?.sync_data()
+        };
+        cut().map_err(Error::io(&path))
+    }
+
+    /// Drops everything; the log then starts and ends at `offset`. Durable on return.
+    ///
+    /// # Errors
+    /// Those of the disk, which fail the log.
+    pub fn reset_to(&mut self, offset: Offset) -> Result<(), Error> {
+        self.restart_at(offset, &[])
+    }
+
+    /// As [`Self::reset_to`], with the producers of a snapshot, unless that is empty.
+    #[doc(hidden)]
+    pub fn restart_at(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
+        self.check_failure()?;
+        self.begin_move()?;
+        self.settle_replaced()?;
+        let reset = self.drop_all(offset, snapshot).and_then(|()| self.settle_damage());
+        self.or_fail(reset)?;
+        self.record_flushed();
+        Ok(())
+    }
+
+    fn drop_all(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
+        self.change_durable(|_| None)?;
+        // First of all, or a crash in between could leave producers whose batches are gone.
+        self.remove_snapshots(|_| true)?;
+        self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
+        let first = self.segments.front().map(Segment::base);
+        if offset < self.end && first.is_some_and(|first| offset > first) {
+            self.cut_from(offset)?;
+        }
+        let rows = super::producers::decode(snapshot).unwrap_or_default();
+        let path = path_of(&self.dir, offset, FileKind::Snapshot);
+        // Before the old segments go: nobody sends it again to a log that starts here.
+        let save_snapshot = |log: &Self| match rows.is_empty() {
+            true => Ok(()),
+            false => replace_small(&*log.disk, &path, snapshot).map_err(Error::io(&path)),
+        };
+        // There is a segment to come back to at every moment: the fresh one is durable before the
+        // others go.
+        if first == Some(offset) {
+            save_snapshot(self)?;
+            self.remove_back_to(1)?;
+            self.active().cut(0, offset)?;
+            self.cut_txn_index(offset)?;
+        } else {
+            let now = self.clock.now();
+            let fresh = Segment::create(&self.disk, &self.shared, &self.dir, offset, now)
+                .and_then(|fresh| self.disk.sync_dir(&self.dir).map(|()| fresh))
+                .map_err(Error::io(&self.dir))?;
+            save_snapshot(self)?;
+            if first.is_some_and(|first| first > offset) {
+                self.remove_back_to(0)?;
+            }
+            while let Some(oldest) = self.segments.front() {
+                remove_segment(oldest)?;
+                self.segments.pop_front();
+            }
+            self.segments.push_back(fresh);
+        }
+        self.damage.holes.clear();
+        self.unsynced_files.clear();
+        self.names_changed = true;
+        self.start = offset;
+        self.end = offset;
+        self.flushed = offset;
+        self.compacted = offset;
+        self.flush_limit = self.flush_limit.map(|_| Offset(i64::MIN));
+        self.epochs.clear(offset);
+        self.producers = super::producers::Producers::default();
+        rows.into_iter().for_each(|row| self.producers.restore(row, self.clock.now()));
+        self.tail.truncate(Offset(i64::MIN));
+        Ok(())
+    }
+
+    /// Removes whole segments, newest first, until so many are left.
+    pub(super) fn remove_back_to(&mut self, count: usize) -> Result<usize, Error> {
+        let mut removed = 0;
+        while self.segments.len() > count
+            && let Some(last) = self.segments.back()
+        {
+            remove_segment(last)?;
+            self.segments.pop_back();
+            self.names_changed = true;
+            removed += 1;
+        }
+        Ok(removed)
+    }
+
+    /// Removes the producer snapshots at the offsets that are chosen.
+    pub(super) fn remove_snapshots(&self, chosen: impl Fn(Offset) -> bool) -> Result<(), Error> {
+        for offset in self.snapshot_offsets()? {
+            if chosen(offset) {
+                let path = path_of(&self.dir, offset, FileKind::Snapshot);
+                match self.disk.remove_file(&path) {
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                        return Err(Error::io(&path)(error));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Where the last batch or hole before a position ends.
+fn end_before(segment: &Segment, position: u64) -> Result<Offset, Error> {
+    let file = segment.files.log().map_err(segment.io())?;
+    let mut walker = segment.walk(&*file, 0)?;
+    while walker.cursor().0 < position && walker.step().map_err(segment.io())?.is_some() {}
+    Ok(walker.cursor().1)
+}

@@ -1,0 +1,307 @@
+//! `.txnindex`: the aborted transactions whose markers lie in a segment.
+//!
+//! ```text
+//! version i16 = 0 | producer id i64 | first offset i64 | last offset i64 | last stable offset i64
+//! ```
+//!
+//! Kafka's format has no checksum, and a lost entry turns aborted records into committed ones. So
+//! an open segment keeps the CRC-32C of the entries that it wrote, and every read is checked.
+//! `txnindex-checksums` carries it over a restart, in a row of base offset, segment size and CRC.
+//! An index without a matching row is rebuilt, so a row for no size records that a rebuild is owed.
+
+use super::checkpoint::{encode_rows, parse_rows};
+use super::config::AbortedTransaction;
+use super::core::Log;
+use super::error::{Error, is_shortage};
+use super::files::{FileKind, replace_small};
+use super::recover::unless_full;
+use super::segment::Segment;
+use super::segment_files::SegmentFiles;
+use crate::env::disk::{DiskFile, OpenMode};
+use crate::types::mutant::Planted;
+use crate::types::version::Feature;
+use crate::types::{Offset, ProducerId};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+const CHECKSUMS_FILE: &str = "txnindex-checksums";
+/// No segment has this size.
+const OWED: u64 = u64::MAX;
+
+/// Bytes of an entry.
+pub(super) const ENTRY_BYTES: usize = 34;
+
+pub(super) fn encode(entry: &AbortedTransaction) -> [u8; ENTRY_BYTES] {
+    let mut bytes = [0; ENTRY_BYTES];
+    bytes[2..10].copy_from_slice(&entry.producer_id.0.to_be_bytes());
+    bytes[10..18].copy_from_slice(&entry.first_offset.0.to_be_bytes());
+    bytes[18..26].copy_from_slice(&entry.last_offset.0.to_be_bytes());
+    bytes[26..34].copy_from_slice(&entry.last_stable_offset.0.to_be_bytes());
+    bytes
+}
+
+/// Reads a file's bytes. `None` when they cannot be an index of a segment that begins at `base`.
+pub(super) fn decode_all(bytes: &[u8], base: Offset) -> Option<Vec<AbortedTransaction>> {
+    let (rows, rest) = bytes.as_chunks::<ENTRY_BYTES>();
+    if !rest.is_empty() {
+        return None;
+    }
+    let number = |row: &[u8; ENTRY_BYTES], at: usize| {
+        let mut field = [0; 8];
+        field.copy_from_slice(&row[at..at + 8]);
+        i64::from_be_bytes(field)
+    };
+    let mut entries: Vec<AbortedTransaction> = Vec::with_capacity(rows.len());
+    for row in rows {
+        let entry = AbortedTransaction {
+            producer_id: ProducerId(number(row, 2)),
+            first_offset: Offset(number(row, 10)),
+            last_offset: Offset(number(row, 18)),
+            last_stable_offset: Offset(number(row, 26)),
+        };
+        let ordered = entry.first_offset <= entry.last_offset
+            && entry.last_offset >= base
+            && entry.producer_id.0 >= 0
+            && entries.last().is_none_or(|before| before.last_offset < entry.last_offset);
+        if row[..2] != [0, 0] || !ordered {
+            return None;
+        }
+        entries.push(entry);
+    }
+    Some(entries)
+}
+
+/// All entries of a segment; `None` when they are damaged.
+fn read(files: &SegmentFiles) -> io::Result<Option<Vec<AbortedTransaction>>> {
+    let file = files.index(FileKind::TxnIndex)?;
+    let mut bytes = vec![0; usize::try_from(file.len()?).unwrap_or(0)];
+    let read = file.read_at(&mut bytes, 0)?;
+    Ok(decode_all(&bytes[..read], files.base))
+}
+
+/// The entries in a segment's file, unchecked; `None` when they are malformed or unreadable.
+pub(super) fn stored(segment: &Segment) -> io::Result<Option<Vec<AbortedTransaction>>> {
+    if !segment.has_txn_index {
+        return Ok(Some(Vec::new()));
+    }
+    match read(&segment.files) {
+        Err(error) if !is_shortage(&error) => Ok(None),
+        read => read,
+    }
+}
+
+/// The entries of an open segment. `None` if they fail their check: a rebuild is then owed.
+pub(super) fn verified(segment: &Segment) -> io::Result<Option<Vec<AbortedTransaction>>> {
+    if Planted::TxnIndexTrusted.is_active() {
+        return stored(segment);
+    }
+    if segment.files.is_txn_index_suspect() {
+        return Ok(None);
+    }
+    let entries = stored(segment)?.filter(|entries| checksum_of(entries) == segment.txn_crc);
+    if entries.is_none() && !segment.files.set_txn_index_suspect(true) {
+        let path = segment.files.path(FileKind::TxnIndex);
+        purlin_base::error!(path = %path.display(), "a transaction index is corrupt; it will be rebuilt");
+    }
+    Ok(entries)
+}
+
+/// Adds an entry. Gives the file, which has to be synced: unlike the others, this index cannot be
+/// checked against the batch it points at.
+pub(super) fn append(
+    segment: &mut Segment,
+    entry: &AbortedTransaction,
+) -> io::Result<Arc<dyn DiskFile>> {
+    let file = segment.files.index_for_writing(FileKind::TxnIndex)?;
+    segment.txn_crc = crc32c::crc32c_append(segment.txn_crc, &encode(entry));
+    file.write_all_at(&encode(entry), file.len()?)?;
+    Ok(file)
+}
+
+/// Replaces all entries. Gives the file, which has to be synced.
+pub(super) fn replace(
+    segment: &mut Segment,
+    entries: &[AbortedTransaction],
+) -> io::Result<Arc<dyn DiskFile>> {
+    segment.files.set_txn_index_suspect(true);
+    let file = segment.files.recreate_index(FileKind::TxnIndex)?;
+    segment.has_txn_index = true;
+    let bytes: Vec<u8> = entries.iter().flat_map(encode).collect();
+    if !bytes.is_empty() {
+        file.write_all_at(&bytes, 0)?;
+    }
+    segment.txn_crc = checksum_of(entries);
+    segment.files.set_txn_index_suspect(false);
+    Ok(file)
+}
+
+pub(super) fn checksum_of(entries: &[AbortedTransaction]) -> u32 {
+    entries.iter().fold(0, |crc, entry| crc32c::crc32c_append(crc, &encode(entry)))
+}
+
+/// Size and checksum by base offset; `None` when the file is malformed.
+fn parse_checksums(bytes: &[u8]) -> Option<BTreeMap<Offset, (u64, u32)>> {
+    let parse = |row: &str| {
+        let mut fields = row.split(' ');
+        let base = Offset(fields.next()?.parse().ok()?);
+        Some((base, (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?)))
+    };
+    parse_rows(std::str::from_utf8(bytes).ok()?)?.into_iter().map(parse).collect()
+}
+
+impl Log {
+    /// Checks the transaction indexes at a start. Returns the place of the first that is malformed,
+    /// altered, missing or not vouched for.
+    pub(super) fn load_txn_checksums(&mut self) -> Result<Option<usize>, Error> {
+        let bytes = self.shared.read_derived(&*self.disk, &self.dir.join(CHECKSUMS_FILE))?;
+        self.txn_checksums_crc = bytes.as_deref().map(crc32c::crc32c);
+        let Some(rows) = bytes.as_deref().map_or(Some(BTreeMap::new()), parse_checksums) else {
+            // A bad block may not be writable either.
+            let path = self.dir.join(CHECKSUMS_FILE);
+            let owed = encode_rows([format!("{} {OWED} 0", self.segments[0].base())].into_iter());
+            unless_full(
+                replace_small(&*self.disk, &path, owed.as_bytes()).map_err(Error::io(&path)),
+            )?;
+            return Ok(Some(0));
+        };
+        let needs_rows = self.shared.supports(Feature::Transactions);
+        for (place, segment) in self.segments.iter_mut().enumerate() {
+            let Some(entries) = stored(segment).map_err(segment.io())? else {
+                return Ok(Some(place));
+            };
+            segment.txn_crc = checksum_of(&entries);
+            let is_vouched = match rows.get(&segment.base()) {
+                Some(row) => *row == (segment.size, segment.txn_crc),
+                None => !(segment.has_txn_index && needs_rows),
+            };
+            if !is_vouched {
+                return Ok(Some(place));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) fn has_txn_checksums(&self) -> Result<bool, Error> {
+        self.disk.exists(&self.dir.join(CHECKSUMS_FILE)).map_err(Error::io(&self.dir))
+    }
+
+    /// For a log that was opened without checksums. If it has markers, its indexes may have been
+    /// deleted too. Earlier releases wrote no checksums for a log without aborts.
+    pub(super) fn rebuild_unvouched(&mut self) -> Result<(), Error> {
+        if !self.has_markers() || !self.shared.supports(Feature::SharedHistory) {
+            return Ok(());
+        }
+        unless_full(self.owe_rebuild(0))?;
+        self.rebuild_producers_and_aborted(self.segments[0].base(), 0)
+    }
+
+    fn has_markers(&self) -> bool {
+        self.producers.iter().any(|(_, producer)| producer.coordinator_epoch >= 0)
+    }
+
+    /// Replaces the index of the segment at `place`. The next flush syncs it.
+    pub(super) fn write_txn_index(
+        &mut self,
+        place: usize,
+        entries: &[AbortedTransaction],
+    ) -> Result<(), Error> {
+        let segment = &mut self.segments[place];
+        if !segment.has_txn_index && entries.is_empty() {
+            segment.txn_crc = 0;
+            segment.files.set_txn_index_suspect(false);
+            return Ok(());
+        }
+        let path = segment.files.path(FileKind::TxnIndex);
+        let written = replace(segment, entries).map_err(Error::io(&path))?;
+        self.unsynced_files.push(written);
+        self.names_changed = true;
+        Ok(())
+    }
+
+    /// Records, durably, that producer state and transaction indexes from the segment at `place` on
+    /// are about to be out of date. A start rebuilds them, unless new checksums are recorded first.
+    pub(super) fn owe_rebuild(&mut self, place: usize) -> Result<(), Error> {
+        if !self.shared.supports(Feature::Transactions) {
+            return Ok(());
+        }
+        self.segments[place].files.set_txn_index_suspect(true);
+        let (path, text) = (self.dir.join(CHECKSUMS_FILE), self.txn_checksums_text());
+        self.txn_checksums_crc = Some(crc32c::crc32c(text.as_bytes()));
+        replace_small(&*self.disk, &path, text.as_bytes()).map_err(Error::io(&path))
+    }
+
+    fn txn_checksums_text(&self) -> String {
+        let row = |segment: &Segment| {
+            let is_owed = segment.files.is_txn_index_suspect();
+            let size = if is_owed { OWED } else { segment.size };
+            (segment.has_txn_index || is_owed)
+                .then(|| format!("{} {size} {}", segment.base(), segment.txn_crc))
+        };
+        encode_rows(self.segments.iter().filter_map(row))
+    }
+
+    /// Records the checksums if they have changed, as a compaction does.
+    pub(super) fn update_txn_checksums(&mut self) {
+        if self.txn_checksums_crc != Some(crc32c::crc32c(self.txn_checksums_text().as_bytes())) {
+            self.record_txn_checksums();
+        }
+    }
+
+    /// Records the checksums. The next flush syncs them.
+    pub(super) fn record_txn_checksums(&mut self) {
+        if !self.shared.supports(Feature::Transactions) {
+            return;
+        }
+        let path = self.dir.join(CHECKSUMS_FILE);
+        let is_needed = self.txn_checksums_crc.is_some()
+            || self.segments.iter().any(|segment| segment.has_txn_index)
+            || self.has_markers();
+        if !is_needed {
+            return;
+        }
+        let text = self.txn_checksums_text();
+        let crc = Some(crc32c::crc32c(text.as_bytes()));
+        // Not truncated first: a start that finds it malformed reads the whole log.
+        let written = self.disk.open(&path, OpenMode::CreateOrWrite).and_then(|file| {
+            file.write_all_at(text.as_bytes(), 0)?;
+            file.set_len(text.len() as u64).map(|()| file)
+        });
+        match written {
+            Ok(file) => {
+                self.unsynced_files.push(file);
+                self.txn_checksums_crc = crc;
+            }
+            // A full disk must not fail a start or a stop for this.
+            Err(error) => {
+                purlin_base::warn!(%error, path = %path.display(), "no checksums were written");
+                self.txn_checksums_crc = Some(0);
+            }
+        }
+        self.names_changed = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trap_12_txnindex_layout() {
+        let entry = AbortedTransaction {
+            producer_id: ProducerId(1),
+            first_offset: Offset(2),
+            last_offset: Offset(3),
+            last_stable_offset: Offset(4),
+        };
+        let bytes = encode(&entry);
+        let mut expected = vec![0, 0];
+        for number in 1i64..=4 {
+            expected.extend(number.to_be_bytes());
+        }
+        assert_eq!(bytes.as_slice(), expected);
+        assert_eq!(decode_all(&bytes, Offset(0)), Some(vec![entry]));
+        assert_eq!(decode_all(&bytes[..33], Offset(0)), None);
+        assert_eq!(decode_all(&bytes, Offset(9)), None, "a marker before the segment");
+    }
+}

@@ -1,0 +1,137 @@
+//! Rebuilding one segment's transaction index while its log is in use.
+//!
+//! The job replays from the nearest producer snapshot with producer state of its own, so the log's
+//! stays as it is. Only the batches that were appended meanwhile are read under the log's lock.
+
+use super::append::aborted;
+use super::config::AbortedTransaction;
+use super::core::Log;
+use super::error::Error;
+use super::files::{FileKind, path_of};
+use super::producers::{self, Producers};
+use super::records;
+use super::segment_files::SegmentFiles;
+use super::txn_index;
+use super::walk::{Extent, Item, Walker};
+use crate::types::{Offset, TimestampMs};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Made under the log's lock, run without it, and given back.
+#[derive(Debug)]
+pub struct TxnIndexJob {
+    /// The segments between the snapshot and the target.
+    earlier: Vec<(Arc<SegmentFiles>, Extent)>,
+    target: (Arc<SegmentFiles>, Extent),
+    moves_before: u64,
+    /// Holes below the log start hide nothing that a reader could see.
+    start: Offset,
+    now: TimestampMs,
+    producers: Producers,
+    cursor: (u64, Offset),
+    found: Vec<AbortedTransaction>,
+}
+
+impl TxnIndexJob {
+    /// # Errors
+    /// [`Error::Corrupt`] at a hole, which may hide a transaction and has to be repaired first.
+    pub fn run(&mut self) -> Result<(), Error> {
+        for (files, extent) in std::mem::take(&mut self.earlier) {
+            self.replay(&files, extent, (0, extent.base))?;
+        }
+        self.found.clear();
+        self.replay_target(self.target.1)
+    }
+
+    fn replay_target(&mut self, extent: Extent) -> Result<(), Error> {
+        self.cursor = self.replay(&Arc::clone(&self.target.0), extent, self.cursor)?;
+        Ok(())
+    }
+
+    fn replay(
+        &mut self,
+        files: &SegmentFiles,
+        extent: Extent,
+        cursor: (u64, Offset),
+    ) -> Result<(u64, Offset), Error> {
+        let path = files.path(FileKind::Log);
+        let file = files.log().map_err(Error::io(&path))?;
+        let mut walker = Walker::resume(&*file, extent, cursor);
+        while let Some(item) = walker.step().map_err(Error::io(&path))? {
+            match item {
+                Item::Hole(hole) if hole.offsets.end > hole.offsets.start.max(self.start) => {
+                    let offset = hole.offsets.start.max(self.start);
+                    return Err(Error::Corrupt { offset, path, what: hole.describe() });
+                }
+                Item::Batch { position, header } if header.has_producer() => {
+                    let mut marker = None;
+                    if header.is_control() {
+                        let batch = walker.bytes(position, header.total_bytes());
+                        let batch = batch.map_err(Error::io(&path))?;
+                        marker = records::marker(&header, batch).ok().flatten();
+                    }
+                    let completed = self.producers.apply(&header, marker, self.now);
+                    self.found.extend(completed.filter(|done| done.aborted).as_ref().map(aborted));
+                }
+                _ => {}
+            }
+        }
+        Ok(walker.cursor())
+    }
+}
+
+impl Log {
+    /// Prepares to rebuild the first transaction index that failed its check. `None` if there is
+    /// none, or a hole has to be repaired first.
+    #[doc(hidden)]
+    pub fn start_txn_rebuild(&self) -> Result<Option<TxnIndexJob>, Error> {
+        let Some(place) = self.segments.iter().position(|one| one.files.is_txn_index_suspect())
+        else {
+            return Ok(None);
+        };
+        let now = self.clock.now();
+        let (mut first, mut producers) = (0, Producers::default());
+        for before in (0..=place).rev() {
+            let path = path_of(&self.dir, self.segments[before].base(), FileKind::Snapshot);
+            let bytes = self.shared.read_derived(&*self.disk, &path)?;
+            if let Some(rows) = bytes.as_deref().and_then(producers::decode) {
+                rows.into_iter().for_each(|row| producers.restore(row, now));
+                first = before;
+                break;
+            }
+        }
+        let (from, upto) = (self.segments[first].base(), self.segment_end(place));
+        if self.holes().any(|hole| hole.from < upto && from < hole.upto) {
+            return Ok(None);
+        }
+        let view = |place: usize| (Arc::clone(&self.segments[place].files), self.extent(place));
+        Ok(Some(TxnIndexJob {
+            earlier: (first..place).map(view).collect(),
+            target: view(place),
+            moves_before: self.moves.load(Ordering::Acquire),
+            start: self.start,
+            now,
+            producers,
+            cursor: (0, self.segments[place].base()),
+            found: Vec::new(),
+        }))
+    }
+
+    /// Writes the index, after [`TxnIndexJob::run`].
+    #[doc(hidden)]
+    pub fn finish_txn_rebuild(&mut self, mut job: TxnIndexJob) -> Result<(), Error> {
+        let place = self.unchanged_place(&job.target.0, job.moves_before)?;
+        job.replay_target(self.extent(place))?;
+        self.write_txn_index(place, &job.found)?;
+        self.record_txn_checksums();
+        let segment = &self.segments[place];
+        if txn_index::verified(segment).map_err(segment.io())?.is_none() {
+            let source = io::Error::other("it is still wrong after a rebuild");
+            return Err(Error::Io { path: segment.files.path(FileKind::TxnIndex), source });
+        }
+        let base = segment.base();
+        purlin_base::info!(dir = %self.dir.display(), %base, "rebuilt a transaction index");
+        Ok(())
+    }
+}

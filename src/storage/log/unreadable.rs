@@ -1,0 +1,179 @@
+//! Reading around bad blocks, so that a read error costs what corruption of those bytes would.
+//!
+//! A failed read is repeated block by block. A block that fails again reads as `0xff`, which is
+//! neither a batch nor preallocated space, so checksums turn it into a hole that a peer can repair.
+//!
+//! Invariant: the error may be temporary, so an unreadable range never gets a placeholder.
+
+use super::error::is_shortage;
+use super::read_only::{ReadOnly, View};
+use crate::env::disk::DiskFile;
+use crate::limits::storage::{BAD_BLOCK_BYTES, BAD_RANGES_MAX, READ_ERROR_LOGS_MAX};
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The directories in which a read has failed since the node started.
+#[derive(Debug, Default)]
+pub(super) struct ReadErrors(Mutex<BTreeSet<String>>);
+
+impl ReadErrors {
+    pub(super) fn note(&self, file: &Path, error: &io::Error) {
+        let dir = file.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
+        let mut dirs = lock(&self.0);
+        if dirs.len() < READ_ERROR_LOGS_MAX && dirs.insert(dir.into_owned()) {
+            purlin_base::error!(path = %file.display(), %error, "a read failed; check the disk");
+        }
+    }
+
+    pub(super) fn dirs(&self) -> Vec<String> {
+        lock(&self.0).iter().cloned().collect()
+    }
+}
+
+/// The ranges of one file that could not be read.
+#[derive(Debug)]
+pub(super) struct BadBlocks {
+    path: PathBuf,
+    errors: Arc<ReadErrors>,
+    ranges: Mutex<Vec<Range<u64>>>,
+    /// Whether a range was added since [`Self::take_news`].
+    has_news: AtomicBool,
+}
+
+impl BadBlocks {
+    pub(super) fn new(path: PathBuf, errors: Arc<ReadErrors>) -> Arc<Self> {
+        Arc::new(Self { path, errors, ranges: Mutex::default(), has_news: AtomicBool::new(false) })
+    }
+
+    /// A read-only view of `file` that records its bad blocks here.
+    pub(super) fn around(self: &Arc<Self>, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+        Arc::new(ReadOnly(Tolerant { file: Some(file), bad: Arc::clone(self) }))
+    }
+
+    /// As [`Self::around`]. If the device failed the open, every block is bad.
+    pub(super) fn around_opened(
+        self: &Arc<Self>,
+        opened: io::Result<Arc<dyn DiskFile>>,
+    ) -> io::Result<Arc<dyn DiskFile>> {
+        match opened {
+            Err(error) if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => {
+                Ok(Arc::new(ReadOnly(Tolerant { file: None, bad: Arc::clone(self) })))
+            }
+            opened => Ok(self.around(opened?)),
+        }
+    }
+
+    pub(super) fn ranges(&self) -> Vec<Range<u64>> {
+        lock(&self.ranges).clone()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        lock(&self.ranges).is_empty()
+    }
+
+    pub(super) fn overlaps(&self, bytes: &Range<u64>) -> bool {
+        lock(&self.ranges).iter().any(|bad| bad.start < bytes.end && bytes.start < bad.end)
+    }
+
+    /// Fails if a block was unreadable, for callers that must not act without it.
+    pub(super) fn check(&self) -> io::Result<()> {
+        lock(&self.ranges).first().map_or(Ok(()), |bad| {
+            Err(io::Error::other(format!("bytes {} to {} cannot be read", bad.start, bad.end)))
+        })
+    }
+
+    pub(super) fn has_news(&self) -> bool {
+        self.has_news.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn take_news(&self) -> bool {
+        self.has_news.swap(false, Ordering::Relaxed)
+    }
+
+    pub(super) fn clear(&self) {
+        lock(&self.ranges).clear();
+    }
+
+    fn add(&self, bytes: Range<u64>) {
+        let mut ranges = lock(&self.ranges);
+        if ranges.iter().any(|bad| bad.start <= bytes.start && bytes.end <= bad.end) {
+            return;
+        }
+        let touches = |bad: &Range<u64>| bad.start <= bytes.end && bytes.start <= bad.end;
+        let last = (ranges.len() >= BAD_RANGES_MAX).then(|| ranges.len() - 1);
+        match ranges.iter().position(touches).or(last) {
+            Some(at) => {
+                ranges[at] = ranges[at].start.min(bytes.start)..ranges[at].end.max(bytes.end);
+            }
+            None => ranges.push(bytes),
+        }
+        self.has_news.store(true, Ordering::Relaxed);
+    }
+}
+
+#[derive(Debug)]
+struct Tolerant {
+    /// `None` if it could not be opened.
+    file: Option<Arc<dyn DiskFile>>,
+    bad: Arc<BadBlocks>,
+}
+
+impl Tolerant {
+    fn file(&self) -> io::Result<&dyn DiskFile> {
+        self.file.as_deref().ok_or_else(|| rustix::io::Errno::IO.into())
+    }
+
+    fn read_blocks(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let length = self.file.as_ref().map_or(Ok(u64::MAX), |file| file.len())?;
+        let end = length.clamp(position, position + buffer.len() as u64);
+        let mut at = position;
+        while at < end {
+            let upto = (at + 1).next_multiple_of(BAD_BLOCK_BYTES).min(end);
+            let block = &mut buffer[(at - position) as usize..(upto - position) as usize];
+            match self.file().and_then(|file| file.read_at(block, at)) {
+                Ok(count) if count < block.len() => return Ok((at - position) as usize + count),
+                Ok(_) => {}
+                Err(error) if !is_bad_block(&error) => return Err(error),
+                Err(_) => {
+                    block.fill(0xff);
+                    self.bad.add(at..upto);
+                }
+            }
+            at = upto;
+        }
+        Ok((end - position) as usize)
+    }
+}
+
+/// A file that cannot be reopened says nothing about the device.
+fn is_bad_block(error: &io::Error) -> bool {
+    !is_shortage(error) && error.kind() != io::ErrorKind::NotFound
+}
+
+impl View for Tolerant {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        match self.file().and_then(|file| file.read_at(buffer, position)) {
+            Err(error) if is_bad_block(&error) => {
+                self.bad.errors.note(&self.bad.path, &error);
+                self.read_blocks(buffer, position)
+            }
+            read => read,
+        }
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file()?.len()
+    }
+
+    fn stored(&self) -> Option<&dyn DiskFile> {
+        self.file.as_deref()
+    }
+}

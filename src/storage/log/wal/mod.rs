@@ -1,0 +1,192 @@
+//! The node's write-ahead log: one sync makes small appends to many logs durable.
+//!
+//! A small flush copies the bytes that were appended to a segment into an entry, and leaves the
+//! segment unsynced, or even unwritten. Segments are synced in the background, and the files here
+//! are then reused.
+//! After a crash, the entries are written to their segments again before any log is opened.
+//!
+//! Invariants:
+//! - An entry is released only after its segment was synced, and files are released oldest first.
+//! - A log's entries are durably cancelled before its segments are truncated or rewritten, and
+//!   before its directory is opened again. So replay never brings back removed data.
+//! - An entry's segment has a durable name, and all bytes before the entry are durable.
+//! - Replay fills gaps. It never replaces an intact batch, even if a cancellation was lost.
+//! - When an entry cannot be written, its log syncs the segment instead.
+//!
+//! Locks, outermost first: a log's, `Wal::reclaim`, `Wal::unreplayed`, and then either a member's
+//! syncs or `Wal::writer`.
+
+mod entry;
+mod fit;
+mod member;
+mod overlay;
+mod reclaim;
+mod replay;
+mod scan;
+mod writer;
+
+pub(super) use entry::{Entry, Place};
+pub(super) use member::Member;
+pub(super) use overlay::{Overlay, overlaid};
+pub(super) use scan::{Contents, describe, is_file};
+
+use super::error::Error;
+use super::shared::Shared;
+use super::stage::Stage;
+use crate::env::clock::Clock;
+use crate::env::disk::Disk;
+use crate::limits::wal as limits;
+use crate::types::mutant::Planted;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+/// The write-ahead log's directory in the data directory.
+pub const DIR: &str = "wal";
+
+/// Sizes and threading of a write-ahead log. Tests use small ones.
+#[derive(Debug, Clone, Copy)]
+pub struct WalBounds {
+    pub(crate) entry_bytes_max: u64,
+    pub(crate) file_bytes: u64,
+    pub(crate) files_max: usize,
+    pub(crate) reclaim_files: usize,
+    pub(crate) block_bytes: u64,
+    /// See [`limits::RESUME_INTERVAL_BYTES`].
+    pub(crate) resume_interval_bytes: u64,
+    /// See [`limits::STAGE_BYTES_MAX`].
+    pub(crate) stage_bytes_max: u64,
+    /// Without threads, background work runs on the caller's, and so is deterministic.
+    pub(crate) is_threaded: bool,
+}
+
+impl WalBounds {
+    pub const NODE: Self = Self {
+        entry_bytes_max: limits::WAL_ENTRY_BYTES_MAX,
+        file_bytes: limits::WAL_FILE_BYTES,
+        files_max: limits::WAL_FILES_MAX,
+        reclaim_files: limits::WAL_RECLAIM_FILES,
+        block_bytes: limits::WAL_BLOCK_BYTES,
+        resume_interval_bytes: limits::RESUME_INTERVAL_BYTES,
+        stage_bytes_max: limits::STAGE_BYTES_MAX,
+        is_threaded: true,
+    };
+
+    /// So small that a few batches reach every limit.
+    pub const SIMULATED: Self = Self {
+        entry_bytes_max: 400,
+        file_bytes: 2048,
+        files_max: 5,
+        reclaim_files: 3,
+        block_bytes: 64,
+        resume_interval_bytes: 150,
+        stage_bytes_max: 4096,
+        is_threaded: false,
+    };
+}
+
+/// Figures for monitoring.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct WalStats {
+    /// The size of the files.
+    pub bytes: u64,
+    /// Writes that failed or found it full. Their logs synced their segments instead.
+    pub rejections: u64,
+}
+
+/// The write-ahead log of one data directory.
+#[derive(Debug)]
+pub(super) struct Wal {
+    disk: Arc<dyn Disk>,
+    clock: Arc<dyn Clock>,
+    data_dir: PathBuf,
+    dir: PathBuf,
+    logs_dir: PathBuf,
+    shared: Weak<Shared>,
+    pub(super) bounds: WalBounds,
+    pub(super) stage: Arc<Stage>,
+    writer: Mutex<writer::Writer>,
+    reclaim: Mutex<reclaim::History>,
+    /// The previous run's entries that are not in their segments yet. `None` until they are read.
+    unreplayed: Mutex<Option<BTreeMap<String, scan::Stream>>>,
+    next_generation: AtomicU64,
+    /// Set while no file has space, until the next reclaim.
+    is_full: AtomicBool,
+    is_reclaiming: AtomicBool,
+    /// Copies of the writer's figures, for readers that must not wait for a sync.
+    sealed_files: AtomicUsize,
+    bytes: AtomicU64,
+    rejections: AtomicU64,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Wal {
+    /// Touches no file.
+    pub(super) fn new(
+        shared: &Arc<Shared>,
+        (disk, clock): (Arc<dyn Disk>, Arc<dyn Clock>),
+        (data_dir, logs_dir): (&Path, &Path),
+        bounds: WalBounds,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            disk,
+            clock,
+            data_dir: data_dir.to_owned(),
+            dir: data_dir.join(DIR),
+            logs_dir: logs_dir.to_owned(),
+            shared: Arc::downgrade(shared),
+            bounds,
+            stage: Stage::new(bounds.stage_bytes_max, bounds.is_threaded),
+            writer: Mutex::default(),
+            reclaim: Mutex::default(),
+            unreplayed: Mutex::default(),
+            next_generation: AtomicU64::new(1),
+            is_full: AtomicBool::new(false),
+            is_reclaiming: AtomicBool::new(false),
+            sealed_files: AtomicUsize::new(0),
+            bytes: AtomicU64::new(0),
+            rejections: AtomicU64::new(0),
+        })
+    }
+
+    pub(super) fn stats(&self) -> WalStats {
+        let (bytes, rejections) = (&self.bytes, &self.rejections);
+        WalStats {
+            bytes: bytes.load(Ordering::Relaxed),
+            rejections: rejections.load(Ordering::Relaxed),
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.is_full.load(Ordering::Relaxed)
+    }
+
+    fn new_generation(&self) -> u64 {
+        self.next_generation.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Prepares the directory `name` for being opened or created: its segments hold all its
+    /// entries, and none of them is replayed later.
+    pub(super) fn prepare_open(&self, name: &str) -> Result<(), Error> {
+        self.replay_log(name)?;
+        let previous = lock(&self.writer).member(name);
+        let dir = self.logs_dir.join(name);
+        if let Some(previous) = previous {
+            previous.leave();
+            if self.disk.exists(&dir).map_err(Error::io(&dir))? {
+                previous.sync_segment().map_err(Error::io(&dir))?;
+            }
+        }
+        if Planted::WalOutlivesDeletion.is_active() { Ok(()) } else { self.cancel(name) }
+    }
+
+    /// Durably cancels the entries of the log `name`, whose segments must be synced.
+    fn cancel(&self, name: &str) -> Result<(), Error> {
+        // Without space or a working file, removing all files has the same effect.
+        self.write_cancellation(name).or_else(|_| self.clear())
+    }
+}

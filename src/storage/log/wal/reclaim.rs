@@ -1,0 +1,191 @@
+//! Syncs the segments that have entries, and then reuses or removes the files that held them.
+
+use super::member::Member;
+use super::writer::File;
+use super::{Wal, lock};
+use crate::env::spawn;
+use crate::limits::wal::{WAL_BUSY_INTERVAL_MS, WAL_THREADS};
+use crate::log::error::{Error, is_descriptor_shortage};
+use crate::types::mutant::Planted;
+use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+/// What earlier reclaims have found.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    /// When the last background reclaim ended, on the monotonic clock.
+    ended_ms: Option<i64>,
+    /// Why the directory could not be synced. Which of its files are durably gone is then unknown.
+    failure: Option<String>,
+    /// Whether the last reclaim failed, so that a lasting fault is logged once.
+    is_failing: bool,
+}
+
+impl Wal {
+    /// Reclaims the sealed files in the background.
+    pub(super) fn reclaim_soon(self: &Arc<Self>) {
+        if self.is_reclaiming.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let wal = Arc::clone(self);
+        let work = move || {
+            let mut history = lock(&wal.reclaim);
+            let since = history.ended_ms.map(|ended| wal.clock.monotonic_ms() - ended);
+            let is_busy = since.is_some_and(|since| since.unsigned_abs() < WAL_BUSY_INTERVAL_MS);
+            // After a failure, only checkpoints try again.
+            if wal.reclaim(&mut history, is_busy, true).is_ok() {
+                history.ended_ms = Some(wal.clock.monotonic_ms());
+                wal.is_reclaiming.store(false, Ordering::Release);
+                wal.is_full.store(false, Ordering::Relaxed);
+            }
+        };
+        if !self.bounds.is_threaded {
+            work();
+        } else if spawn::thread("wal-reclaim", work).is_err() {
+            self.is_reclaiming.store(false, Ordering::Release);
+        }
+    }
+
+    /// Releases all entries. The files are kept for reuse, unless the log was idle since the last call.
+    pub(in crate::log) fn checkpoint(&self) -> Result<(), Error> {
+        let was_used = std::mem::take(&mut lock(&self.writer).was_used);
+        self.release_all(was_used)
+    }
+
+    /// Releases all entries, and removes all files.
+    pub(in crate::log) fn clear(&self) -> Result<(), Error> {
+        self.release_all(false)
+    }
+
+    fn release_all(&self, reuses: bool) -> Result<(), Error> {
+        let mut history = lock(&self.reclaim);
+        lock(&self.writer).seal();
+        let was_failing = history.is_failing;
+        self.reclaim(&mut history, false, reuses)?;
+        if was_failing {
+            self.is_reclaiming.store(false, Ordering::Release);
+        }
+        self.is_full.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn reclaim(&self, history: &mut History, is_busy: bool, reuses: bool) -> Result<(), Error> {
+        let result = self.release_sealed(history, is_busy, reuses);
+        if let (Err(error), false) = (&result, history.is_failing) {
+            purlin_base::error!(
+                %error,
+                "the write-ahead log cannot be emptied; once it is full, every flush syncs its \
+                 segment. Check the disk, and restart the node"
+            );
+        }
+        history.is_failing = result.is_err();
+        self.bytes.store(lock(&self.writer).bytes(), Ordering::Relaxed);
+        result
+    }
+
+    fn release_sealed(
+        &self,
+        history: &mut History,
+        is_busy: bool,
+        reuses: bool,
+    ) -> Result<(), Error> {
+        if let Some(why) = &history.failure {
+            return Err(Error::io(&self.dir)(io::Error::other(why.clone())));
+        }
+        self.replay_all()?;
+        let (count, bytes, members) = {
+            let writer = lock(&self.writer);
+            let members = writer.live.values().filter_map(|live| live.member.clone());
+            (writer.sealed.len(), writer.bytes(), members.collect::<Vec<_>>())
+        };
+        if count > 0 && !Planted::WalReleasedEarly.is_active() {
+            self.sync_segments(&members, is_busy)?;
+        }
+        let reuses = reuses && self.has_space_for(bytes);
+        for _ in 0..count {
+            self.release_oldest(history, reuses).map_err(Error::io(&self.dir))?;
+        }
+        while !reuses && let Some(spare) = self.take_spare() {
+            self.remove(spare).map_err(Error::io(&self.dir))?;
+        }
+        Ok(())
+    }
+
+    fn take_spare(&self) -> Option<File> {
+        let mut writer = lock(&self.writer);
+        writer.buffer = Vec::new();
+        writer.spare.pop_back()
+    }
+
+    /// Syncs one segment at a time, which leaves the device free for acknowledgements, or many at
+    /// once when that is too slow for the load. `syncfs` would also wait for other programs' writes.
+    fn sync_segments(&self, members: &[Arc<Member>], is_busy: bool) -> Result<(), Error> {
+        let (synced, failure) = (AtomicUsize::new(0), Mutex::new(None));
+        let sync = |member: &Arc<Member>| match member.sync_segment() {
+            Ok(()) => _ = synced.fetch_add(1, Ordering::Relaxed),
+            Err(error) => {
+                *lock(&failure) = Some(Error::io(&self.logs_dir.join(&member.name))(error))
+            }
+        };
+        let sealed_before = self.sealed_count();
+        let is_urgent = || is_busy || self.is_full() || self.sealed_count() > sealed_before + 1;
+        let mut rest = members.iter();
+        while !(self.bounds.is_threaded && is_urgent())
+            && let Some(member) = rest.next()
+        {
+            sync(member);
+        }
+        spawn::in_parallel("wal-reclaim", WAL_THREADS, rest.collect(), sync);
+        if synced.into_inner() == members.len() {
+            return Ok(());
+        }
+        let failure = lock(&failure).take();
+        Err(failure.unwrap_or_else(|| Error::Failed("a background sync panicked".to_owned())))
+    }
+
+    fn sealed_count(&self) -> usize {
+        self.sealed_files.load(Ordering::Relaxed)
+    }
+
+    /// Each file is durably gone before the next one: a cancellation must outlast what it cancels.
+    fn release_oldest(&self, history: &mut History, reuses: bool) -> io::Result<()> {
+        let (old, id) = {
+            let mut writer = lock(&self.writer);
+            let Some(old) = writer.sealed.front().copied() else { return Ok(()) };
+            (old, writer.next_id())
+        };
+        let (from, to) = (self.dir.join(old.id.name()), self.dir.join(id.name()));
+        // The new name has another salt, which empties the file.
+        let is_renamed = reuses && old.is_reusable && self.disk.rename(&from, &to).is_ok();
+        let spare = File { id, ..old };
+        if !is_renamed {
+            self.remove(old)?;
+        }
+        if let Err(error) = self.disk.sync_dir(&self.dir) {
+            if !is_descriptor_shortage(&error) {
+                history.failure = Some(error.to_string());
+            }
+            return self.remove(spare).and(Err(error));
+        }
+        let mut writer = lock(&self.writer);
+        writer.sealed.pop_front();
+        self.sealed_files.store(writer.sealed.len(), Ordering::Relaxed);
+        writer.live.retain(|_, live| live.last_file > old.id.sequence);
+        // Files are written in the order of their names.
+        if is_renamed && id.sequence > writer.last_used {
+            writer.spare.push_back(spare);
+        } else if is_renamed {
+            drop(writer);
+            self.remove(spare)?;
+        }
+        Ok(())
+    }
+
+    fn remove(&self, file: File) -> io::Result<()> {
+        match self.disk.remove_file(&self.dir.join(file.id.name())) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
+    }
+}

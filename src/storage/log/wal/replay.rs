@@ -1,0 +1,266 @@
+//! Writes the previous run's entries to their segments. Repeating that changes nothing.
+
+use super::entry::Place;
+use super::fit::Target;
+use super::scan::{Contents, Stored, Stream};
+use super::writer::{File, Live};
+use super::{DIR, Wal, lock};
+use crate::env::disk::{Disk, OpenMode};
+use crate::env::spawn;
+use crate::limits::wal::WAL_THREADS;
+use crate::log::checkpoint::{read_topic_id, resembles, write_topic_id};
+use crate::log::durable::{Durable, key_of};
+use crate::log::error::Error;
+use crate::log::files::{FileKind, copy_range, path_of};
+use crate::log::open::{Listing, is_set_aside};
+use crate::log::quarantine::Reason;
+use crate::log::shared::Shared;
+use crate::log::unreadable::BadBlocks;
+use crate::types::mutant::Planted;
+use crate::types::{LeaderEpoch, Offset};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+/// What replay does to one log.
+#[derive(Debug)]
+pub(super) struct Plan<'a> {
+    pub(super) segment: PathBuf,
+    /// Whether the segment, and perhaps its directory, has to be created again.
+    pub(super) is_missing: bool,
+    /// The entries that fit the segment, and those after them, which do not.
+    pub(super) accepted: &'a [Stored],
+    rejected: &'a [Stored],
+    /// How far the entries prove that the log was flushed, and the leader epoch there.
+    flushed: Option<(Offset, LeaderEpoch)>,
+}
+
+impl Plan<'_> {
+    /// Adds the entries' evidence, so that recovery reports what is missing below it.
+    pub(super) fn raise(&self, durable: Durable) -> Durable {
+        match self.flushed {
+            // A newer epoch below the entries shows that they were truncated.
+            Some((flushed, last_epoch))
+                if flushed > durable.flushed && last_epoch >= durable.last_epoch =>
+            {
+                Durable { flushed, last_epoch, ..durable }
+            }
+            _ => durable,
+        }
+    }
+}
+
+impl Stream {
+    /// Inspects the log in `dir`. `None` if the log or the segment was deleted on purpose.
+    pub(super) fn plan(
+        &self,
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        durable: Option<Durable>,
+    ) -> Result<Option<Plan<'_>>, Error> {
+        let Some(first) = self.entries.first() else { return Ok(None) };
+        match read_topic_id(disk, dir) {
+            Ok(Some(found)) if !resembles(found, self.topic_id) => return Ok(None),
+            Err(error) if error.is_shortage() => return Err(error),
+            _ => {}
+        }
+        let (disk, base) = (&**disk, first.place.segment);
+        let bases = Listing::read(disk, dir)?.bases;
+        let next = bases.iter().copied().find(|other| *other > base);
+        let segment = path_of(dir, base, FileKind::Log);
+        let is_missing = !bases.contains(&base);
+        let (proven, length) = if is_missing {
+            let was_set_aside = match dir.parent().zip(key_of(Some(self.topic_id), dir)) {
+                Some((logs_dir, key)) if bases.is_empty() => is_set_aside(disk, logs_dir, key)?,
+                _ => false,
+            };
+            if was_set_aside || !self.is_lost(disk, dir, &bases, durable)? {
+                return Ok(None);
+            }
+            (self.entries.len(), 0)
+        } else {
+            let fit = |target: &Target<'_>| {
+                Ok((target.fitting(&self.entries, next, durable)?, target.length))
+            };
+            inspect(disk, dir, base, fit)?
+        };
+        // A segment that lacks bytes before the first entry may be an older, divergent version.
+        let fitting = if (1..first.place.position).contains(&length) { 0 } else { proven };
+        let (accepted, rejected) = self.entries.split_at(fitting);
+        let flushed = self.entries[..proven].last().map(|last| (last.place.upto, last.place.epoch));
+        Ok(Some(Plan { segment, is_missing, accepted, rejected, flushed }))
+    }
+
+    /// Whether the entries' segment, which is not among `bases`, should still exist.
+    ///
+    /// `durable-offsets` is synced before retention, a truncation or the replica's deletion removes
+    /// a file. Compaction leaves a segment that covers the entries.
+    fn is_lost(
+        &self,
+        disk: &dyn Disk,
+        dir: &Path,
+        bases: &[Offset],
+        durable: Option<Durable>,
+    ) -> Result<bool, Error> {
+        let (Some(durable), Some(last)) = (durable, self.entries.last()) else { return Ok(false) };
+        let Place { segment: base, upto, .. } = last.place;
+        if upto <= durable.start || bases.iter().any(|other| (base..upto).contains(other)) {
+            return Ok(false);
+        }
+        let Some(before) = bases.iter().copied().rfind(|other| *other < base) else {
+            return Ok(true);
+        };
+        let end = inspect(disk, dir, before, |target| target.end_offset())?;
+        Ok(end == base || (end < base && durable.flushed > base))
+    }
+}
+
+/// Opens the segment at `base` for `look`.
+fn inspect<T>(
+    disk: &dyn Disk,
+    dir: &Path,
+    base: Offset,
+    look: impl FnOnce(&Target<'_>) -> io::Result<T>,
+) -> Result<T, Error> {
+    let path = path_of(dir, base, FileKind::Log);
+    let looked = disk.open(&path, OpenMode::Read).and_then(|file| {
+        let file = BadBlocks::new(path.clone(), Arc::default()).around(file);
+        look(&Target { disk, dir, base, file: &*file, length: file.len()? })
+    });
+    looked.map_err(Error::io(&path))
+}
+
+type Streams = BTreeMap<String, Stream>;
+
+impl Wal {
+    /// Replays the entries of the log `name`, if that has not succeeded yet.
+    pub(super) fn replay_log(&self, name: &str) -> Result<(), Error> {
+        let mut unreplayed = self.unreplayed()?;
+        let streams = unreplayed.get_or_insert_default();
+        if let Some(stream) = streams.get(name) {
+            self.replay(name, stream)?;
+            self.shared()?.durable.sync_if_dirty()?;
+            streams.remove(name);
+        }
+        Ok(())
+    }
+
+    /// Replays all entries that have not been yet. A log that fails does not stop the others.
+    pub(super) fn replay_all(&self) -> Result<(), Error> {
+        let mut unreplayed = self.unreplayed()?;
+        let streams = unreplayed.get_or_insert_default();
+        if streams.is_empty() {
+            return Ok(());
+        }
+        let (done, failure) = (Mutex::new(Vec::new()), Mutex::new(None));
+        let threads = if self.bounds.is_threaded { WAL_THREADS } else { 1 };
+        spawn::in_parallel(
+            "replay",
+            threads,
+            streams.iter().collect(),
+            |(name, stream)| match self.replay(name, stream) {
+                Ok(()) => lock(&done).push(name.clone()),
+                Err(error) => *lock(&failure) = Some(error),
+            },
+        );
+        self.shared()?.durable.sync_if_dirty()?;
+        let done = std::mem::take(&mut *lock(&done));
+        purlin_base::info!(partitions = done.len(), "replayed the write-ahead log");
+        for name in done {
+            streams.remove(&name);
+        }
+        if streams.is_empty() {
+            return Ok(());
+        }
+        let failure = lock(&failure).take();
+        Err(failure.unwrap_or_else(|| Error::Failed("its replay panicked".to_owned())))
+    }
+
+    fn shared(&self) -> Result<Arc<Shared>, Error> {
+        self.shared.upgrade().ok_or(Error::CalledOff)
+    }
+
+    /// Reads the files at the first call.
+    fn unreplayed(&self) -> Result<MutexGuard<'_, Option<Streams>>, Error> {
+        let mut unreplayed = lock(&self.unreplayed);
+        if unreplayed.is_some() {
+            return Ok(unreplayed);
+        }
+        let Contents { files, mut streams, corruptions } = Contents::read(&*self.disk, &self.dir)?;
+        if self.disk.exists(&self.dir).map_err(Error::io(&self.dir))? {
+            // A killed process may have released a file without making that durable.
+            self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
+        }
+        for found in corruptions {
+            let (path, bytes) = (found.path.display(), found.bytes);
+            purlin_base::error!(%path, ?bytes, "the write-ahead log is corrupt; check the disk");
+            let (offsets, cause) =
+                (Offset::ZERO..Offset::ZERO, (self.clock.now(), Reason::Corrupt));
+            self.shared()?.quarantine.keep(DIR, offsets, cause, &[(&found.file, bytes)])?;
+        }
+        let generation = streams.values().map(|stream| stream.generation).max().unwrap_or(0);
+        self.next_generation.fetch_max(generation + 1, Ordering::Relaxed);
+        streams.retain(|_, stream| !stream.entries.is_empty());
+        let mut writer = lock(&self.writer);
+        let last_file = files.last().map_or(0, |(id, _)| id.sequence);
+        (writer.last_named, writer.last_used) = (last_file, last_file);
+        let files = files.into_iter().map(|(id, length)| File { id, length, is_reusable: false });
+        writer.sealed.extend(files);
+        let live = |name: &String| (name.clone(), Live { member: None, last_file });
+        writer.live.extend(streams.keys().map(live));
+        *unreplayed = Some(streams);
+        Ok(unreplayed)
+    }
+
+    fn replay(&self, name: &str, stream: &Stream) -> Result<(), Error> {
+        let (shared, dir) = (self.shared()?, self.logs_dir.join(name));
+        let key = key_of(Some(stream.topic_id), &dir);
+        let Some(plan) = stream.plan(&self.disk, &dir, shared.durable.get(key)?)? else {
+            return Ok(());
+        };
+        if plan.is_missing {
+            self.recreate(&dir, stream, &plan.segment)?;
+        }
+        if let Some((first, last)) = plan.rejected.first().zip(plan.rejected.last()) {
+            let offsets = first.place.from..last.place.upto;
+            purlin_base::error!(
+                log = name,
+                from = %offsets.start,
+                upto = %offsets.end,
+                "entries of the write-ahead log do not fit their segment; check the disk"
+            );
+            let pieces: Vec<_> =
+                plan.rejected.iter().map(|entry| (&entry.file, entry.bytes.clone())).collect();
+            shared.quarantine.keep(name, offsets, (self.clock.now(), Reason::Suspect), &pieces)?;
+        }
+        // Also what the segment seems to hold: after a failed sync, that may be in memory only.
+        let write = || {
+            let segment = self.disk.open(&plan.segment, OpenMode::Write)?;
+            for entry in plan.accepted.iter().filter(|entry| entry.first_batch.is_some()) {
+                copy_range(&*entry.file, entry.bytes.clone(), &*segment, entry.place.position)?;
+            }
+            if Planted::WalReplayNotSynced.is_active() { Ok(()) } else { segment.sync_data() }
+        };
+        write().map_err(Error::io(&plan.segment))?;
+        if let Some(key) = key {
+            shared.durable.update(key, |old| old.map(|old| plan.raise(old)))?;
+        }
+        Ok(())
+    }
+
+    /// Creates an empty segment for the entries. Recovery finds the holes around them.
+    fn recreate(&self, dir: &Path, stream: &Stream, segment: &Path) -> Result<(), Error> {
+        purlin_base::error!(path = %segment.display(), "a segment is missing; restoring what the write-ahead log has of it");
+        self.disk.create_dir_all(dir).map_err(Error::io(dir))?;
+        if matches!(read_topic_id(&self.disk, dir), Ok(None)) {
+            write_topic_id(&*self.disk, dir, stream.topic_id)?;
+        }
+        self.disk.open(segment, OpenMode::CreateOrWrite).map_err(Error::io(segment))?;
+        for dir in [dir, &self.logs_dir, &self.data_dir] {
+            self.disk.sync_dir(dir).map_err(Error::io(dir))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,296 @@
+//! Appends groups of entries, each with one sync, and moves from file to file.
+
+use super::entry::{Entry, FileId, Header, Place};
+use super::member::Member;
+use super::{Wal, lock};
+use crate::env::disk::{DiskFile, OpenMode};
+use crate::limits::wal::{WAL_BUFFER_BYTES, WAL_FREE_SPACE_FACTOR, WAL_PREALLOCATED_BYTES_MAX};
+use crate::log::append::is_full;
+use crate::log::error::is_descriptor_shortage;
+use crate::types::TopicId;
+use crate::types::mutant::Planted;
+use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Writes like the last one that preallocated zeros must hold to be worth writing.
+const WRITES_AHEAD_MIN: u64 = 4;
+
+/// A file of the write-ahead log.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct File {
+    pub(super) id: FileId,
+    pub(super) length: u64,
+    /// False after an error, and for the files of the previous run.
+    pub(super) is_reusable: bool,
+}
+
+#[derive(Debug)]
+struct Current {
+    file: File,
+    handle: Arc<dyn DiskFile>,
+    position: u64,
+    entries: u32,
+}
+
+/// A log that has entries which replay would apply.
+#[derive(Debug)]
+pub(super) struct Live {
+    /// `None` for entries of the previous run.
+    pub(super) member: Option<Arc<Member>>,
+    /// The sequence number of the file with its newest entry.
+    pub(super) last_file: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Writer {
+    current: Option<Current>,
+    /// Files that take no more entries, oldest first.
+    pub(super) sealed: VecDeque<File>,
+    /// Empty files, in the order of their sequence numbers.
+    pub(super) spare: VecDeque<File>,
+    pub(super) live: BTreeMap<String, Live>,
+    /// The highest sequence number that was given to a file, and that was written to.
+    pub(super) last_named: u64,
+    pub(super) last_used: u64,
+    /// Whether entries were appended since the last checkpoint.
+    pub(super) was_used: bool,
+    has_dir: bool,
+    /// Whether the last append failed, so that a lasting fault is logged once.
+    is_failing: bool,
+    pub(super) buffer: Vec<u8>,
+}
+
+/// An entry, or a cancellation.
+struct Item<'a> {
+    name: &'a str,
+    topic_id: TopicId,
+    generation: u64,
+    place: Place,
+    batches: &'a [Bytes],
+}
+
+impl Writer {
+    pub(super) fn member(&self, name: &str) -> Option<Arc<Member>> {
+        self.live.get(name)?.member.clone()
+    }
+
+    pub(super) fn seal(&mut self) {
+        self.sealed.extend(self.current.take().map(|current| current.file));
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        let current = self.current.iter().map(|current| &current.file);
+        self.sealed.iter().chain(&self.spare).chain(current).map(|file| file.length).sum()
+    }
+
+    pub(super) fn next_id(&mut self) -> FileId {
+        self.last_named += 1;
+        FileId::new(self.last_named)
+    }
+
+    fn register(&mut self, member: &Arc<Member>) {
+        let live = Live { member: Some(Arc::clone(member)), last_file: self.last_used };
+        match self.live.get_mut(&member.name) {
+            Some(known) => *known = live,
+            None => drop(self.live.insert(member.name.clone(), live)),
+        }
+    }
+}
+
+impl Wal {
+    /// Makes the entries durable with one sync. After `false`, their logs have to sync their segments.
+    pub(in crate::log) fn append(self: &Arc<Self>, entries: &[&Entry]) -> bool {
+        let mut writer = lock(&self.writer);
+        let result = self.append_entries(&mut writer, entries);
+        let is_full = result.as_ref().is_err_and(is_full);
+        match &result {
+            Ok(()) => writer.is_failing = false,
+            Err(error) if is_full || is_descriptor_shortage(error) || writer.is_failing => {}
+            Err(error) => {
+                writer.is_failing = true;
+                purlin_base::error!(
+                    %error, dir = %self.dir.display(),
+                    "cannot write the write-ahead log; syncing segments instead. Check the disk"
+                );
+            }
+        }
+        if result.is_err() {
+            writer.seal();
+            self.rejections.fetch_add(1, Ordering::Relaxed);
+        }
+        let sealed = writer.sealed.len();
+        self.sealed_files.store(sealed, Ordering::Relaxed);
+        self.is_full.store(is_full && sealed > 0, Ordering::Relaxed);
+        drop(writer);
+        let has_backlog =
+            entries.iter().any(|entry| entry.unsynced_bytes >= self.bounds.file_bytes);
+        if sealed >= self.bounds.reclaim_files || (sealed > 0 && (is_full || has_backlog)) {
+            self.reclaim_soon();
+        }
+        result.is_ok()
+    }
+
+    fn append_entries(&self, writer: &mut Writer, entries: &[&Entry]) -> io::Result<()> {
+        // A cancellation has synced the segment of an outdated entry.
+        let entries: Vec<_> = entries
+            .iter()
+            .filter(|entry| entry.member.generation() == Some(entry.generation))
+            .collect();
+        if entries.is_empty() {
+            return Ok(());
+        }
+        if writer.current.is_none() && writer.sealed.len() >= self.bounds.files_max {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let batches = entries.iter().flat_map(|entry| &entry.batches);
+        let bytes = batches.map(|batch| batch.len() as u64).sum::<u64>();
+        let free = match (&writer.current, writer.spare.front()) {
+            (Some(current), _) => current.file.length - current.position,
+            (None, spare) => spare.map_or(0, |spare| spare.length),
+        };
+        if bytes > free && !self.has_space_for(writer.bytes() + bytes) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.open_current(writer)?;
+        // Before the write: one that fails may still leave entries behind.
+        entries.iter().for_each(|entry| writer.register(&entry.member));
+        writer.was_used = true;
+        let items = entries.iter().map(|entry| Item {
+            name: &entry.member.name,
+            topic_id: entry.member.topic_id,
+            generation: entry.generation,
+            place: entry.place,
+            batches: &entry.batches,
+        });
+        self.write(writer, items)
+    }
+
+    /// Begins a generation of `name` that is newer than its entries, if it has any.
+    pub(super) fn write_cancellation(&self, name: &str) -> io::Result<()> {
+        let mut writer = lock(&self.writer);
+        let Some(live) = writer.live.get(name) else { return Ok(()) };
+        // An open log has taken its next generation already, and goes on in it.
+        let generation = live.member.as_ref().and_then(|member| member.generation());
+        let generation = generation.unwrap_or_else(|| self.new_generation());
+        self.open_current(&mut writer)?;
+        let item =
+            Item { name, topic_id: TopicId::ZERO, generation, place: Place::NONE, batches: &[] };
+        self.write(&mut writer, [item].into_iter())?;
+        writer.live.remove(name);
+        Ok(())
+    }
+
+    /// Whether the disk can afford a write-ahead log of this size.
+    pub(super) fn has_space_for(&self, bytes: u64) -> bool {
+        let usable = self.shared.upgrade().map_or(0, |shared| shared.space.usable_now());
+        usable / WAL_FREE_SPACE_FACTOR >= bytes
+    }
+
+    fn open_current(&self, writer: &mut Writer) -> io::Result<()> {
+        if writer.current.is_some() {
+            return Ok(());
+        }
+        let spare = writer.spare.pop_front();
+        let mut file =
+            spare.unwrap_or_else(|| File { id: writer.next_id(), length: 0, is_reusable: true });
+        writer.last_used = file.id.sequence;
+        let path = self.dir.join(file.id.name());
+        let open = || {
+            if spare.is_some() {
+                return self.disk.open(&path, OpenMode::Write);
+            }
+            if !writer.has_dir {
+                self.disk.create_dir_all(&self.dir)?;
+                self.disk.sync_dir(&self.data_dir)?;
+            }
+            let handle = self.disk.open(&path, OpenMode::CreateNew)?;
+            self.disk.sync_dir(&self.dir).map(|()| handle)
+        };
+        let opened = open();
+        writer.has_dir = opened.is_ok();
+        match opened {
+            Ok(handle) => writer.current = Some(Current { file, handle, position: 0, entries: 0 }),
+            Err(error) => {
+                if self.disk.exists(&path).unwrap_or(true) {
+                    file.is_reusable = false;
+                    writer.sealed.push_back(file);
+                }
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes and syncs one group. A file is sealed when it is full, and after any error.
+    fn write<'a>(
+        &self,
+        writer: &mut Writer,
+        items: impl Iterator<Item = Item<'a>>,
+    ) -> io::Result<()> {
+        let current = writer.current.as_mut().expect("invariant: the caller has opened a file");
+        let length = current.file.length;
+        let result = current.write(items, &mut writer.buffer, self.bounds.block_bytes);
+        current.file.is_reusable = result.is_ok();
+        let has_grown = current.file.length > length;
+        if result.is_err() || current.position >= self.bounds.file_bytes {
+            writer.seal();
+        }
+        if has_grown {
+            self.bytes.store(writer.bytes(), Ordering::Relaxed);
+        }
+        result
+    }
+}
+
+impl Current {
+    fn write<'a>(
+        &mut self,
+        items: impl Iterator<Item = Item<'a>>,
+        buffer: &mut Vec<u8>,
+        block_bytes: u64,
+    ) -> io::Result<()> {
+        let (start, synced, block) = (self.position, self.entries, block_bytes as usize);
+        buffer.clear();
+        for Item { name, topic_id, generation, place, batches } in items {
+            let length = batches.iter().map(Bytes::len).sum::<usize>();
+            let length = length.try_into().expect("invariant: entries are small");
+            let crc = batches.iter().fold(0, |crc, batch| crc32c::crc32c_append(crc, batch));
+            let number = self.entries;
+            Header { number, synced, length, crc, generation, topic_id, place, name }
+                .encode(self.file.id.salt, buffer);
+            batches.iter().for_each(|batch| buffer.extend_from_slice(batch));
+            self.entries += 1;
+            if buffer.len() >= WAL_BUFFER_BYTES {
+                self.write_out(buffer, buffer.len() / block * block)?;
+            }
+        }
+        buffer.resize(buffer.len().next_multiple_of(block), 0);
+        self.write_out(buffer, buffer.len())?;
+        if self.position > self.file.length {
+            self.preallocate(self.position - start, buffer)?;
+        }
+        if Planted::WalNotSynced.is_active() { Ok(()) } else { self.handle.sync_data() }
+    }
+
+    fn write_out(&mut self, buffer: &mut Vec<u8>, count: usize) -> io::Result<()> {
+        self.handle.write_all_at(&buffer[..count], self.position)?;
+        self.position += count as u64;
+        buffer.drain(..count);
+        Ok(())
+    }
+
+    /// Extends a file that has just grown by zeros: as many as it has bytes, up to a limit.
+    fn preallocate(&mut self, written: u64, buffer: &mut Vec<u8>) -> io::Result<()> {
+        self.file.length = self.position;
+        let ahead = self.position.min(WAL_PREALLOCATED_BYTES_MAX);
+        if ahead >= WRITES_AHEAD_MIN * written {
+            buffer.resize(ahead as usize, 0);
+            self.handle.write_all_at(buffer, self.position)?;
+            self.file.length += ahead;
+        }
+        Ok(())
+    }
+}

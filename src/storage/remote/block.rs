@@ -1,0 +1,145 @@
+//! A block: record batches as the log has them, then the aborted transactions that overlap them.
+//! So one request serves any reader.
+
+use super::format::{self, Aborted, Entry, Unfinished};
+use crate::protocol::records::{BatchHeader, BatchIter};
+use crate::types::restore::RESTORED_PRODUCER_MIN;
+use crate::types::tier::ObjectId;
+use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Collects the batches of one block.
+#[derive(Debug)]
+pub struct BlockBuilder {
+    entry: Entry,
+    chunks: Vec<Bytes>,
+    epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The epoch of each producer whose last batch is transactional; `None` after a marker.
+    transactions: BTreeMap<ProducerId, Option<ProducerEpoch>>,
+}
+
+/// What a manifest learns from a new block.
+#[derive(Debug)]
+pub struct Summary {
+    pub entry: Entry,
+    pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
+    pub(super) transactions: BTreeMap<ProducerId, Option<Unfinished>>,
+}
+
+impl BlockBuilder {
+    /// A block at `position` of an object, for the offsets from `start` on.
+    pub fn new(object: ObjectId, position: u32, start: Offset) -> Self {
+        let entry = Entry {
+            level: 0,
+            home: None,
+            object,
+            position,
+            length: 0,
+            crc: 0,
+            ends_object: false,
+            start,
+            end: start,
+            bytes: 0,
+            max_timestamp: TimestampMs::NONE,
+            newest: TimestampMs::NONE,
+        };
+        Self { entry, chunks: Vec::new(), epochs: Vec::new(), transactions: BTreeMap::new() }
+    }
+
+    pub fn end(&self) -> Offset {
+        self.entry.end
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.entry.bytes
+    }
+
+    /// Adds the next batches of the log.
+    pub fn push(&mut self, batches: Bytes) {
+        let entry = &mut self.entry;
+        for (header, _) in BatchIter::new(&batches).map_while(Result::ok) {
+            if self.epochs.last().is_none_or(|last| last.0 != header.leader_epoch) {
+                self.epochs.push((header.leader_epoch, header.base_offset));
+            }
+            if header.is_transactional() {
+                let open = (!header.is_control()).then_some(header.producer_epoch);
+                self.transactions.insert(header.producer_id, open);
+            }
+            if !header.is_control() {
+                entry.max_timestamp = entry.max_timestamp.max(header.max_timestamp);
+            }
+            entry.newest = entry.newest.max(header.max_timestamp);
+            entry.end = header.next_offset();
+        }
+        entry.bytes += batches.len() as u64;
+        self.add(batches);
+    }
+
+    fn add(&mut self, chunk: Bytes) {
+        self.entry.crc = crc32c::crc32c_append(self.entry.crc, &chunk);
+        self.entry.length += u32::try_from(chunk.len()).expect("invariant: a batch fits a request");
+        self.chunks.push(chunk);
+    }
+
+    /// The block's bytes. Without timestamps, its age counts from `now`.
+    pub fn finish(mut self, aborted: &[Aborted], now: TimestampMs) -> (Summary, Vec<Bytes>) {
+        self.add(format::seal(&aborted));
+        let Self { mut entry, chunks, epochs, transactions } = self;
+        if entry.newest <= TimestampMs::NONE {
+            entry.newest = now;
+        }
+        let later = aborted.iter().filter(|one| one.last_offset >= entry.end);
+        let later: BTreeSet<ProducerId> = later.map(|one| one.producer_id).collect();
+        let transactions = transactions.into_iter().map(|(producer_id, open)| {
+            let is_aborted = later.contains(&producer_id);
+            let unfinished =
+                |producer_epoch| Unfinished { producer_id, producer_epoch, is_aborted };
+            (producer_id, open.map(unfinished))
+        });
+        (Summary { entry, epochs, transactions: transactions.collect() }, chunks)
+    }
+}
+
+/// A downloaded block.
+#[derive(Debug)]
+pub(super) struct Block {
+    pub(super) batches: Bytes,
+    pub(super) aborted: Vec<Aborted>,
+}
+
+impl Block {
+    pub(super) fn decode(entry: &Entry, bytes: &Bytes) -> Option<Self> {
+        let split = usize::try_from(entry.bytes).ok()?;
+        let aborted = format::unseal(bytes.get(split..)?)?;
+        let batches = bytes.slice(..split);
+        let is_whole = BatchIter::new(&batches).all(|batch| batch.is_ok());
+        is_whole.then_some(Self { batches, aborted })
+    }
+
+    /// The block as a restored cluster serves it. That cluster counts leader epochs and producer
+    /// ids from zero again, and clients would take the old ones for its own.
+    pub(super) fn restored(mut self) -> Self {
+        let moved = |id: ProducerId| ProducerId(id.0 | RESTORED_PRODUCER_MIN.0);
+        let mut out = Vec::with_capacity(self.batches.len());
+        for (mut header, batch) in BatchIter::new(&self.batches).map_while(Result::ok) {
+            let records = &batch[BatchHeader::SIZE..];
+            header.leader_epoch = LeaderEpoch(0);
+            if header.has_producer() {
+                if header.is_transactional() {
+                    header.producer_id = moved(header.producer_id);
+                } else {
+                    header.producer_id = ProducerId::NONE;
+                    header.producer_epoch = ProducerEpoch::NONE;
+                    header.base_sequence = Sequence::NONE;
+                }
+                let crc = crc32c::crc32c(&header.encode()[BatchHeader::CRC_COVERS_FROM..]);
+                header.crc = crc32c::crc32c_append(crc, records);
+            }
+            out.extend_from_slice(&header.encode());
+            out.extend_from_slice(records);
+        }
+        self.aborted.iter_mut().for_each(|one| one.producer_id = moved(one.producer_id));
+        Self { batches: out.into(), ..self }
+    }
+}

@@ -1,0 +1,280 @@
+//! Downloaded blocks and pages, within a limit on memory.
+//!
+//! Invariants:
+//! - Memory is reserved before a download starts. One item may exceed the limit, if it is alone.
+//! - A download goes on when its reader gives up.
+//! - An unread item is held for a while. More readers than the cache holds therefore take turns,
+//!   and do not evict each other's downloads.
+
+use super::Error;
+use crate::limits::remote::{
+    CACHE_HOLD_MS, CACHE_IDLE_MS, CACHED_BYTES_MIN, DOWNLOADS_MAX, FAILURE_MS, LOAD_WAIT_MS,
+    LOADS_MAX,
+};
+use crate::types::TopicId;
+use crate::types::tier::ObjectId;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// The reading topic, the object, and the position in it.
+pub(super) type Key = (TopicId, ObjectId, u32);
+
+/// Why an item is not at hand.
+#[derive(Debug)]
+pub enum Miss {
+    /// The channel closes when the download ends.
+    Loading(watch::Receiver<()>),
+    Failed(Error),
+}
+
+impl From<Error> for Miss {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+fn too_slow() -> Error {
+    Error::Unavailable("downloads from the bucket take too long".to_owned())
+}
+
+/// Repeats `attempt` after each download that it starts.
+pub async fn settled<T>(mut attempt: impl FnMut() -> Result<T, Miss>) -> Result<T, Error> {
+    let deadline = Instant::now() + Duration::from_millis(LOAD_WAIT_MS);
+    while Instant::now() < deadline {
+        match attempt() {
+            Ok(found) => return Ok(found),
+            Err(Miss::Failed(error)) => return Err(error),
+            Err(Miss::Loading(mut done)) => drop(timeout_at(deadline, done.changed()).await),
+        }
+    }
+    Err(too_slow())
+}
+
+/// The order of eviction: finished items first, then by last use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_unread: bool,
+    used: Instant,
+    serial: u64,
+}
+
+#[derive(Debug)]
+struct Slot<T> {
+    value: Arc<T>,
+    bytes: u64,
+    loaded: Instant,
+    rank: Rank,
+}
+
+#[derive(Debug)]
+struct State<T> {
+    capacity: u64,
+    /// Of the slots, and of the downloads in flight.
+    used: u64,
+    /// Of the unread slots, and of all downloads.
+    wanted: u64,
+    serial: u64,
+    slots: HashMap<Key, Slot<T>>,
+    order: BTreeMap<Rank, Key>,
+    loading: HashMap<Key, watch::Sender<()>>,
+    failed: HashMap<Key, (Error, Instant)>,
+}
+
+impl<T> State<T> {
+    fn take(&mut self, key: &Key) -> Option<Slot<T>> {
+        let slot = self.slots.remove(key)?;
+        self.order.remove(&slot.rank);
+        self.used -= slot.bytes;
+        self.wanted -= u64::from(slot.rank.is_unread) * slot.bytes;
+        Some(slot)
+    }
+
+    fn put(&mut self, key: Key, value: Arc<T>, bytes: u64, loaded: Instant, is_unread: bool) {
+        self.take(&key);
+        self.serial += 1;
+        let rank = Rank { is_unread, used: Instant::now(), serial: self.serial };
+        self.used += bytes;
+        self.wanted += u64::from(is_unread) * bytes;
+        self.order.insert(rank, key);
+        self.slots.insert(key, Slot { value, bytes, loaded, rank });
+    }
+
+    fn touch(&mut self, key: Key, is_unread: bool) -> Option<Arc<T>> {
+        let slot = self.take(&key)?;
+        self.put(key, Arc::clone(&slot.value), slot.bytes, slot.loaded, is_unread);
+        Some(slot.value)
+    }
+
+    fn make_room(&mut self, bytes: u64) -> bool {
+        let hold = Duration::from_millis(CACHE_HOLD_MS);
+        while self.used > 0 && self.used + bytes > self.capacity {
+            let may_go = |(rank, key): &(&Rank, &Key)| {
+                !rank.is_unread || self.slots[*key].loaded.elapsed() >= hold
+            };
+            let Some((_, &key)) = self.order.iter().find(may_go) else { return false };
+            self.take(&key);
+        }
+        true
+    }
+
+    fn failure(&self, key: &Key) -> Option<&Error> {
+        let (error, at) = self.failed.get(key)?;
+        (at.elapsed() < Duration::from_millis(FAILURE_MS)).then_some(error)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Cache<T> {
+    state: Mutex<State<T>>,
+    /// Downloads get their memory in order.
+    turn: tokio::sync::Mutex<()>,
+    downloads: Semaphore,
+    freed: Notify,
+}
+
+impl<T> Default for Cache<T> {
+    fn default() -> Self {
+        let (slots, order, loading, failed) = Default::default();
+        let state =
+            State { capacity: 0, used: 0, wanted: 0, serial: 0, slots, order, loading, failed };
+        Self {
+            state: Mutex::new(state),
+            turn: tokio::sync::Mutex::default(),
+            downloads: Semaphore::new(DOWNLOADS_MAX),
+            freed: Notify::new(),
+        }
+    }
+}
+
+impl<T> Cache<T> {
+    fn lock(&self) -> MutexGuard<'_, State<T>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.lock().used
+    }
+
+    /// Sets the limit, and forgets old failures.
+    pub(super) fn maintain(&self, capacity: u64) {
+        let mut state = self.lock();
+        state.capacity = capacity;
+        state.make_room(0);
+        state.failed.retain(|_, (_, at)| at.elapsed() < Duration::from_millis(FAILURE_MS));
+    }
+
+    pub(super) fn drop_idle(&self) {
+        let mut state = self.lock();
+        let is_idle = |rank: &Rank| rank.used.elapsed() > Duration::from_millis(CACHE_IDLE_MS);
+        let idle: Vec<Key> =
+            state.order.iter().filter(|it| is_idle(it.0)).map(|it| *it.1).collect();
+        idle.iter().for_each(|key| drop(state.take(key)));
+    }
+
+    /// The item, which counts as unread until [`Self::release`]. If nobody is downloading a missing
+    /// one, `start` gets the job.
+    pub(super) fn get(
+        self: &Arc<Self>,
+        key: Key,
+        bytes: u64,
+        start: impl FnOnce(Load<T>),
+    ) -> Result<Arc<T>, Miss> {
+        let mut state = self.lock();
+        if let Some(value) = state.touch(key, true) {
+            return Ok(value);
+        }
+        if let Some(done) = state.loading.get(&key) {
+            return Err(Miss::Loading(done.subscribe()));
+        }
+        if let Some(error) = state.failure(&key) {
+            return Err(error.clone().into());
+        }
+        if state.loading.len() >= LOADS_MAX {
+            return Err(too_slow().into());
+        }
+        let (bytes, (sender, done)) = (bytes.max(CACHED_BYTES_MIN), watch::channel(()));
+        state.loading.insert(key, sender);
+        state.wanted += bytes;
+        drop(state);
+        let outcome = Err(too_slow());
+        start(Load { cache: Arc::clone(self), key, bytes, is_reserved: false, outcome });
+        Err(Miss::Loading(done))
+    }
+
+    /// Whether an item is missing and may be read ahead. Half of the cache is kept for demand.
+    pub(super) fn wants_ahead(&self, key: &Key, bytes: u64) -> bool {
+        let state = self.lock();
+        !state.slots.contains_key(key)
+            && state.wanted + bytes <= state.capacity / 2
+            && state.loading.len() < DOWNLOADS_MAX / 2
+    }
+
+    /// Lets other items replace one whose reader has finished.
+    pub(super) fn release(&self, key: Key) {
+        self.lock().touch(key, false);
+        self.freed.notify_one();
+    }
+
+    /// Adds an item that this node wrote, if there is space.
+    pub(super) fn insert(&self, key: Key, value: T, bytes: u64) {
+        let (mut state, bytes) = (self.lock(), bytes.max(CACHED_BYTES_MIN));
+        if state.make_room(bytes) {
+            state.put(key, Arc::new(value), bytes, Instant::now(), false);
+        }
+    }
+
+    pub(super) fn remove(&self, key: &Key) {
+        self.lock().take(key);
+    }
+}
+
+/// A download. Dropping it publishes its outcome, so no reader waits for a cancelled one.
+pub(super) struct Load<T> {
+    cache: Arc<Cache<T>>,
+    key: Key,
+    bytes: u64,
+    is_reserved: bool,
+    outcome: Result<Arc<T>, Error>,
+}
+
+impl<T> Load<T> {
+    pub(super) async fn run(mut self, download: impl Future<Output = Result<T, Error>>) {
+        let cache = Arc::clone(&self.cache);
+        let admission = async {
+            let _turn = cache.turn.lock().await;
+            while !self.reserve() {
+                // Holds run out without a notice.
+                let step = Duration::from_millis(CACHE_HOLD_MS / 20);
+                let _ = timeout(step, cache.freed.notified()).await;
+            }
+            cache.downloads.acquire().await
+        };
+        if let Ok(_permit) = timeout(Duration::from_millis(LOAD_WAIT_MS), admission).await {
+            self.outcome = download.await.map(Arc::new);
+        }
+    }
+
+    fn reserve(&mut self) -> bool {
+        let mut state = self.cache.lock();
+        self.is_reserved = state.make_room(self.bytes);
+        state.used += u64::from(self.is_reserved) * self.bytes;
+        self.is_reserved
+    }
+}
+
+impl<T> Drop for Load<T> {
+    fn drop(&mut self) {
+        let mut state = self.cache.lock();
+        state.used -= u64::from(self.is_reserved) * self.bytes;
+        state.wanted -= self.bytes;
+        match self.outcome.clone() {
+            Ok(value) => state.put(self.key, value, self.bytes, Instant::now(), true),
+            Err(error) => drop(state.failed.insert(self.key, (error, Instant::now()))),
+        }
+        state.loading.remove(&self.key);
+        self.cache.freed.notify_one();
+    }
+}

@@ -1,0 +1,165 @@
+//! Names and encodings in the bucket (docs/contributing/FORMAT.md#the-remote-tier). The order of
+//! fields is the format.
+
+use crate::types::tier::{ObjectId, Pointer};
+use crate::types::{
+    ClusterId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId,
+};
+use bincode::Options as _;
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Ends with the format's version.
+const MAGIC: &[u8; 4] = b"PRT\x01";
+
+/// The value behind a magic number, with a checksum.
+pub fn seal<T: Serialize>(value: &T) -> Bytes {
+    let mut bytes = MAGIC.to_vec();
+    bincode::DefaultOptions::new()
+        .serialize_into(&mut bytes, value)
+        .expect("invariant: plain values always serialize into memory");
+    bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+    bytes.into()
+}
+
+/// `None` unless [`seal`] wrote exactly these bytes.
+pub fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let (covered, crc) = bytes.split_last_chunk()?;
+    let body = covered.strip_prefix(MAGIC)?;
+    (crc32c::crc32c(covered) == u32::from_be_bytes(*crc)).then_some(())?;
+    bincode::DefaultOptions::new().with_limit(body.len() as u64).deserialize(body).ok()
+}
+
+/// Where a topic's objects are.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Home {
+    /// `None` for the URL of the page that names it, so that a bucket can be moved.
+    pub url: Option<String>,
+    pub cluster: ClusterId,
+    pub topic: TopicId,
+}
+
+impl Home {
+    pub fn new(cluster: ClusterId, topic: TopicId) -> Self {
+        Self { url: None, cluster, topic }
+    }
+
+    /// The directory of a partition's objects.
+    pub fn objects(&self, index: PartitionIndex) -> String {
+        format!("{}/topics/{}/{index}", self.cluster, self.topic)
+    }
+
+    /// The directory of a partition's heads.
+    pub fn heads(&self, index: PartitionIndex) -> String {
+        format!("{}/heads/{}/{index}", self.cluster, self.topic)
+    }
+
+    pub fn head(&self, index: PartitionIndex, generation: u64) -> String {
+        format!("{}/{generation:020}", self.heads(index))
+    }
+
+    pub fn object(&self, index: PartitionIndex, entry: &Entry) -> String {
+        self.name(index, entry.object, entry.is_block())
+    }
+
+    pub fn name(&self, index: PartitionIndex, id: ObjectId, has_blocks: bool) -> String {
+        let ObjectId { generation, leader_epoch, nonce } = id;
+        let kind = if has_blocks { "data" } else { "index" };
+        format!("{}/{generation:020}-{leader_epoch}-{nonce:016x}.{kind}", self.objects(index))
+    }
+}
+
+/// The inverse of [`Home::object`].
+pub fn object_id(name: &str) -> Option<ObjectId> {
+    let file = name.rsplit('/').next()?;
+    let stem = file.strip_suffix(".data").or_else(|| file.strip_suffix(".index"))?;
+    let mut parts = stem.splitn(3, '-');
+    Some(ObjectId {
+        generation: parts.next()?.parse().ok()?,
+        leader_epoch: LeaderEpoch(parts.next()?.parse().ok()?),
+        nonce: u64::from_str_radix(parts.next()?, 16).ok()?,
+    })
+}
+
+/// The inverse of [`Home::head`].
+pub fn head_id(name: &str) -> Option<(TopicId, PartitionIndex, u64)> {
+    let mut parts = name.rsplit('/');
+    let (generation, index) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    Some((TopicId::parse(parts.next()?)?, PartitionIndex(index), generation))
+}
+
+/// A block, or an index page with all that it lists.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// 0 for a block. A page lists entries of the level below its own.
+    pub level: u8,
+    /// `None` for the home of the page that lists it.
+    pub home: Option<Arc<Home>>,
+    pub object: ObjectId,
+    /// The bytes within the object, and their checksum.
+    pub position: u32,
+    pub length: u32,
+    pub crc: u32,
+    /// Whether the object expires with it.
+    pub ends_object: bool,
+    pub start: Offset,
+    pub end: Offset,
+    /// Of the record batches.
+    pub bytes: u64,
+    /// Leaves out transaction markers.
+    pub max_timestamp: TimestampMs,
+    /// What retention by age counts from.
+    pub newest: TimestampMs,
+}
+
+impl Entry {
+    /// The manifest itself.
+    pub fn root(pointer: &Pointer) -> Self {
+        Self {
+            level: u8::MAX,
+            home: None,
+            object: pointer.manifest,
+            position: 0,
+            length: pointer.length,
+            crc: pointer.crc,
+            ends_object: true,
+            start: pointer.first.0,
+            end: pointer.end,
+            bytes: pointer.bytes,
+            max_timestamp: pointer.max_timestamp,
+            newest: pointer.max_timestamp,
+        }
+    }
+
+    pub fn is_block(&self) -> bool {
+        self.level == 0
+    }
+
+    /// Makes the entry valid outside the page that lists it, whose home is `outer`.
+    pub(crate) fn inherit(&mut self, outer: &Arc<Home>) {
+        match &mut self.home {
+            None => self.home = Some(Arc::clone(outer)),
+            Some(own) if own.url.is_none() => Arc::make_mut(own).url.clone_from(&outer.url),
+            Some(_) => {}
+        }
+    }
+}
+
+/// An aborted transaction that overlaps a block.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Aborted {
+    pub producer_id: ProducerId,
+    pub first_offset: Offset,
+    /// Of its marker.
+    pub last_offset: Offset,
+}
+
+/// A decided transaction with uploaded records, whose marker is not uploaded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unfinished {
+    pub producer_id: ProducerId,
+    pub producer_epoch: ProducerEpoch,
+    pub is_aborted: bool,
+}

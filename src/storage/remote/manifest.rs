@@ -1,0 +1,160 @@
+//! The list of a partition's blocks. Pure: the caller reads and writes the pages.
+//!
+//! A full run of entries is folded into an index page, and so are runs of pages. The manifest thus
+//! grows with the logarithm of the retained bytes.
+//!
+//! Invariant: from `start` to `end`, the entries cover each offset exactly once.
+
+use super::block::Summary;
+use super::format::{self, Entry, Home, Unfinished};
+use crate::limits::remote::{EPOCHS_MAX, PAGE_ENTRIES};
+use crate::types::restore::RESTORED_PRODUCER_MIN;
+use crate::types::tier::{ObjectId, Pointer};
+use crate::types::{ClusterId, LeaderEpoch, Offset, TimestampMs};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// A manifest, or an index page, which has only entries. The order of fields is the format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    start: Offset,
+    end: Offset,
+    entries: Vec<Entry>,
+    /// The latest leader epochs, each with its first offset.
+    epochs: Vec<(LeaderEpoch, Offset)>,
+    unfinished: Vec<Unfinished>,
+}
+
+impl Manifest {
+    /// Reads the page that `entry` names. Its entries are valid wherever `entry` is.
+    pub(super) fn decode(entry: &Entry, bytes: &[u8]) -> Option<Self> {
+        let mut page: Self = format::unseal(bytes)?;
+        let descends = page.entries.iter().all(|it| it.level < entry.level && it.start < it.end);
+        let ascends = page.entries.is_sorted_by(|one, next| one.end <= next.start);
+        if let Some(home) = &entry.home {
+            page.move_from(home);
+        }
+        (descends && ascends).then_some(page)
+    }
+
+    pub fn end(&self) -> Offset {
+        self.end
+    }
+
+    pub fn entries(&self) -> &[Entry] {
+        &self.entries
+    }
+
+    pub(super) fn unfinished(&self) -> &[Unfinished] {
+        &self.unfinished
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.entries.iter().map(|entry| entry.bytes).sum()
+    }
+
+    /// As the log's `epoch_end_offset`, if a later epoch is uploaded too.
+    pub fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        // An unclean election can be followed by records of older epochs.
+        let at = self.epochs.iter().rposition(|known| known.0 <= epoch)?;
+        Some((self.epochs[at].0, self.epochs.get(at + 1)?.1))
+    }
+
+    /// Hides the offsets below `start`. Their entries stay until [`Self::pop_front`].
+    pub fn raise_start(&mut self, start: Offset) {
+        self.start = self.start.max(start);
+        if self.end <= self.start {
+            self.end = self.start;
+            self.unfinished.clear();
+        }
+        let begun = self.epochs.partition_point(|epoch| epoch.1 <= self.start);
+        self.epochs.drain(..begun.saturating_sub(1));
+    }
+
+    /// Adds the block that follows the last.
+    pub fn push(&mut self, block: Summary) {
+        assert_eq!(block.entry.start, self.end, "uploads are contiguous");
+        self.end = block.entry.end;
+        self.entries.push(block.entry);
+        self.epochs.extend(block.epochs);
+        self.epochs.dedup_by_key(|epoch| epoch.0);
+        self.epochs.drain(..self.epochs.len().saturating_sub(EPOCHS_MAX));
+        self.unfinished.retain(|one| !block.transactions.contains_key(&one.producer_id));
+        self.unfinished.extend(block.transactions.into_values().flatten());
+    }
+
+    /// Removes the first entry, and its offsets from the log.
+    pub fn pop_front(&mut self) -> Entry {
+        let entry = self.entries.remove(0);
+        self.raise_start(entry.end);
+        entry
+    }
+
+    /// Replaces the entry at `place` by those of its page.
+    pub fn unfold(&mut self, place: usize, page: &Self) {
+        self.entries.splice(place..=place, page.entries.iter().cloned());
+    }
+
+    /// Replaces a full run of entries by a page, which the caller must store. The first entry is
+    /// never folded, because retention looks at it.
+    pub fn fold(&mut self, object: ObjectId) -> Option<(Entry, Bytes)> {
+        let is_run = |run: &[Entry]| run.iter().all(|entry| entry.level == run[0].level);
+        let first = 1 + self.entries.get(1..)?.windows(PAGE_ENTRIES).position(is_run)?;
+        let entries: Vec<Entry> = self.entries.drain(first..first + PAGE_ENTRIES).collect();
+        let (level, start, end) = (entries[0].level + 1, entries[0].start, entries.last()?.end);
+        let page = Self { start, end, entries, ..Self::default() };
+        let (pointer, bytes) = page.seal(ClusterId::ZERO, object);
+        let entry = Entry { level, ..Entry::root(&pointer) };
+        self.entries.insert(first, entry.clone());
+        Some((entry, bytes))
+    }
+
+    /// Drops the offsets from `end` on. Returns the place of a page that has to be unfolded before
+    /// another call can finish.
+    pub fn truncate(&mut self, end: Offset) -> Option<usize> {
+        if end < self.end {
+            (self.start, self.end) = (self.start.min(end), end);
+            self.epochs.retain(|epoch| epoch.1 < end);
+            self.unfinished.clear();
+        }
+        self.entries.retain(|entry| entry.start < end);
+        let last = self.entries.last_mut().filter(|last| last.end > end)?;
+        if last.is_block() {
+            last.end = end;
+            return None;
+        }
+        Some(self.entries.len() - 1)
+    }
+
+    fn move_from(&mut self, home: &Arc<Home>) {
+        self.entries.iter_mut().for_each(|entry| entry.inherit(home));
+    }
+
+    /// Forgets the leaders and producers of the cluster that wrote the blocks.
+    pub fn restore(&mut self) {
+        self.epochs = vec![(LeaderEpoch(0), self.start)];
+        // Until the markers that the restore appends are uploaded.
+        self.unfinished.iter_mut().for_each(|one| one.producer_id.0 |= RESTORED_PRODUCER_MIN.0);
+    }
+
+    /// The object's bytes, and what the metadata says of them.
+    pub fn seal(&self, cluster: ClusterId, manifest: ObjectId) -> (Pointer, Bytes) {
+        let bytes = format::seal(self);
+        let epoch =
+            |known: Option<&(LeaderEpoch, Offset)>| known.map_or(LeaderEpoch::NONE, |it| it.0);
+        let newest = self.entries.iter().map(|entry| entry.max_timestamp).max();
+        let pointer = Pointer {
+            cluster,
+            manifest,
+            length: u32::try_from(bytes.len()).expect("invariant: a manifest's lists are bounded"),
+            crc: crc32c::crc32c(&bytes),
+            first: (self.start, epoch(self.epochs.iter().rfind(|it| it.1 <= self.start))),
+            end: self.end,
+            last_epoch: epoch(self.epochs.last()),
+            bytes: self.bytes(),
+            max_timestamp: newest.unwrap_or(TimestampMs::NONE),
+        };
+        (pointer, bytes)
+    }
+}

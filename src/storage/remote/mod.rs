@@ -1,0 +1,38 @@
+//! The remote tier of partitions: its objects, and cached reads of them (decision 080).
+//!
+//! Record batches lie in *blocks*, several to an object. A *manifest* lists a partition's blocks,
+//! the older ones through index pages. The metadata points to the current manifest.
+//!
+//! Invariants:
+//! - Objects are immutable, and whatever names a block, page or manifest also has its checksum.
+//! - An object joins the log only through the manifest of its own generation. Once that generation
+//!   is committed, an object that the manifest lacks is garbage for good, whoever leads.
+//! - A cluster writes only under its own id.
+
+mod block;
+mod cache;
+mod error;
+pub mod format;
+pub mod heads;
+mod manifest;
+mod pace;
+mod read;
+mod search;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub use block::BlockBuilder;
+pub use block::Summary;
+pub use cache::Miss;
+pub use cache::settled;
+pub use error::Error;
+pub use format::Entry;
+pub use format::Home;
+pub use format::Unfinished;
+pub use manifest::Manifest;
+pub use read::Remote;
+pub use read::Source;
+pub use read::Wake;
+pub use store::Counts;
+pub use store::Store;

@@ -1,0 +1,77 @@
+//! Look-ups by time. Each entry has its largest timestamp, so most need a single block.
+
+use super::{Entry, Error, Source, settled};
+use crate::env::spawn;
+use crate::limits::DECOMPRESSED_BYTES_MAX;
+use crate::protocol::records::{BatchIter, scan_records};
+use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use std::cmp::Reverse;
+use std::ops::Range;
+
+/// A record's timestamp, offset and leader epoch.
+pub(crate) type Found = (TimestampMs, Offset, LeaderEpoch);
+
+impl Source {
+    /// The first record among `offsets` whose timestamp is `target` or later.
+    pub async fn first_since(
+        &self,
+        target: TimestampMs,
+        offsets: &Range<Offset>,
+    ) -> Result<Option<Found>, Error> {
+        self.best(target, offsets, |_, offset| (TimestampMs::NONE, Reverse(offset))).await
+    }
+
+    /// The first record among `offsets` with their largest timestamp, if that is at least `floor`.
+    pub async fn newest(
+        &self,
+        floor: TimestampMs,
+        offsets: &Range<Offset>,
+    ) -> Result<Option<Found>, Error> {
+        self.best(floor, offsets, |timestamp, offset| (timestamp, Reverse(offset))).await
+    }
+
+    /// Best-first search: no record ranks above its entry's or batch's largest timestamp and start.
+    async fn best(
+        &self,
+        floor: TimestampMs,
+        offsets: &Range<Offset>,
+        rank: fn(TimestampMs, Offset) -> (TimestampMs, Reverse<Offset>),
+    ) -> Result<Option<Found>, Error> {
+        let may_beat = |best: Option<Found>, timestamp, span: Range<Offset>| {
+            timestamp >= floor
+                && span.start.max(offsets.start) < span.end.min(offsets.end)
+                && best.is_none_or(|best| rank(timestamp, span.start) > rank(best.0, best.1))
+        };
+        let (mut open, mut best) = (vec![Entry::root(&self.pointer)], None);
+        while let Some(entry) = open.pop() {
+            if !may_beat(best, entry.max_timestamp, entry.start..entry.end) {
+                continue;
+            }
+            if !entry.is_block() {
+                open.extend_from_slice(settled(|| self.page(&entry)).await?.entries());
+                open.sort_by_key(|it| rank(it.max_timestamp, it.start));
+                continue;
+            }
+            let cached = settled(|| self.block(&entry, 1)).await?;
+            self.release(&entry);
+            for (header, batch) in BatchIter::new(&cached.block.batches).map_while(Result::ok) {
+                let span = header.base_offset..header.next_offset().min(entry.end);
+                if header.is_control() || !may_beat(best, header.max_timestamp, span) {
+                    continue;
+                }
+                let scan = || {
+                    scan_records(batch, DECOMPRESSED_BYTES_MAX, |record| {
+                        let offset = header.base_offset.plus(record.offset_delta.into());
+                        let timestamp = header.record_timestamp(record.timestamp_delta);
+                        if may_beat(best, timestamp, offset..offset.next()) {
+                            best = Some((timestamp, offset, header.leader_epoch));
+                        }
+                    })
+                };
+                let corrupt = |_| Error::Corrupt(format!("for offset {}", header.base_offset));
+                spawn::in_place(scan).map_err(corrupt)?;
+            }
+        }
+        Ok(best)
+    }
+}

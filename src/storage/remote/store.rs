@@ -1,0 +1,179 @@
+//! Requests to the bucket: counted, limited in time and rate, and verified.
+
+use super::pace::Pace;
+use super::{Entry, Error, Home, Manifest};
+use crate::bucket::{Bucket, ConnectOptions};
+use crate::limits::remote::{
+    ATTACHED_URLS_MAX, DELETE_BATCH, HEAD_BYTES_MAX, REQUEST_BYTES_PER_MS_MIN, REQUEST_MS,
+};
+use crate::types::PartitionIndex;
+use bytes::Bytes;
+use futures::TryStreamExt as _;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+/// A node's use of the remote tier since its start. Retries of the store's client do not count.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Counts {
+    pub gets: u64,
+    pub puts: u64,
+    pub lists: u64,
+    pub deletes: u64,
+    pub errors: u64,
+    pub uploaded_bytes: u64,
+    pub downloaded_bytes: u64,
+    pub served_bytes: u64,
+    pub cache_bytes: u64,
+}
+
+/// What a node's stores share.
+#[derive(Debug, Default)]
+pub(super) struct Usage {
+    counts: Mutex<Counts>,
+    pub(super) uploads: Pace,
+    pub(super) downloads: Pace,
+}
+
+impl Usage {
+    pub(super) fn count<T>(&self, change: impl FnOnce(&mut Counts) -> T) -> T {
+        change(&mut self.counts.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// The objects under one URL.
+#[derive(Debug, Clone)]
+pub struct Store {
+    bucket: Bucket,
+    options: ConnectOptions,
+    usage: Arc<Usage>,
+    /// The buckets of restored topics.
+    others: Arc<Mutex<BTreeMap<String, Bucket>>>,
+}
+
+impl Store {
+    pub(super) fn new(bucket: Bucket, options: ConnectOptions, usage: Arc<Usage>) -> Self {
+        Self { bucket, options, usage, others: Arc::default() }
+    }
+
+    pub fn bucket(&self) -> &Bucket {
+        &self.bucket
+    }
+
+    /// The store that has the objects of `home`.
+    pub fn of(&self, home: &Home) -> Result<Self, Error> {
+        let Some(url) = &home.url else { return Ok(self.clone()) };
+        let mut others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
+        if !others.contains_key(url) {
+            let bucket = Bucket::open(url, self.options).map_err(Error::Unavailable)?;
+            if others.len() == ATTACHED_URLS_MAX {
+                others.pop_first();
+            }
+            others.insert(url.clone(), bucket);
+        }
+        Ok(Self { bucket: others[url].clone(), ..self.clone() })
+    }
+
+    async fn timed<T>(
+        &self,
+        bytes: u64,
+        request: impl Future<Output = io::Result<T>>,
+    ) -> io::Result<T> {
+        let limit = Duration::from_millis(REQUEST_MS + bytes / REQUEST_BYTES_PER_MS_MIN);
+        let result = tokio::time::timeout(limit, request).await.unwrap_or_else(|_| {
+            let cause = format!("the bucket did not respond within {} s", limit.as_secs());
+            Err(io::Error::new(ErrorKind::TimedOut, cause))
+        });
+        result.inspect_err(|_| self.usage.count(|it| it.errors += 1))
+    }
+
+    /// The verified bytes of an entry that a page of `home` lists.
+    pub(super) async fn load<T>(
+        &self,
+        home: &Home,
+        index: PartitionIndex,
+        entry: &Entry,
+        decode: impl FnOnce(&Bytes) -> Option<T>,
+    ) -> Result<T, Error> {
+        let home = entry.home.as_deref().unwrap_or(home);
+        let (store, name) = (self.of(home)?, home.object(index, entry));
+        let (position, length) = (u64::from(entry.position), u64::from(entry.length));
+        if entry.is_block() {
+            self.usage.downloads.admit(length).await;
+        }
+        self.usage.count(|it| it.gets += 1);
+        let request = store.bucket.get_range(&name, position..position + length);
+        let bytes = self.timed(length, request).await.map_err(|error| match error.kind() {
+            ErrorKind::NotFound => Error::Missing(name.clone()),
+            _ => Error::Unavailable(format!("cannot read {name}: {error}")),
+        })?;
+        self.usage.count(|it| it.downloaded_bytes += bytes.len() as u64);
+        let is_intact = bytes.len() as u64 == length && crc32c::crc32c(&bytes) == entry.crc;
+        is_intact.then(|| decode(&bytes)).flatten().ok_or_else(|| {
+            self.usage.count(|it| it.errors += 1);
+            Error::Corrupt(name)
+        })
+    }
+
+    /// Reads a manifest or index page past the cache.
+    pub async fn page(
+        &self,
+        home: &Home,
+        index: PartitionIndex,
+        entry: &Entry,
+    ) -> Result<Manifest, Error> {
+        self.load(home, index, entry, |bytes| Manifest::decode(entry, bytes)).await
+    }
+
+    /// A small object, if it exists.
+    pub async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
+        self.usage.count(|it| it.gets += 1);
+        Ok(self.timed(0, self.bucket.get(name, HEAD_BYTES_MAX)).await?.map(|(bytes, _)| bytes))
+    }
+
+    /// Waits until the quota for copies allows these bytes.
+    pub async fn admit_upload(&self, bytes: u64) {
+        self.usage.uploads.admit(bytes).await;
+    }
+
+    pub async fn put(&self, name: &str, chunks: Vec<Bytes>) -> Result<(), Error> {
+        let bytes = chunks.iter().map(|chunk| chunk.len() as u64).sum();
+        self.usage.count(|it| it.puts += 1);
+        self.timed(bytes, self.bucket.put_chunks(name, chunks)).await?;
+        self.usage.count(|it| it.uploaded_bytes += bytes);
+        Ok(())
+    }
+
+    pub async fn remove(&self, names: &[String]) -> Result<(), Error> {
+        for batch in names.chunks(DELETE_BATCH) {
+            self.usage.count(|it| it.deletes += 1);
+            // Some stores take a request for each object: allow 100 ms for one.
+            let allowance = batch.len() as u64 * 100 * REQUEST_BYTES_PER_MS_MIN;
+            self.timed(allowance, self.bucket.remove(batch)).await?;
+        }
+        Ok(())
+    }
+
+    /// Shows `is_garbage` the name of each object below `directory`, and deletes those it chooses.
+    pub async fn scan(
+        &self,
+        directory: &str,
+        mut is_garbage: impl FnMut(&str) -> bool,
+    ) -> Result<(), Error> {
+        self.usage.count(|it| it.lists += 1);
+        let (mut listing, mut garbage) = (self.bucket.list(directory)?, Vec::new());
+        while let Some(object) = self.timed(0, listing.try_next()).await? {
+            garbage.extend(is_garbage(&object.name).then_some(object.name));
+            if garbage.len() == DELETE_BATCH {
+                self.remove(&std::mem::take(&mut garbage)).await?;
+            }
+        }
+        self.remove(&garbage).await
+    }
+
+    pub async fn directories(&self, directory: &str) -> Result<Vec<String>, Error> {
+        self.usage.count(|it| it.lists += 1);
+        Ok(self.timed(HEAD_BYTES_MAX, self.bucket.directories(directory)).await?)
+    }
+}

@@ -1,0 +1,161 @@
+//! Deciding what a snapshot holds: the metadata, then the group offsets, then the end offsets.
+//!
+//! The order is the guarantee: a group commits only offsets that it has read, so every saved group
+//! offset lies within the saved records.
+
+use super::configs::Described;
+use super::format::{Configs, Partition, Resource, Snapshot, Topic};
+use super::session::{Bound, Offsets, offset_of};
+use super::transactions::TRANSACTIONS_TOPIC;
+use super::{Error, Session, TopicFilter};
+use crate::client::{self, cluster::TopicInfo};
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::limits::backup::CUT_ATTEMPTS;
+use crate::types::TimestampMs;
+use crate::types::restore::RESTORE_CONFIG;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Saved with the topic when a broker's settings supply them. Brokers with other settings would
+/// delete restored records.
+pub const RETENTION_KEYS: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
+
+/// Not saved, because they name brokers of the source.
+pub(super) const THROTTLE_KEYS: [&str; 2] =
+    ["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"];
+
+struct TopicConfigs {
+    own: Configs,
+    retention_ms: i64,
+    delete_retention_ms: i64,
+}
+
+impl From<Described> for TopicConfigs {
+    fn from(Described { mut own, of_broker, effective }: Described) -> Self {
+        own.retain(|key, value| {
+            !THROTTLE_KEYS.contains(&key.as_str()) && (key != RESTORE_CONFIG || !value.is_empty())
+        });
+        own.extend(of_broker.into_iter().filter(|(key, _)| RETENTION_KEYS.contains(&key.as_str())));
+        let number = |key: &str| effective.get(key).and_then(|text| text.trim().parse().ok());
+        let expires = effective.get("cleanup.policy").is_some_and(|text| text.contains("delete"));
+        Self {
+            own,
+            retention_ms: number("retention.ms").filter(|_| expires).unwrap_or(-1),
+            delete_retention_ms: number("delete.retention.ms").unwrap_or(0),
+        }
+    }
+}
+
+/// A snapshot without number, id or records.
+pub(super) async fn cut(session: &Session<'_>, filter: &TopicFilter) -> Result<Snapshot, Error> {
+    let mut attempts = 1;
+    loop {
+        let (snapshot, has_all_partitions) = try_cut(session, filter).await?;
+        if has_all_partitions {
+            return Ok(snapshot);
+        }
+        // Topics were created meanwhile, or the broker that listed them was behind.
+        if attempts == CUT_ATTEMPTS {
+            session.meter.warn("partitions created during the backup were not saved".to_owned());
+            return Ok(snapshot);
+        }
+        attempts += 1;
+    }
+}
+
+fn is_wanted(topic: &TopicInfo, filter: &TopicFilter) -> bool {
+    !topic.internal && filter.includes(&topic.name)
+}
+
+/// Also returns whether the snapshot has every partition that exists afterwards.
+async fn try_cut(session: &Session<'_>, filter: &TopicFilter) -> Result<(Snapshot, bool), Error> {
+    let taken_ms = SystemClock.now();
+    let listed = session.retrying(Some(&[]), async || session.admin.all_topics().await).await?;
+    let infos: Vec<_> = listed.topics.into_values().filter(|it| is_wanted(it, filter)).collect();
+    let names: Vec<&str> = infos.iter().map(|topic| topic.name.as_str()).collect();
+    let topic_configs = session.describe(Resource::Topic, &names, TopicConfigs::from).await?;
+    if let Some((name, _)) = topic_configs.iter().find(|(_, c)| c.own.contains_key(RESTORE_CONFIG))
+    {
+        return Err(Error::refused(
+            format!("topic '{name}' is being restored"),
+            "finish the restore or delete the topic, then run this command again",
+        ));
+    }
+    let configs = session.resource_configs().await?;
+    let listed = session.list_groups().await?;
+    let groups = session.read_groups(&listed).await?;
+    let share_groups = session.read_share_groups(&listed).await?;
+    let read = async || read_bounds(session, filter, &infos, &topic_configs, taken_ms).await;
+    let Bounds { topics, atomic, has_all_partitions } = session.retrying(None, read).await?;
+    let mut snapshot =
+        Snapshot { taken_ms, atomic, configs, topics, groups, share_groups, ..Default::default() };
+    snapshot.fit_groups();
+    session.save_lineage(&mut snapshot.topics).await?;
+    Ok((snapshot, has_all_partitions))
+}
+
+struct Bounds {
+    /// The listed topics that still exist, with their offsets.
+    topics: Vec<Topic>,
+    atomic: bool,
+    has_all_partitions: bool,
+}
+
+async fn read_bounds(
+    session: &Session<'_>,
+    filter: &TopicFilter,
+    infos: &[Arc<TopicInfo>],
+    configs: &BTreeMap<String, TopicConfigs>,
+    now: TimestampMs,
+) -> Result<Bounds, client::Error> {
+    let exists = |info: &&Arc<TopicInfo>| {
+        session.cluster.topic(&info.name).is_some_and(|current| current.id == info.id)
+    };
+    let infos: Vec<&Arc<TopicInfo>> = infos.iter().filter(exists).collect();
+    let partitions: Vec<(&str, i32)> = infos
+        .iter()
+        .flat_map(|info| (0..).take(info.partitions.len()).map(|index| (&*info.name, index)))
+        .collect();
+    let starts = session.offsets(partitions.iter().copied(), Bound::Start).await?;
+    let read = async || session.offsets(partitions.iter().copied(), Bound::HighWatermark).await;
+    let (ends, between_commits) = session.between_commits(read).await?;
+    // Configs and offsets were read by name, so they may be those of a recreated topic.
+    let current = session.admin.all_topics().await?.topics;
+    let mut topics = Vec::new();
+    for info in infos.into_iter().filter(exists) {
+        if let Some(configs) = configs.get(&info.name) {
+            topics.push(topic(info, configs, (&starts, &ends), now)?);
+        }
+    }
+    let saved: BTreeMap<_, _> = topics.iter().map(|it| (it.id, it.partitions.len())).collect();
+    let has_all_partitions = current
+        .values()
+        .all(|it| !is_wanted(it, filter) || saved.get(&it.id) == Some(&it.partitions.len()));
+    // A transaction may have written to a partition that is not saved.
+    let atomic =
+        between_commits && (has_all_partitions || !current.contains_key(TRANSACTIONS_TOPIC));
+    Ok(Bounds { topics, atomic, has_all_partitions })
+}
+
+fn topic(
+    info: &TopicInfo,
+    configs: &TopicConfigs,
+    (starts, ends): (&Offsets, &Offsets),
+    now: TimestampMs,
+) -> Result<Topic, client::Error> {
+    let partitions = (0..).take(info.partitions.len()).map(|index| {
+        let end = offset_of(ends, &info.name, index)?;
+        Ok(Partition::new(offset_of(starts, &info.name, index)?.min(end), end, now))
+    });
+    // A partition that is being reassigned has extra replicas.
+    let replicas = info.partitions.iter().map(|partition| partition.replicas.len()).min();
+    Ok(Topic {
+        name: info.name.clone(),
+        id: info.id,
+        replication_factor: i16::try_from(replicas.unwrap_or(1)).unwrap_or(i16::MAX),
+        configs: configs.own.clone(),
+        retention_ms: configs.retention_ms,
+        delete_retention_ms: configs.delete_retention_ms,
+        partitions: partitions.collect::<Result<_, client::Error>>()?,
+    })
+}

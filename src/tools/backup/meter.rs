@@ -1,0 +1,59 @@
+//! Progress and warnings of one command.
+
+use crate::limits::backup::WARNINGS_MAX;
+use std::cell::{Cell, RefCell};
+
+/// How far the current phase is.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Progress {
+    pub phase: &'static str,
+    /// Work in the phase's own unit. The total is 0 if it is unknown.
+    pub done: u64,
+    pub total: u64,
+    pub bytes: u64,
+}
+
+/// Collects progress and warnings, and passes progress on to an observer.
+pub struct Meter<'a> {
+    observer: &'a dyn Fn(Progress),
+    progress: Cell<Progress>,
+    warnings: RefCell<Vec<String>>,
+    omitted: Cell<usize>,
+}
+
+impl<'a> Meter<'a> {
+    /// `observer` is called for every change.
+    pub fn new(observer: &'a dyn Fn(Progress)) -> Self {
+        let (progress, warnings, omitted) = Default::default();
+        Self { observer, progress, warnings, omitted }
+    }
+
+    pub fn begin(&self, phase: &'static str, total: u64) {
+        self.progress.set(Progress { phase, total, ..Progress::default() });
+        self.advance(0, 0);
+    }
+
+    pub(super) fn advance(&self, work: u64, bytes: u64) {
+        let mut progress = self.progress.get();
+        progress.done += work;
+        progress.bytes += bytes;
+        self.progress.set(progress);
+        (self.observer)(progress);
+    }
+
+    pub(super) fn warn(&self, warning: String) {
+        let mut warnings = self.warnings.borrow_mut();
+        if warnings.len() < WARNINGS_MAX {
+            warnings.push(warning);
+        } else {
+            self.omitted.set(self.omitted.get() + 1);
+        }
+    }
+
+    /// The warnings so far.
+    pub fn warnings(&self) -> Vec<String> {
+        let omitted = self.omitted.get();
+        let more = (omitted > 0).then(|| format!("{omitted} more warnings"));
+        self.warnings.borrow().iter().cloned().chain(more).collect()
+    }
+}

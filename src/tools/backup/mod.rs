@@ -1,0 +1,56 @@
+//! Backup and restore of a running cluster, as an ordinary client (docs/operating/BACKUP.md).
+//!
+//! A directory or bucket holds snapshots. Each is a manifest that names immutable chunk files, most of which
+//! it shares with the snapshot before it.
+//!
+//! Invariants:
+//! - A snapshot exists only once all of its files are durable.
+//! - A restore changes nothing before it has verified the whole snapshot and checked the target.
+//! - Memory holds the manifest and a bounded number of requests.
+
+mod access;
+mod chunk;
+mod configs;
+mod copy;
+mod cut;
+mod directory;
+mod error;
+mod format;
+mod gaps;
+mod groups;
+mod lineage;
+mod load;
+mod meter;
+mod plan;
+mod remote;
+mod restore;
+mod rewrite;
+mod schemas;
+mod selection;
+mod session;
+mod shares;
+mod source;
+mod store;
+mod take;
+pub mod tier;
+mod transactions;
+mod verify;
+
+pub use cut::RETENTION_KEYS;
+pub use error::Error;
+pub use format::Resource;
+pub use format::Summary;
+pub use meter::Meter;
+pub use meter::Progress;
+pub use restore::RestoreOptions;
+pub use restore::RestoreReport;
+pub use restore::restore;
+pub use selection::TopicFilter;
+pub use session::Session;
+pub use store::Store;
+pub use take::BackupOptions;
+pub use take::backup;
+pub use verify::verify;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,310 @@
+//! A restore run: check everything, create marked topics, load them, commit offsets, release them.
+//!
+//! The target holds all state of a run: the markers say which topics belong to it, and the log ends
+//! say how far it is. Every step can be repeated.
+
+use super::configs::{describe_request, described};
+use super::format::{Resource, Snapshot, Summary, Topic};
+use super::load::{Loaded, Loader};
+use super::plan::{Job, Plan, listed, topic_marker};
+use super::session::{concurrently, offset_of};
+use super::tier::{Attachments, TierReport};
+use super::transactions::warn_unless_atomic;
+use super::verify::{verify_snapshot, warn_of_pending, warn_unless_caught_up};
+use super::{Error, Session, Store, TopicFilter};
+use crate::client::{self, group::coordinator::Coordinator};
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::protocol::ErrorCode;
+use crate::types::restore::RESTORE_CONFIG;
+use crate::types::{TimestampMs, TopicId};
+use futures::future::LocalBoxFuture;
+use serde::Serialize;
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+
+/// How to restore.
+#[derive(Debug)]
+pub struct RestoreOptions {
+    /// `None` selects the newest.
+    pub snapshot: Option<u32>,
+    /// `None` keeps each topic's, up to the number of brokers.
+    pub replication_factor: Option<i16>,
+    /// Set on every topic, over the saved configs.
+    pub topic_configs: Vec<(String, String)>,
+    /// The topics to restore.
+    pub topics: TopicFilter,
+    /// A new name for the one selected topic.
+    pub rename: Option<String>,
+    /// Leave out group offsets.
+    pub without_groups: bool,
+    /// Leave out users, ACLs and quotas.
+    pub without_access: bool,
+    /// Leave out the schema registry.
+    pub without_schemas: bool,
+    /// Check the backup and the target, and change nothing.
+    pub dry_run: bool,
+}
+
+/// A finished restore.
+#[derive(Debug, Serialize)]
+pub struct RestoreReport {
+    #[serde(flatten)]
+    pub summary: Summary,
+    pub target_cluster: String,
+    pub(crate) sent_bytes: u64,
+    /// Transactions that were open in the snapshot, counted in each of their partitions.
+    pub aborted_transactions: usize,
+    /// An interrupted run was continued.
+    pub resumed: bool,
+    pub dry_run: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tier: Option<TierReport>,
+}
+
+/// Where the records are.
+#[derive(Clone, Copy)]
+pub(super) enum Origin<'a> {
+    Backup(&'a Store),
+    Tier(&'a Attachments<'a>),
+}
+
+/// Loads a snapshot into the cluster.
+pub fn restore<'a>(
+    session: &'a Session<'_>,
+    store: &'a Store,
+    options: &'a RestoreOptions,
+) -> LocalBoxFuture<'a, Result<RestoreReport, Error>> {
+    Box::pin(restore_unboxed(session, store, options))
+}
+
+async fn restore_unboxed(
+    session: &Session<'_>,
+    store: &Store,
+    options: &RestoreOptions,
+) -> Result<RestoreReport, Error> {
+    let mut snapshot = store.select(options.snapshot).await?;
+    options.topics.narrow(store, &mut snapshot).await?;
+    apply_options(&mut snapshot, options)?;
+    let mut marker = format!("{}:{}", snapshot.number, snapshot.id);
+    // A renamed topic's name does not say which records it is being loaded with.
+    if let (Some(_), Some(topic)) = (&options.rename, snapshot.topics.first()) {
+        marker = format!("{marker}:{}", topic.id);
+    }
+    let job = Job { session, snapshot: &snapshot, options, marker };
+    // Verifying may take hours: report a conflict before, and look again after.
+    job.plan().await?;
+    verify_snapshot(store, &snapshot, session.meter, &mut HashSet::new()).await?;
+    let plan = job.plan().await?;
+    warn_of_pending(store, session.meter).await;
+    job.warn(&plan);
+    warn_unless_atomic(&snapshot, session.meter);
+    warn_unless_caught_up(&snapshot, session.meter);
+    job.finish(Origin::Backup(store), plan).await
+}
+
+/// Renames the selected topic, and drops what the options leave out.
+pub(super) fn apply_options(
+    snapshot: &mut Snapshot,
+    options: &RestoreOptions,
+) -> Result<(), Error> {
+    if let Some(name) = &options.rename {
+        let [topic] = &mut snapshot.topics[..] else {
+            let names: Vec<&str> = snapshot.topics.iter().map(|it| it.name.as_str()).collect();
+            let cause = format!("--as renames one topic, but --topic matches {}", listed(&names));
+            return Err(Error::refused(cause, "one --topic, with the whole name"));
+        };
+        topic.name.clone_from(name);
+    }
+    if options.without_groups || options.rename.is_some() {
+        (snapshot.groups, snapshot.share_groups) = Default::default();
+    }
+    if options.without_access {
+        snapshot.access = Default::default();
+    }
+    if options.without_schemas {
+        snapshot.schemas.clear();
+    }
+    Ok(())
+}
+
+impl<'a> Job<'a> {
+    pub(super) fn warn(&self, plan: &Plan<'_>) {
+        let meter = self.session.meter;
+        plan.warnings.iter().for_each(|warning| meter.warn(warning.clone()));
+        if self.options.topics.is_all() && !self.snapshot.selected.is_empty() {
+            let patterns: Vec<&str> = self.snapshot.selected.iter().map(String::as_str).collect();
+            meter.warn(format!(
+                "the snapshot was taken of these topics only: {}",
+                listed(&patterns)
+            ));
+        }
+        let names = |filter: &dyn Fn(&Topic) -> bool| -> Vec<&str> {
+            let topics = self.snapshot.topics.iter().filter(|topic| filter(topic));
+            topics.map(|topic| topic.name.as_str()).collect()
+        };
+        let reduced =
+            names(&|topic| self.replication_factor(topic, plan.brokers) < topic.replication_factor);
+        if !reduced.is_empty() {
+            meter.warn(format!("fewer replicas than in the source: {}", listed(&reduced)));
+        }
+        let now = SystemClock.now();
+        let expired = names(&|topic| {
+            let mut chunks = topic.partitions.iter().flat_map(|partition| &partition.chunks);
+            let is_old = |time: TimestampMs| time.0 >= 0 && now.since(time).0 > topic.retention_ms;
+            topic.retention_ms >= 0 && chunks.any(|chunk| is_old(chunk.max_timestamp))
+        });
+        let is_overridden = self.options.topic_configs.iter().any(|(key, _)| key == "retention.ms");
+        if !expired.is_empty() && !is_overridden {
+            meter.warn(format!(
+                "records are older than retention.ms, and will be deleted unless it is raised \
+                 (--config retention.ms=-1): {}",
+                listed(&expired)
+            ));
+        }
+    }
+
+    /// Carries out the plan, unless this is a dry run.
+    pub(super) async fn finish(
+        &self,
+        origin: Origin<'_>,
+        plan: Plan<'a>,
+    ) -> Result<RestoreReport, Error> {
+        let dry_run = self.options.dry_run;
+        let loaded = if dry_run { Vec::new() } else { self.run(origin, &plan).await? };
+        Ok(RestoreReport {
+            summary: self.snapshot.summary(),
+            sent_bytes: loaded.iter().map(|it| it.sent_bytes).sum(),
+            aborted_transactions: loaded.iter().map(|it| it.aborted_transactions).sum(),
+            resumed: !plan.survey.loading.is_empty(),
+            target_cluster: plan.target_cluster,
+            dry_run,
+            tier: None,
+        })
+    }
+
+    async fn run(&self, origin: Origin<'_>, plan: &Plan<'a>) -> Result<Vec<Loaded>, Error> {
+        let session = self.session;
+        session.restore_rights(&plan.access).await?;
+        session.import_schemas(&self.snapshot.schemas, false).await?;
+        session.alter(&plan.configs, false).await?;
+        let loading = self.create_topics(plan).await?;
+        let topics: Vec<&Topic> = loading.iter().map(|(topic, _)| *topic).collect();
+        let ends = self.ends(&topics).await?;
+
+        let (summary, ends) = (self.snapshot.summary(), &ends);
+        match origin {
+            Origin::Backup(_) => session.meter.begin("restoring", summary.bytes),
+            Origin::Tier(_) => session.meter.begin("attaching", summary.partitions as u64),
+        }
+        let loaded = concurrently(loading.iter().flat_map(|&(topic, target_id)| {
+            (0..).zip(&topic.partitions).map(move |(index, partition)| async move {
+                let restored = offset_of(ends, &topic.name, index)?;
+                let marker = &topic_marker(&self.marker, topic);
+                let loader = Loader { session, marker, topic, target_id, index };
+                match origin {
+                    Origin::Backup(store) => loader.run(store, partition, restored).await,
+                    Origin::Tier(tier) => {
+                        tier.load(&loader, restored).await.inspect(|_| session.meter.advance(1, 0))
+                    }
+                }
+            })
+        }))
+        .await?;
+
+        // A copy under another name continues no topic: the original may live on.
+        if self.options.rename.is_none() {
+            session.restore_lineage(&topics).await?;
+        }
+        self.commit_groups(&topics).await?;
+        session.restore_quotas(&plan.access).await?;
+        session.meter.begin("opening the topics", 0);
+        let releases: Vec<_> = topics.iter().map(|topic| self.release(topic)).collect();
+        session.alter(&releases, false).await?;
+        if let Some(last) = topics.last() {
+            self.wait_released(&last.name).await;
+        }
+        Ok(loaded)
+    }
+
+    /// Returns all marked topics, once the metadata has them.
+    async fn create_topics(&self, plan: &Plan<'a>) -> Result<Vec<(&'a Topic, TopicId)>, Error> {
+        let session = self.session;
+        session.meter.begin("creating topics", plan.survey.missing.len() as u64);
+        concurrently(plan.survey.missing.iter().map(|topic| {
+            let topic = self.marked_topic(topic, plan.brokers);
+            session.retrying(Some(&[]), async move || {
+                match session.admin.create_topic(&topic, false).await {
+                    // An earlier attempt may have succeeded. The survey checks the marker.
+                    Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(error),
+                    _ => {
+                        session.meter.advance(1, 0);
+                        Ok(())
+                    }
+                }
+            })
+        }))
+        .await?;
+        let survey = async || match self.survey().await {
+            Ok(survey) if !survey.missing.is_empty() => {
+                let what = format!("topic '{}'", survey.missing[0].name);
+                Err(client::Error::refused(what, ErrorCode::UnknownTopicOrPartition, None))
+            }
+            result => Ok(result),
+        };
+        Ok(session.retrying(Some(&[]), survey).await??.loading)
+    }
+
+    /// Topics that are released already may have newer offsets, and are left alone.
+    async fn commit_groups(&self, topics: &[&Topic]) -> Result<(), Error> {
+        let session = self.session;
+        let count = self.snapshot.groups.len() + self.snapshot.share_groups.len();
+        session.meter.begin("committing group offsets", count as u64);
+        let names: &BTreeSet<&String> = &topics.iter().map(|topic| &topic.name).collect();
+        concurrently(self.snapshot.groups.iter().map(|group| async move {
+            let offsets: Vec<_> =
+                group.offsets.iter().filter(|entry| names.contains(&entry.topic)).collect();
+            let committed = session.commit(&group.name, &offsets).await;
+            committed.map_err(|error| explain_members(&group.name, error))?;
+            session.meter.advance(1, 0);
+            Ok::<(), Error>(())
+        }))
+        .await?;
+        for group in &self.snapshot.share_groups {
+            let coordinator = Coordinator::new(Arc::clone(&session.cluster), &group.name);
+            let saved = group.partitions.iter().filter(|entry| names.contains(&entry.topic));
+            let jobs = saved.map(|entry| session.restore_share(&coordinator, &group.name, entry));
+            concurrently(jobs).await.map_err(|error| explain_members(&group.name, error))?;
+            session.meter.advance(1, 0);
+        }
+        Ok(())
+    }
+
+    /// Waits until the live brokers have applied the last release, and so accept producers.
+    async fn wait_released(&self, topic: &str) {
+        let session = self.session;
+        let request = describe_request(Resource::Topic, &[topic]);
+        let applied = async || {
+            for node in session.cluster.snapshot().brokers.into_keys() {
+                let configs = described(Resource::Topic, session.call(node, &request).await?)?;
+                if configs.values().any(|configs| configs.own.contains_key(RESTORE_CONFIG)) {
+                    let what = format!("waiting for broker {node}");
+                    return Err(client::Error::refused(what, ErrorCode::RequestTimedOut, None));
+                }
+            }
+            Ok(())
+        };
+        if let Err(error) = session.retrying(Some(&[]), applied).await {
+            session.meter.warn(format!("a broker may reject producers a little longer: {error}"));
+        }
+    }
+}
+
+fn explain_members(group: &str, error: client::Error) -> Error {
+    match error.code() {
+        Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => Error::refused(
+            format!("group '{group}' got members during the restore"),
+            "stop these consumers, then run this command again",
+        ),
+        _ => error.into(),
+    }
+}

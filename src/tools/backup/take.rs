@@ -1,0 +1,250 @@
+//! A backup run: cut a snapshot, reuse what the directory has, copy the rest, commit.
+
+use super::copy::{Copied, Copier, diverged};
+use super::format::{Chunk, Index, Partition, Snapshot, Summary, Topic};
+use super::session::concurrently;
+use super::transactions::warn_unless_atomic;
+use super::{Error, Meter, Session, Store, TopicFilter, cut};
+use crate::env::rng;
+use crate::limits::backup::{CHECKPOINT_MS, PASSES};
+use crate::types::{TimestampMs, TopicId};
+use futures::future::LocalBoxFuture;
+use serde::Serialize;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// How to take a backup.
+#[derive(Debug)]
+pub struct BackupOptions {
+    /// Reuse no earlier snapshot's files.
+    pub full: bool,
+    /// Snapshots to keep, including the new one. `None` keeps all.
+    pub keep: Option<usize>,
+    /// The topics to save.
+    pub topics: TopicFilter,
+    /// Leave out users, ACLs and quotas.
+    pub without_access: bool,
+    /// Leave out the schema registry.
+    pub without_schemas: bool,
+}
+
+/// A finished backup.
+#[derive(Debug, Serialize)]
+pub struct BackupReport {
+    #[serde(flatten)]
+    pub summary: Summary,
+    pub copied_records: u64,
+    pub copied_bytes: u64,
+    /// An interrupted run was continued.
+    pub resumed: bool,
+}
+
+/// The snapshot under construction, checkpointed as partitions advance.
+struct Pending<'a> {
+    store: &'a Store,
+    snapshot: RefCell<Snapshot>,
+    /// `None` while a checkpoint is being written.
+    checkpoint_due: Cell<Option<Instant>>,
+}
+
+impl Pending<'_> {
+    async fn update(&self, topic: usize, index: usize, partition: &Partition) -> Result<(), Error> {
+        self.snapshot.borrow_mut().topics[topic].partitions[index] = partition.clone();
+        let is_due = self.checkpoint_due.get().is_some_and(|due| Instant::now() >= due);
+        if is_due { self.checkpoint().await } else { Ok(()) }
+    }
+
+    async fn checkpoint(&self) -> Result<(), Error> {
+        self.checkpoint_due.set(None);
+        let begun = Instant::now();
+        let snapshot = self.snapshot.borrow().clone();
+        self.store.checkpoint(&snapshot).await?;
+        // Checkpoints of a large manifest take at most a tenth of the time.
+        let pause = (begun.elapsed() * 10).max(Duration::from_millis(CHECKPOINT_MS));
+        self.checkpoint_due.set(Some(Instant::now() + pause));
+        Ok(())
+    }
+}
+
+/// Adds a snapshot of the cluster to the backup.
+pub fn backup<'a>(
+    session: &'a Session<'_>,
+    store: &'a Store,
+    options: &'a BackupOptions,
+) -> LocalBoxFuture<'a, Result<BackupReport, Error>> {
+    Box::pin(backup_unboxed(session, store, options))
+}
+
+async fn backup_unboxed(
+    session: &Session<'_>,
+    store: &Store,
+    options: &BackupOptions,
+) -> Result<BackupReport, Error> {
+    let meter = session.meter;
+    meter.begin("reading metadata", 0);
+    let describe = async || session.admin.describe_cluster().await;
+    let cluster = session.retrying(Some(&[]), describe).await?.id;
+    let mut index = store.index_for(&cluster).await?;
+    if let Some(keep) = options.keep {
+        options.topics.check_keep(store, &index, keep).await?;
+    }
+    let interrupted = store.pending(&index).await.filter(|pending| pending.full || !options.full);
+    let resumed = interrupted.is_some();
+    let mut base = match interrupted {
+        None if !options.full => newest(store, &index, meter).await?,
+        base => base,
+    };
+    let full = options.full || base.as_ref().is_none_or(|base| resumed && base.full);
+    let id = TopicId(rng::id_bytes()).to_string();
+    let is_restricted = session.is_restricted().await;
+    let (mut passes, mut copied_records, mut copied_bytes) = (0, 0, 0);
+    let mut snapshot = loop {
+        let mut plan = Snapshot {
+            number: index.snapshots.last().map_or(1, |last| last.number.saturating_add(1)),
+            id: id.clone(),
+            cluster: cluster.clone(),
+            full,
+            caught_up: true,
+            selected: options.topics.patterns(),
+            ..cut::cut(session, &options.topics).await?
+        };
+        if let Some(pattern) = options.topics.unmatched(&plan) {
+            let cause = format!("the cluster has no topic that matches '{pattern}'");
+            return Err(Error::refused(cause, "purlin topic list"));
+        }
+        plan.atomic &= !is_restricted;
+        if !options.without_access {
+            plan.access = session.read_access().await?;
+        }
+        plan.note_extensions();
+        if let Some(base) = base.take() {
+            inherit(&mut plan, base, store, meter).await?;
+        }
+        store.prepare(&plan)?;
+        let (mut snapshot, copied) = copy_all(session, store, &plan).await?;
+        snapshot.atomic &= !copied.has_late_markers;
+        passes += 1;
+        copied_records += copied.records;
+        copied_bytes += copied.bytes;
+        // The first pass may have taken hours. A new cut brings the other partitions, the groups and
+        // recreated topics up to the partitions that read on.
+        let is_uneven = passes == 1 && (copied.extended || copied.deleted);
+        if passes == PASSES || !(is_uneven || snapshot.atomic != plan.atomic) {
+            break snapshot;
+        }
+        base = Some(snapshot);
+    };
+    if !options.without_schemas {
+        snapshot.schemas = session.read_schemas().await?;
+    }
+    snapshot.note_extensions();
+    if is_restricted {
+        let warning = "ACLs limit this principal; the snapshot holds only what it may describe";
+        meter.warn(warning.to_owned());
+    }
+    store.commit(&mut index, &snapshot, options.keep).await?;
+    warn_unless_atomic(&snapshot, meter);
+    if let Err(error) = store.sweep(&index).await {
+        meter.warn(format!("unused files were not removed: {error}"));
+    }
+    Ok(BackupReport { summary: snapshot.summary(), copied_records, copied_bytes, resumed })
+}
+
+async fn newest(
+    store: &Store,
+    index: &Index,
+    meter: &Meter<'_>,
+) -> Result<Option<Snapshot>, Error> {
+    let Some(entry) = index.snapshots.last() else { return Ok(None) };
+    match store.snapshot(entry).await {
+        Err(error @ Error::Corrupt { .. }) => {
+            meter.warn(format!("{error}; everything was copied again"));
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
+/// Takes over the chunks of `base` that are still within their logs. Topics are matched by id, so
+/// a recreated topic starts afresh.
+pub(super) async fn inherit(
+    plan: &mut Snapshot,
+    base: Snapshot,
+    store: &Store,
+    meter: &Meter<'_>,
+) -> Result<(), Error> {
+    let sizes = store.sizes(&base).await?;
+    let exists = |topic, index, chunk: &Chunk| {
+        sizes.get(&store.chunk_path(topic, index, chunk)) == Some(&chunk.bytes)
+    };
+    let mut saved: BTreeMap<TopicId, Topic> =
+        base.topics.into_iter().map(|topic| (topic.id, topic)).collect();
+    for topic in &mut plan.topics {
+        let Some(saved) = saved.remove(&topic.id) else { continue };
+        // If the retention was raised since, tombstones may have expired by the earlier one.
+        let raised_ms = topic.delete_retention_ms.saturating_sub(saved.delete_retention_ms).max(0);
+        for ((index, partition), mut old) in (0..).zip(&mut topic.partitions).zip(saved.partitions)
+        {
+            old.read_ms = TimestampMs(old.read_ms.0.saturating_sub(raised_ms));
+            old.chunks.retain(|chunk| chunk.next > partition.start);
+            if old.copied > partition.end {
+                meter.warn(diverged(&topic.name, index));
+            } else if !old.chunks.iter().all(|chunk| exists(topic.id, index, chunk)) {
+                meter.warn(format!(
+                    "files of {}-{index} are missing or truncated; it was copied again",
+                    topic.name
+                ));
+            } else if old.start <= partition.start && !old.chunks.is_empty() {
+                *partition = Partition { start: partition.start, end: partition.end, ..old };
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the complete snapshot, and what was copied of all partitions together.
+async fn copy_all(
+    session: &Session<'_>,
+    store: &Store,
+    plan: &Snapshot,
+) -> Result<(Snapshot, Copied), Error> {
+    let missing = plan.partitions().map(|(_, _, it)| it.end.since(it.copied).unsigned_abs());
+    session.meter.begin("copying", missing.sum());
+    let pending = Pending { store, snapshot: plan.clone().into(), checkpoint_due: None.into() };
+    pending.checkpoint().await?;
+    let shared = &pending;
+    let jobs = plan.topics.iter().enumerate().flat_map(|(place, topic)| {
+        (0..).zip(&topic.partitions).map(move |(index, partition): (i32, _)| async move {
+            let publish = async |state: &Partition| {
+                shared.update(place, index.unsigned_abs() as usize, state).await
+            };
+            let copier = Copier::new(session, store, (topic, index, partition));
+            copier.run(plan.taken_ms, publish).await.map(|copied| (topic, copied))
+        })
+    });
+    let result = concurrently(jobs).await;
+    if result.is_err() {
+        // The first error is the one to report; without this checkpoint a resume copies more.
+        let _ = pending.checkpoint().await;
+    }
+    let results = result?;
+
+    let deleted = results.iter().filter(|(_, copied)| copied.deleted);
+    let deleted: BTreeSet<&String> = deleted.map(|(topic, _)| &topic.name).collect();
+    for name in &deleted {
+        session.meter.warn(format!("topic '{name}' was deleted during the backup"));
+    }
+    let mut snapshot = pending.snapshot.take();
+    snapshot.topics.retain(|topic| !deleted.contains(&topic.name));
+    snapshot.fit_groups();
+    let mut all = Copied::default();
+    for (_, copied) in &results {
+        all.records += copied.records;
+        all.bytes += copied.bytes;
+        all.deleted |= copied.deleted;
+        all.extended |= copied.extended;
+        all.has_late_markers |= copied.has_late_markers;
+    }
+    Ok((snapshot, all))
+}

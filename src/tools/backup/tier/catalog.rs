@@ -1,0 +1,165 @@
+//! The catalog: all that a restore needs besides records (docs/contributing/FORMAT.md#the-catalog).
+//!
+//! Invariant: versions are immutable, and the highest name counts. A name begins with the position
+//! in the metadata log, so a deposed controller can neither hide nor remove its successor's.
+
+use crate::backup::Error;
+use crate::backup::access::Access;
+use crate::backup::format::{self, Configs, Group, GroupOffset, Resource, ResourceConfigs};
+use crate::backup::shares::{ShareGroup, SharePartition};
+use crate::bucket::Bucket;
+use crate::limits::backup::{LIVE_READ_ATTEMPTS, MANIFEST_BYTES_MAX};
+use crate::security::access::Rules;
+use crate::types::positions::Positions;
+use crate::types::tier::TopicFacts;
+use crate::types::{ClusterId, NodeId, TimestampMs, TopicId};
+use futures::TryStreamExt as _;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+
+/// A cluster without its records. Topic ids are spelled as in the bucket's names.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Catalog {
+    pub taken_ms: TimestampMs,
+    /// Since when some offsets or the schemas are only the last known ones.
+    pub partial_since_ms: Option<TimestampMs>,
+    /// By id.
+    pub topics: BTreeMap<String, CatalogTopic>,
+    /// Deleted topics whose heads may still exist.
+    pub deleted: BTreeSet<String>,
+    pub schemas: Vec<serde_json::Value>,
+    pub(super) configs: Vec<ResourceConfigs>,
+    pub(super) groups: Vec<Group>,
+    pub(super) share_groups: Vec<ShareGroup>,
+    pub(super) access: Access,
+}
+
+/// It has no offsets, so that an upload does not change the catalog.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CatalogTopic {
+    pub facts: TopicFacts,
+    /// The partitions that should have a head.
+    pub uploaded: Vec<i32>,
+    /// For partitions whose tiering was turned off: the generation up to which heads are void.
+    pub retired: BTreeMap<i32, u64>,
+}
+
+impl Catalog {
+    pub fn new(topics: BTreeMap<String, CatalogTopic>, rules: &Rules) -> Self {
+        Self { topics, access: Access::of_rules(rules), ..Self::default() }
+    }
+
+    pub fn add_configs(&mut self, resource: Resource, name: &str, values: Configs) {
+        if !values.is_empty() {
+            self.configs.push(ResourceConfigs { resource, name: name.to_owned(), values });
+        }
+    }
+
+    /// Takes the positions that were read, and those of `previous` for groups that were not.
+    pub fn set_groups(
+        &mut self,
+        read: &Positions,
+        previous: &Self,
+        is_unread: impl Fn(&str) -> bool,
+    ) {
+        let (ids, ids_before) = (self.topic_ids(), previous.topic_ids());
+        let names: BTreeMap<TopicId, &str> = ids.iter().map(|(name, id)| (*id, *name)).collect();
+        // An offset in a deleted topic must not apply to its namesake.
+        let survives = |topic: &str| ids.get(topic) == ids_before.get(topic);
+
+        let mut groups: Vec<Group> =
+            previous.groups.iter().filter(|it| is_unread(&it.name)).cloned().collect();
+        groups.iter_mut().for_each(|group| group.offsets.retain(|it| survives(&it.topic)));
+        for (name, rows) in &read.offsets {
+            let current = rows.iter().filter(|it| {
+                ids.get(&*it.topic).is_some_and(|id| *id == it.topic_id || it.topic_id.is_zero())
+            });
+            let offsets = current.map(|it| GroupOffset {
+                topic: it.topic.clone(),
+                partition: it.partition.0,
+                offset: it.offset,
+                metadata: it.metadata.clone(),
+            });
+            groups.push(Group { name: name.clone(), offsets: offsets.collect() });
+        }
+        groups.retain(|it| !it.offsets.is_empty());
+        groups.sort_by(|a, b| a.name.cmp(&b.name));
+
+        let mut shares: Vec<ShareGroup> =
+            previous.share_groups.iter().filter(|it| is_unread(&it.name)).cloned().collect();
+        shares.iter_mut().for_each(|group| group.partitions.retain(|it| survives(&it.topic)));
+        for (name, rows) in &read.shares {
+            let partitions = rows.iter().filter_map(|it| {
+                Some(SharePartition {
+                    topic: (*names.get(&it.topic_id)?).to_owned(),
+                    partition: it.partition.0,
+                    start: it.start,
+                    finished: it.finished.iter().map(|&range| range.into()).collect(),
+                })
+            });
+            shares.push(ShareGroup { name: name.clone(), partitions: partitions.collect() });
+        }
+        shares.retain(|it| !it.partitions.is_empty());
+        shares.sort_by(|a, b| a.name.cmp(&b.name));
+        (self.groups, self.share_groups) = (groups, shares);
+    }
+
+    fn topic_ids(&self) -> BTreeMap<&str, TopicId> {
+        let topics = self.topics.iter();
+        topics.filter_map(|(id, it)| Some((it.facts.name.as_str(), TopicId::parse(id)?))).collect()
+    }
+
+    /// Fails if no reader would accept the size.
+    pub fn encode(&self) -> io::Result<bytes::Bytes> {
+        let bytes = format::encode(self);
+        if bytes.len() as u64 > MANIFEST_BYTES_MAX {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        Ok(bytes.into())
+    }
+
+    /// The newest intact version. `skipped` is told of newer ones that are corrupt.
+    pub async fn newest(
+        bucket: &Bucket,
+        cluster: ClusterId,
+        skipped: impl Fn(&str),
+    ) -> Result<Option<Self>, Error> {
+        let directory = directory(cluster);
+        'listing: for _ in 0..LIVE_READ_ATTEMPTS {
+            let names = versions(bucket, cluster).await.map_err(Error::io(directory.as_ref()))?;
+            for name in names.iter().rev() {
+                let path = Path::new(name);
+                let found = bucket.get(name, MANIFEST_BYTES_MAX).await.map_err(Error::io(path))?;
+                let Some((bytes, _)) = found else { continue 'listing };
+                match format::decode(&bytes, path) {
+                    Err(Error::Corrupt { .. }) => skipped(name),
+                    decoded => return decoded.map(Some),
+                }
+            }
+            return Ok(None);
+        }
+        Err(Error::Interrupted(format!("{directory} keeps changing")))
+    }
+}
+
+fn directory(cluster: ClusterId) -> String {
+    format!("{cluster}/catalog")
+}
+
+/// The name of a writer's version, as of `applied` metadata entries.
+pub fn version(cluster: ClusterId, applied: u64, sequence: u64, writer: NodeId) -> String {
+    format!("{}/{applied:020}-{sequence:020}-{writer}", directory(cluster))
+}
+
+/// The names of the stored versions, oldest first.
+pub async fn versions(bucket: &Bucket, cluster: ClusterId) -> io::Result<BTreeSet<String>> {
+    let listed = bucket.list(&directory(cluster))?;
+    let mut names: BTreeSet<String> = listed.map_ok(|it| it.name).try_collect().await?;
+    names.retain(|name| {
+        let parts = name.rsplit('/').next().unwrap_or_default().split('-');
+        parts.map(|part| part.parse::<u64>().is_ok()).eq([true; 3])
+    });
+    Ok(names)
+}

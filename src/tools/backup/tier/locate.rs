@@ -1,0 +1,128 @@
+//! Recognising a tier, and choosing the cluster in it.
+
+use super::catalog::Catalog;
+use super::report::age;
+use crate::backup::Error;
+use crate::backup::plan::listed;
+use crate::bucket::{Bucket, ConnectOptions, Location};
+use crate::remote::{self, heads};
+use crate::types::ClusterId;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Component, PathBuf};
+
+/// A `purlin.remote.url`, with the clusters under it that the user may mean.
+#[derive(Debug)]
+pub struct Tier {
+    pub(super) url: String,
+    pub(super) bucket: Bucket,
+    clusters: Vec<ClusterId>,
+}
+
+/// `None` for a path that no node could have as its URL.
+fn url_of(location: &Location) -> Option<String> {
+    let path = match location {
+        Location::Bucket(url) => return Some(url.to_string()),
+        Location::Directory(path) => std::path::absolute(path).ok()?,
+    };
+    let goes_up = path.components().any(|part| part == Component::ParentDir);
+    let path: PathBuf =
+        if goes_up { path.canonicalize().ok()? } else { path.components().collect() };
+    Some(format!("file://{}", path.to_str()?.replace('%', "%25")))
+}
+
+async fn holds(bucket: &Bucket, cluster: ClusterId) -> io::Result<bool> {
+    let parts = bucket.directories(&cluster.to_string()).await?;
+    Ok(parts.iter().any(|part| part == "catalog" || part == "heads")
+        || bucket.head(&format!("{cluster}/owner")).await?.is_some())
+}
+
+async fn clusters(bucket: &Bucket) -> io::Result<Vec<ClusterId>> {
+    let mut found = Vec::new();
+    for cluster in bucket.directories("").await?.iter().filter_map(|it| ClusterId::parse(it)) {
+        found.extend(holds(bucket, cluster).await?.then_some(cluster));
+    }
+    Ok(found)
+}
+
+impl Tier {
+    /// The tier at `URL` or `URL/CLUSTER_ID`, if there is one.
+    pub async fn at(location: &Location, options: ConnectOptions) -> Result<Option<Self>, Error> {
+        let Some(url) = url_of(location) else { return Ok(None) };
+        if let Some(tier) = Self::of_cluster(&url, options).await {
+            return Ok(Some(tier));
+        }
+        // Opening the location as a backup explains missing credentials and bad directories.
+        let Ok(bucket) = Bucket::open(&url, options) else { return Ok(None) };
+        let clusters = match clusters(&bucket).await {
+            Err(_) if matches!(location, Location::Directory(_)) => Vec::new(),
+            found => found.map_err(Error::io(url.as_ref()))?,
+        };
+        Ok((!clusters.is_empty()).then_some(Self { url, bucket, clusters }))
+    }
+
+    async fn of_cluster(url: &str, options: ConnectOptions) -> Option<Self> {
+        let (url, last) = url.rsplit_once('/')?;
+        let (cluster, bucket) = (ClusterId::parse(last)?, Bucket::open(url, options).ok()?);
+        let exists = holds(&bucket, cluster).await.ok()?;
+        exists.then(|| Self { url: url.to_owned(), bucket, clusters: vec![cluster] })
+    }
+
+    /// A backup at a tier's URL would hide the tier from a restore, and one under a cluster's id
+    /// could be swept.
+    pub async fn refuse_backup(location: &Location, options: ConnectOptions) -> Result<(), Error> {
+        let url = url_of(location).unwrap_or_default();
+        let mut found = Self::at(location, options).await?;
+        for (end, _) in url.match_indices('/') {
+            found = found.or(Self::of_cluster(&url[..end], options).await);
+        }
+        let Some(Self { url, .. }) = found else { return Ok(()) };
+        let cause = format!("{url} holds the tiered storage of a cluster");
+        Err(Error::refused(cause, "another prefix or directory for the backup"))
+    }
+
+    /// The one cluster other than the target.
+    pub(super) async fn source(&self, target: &str) -> Result<ClusterId, Error> {
+        let others = self.clusters.iter().copied().filter(|it| it.to_string() != target);
+        let (others, url) = (others.collect::<Vec<_>>(), &self.url);
+        match others[..] {
+            [source] => Ok(source),
+            [] => Err(Error::refused(
+                format!("{url}/{target} is the target's own tier"),
+                "the --bootstrap of a new cluster, or the URL of the lost one",
+            )),
+            _ => {
+                let mut rows = Vec::new();
+                for cluster in others {
+                    let about = self.describe(cluster).await.unwrap_or_else(|it| it.to_string());
+                    rows.push(format!("{cluster} ({about})"));
+                }
+                Err(Error::refused(
+                    format!("{url} holds several clusters: {}", rows.join("; ")),
+                    format!("purlin cluster restore {url}/CLUSTER_ID"),
+                ))
+            }
+        }
+    }
+
+    async fn describe(&self, cluster: ClusterId) -> Result<String, Error> {
+        let catalog = Catalog::newest(&self.bucket, cluster, |_| ()).await?;
+        let heads = heads::all(&self.bucket, cluster).await.map_err(|it| self.failed(it))?;
+        let times = heads.values().map(|it| it.written).chain(catalog.iter().map(|it| it.taken_ms));
+        let Some(last) = times.max() else { return Ok("empty".to_owned()) };
+        let topics = catalog.iter().flat_map(|it| it.topics.values()).map(|it| &it.facts);
+        let topics = topics.chain(heads.values().map(|it| &it.topic));
+        let names = Vec::from_iter(topics.map(|it| it.name.as_str()).collect::<BTreeSet<_>>());
+        let names = if names.is_empty() { "none".to_owned() } else { listed(&names) };
+        Ok(format!("last write {} ago, topics: {names}", age(last)))
+    }
+
+    pub(super) fn failed(&self, error: remote::Error) -> Error {
+        if error.is_loss() {
+            let next = "bring the object back from the store's versions, or delete its partition's \
+                        heads to restore the rest";
+            return Error::refused(format!("{}: {error}", self.url), next);
+        }
+        Error::io(self.url.as_ref())(io::Error::other(error))
+    }
+}

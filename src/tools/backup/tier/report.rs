@@ -1,0 +1,146 @@
+//! What a restore from a tier brings, how old that is, and what it cannot bring.
+
+use super::contents::Contents;
+use crate::backup::format::Topic;
+use crate::backup::plan::{Job, TIERED_CONFIG, has_flag, listed};
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::limits::backup::SOURCE_SILENCE_MS;
+use crate::types::tier::Head;
+use crate::types::{PartitionIndex, TimestampMs};
+use serde::Serialize;
+
+const NOT_RESTORED: &str = "not restored: records that were not uploaded, producer and \
+    transactional ids, group members, delivery counts, replica placement, node settings and \
+    certificates";
+const TRANSACTIONS: &str = "transactions: read_committed consumers get no aborted or undecided \
+    record, but a committed transaction may be restored in part";
+
+/// The part of a restore's report that only a tier has.
+#[derive(Debug, Serialize)]
+pub struct TierReport {
+    pub(crate) url: String,
+    pub(crate) attached_partitions: usize,
+    pub attached_bytes: u64,
+    /// When the source last changed its catalog.
+    catalog_ms: Option<TimestampMs>,
+    /// The earliest and the latest of the partitions' last writes.
+    oldest_head_ms: Option<TimestampMs>,
+    newest_head_ms: Option<TimestampMs>,
+    /// Topics that were not tiered.
+    empty_topics: Vec<String>,
+    pub notes: Vec<String>,
+}
+
+/// The time since `time`, such as `3 min`.
+pub(super) fn age(time: TimestampMs) -> String {
+    match SystemClock.now().since(time).0.max(0) / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} d", seconds / 86_400),
+    }
+}
+
+fn names<'a>(job: &Job<'a>, filter: impl Fn(&Topic) -> bool) -> Vec<&'a str> {
+    job.snapshot.topics.iter().filter(|it| filter(it)).map(|it| it.name.as_str()).collect()
+}
+
+fn heads<'a>(contents: &'a Contents<'_>, topic: &Topic) -> Vec<&'a Head> {
+    let keys = (0..).take(topic.partitions.len()).map(|index| (topic.id, PartitionIndex(index)));
+    keys.filter_map(|key| contents.partitions.get(&key)).map(|it| &it.head).collect()
+}
+
+/// The `retention.ms` that the topic gets, if it is a limit.
+fn retention_ms(job: &Job<'_>, topic: &Topic) -> Option<i64> {
+    let given = job.options.topic_configs.iter().rfind(|(key, _)| key == "retention.ms");
+    let given = given.and_then(|(_, value)| value.trim().parse().ok());
+    Some(given.unwrap_or(topic.retention_ms)).filter(|ms| *ms >= 0)
+}
+
+impl TierReport {
+    /// Also gives the warnings.
+    pub(super) fn new(job: &Job<'_>, contents: &Contents<'_>) -> Self {
+        warn(job, contents);
+        let all: Vec<_> = job.snapshot.topics.iter().flat_map(|it| heads(contents, it)).collect();
+        let written = || all.iter().map(|head| head.written);
+        let catalog_ms = contents.catalog.as_ref().map(|catalog| catalog.taken_ms);
+        let url = format!("{}/{}", contents.url, contents.cluster);
+        let empty = names(job, |topic| !has_flag(&topic.configs, TIERED_CONFIG));
+        let expiring =
+            names(job, |it| retention_ms(job, it).is_some() && !heads(contents, it).is_empty());
+
+        let mut notes = Vec::new();
+        if let Some((newest, oldest)) = written().max().zip(written().min()) {
+            let (newest, oldest) = (age(newest), age(oldest));
+            let ages = if newest == oldest { newest } else { format!("{newest} to {oldest}") };
+            notes.push(format!("the partitions last wrote to the bucket {ages} ago"));
+            notes.push(format!("the records stay under {url}: do not delete it"));
+        }
+        if let Some(time) = catalog_ms {
+            notes.push(format!("everything except records was last saved {} ago", age(time)));
+        }
+        if !empty.is_empty() {
+            notes.push(format!("not tiered, so empty but with their configs: {}", listed(&empty)));
+        }
+        if !expiring.is_empty() {
+            notes.push(format!("records older than retention.ms expire: {}", listed(&expiring)));
+        }
+        notes.extend([NOT_RESTORED, TRANSACTIONS].map(str::to_owned));
+        Self {
+            url,
+            attached_partitions: all.len(),
+            attached_bytes: all.iter().map(|head| head.pointer.bytes).sum(),
+            catalog_ms,
+            oldest_head_ms: written().min(),
+            newest_head_ms: written().max(),
+            empty_topics: empty.into_iter().map(str::to_owned).collect(),
+            notes,
+        }
+    }
+}
+
+fn warn(job: &Job<'_>, contents: &Contents<'_>) {
+    let (meter, now) = (job.session.meter, SystemClock.now());
+    if now.since(contents.last_write).0 < SOURCE_SILENCE_MS {
+        meter.warn(format!(
+            "cluster {} wrote to the bucket {} ago, and may still be running; if so, stop it: \
+             records that it deletes are lost to the restored topics too",
+            contents.cluster,
+            age(contents.last_write)
+        ));
+    }
+    let expired = names(job, |topic| {
+        let mut newest = heads(contents, topic).into_iter().map(|it| it.pointer.max_timestamp);
+        retention_ms(job, topic)
+            .is_some_and(|ms| newest.any(|it| it.0 >= 0 && now.since(it).0 > ms))
+    });
+    if !expired.is_empty() {
+        meter.warn(format!(
+            "whole partitions are older than retention.ms, and will expire unless it is raised \
+             (--config retention.ms=-1): {}",
+            listed(&expired)
+        ));
+    }
+    let Some(catalog) = &contents.catalog else {
+        let warning = "the bucket has no catalog, so only topics with uploaded records are \
+                       restored, without groups, users, ACLs or schemas";
+        return meter.warn(warning.to_owned());
+    };
+    if let Some(since) = catalog.partial_since_ms {
+        meter.warn(format!(
+            "the source could not read some group offsets or its schemas; those are as of {} ago",
+            age(since)
+        ));
+    }
+    let headless = names(job, |topic| {
+        let lacks = |it: &i32| !contents.partitions.contains_key(&(topic.id, PartitionIndex(*it)));
+        catalog.topics.get(&topic.id.to_string()).is_some_and(|it| it.uploaded.iter().any(lacks))
+    });
+    if !headless.is_empty() {
+        meter.warn(format!(
+            "partitions with uploads have no head in the bucket, and come back empty; if the source \
+             had just been restored or recovered, restore its predecessor instead: {}",
+            listed(&headless)
+        ));
+    }
+}

@@ -1,0 +1,105 @@
+//! Failures of a pipeline, by what the runner does next.
+
+use super::record::Origin;
+use crate::client::{self, TransactionError};
+use crate::protocol::ErrorCode;
+
+/// A failure. Its text names the cause and the next step, and holds no secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The pipeline file is invalid.
+    #[error("{0}")]
+    Settings(String),
+    /// May pass: the runner backs off, and starts again from the stored position.
+    #[error("{0}")]
+    Outage(String),
+    /// Needs an operator: the pipeline stops.
+    #[error("{0}")]
+    Fatal(String),
+    /// A bad record, and no dead-letter topic: the pipeline stops.
+    #[error(
+        "bad record in {origin}: {cause}; correct the pipeline, or add a [dead_letter] topic for \
+         such records"
+    )]
+    Record { origin: Origin, cause: String },
+    /// Another process runs this pipeline now.
+    #[error("fenced: another instance has taken over this pipeline, or it was deleted")]
+    Fenced,
+}
+
+impl Error {
+    /// The text for the state topic, whose readers may have no access to the records.
+    pub(super) fn without_values(&self) -> String {
+        match self {
+            Self::Record { origin, .. } => format!("{BAD_RECORD}{origin}{CAUSE_OMITTED}"),
+            error => error.to_string(),
+        }
+    }
+}
+
+const BAD_RECORD: &str = "bad record in ";
+const CAUSE_OMITTED: &str = ": the instance's output has the cause";
+
+/// Removes the cause of a bad record from an error that release 1691147 stored.
+pub(super) fn without_values(stored: String) -> String {
+    match stored.split_once(": ") {
+        Some((start, _)) if start.starts_with(BAD_RECORD) => format!("{start}{CAUSE_OMITTED}"),
+        _ => stored,
+    }
+}
+
+impl From<client::Error> for Error {
+    fn from(error: client::Error) -> Self {
+        let may_pass = error.is_retriable()
+            || matches!(error, client::Error::DeliveryTimeout { .. } | client::Error::Closed)
+            || matches!(
+                error.code(),
+                Some(
+                    ErrorCode::RebalanceInProgress
+                        | ErrorCode::UnknownMemberId
+                        | ErrorCode::IllegalGeneration
+                        | ErrorCode::FencedMemberEpoch
+                        | ErrorCode::StaleMemberEpoch
+                        | ErrorCode::ConcurrentTransactions
+                        | ErrorCode::InvalidReplicationFactor
+                        | ErrorCode::UnknownServerError
+                )
+            );
+        if may_pass { Self::Outage(error.to_string()) } else { Self::Fatal(error.to_string()) }
+    }
+}
+
+impl From<TransactionError> for Error {
+    fn from(error: TransactionError) -> Self {
+        match &error {
+            TransactionError::Fenced(_) => Self::Fenced,
+            TransactionError::Abortable(cause) if is_permanent(cause) => {
+                Self::Fatal(error.to_string())
+            }
+            TransactionError::Fatal(_) | TransactionError::State(_) => {
+                Self::Fatal(error.to_string())
+            }
+            _ => Self::Outage(error.to_string()),
+        }
+    }
+}
+
+/// Whether a repeated transaction would fail in the same way.
+fn is_permanent(error: &client::Error) -> bool {
+    matches!(error, client::Error::RecordTooLarge { .. } | client::Error::Unsupported { .. })
+        || matches!(
+            error.code(),
+            Some(
+                ErrorCode::TopicAuthorizationFailed
+                    | ErrorCode::GroupAuthorizationFailed
+                    | ErrorCode::ClusterAuthorizationFailed
+                    | ErrorCode::TransactionalIdAuthorizationFailed
+                    | ErrorCode::SaslAuthenticationFailed
+                    | ErrorCode::MessageTooLarge
+                    | ErrorCode::RecordListTooLarge
+                    | ErrorCode::InvalidRecord
+                    | ErrorCode::InvalidTimestamp
+                    | ErrorCode::InvalidTopicException
+            )
+        )
+}

@@ -1,0 +1,468 @@
+//! Follows a set of files by polling: finds new ones, and keeps track of renames and truncations.
+//!
+//! Files are read in rounds: each up to its size at the start of the round, rotated files first
+//! and oldest first. That keeps the lines of one log in order, and no busy file starves the others.
+//!
+//! A file stays open until its position is committed, so that its deletion loses nothing. Wherever
+//! lines may have been lost all the same, the follower says so.
+
+mod archives;
+mod copies;
+mod discover;
+
+use super::found::Found;
+use super::keeper::{self, OpenFiles};
+use super::multiline::Joined;
+use super::names::{self, Entry, Glob};
+use super::position::{FileId, Mark, Position};
+use super::tail::{Framing, Read, Stamp, Tail};
+use super::{archive, failure};
+use crate::connect::connector::{Batch, PositionChanges, Positions};
+use crate::connect::error::Error;
+use crate::connect::record::Record;
+use crate::connect::report::{Report, lock};
+use crate::limits::connect as limits;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// Stored by the first scan. Rotated files from before that scan are not read.
+const STARTED_KEY: &str = "started";
+
+/// Its value. Release 1691147 stored `true`, and knew neither archives nor the targets of links.
+const STARTED_VERSION: u32 = 2;
+
+/// A rename can hide a file from a directory listing, so a listing with news is repeated.
+const LISTINGS_MAX: usize = 5;
+
+/// Files that the warning about unfinished records names.
+const UNFINISHED_SHOWN_MAX: usize = 20;
+
+/// What a follower is to read.
+pub(super) struct Options {
+    pub(super) globs: Arc<[Glob]>,
+    pub(super) rotate_wait: Duration,
+    pub(super) framing: Framing,
+}
+
+/// Which rotated files the next scan takes for history, and skips.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum History {
+    /// The pipeline's first scan.
+    All,
+    /// Those that release 1691147 did not list.
+    Unlisted,
+    None,
+}
+
+pub(super) struct Follower {
+    options: Options,
+    report: Arc<Report>,
+    committed: watch::Receiver<Positions>,
+    open_files: Arc<Mutex<OpenFiles>>,
+    tails: BTreeMap<FileId, Tail>,
+    /// Positions of files that are not open, and since when.
+    absent: BTreeMap<FileId, (Position, Instant)>,
+    /// The keys of the archives that need no reading, and when each was last listed.
+    archives: BTreeMap<String, Instant>,
+    /// Archives that could not be read: when, and why.
+    broken_archives: BTreeMap<String, (Instant, String)>,
+    /// Open files without a position, for the next listing. They may be deleted by now.
+    carried: Vec<Found>,
+    /// Apparent copies of followed files, with their last change.
+    copies: BTreeMap<FileId, (Stamp, Instant)>,
+    /// The paths that the last scan could not read.
+    unreadable: BTreeSet<PathBuf>,
+    /// Files of the current round, with the size up to which each is read.
+    round: VecDeque<(FileId, u64)>,
+    /// Positions that a scan has changed.
+    changes: PositionChanges,
+    history: History,
+    has_scanned: bool,
+    scan_due: Instant,
+}
+
+impl Follower {
+    pub(super) fn open(
+        options: Options,
+        report: Arc<Report>,
+        committed: watch::Receiver<Positions>,
+        open_files: Arc<Mutex<OpenFiles>>,
+    ) -> Result<Self, Error> {
+        let stored = committed.borrow().clone();
+        let mut follower = Self {
+            options,
+            report,
+            committed,
+            open_files,
+            tails: BTreeMap::new(),
+            absent: BTreeMap::new(),
+            archives: BTreeMap::new(),
+            broken_archives: BTreeMap::new(),
+            carried: Vec::new(),
+            copies: BTreeMap::new(),
+            unreadable: BTreeSet::new(),
+            round: VecDeque::new(),
+            changes: PositionChanges::new(),
+            history: match stored.get(STARTED_KEY) {
+                None => History::All,
+                Some(started) if started.is_boolean() => History::Unlisted,
+                Some(_) => History::None,
+            },
+            has_scanned: false,
+            scan_due: Instant::now(),
+        };
+        for (key, json) in stored {
+            if let Some(id) = FileId::from_key(&key) {
+                let position = serde_json::from_value(json).map_err(|error| {
+                    Error::Fatal(format!("the stored position {key} is malformed: {error}"))
+                })?;
+                follower.absent.insert(id, (position, Instant::now()));
+            } else if key.starts_with(archive::KEY_PREFIX) {
+                follower.archives.insert(key, Instant::now());
+            }
+        }
+        follower.count_losses(0);
+        follower.resume()?;
+        Ok(follower)
+    }
+
+    /// The next records or changed positions; an empty batch at the end of a round.
+    pub(super) fn next(&mut self) -> Result<Batch, Error> {
+        let mut has_scanned = false;
+        loop {
+            if !has_scanned && (self.round.is_empty() || Instant::now() >= self.scan_due) {
+                self.scan()?;
+                has_scanned = true;
+            }
+            if !self.changes.is_empty() {
+                return Ok(Batch {
+                    positions: std::mem::take(&mut self.changes),
+                    ..Batch::default()
+                });
+            }
+            let Some(&(id, end)) = self.round.front() else {
+                self.report_unfinished();
+                return Ok(Batch::default());
+            };
+            let Some(tail) = self.tails.get_mut(&id).filter(|tail| tail.position.mark.offset < end)
+            else {
+                self.round.pop_front();
+                continue;
+            };
+            let (is_complete, was_utf16) =
+                (is_complete(tail, self.options.rotate_wait), tail.is_utf16);
+            let read = tail.read(&self.options.framing, is_complete);
+            match read.map_err(|error| failure("read", &tail.path, &error))? {
+                Read::Batch(batch) => return Ok(batch),
+                Read::End if tail.is_utf16 => {
+                    if !was_utf16 {
+                        purlin_base::warn!(
+                            "{} is UTF-16, and is not read; convert it with iconv -f UTF-16 -t UTF-8",
+                            tail.path.display()
+                        );
+                    }
+                    self.round.pop_front();
+                    self.count_unreadable();
+                }
+                Read::End => {
+                    self.round.pop_front();
+                    if let Some(batch) = self.read_last_record(id)? {
+                        return Ok(batch);
+                    }
+                }
+                Read::Truncated => {
+                    self.round.clear();
+                    has_scanned = false;
+                }
+            }
+        }
+    }
+
+    /// Between rounds: when the next scan is due.
+    pub(super) fn idle_until(&self) -> Option<Instant> {
+        self.round.is_empty().then_some(self.scan_due)
+    }
+
+    /// Reads a file's last record of several lines, once it has ended. Rotation may have put its
+    /// last lines in the next file, which therefore waits.
+    fn read_last_record(&mut self, id: FileId) -> Result<Option<Batch>, Error> {
+        let Framing { bytes_max, multiline: Some(rule) } = &self.options.framing else {
+            return Ok(None);
+        };
+        let tail = &self.tails[&id];
+        let mut chain = vec![tail];
+        if tail.retired_at.is_some() {
+            let log = names::log_of(&tail.path);
+            chain.extend(self.tails.values().filter(|next| {
+                next.position.mark.offset == 0
+                    && next.unread_bytes() > 0
+                    && names::log_of(&next.path) == log
+                    && order(next) > order(tail)
+            }));
+            chain.sort_by_cached_key(|tail| order(tail));
+        }
+        let files: Vec<(&Tail, bool)> =
+            chain.iter().map(|tail| (*tail, is_complete(tail, self.options.rotate_wait))).collect();
+        let joined = rule.join(&files, *bytes_max);
+        let Some(Joined { value, parts }) =
+            joined.map_err(|error| failure("read", &tail.path, &error))?
+        else {
+            self.round.retain(|(id, _)| chain.iter().all(|tail| tail.id != *id));
+            return Ok(None);
+        };
+        let records = vec![Record::new(None, Some(value), tail.origin())];
+        let mut positions = PositionChanges::new();
+        for (id, buffer, count) in parts {
+            let tail = self.tails.get_mut(&id).expect("invariant: the part was read from it");
+            tail.advance(&buffer, count);
+            positions.extend([tail.store()]);
+        }
+        let positions_before = Box::new(|_: &Record| PositionChanges::new());
+        Ok(Some(Batch { records, positions, positions_before: Some(positions_before) }))
+    }
+
+    fn scan(&mut self) -> Result<(), Error> {
+        let started = Instant::now();
+        let mut truncated = self.find_truncated()?;
+        let mut scan = self.discover()?;
+        // The listing must follow each truncation, to have the copy that was made before it.
+        for _ in 0..LISTINGS_MAX {
+            let later = self.find_truncated()?;
+            if later.is_subset(&truncated) {
+                break;
+            }
+            truncated.extend(later);
+            self.carried = scan.new;
+            scan = self.discover()?;
+        }
+        self.open_archives(&mut scan);
+        self.report_unreadable(scan.unreadable);
+        let mut new = self.without_moved(scan.new, &scan.listed);
+        new.sort_by_cached_key(|found| {
+            let born_ns = super::position::born_ns(&found.metadata);
+            age(Stamp::of(&found.metadata), born_ns, found.path())
+        });
+        if !std::mem::replace(&mut self.has_scanned, true) {
+            self.report_gone();
+        }
+        for id in truncated {
+            self.restart(id, &mut new)?;
+        }
+        let mut starts = Vec::new();
+        for found in self.without_copies(new)? {
+            let is_history = self.is_history(&found);
+            starts.push((if is_history { at_end(&found)? } else { Position::default() }, found));
+        }
+        for (position, found) in starts {
+            self.follow(found, position);
+        }
+        self.update_names(&scan.listed);
+        if std::mem::replace(&mut self.history, History::None) != History::None {
+            self.changes.insert(STARTED_KEY.to_owned(), Some(STARTED_VERSION.into()));
+        }
+        self.close_finished();
+        if self.round.is_empty() {
+            self.plan_round()?;
+        }
+        let report = &self.report;
+        report.set_lag_bytes(self.tails.values().map(Tail::unread_bytes).sum());
+        report.set_gauge("open_files", "Files that the source follows", self.tails.len() as u64);
+        self.scan_due = keeper::next_scan(started);
+        lock(&self.open_files).scan_due = Some(self.scan_due);
+        Ok(())
+    }
+
+    fn find_truncated(&mut self) -> Result<BTreeSet<FileId>, Error> {
+        let mut truncated = BTreeSet::new();
+        for tail in self.tails.values_mut() {
+            if tail.is_truncated().map_err(|error| failure("read", &tail.path, &error))? {
+                truncated.insert(tail.id);
+            }
+        }
+        Ok(truncated)
+    }
+
+    fn is_history(&self, found: &Found) -> bool {
+        let Entry { path, target, is_match } = &found.handle.entry;
+        match self.history {
+            History::All => !found.handle.was_match && !is_match,
+            // That release read such a file through the link, unless it is newer than the last one.
+            History::Unlisted if target.is_some() && !is_match => {
+                let link = names::log_of(path).display().to_string();
+                let stored = self.committed.borrow();
+                let of_link = stored.values().filter(|position| position["path"] == *link);
+                let last_ns = of_link.filter_map(|position| position["born_ns"].as_u64()).max();
+                let born_ns = super::position::born_ns(&found.metadata);
+                born_ns.zip(last_ns).is_none_or(|(born_ns, last_ns)| born_ns < last_ns)
+            }
+            History::Unlisted => !is_match && !names::was_followed(&self.options.globs, path),
+            History::None => false,
+        }
+    }
+
+    fn follow(&mut self, found: Found, position: Position) {
+        // An archive is unpacked again after an outage, and then finds its position by content.
+        if !found.is_unpacked {
+            lock(&self.open_files).followed.insert(found.id(), found.handle.clone());
+        }
+        let mut tail = Tail::new(found, position);
+        let (key, json) = tail.store();
+        if self.committed.borrow().get(&key) != json.as_ref() || self.changes.contains_key(&key) {
+            self.changes.insert(key, json);
+        }
+        self.absent.remove(&tail.id);
+        self.tails.insert(tail.id, tail);
+    }
+
+    /// Closes files that are gone and fully committed, and forgets them after a while.
+    fn close_finished(&mut self) {
+        let committed = self.committed.borrow();
+        let is_finished = |tail: &Tail| {
+            !tail.is_listed
+                && is_complete(tail, self.options.rotate_wait)
+                && (tail.unread_bytes() == 0 || tail.is_utf16)
+                && committed.get(&tail.id.key()) == Some(&tail.position.to_json())
+        };
+        let finished: Vec<FileId> =
+            self.tails.values().filter(|tail| is_finished(tail)).map(|tail| tail.id).collect();
+        drop(committed);
+        for id in finished {
+            let Some(mut tail) = self.tails.remove(&id) else { continue };
+            lock(&self.open_files).followed.remove(&id);
+            if let Some(key) = tail.archive.take() {
+                self.skip_archive(key, &tail.path);
+            }
+            // A deleted file cannot return, and its inode will be reused.
+            if tail.is_deleted {
+                self.changes.insert(id.key(), None);
+            } else {
+                tail.position.is_closed = true;
+                self.changes.extend([tail.store()]);
+                self.absent.insert(id, (tail.position, Instant::now()));
+            }
+        }
+        let remembered = Duration::from_millis(limits::FILE_REMEMBERED_MS);
+        self.absent.retain(|id, (position, since)| {
+            let is_kept = since.elapsed() < remembered || position.is_below(&self.unreadable);
+            if !is_kept {
+                self.changes.insert(id.key(), None);
+            }
+            is_kept
+        });
+        self.archives.retain(|key, listed_at| {
+            let is_kept = listed_at.elapsed() < remembered || !self.unreadable.is_empty();
+            if !is_kept {
+                self.changes.insert(key.clone(), None);
+            }
+            is_kept
+        });
+    }
+
+    /// Sizes are taken after the listing, so a rotated file's includes all that precedes its successor.
+    fn plan_round(&mut self) -> Result<(), Error> {
+        for tail in self.tails.values_mut() {
+            tail.refresh().map_err(|error| failure("read", &tail.path, &error))?;
+        }
+        // Time alone can end a record of several lines.
+        let may_have_ended = |tail: &Tail| {
+            self.options.framing.multiline.is_some() || is_complete(tail, self.options.rotate_wait)
+        };
+        let has_lines = |tail: &&Tail| {
+            tail.unread_bytes() > 0
+                && (!tail.is_waiting || (!tail.is_utf16 && may_have_ended(tail)))
+        };
+        let mut due: Vec<&Tail> = self.tails.values().filter(has_lines).collect();
+        due.sort_by_cached_key(|tail| order(tail));
+        self.round = due.iter().map(|tail| (tail.id, tail.stamp.size)).collect();
+        Ok(())
+    }
+
+    /// Warns once of each path that cannot be read, and again if it recovers and fails again.
+    fn report_unreadable(&mut self, found: BTreeMap<PathBuf, String>) {
+        for (path, cause) in found.iter().filter(|(path, _)| !self.unreadable.contains(*path)) {
+            purlin_base::warn!("cannot read {}: {cause}; the other files go on", path.display());
+        }
+        self.unreadable = found.into_keys().collect();
+        self.count_unreadable();
+    }
+
+    fn count_unreadable(&self) {
+        let count = self.unreadable.len() + self.tails.values().filter(|it| it.is_utf16).count();
+        let help = "Files and directories that the source cannot read";
+        self.report.set_gauge("unreadable_files", help, count as u64);
+    }
+
+    /// Warns once of each file that disappeared while no instance had it open.
+    fn report_gone(&mut self) {
+        let paths = self.absent.values().map(|(position, _)| Path::new(&position.path));
+        let live = paths.filter(|path| names::base_of(path).is_none());
+        let open = self.tails.values().map(|tail| tail.path.as_path());
+        let logs: BTreeSet<PathBuf> = live.chain(open).map(names::log_of).collect();
+        let mut reported = Vec::new();
+        for (id, (position, _)) in &self.absent {
+            // Rotated files are deleted routinely, and a later file of their log tells of any loss.
+            let is_routine = !position.has_unread
+                && names::base_of(Path::new(&position.path)).is_some_and(|log| logs.contains(&log));
+            if !is_routine && !position.is_closed && !position.is_below(&self.unreadable) {
+                self.report_loss(&format!("the former {} is gone", position.path), position.mark);
+                reported.push(*id);
+            }
+        }
+        for (id, (position, _)) in self.absent.iter_mut().filter(|(id, _)| reported.contains(id)) {
+            position.is_closed = true;
+            self.changes.insert(id.key(), Some(position.to_json()));
+        }
+    }
+
+    fn report_loss(&self, event: &str, read: Mark) {
+        purlin_base::warn!("{event}; lines after byte {} are lost, if it had any", read.offset);
+        self.count_losses(1);
+    }
+
+    fn count_losses(&self, count: u64) {
+        let help = "Files that vanished or were truncated, and may have had unread lines";
+        self.report.raise_gauge("file_losses", help, count);
+    }
+
+    fn report_unfinished(&self) {
+        let what = match self.options.framing.multiline {
+            Some(_) => "its last record waits for the next one, a newline or multiline_wait",
+            None => "its last line waits for a newline",
+        };
+        let is_held = |tail: &&Tail| tail.is_waiting && !tail.is_utf16 && tail.unread_bytes() > 0;
+        let held = self.tails.values().filter(is_held).take(UNFINISHED_SHOWN_MAX);
+        let note = |tail: &Tail| {
+            format!("{} has {} unread bytes: {what}", tail.path.display(), tail.unread_bytes())
+        };
+        self.report.set_unfinished(held.map(note).collect());
+    }
+}
+
+/// Whether the writer has left the file for good.
+fn is_complete(tail: &Tail, rotate_wait: Duration) -> bool {
+    tail.is_unpacked
+        || tail.retired_at.is_some_and(|since| since.max(tail.changed_at).elapsed() >= rotate_wait)
+}
+
+/// Sorts files for reading. Deleted and compressed ones are the oldest, though an archive's time
+/// may be that of its compression.
+fn order(tail: &Tail) -> impl Ord + use<> {
+    let age = age(tail.stamp, tail.position.born_ns, &tail.path);
+    (tail.retired_at.is_none(), !tail.is_deleted, age)
+}
+
+/// Sorts the oldest file first, by its last write: a file is born before its copies, but has later
+/// lines. Within a clock tick, a higher rotation number is older.
+fn age(stamp: Stamp, born_ns: Option<u64>, path: &Path) -> impl Ord + use<> {
+    (stamp.modified_ns, born_ns, Reverse((path.as_os_str().len(), path.to_owned())))
+}
+
+fn at_end(found: &Found) -> Result<Position, Error> {
+    let mark = Mark::at(found.file(), found.metadata.len());
+    let mark = mark.map_err(|error| failure("read", found.path(), &error))?;
+    Ok(Position { mark: mark.unwrap_or_default(), ..Position::default() })
+}

@@ -1,0 +1,150 @@
+//! The file source: one record for each line, or for each group of lines.
+
+use super::follower::{Follower, Options};
+use super::found::open_regular;
+use super::keeper::{self, OpenFiles};
+use super::multiline::Multiline;
+use super::names::{self, Glob};
+use super::tail::Framing;
+use super::{blocking, failure};
+use crate::connect::connector::{Batch, Context, Positions, Reply, Source, SourceConnector};
+use crate::connect::error::Error;
+use crate::connect::report::lock;
+use crate::connect::settings::Settings;
+use crate::limits::connect as limits;
+use futures::future::BoxFuture;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+struct FileSource {
+    globs: Arc<[Glob]>,
+    rotate_wait: Duration,
+    multiline: Option<Multiline>,
+    open_files: Arc<Mutex<OpenFiles>>,
+}
+
+/// Parses `[source]` with `type = "file"`.
+pub(in crate::connect) fn parse(
+    settings: &mut Settings<'_>,
+) -> Result<Box<dyn SourceConnector>, Error> {
+    let paths = settings.strings("paths")?;
+    let rotate_wait = settings.duration("rotate_wait")?;
+    let multiline = Multiline::parse(settings)?;
+    let mut globs = Vec::new();
+    for path in paths.ok_or_else(|| settings.missing("paths", "paths = [\"logs/*.log\"]"))? {
+        settings.check_path("paths", &path)?;
+        if path == "-" || path == "/dev/stdin" {
+            let cause =
+                "cannot be standard input, which cannot be read again; use `purlin produce`";
+            return Err(settings.invalid("paths", cause));
+        }
+        if names::is_compressed(Path::new(&path)) {
+            return Err(settings.invalid("paths", "names compressed files; decompress them first"));
+        }
+        globs.push(Glob::parse(&path).map_err(|cause| settings.invalid("paths", cause))?);
+    }
+    let rotate_wait = rotate_wait.unwrap_or(Duration::from_millis(limits::ROTATE_WAIT_MS_DEFAULT));
+    Ok(Box::new(FileSource {
+        globs: globs.into(),
+        rotate_wait,
+        multiline,
+        open_files: Arc::default(),
+    }))
+}
+
+impl SourceConnector for FileSource {
+    fn summary(&self) -> String {
+        let patterns: Vec<&str> = self.globs.iter().map(|glob| glob.text.as_str()).collect();
+        format!("file {}", patterns.join(","))
+    }
+
+    fn check<'a>(&'a self, _context: &'a Context) -> Reply<'a, Vec<String>> {
+        let globs = self.globs.clone();
+        Box::pin(blocking(move || globs.iter().map(check_glob).collect()))
+    }
+
+    fn open<'a>(
+        &'a self,
+        context: &'a Context,
+        committed: watch::Receiver<Positions>,
+    ) -> Reply<'a, Box<dyn Source>> {
+        let (bytes_max, multiline) = (context.record_bytes_max, self.multiline.clone());
+        let options = Options {
+            globs: self.globs.clone(),
+            rotate_wait: self.rotate_wait,
+            framing: Framing { bytes_max, multiline },
+        };
+        let (report, open_files) = (context.report.clone(), self.open_files.clone());
+        Box::pin(blocking(move || {
+            for glob in options.globs.iter() {
+                if !list_one(glob)?.files.iter().any(is_matching_file) {
+                    purlin_base::warn!("{} matches no file yet", glob.text);
+                }
+            }
+            let follower = Follower::open(options, report, committed, open_files)?;
+            let source = Lines { follower: Arc::new(Mutex::new(follower)), idle_until: None };
+            Ok(Box::new(source) as Box<dyn Source>)
+        }))
+    }
+
+    fn watch(&self) -> Option<BoxFuture<'static, ()>> {
+        crate::env::descriptors::raise_limit();
+        Some(Box::pin(keeper::keep(self.globs.clone(), self.open_files.clone())))
+    }
+}
+
+fn check_glob(glob: &Glob) -> Result<String, Error> {
+    let listing = list_one(glob)?;
+    if let Some((path, cause)) = listing.unreadable.first_key_value() {
+        return Err(Error::Fatal(format!("cannot list {}: {cause}", path.display())));
+    }
+    let mut count = 0;
+    for entry in listing.files.iter().filter(|entry| is_matching_file(entry)) {
+        let opened = open_regular(entry.location());
+        count +=
+            usize::from(opened.map_err(|error| failure("open", &entry.path, &error))?.is_some());
+    }
+    Ok(match count {
+        0 => format!("{} matches no file yet", glob.text),
+        1 => format!("{} matches 1 readable file", glob.text),
+        count => format!("{} matches {count} readable files", glob.text),
+    })
+}
+
+fn list_one(glob: &Glob) -> Result<names::Listing, Error> {
+    if Path::new(&glob.text).metadata().is_ok_and(|metadata| !metadata.is_file()) {
+        let cause = format!("{} is not a regular file; for a directory, add /*.log", glob.text);
+        return Err(Error::Fatal(cause));
+    }
+    names::list(std::slice::from_ref(glob))
+}
+
+fn is_matching_file(entry: &names::Entry) -> bool {
+    entry.is_match && entry.location().is_file()
+}
+
+struct Lines {
+    follower: Arc<Mutex<Follower>>,
+    idle_until: Option<Instant>,
+}
+
+impl Source for Lines {
+    fn read(&mut self) -> Reply<'_, Batch> {
+        Box::pin(async move {
+            if let Some(due) = self.idle_until.take() {
+                tokio::time::sleep_until(due.into()).await;
+            }
+            let follower = self.follower.clone();
+            let (batch, idle_until) = blocking(move || {
+                let mut follower = lock(&follower);
+                let batch = follower.next()?;
+                Ok((batch, follower.idle_until()))
+            })
+            .await?;
+            self.idle_until = idle_until;
+            Ok(batch)
+        })
+    }
+}

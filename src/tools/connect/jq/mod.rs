@@ -1,0 +1,147 @@
+//! The jq transform: filter, map, split and re-key.
+//!
+//! Filters run in a child process, and the record that ends it is a bad record like any other.
+
+mod filter;
+mod worker;
+
+pub use worker::serve as serve_jq;
+
+use super::error::Error;
+use super::record::Record;
+use super::settings::Settings;
+use crate::jq::frame;
+use crate::jq::process::{Ended, Process};
+use crate::limits::connect as limits;
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+
+/// The `[transform]` section.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Program {
+    /// Turns a value into any number of values. Without it, values pass unchanged.
+    value: Option<String>,
+    /// Turns each result into its key.
+    key: Option<String>,
+    /// As `jq -R`.
+    is_text_input: bool,
+    /// As `jq -r`.
+    is_text_output: bool,
+}
+
+impl Program {
+    pub(super) fn parse(mut settings: Settings<'_>) -> Result<Self, Error> {
+        let formats = [("json", false), ("text", true)];
+        let program = Self {
+            value: settings.string("jq")?,
+            key: settings.string("key")?,
+            is_text_input: settings.choice("input", &formats)?.unwrap_or(false),
+            is_text_output: settings.choice("output", &formats)?.unwrap_or(false),
+        };
+        settings.finish()?;
+        if program.value.is_none() && program.key.is_none() {
+            return Err(settings.missing("jq", "jq = 'select(.level == \"error\")'"));
+        }
+        for (key, code) in [("jq", &program.value), ("key", &program.key)] {
+            if let Some(Err(cause)) = code.as_deref().map(filter::compile) {
+                return Err(settings.invalid(key, format!("does not compile: {cause}")));
+            }
+        }
+        Ok(program)
+    }
+}
+
+/// A program, and the process that runs it.
+pub(super) struct Transform {
+    program: Program,
+    record_bytes_max: usize,
+    process: Option<Process>,
+    /// So many records are sent one by one, because one of them ended the process.
+    suspects: usize,
+}
+
+impl Transform {
+    pub(super) fn new(program: Program, record_bytes_max: usize) -> Self {
+        Self { program, record_bytes_max, process: None, suspects: 0 }
+    }
+
+    fn start(&self) -> Result<Process, Error> {
+        let (program, record_bytes_max) = (self.program.clone(), self.record_bytes_max);
+        let setup = serde_json::to_vec(&worker::Setup { program, record_bytes_max });
+        let setup = setup.expect("invariant: a program is plain data");
+        Process::start("jq-worker", setup, limits::JQ_MS_MAX)
+            .map_err(|error| Error::Outage(format!("cannot start the jq process: {error}")))
+    }
+
+    /// Takes records from the front of `input`, and returns all their results. It may take none,
+    /// but repeated calls make progress.
+    pub(super) async fn apply(
+        &mut self,
+        input: &mut VecDeque<Record>,
+    ) -> Result<Vec<Record>, Error> {
+        let process = match self.process.take() {
+            Some(process) => process,
+            None => self.start()?,
+        };
+        let is_alone = self.suspects > 0;
+        let (request, sent) = encode(input, if is_alone { 1 } else { limits::BATCH_RECORDS_MAX });
+        let response = match process.exchange(&request).await {
+            Ok((process, response)) => {
+                self.process = Some(process);
+                response
+            }
+            Err(Ended::ByFilter(cause)) if is_alone => {
+                self.suspects = 0;
+                let bad = input.pop_front().map(|bad| Record { fault: Some(cause.into()), ..bad });
+                return Ok(Vec::from_iter(bad));
+            }
+            Err(Ended::Otherwise(cause)) if is_alone => {
+                return Err(Error::Outage(format!("the jq process ended: {cause}")));
+            }
+            Err(_) => {
+                self.suspects = sent;
+                return Ok(Vec::new());
+            }
+        };
+        self.suspects = self.suspects.saturating_sub(1);
+        decode(frame::Fields::new(response), input)
+            .ok_or_else(|| Error::Fatal("the jq process sent a malformed response".to_owned()))
+    }
+}
+
+/// Returns the request, and how many records it has.
+fn encode(input: &VecDeque<Record>, count_max: usize) -> (Vec<u8>, usize) {
+    let (mut request, mut count) = (Vec::new(), 0);
+    for record in input.iter().take(count_max) {
+        // Tombstones and bad records pass unchanged.
+        let value = record.value.as_deref().filter(|_| record.fault.is_none());
+        frame::put(&mut request, value);
+        frame::put(&mut request, value.and(record.key.as_deref()));
+        frame::put(&mut request, Some(record.origin.name().as_bytes()));
+        count += 1;
+        if request.len() >= limits::BATCH_BYTES {
+            break;
+        }
+    }
+    (request, count)
+}
+
+fn decode(mut response: frame::Fields, input: &mut VecDeque<Record>) -> Option<Vec<Record>> {
+    let mut output = Vec::new();
+    while let Some(tag) = response.tag() {
+        match tag {
+            worker::RESULT => {
+                let (key, value) = (response.field()?, response.field()?);
+                output.push(Record { key, value, ..input.front()?.clone() });
+            }
+            worker::DONE => drop(input.pop_front()?),
+            worker::UNCHANGED => output.push(input.pop_front()?),
+            worker::FAILED => {
+                let cause = String::from_utf8_lossy(&response.field()??).into();
+                output.push(Record { fault: Some(cause), ..input.pop_front()? });
+            }
+            _ => return None,
+        }
+    }
+    Some(output)
+}

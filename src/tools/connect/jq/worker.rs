@@ -1,0 +1,82 @@
+//! The jq process: runs a program on the records from stdin, within limits of time and memory.
+//!
+//! A request has value, key and source name of several records. Its response covers one or more of
+//! them, in order.
+
+use super::Program;
+use super::filter::{Filters, Input};
+use crate::connect::report::shorten;
+use crate::jq::frame;
+use crate::jq::sandbox::Sandbox;
+use crate::limits::connect as limits;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::time::{Duration, Instant};
+
+/// A key and a value follow. More results, or [`DONE`], come after them.
+pub(super) const RESULT: u8 = 0;
+/// The record has no more results.
+pub(super) const DONE: u8 = 1;
+/// The record is its own result.
+pub(super) const UNCHANGED: u8 = 2;
+/// The record is bad. The cause follows.
+pub(super) const FAILED: u8 = 3;
+
+/// The first request.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Setup {
+    pub(super) program: Program,
+    pub(super) record_bytes_max: usize,
+}
+
+/// Serves the parent process until it closes stdin.
+pub fn serve() -> io::Result<()> {
+    let (mut sandbox, setup) = Sandbox::open()?;
+    let Setup { program, record_bytes_max } = serde_json::from_slice(&setup)?;
+    let per_record = limits::JQ_MEMORY_PER_RECORD_BYTE * record_bytes_max as u64;
+    sandbox.limit(limits::JQ_MEMORY_BYTES + per_record, limits::JQ_MS_MAX)?;
+    let filters = Filters::new(&program, record_bytes_max).map_err(io::Error::other)?;
+    while let Some(request) = sandbox.receive()? {
+        let mut request = frame::Fields::new(request);
+        let (mut response, mut results, started) = (Vec::new(), 0, Instant::now());
+        while let (Some(value), Some(key), Some(source)) =
+            (request.field(), request.field(), request.field())
+        {
+            sandbox.begin_record();
+            let input = value.map(|value| Input { value, key, source: source.unwrap_or_default() });
+            results += respond(&filters, input, &mut response);
+            // The runner sends the rest again. That bounds its memory, and its wait.
+            if response.len() >= limits::WRITE_BYTES
+                || results >= 4 * limits::BATCH_RECORDS_MAX
+                || started.elapsed() >= Duration::from_millis(limits::JQ_MS_MAX)
+            {
+                break;
+            }
+        }
+        sandbox.respond(&response)?;
+    }
+    Ok(())
+}
+
+/// Adds one record's part of the response, and returns the number of its results.
+fn respond(filters: &Filters, input: Option<Input>, response: &mut Vec<u8>) -> usize {
+    let Some(input) = input else {
+        response.push(UNCHANGED);
+        return 0;
+    };
+    let start = response.len();
+    let outcome = filters.run(&input, |key, value| {
+        response.push(RESULT);
+        frame::put(response, key);
+        frame::put(response, Some(value));
+    });
+    match &outcome {
+        Ok(_) => response.push(DONE),
+        Err(cause) => {
+            response.truncate(start);
+            response.push(FAILED);
+            frame::put(response, Some(shorten(cause).as_bytes()));
+        }
+    }
+    outcome.unwrap_or(0)
+}

@@ -1,0 +1,167 @@
+//! Checks a pipeline before it runs, and deletes its state afterwards.
+
+use super::error::Error;
+use super::inspect;
+use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER};
+use super::run::{self, writer};
+use super::store::{self, Entry, STATE_TOPIC, View};
+use super::topics;
+use crate::client::admin::NewTopic;
+use crate::client::{Admin, Cluster};
+use crate::protocol::ErrorCode;
+use serde::Serialize;
+use std::sync::Arc;
+
+/// The result of one test.
+#[derive(Debug, Clone, Serialize)]
+pub struct Finding {
+    /// `file`, `source`, `sink`, `schemas`, `dead_letter` or `state`.
+    pub part: &'static str,
+    /// Whether the test passed.
+    pub ok: bool,
+    /// What was found.
+    pub message: String,
+}
+
+impl Finding {
+    /// That the pipeline file is valid.
+    pub fn valid(pipeline: &Pipeline) -> Self {
+        let (source, sink) = pipeline.route.summaries();
+        let steps = [
+            (pipeline.schemas.decodes(), " -> decode"),
+            (pipeline.transform.is_some(), " -> jq"),
+            (pipeline.schemas.encodes(), " -> encode"),
+        ];
+        let steps: String = steps.iter().filter(|step| step.0).map(|step| step.1).collect();
+        let message = format!("{}: {source}{steps} -> {sink}", pipeline.name);
+        Self { part: "file", ok: true, message }
+    }
+}
+
+/// What [`delete`] did.
+#[derive(Debug, Clone, Serialize)]
+pub struct Deleted {
+    /// The pipeline.
+    pub name: String,
+    /// State outside the cluster that was removed.
+    pub removed: Option<String>,
+    /// State outside the cluster that remains, because only the pipeline file can reach it.
+    pub remaining: Option<String>,
+}
+
+/// Tests every part of a pipeline, and changes nothing.
+pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> {
+    let context = run::context(pipeline);
+    let mut findings = Vec::new();
+    let mut add = |part, result: Result<Vec<String>, Error>| match result {
+        Ok(lines) => {
+            findings.extend(lines.into_iter().map(|message| Finding { part, ok: true, message }));
+        }
+        Err(error) => findings.push(Finding { part, ok: false, message: error.to_string() }),
+    };
+    if let Route::Import(source, _) = &pipeline.route {
+        add("source", source.check(&context).await);
+    }
+    for topic in pipeline.route.topics() {
+        let found = cluster.require_topic(topic).await.map_err(Error::from);
+        add("source", found.map(|info| exists(topic, info.partitions.len())));
+    }
+    match &pipeline.route {
+        Route::Export(_, sink) => add("sink", sink.check(&context).await),
+        Route::Import(_, sink) if sink.topic.contains(TABLE_PLACEHOLDER) => {
+            add("sink", Ok(vec![format!("topics {} are created as needed", sink.topic)]));
+        }
+        Route::Import(_, sink) | Route::Copy(_, sink) => {
+            let topic = topics::plain(&sink.topic, sink.partitions);
+            add("sink", check_topic(cluster, &topic, |_| Ok(())).await);
+        }
+    }
+    add("schemas", pipeline.schemas.check(cluster).await);
+    if let Some(name) = &pipeline.dead_letter {
+        let topic = topics::plain(name, None);
+        add("dead_letter", check_topic(cluster, &topic, writer::verify_dead_letters).await);
+    }
+    add("state", check_topic(cluster, &store::new_topic(cluster), store::verify).await);
+    findings
+}
+
+async fn check_topic(
+    cluster: &Arc<Cluster>,
+    topic: &NewTopic,
+    verify: fn(&topics::Topic) -> Result<(), Error>,
+) -> Result<Vec<String>, Error> {
+    if let Some(found) = topics::find(cluster, &topic.name).await? {
+        return verify(&found).map(|()| exists(&topic.name, found.partitions));
+    }
+    Admin::new(cluster.clone()).create_topic(topic, true).await?;
+    Ok(vec![format!("topic {} will be created", topic.name)])
+}
+
+fn exists(topic: &str, partitions: usize) -> Vec<String> {
+    let plural = if partitions == 1 { "" } else { "s" };
+    vec![format!("topic {topic} has {partitions} partition{plural}")]
+}
+
+/// Removes a pipeline's stored state, and with its `file` also the state outside the cluster.
+/// Returns `None` if neither is known. `force` skips the test for live instances.
+pub async fn delete(
+    cluster: &Arc<Cluster>,
+    name: &str,
+    file: Option<&Pipeline>,
+    force: bool,
+) -> Result<Option<Deleted>, Error> {
+    let described = inspect::describe(cluster, name).await?;
+    if described.is_none() && file.is_none() {
+        return Ok(None);
+    }
+    let statuses = described.map(|description| description.statuses).unwrap_or_default();
+    if let Some(alive) = statuses.iter().find(|status| status.state.is_alive() && !force) {
+        return Err(Error::Fatal(format!(
+            "pipeline {name} is still running as instance {}; stop it first, or pass --force if it \
+             was killed",
+            alive.instance
+        )));
+    }
+    match Admin::new(cluster.clone()).delete_group(&store::client_name(name)).await {
+        Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => {
+            return Err(Error::Fatal(format!(
+                "{error}; stop the pipeline's instances, and wait until the sessions of killed ones \
+                 expire (45 s by default)"
+            )));
+        }
+        Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => return Err(error.into()),
+        _ => {}
+    }
+    // The cluster's state goes last: if this fails, `list` still shows the pipeline.
+    let (removed, remaining) = match file {
+        Some(pipeline) => (delete_external(pipeline).await?, None),
+        None => (None, statuses.first().and_then(|status| status.external_state.clone())),
+    };
+    if topics::find(cluster, STATE_TOPIC).await?.is_some() {
+        delete_stored(cluster, name).await?;
+    }
+    Ok(Some(Deleted { name: name.to_owned(), removed, remaining }))
+}
+
+async fn delete_external(pipeline: &Pipeline) -> Result<Option<String>, Error> {
+    let context = run::context(pipeline);
+    match &pipeline.route {
+        Route::Import(source, _) => source.delete(&context).await?,
+        Route::Export(_, sink) => sink.delete(&context).await?,
+        Route::Copy(..) => {}
+    }
+    Ok(context.report.status().external_state)
+}
+
+/// Uses the source's transactional id, which fences an instance that is still running.
+async fn delete_stored(cluster: &Arc<Cluster>, name: &str) -> Result<(), Error> {
+    let mut producer = writer::producer(cluster, store::client_name(name), 0).await?;
+    let stored = store::load(cluster, name, View::Complete).await?;
+    let positions = stored.positions.keys().map(|key| Entry::Position(key));
+    let statuses = stored.statuses.keys().map(|instance| Entry::Status(instance));
+    producer.begin().await?;
+    for entry in positions.chain(statuses).chain([Entry::Owner]).collect::<Vec<_>>() {
+        producer.send(store::remove(name, entry)).await?;
+    }
+    Ok(producer.commit().await?)
+}

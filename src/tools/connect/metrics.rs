@@ -1,0 +1,48 @@
+//! An instance's metrics, served over HTTP in the Prometheus format.
+
+use super::report::{Report, State};
+use crate::metrics::{CONTENT_TYPE, Page};
+use axum::Router;
+use axum::http::header;
+use axum::routing::get;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+
+/// Serves `/metrics` until it is dropped.
+pub async fn serve(listener: TcpListener, pipeline: String, report: Arc<Report>) {
+    let scrape = move || {
+        std::future::ready(([(header::CONTENT_TYPE, CONTENT_TYPE)], page(&pipeline, &report)))
+    };
+    if let Err(error) = axum::serve(listener, Router::new().route("/metrics", get(scrape))).await {
+        purlin_base::warn!("metrics are no longer served: {error}");
+    }
+}
+
+fn page(pipeline: &str, report: &Report) -> String {
+    let status = report.status();
+    let counts = status.counts;
+    let mut page = Page::default();
+    let row = |value: u64| [([pipeline.to_owned()], value)];
+    for (name, help, value) in [
+        ("records_read", "Records taken from the source and committed", counts.read),
+        ("records_written", "Records committed to the sink", counts.written),
+        ("written_bytes", "Keys, values and headers committed to the sink", counts.written_bytes),
+        ("dead_letters", "Records sent to the dead-letter topic", counts.dead_letters),
+        ("commits", "Commits to the sink", status.commits),
+        ("retries", "Outages after which the pipeline started again", status.retries),
+    ] {
+        page.counters(&format!("purlin_connect_{name}"), help, ["pipeline"], row(value));
+    }
+    let mut gauge = |name: &str, help: &str, value: u64| {
+        page.gauges(&format!("purlin_connect_{name}"), help, ["pipeline"], row(value));
+    };
+    let is_running = status.state == State::Running;
+    gauge("running", "1 unless the pipeline is starting or retrying", u64::from(is_running));
+    if let Some(lag) = status.lag {
+        gauge(&format!("lag_{}", status.lag_unit()), "Input that is not read yet", lag);
+    }
+    for (name, value) in &status.gauges {
+        gauge(name, report.help(name), *value);
+    }
+    page.finish()
+}

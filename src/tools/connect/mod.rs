@@ -1,0 +1,43 @@
+//! Connectors: pipelines between topics, files and PostgreSQL, run as a client.
+//!
+//! `pipeline` parses a pipeline file, and `run` executes it. `connector` is the interface of a source
+//! or sink. Apart from the cluster's own schema registry, only standard Kafka APIs are used, so any
+//! compatible cluster works.
+
+mod connector;
+mod error;
+mod file;
+mod inspect;
+mod jq;
+mod manage;
+mod metrics;
+#[cfg(test)]
+mod mutations;
+mod pipeline;
+mod postgres;
+mod record;
+mod registry;
+mod report;
+mod run;
+mod schemas;
+mod settings;
+mod store;
+mod topics;
+
+pub use error::Error;
+pub use inspect::Description;
+pub use inspect::describe;
+pub use inspect::list;
+pub use jq::serve_jq;
+pub use manage::Deleted;
+pub use manage::Finding;
+pub use manage::check;
+pub use manage::delete;
+pub use metrics::serve as serve_metrics;
+pub use pipeline::Pipeline;
+pub use pipeline::check_name;
+pub use report::State;
+pub use report::Status;
+pub use run::Options;
+pub use run::Runner;
+pub use store::STATE_TOPIC;

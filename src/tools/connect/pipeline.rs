@@ -1,0 +1,272 @@
+//! The pipeline file: one source, an optional transform, and one sink.
+
+use super::connector::{SinkConnector, SourceConnector};
+use super::error::Error;
+use super::jq;
+use super::registry::{self, Parse};
+use super::schemas::Schemas;
+use super::settings::{self, Settings};
+use super::store::STATE_TOPIC;
+use crate::limits::connect as limits;
+use crate::types::TopicName;
+use std::path::Path;
+use std::time::Duration;
+
+/// In a sink's topic, this stands for the table that a record came from.
+pub(super) const TABLE_PLACEHOLDER: &str = "{table}";
+
+/// A valid pipeline.
+pub struct Pipeline {
+    /// The key of its stored state.
+    pub name: String,
+    pub(super) route: Route,
+    pub(super) transform: Option<jq::Program>,
+    pub(super) schemas: Schemas,
+    pub(super) dead_letter: Option<String>,
+    pub(super) record_bytes_max: usize,
+    pub(super) commit_interval: Duration,
+}
+
+/// Source and sink. At least one is a topic.
+pub(super) enum Route {
+    Import(Box<dyn SourceConnector>, TopicSink),
+    Copy(TopicSource, TopicSink),
+    Export(TopicSource, Box<dyn SinkConnector>),
+}
+
+/// `[source]` with `type = "topic"`.
+pub(super) struct TopicSource {
+    pub(super) topics: Vec<String>,
+    /// Whether to continue after records that were deleted before they were read.
+    pub(super) skips_deleted: bool,
+}
+
+/// `[sink]` with `type = "topic"`.
+pub(super) struct TopicSink {
+    /// May contain [`TABLE_PLACEHOLDER`].
+    pub(super) topic: String,
+    /// For a topic that has to be created.
+    pub(super) partitions: Option<i32>,
+}
+
+enum End<T, C: ?Sized> {
+    Topic(T),
+    Other(Box<C>),
+}
+
+impl Pipeline {
+    /// Reads a pipeline file, with the secrets that it refers to.
+    pub fn load(path: &Path) -> Result<Self, Error> {
+        let file = path.display().to_string();
+        let text = settings::read_text(path).map_err(|error| {
+            Error::Settings(format!("cannot read the pipeline file {file}: {error}"))
+        })?;
+        Self::parse(&file, &text.replace("\r\n", "\n").replace('\r', "\n"))
+    }
+
+    fn parse(file: &str, text: &str) -> Result<Self, Error> {
+        let mut top = Settings::parse(file, text)?;
+        let name = top.string("name")?;
+        let record_bytes_max =
+            top.integer("max_record_bytes", 1..=limits::RECORD_BYTES_MAX as u64)?;
+        let commit_interval = top.duration("commit_interval")?;
+        let (source, transform) = (top.section("source")?, top.section("transform")?);
+        let (sink, dead_letter) = (top.section("sink")?, top.section("dead_letter")?);
+        let (decode, encode) = (top.section("decode")?, top.section("encode")?);
+        let schema_registry = top.section("schema_registry")?;
+        top.finish()?;
+        let name = name.ok_or_else(|| top.missing("name", "name = \"errors\", before [source]"))?;
+        check_name(&name).map_err(|cause| top.invalid("name", cause))?;
+        let commit_interval =
+            commit_interval.unwrap_or(Duration::from_millis(limits::COMMIT_INTERVAL_MS_DEFAULT));
+        if !(1..=limits::COMMIT_INTERVAL_MS_MAX.into()).contains(&commit_interval.as_millis()) {
+            let cause = format!("must be from 1ms to {}ms", limits::COMMIT_INTERVAL_MS_MAX);
+            return Err(top.invalid("commit_interval", cause));
+        }
+        let mut source = source.ok_or_else(|| top.missing("source", "[source]"))?;
+        let mut sink = sink.ok_or_else(|| top.missing("sink", "[sink]"))?;
+        let route = parse_route(&mut source, &mut sink)?;
+        if encode.is_some() && route.topic_sink().is_none() {
+            return Err(top.invalid("encode", "needs a topic as the sink"));
+        }
+        if decode.is_some() && route.topics().is_empty() {
+            return Err(top.invalid("decode", "needs a topic as the source"));
+        }
+        Ok(Self {
+            name,
+            schemas: Schemas::parse(decode, encode, schema_registry)?,
+            transform: transform.map(jq::Program::parse).transpose()?,
+            dead_letter: dead_letter.map(|table| parse_dead_letter(table, &route)).transpose()?,
+            route,
+            record_bytes_max: record_bytes_max
+                .map_or(limits::RECORD_BYTES_DEFAULT, |bytes| bytes as usize),
+            commit_interval,
+        })
+    }
+}
+
+impl Route {
+    /// The topics that are read.
+    pub(super) fn topics(&self) -> &[String] {
+        match self {
+            Self::Import(..) => &[],
+            Self::Copy(source, _) | Self::Export(source, _) => &source.topics,
+        }
+    }
+
+    /// The sink, if it is a topic.
+    pub(super) fn topic_sink(&self) -> Option<&TopicSink> {
+        match self {
+            Self::Import(_, sink) | Self::Copy(_, sink) => Some(sink),
+            Self::Export(..) => None,
+        }
+    }
+
+    /// Source and sink, in one line each.
+    pub(super) fn summaries(&self) -> (String, String) {
+        let topics = || format!("topic {}", self.topics().join(","));
+        match self {
+            Self::Import(source, sink) => (source.summary(), format!("topic {}", sink.topic)),
+            Self::Copy(_, sink) => (topics(), format!("topic {}", sink.topic)),
+            Self::Export(_, sink) => (topics(), sink.summary()),
+        }
+    }
+}
+
+/// What [`TABLE_PLACEHOLDER`] stands for in the topic of `table`.
+pub(super) fn topic_part(table: &str) -> String {
+    table.replace(|character| !is_name_char(character), "_")
+}
+
+/// Checks the name of a pipeline or an instance. The error continues a sentence about the name.
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_valid = name.len() <= limits::NAME_CHARS_MAX
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.chars().all(is_name_char);
+    is_valid.then_some(()).ok_or_else(|| {
+        format!(
+            "must start with an ASCII letter or digit, and have at most {} of those, '.', '_' and '-'",
+            limits::NAME_CHARS_MAX
+        )
+    })
+}
+
+/// Whether a character may be part of a pipeline's or topic's name.
+pub(super) fn is_name_char(character: char) -> bool {
+    character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-')
+}
+
+fn parse_route(source: &mut Settings<'_>, sink: &mut Settings<'_>) -> Result<Route, Error> {
+    let from = parse_end(source, registry::SOURCES, parse_topic_source)?;
+    let to = parse_end(sink, registry::SINKS, parse_topic_sink)?;
+    if let End::Topic(to) = &to
+        && to.topic.contains(TABLE_PLACEHOLDER)
+        && source.string("type")?.is_some_and(|kind| kind == "file" || kind == "topic")
+    {
+        return Err(sink.invalid("topic", "has {table}, which needs a database as the source"));
+    }
+    match (from, to) {
+        (End::Other(from), End::Topic(to)) => Ok(Route::Import(from, to)),
+        (End::Topic(from), End::Other(to)) => Ok(Route::Export(from, to)),
+        (End::Topic(from), End::Topic(to)) if from.topics.contains(&to.topic) => {
+            Err(sink.invalid("topic", "is also the source, so records would loop for ever"))
+        }
+        (End::Topic(from), End::Topic(to)) => Ok(Route::Copy(from, to)),
+        (End::Other(_), End::Other(_)) => Err(sink.invalid(
+            "type",
+            "must be \"topic\" unless the source is one; use two pipelines with a topic between them",
+        )),
+    }
+}
+
+fn parse_end<T, C: ?Sized>(
+    settings: &mut Settings<'_>,
+    connectors: &[(&'static str, Parse<C>)],
+    parse_topic: fn(&mut Settings<'_>) -> Result<T, Error>,
+) -> Result<End<T, C>, Error> {
+    let mut types = vec![("topic", None)];
+    types.extend(connectors.iter().map(|(name, parse)| (*name, Some(*parse))));
+    let end = match settings.choice("type", &types)? {
+        Some(Some(parse)) => End::Other(parse(settings)?),
+        Some(None) => End::Topic(parse_topic(settings)?),
+        None => return Err(settings.missing("type", "type = \"topic\"")),
+    };
+    settings.finish()?;
+    Ok(end)
+}
+
+fn parse_topic_source(settings: &mut Settings<'_>) -> Result<TopicSource, Error> {
+    let (key, mut topics) = match (settings.string("topic")?, settings.strings("topics")?) {
+        (Some(topic), None) => ("topic", vec![topic]),
+        (None, Some(topics)) => ("topics", topics),
+        (None, None) => return Err(settings.missing("topic", "topic = \"logs\"")),
+        (Some(_), Some(_)) => return Err(settings.invalid("topics", "cannot be used with `topic`")),
+    };
+    topics.iter().try_for_each(|topic| check_topic(settings, key, topic))?;
+    topics.sort();
+    topics.dedup();
+    let skips_deleted = settings.choice("deleted_records", &[("stop", false), ("skip", true)])?;
+    Ok(TopicSource { topics, skips_deleted: skips_deleted.unwrap_or(false) })
+}
+
+fn parse_topic_sink(settings: &mut Settings<'_>) -> Result<TopicSink, Error> {
+    let topic = settings.string("topic")?;
+    let topic = topic.ok_or_else(|| settings.missing("topic", "topic = \"logs\""))?;
+    check_topic(settings, "topic", &topic.replace(TABLE_PLACEHOLDER, "t"))?;
+    let partitions = settings.integer("partitions", 1..=i32::MAX as u64)?;
+    Ok(TopicSink { topic, partitions: partitions.map(|count| count as i32) })
+}
+
+fn parse_dead_letter(mut settings: Settings<'_>, route: &Route) -> Result<String, Error> {
+    let topic = settings.string("topic")?;
+    settings.finish()?;
+    let topic = topic.ok_or_else(|| settings.missing("topic", "topic = \"rejected\""))?;
+    check_topic(&settings, "topic", &topic)?;
+    if route.topics().contains(&topic) || route.topic_sink().is_some_and(|to| to.topic == topic) {
+        return Err(settings.invalid("topic", "must differ from the source and the sink"));
+    }
+    Ok(topic)
+}
+
+fn check_topic(settings: &Settings<'_>, key: &str, topic: &str) -> Result<(), Error> {
+    match TopicName::new(topic) {
+        Ok(_) if topic == STATE_TOPIC => Err(settings.invalid(key, "is reserved for stored state")),
+        Ok(_) => Ok(()),
+        Err(error) => Err(settings.invalid(key, format!("is not a topic name: {error}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::mutations;
+
+    #[test]
+    fn a_mutated_file_is_valid_or_has_an_error_with_its_name_and_without_its_password() {
+        let samples = [
+            "name = 'a'\ncommit_interval = '2s'\nmax_record_bytes = 100\n[source]\ntype = 'file'\n\
+             paths = ['l/[ab]*.log']\n[sink]\ntype = 'topic'\ntopic = 't'\npartitions = 3\n",
+            "name = 'b'\n[source]\ntype = 'topic'\ntopics = ['t', 'u']\n[sink]\ntype = 'postgres'\n\
+             url = 'postgres://u:hunter2@h:1/d%41?sslmode=disable'\ntable = 'public.\"T\"'\n\
+             [dead_letter]\ntopic = 'bad'\n",
+            "name = 'c'\n[source]\ntype = 'postgres'\nurl = 'postgres://u@h/d'\n\
+             password = 'hunter2'\ntables = ['a', 'b']\n[sink]\ntype = 'topic'\ntopic = 'x.{table}'\n",
+            "name = 'd'\n[source]\ntype = 'topic'\ntopic = 't'\n[sink]\ntype = 'topic'\ntopic = 'u'\n\
+             [decode]\nkey = true\n[encode]\nsubject = 's'\nversion = 2\n[schema_registry]\n\
+             url = 'http://h:1/p'\nuser_info = 'u:hunter2'\n",
+        ];
+        for sample in samples {
+            assert_eq!(Pipeline::parse("p.toml", sample).err(), None);
+        }
+        for data in mutations::of(&samples, 10_000) {
+            let text = String::from_utf8_lossy(&data);
+            if let Err(error) = Pipeline::parse("p.toml", &text) {
+                let error = error.to_string();
+                assert!(
+                    error.starts_with("p.toml") && !error.contains("hunter2"),
+                    "{error}\n{text}"
+                );
+            }
+        }
+    }
+}

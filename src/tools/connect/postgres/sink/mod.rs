@@ -1,0 +1,380 @@
+//! The PostgreSQL sink: one database transaction for each batch, with its rows and its offsets.
+
+mod changes;
+mod plan;
+mod rules;
+mod stand_in;
+mod state;
+
+use super::catalog::{self, Table};
+use super::database::{Connection, Database, OrCannot};
+use crate::connect::connector::{
+    Advance, Context, Partition, Reply, Sink, SinkConnector, StoredTopics, WriteError,
+};
+use crate::connect::error::Error;
+use crate::connect::record::Record;
+use crate::connect::settings::Settings;
+use crate::limits::postgres as limits;
+use crate::types::Offset;
+use changes::{Action, Change, Decoder, Mode};
+use futures::future::{BoxFuture, join_all, try_join_all};
+use rules::{Bypass, Rules};
+use state::State;
+use std::collections::HashMap;
+use std::sync::Arc;
+use tokio_postgres::error::{DbError, SqlState};
+use tokio_postgres::{Client, Statement};
+
+/// The sink's settings.
+#[derive(Clone)]
+pub(super) struct Connector {
+    database: Database,
+    tables: Vec<String>,
+    mode: Mode,
+    deletes: bool,
+    /// Whether triggers and foreign keys are to act on change events too.
+    triggers: bool,
+}
+
+impl Connector {
+    /// Reads a `[sink]` table.
+    pub(super) fn parse(settings: &mut Settings) -> Result<Self, Error> {
+        let modes = [("upsert", Mode::Upsert), ("insert", Mode::Insert)];
+        Ok(Self {
+            mode: settings.choice("mode", &modes)?.unwrap_or(Mode::Upsert),
+            deletes: settings.boolean("deletes")?.unwrap_or(true),
+            triggers: settings.boolean("triggers")?.unwrap_or(false),
+            tables: catalog::table_names(settings)?,
+            database: Database::parse(settings)?,
+        })
+    }
+
+    /// Looks up the tables, and checks that the role can write them.
+    async fn decoder(&self, client: &Client) -> Result<Decoder, Error> {
+        let tables = Table::named(client, &self.tables).await?;
+        let privileges: &[&str] = match (self.mode, self.deletes) {
+            (Mode::Insert, _) => &["INSERT"],
+            (Mode::Upsert, false) => &["SELECT", "INSERT", "UPDATE"],
+            (Mode::Upsert, true) => &["SELECT", "INSERT", "UPDATE", "DELETE"],
+        };
+        for table in &tables {
+            table.require(client, privileges).await?;
+            if privileges.contains(&"DELETE") {
+                table.require_delete_policy(client).await?;
+            }
+        }
+        Ok(Decoder { tables, mode: self.mode, deletes: self.deletes })
+    }
+}
+
+impl SinkConnector for Connector {
+    fn summary(&self) -> String {
+        format!("postgres {} {}", self.database, self.tables.join(", "))
+    }
+
+    fn is_shared(&self) -> bool {
+        true
+    }
+
+    fn check<'a>(&'a self, _context: &'a Context) -> Reply<'a, Vec<String>> {
+        Box::pin(async move {
+            let connection = self.database.connect().await?;
+            let mut findings = vec![self.database.describe(&connection).await?];
+            let tables = self.decoder(&connection).await?.tables;
+            for table in &tables {
+                let limit = match self.mode == Mode::Upsert && table.key.is_empty() {
+                    true => ", but has no primary key: it takes only events of a table without one",
+                    false => "",
+                };
+                findings.push(format!("table {} is writable{limit}", table.label()));
+            }
+            if self.mode == Mode::Upsert {
+                findings.push(Bypass::probe(&connection, self.triggers).await?.describe());
+                findings.extend(Rules::load(&connection, &tables).await?.warnings(&tables));
+            }
+            findings.push(state::check(&connection).await?);
+            Ok(findings)
+        })
+    }
+
+    fn open<'a>(&'a self, context: &'a Context) -> Reply<'a, Box<dyn Sink>> {
+        Box::pin(async move {
+            let connection = self.database.connect().await?;
+            // A cached plan would keep scanning a table that was small when it was made.
+            let settings = format!(
+                "SET plan_cache_mode = force_custom_plan; \
+                 SET idle_in_transaction_session_timeout = {}; \
+                 SELECT set_config(name, 'on', false) FROM pg_settings \
+                 WHERE name = 'synchronous_commit' AND setting = 'off'",
+                limits::SINK_IDLE_TIMEOUT.as_millis()
+            );
+            connection.batch_execute(&settings).await.or_cannot("set up the session")?;
+            let decoder = self.decoder(&connection).await?;
+            let rules = Rules::load(&connection, &decoder.tables).await?;
+            let fires_triggers = self.triggers || self.mode == Mode::Insert;
+            if !fires_triggers {
+                rules
+                    .warnings(&decoder.tables)
+                    .iter()
+                    .for_each(|line| purlin_base::warn!("{line}"));
+            }
+            Ok(Box::new(Writer {
+                decoder,
+                rules,
+                bypass: Bypass::probe(&connection, fires_triggers).await?,
+                partition: None,
+                state: State::open(&connection, &context.pipeline).await?,
+                settings: self.clone(),
+                statements: HashMap::new(),
+                connection,
+            }) as _)
+        })
+    }
+
+    fn external_state(&self, _context: &Context) -> Option<String> {
+        Some(format!("offsets in table purlin_offsets of {}", self.database))
+    }
+
+    fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let connection = self.database.connect().await?;
+            state::delete(&connection, &context.pipeline).await
+        })
+    }
+}
+
+/// An open sink.
+struct Writer {
+    settings: Connector,
+    connection: Connection,
+    decoder: Decoder,
+    rules: Rules,
+    bypass: Bypass,
+    /// The partition of the first replicated change on which foreign keys acted.
+    partition: Option<(Arc<str>, i32)>,
+    state: State,
+    statements: HashMap<String, Statement>,
+}
+
+/// Why changes were not applied.
+enum Failure {
+    Server(tokio_postgres::Error),
+    /// A row that must exist does not.
+    MissingRow,
+}
+
+impl From<tokio_postgres::Error> for Failure {
+    fn from(error: tokio_postgres::Error) -> Self {
+        Self::Server(error)
+    }
+}
+
+impl Sink for Writer {
+    fn topics(&mut self) -> Reply<'_, StoredTopics> {
+        Box::pin(self.state.topics(&self.connection))
+    }
+
+    fn offset<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Offset>> {
+        Box::pin(self.state.offset(&self.connection, partition))
+    }
+
+    fn write<'a>(
+        &'a mut self,
+        records: &'a [Record],
+        advances: &'a [Advance],
+    ) -> BoxFuture<'a, Result<(), WriteError>> {
+        Box::pin(async move {
+            let result = self.try_write(records, advances).await;
+            // A record is not at fault if the table has changed to fit it.
+            if matches!(result, Err(WriteError::Rejected(_))) {
+                let decoder = self.settings.decoder(&self.connection).await?;
+                if decoder.tables != self.decoder.tables {
+                    self.rules = Rules::load(&self.connection, &decoder.tables).await?;
+                    self.decoder = decoder;
+                    return self.try_write(records, advances).await;
+                }
+            }
+            result
+        })
+    }
+}
+
+impl Writer {
+    async fn try_write(
+        &mut self,
+        records: &[Record],
+        advances: &[Advance],
+    ) -> Result<(), WriteError> {
+        let (mut changes, mut rejected) = (Vec::with_capacity(records.len()), Vec::new());
+        let stored = self.state.sources(&self.connection, &self.decoder.tables).await?;
+        let mut sources = stored.clone();
+        self.decoder.prefer_namesake(records, &mut sources);
+        for (index, record) in records.iter().enumerate() {
+            match self.decoder.decode(index, record, &mut sources) {
+                Ok(change) => changes.extend(change),
+                Err(cause) => rejected.push((index, cause)),
+            }
+        }
+        rejected.extend(self.vet(&mut changes, records).await?);
+        if !rejected.is_empty() {
+            return Err(WriteError::Rejected(rejected));
+        }
+        let action = "write to the database";
+        self.connection.batch_execute("BEGIN").await.or_cannot(action)?;
+        try_join_all(advances.iter().map(|advance| self.state.advance(&self.connection, advance)))
+            .await?;
+        let tables = &self.decoder.tables;
+        for ((table, stored), source) in tables.iter().zip(&stored).zip(&sources) {
+            if let (None, Some(source)) = (stored, source) {
+                self.state.set_source(&self.connection, table, source).await?;
+            }
+        }
+        self.state.drop_obsolete(&self.connection, tables, &mut changes).await.or_cannot(action)?;
+        let rejected = self.apply_or_isolate(&changes).await.or_cannot(action)?;
+        let end = if rejected.is_empty() { "COMMIT" } else { "ROLLBACK" };
+        self.connection.batch_execute(end).await.or_cannot(action)?;
+        if rejected.is_empty() { Ok(()) } else { Err(WriteError::Rejected(rejected)) }
+    }
+
+    /// Prepares the changes for the triggers and foreign keys that they will meet. Returns the
+    /// records that cannot be applied safely.
+    async fn vet(
+        &mut self,
+        changes: &mut [Change<'_>],
+        records: &[Record],
+    ) -> Result<Vec<(usize, String)>, Error> {
+        let (tables, bypass) = (&self.decoder.tables, self.bypass);
+        let mut follows_event = false;
+        for change in changes.iter_mut() {
+            let table = &tables[change.table];
+            if table.key.is_empty() && matches!(change.action, Action::Upsert | Action::Delete) {
+                return Err(Error::Fatal(format!(
+                    "table {} has no primary key; add one that is not deferrable, or set \
+                     mode = \"insert\"",
+                    table.label()
+                )));
+            }
+            // Debezium's tombstones have no sign of their origin.
+            change.is_replicated |= follows_event && records[change.record].value.is_none();
+            follows_event = change.is_replicated;
+        }
+        let is_at_risk = |change: &Change<'_>| change.is_replicated && bypass.is_checked(change);
+        if changes.iter().any(is_at_risk) {
+            self.rules = Rules::load(&self.connection, tables).await?;
+        }
+        let needs_order = self.rules.needs_order();
+        changes::join_key_changes(changes, tables, records, |it| needs_order && is_at_risk(it));
+        let mut rejected = Vec::new();
+        for change in changes.iter_mut().filter(|change| is_at_risk(change)) {
+            if let Some((topic, index)) = records[change.record].origin.partition() {
+                let first = self.partition.get_or_insert_with(|| (topic.clone(), index));
+                if (&first.0, first.1) != (topic, index) {
+                    self.rules.refuse_disorder(bypass)?;
+                }
+            }
+            let table = &tables[change.table];
+            rejected.extend(self.rules.vet(change, table, bypass)?.map(|why| (change.record, why)));
+        }
+        Ok(rejected)
+    }
+
+    /// Applies the changes together. If the server rejects some data, applies each half in turn,
+    /// down to single changes, and returns the records of those that fail. That also resolves
+    /// constraints that hold only in the original order.
+    async fn apply_or_isolate(
+        &mut self,
+        changes: &[Change<'_>],
+    ) -> Result<Vec<(usize, String)>, tokio_postgres::Error> {
+        let (mut parts, mut rejected) = (vec![changes], Vec::new());
+        while let Some(part) = parts.pop().filter(|_| rejected.len() < limits::REJECTED_MAX) {
+            self.connection.batch_execute("SAVEPOINT part; SET CONSTRAINTS ALL DEFERRED").await?;
+            let error = match self.apply(part).await {
+                Ok(()) => continue,
+                Err(Failure::Server(error)) if !error.code().is_some_and(blames_data) => {
+                    return Err(error);
+                }
+                Err(Failure::Server(error)) => Some(error),
+                Err(Failure::MissingRow) => None,
+            };
+            self.connection.batch_execute("ROLLBACK TO part; RELEASE part").await?;
+            if let [change] = part {
+                let refusal = error.as_ref().and_then(tokio_postgres::Error::as_db_error);
+                rejected.push((change.record, self.explain(change, refusal)));
+            } else {
+                let (first, second) = part.split_at(part.len() / 2);
+                parts.extend([second, first]);
+            }
+        }
+        Ok(rejected)
+    }
+
+    /// Why a change is bad. Without a refusal, its row is missing.
+    fn explain(&self, change: &Change<'_>, refusal: Option<&DbError>) -> String {
+        let table = self.decoder.tables[change.table].label();
+        let cause = match refusal {
+            Some(refusal) => refusal.message().to_owned(),
+            None if change.is_partial => format!(
+                "it lacks an unchanged value, and table {table} has no row to keep that from; {}",
+                stand_in::REMEDY
+            ),
+            None => format!("table {table} lacks the row that it changes"),
+        };
+        let may_be_bypassed = refusal.is_none_or(|refusal| {
+            [SqlState::FOREIGN_KEY_VIOLATION, SqlState::UNIQUE_VIOLATION].contains(refusal.code())
+        });
+        match change.is_replicated && self.bypass == Bypass::Denied && may_be_bypassed {
+            true => format!("{cause}; {}", rules::GRANT),
+            false => cause,
+        }
+    }
+
+    /// Applies the changes, and releases the savepoint.
+    async fn apply(&mut self, changes: &[Change<'_>]) -> Result<(), Failure> {
+        let bypass = self.bypass;
+        for run in changes.chunk_by(|a, b| bypass.is_checked(a) == bypass.is_checked(b)) {
+            let is_checked = bypass.is_checked(&run[0]);
+            if bypass == Bypass::Possible {
+                let role = if is_checked { "DEFAULT" } else { "replica" };
+                let set = format!("SET LOCAL session_replication_role = {role}");
+                self.connection.batch_execute(&set).await?;
+            }
+            let steps =
+                plan::steps(&self.decoder.tables, run, is_checked && self.rules.needs_order());
+            for steps in steps.chunks(limits::PIPELINED_STATEMENTS_MAX) {
+                self.execute(steps).await?;
+            }
+        }
+        // A deferred constraint would otherwise fail the commit, and no record could be blamed.
+        Ok(self.connection.batch_execute("SET CONSTRAINTS ALL IMMEDIATE; RELEASE part").await?)
+    }
+
+    /// Sends all statements before it waits. They are sent in order, each when it is first polled.
+    async fn execute(&mut self, steps: &[plan::Step<'_>]) -> Result<(), Failure> {
+        if self.statements.len() + steps.len() > limits::STATEMENTS_MAX {
+            self.statements.clear();
+        }
+        for step in steps {
+            if !self.statements.contains_key(&step.sql) {
+                let statement = self.connection.prepare(&step.sql).await?;
+                self.statements.insert(step.sql.clone(), statement);
+            }
+        }
+        let mut running = Vec::with_capacity(steps.len());
+        for step in steps {
+            running
+                .push(self.connection.execute_raw(&self.statements[&step.sql], &step.parameters));
+        }
+        for (step, affected) in steps.iter().zip(join_all(running).await) {
+            if step.has_missed(affected?) {
+                return Err(Failure::MissingRow);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the error depends on the rows: cardinality, data, constraints, size limits, or an
+/// exception from a trigger. A missing privilege, for example, is not a record's fault.
+fn blames_data(code: &SqlState) -> bool {
+    matches!(code.code().get(..2), Some("21" | "22" | "23" | "54" | "P0"))
+}

@@ -1,0 +1,570 @@
+//! The PostgreSQL source: a snapshot of each table, then its changes from a replication slot.
+//!
+//! A snapshot is committed batch by batch, in key order. It does not survive a restart, so the source
+//! then takes a newer one, streams the changes to the rows already published up to that snapshot's
+//! LSN, and copies the remaining rows from it. Each row and each change is thus published once.
+//! A table that is added later takes the same path, and so does one that has to be copied again.
+//! A table without a key has no order to resume in, so its interrupted snapshot is replaced.
+
+mod events;
+mod partitions;
+mod position;
+mod replication;
+mod seal;
+mod server;
+mod snapshot;
+mod stream;
+mod walsender;
+
+use super::catalog::{self, Table, quote};
+use super::database::{Connection, Database, OrCannot, Task};
+use crate::connect::connector::{Batch, Context, Positions, Reply, Source, SourceConnector};
+use crate::connect::error::Error;
+use crate::connect::pipeline::topic_part;
+use crate::connect::record::Record;
+use crate::connect::settings::Settings;
+use crate::env::clock::{Clock, SystemClock};
+use crate::limits::postgres as limits;
+use events::{Events, Identity};
+use pg_walstream::ColumnData;
+use position::{Known, Lsn, Position};
+use replication::Feed;
+use seal::Seal;
+use server::{Publication, Slot};
+use snapshot::Snapshot;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use stream::{Scope, Stream};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Milliseconds from 1970 to 2000, where PostgreSQL's timestamps start.
+const POSTGRES_EPOCH_MS: i64 = 946_684_800_000;
+
+/// The source's settings.
+#[derive(Clone)]
+pub(super) struct Connector {
+    database: Database,
+    tables: Vec<String>,
+    slot: Option<String>,
+    /// A publication that the user manages.
+    publication: Option<String>,
+    snapshot: bool,
+    tombstones: bool,
+    heartbeat: Option<Duration>,
+}
+
+impl Connector {
+    /// Reads a `[source]` table.
+    pub(super) fn parse(settings: &mut Settings) -> Result<Self, Error> {
+        Ok(Self {
+            slot: object_name(settings, "slot")?,
+            publication: object_name(settings, "publication")?,
+            snapshot: settings.boolean("snapshot")?.unwrap_or(true),
+            tombstones: settings.boolean("tombstones")?.unwrap_or(true),
+            heartbeat: settings.duration("heartbeat")?,
+            tables: catalog::table_names(settings)?,
+            database: Database::parse(settings)?,
+        })
+    }
+
+    fn slot(&self, context: &Context) -> String {
+        self.slot.clone().unwrap_or_else(|| default_slot(&context.pipeline))
+    }
+
+    fn publication(&self, context: &Context) -> String {
+        self.publication.clone().unwrap_or_else(|| self.slot(context))
+    }
+
+    /// Checks everything but the slot, and changes nothing.
+    async fn inspect(&self, context: &Context) -> Result<Inspection, Error> {
+        let connection = self.database.connect().await?;
+        let free_slots = server::check_settings(&connection).await?;
+        let system_identifier = replication::probe(&self.database).await?;
+        let tables = Table::named(&connection, &self.tables).await?;
+        for table in &tables {
+            server::check_table(&connection, table, &tables).await?;
+        }
+        if context.has_topic_per_table {
+            check_topic_names(&tables)?;
+        }
+        let name = self.publication(context);
+        let published = Publication::load(&connection, &name).await?.map(|found| found.tables);
+        let unpublished =
+            tables.iter().find(|table| !published.iter().flatten().any(|oid| *oid == table.oid));
+        match (unpublished, &self.publication) {
+            (None, _) => {}
+            (Some(_), None) => {
+                Publication::check_privileges(&connection, published.is_some(), &tables).await?;
+            }
+            (Some(table), Some(_)) => {
+                return Err(Error::Fatal(format!(
+                    "publication {name} does not publish all of table {}; create it FOR TABLE {} \
+                     WITH (publish_via_partition_root = true), without row filter or column list",
+                    table.label(),
+                    table.sql()
+                )));
+            }
+        }
+        Ok(Inspection { connection, system_identifier, free_slots, tables, published })
+    }
+
+    async fn findings(&self, context: &Context) -> Result<Vec<String>, Error> {
+        let Inspection { connection, free_slots, tables, published, .. } =
+            self.inspect(context).await?;
+        let mut findings = vec![self.database.describe(&connection).await?];
+        findings.push("wal_level is logical, and the role may replicate".to_owned());
+        for table in &tables {
+            findings.push(match table.key.is_empty() {
+                true => format!("table {} has no key, and a full replica identity", table.label()),
+                false => format!("table {} has the key ({})", table.label(), table.key_sql()),
+            });
+        }
+        let state = if published.is_some() { "exists" } else { "will be created" };
+        findings.push(format!("publication {} {state}", self.publication(context)));
+        let name = self.slot(context);
+        let needed = 1 + i64::from(self.snapshot);
+        findings.push(match Slot::load(&connection, &name).await? {
+            Some(slot) if !slot.is_usable => return Err(foreign_slot(&name)),
+            Some(slot) => {
+                let confirmed = slot.confirmed;
+                let slot = Slot::resumable(Some(slot), &name, confirmed)?;
+                let state = if slot.holder.is_some() { "in use" } else { "idle" };
+                let bytes = slot.retained_bytes;
+                format!("replication slot {name} is {state}, and retains {bytes} bytes of WAL")
+            }
+            None if free_slots < needed => {
+                return Err(Error::Fatal(format!(
+                    "the first run needs {needed} free replication slots, and the server has \
+                     {free_slots}; raise max_replication_slots"
+                )));
+            }
+            None => format!("replication slot {name} does not exist; the first run creates it"),
+        });
+        Ok(findings)
+    }
+
+    async fn reader(
+        &self,
+        context: &Context,
+        committed: watch::Receiver<Positions>,
+    ) -> Result<Reader, Error> {
+        let stored = Position::stored(&committed.borrow())?;
+        let Inspection { connection, system_identifier, tables, published, .. } =
+            self.inspect(context).await?;
+        let name = self.slot(context);
+        let slot = Slot::load(&connection, &name).await?;
+        let mut position = match stored {
+            None if slot.is_some() => return Err(foreign_slot(&name)),
+            None => Position::new(name.clone(), random_name()),
+            Some(position) if position.slot == name => position,
+            Some(position) => {
+                return Err(Error::Fatal(format!(
+                    "this pipeline reads replication slot {}, not {name}; restore `slot`, or \
+                     delete the pipeline first",
+                    position.slot
+                )));
+            }
+        };
+        if let Some(lsn) = position.lsn {
+            Slot::resumable(slot, &name, lsn)?;
+        }
+        let is_wanted = |oid: u32| tables.iter().any(|table| table.oid == oid);
+        position.copied.retain(|oid| is_wanted(*oid));
+        position.copying.take_if(|copying| !is_wanted(copying.table));
+        let seal = Seal::new(&system_identifier, &position.generation);
+        if let Some(copying) = &mut position.copying
+            && !copying.restore_key(&seal)
+        {
+            position.copying = None;
+        }
+        if position.known.len() > limits::KNOWN_TABLES_MAX {
+            position.known.retain(|label, _| tables.iter().any(|table| table.label() == *label));
+        }
+        let members =
+            Publication::members(&connection, &self.publication(context), &tables).await?;
+        for (table, member) in std::iter::zip(&tables, &members) {
+            let label = table.label();
+            let known = position.known.get(&label).copied();
+            if !position.has_started(table.oid) {
+                if known.is_some() && self.snapshot {
+                    purlin_base::warn!(table = ?label, "replacing the earlier copy of a table");
+                }
+                continue;
+            }
+            let is_renamed = known.is_none_or(|known| known.table != table.oid);
+            let has_rejoined = !is_renamed && known != Some(*member);
+            if !published.iter().flatten().any(|oid| *oid == table.oid)
+                || (has_rejoined && !self.snapshot)
+            {
+                return Err(Error::Fatal(format!(
+                    "table {label} was removed from the publication, so changes may be missing; \
+                     to copy it again, add it back if it is missing there, and run with \
+                     `snapshot = true`"
+                )));
+            }
+            if is_renamed || has_rejoined {
+                let cause = if is_renamed { "was renamed" } else { "had left the publication" };
+                purlin_base::warn!(table = ?label, "a table {cause}, and starts anew");
+                position.reset(table.oid);
+            }
+            if let Some(copying) = position.copying(table.oid)
+                && !table.key_columns().map(|column| &column.number).eq(&copying.columns)
+            {
+                return Err(key_changed(table));
+            }
+        }
+        let connection = Arc::new(connection);
+        let identity = Identity {
+            pipeline: context.pipeline.clone(),
+            database: self.database.name().to_owned(),
+            generation: position.generation.clone(),
+        };
+        let monitor =
+            monitor(connection.clone(), name, self.heartbeat, context.clone(), committed.clone());
+        Ok(Reader {
+            settings: self.clone(),
+            publication: self.publication(context),
+            published,
+            members,
+            verified_at: Instant::now(),
+            scope: Scope { connection, identity, tables, tombstones: self.tombstones },
+            committed,
+            position,
+            seal,
+            returned: None,
+            returned_at: Instant::now(),
+            is_prepared: false,
+            snapshot: None,
+            stream: None,
+            backlog_end: Lsn::default(),
+            _monitor: Task::spawn("postgres monitor", monitor),
+        })
+    }
+
+    async fn drop_objects(&self, context: &Context) -> Result<(), Error> {
+        let connection = self.database.connect().await?;
+        let name = self.slot(context);
+        if Slot::load_idle(&connection, &name, false).await?.is_some_and(|slot| slot.is_usable) {
+            let dropped = connection.execute("SELECT pg_drop_replication_slot($1)", &[&name]).await;
+            dropped.or_cannot(&format!("drop replication slot {name}"))?;
+        }
+        if self.publication.is_none() {
+            let statement = format!("DROP PUBLICATION IF EXISTS {}", quote(&name));
+            let dropped = connection.batch_execute(&statement).await;
+            dropped.or_cannot(&format!("drop publication {name}"))?;
+        }
+        Ok(())
+    }
+}
+
+struct Inspection {
+    connection: Connection,
+    system_identifier: String,
+    free_slots: i64,
+    tables: Vec<Table>,
+    /// The publication's tables, if it exists.
+    published: Option<Vec<u32>>,
+}
+
+impl SourceConnector for Connector {
+    fn summary(&self) -> String {
+        format!("postgres {} {}", self.database, self.tables.join(", "))
+    }
+
+    fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
+        Box::pin(self.findings(context))
+    }
+
+    fn open<'a>(
+        &'a self,
+        context: &'a Context,
+        committed: watch::Receiver<Positions>,
+    ) -> Reply<'a, Box<dyn Source>> {
+        Box::pin(async move { Ok(Box::new(self.reader(context, committed).await?) as _) })
+    }
+
+    fn external_state(&self, context: &Context) -> Option<String> {
+        let publication = if self.publication.is_none() { " and publication" } else { "" };
+        Some(format!("replication slot{publication} {} in {}", self.slot(context), self.database))
+    }
+
+    fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()> {
+        Box::pin(self.drop_objects(context))
+    }
+}
+
+/// An open source.
+struct Reader {
+    settings: Connector,
+    publication: String,
+    published: Option<Vec<u32>>,
+    /// One for each table, and when they were last compared with the catalog.
+    members: Vec<Known>,
+    verified_at: Instant,
+    scope: Scope,
+    committed: watch::Receiver<Positions>,
+    position: Position,
+    seal: Seal,
+    /// The last position that was handed to the runner, and when.
+    returned: Option<Position>,
+    returned_at: Instant,
+    is_prepared: bool,
+    snapshot: Option<Snapshot>,
+    stream: Option<Stream>,
+    /// The end of the WAL when the stream started. The source has not caught up before it.
+    backlog_end: Lsn,
+    _monitor: Task,
+}
+
+impl Source for Reader {
+    fn read(&mut self) -> Reply<'_, Batch> {
+        Box::pin(self.next_batch())
+    }
+}
+
+impl Reader {
+    async fn next_batch(&mut self) -> Result<Batch, Error> {
+        if !self.is_prepared {
+            // The position names the slot and the tables before the server is changed to match.
+            if self.returned.as_ref() != Some(&self.position) {
+                return Ok(self.batch(Vec::new()));
+            }
+            self.prepare().await?;
+            self.is_prepared = true;
+            self.record_started();
+            return Ok(self.batch(Vec::new()));
+        }
+        loop {
+            let mut events = Events::new(SystemClock.now().0);
+            if let Some(snapshot) = &mut self.snapshot
+                && self.position.lsn >= Some(snapshot.lsn())
+            {
+                self.stream = None;
+                snapshot.read(&self.scope.identity, &mut self.position, &mut events).await?;
+                self.snapshot.take_if(|snapshot| snapshot.is_complete());
+                self.record_started();
+                return Ok(self.batch(events.into_records()));
+            }
+            if self.verified_at.elapsed() >= limits::MONITOR_INTERVAL {
+                self.verify_tables().await?;
+            }
+            if self.stream.is_none() {
+                self.stream = Some(self.start_stream().await?);
+            }
+            let stream = self.stream.as_mut().expect("invariant: started above");
+            stream.read(&self.scope, &mut self.position, &mut events).await?;
+            let has_caught_up = stream.is_idle()
+                && self.snapshot.is_none()
+                && self.position.lsn >= Some(self.backlog_end);
+            let records = events.into_records();
+            // Storing a position without records lets the server remove the WAL of other tables.
+            let is_due = self.returned_at.elapsed() >= limits::IDLE_COMMIT_INTERVAL
+                && self.returned.as_ref() != Some(&self.position);
+            if is_due || !records.is_empty() {
+                return Ok(self.batch(records));
+            }
+            if has_caught_up {
+                return Ok(Batch::default());
+            }
+        }
+    }
+
+    fn record_started(&mut self) {
+        for (table, member) in std::iter::zip(&self.scope.tables, &self.members) {
+            if self.position.has_started(table.oid) {
+                self.position.known.insert(table.label(), *member);
+            }
+        }
+    }
+
+    /// The stream says nothing when a table is lost. The next attempt copies it again, or stops.
+    async fn verify_tables(&mut self) -> Result<(), Error> {
+        let Scope { connection, tables, .. } = &self.scope;
+        let members = Publication::members(connection, &self.publication, tables).await?;
+        self.verified_at = Instant::now();
+        match std::iter::zip(&members, &self.members).position(|(now, before)| now != before) {
+            Some(place) => Err(table_lost(&tables[place])),
+            None => Ok(()),
+        }
+    }
+
+    fn batch(&mut self, records: Vec<Record>) -> Batch {
+        if let Some(copying) = &mut self.position.copying {
+            copying.sealed_key.get_or_insert_with(|| self.seal.close(&copying.key));
+        }
+        self.returned = Some(self.position.clone());
+        self.returned_at = Instant::now();
+        Batch { records, positions: self.position.changes(), ..Batch::default() }
+    }
+
+    /// Sets up publication and slot, and takes a snapshot if a table needs one.
+    async fn prepare(&mut self) -> Result<(), Error> {
+        let (position, Scope { connection, tables, .. }) = (&mut self.position, &self.scope);
+        let database = &self.settings.database;
+        let changes = position.changes();
+        let is_stored =
+            |stored: &Positions| changes.iter().all(|(key, json)| stored.get(key) == json.as_ref());
+        if self.committed.wait_for(is_stored).await.is_err() {
+            return Err(Error::Outage("the position was not committed".to_owned()));
+        }
+        // The publication comes first: a slot decodes with the catalog as it was at each change.
+        let is_current = self.published.as_ref().is_some_and(|oids| {
+            oids.len() == tables.len() && tables.iter().all(|table| oids.contains(&table.oid))
+        });
+        if self.settings.publication.is_none() && !is_current {
+            Publication::set(connection, &self.publication, self.published.is_some(), tables)
+                .await?;
+            let members = Publication::members(connection, &self.publication, tables).await?;
+            for ((table, member), now) in tables.iter().zip(&mut self.members).zip(members) {
+                if now.table != table.oid || (position.has_started(table.oid) && now != *member) {
+                    return Err(table_lost(table));
+                }
+                *member = now;
+            }
+        }
+        if position.lsn.is_none() {
+            let mut slot = Slot::load_idle(connection, &position.slot, true).await?;
+            if slot.is_none() {
+                replication::create_slot(database, &position.slot).await?;
+                slot = Slot::load(connection, &position.slot).await?;
+            }
+            let slot = slot.filter(|slot| slot.is_usable);
+            position.advance(slot.ok_or_else(|| foreign_slot(&position.slot))?.confirmed);
+        }
+        if !self.settings.snapshot {
+            position.copied.extend(tables.iter().map(|table| table.oid));
+            position.copying = None;
+        }
+        let mut pending: Vec<&Table> =
+            tables.iter().filter(|table| !position.copied.contains(&table.oid)).collect();
+        pending.sort_by_key(|table| position.copying(table.oid).is_none());
+        if !pending.is_empty() {
+            let snapshot = Snapshot::take(database, &pending, SystemClock.now().0).await?;
+            if !tables.iter().any(|table| position.has_started(table.oid)) {
+                position.advance(snapshot.lsn());
+            }
+            self.snapshot = Some(snapshot);
+        }
+        Ok(())
+    }
+
+    async fn start_stream(&mut self) -> Result<Stream, Error> {
+        let name = &self.position.slot;
+        let lsn = self.position.lsn.expect("invariant: set when the slot was created");
+        let slot = Slot::load_idle(&self.scope.connection, name, true).await?;
+        self.backlog_end = Slot::resumable(slot, name, lsn)?.wal_end;
+        let database = &self.settings.database;
+        let feed = Feed::start(database, name, &self.publication, lsn, self.committed.clone());
+        Ok(Stream::new(feed.await?, self.snapshot.as_ref().map(Snapshot::lsn)))
+    }
+}
+
+/// Reports lag and retained WAL, and writes the heartbeat. The reader notices outages.
+async fn monitor(
+    connection: Arc<Connection>,
+    slot: String,
+    heartbeat: Option<Duration>,
+    context: Context,
+    committed: watch::Receiver<Positions>,
+) {
+    let measure = async {
+        loop {
+            if let Ok(Some(slot)) = Slot::load(&connection, &slot).await {
+                let read = Position::stored_lsn(&committed.borrow()).max(slot.confirmed);
+                context.report.set_lag_bytes(slot.wal_end.0.saturating_sub(read.0));
+                let help = "Bytes of WAL that the database keeps for the replication slot";
+                context.report.set_gauge("retained_wal_bytes", help, slot.retained_bytes);
+            }
+            tokio::time::sleep(limits::MONITOR_INTERVAL).await;
+        }
+    };
+    let beat = async {
+        let Some(interval) = heartbeat else { return };
+        loop {
+            tokio::time::sleep(interval).await;
+            let statement = "SELECT pg_logical_emit_message(true, 'purlin', $1::text)";
+            let written = connection.execute(statement, &[&context.pipeline]).await;
+            if let Err(error) = written.or_cannot("write the heartbeat") {
+                purlin_base::warn!(%error);
+            }
+        }
+    };
+    tokio::join!(measure, beat);
+}
+
+/// A slot or publication name. Replication commands take no parameters, so it is validated.
+fn object_name(settings: &mut Settings, key: &'static str) -> Result<Option<String>, Error> {
+    let is_valid = |name: &str| {
+        (1..=limits::IDENTIFIER_BYTES_MAX).contains(&name.len()) && name.chars().all(is_slot_char)
+    };
+    match settings.string(key)? {
+        Some(name) if !is_valid(&name) => {
+            Err(settings.invalid(key, "must be 1 to 63 lower-case letters, digits or underscores"))
+        }
+        name => Ok(name),
+    }
+}
+
+fn is_slot_char(character: char) -> bool {
+    matches!(character, 'a'..='z' | '0'..='9' | '_')
+}
+
+/// `purlin_<pipeline>`. A name that had to be changed gets a checksum, and so stays distinct.
+fn default_slot(pipeline: &str) -> String {
+    let exact = format!("purlin_{pipeline}");
+    if exact.len() <= limits::IDENTIFIER_BYTES_MAX && exact.chars().all(is_slot_char) {
+        return exact;
+    }
+    let suffix = format!("_{:08x}", crc32c::crc32c(pipeline.as_bytes()));
+    (exact.to_ascii_lowercase().chars())
+        .map(|character| if is_slot_char(character) { character } else { '_' })
+        .take(limits::IDENTIFIER_BYTES_MAX - suffix.len())
+        .chain(suffix.chars())
+        .collect()
+}
+
+fn random_name() -> String {
+    crate::env::rng::id_bytes().iter().take(6).map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The texts of a row at `places`, which are not NULL.
+fn texts(row: &[ColumnData], places: &[usize]) -> Vec<String> {
+    places.iter().map(|&place| String::from_utf8_lossy(row[place].as_bytes()).into()).collect()
+}
+
+/// Fails if `{table}` gives two tables the same topic.
+fn check_topic_names(tables: &[Table]) -> Result<(), Error> {
+    let mut labels = HashMap::new();
+    for label in tables.iter().map(Table::label) {
+        let part = topic_part(&label);
+        if let Some(other) = labels.insert(part.clone(), label.clone()) {
+            return Err(Error::Fatal(format!(
+                "tables {other} and {label} would share a topic, as both become {part} in its \
+                 name; capture one of them in another pipeline"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn table_lost(table: &Table) -> Error {
+    let label = table.label();
+    Error::Outage(format!("table {label} was dropped, renamed or removed from the publication"))
+}
+
+fn foreign_slot(name: &str) -> Error {
+    Error::Fatal(format!(
+        "replication slot {name} exists, but this pipeline did not create it; set `slot` to \
+         another name, or drop it if it is abandoned: SELECT pg_drop_replication_slot('{name}')"
+    ))
+}
+
+fn key_changed(table: &Table) -> Error {
+    Error::Fatal(format!(
+        "the key of table {} changed during its snapshot; to start again, run `purlin connect \
+         delete` on the pipeline file",
+        table.label()
+    ))
+}

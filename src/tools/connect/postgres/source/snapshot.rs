@@ -1,0 +1,228 @@
+//! Reads tables in key order, in one snapshot, so that an interrupted copy can resume at a key.
+
+use super::events::{Change, Events, Field, Identity, Layout, Stamp};
+use super::position::{Copying, Lsn, Position, Sequence};
+use super::replication;
+use crate::connect::error::Error;
+use crate::connect::postgres::catalog::{Table, list, quote};
+use crate::connect::postgres::database::{Connection, Database, OrCannot};
+use crate::limits::connect::BATCH_BYTES;
+use bytes::Bytes;
+use futures::TryStreamExt;
+use pg_walstream::ColumnData;
+use std::collections::VecDeque;
+use std::pin::Pin;
+use tokio_postgres::CopyOutStream;
+
+/// An open snapshot, with the tables that are left to read.
+pub(super) struct Snapshot {
+    connection: Connection,
+    stamp: Stamp,
+    tables: VecDeque<Table>,
+    /// Reads the first of `tables`.
+    scan: Option<Scan>,
+}
+
+struct Scan {
+    rows: Pin<Box<CopyOutStream>>,
+    layout: Layout,
+    /// The places of the key's columns in a row.
+    key: Vec<usize>,
+}
+
+impl Snapshot {
+    /// Takes a snapshot, to read `tables` in this order.
+    pub(super) async fn take(
+        database: &Database,
+        tables: &[&Table],
+        now_ms: i64,
+    ) -> Result<Self, Error> {
+        const REWRITTEN: &str = "
+            SELECT FROM unnest($1::oid[]) given
+                LEFT JOIN pg_partition_tree(given) part ON true
+                JOIN pg_class c ON c.oid = coalesce(part.relid, given)
+            WHERE c.relfilenode <> pg_relation_filenode(c.oid) LIMIT 1";
+        let action = "start the snapshot";
+        let connection = database.connect().await?;
+        let export = replication::export_snapshot(database).await?;
+        // Without `row_security`, a policy that would hide rows is an error.
+        let begin = format!(
+            "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; SET TRANSACTION SNAPSHOT '{}'; \
+             SET LOCAL row_security = off; LOCK TABLE {} IN ACCESS SHARE MODE",
+            export.name,
+            list(tables.iter().map(|table| table.only_sql()))
+        );
+        connection.batch_execute(&begin).await.or_cannot(action)?;
+        let lsn = export.lsn;
+        export.connection.close().await;
+        // A table that was rewritten between snapshot and lock would look empty.
+        let changed = || Error::Outage(format!("cannot {action}: a table was altered meanwhile"));
+        let oids: Vec<u32> = tables.iter().map(|table| table.oid).collect();
+        if connection.query_opt(REWRITTEN, &[&oids]).await.or_cannot(action)?.is_some() {
+            return Err(changed());
+        }
+        for table in tables {
+            if Table::load(&connection, table.oid).await?.as_ref() != Some(table) {
+                return Err(changed());
+            }
+        }
+        let sequence = Sequence { commit: lsn, change: 0 };
+        Ok(Self {
+            connection,
+            stamp: Stamp { sequence, lsn: lsn.0, xid: None, time_ms: now_ms },
+            tables: tables.iter().map(|&table| table.clone()).collect(),
+            scan: None,
+        })
+    }
+
+    /// The snapshot holds exactly the transactions that committed before this.
+    pub(super) fn lsn(&self) -> Lsn {
+        self.stamp.sequence.commit
+    }
+
+    /// Whether all tables have been read.
+    pub(super) fn is_complete(&self) -> bool {
+        self.tables.is_empty()
+    }
+
+    /// Reads up to a batch of rows from one table, and moves `position` past them.
+    pub(super) async fn read(
+        &mut self,
+        identity: &Identity,
+        position: &mut Position,
+        events: &mut Events,
+    ) -> Result<(), Error> {
+        assert_eq!(position.lsn, Some(self.lsn()), "the stream has caught up with the snapshot");
+        let Some(table) = self.tables.front() else { return Ok(()) };
+        let action = format!("read table {}", table.label());
+        let scan = match &mut self.scan {
+            Some(scan) => scan,
+            idle => {
+                let after = position.copying(table.oid);
+                purlin_base::info!(table = ?table.label(), resumed = after.is_some(), "copying a table");
+                let scan = Scan::start(&self.connection, identity, table, after).await;
+                let scan = idle.insert(scan.or_cannot(&action)?);
+                if after.is_none() && position.known.contains_key(&table.label()) {
+                    // Removes the earlier copy. It sorts after that copy's events, and before ours.
+                    let sequence = Sequence { commit: Lsn(self.stamp.lsn - 1), change: 0 };
+                    events.push(&scan.layout, &Stamp { sequence, ..self.stamp }, Change::Truncate);
+                }
+                scan
+            }
+        };
+        let mut row = Vec::new();
+        while events.bytes() < BATCH_BYTES {
+            let Some(line) = scan.rows.try_next().await.or_cannot(&action)? else {
+                purlin_base::info!(table = ?table.label(), "table copied");
+                position.copied.insert(table.oid);
+                position.copying = None;
+                self.scan = None;
+                self.tables.pop_front();
+                return Ok(());
+            };
+            split_line(&line, &mut row);
+            if row.len() != scan.layout.width() {
+                return Err(Error::Fatal(format!("cannot {action}: a row is malformed")));
+            }
+            events.push(&scan.layout, &self.stamp, Change::Read(&row));
+        }
+        position.copying = Some(Copying {
+            table: table.oid,
+            columns: table.key_columns().map(|column| column.number).collect(),
+            key: super::texts(&row, &scan.key),
+            sealed_key: None,
+        });
+        Ok(())
+    }
+}
+
+impl Scan {
+    async fn start(
+        connection: &Connection,
+        identity: &Identity,
+        table: &Table,
+        after: Option<&Copying>,
+    ) -> Result<Self, tokio_postgres::Error> {
+        let mut filter = String::new();
+        if let Some(after) = after {
+            // COPY takes no parameters, so the key travels in settings.
+            for (part, value) in after.key.iter().enumerate() {
+                let name = format!("purlin.key{part}");
+                connection.execute("SELECT set_config($1, $2, true)", &[&name, value]).await?;
+            }
+            let key = table.key_from(|part| format!("current_setting('purlin.key{part}')"));
+            filter = format!("WHERE ({}) > {key}", table.key_sql());
+        }
+        let columns: Vec<_> = table.columns.iter().filter(|column| !column.is_generated).collect();
+        let key: Vec<usize> = table
+            .key_columns()
+            .filter_map(|part| columns.iter().position(|column| column.number == part.number))
+            .collect();
+        let order = if key.is_empty() { "" } else { "ORDER BY" };
+        let statement = format!(
+            "COPY (SELECT {} FROM {} {filter} {order} {}) TO STDOUT",
+            list(columns.iter().map(|column| quote(&column.name))),
+            table.only_sql(),
+            table.key_sql(),
+        );
+        let fields = (columns.iter().enumerate())
+            .map(|(place, column)| Field::new(&column.name, column.format, key.contains(&place)))
+            .collect();
+        Ok(Self {
+            rows: Box::pin(connection.copy_out(&statement).await?),
+            layout: Layout::new(identity, &table.schema, &table.name, fields),
+            key,
+        })
+    }
+}
+
+/// Splits a line of `COPY`'s text format. The server sends one line in each message.
+fn split_line(line: &Bytes, row: &mut Vec<ColumnData>) {
+    row.clear();
+    for field in line.strip_suffix(b"\n").unwrap_or(line).split(|&byte| byte == b'\t') {
+        row.push(match field {
+            br"\N" => ColumnData::null(),
+            _ if field.contains(&b'\\') => ColumnData::text(unescape(field)),
+            _ => ColumnData::text_bytes(line.slice_ref(field)),
+        });
+    }
+}
+
+fn unescape(field: &[u8]) -> Vec<u8> {
+    let mut text = Vec::with_capacity(field.len());
+    let mut bytes = field.iter().copied();
+    while let Some(byte) = bytes.next() {
+        text.push(match (byte == b'\\').then(|| bytes.next()).flatten() {
+            None => byte,
+            Some(b'b') => 0x08,
+            Some(b'f') => 0x0c,
+            Some(b'n') => b'\n',
+            Some(b'r') => b'\r',
+            Some(b't') => b'\t',
+            Some(b'v') => 0x0b,
+            Some(other) => other,
+        });
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::mutations;
+
+    #[test]
+    fn a_mutated_copy_line_has_one_column_for_each_field() {
+        let sample = "1\t\\N\ta\\tb\\\\N\\n\t\n";
+        let mut row = Vec::new();
+        split_line(&sample.into(), &mut row);
+        let texts: Vec<&[u8]> = row.iter().map(ColumnData::as_bytes).collect();
+        assert_eq!(texts, [&b"1"[..], b"", b"a\tb\\N\n", b""]);
+        assert!(row[1].is_null() && !row[3].is_null());
+        for line in mutations::of(&[sample], 5_000) {
+            let fields = line.split(|byte| *byte == b'\t').count();
+            split_line(&line.into(), &mut row);
+            assert_eq!(row.len(), fields);
+        }
+    }
+}

@@ -1,0 +1,480 @@
+//! Turns the messages of a replication slot into events.
+//!
+//! Only changes to rows that the topic already holds become events. The snapshot that follows has
+//! the other rows in their newer state.
+
+use super::POSTGRES_EPOCH_MS;
+use super::events::{Change, Events, Field, Identity, Layout, Stamp};
+use super::partitions::{Identities, Partition};
+use super::position::{Lsn, Position, Sequence};
+use super::replication::Feed;
+use crate::connect::error::Error;
+use crate::connect::postgres::catalog::{self, Table, list, quote};
+use crate::connect::postgres::database::{Connection, OrCannot};
+use crate::limits::connect::BATCH_BYTES;
+use bytes::{Buf, Bytes};
+use pg_walstream::{
+    ColumnData, ColumnInfo, LogicalReplicationMessage as Message, LogicalReplicationParser,
+};
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// What the stream needs of its source.
+pub(super) struct Scope {
+    pub(super) connection: Arc<Connection>,
+    pub(super) identity: Identity,
+    pub(super) tables: Vec<Table>,
+    pub(super) tombstones: bool,
+}
+
+/// A slot that is being read.
+pub(super) struct Stream {
+    feed: Feed,
+    messages: std::vec::IntoIter<Bytes>,
+    parser: LogicalReplicationParser,
+    relations: HashMap<u32, Relation>,
+    /// The table that was described since the last change, and the other table described after it.
+    described: Option<(u32, Option<Partition>)>,
+    /// The last change of the open transaction.
+    transaction: Option<Stamp>,
+    /// The LSN at which the stream ends, if a snapshot continues from there.
+    end: Option<Lsn>,
+}
+
+/// A table as it was at this point of the WAL.
+struct Relation {
+    layout: Layout,
+    names: Vec<Arc<str>>,
+    /// The table as it is now.
+    table: Table,
+    /// The places of that table's key columns in a row, if it has them all.
+    key: Option<Vec<usize>>,
+    has_full_identity: bool,
+    partitions: Identities,
+}
+
+/// The batch in progress.
+struct Output<'a> {
+    scope: &'a Scope,
+    position: &'a mut Position,
+    events: &'a mut Events,
+    /// Records of the partly copied table, with the keys that decide whether they stay.
+    tentative: Vec<(Range<usize>, Vec<String>)>,
+}
+
+impl Stream {
+    /// Decodes `feed` up to `end`, or for ever.
+    pub(super) fn new(feed: Feed, end: Option<Lsn>) -> Self {
+        Self {
+            feed,
+            messages: Vec::new().into_iter(),
+            parser: LogicalReplicationParser::with_protocol_version(1),
+            relations: HashMap::new(),
+            described: None,
+            transaction: None,
+            end,
+        }
+    }
+
+    /// Whether every received transaction has been decoded to its end.
+    pub(super) fn is_idle(&self) -> bool {
+        self.transaction.is_none() && !self.has_input()
+    }
+
+    fn has_input(&self) -> bool {
+        self.messages.len() > 0 || self.feed.is_ready()
+    }
+
+    /// Waits for messages, decodes up to a batch of them, and moves `position` past them.
+    pub(super) async fn read(
+        &mut self,
+        scope: &Scope,
+        position: &mut Position,
+        events: &mut Events,
+    ) -> Result<(), Error> {
+        let mut output = Output { scope, position, events, tentative: Vec::new() };
+        let mut input_bytes = 0;
+        loop {
+            let Some(message) = self.messages.next() else {
+                self.messages = self.feed.next().await?.into_iter();
+                continue;
+            };
+            input_bytes += message.len();
+            self.receive(message, &mut output).await?;
+            let is_full = input_bytes.max(output.events.bytes()) >= BATCH_BYTES;
+            if is_full || output.position.lsn == self.end || !self.has_input() {
+                return output.withdraw_uncopied().await;
+            }
+        }
+    }
+
+    async fn receive(&mut self, mut frame: Bytes, output: &mut Output<'_>) -> Result<(), Error> {
+        // Both kinds of frame start with a tag and an LSN. Data has two more fields of 8 bytes.
+        let (Ok(tag), Ok(lsn)) = (frame.try_get_u8(), frame.try_get_u64()) else {
+            return Err(malformed("it is too short"));
+        };
+        if tag == b'k' {
+            if self.transaction.is_none() {
+                output.position.advance(self.clamp(lsn));
+            }
+            return Ok(());
+        }
+        if tag != b'w' || frame.len() < 16 {
+            return Err(malformed("its type is unknown"));
+        }
+        frame.advance(16);
+        let parsed = self.parser.parse_wal_message_bytes(frame);
+        let message = parsed.map_err(|error| malformed(&error.to_string()))?.message;
+        if !matches!(message, Message::Relation { .. } | Message::Type { .. })
+            && let Some((table, Some(partition))) = self.described.take()
+            && !matches!(message, Message::Truncate { .. })
+            && let Some(relation) = self.relations.get_mut(&table)
+        {
+            relation.describe_partition(&partition)?;
+        }
+        match message {
+            Message::Begin { final_lsn, timestamp, xid } => {
+                output.position.advance(self.clamp(final_lsn));
+                self.transaction = Some(Stamp {
+                    sequence: Sequence { commit: Lsn(final_lsn), change: 0 },
+                    lsn,
+                    xid: Some(xid),
+                    time_ms: timestamp / 1000 + POSTGRES_EPOCH_MS,
+                });
+            }
+            Message::Commit { end_lsn, .. } => {
+                self.transaction = None;
+                output.position.advance(self.clamp(end_lsn));
+            }
+            Message::Relation { relation_id, replica_identity, columns, .. }
+                if output.position.has_started(relation_id) =>
+            {
+                let is_full = replica_identity == b'f';
+                let relation = Relation::new(output.scope, relation_id, is_full, &columns);
+                let mut relation = relation.await?;
+                if let Some(former) = self.relations.remove(&relation_id) {
+                    relation.partitions = former.partitions;
+                }
+                self.described = relation.table.is_partitioned.then_some((relation_id, None));
+                self.relations.insert(relation_id, relation);
+            }
+            Message::Relation {
+                relation_id,
+                namespace,
+                relation_name,
+                replica_identity,
+                columns,
+            } => {
+                if let Some((_, partition @ None)) = &mut self.described {
+                    *partition = Some(Partition {
+                        oid: relation_id,
+                        sql: format!("{}.{}", quote(&namespace), quote(&relation_name)),
+                        identity: Partition::identity_of(replica_identity == b'f', &columns),
+                    });
+                }
+            }
+            Message::Insert { relation_id, tuple } => {
+                if let Some(stamp) = self.count(lsn, output)?
+                    && let Some(relation) = self.relation(relation_id, output)?
+                {
+                    output.push(relation, &stamp, Change::Create(&tuple.columns))?;
+                }
+            }
+            Message::Update { relation_id, old_tuple, mut new_tuple, key_type } => {
+                if let Some(stamp) = self.count(lsn, output)?
+                    && let Some(relation) = self.relation(relation_id, output)?
+                {
+                    let old = old_tuple.as_ref().map(|tuple| &*tuple.columns);
+                    let is_whole = key_type == Some('O');
+                    output.update(relation, &stamp, old, is_whole, &mut new_tuple.columns).await?;
+                }
+            }
+            Message::Delete { relation_id, old_tuple, .. } => {
+                if let Some(stamp) = self.count(lsn, output)?
+                    && let Some(relation) = self.relation(relation_id, output)?
+                {
+                    let row = &old_tuple.columns;
+                    let key_only = relation.is_partial(row)?;
+                    output.push(
+                        relation,
+                        &stamp,
+                        Change::Delete { row, key_only, is_rekeyed: false },
+                    )?;
+                }
+            }
+            Message::Truncate { relation_ids, .. } => {
+                for relation_id in relation_ids {
+                    if let Some(stamp) = self.count(lsn, output)?
+                        && let Some(relation) = self.relation(relation_id, output)?
+                    {
+                        output.push(relation, &stamp, Change::Truncate)?;
+                    }
+                }
+            }
+            // Unwanted tables, types and origins. The other messages need options that are off.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn clamp(&self, lsn: u64) -> Lsn {
+        self.end.map_or(Lsn(lsn), |end| end.min(Lsn(lsn)))
+    }
+
+    /// Counts a change. `None` if it was published before a restart.
+    fn count(&mut self, lsn: u64, output: &mut Output<'_>) -> Result<Option<Stamp>, Error> {
+        let stamp = self.transaction.as_mut().ok_or_else(|| malformed("no transaction is open"))?;
+        stamp.sequence.change += 1;
+        stamp.lsn = lsn;
+        Ok(output.position.count(stamp.sequence).then_some(*stamp))
+    }
+
+    /// `None` if the table's changes are not wanted.
+    fn relation(&self, oid: u32, output: &Output<'_>) -> Result<Option<&Relation>, Error> {
+        match self.relations.get(&oid) {
+            None if output.position.has_started(oid) => Err(malformed("its table is undescribed")),
+            relation => Ok(relation),
+        }
+    }
+}
+
+fn malformed(why: &str) -> Error {
+    Error::Fatal(format!("cannot decode a replication message: {why}"))
+}
+
+impl Relation {
+    async fn new(
+        scope: &Scope,
+        oid: u32,
+        has_full_identity: bool,
+        columns: &[ColumnInfo],
+    ) -> Result<Self, Error> {
+        // Events keep the name that the rows were copied under, even if the table had another.
+        let Table { schema, name, .. } = scope.table(oid);
+        let table = match Table::load(&scope.connection, oid).await? {
+            Some(table) => table,
+            None => scope.table(oid).clone(),
+        };
+        // A renamed column is found by its place and type.
+        let key: Option<Vec<usize>> = table
+            .key_columns()
+            .map(|part| {
+                columns.iter().position(|column| *column.name == part.name).or_else(|| {
+                    let mut replicated = table.columns.iter().filter(|column| !column.is_generated);
+                    let place = replicated.position(|column| column.number == part.number)?;
+                    (columns.get(place)?.type_id == part.type_oid).then_some(place)
+                })
+            })
+            .collect();
+        // With a full identity, the server flags every column.
+        let is_key = |place: usize| match has_full_identity {
+            true => key.as_ref().is_some_and(|key| key.contains(&place)),
+            false => columns[place].is_key(),
+        };
+        // Without a key, whole rows stand for themselves. A key that the rows lack does not.
+        let is_keyless = has_full_identity && table.key.is_empty();
+        if !is_keyless && !(0..columns.len()).any(is_key) {
+            return Err(Error::Fatal(format!(
+                "table {schema}.{name} was changed while it had no primary key; remove it from \
+                 the pipeline, and add it again once it has one"
+            )));
+        }
+        let oids: Vec<u32> = columns.iter().map(|column| column.type_id).collect();
+        let fields = std::iter::zip(columns, catalog::types(&scope.connection, &oids).await?)
+            .enumerate()
+            .map(|(place, (column, (format, _)))| Field::new(&column.name, format, is_key(place)))
+            .collect();
+        Ok(Self {
+            layout: Layout::new(&scope.identity, schema, name, fields),
+            names: columns.iter().map(|column| column.name.clone()).collect(),
+            table,
+            key,
+            has_full_identity,
+            partitions: Identities::default(),
+        })
+    }
+
+    fn describe_partition(&mut self, partition: &Partition) -> Result<(), Error> {
+        let is_new = self.partitions.describe(partition);
+        let (Some(identity), sql) = (&partition.identity, &partition.sql) else { return Ok(()) };
+        let mut key = self.key.iter().flatten().map(|&place| &self.names[place]);
+        if !identity.is_empty() && !key.all(|name| identity.contains(name)) {
+            return Err(self.identity_error());
+        }
+        if is_new && self.has_full_identity {
+            purlin_base::warn!(
+                "a partition of {} has no full replica identity, so its events lack the old \
+                 values; run: ALTER TABLE {sql} REPLICA IDENTITY FULL",
+                self.table.label()
+            );
+        }
+        Ok(())
+    }
+
+    /// Whether an old row may have only its key, although the table's identity is full.
+    fn is_partial(&self, old: &[ColumnData]) -> Result<bool, Error> {
+        let is_partial = self.has_full_identity && self.partitions.may_be_partial(&self.names, old);
+        if is_partial && !self.layout.has_key() {
+            return Err(self.identity_error());
+        }
+        Ok(is_partial)
+    }
+
+    fn identity_error(&self) -> Error {
+        Error::Fatal(format!(
+            "a partition of table {} was changed while its replica identity did not identify the \
+             row; give every partition REPLICA IDENTITY FULL, remove the table from the pipeline, \
+             and add it again",
+            self.table.label()
+        ))
+    }
+
+    /// Reads the values that the WAL omits from a row whose key changed: under its new key, no
+    /// consumer has them. They may be newer than the change, and then a later event repeats them.
+    async fn read_unchanged(
+        &self,
+        connection: &Connection,
+        old: &[ColumnData],
+        new: &mut [ColumnData],
+    ) -> Result<(), Error> {
+        let table = &self.table;
+        let exists = |name: &str| table.columns.iter().any(|column| column.name == name);
+        let wanted: Vec<usize> = (0..new.len())
+            .filter(|&place| new[place].is_unchanged() && exists(&self.names[place]))
+            .collect();
+        let Some(key) = self.key.as_ref().filter(|key| !key.is_empty() && !wanted.is_empty())
+        else {
+            return Ok(());
+        };
+        // `format` gives a type's output text, which a cast does not always do.
+        let values = list(wanted.iter().map(|&place| {
+            let name = quote(&self.names[place]);
+            format!("CASE num_nulls({name}) WHEN 0 THEN format('%s', {name}) END")
+        }));
+        let has_key = |parameter: usize| {
+            let key = table.key_from(|part| format!("(${parameter}::text[])[{}]", part + 1));
+            format!("({}) = {key}", table.key_sql())
+        };
+        // A commit can be in the WAL before it is visible; the row then still has its old key.
+        let query = format!(
+            "SELECT {values} FROM {} WHERE {new} OR {old} ORDER BY {new} DESC LIMIT 1",
+            table.only_sql(),
+            new = has_key(1),
+            old = has_key(2),
+        );
+        let (new_key, old_key) = (super::texts(new, key), super::texts(old, key));
+        let row = connection.query_opt(&query, &[&new_key, &old_key]).await;
+        if let Some(row) = row.or_cannot(&format!("read a row of table {}", table.label()))? {
+            for (index, place) in wanted.into_iter().enumerate() {
+                let text: Option<String> = row.get(index);
+                new[place] = text.map_or(ColumnData::null(), |text| ColumnData::text(text.into()));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Scope {
+    fn table(&self, oid: u32) -> &Table {
+        let table = self.tables.iter().find(|table| table.oid == oid);
+        table.expect("invariant: the position names only the source's tables")
+    }
+}
+
+impl Output<'_> {
+    fn push(
+        &mut self,
+        relation: &Relation,
+        stamp: &Stamp,
+        change: Change<'_>,
+    ) -> Result<(), Error> {
+        let row = match change {
+            Change::Read(row) | Change::Create(row) | Change::Delete { row, .. } => Some(row),
+            Change::Update { after, .. } => Some(after),
+            Change::Truncate => None,
+        };
+        if row.is_some_and(|row| row.len() != relation.layout.width()) {
+            return Err(malformed("a row does not match its table"));
+        }
+        let first = self.events.count();
+        self.events.push(&relation.layout, stamp, change);
+        if self.scope.tombstones
+            && relation.layout.has_key()
+            && matches!(change, Change::Delete { .. })
+        {
+            self.events.push_tombstone();
+        }
+        if let (Some(row), Some(copying)) = (row, self.position.copying(relation.table.oid)) {
+            let key = relation.key.as_ref().filter(|key| key.len() == copying.key.len());
+            let key = key.ok_or_else(|| super::key_changed(&relation.table))?;
+            self.tentative.push((first..self.events.count(), super::texts(row, key)));
+        }
+        Ok(())
+    }
+
+    /// `old` holds all columns if `is_whole`, and otherwise the key. It is absent if neither is needed.
+    async fn update(
+        &mut self,
+        relation: &Relation,
+        stamp: &Stamp,
+        old: Option<&[ColumnData]>,
+        is_whole: bool,
+        new: &mut [ColumnData],
+    ) -> Result<(), Error> {
+        let Some(old) = old else {
+            if !relation.layout.has_key() {
+                return Err(relation.identity_error());
+            }
+            return self.push(relation, stamp, Change::Update { before: None, after: new });
+        };
+        if old.len() != relation.layout.width() || new.len() != old.len() {
+            return Err(malformed("a row does not match its table"));
+        }
+        for (new, old) in new.iter_mut().zip(old) {
+            if new.is_unchanged() && old.is_text() {
+                *new = old.clone();
+            }
+        }
+        let key_only = relation.is_partial(old)?;
+        if relation.layout.same_key(old, new) {
+            let before = (is_whole && !key_only).then_some(old);
+            return self.push(relation, stamp, Change::Update { before, after: new });
+        }
+        relation.read_unchanged(&self.scope.connection, old, new).await?;
+        self.push(relation, stamp, Change::Delete { row: old, key_only, is_rekeyed: true })?;
+        self.push(relation, stamp, Change::Create(new))
+    }
+
+    /// Withdraws the records of rows that the snapshot has yet to copy. The server compares the
+    /// keys, since only it knows their order.
+    async fn withdraw_uncopied(self) -> Result<(), Error> {
+        let Some(copying) = self.position.copying.as_ref().filter(|_| !self.tentative.is_empty())
+        else {
+            return Ok(());
+        };
+        let table = self.scope.table(copying.table);
+        let width = copying.key.len();
+        let query = format!(
+            "SELECT {} > {} FROM (SELECT generate_series(1, $3::int) AS place, {}) given \
+             ORDER BY place",
+            table.key_from(|part| format!("part{part}")),
+            table.key_from(|part| format!("($2::text[])[{}]", part + 1)),
+            list((0..width).map(|part| {
+                format!("unnest(($1::text[])[$3 * {part} + 1 : $3 * {}]) AS part{part}", part + 1)
+            })),
+        );
+        let parts: Vec<&str> = (0..width)
+            .flat_map(|part| self.tentative.iter().map(move |(_, key)| key[part].as_str()))
+            .collect();
+        let count = i32::try_from(self.tentative.len()).expect("invariant: a batch is small");
+        let rows = self.scope.connection.query(&query, &[&parts, &copying.key, &count]).await;
+        let rows = rows.or_cannot(&format!("compare keys of table {}", table.label()))?;
+        for ((records, _), row) in self.tentative.into_iter().zip(rows) {
+            if row.get(0) {
+                self.events.withdraw(records);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,100 @@
+//! A record on its way through a pipeline.
+
+use super::error::Error;
+use super::report::shorten;
+use crate::protocol::records::Header;
+use bytes::Bytes;
+use std::fmt;
+use std::sync::Arc;
+
+/// One record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Record {
+    /// The key.
+    pub(crate) key: Option<Bytes>,
+    /// The value; `None` is a tombstone.
+    pub(crate) value: Option<Bytes>,
+    /// The headers, in order.
+    pub(crate) headers: Vec<Header>,
+    /// Milliseconds since 1970; the time of writing if `None`.
+    pub(crate) timestamp_ms: Option<i64>,
+    /// Where it was read.
+    pub(crate) origin: Origin,
+    /// Why it is a bad record. The value then holds as much as is available.
+    pub(crate) fault: Option<Box<str>>,
+    /// Whether it goes to every partition of the topic, as an event about all keys must.
+    pub(crate) broadcast: bool,
+}
+
+impl Record {
+    /// A record without headers or timestamp.
+    pub(crate) fn new(key: Option<Bytes>, value: Option<Bytes>, origin: Origin) -> Self {
+        let headers = Vec::new();
+        Self { key, value, headers, timestamp_ms: None, origin, fault: None, broadcast: false }
+    }
+
+    /// The size of its key, value and headers.
+    pub(crate) fn bytes(&self) -> usize {
+        let size = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
+        let headers = self.headers.iter().map(|header| header.key.len() + size(&header.value));
+        size(&self.key) + size(&self.value) + headers.sum::<usize>()
+    }
+
+    /// Sets the fault of a record that is larger than `max_record_bytes`.
+    pub(super) fn check_size(&mut self, bytes_max: usize) {
+        if self.fault.is_none() && self.bytes() > bytes_max {
+            let cause = format!("it is larger than max_record_bytes ({bytes_max})");
+            self.fault = Some(cause.into());
+        }
+    }
+
+    /// The error that stops a pipeline at this record.
+    pub(super) fn to_error(&self) -> Error {
+        let cause = shorten(self.fault.as_deref().unwrap_or_default());
+        Error::Record { origin: self.origin.clone(), cause }
+    }
+}
+
+/// A record's position in its source, for errors and dead letters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Origin {
+    /// A line of a file, by its first byte.
+    File { path: Arc<str>, byte: u64 },
+    /// A record of a topic.
+    Topic { topic: Arc<str>, partition: i32, offset: i64 },
+    /// A row of `schema.table`, with the LSN of its commit or snapshot.
+    Table { table: Arc<str>, lsn: u64 },
+}
+
+impl Origin {
+    /// The topic and the partition, if it is from one.
+    pub(super) fn partition(&self) -> Option<(&Arc<str>, i32)> {
+        match self {
+            Self::Topic { topic, partition, .. } => Some((topic, *partition)),
+            Self::File { .. } | Self::Table { .. } => None,
+        }
+    }
+
+    /// The file's path, the topic or the table.
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Self::File { path: name, .. }
+            | Self::Topic { topic: name, .. }
+            | Self::Table { table: name, .. } => name,
+        }
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File { path, byte } => write!(f, "{path} at byte {byte}"),
+            Self::Topic { topic, partition, offset } => {
+                write!(f, "{topic}-{partition} at offset {offset}")
+            }
+            Self::Table { table, lsn } => {
+                write!(f, "table {table} at LSN {:X}/{:X}", lsn >> 32, lsn & 0xffff_ffff)
+            }
+        }
+    }
+}

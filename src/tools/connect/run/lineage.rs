@@ -1,0 +1,149 @@
+//! Carries a sink's offsets over to topics that were restored from a backup.
+//!
+//! A restored topic has a new id, and the same records as its ancestor up to the end of the backup.
+//! Beyond that end, equal offsets mean different records.
+
+use crate::client::{self, Cluster};
+use crate::connect::connector::{Advance, Partition, Sink};
+use crate::connect::error::Error;
+use crate::protocol::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
+use crate::types::{Offset, TopicId};
+use std::collections::BTreeMap;
+
+/// Kafka's resource type of a topic.
+const TOPIC_RESOURCE: i8 = 2;
+
+/// The ancestors of the source topics, nearest first.
+pub(super) struct Lineage(BTreeMap<String, Vec<Ancestor>>);
+
+/// An ancestor's partition. Its offset keeps moving up to `end`, in case the same backup is
+/// restored again.
+pub(super) struct Forebear {
+    partition: Partition,
+    stored: Option<Offset>,
+    end: Offset,
+}
+
+impl Forebear {
+    /// The update that goes with reading the descendant up to `to`.
+    pub(super) fn advance(&self, to: Offset) -> Option<Advance> {
+        let to = to.min(self.end);
+        let partition = self.partition.clone();
+        (Some(to) > self.stored).then_some(Advance { partition, from: self.stored, to })
+    }
+
+    /// That update was committed.
+    pub(super) fn advanced(&mut self, to: Offset) {
+        self.stored = self.stored.max(Some(to.min(self.end)));
+    }
+}
+
+impl Lineage {
+    /// Asks the cluster only about topics for which the sink may have offsets under another id.
+    pub(super) async fn load(
+        cluster: &Cluster,
+        sink: &mut dyn Sink,
+        topics: &BTreeMap<String, TopicId>,
+    ) -> Result<Self, Error> {
+        let stored = sink.topics().await?;
+        let mut lineage = BTreeMap::new();
+        for (name, id) in topics {
+            let has_former = stored.iter().any(|(old, old_name)| {
+                !topics.values().any(|id| id == old)
+                    && old_name.as_ref().is_none_or(|old_name| old_name == name)
+            });
+            if !has_former {
+                continue;
+            }
+            let is_new = !stored.contains_key(id);
+            let ancestors = match ancestors(cluster, name).await? {
+                Some(ancestors) => ancestors,
+                None if is_new => {
+                    return Err(Error::Fatal(format!(
+                        "cannot tell whether topic {name} is new or was restored from a backup; \
+                         allow DescribeConfigs on it"
+                    )));
+                }
+                None => Vec::new(),
+            };
+            if is_new && !ancestors.iter().any(|ancestor| stored.contains_key(&ancestor.id)) {
+                purlin_base::warn!(
+                    "the sink's offsets are not for this topic {name}; reading it from its start"
+                );
+            }
+            lineage.insert(name.clone(), ancestors);
+        }
+        Ok(Self(lineage))
+    }
+
+    /// How far the sink has read the records of `partition` under any id, given its own offset.
+    pub(super) async fn resume(
+        &self,
+        sink: &mut dyn Sink,
+        partition: &Partition,
+        own: Option<Offset>,
+    ) -> Result<(Option<Offset>, Vec<Forebear>), Error> {
+        let Partition { topic, index, .. } = partition;
+        let (mut next, mut forebears, mut end) = (own, Vec::new(), Offset(i64::MAX));
+        for ancestor in self.0.get(&**topic).into_iter().flatten() {
+            let partition = Partition { topic_id: ancestor.id, ..partition.clone() };
+            let stored = sink.offset(&partition).await?;
+            if ancestor.ends.is_empty() {
+                if let (None, Some(stored)) = (next, stored) {
+                    purlin_base::warn!(
+                        "{topic}-{index} was restored from a backup whose end is unknown; if the \
+                         sink was ahead of it, new records before offset {stored} are skipped"
+                    );
+                    next = Some(stored.min(end));
+                }
+                break;
+            }
+            // A partition that the backup lacks shares no records with the ancestor.
+            end = end.min(ancestor.ends.get(*index as usize).copied().unwrap_or(Offset::ZERO));
+            if let Some(stored) = stored.filter(|stored| own.is_none() && *stored > end) {
+                purlin_base::warn!(
+                    "{topic}-{index} was restored up to offset {end}, but the sink had read to \
+                     {stored}; continuing at {end}, so records that are produced again are repeated"
+                );
+            }
+            if end == Offset::ZERO {
+                break;
+            }
+            next = next.max(stored.map(|stored| stored.min(end)));
+            forebears.push(Forebear { partition, stored, end });
+        }
+        Ok((next, forebears))
+    }
+}
+
+/// `None` without permission to read the topic's configs.
+async fn ancestors(cluster: &Cluster, topic: &str) -> Result<Option<Vec<Ancestor>>, Error> {
+    let resource = DescribeConfigsResource {
+        resource_type: TOPIC_RESOURCE,
+        resource_name: Str::from(topic),
+        configuration_keys: Some([LINEAGE_CONFIG, RESTORE_CONFIG].map(Str::from_static).into()),
+        ..Default::default()
+    };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let response = cluster.ask_any(&request).await?;
+    let what = format!("the settings of topic {topic}");
+    let result = response.results.first();
+    let result = result.ok_or_else(|| Error::Outage(format!("the broker left out {what}")))?;
+    match result.error_code {
+        ErrorCode::None => {}
+        ErrorCode::TopicAuthorizationFailed => return Ok(None),
+        code => return Err(client::Error::refused(what, code, None).into()),
+    }
+    let value = |key: &str| {
+        let config = result.configs.iter().find(|config| &*config.name == key);
+        config.and_then(|config| config.value.as_deref()).unwrap_or_default()
+    };
+    if !value(RESTORE_CONFIG).is_empty() {
+        return Err(Error::Outage(format!("topic {topic} is still being restored")));
+    }
+    Ok(Some(Ancestor::parse_all(value(LINEAGE_CONFIG))))
+}

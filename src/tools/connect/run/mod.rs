@@ -1,0 +1,285 @@
+//! Runs one instance of a pipeline.
+//!
+//! Invariants:
+//! - Output and the position after it are committed together, so an attempt may end at any point.
+//! - Every attempt starts from the stored position.
+//! - A bad record is never skipped: it is a dead letter, or the position stays before it.
+
+mod copy;
+mod export;
+mod import;
+mod instance;
+mod lineage;
+mod reader;
+mod status;
+pub(super) mod writer;
+
+use super::connector::Context;
+use super::error::Error;
+use super::jq::Transform;
+use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER};
+use super::record::Record;
+use super::report::{Report, State};
+use super::schemas::Codec;
+use super::store;
+use crate::client::{self, Cluster};
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::limits::connect as limits;
+use futures::future::BoxFuture;
+use futures::future::LocalBoxFuture;
+use instance::Instance;
+use status::Reporter;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::OnceCell;
+use tokio::task::AbortHandle;
+
+/// Reaches the cluster.
+pub(crate) type Connect = Box<dyn Fn() -> BoxFuture<'static, Result<Arc<Cluster>, client::Error>>>;
+
+/// How an instance runs.
+pub struct Options {
+    /// Its name; the host's name and a number if `None`.
+    pub instance: Option<String>,
+    /// Whether to stop once the source has been read to its end.
+    pub exit_at_end: bool,
+    /// Called until it succeeds.
+    pub connect: Connect,
+    /// Asks for a last commit and an end.
+    pub shutdown: Shutdown,
+}
+
+/// One instance of a pipeline.
+pub struct Runner {
+    pipeline: Pipeline,
+    options: Options,
+    context: Context,
+    instance: Instance,
+    cluster: OnceCell<Arc<Cluster>>,
+}
+
+/// What a connector learns about `pipeline`.
+pub(super) fn context(pipeline: &Pipeline) -> Context {
+    let context = Context {
+        pipeline: pipeline.name.clone(),
+        record_bytes_max: pipeline.record_bytes_max,
+        has_topic_per_table: pipeline
+            .route
+            .topic_sink()
+            .is_some_and(|sink| sink.topic.contains(TABLE_PLACEHOLDER)),
+        report: Arc::default(),
+    };
+    let external_state = match &pipeline.route {
+        Route::Import(source, _) => source.external_state(&context),
+        Route::Export(_, sink) => sink.external_state(&context),
+        Route::Copy(..) => None,
+    };
+    context.report.update(|status| {
+        (status.source, status.sink) = pipeline.route.summaries();
+        status.topics = pipeline.route.topics().to_vec();
+        status.external_state = external_state;
+    });
+    context
+}
+
+impl Runner {
+    /// Chooses the instance's name.
+    pub fn new(pipeline: Pipeline, options: Options) -> Result<Self, Error> {
+        let instance = Instance::claim(&pipeline.name, options.instance.as_deref())?;
+        let context = context(&pipeline);
+        context.report.update(|status| status.instance.clone_from(&instance.name));
+        Ok(Self { pipeline, options, context, instance, cluster: OnceCell::new() })
+    }
+
+    /// The instance's status, kept current.
+    pub fn report(&self) -> Arc<Report> {
+        self.context.report.clone()
+    }
+
+    /// Runs until shutdown, the end of the source, or an error that a retry cannot cure.
+    pub fn run(self) -> LocalBoxFuture<'static, Result<(), Error>> {
+        Box::pin(self.run_unboxed())
+    }
+
+    async fn run_unboxed(self) -> Result<(), Error> {
+        let mut reporter = None;
+        let _watch = match &self.pipeline.route {
+            Route::Import(source, _) => {
+                source.watch().map(|work| Task::start("connect-watch", work))
+            }
+            Route::Copy(..) | Route::Export(..) => None,
+        };
+        let result = tokio::select! {
+            result = self.retry(&mut reporter) => result,
+            result = self.abandon() => result,
+        };
+        let report = &self.context.report;
+        match &result {
+            Ok(()) => {
+                report.unfinished().iter().for_each(|warning| purlin_base::warn!("{warning}"));
+                report.update(|status| status.state = State::Stopped);
+            }
+            Err(error) => report.failed(State::Failed, &error.without_values()),
+        }
+        if let Some(reporter) = reporter {
+            reporter.finish(result == Err(Error::Fenced)).await;
+        }
+        result
+    }
+
+    /// Ends an instance that does not finish by itself after a shutdown.
+    async fn abandon(&self) -> Result<(), Error> {
+        self.options.shutdown.clone().wait().await;
+        let give_up = tokio::time::Instant::now() + Duration::from_millis(limits::SHUTDOWN_MS);
+        while self.context.report.status().state == State::Running {
+            if tokio::time::Instant::now() >= give_up {
+                let cause =
+                    "the last commit timed out; the next run continues from the stored position";
+                return Err(Error::Fatal(cause.to_owned()));
+            }
+            tokio::time::sleep(Duration::from_millis(limits::POLL_MS)).await;
+        }
+        Ok(())
+    }
+
+    async fn retry(&self, reporter: &mut Option<Reporter>) -> Result<(), Error> {
+        let report = &self.context.report;
+        let mut ownership = import::Ownership::new();
+        let (mut backoff_ms, mut commits) = (limits::BACKOFF_MS_MIN, 0);
+        loop {
+            let started = tokio::time::Instant::now();
+            let cause = match self.attempt(reporter, &mut ownership).await {
+                Err(Error::Outage(cause)) => cause,
+                result => return result,
+            };
+            let status = report.status();
+            let was_healthy = status.state == State::Running
+                && started.elapsed() >= Duration::from_millis(limits::BACKOFF_MS_MAX);
+            if std::mem::replace(&mut commits, status.commits) != commits || was_healthy {
+                backoff_ms = limits::BACKOFF_MS_MIN;
+            }
+            report.failed(State::Retrying, &cause);
+            purlin_base::warn!("{cause}; retrying in {:.1} s", backoff_ms as f64 / 1000.0);
+            tokio::time::sleep(Duration::from_millis(backoff_ms)).await;
+            backoff_ms = (backoff_ms * 2).min(limits::BACKOFF_MS_MAX);
+        }
+    }
+
+    async fn attempt(
+        &self,
+        reporter: &mut Option<Reporter>,
+        ownership: &mut import::Ownership,
+    ) -> Result<(), Error> {
+        let cluster = match self.cluster.get_or_try_init(&self.options.connect).await {
+            // A run that is meant to end does not wait for a cluster that was never there.
+            Err(error) if self.options.exit_at_end => return Err(Error::Fatal(error.to_string())),
+            cluster => cluster?,
+        };
+        if reporter.is_none() {
+            store::prepare(cluster).await?;
+            *reporter = Some(Reporter::start(cluster.clone(), self.context.clone()));
+        }
+        let transform = self.pipeline.transform.clone();
+        let transform = transform.map(|jq| Transform::new(jq, self.pipeline.record_bytes_max));
+        let codec = self.pipeline.schemas.open(cluster).await?;
+        let attempt = Attempt { runner: self, cluster, transform, codec, decoded: 0 };
+        match &self.pipeline.route {
+            Route::Import(from, to) => import::run(attempt, &**from, to, ownership).await,
+            Route::Copy(from, to) => copy::run(attempt, from, to).await,
+            Route::Export(from, to) => export::run(attempt, from, &**to).await,
+        }
+    }
+}
+
+/// The time from one start of source and sink to the next outage.
+struct Attempt<'a> {
+    runner: &'a Runner,
+    cluster: &'a Arc<Cluster>,
+    transform: Option<Transform>,
+    codec: Option<Codec<'a>>,
+    /// Records at the front of the input that are decoded, but not yet transformed.
+    decoded: usize,
+}
+
+impl Attempt<'_> {
+    /// Takes records from the front of `input`, and returns their results. A bad record is returned
+    /// with its fault.
+    async fn process(&mut self, input: &mut VecDeque<Record>) -> Result<Vec<Record>, Error> {
+        let bytes_max = self.runner.pipeline.record_bytes_max;
+        let Some(codec) = &self.codec else { return self.transform(input).await };
+        // JSON can be much larger than its encoding, so only one batch is decoded at a time.
+        if self.decoded == 0 {
+            let mut bytes = 0;
+            for record in input.iter_mut() {
+                record.check_size(bytes_max);
+                codec.decode(record, bytes_max).await?;
+                (self.decoded, bytes) = (self.decoded + 1, bytes + record.bytes());
+                if bytes >= limits::BATCH_BYTES {
+                    break;
+                }
+            }
+        }
+        let mut batch: VecDeque<Record> = input.drain(..self.decoded).collect();
+        let mut output = self.transform(&mut batch).await?;
+        self.decoded = batch.len();
+        batch.into_iter().rev().for_each(|record| input.push_front(record));
+        if let Some(codec) = &self.codec {
+            for record in &mut output {
+                codec.encode(record);
+                record.check_size(bytes_max);
+            }
+        }
+        Ok(output)
+    }
+
+    /// The step of [`Self::process`] between decoding and encoding.
+    async fn transform(&mut self, input: &mut VecDeque<Record>) -> Result<Vec<Record>, Error> {
+        let bytes_max = self.runner.pipeline.record_bytes_max;
+        input.iter_mut().for_each(|record| record.check_size(bytes_max));
+        let Some(transform) = &mut self.transform else { return Ok(std::mem::take(input).into()) };
+        let mut output = transform.apply(input).await?;
+        output.iter_mut().for_each(|record| record.check_size(bytes_max));
+        Ok(output)
+    }
+
+    fn set_running(&self) {
+        self.runner.context.report.update(|status| status.state = State::Running);
+    }
+
+    /// This instance's transactional id and group member id.
+    fn client_id(&self) -> String {
+        format!("{}@{}", store::client_name(&self.runner.pipeline.name), self.runner.instance.name)
+    }
+}
+
+/// Moves the first bad record of `output` back to `input`, with everything after it and the other
+/// results of the same input record. Returns its error.
+fn stop_at_fault(output: &mut Vec<Record>, input: &mut VecDeque<Record>) -> Option<Error> {
+    let bad = output.iter().find(|record| record.fault.is_some())?;
+    let error = bad.to_error();
+    let first = output.iter().position(|record| record.origin == bad.origin)?;
+    output.drain(first..).rev().for_each(|record| input.push_front(record));
+    Some(error)
+}
+
+/// Runs a step whose failure is harmless, for a limited time.
+async fn best_effort<T>(step: impl Future<Output = T>) -> Option<T> {
+    tokio::time::timeout(Duration::from_millis(limits::BEST_EFFORT_MS), step).await.ok()
+}
+
+/// A task that ends when this is dropped.
+struct Task(AbortHandle);
+
+impl Task {
+    fn start(name: &'static str, work: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self(spawn::spawn(name, work).abort_handle())
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

@@ -1,0 +1,117 @@
+//! Stores an instance's status in the state topic. A failure here never stops the pipeline.
+
+use super::{Task, best_effort};
+use crate::client::{Cluster, Producer, ProducerOptions, ProducerRecord};
+use crate::connect::connector::Context;
+use crate::connect::error::{self, Error};
+use crate::connect::inspect::{partition_lags, total_lag};
+use crate::connect::report::State;
+use crate::connect::store::{self, Entry, View};
+use crate::limits::connect as limits;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::OnceCell;
+use tokio::time::Instant;
+
+pub(super) struct Reporter {
+    shared: Arc<Shared>,
+    task: Task,
+}
+
+struct Shared {
+    cluster: Arc<Cluster>,
+    context: Context,
+    producer: OnceCell<Producer>,
+    has_inherited: OnceCell<()>,
+}
+
+impl Reporter {
+    pub(super) fn start(cluster: Arc<Cluster>, context: Context) -> Self {
+        let (producer, has_inherited) = (OnceCell::new(), OnceCell::new());
+        let shared = Arc::new(Shared { cluster, context, producer, has_inherited });
+        Self { task: Task::start("connect-status", shared.clone().keep_reporting()), shared }
+    }
+
+    /// Stores the last status. A fenced instance leaves none: its successor speaks for the pipeline.
+    pub(super) async fn finish(self, is_fenced: bool) {
+        let Self { shared, task } = self;
+        drop(task);
+        let instance = shared.context.report.status().instance;
+        let stored = if is_fenced {
+            let tombstone = store::remove(&shared.context.pipeline, Entry::Status(&instance));
+            best_effort(shared.send(tombstone)).await
+        } else {
+            best_effort(shared.store()).await
+        };
+        if stored != Some(Ok(())) {
+            purlin_base::warn!(
+                "could not store the last status; `purlin connect list` may show `lost`"
+            );
+        }
+    }
+}
+
+impl Shared {
+    async fn keep_reporting(self: Arc<Self>) {
+        let report = &self.context.report;
+        loop {
+            let status = report.status();
+            if let Some(Err(error)) = best_effort(self.store()).await {
+                purlin_base::debug!("could not store the status: {error}");
+            }
+            let lags = partition_lags(&self.cluster, &self.context.pipeline, &status.topics).await;
+            if let Some(lags) = lags {
+                report.update(|status| status.lag = Some(total_lag(&lags)));
+            }
+            // The end of the start is reported at once.
+            let next = Instant::now() + Duration::from_millis(limits::STATUS_MS);
+            while status.state == State::Starting && Instant::now() < next {
+                if report.status().state != State::Starting {
+                    break;
+                }
+                tokio::time::sleep(Duration::from_millis(limits::POLL_MS)).await;
+            }
+            if status.state != State::Starting {
+                tokio::time::sleep_until(next).await;
+            }
+        }
+    }
+
+    async fn store(&self) -> Result<(), Error> {
+        self.has_inherited.get_or_try_init(|| self.inherit()).await?;
+        let status = self.context.report.status();
+        self.send(store::set(&self.context.pipeline, Entry::Status(&status.instance), &status))
+            .await
+    }
+
+    /// Keeps the last error of this instance's previous run, and removes old instances.
+    async fn inherit(&self) -> Result<(), Error> {
+        let Context { pipeline, report, .. } = &self.context;
+        let own = report.status();
+        for (name, old) in store::load(&self.cluster, pipeline, View::Statuses).await?.statuses {
+            if name == own.instance {
+                report.update(|status| {
+                    if status.last_error.is_none() {
+                        (status.last_error, status.last_error_ms) =
+                            (old.last_error.map(error::without_values), old.last_error_ms);
+                    }
+                });
+            } else if old.updated_ms < own.updated_ms - limits::STATUS_KEPT_MS {
+                self.send(store::remove(pipeline, Entry::Status(&name))).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&self, record: ProducerRecord) -> Result<(), Error> {
+        let options = ProducerOptions {
+            linger_ms: 0,
+            buffer_bytes: limits::PRODUCER_BYTES,
+            delivery_timeout_ms: limits::CLIENT_RETRY_MS,
+            ..ProducerOptions::default()
+        };
+        let start = || Producer::start(self.cluster.clone(), options);
+        self.producer.get_or_try_init(start).await?.send(record).await?.wait().await?;
+        Ok(())
+    }
+}

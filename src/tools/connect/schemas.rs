@@ -1,0 +1,260 @@
+//! Decodes records to JSON before the transform, and encodes JSON after it.
+//!
+//! A record that does not fit is a bad record, and keeps the bytes that it had. A failure of the
+//! registry ends the attempt, so no record is rejected because of it.
+
+use super::error::Error;
+use super::record::Record;
+use super::settings::Settings;
+use crate::client::Cluster;
+use crate::schema::SchemaId;
+use crate::schema_client::{self as schemas, Decoder, Encoder, Outside, Part, Registry, Selector};
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// The sections `[decode]`, `[encode]` and `[schema_registry]`.
+#[derive(Default)]
+pub(super) struct Schemas {
+    /// `None` is the cluster's own registry.
+    outside: Option<Outside>,
+    decoded: Vec<Part>,
+    /// Whether a key or value that names no schema passes unchanged.
+    passes_plain: bool,
+    encoded: Vec<Target>,
+}
+
+/// The schema that a key or value is encoded with.
+struct Target {
+    part: Part,
+    subject: String,
+    version: Selector,
+    message: Option<String>,
+}
+
+/// The keys of `[encode]` for each part: subject, version and message.
+const ENCODE_KEYS: [(Part, [&str; 3]); 2] = [
+    (Part::Value, ["subject", "version", "message"]),
+    (Part::Key, ["key_subject", "key_version", "key_message"]),
+];
+
+impl Schemas {
+    /// Reads the three sections, each of which may be absent.
+    pub(super) fn parse(
+        decode: Option<Settings<'_>>,
+        encode: Option<Settings<'_>>,
+        registry: Option<Settings<'_>>,
+    ) -> Result<Self, Error> {
+        let mut schemas = Self::default();
+        if let Some(mut settings) = decode {
+            let (key, value) = (settings.boolean("key")?, settings.boolean("value")?);
+            let plain = settings.choice("without_schema", &[("reject", false), ("pass", true)])?;
+            settings.finish()?;
+            schemas.passes_plain = plain.unwrap_or(false);
+            schemas.decoded.extend(key.unwrap_or(false).then_some(Part::Key));
+            schemas.decoded.extend(value.unwrap_or(true).then_some(Part::Value));
+            if schemas.decoded.is_empty() {
+                return Err(settings.invalid("value", "leaves nothing to decode; set key = true"));
+            }
+        }
+        if let Some(settings) = encode {
+            schemas.encoded = parse_targets(settings)?;
+        }
+        if let Some(mut settings) = registry {
+            schemas.outside = Some(parse_outside(&mut settings)?);
+            if !schemas.decodes() && !schemas.encodes() {
+                return Err(settings.invalid("url", "has no effect without [decode] or [encode]"));
+            }
+        }
+        Ok(schemas)
+    }
+
+    /// Whether there is a `[decode]`.
+    pub(super) fn decodes(&self) -> bool {
+        !self.decoded.is_empty()
+    }
+
+    /// Whether there is an `[encode]`.
+    pub(super) fn encodes(&self) -> bool {
+        !self.encoded.is_empty()
+    }
+
+    /// Reaches the registry, and fetches the schemas to encode with. `None` if none is used.
+    pub(super) async fn open(&self, cluster: &Arc<Cluster>) -> Result<Option<Codec<'_>>, Error> {
+        let registry = match &self.outside {
+            _ if !self.decodes() && !self.encodes() => return Ok(None),
+            Some(outside) => Registry::outside(outside)?,
+            None => Registry::of_cluster(cluster).await?,
+        };
+        let mut encoders = Vec::new();
+        for Target { part, subject, version, message } in &self.encoded {
+            let encoder = Encoder::new(&registry, subject, *version, message.as_deref()).await;
+            let encoder = encoder.map_err(|error| match error {
+                _ if error.is_not_found() => Error::Fatal(format!(
+                    "the schema registry has no version {version} of the subject {subject:?}; \
+                     register the schema, or correct [encode]"
+                )),
+                error => error.into(),
+            })?;
+            encoders.push((*part, encoder));
+        }
+        Ok(Some(Codec { schemas: self, decoder: Decoder::new(registry), encoders }))
+    }
+
+    /// Tests the registry and the subjects, and says what was found.
+    pub(super) async fn check(&self, cluster: &Arc<Cluster>) -> Result<Vec<String>, Error> {
+        if self.open(cluster).await?.is_none() {
+            return Ok(Vec::new());
+        }
+        if let (Some(outside), false) = (&self.outside, self.encodes()) {
+            // Decoding alone makes no request before the first record. No schema has this id.
+            if let Err(error) = Registry::outside(outside)?.source(SchemaId::Id(0)).await
+                && !matches!(error.code().map(|code| code / 100), Some(403 | 404))
+            {
+                return Err(error.into());
+            }
+        }
+        let found = self.encoded.iter().map(|Target { subject, version, .. }| {
+            format!("subject {subject:?} has a schema at version {version}")
+        });
+        Ok(["the schema registry responds".to_owned()].into_iter().chain(found).collect())
+    }
+}
+
+fn parse_targets(mut settings: Settings<'_>) -> Result<Vec<Target>, Error> {
+    let (mut targets, mut lacking) = (Vec::new(), None);
+    for (part, [subject_key, version_key, message_key]) in ENCODE_KEYS {
+        let version = settings.integer(version_key, 1..=i32::MAX as u64)?;
+        let message = settings.string(message_key)?;
+        match settings.string(subject_key)? {
+            Some(subject) => {
+                let version = version.map_or(Selector::Latest, |n| Selector::Number(n as i32));
+                targets.push(Target { part, subject, version, message });
+            }
+            None if version.is_some() || message.is_some() => lacking = Some(subject_key),
+            None => {}
+        }
+    }
+    settings.finish()?;
+    match lacking.or(targets.is_empty().then_some("subject")) {
+        Some(key) => Err(settings.missing(key, &format!("{key} = \"orders-value\""))),
+        None => Ok(targets),
+    }
+}
+
+fn parse_outside(settings: &mut Settings<'_>) -> Result<Outside, Error> {
+    let url = settings.secret("url")?;
+    let mut outside = Outside {
+        urls: String::new(),
+        user_info: settings.secret("user_info")?,
+        token: settings.secret("token")?,
+        ca: settings.path("ca_file")?,
+        certificate: settings.path("certificate_file")?,
+        key: settings.path("key_file")?,
+    };
+    settings.finish()?;
+    let url = url.ok_or_else(|| settings.missing("url", "url = \"http://registry:8081\""))?;
+    outside.urls = url.expose().to_owned();
+    Registry::outside(&outside)
+        .map_err(|error| settings.invalid("url", format!("cannot be used: {error}")))?;
+    Ok(outside)
+}
+
+impl From<schemas::Error> for Error {
+    fn from(error: schemas::Error) -> Self {
+        match error {
+            schemas::Error::Unavailable(_) => Self::Outage(error.to_string()),
+            schemas::Error::Absent => Self::Fatal(format!(
+                "{error}; start its nodes with --schema-registry, or give a url in [schema_registry]"
+            )),
+            _ => Self::Fatal(format!("schema registry: {error}")),
+        }
+    }
+}
+
+/// The decoder and the encoders of one attempt.
+pub(super) struct Codec<'a> {
+    schemas: &'a Schemas,
+    decoder: Decoder,
+    encoders: Vec<(Part, Encoder)>,
+}
+
+impl Codec<'_> {
+    /// Replaces the parts that `[decode]` names with their JSON, or sets the record's fault.
+    pub(super) async fn decode(&self, record: &mut Record, bytes_max: usize) -> Result<(), Error> {
+        let mut results = Vec::new();
+        for &part in &self.schemas.decoded {
+            let Some(bytes) = usable(record, part) else { continue };
+            let cause = match self.decoder.decode_bytes(part, bytes, &record.headers).await {
+                Ok(Some(decoded)) if decoded.json.len() <= bytes_max => {
+                    results.push((part, decoded.json));
+                    continue;
+                }
+                Ok(None) if self.schemas.passes_plain => continue,
+                Ok(None) => "it has no schema id; to let such records through, set \
+                             without_schema = \"pass\" in [decode]"
+                    .to_owned(),
+                Ok(Some(_)) => format!("its JSON is larger than max_record_bytes ({bytes_max})"),
+                Err(schemas::Error::Invalid(cause)) => cause,
+                Err(error) => return Err(error.into()),
+            };
+            record.fault = Some(format!("cannot decode the {}: {cause}", part.name()).into());
+            return Ok(());
+        }
+        replace(record, results);
+        Ok(())
+    }
+
+    /// Replaces the parts that `[encode]` names with their encoding, or sets the record's fault.
+    pub(super) fn encode(&self, record: &mut Record) {
+        let mut results = Vec::new();
+        for (part, encoder) in &self.encoders {
+            let Some(json) = usable(record, *part) else { continue };
+            let encoded = encoder.encode(json).or_else(|cause| {
+                // Sources and the transform write a key that is a string without quotes.
+                let is_bare = *part == Part::Key && !json.starts_with(b"{");
+                let text = std::str::from_utf8(json).ok().filter(|_| is_bare).ok_or(cause)?;
+                encoder.encode(serde_json::Value::from(text).to_string().as_bytes())
+            });
+            match encoded {
+                Ok(bytes) => results.push((*part, bytes)),
+                Err(cause) => {
+                    record.fault =
+                        Some(format!("cannot encode the {}: {cause}", part.name()).into());
+                    return;
+                }
+            }
+        }
+        replace(record, results);
+    }
+}
+
+/// The key or value, unless it is null or the record is bad already.
+fn usable(record: &Record, part: Part) -> Option<&[u8]> {
+    let bytes = if part == Part::Key { &record.key } else { &record.value };
+    bytes.as_deref().filter(|_| record.fault.is_none())
+}
+
+fn replace(record: &mut Record, parts: Vec<(Part, Bytes)>) {
+    for (part, bytes) in parts {
+        // Readers prefer a header to the prefix, so one that names the former schema must go.
+        record.headers.retain(|header| !part.is_named_by(header));
+        *if part == Part::Key { &mut record.key } else { &mut record.value } = Some(bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::record::Origin;
+    use crate::protocol::records::Header;
+
+    #[test]
+    fn a_replaced_part_loses_only_its_own_schema_header() {
+        let mut record = Record::new(None, None, Origin::File { path: "f".into(), byte: 0 });
+        let header = |key: &'static str| Header { key: key.into(), value: None };
+        record.headers = ["__value_schema_id", "__key_schema_id", "trace"].map(header).into();
+        replace(&mut record, vec![(Part::Value, "1".into())]);
+        assert_eq!(record.headers, ["__key_schema_id", "trace"].map(header));
+        assert_eq!(record.value, Some("1".into()));
+    }
+}

@@ -1,0 +1,216 @@
+//! The state topic: positions of sources, their owners, and the status of each instance.
+//!
+//! A key is `PIPELINE/KIND/NAME`, and a value is JSON. Positions and owners are written in
+//! transactions, statuses outside of them.
+
+use super::connector::Positions;
+use super::error::Error;
+use super::report::Status;
+use super::topics;
+use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
+use crate::client::{self, Cluster, Consumer, ConsumerOptions, ProducerRecord, StartAt};
+use crate::limits::connect as limits;
+use bytes::Bytes;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The topic's name.
+pub const STATE_TOPIC: &str = "_purlin_connect";
+
+/// A dead instance's open transaction delays only the pipelines in its partition. This number is
+/// part of the format: partitions that are added later stay unused.
+const PARTITIONS: i32 = 8;
+
+/// Small segments are compacted soon, which keeps the start of a pipeline quick.
+const SEGMENT_BYTES: usize = 4 * 1024 * 1024;
+
+/// What a record of the state topic describes.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Entry<'a> {
+    /// One of a source's positions.
+    Position(&'a str),
+    /// The run that reads the source.
+    Owner,
+    /// An instance.
+    Status(&'a str),
+}
+
+/// The stored state of one pipeline.
+#[derive(Debug, Default)]
+pub(super) struct Stored {
+    pub(super) positions: Positions,
+    pub(super) owner: Option<String>,
+    pub(super) statuses: BTreeMap<String, Status>,
+}
+
+impl Stored {
+    pub(super) fn is_empty(&self) -> bool {
+        self.positions.is_empty() && self.owner.is_none() && self.statuses.is_empty()
+    }
+
+    /// Unknown kinds are from a later release, and are skipped.
+    fn apply(&mut self, kind: &str, name: &str, value: Option<&[u8]>) -> serde_json::Result<()> {
+        match (kind, value) {
+            ("position", Some(json)) => {
+                self.positions.insert(name.to_owned(), serde_json::from_slice(json)?);
+            }
+            ("position", None) => drop(self.positions.remove(name)),
+            ("owner", json) => self.owner = json.map(serde_json::from_slice).transpose()?,
+            ("status", json) => match json.and_then(|json| serde_json::from_slice(json).ok()) {
+                Some(status) => drop(self.statuses.insert(name.to_owned(), status)),
+                None => drop(self.statuses.remove(name)),
+            },
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// The consumer group of a pipeline, and the transactional id of its source.
+pub(super) fn client_name(pipeline: &str) -> String {
+    format!("purlin-connect-{pipeline}")
+}
+
+/// The record that sets an entry.
+pub(super) fn set(pipeline: &str, entry: Entry<'_>, value: &impl Serialize) -> ProducerRecord {
+    let json = serde_json::to_vec(value).expect("invariant: stored values have string keys");
+    ProducerRecord { value: Some(Bytes::from(json)), ..remove(pipeline, entry) }
+}
+
+/// The tombstone of an entry.
+pub(super) fn remove(pipeline: &str, entry: Entry<'_>) -> ProducerRecord {
+    let key = match entry {
+        Entry::Position(name) => format!("{pipeline}/position/{name}"),
+        Entry::Owner => format!("{pipeline}/owner/"),
+        Entry::Status(instance) => format!("{pipeline}/status/{instance}"),
+    };
+    ProducerRecord {
+        topic: Arc::from(STATE_TOPIC),
+        partition: Some(partition_of(pipeline)),
+        timestamp_ms: None,
+        key: Some(Bytes::from(key)),
+        value: None,
+        headers: Vec::new(),
+    }
+}
+
+fn partition_of(pipeline: &str) -> i32 {
+    (crc32c::crc32c(pipeline.as_bytes()) % PARTITIONS as u32) as i32
+}
+
+/// The state topic as it is created.
+pub(super) fn new_topic(cluster: &Cluster) -> client::admin::NewTopic {
+    client::admin::NewTopic {
+        name: STATE_TOPIC.to_owned(),
+        partitions: Some(PARTITIONS),
+        replication_factor: (cluster.snapshot().brokers.len() >= 3).then_some(3),
+        configs: vec![
+            ("cleanup.policy".to_owned(), "compact".to_owned()),
+            ("segment.bytes".to_owned(), SEGMENT_BYTES.to_string()),
+        ],
+    }
+}
+
+/// Creates the state topic, unless it exists.
+pub(super) async fn prepare(cluster: &Arc<Cluster>) -> Result<(), Error> {
+    verify(&topics::open(cluster, &new_topic(cluster)).await?)
+}
+
+/// Rejects a state topic that would lose positions.
+pub(super) fn verify(topic: &topics::Topic) -> Result<(), Error> {
+    if topic.partitions < PARTITIONS as usize || topic.expires == Some(true) {
+        return Err(Error::Fatal(format!(
+            "topic {STATE_TOPIC} needs {PARTITIONS} partitions and cleanup.policy=compact; change \
+             it with `purlin topic alter`"
+        )));
+    }
+    Ok(())
+}
+
+/// How current the loaded state must be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum View {
+    /// Everything that is committed. Waits for open transactions, since they hide later commits.
+    Complete,
+    /// What is committed before the first open transaction.
+    Stable,
+    /// The latest statuses. Positions may be uncommitted.
+    Statuses,
+}
+
+/// The state of one pipeline.
+pub(super) async fn load(
+    cluster: &Arc<Cluster>,
+    pipeline: &str,
+    view: View,
+) -> Result<Stored, Error> {
+    let mut found = read(cluster, &[partition_of(pipeline)], Some(pipeline), view).await?;
+    Ok(found.remove(pipeline).unwrap_or_default())
+}
+
+/// The statuses of all pipelines.
+pub(super) async fn load_statuses(
+    cluster: &Arc<Cluster>,
+) -> Result<BTreeMap<String, Stored>, Error> {
+    read(cluster, &Vec::from_iter(0..PARTITIONS), None, View::Statuses).await
+}
+
+async fn read(
+    cluster: &Arc<Cluster>,
+    partitions: &[i32],
+    only: Option<&str>,
+    view: View,
+) -> Result<BTreeMap<String, Stored>, Error> {
+    let (committed, uncommitted) = (Isolation::ReadCommitted, Isolation::ReadUncommitted);
+    let options = ConsumerOptions {
+        isolation: if view == View::Statuses { uncommitted } else { committed },
+        fetch_bytes_max: limits::FETCH_BYTES,
+        patience_ms: limits::CLIENT_RETRY_MS,
+        ..ConsumerOptions::default()
+    };
+    let mut consumer = Consumer::new(cluster.clone(), options);
+    match consumer.assign(STATE_TOPIC, partitions, StartAt::Earliest).await {
+        // A source has just prepared the topic, and must not mistake a stale broker for a first run.
+        Err(error @ client::Error::UnknownTopic { .. }) if view == View::Complete => {
+            return Err(Error::Outage(error.to_string()));
+        }
+        Err(client::Error::UnknownTopic { .. }) => return Ok(BTreeMap::new()),
+        result => result?,
+    }
+    let up_to = if view == View::Stable { committed } else { uncommitted };
+    let ends = list_offsets(cluster, STATE_TOPIC, partitions, OffsetQuery::Latest, up_to).await?;
+    // Compaction may replace a record before the end with one after it. Nobody writes a fenced
+    // source's positions, and statuses are written again soon.
+    for (partition, end) in ends {
+        consumer.stop_at(STATE_TOPIC, partition, end);
+    }
+    let mut found: BTreeMap<String, Stored> = BTreeMap::new();
+    let wait = Duration::from_millis(limits::LOAD_MS_MAX);
+    let blocked = |_| {
+        Error::Outage(format!("an open transaction blocks {STATE_TOPIC}; see `purlin txn list`"))
+    };
+    while let Some(batch) = tokio::time::timeout(wait, consumer.next()).await.map_err(blocked)?? {
+        for record in batch {
+            let record = record?;
+            let key = record.key.as_deref().and_then(|key| std::str::from_utf8(key).ok());
+            let Some((pipeline, rest)) = key.and_then(|key| key.split_once('/')) else { continue };
+            let Some((kind, name)) = rest.split_once('/') else { continue };
+            if only.is_some_and(|only| only != pipeline)
+                || (view == View::Statuses && kind != "status")
+            {
+                continue;
+            }
+            let stored = found.entry(pipeline.to_owned()).or_default();
+            stored.apply(kind, name, record.value.as_deref()).map_err(|error| {
+                Error::Fatal(format!(
+                    "{STATE_TOPIC}-{} at offset {} holds a malformed {kind}: {error}",
+                    record.partition, record.offset
+                ))
+            })?;
+        }
+    }
+    found.retain(|_, stored| !stored.is_empty());
+    Ok(found)
+}

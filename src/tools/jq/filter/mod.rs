@@ -1,0 +1,161 @@
+//! A jq filter that selects records.
+//!
+//! A record matches if a result is neither `false` nor `null`, so both `.key == 1` and
+//! `select(.key == 1)` work. A record that makes the filter fail, or ends its process, is counted
+//! and does not match. The filter is also compiled in that process, since it may nest too deeply.
+
+mod json;
+mod shortcut;
+mod worker;
+
+pub use worker::serve;
+
+use super::frame;
+use super::process::{Ended, Process};
+use crate::client::consumer::ConsumerRecord;
+use crate::limits::jq as limits;
+use bytes::Bytes;
+use shortcut::Shortcut;
+use std::collections::VecDeque;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The user must correct the filter.
+    #[error("the filter does not compile: {0}")]
+    Invalid(String),
+    /// Neither the filter nor a record is at fault.
+    #[error("the jq process failed: {0}")]
+    Process(String),
+}
+
+enum Verdict {
+    Match,
+    Miss,
+    /// Only the first failure of a response has its cause.
+    Failed(String),
+}
+
+pub struct Filter {
+    code: String,
+    shortcut: Option<Shortcut>,
+    process: Option<Process>,
+    waiting: VecDeque<ConsumerRecord>,
+    waiting_bytes: usize,
+    /// For the front of `waiting`.
+    verdicts: VecDeque<Verdict>,
+    /// So many records are sent one by one, because one of them ended the process.
+    suspects: usize,
+    failed: usize,
+    first_failure: Option<String>,
+}
+
+/// The size of a record's key, value and headers.
+pub fn record_bytes(record: &ConsumerRecord) -> usize {
+    let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
+    let headers = record.headers.iter().map(|header| 8 + header.key.len() + length(&header.value));
+    length(&record.key) + length(&record.value) + headers.sum::<usize>()
+}
+
+impl Filter {
+    pub async fn start(code: &str) -> Result<Self, Error> {
+        if code.len() > limits::CODE_BYTES_MAX {
+            return Err(Error::Invalid(format!("it exceeds {} bytes", limits::CODE_BYTES_MAX)));
+        }
+        let (process, response) =
+            start_process(code)?.exchange(&[]).await.map_err(|ended| match ended {
+                Ended::ByFilter(_) => Error::Invalid("it is nested too deeply".to_owned()),
+                Ended::Otherwise(cause) => Error::Process(cause),
+            })?;
+        let compiled: Result<Option<Shortcut>, String> =
+            serde_json::from_slice(&response).map_err(|_| malformed())?;
+        Ok(Self {
+            code: code.to_owned(),
+            shortcut: compiled.map_err(Error::Invalid)?,
+            process: Some(process),
+            waiting: VecDeque::new(),
+            waiting_bytes: 0,
+            verdicts: VecDeque::new(),
+            suspects: 0,
+            failed: 0,
+            first_failure: None,
+        })
+    }
+
+    /// Queues a record, or drops it if it certainly does not match. Returns whether the queue is
+    /// full, and must be emptied with [`Self::next`].
+    pub fn offer(&mut self, record: ConsumerRecord) -> bool {
+        if self.shortcut.as_ref().is_some_and(|shortcut| shortcut.rejects(&record)) {
+            return false;
+        }
+        self.waiting_bytes += record_bytes(&record);
+        self.waiting.push_back(record);
+        self.waiting.len() >= limits::CHUNK_RECORDS_MAX || self.waiting_bytes >= limits::CHUNK_BYTES
+    }
+
+    /// The oldest queued record, and whether it matches. Cancelling loses no record.
+    pub async fn next(&mut self) -> Result<Option<(ConsumerRecord, bool)>, Error> {
+        while self.verdicts.is_empty() && !self.waiting.is_empty() {
+            self.judge().await?;
+        }
+        let Some((record, verdict)) = self.waiting.pop_front().zip(self.verdicts.pop_front())
+        else {
+            return Ok(None);
+        };
+        self.waiting_bytes -= record_bytes(&record);
+        if let Verdict::Failed(cause) = &verdict {
+            self.failed += 1;
+            let ConsumerRecord { topic, partition, offset, .. } = &record;
+            self.first_failure
+                .get_or_insert_with(|| format!("{topic}-{partition} at offset {offset}: {cause}"));
+        }
+        Ok(Some((record, matches!(verdict, Verdict::Match))))
+    }
+
+    /// How many records made the filter fail, and the position and cause of the first.
+    pub fn failures(&self) -> Option<(usize, &str)> {
+        Some((self.failed, self.first_failure.as_deref()?))
+    }
+
+    /// Adds verdicts for the oldest records. It may add none, but repeated calls make progress.
+    async fn judge(&mut self) -> Result<(), Error> {
+        let is_alone = self.suspects > 0;
+        let fits = |record: &&ConsumerRecord| record_bytes(record) <= limits::RECORD_BYTES_MAX;
+        let (mut request, mut sent) = (Vec::new(), 0);
+        for record in
+            self.waiting.iter().take(if is_alone { 1 } else { usize::MAX }).take_while(fits)
+        {
+            worker::encode(record, &mut request);
+            sent += 1;
+        }
+        if sent == 0 {
+            let cause = format!("it exceeds {} bytes", limits::RECORD_BYTES_MAX);
+            self.verdicts.push_back(Verdict::Failed(cause));
+            return Ok(());
+        }
+        let process = self.process.take().map_or_else(|| start_process(&self.code), Ok)?;
+        self.suspects = self.suspects.saturating_sub(1);
+        match process.exchange(&request).await {
+            Ok((process, response)) => {
+                self.process = Some(process);
+                let verdicts = worker::decode(frame::Fields::new(response));
+                let fit = verdicts.filter(|all| (1..=sent).contains(&all.len()));
+                self.verdicts = fit.ok_or_else(malformed)?;
+            }
+            Err(Ended::ByFilter(cause)) if sent == 1 => {
+                self.verdicts.push_back(Verdict::Failed(cause))
+            }
+            Err(Ended::ByFilter(_)) => self.suspects = sent,
+            Err(Ended::Otherwise(cause)) => return Err(Error::Process(cause)),
+        }
+        Ok(())
+    }
+}
+
+fn start_process(code: &str) -> Result<Process, Error> {
+    Process::start("jq-filter", code.into(), limits::RECORD_MS_MAX)
+        .map_err(|error| Error::Process(error.to_string()))
+}
+
+fn malformed() -> Error {
+    Error::Process("it sent a malformed response".to_owned())
+}

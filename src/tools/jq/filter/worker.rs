@@ -1,0 +1,123 @@
+//! The process that runs a record filter, and the messages that it understands.
+//!
+//! The setup is the filter's source. An empty request asks for the outcome of compiling it. Any
+//! other has records, and its response has a verdict for one or more of them, in order.
+
+use super::shortcut::Shortcut;
+use super::{Verdict, json};
+use crate::client::consumer::ConsumerRecord;
+use crate::jq::frame::{self, Fields};
+use crate::jq::program::{self, Compiled};
+use crate::jq::sandbox::Sandbox;
+use crate::limits::jq as limits;
+use bytes::Bytes;
+use jaq_json::{Map, Val};
+use std::collections::VecDeque;
+use std::io;
+use std::time::{Duration, Instant};
+
+const MISS: u8 = 0;
+const MATCH: u8 = 1;
+/// The cause follows.
+const FAILED: u8 = 2;
+
+/// A slow filter responds early, so that its parent can report progress.
+const RESPOND_AFTER: Duration = Duration::from_millis(200);
+
+/// Serves the parent process until it closes stdin.
+pub fn serve() -> io::Result<()> {
+    let (mut sandbox, code) = Sandbox::open()?;
+    sandbox.limit(limits::MEMORY_BYTES_MAX, limits::RECORD_MS_MAX)?;
+    let code = String::from_utf8_lossy(&code);
+    sandbox.begin_record();
+    let compiled = program::compile(&code, &[]);
+    while let Some(request) = sandbox.receive()? {
+        let response = match &compiled {
+            Ok(filter) if !request.is_empty() => judge_all(filter, request, &mut sandbox),
+            _ => serde_json::to_vec(&compiled.as_ref().map(|_| Shortcut::of(&code)))?,
+        };
+        sandbox.respond(&response)?;
+    }
+    Ok(())
+}
+
+fn judge_all(filter: &Compiled, request: Bytes, sandbox: &mut Sandbox) -> Vec<u8> {
+    let (mut request, mut response) = (Fields::new(request), Vec::new());
+    let (started, mut has_failed) = (Instant::now(), false);
+    sandbox.begin_record();
+    while let Some(record) = input(&mut request) {
+        match judge(filter, record) {
+            Ok(is_match) => response.push(if is_match { MATCH } else { MISS }),
+            Err(cause) => {
+                let length = if has_failed { 0 } else { limits::CAUSE_CHARS_MAX };
+                response.push(FAILED);
+                frame::put(&mut response, Some(format!("{cause:.length$}").as_bytes()));
+                has_failed = true;
+            }
+        }
+        if started.elapsed() >= RESPOND_AFTER {
+            break;
+        }
+        sandbox.begin_record();
+    }
+    response
+}
+
+pub(super) fn judge(filter: &Compiled, record: Val) -> Result<bool, String> {
+    for result in program::evaluate(filter, record, &[]) {
+        if !matches!(result?, Val::Null | Val::Bool(false)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+pub(super) fn encode(record: &ConsumerRecord, request: &mut Vec<u8>) {
+    frame::put(request, record.key.as_deref());
+    frame::put(request, record.value.as_deref());
+    request.extend((record.headers.len() as i64).to_le_bytes());
+    for header in &record.headers {
+        frame::put(request, Some(&header.key));
+        frame::put(request, header.value.as_deref());
+    }
+    for number in [record.partition.into(), record.offset.0, record.timestamp.0] {
+        request.extend_from_slice(&i64::to_le_bytes(number));
+    }
+}
+
+/// The next record of a request, as the filter sees it.
+pub(super) fn input(request: &mut Fields) -> Option<Val> {
+    let name = |name: &'static str| Val::utf8_str(name);
+    let mut record = Map::with_capacity_and_hasher(6, Default::default());
+    record.insert(name("key"), parsed(request.field()?));
+    record.insert(name("value"), parsed(request.field()?));
+    let mut headers = Map::default();
+    for _ in 0..request.number()? {
+        headers.insert(Val::utf8_str(request.field()??), parsed(request.field()?));
+    }
+    record.insert(name("headers"), Val::obj(headers));
+    for field in ["partition", "offset", "timestamp"] {
+        record.insert(name(field), Val::from(request.number()? as isize));
+    }
+    Some(Val::obj(record))
+}
+
+/// jaq alone would also parse text such as `007`, `NaN` or `1 # one`.
+fn parsed(field: Option<Bytes>) -> Val {
+    let Some(bytes) = field else { return Val::Null };
+    let value = json::valid(&bytes).and_then(|text| jaq_json::read::parse_single(text).ok());
+    value.unwrap_or_else(|| Val::utf8_str(bytes))
+}
+
+pub(super) fn decode(mut response: Fields) -> Option<VecDeque<Verdict>> {
+    let mut verdicts = VecDeque::new();
+    while let Some(tag) = response.tag() {
+        verdicts.push_back(match tag {
+            MISS => Verdict::Miss,
+            MATCH => Verdict::Match,
+            FAILED => Verdict::Failed(String::from_utf8_lossy(&response.field()??).into_owned()),
+            _ => return None,
+        });
+    }
+    Some(verdicts)
+}

@@ -1,0 +1,15 @@
+//! Runs users' jq programs, for connectors, `purlin consume --filter` and the console's search.
+//!
+//! jaq limits neither time, memory nor stack, and a stack overflow or a failed allocation aborts a
+//! Rust process. Programs therefore run in a child process, which a record may end.
+
+mod filter;
+pub(crate) mod frame;
+pub mod process;
+pub(crate) mod program;
+pub(crate) mod sandbox;
+
+pub use filter::Error;
+pub use filter::Filter;
+pub use filter::record_bytes;
+pub use filter::serve as serve_filter;

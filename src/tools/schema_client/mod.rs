@@ -1,0 +1,168 @@
+//! A client of the Confluent schema registry API, with a decoder and an encoder of records.
+//!
+//! The cluster's own registry is reached through the Kafka port, with that connection's TLS and
+//! login. Another registry is reached over HTTP, and gets only the login given for it.
+
+mod api;
+mod cache;
+mod codec;
+mod error;
+mod http;
+pub mod import;
+mod kafka;
+mod outside;
+mod transport;
+
+pub use api::Config;
+pub use api::Mode;
+pub use api::Selector;
+pub use api::Version;
+pub use codec::Decoded;
+pub use codec::Decoder;
+pub use codec::Encoder;
+pub use codec::Part;
+pub use error::Error;
+pub use error::optional;
+pub use outside::Outside;
+
+use crate::client::Cluster;
+use crate::env::spawn;
+use crate::schema::{self, Reference, Schema, SchemaId, Source};
+use cache::Cache;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use transport::{Route, Transport};
+
+/// The context of a subject, which has ids of its own; empty for the default one.
+fn context(subject: &str) -> &str {
+    subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map_or("", |(name, _)| name)
+}
+
+/// The subject that a schema of `owner` means by `name`: without a context, it is in the owner's.
+pub fn beside(owner: &str, name: &str) -> String {
+    match (context(owner), name.starts_with(":.")) {
+        ("", _) | (_, true) => name.to_owned(),
+        (own, false) => format!(":.{own}:{name}"),
+    }
+}
+
+/// One registry. Clones share connections and the cache of parsed schemas.
+#[derive(Clone)]
+pub struct Registry {
+    transport: Arc<Transport>,
+    cache: Arc<Cache>,
+}
+
+impl fmt::Debug for Registry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Registry").finish_non_exhaustive()
+    }
+}
+
+impl Registry {
+    /// The cluster's registry, or [`Error::Absent`].
+    pub async fn of_cluster(cluster: &Arc<Cluster>) -> Result<Self, Error> {
+        let registry = Self::through(cluster);
+        // Every node gives its URL, or none; only a real read tells that there is no registry.
+        if registry.url().await?.is_none() {
+            match registry.source(SchemaId::Id(0)).await {
+                Ok(_) | Err(Error::Refused { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(registry)
+    }
+
+    /// As [`Self::of_cluster`], but only the first request finds out whether there is one.
+    pub fn through(cluster: &Arc<Cluster>) -> Self {
+        Self::new(Route::Kafka(kafka::Kafka::new(Arc::clone(cluster))))
+    }
+
+    /// Another registry. Reads the files that the settings name, but does not connect.
+    pub fn outside(settings: &Outside) -> Result<Self, Error> {
+        Ok(Self::new(Route::Http(http::Http::new(settings)?)))
+    }
+
+    fn new(route: Route) -> Self {
+        Self { transport: Arc::new(Transport::new(route)), cache: Arc::default() }
+    }
+
+    /// Parses a schema of `subject`, with its references from this registry.
+    pub async fn parse(&self, subject: &str, source: &Source) -> Result<Schema, Error> {
+        Ok(self.parse_weighed(subject, source, false).await?.0)
+    }
+
+    /// The same for a schema that is yet to be registered, for which the rules are stricter.
+    pub async fn parse_new(&self, subject: &str, source: &Source) -> Result<Schema, Error> {
+        Ok(self.parse_weighed(subject, source, true).await?.0)
+    }
+
+    /// Also returns the bytes of all texts.
+    async fn parse_weighed(
+        &self,
+        owner: &str,
+        source: &Source,
+        is_new: bool,
+    ) -> Result<(Schema, usize), Error> {
+        let mut known: BTreeMap<Reference, Source> = BTreeMap::new();
+        let mut wanted = source.references.clone();
+        // The parser bounds the number and size of references, so it sees each round.
+        loop {
+            for reference in std::mem::take(&mut wanted) {
+                let version = Selector::Number(reference.version);
+                let found = self.version(&beside(owner, &reference.subject), version, true).await;
+                let mut found = found.map_err(|error| match error.is_not_found() {
+                    true => Error::Invalid(
+                        schema::Error::MissingReference(reference.clone()).to_string(),
+                    ),
+                    false => error,
+                })?;
+                // Its own references are relative to its own context.
+                for nested in &mut found.source.references {
+                    if reference.subject.starts_with(":.") && !nested.subject.starts_with(":.") {
+                        let own = context(&reference.subject);
+                        nested.subject = format!(":.{own}:{}", nested.subject);
+                    }
+                }
+                known.insert(reference, found.source);
+            }
+            let (source, sources) = (source.clone(), known.clone());
+            let bytes = sources.values().chain([&source]).map(|one| one.text.len()).sum();
+            let parse = move || {
+                let lookup = |one: &Reference| sources.get(one).cloned();
+                match is_new {
+                    true => Schema::parse(&source, &lookup),
+                    false => Schema::parse_registered(&source, &lookup),
+                }
+            };
+            match spawn::blocking("parse schema", parse).await {
+                Some(Ok(schema)) => return Ok((schema, bytes)),
+                Some(Err(schema::Error::MissingReference(one))) if !known.contains_key(&one) => {
+                    wanted.push(one);
+                }
+                Some(Err(error)) => return Err(Error::Invalid(error.to_string())),
+                None => return Err(Error::Invalid("the schema's parser failed".to_owned())),
+            }
+        }
+    }
+
+    /// The schema that a record names.
+    async fn schema(&self, id: SchemaId) -> Result<Schema, Error> {
+        if let Some(cached) = self.cache.get(id) {
+            return cached;
+        }
+        let loaded = async { self.parse_weighed("", &self.source(id).await?, false).await };
+        match loaded.await {
+            Ok((schema, bytes)) => {
+                self.cache.insert(id, schema.clone(), bytes);
+                Ok(schema)
+            }
+            Err(error) if error.is_retriable() => Err(error),
+            Err(error) => {
+                self.cache.insert_miss(id, error.clone());
+                Err(error)
+            }
+        }
+    }
+}

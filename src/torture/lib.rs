@@ -1,0 +1,14 @@
+//! Fault injection and history checking.
+//!
+//! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
+
+mod limits;
+#[path = "mod.rs"]
+pub mod torture;
+
+#[cfg(test)]
+use purlin_base::testing::seed;
+use purlin_base::{env, plot, protocol, types};
+use purlin_client::internal as client;
+use purlin_net::rpc;
+use purlin_security::security;

@@ -1,9 +1,0 @@
-//! Which build this is.
-
-/// The version, followed by the commit in parentheses if that is known.
-pub(crate) const VERSION: &str = env!("BUILD_VERSION");
-
-/// The abbreviated commit, if the build script found it.
-pub(crate) fn commit() -> Option<&'static str> {
-    Some(env!("BUILD_COMMIT")).filter(|commit| !commit.is_empty())
-}
