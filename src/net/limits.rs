@@ -22,7 +22,7 @@ pub const METADATA_ENTRY_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Milliseconds between two heartbeats of the Raft group's leader.
 pub const RAFT_HEARTBEAT_MS: u64 = 60;
 
-/// See [`RAFT_ELECTION_MS_MIN`].
+/// The longest election timeout of Raft, in milliseconds.
 pub const RAFT_ELECTION_MS_MAX: u64 = 400;
 
 /// Members of the Raft group that vote, as long as there are so many nodes.

@@ -148,7 +148,7 @@ impl Schema {
         }
     }
 
-    /// The payload as JSON on one line, which [`Schema::encode`] turns back into the same value.
+    /// The payload as JSON on one line, which `Schema::encode` turns back into the same value.
     pub fn decode(&self, body: &Body<'_>) -> Result<String, Error> {
         match &self.0.model {
             Model::Avro(avro) => avro.decode(body.payload),

@@ -75,7 +75,7 @@ pub fn purlin() -> Command {
     purlin_within(&[])
 }
 
-/// As [`purlin`], started by the words that come before it, such as `ip netns exec NAME`.
+/// As [`purlin()`], started by the words that come before it, such as `ip netns exec NAME`.
 pub fn purlin_within(within: &[String]) -> Command {
     command_of(&binary(), within)
 }

@@ -4,7 +4,7 @@
 //! and the simulator can put their own world in its place.
 //!
 //! Invariant: no other module calls `SystemTime::now`, `std::fs`, `tokio::fs`, `tokio::spawn` or
-//! a random number generator; `DOORS` in `tests/tidy.rs` has the exceptions, such as `cli` for the
+//! a random number generator; `DOORS` in `tests/tidy` has the exceptions, such as `cli` for the
 //! files of users.
 //!
 //! Must never: know what a record, a topic or a node is.

@@ -1,6 +1,6 @@
 //! Delivers a partition's records to the members of share groups (KIP-932).
 //!
-//! [`state`] decides about one share-partition. A [`Queue`] is its shell on the leader: `read` feeds
+//! [`state`] decides about one share-partition. A `Queue` is its shell on the leader: `read` feeds
 //! it batches, `store` keeps the coordinator's copy current, and `dead_letters` sends what is given
 //! up to `deposit`, on the dead-letter partition's leader. `holds` keeps a letter from deletion while
 //! a search may need it. `sessions` knows the members.

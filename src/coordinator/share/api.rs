@@ -162,7 +162,7 @@ pub enum Operation {
         token: Token,
         topic: TopicId,
     },
-    /// Reads the shard's [`Holds`]. It belongs to no group.
+    /// Reads the shard's `Holds`. It belongs to no group.
     Holds,
 }
 

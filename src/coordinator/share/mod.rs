@@ -172,7 +172,6 @@ impl Shares {
 }
 
 /// The state machine alone, for the simulation of delivery.
-#[cfg(any(test, feature = "testing"))]
 pub mod pure {
     pub use super::api::{Operation, Outcome};
     pub use super::store::{Batch, Store};

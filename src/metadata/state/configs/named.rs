@@ -1,7 +1,7 @@
 //! Configs of groups and of client metrics subscriptions.
 //!
 //! These resources exist only through their configs: a name is valid whether or not a group uses
-//! it. [`validate`] runs before proposing; [`set`] checks only for conflicts and capacity.
+//! it. [`validate`] runs before proposing; `set` checks only for conflicts and capacity.
 
 mod definitions;
 
