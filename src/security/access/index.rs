@@ -60,6 +60,7 @@ fn update<K: Ord + Clone, V: Clone + Default + PartialEq, T>(
 }
 
 impl Acls {
+    #[expect(clippy::len_without_is_empty, reason = "callers only count")]
     pub fn len(&self) -> usize {
         self.count
     }

@@ -61,7 +61,7 @@ fn text_in_and_out(site: &Site) {
 fn a_runaway_filter_rejects_only_its_record(site: &Site) {
     let jq = r#"
         if . == "stack" then (def f: 1 + f; f)
-        elif . == "time" then (WAIT.last(false; .))
+        elif . == "time" then (until(false; .))
         elif . == "memory" then ("x" * 2000000000)
         elif . == "results" then repeat(1)
         elif . == "error" then (1, error("no luck"))

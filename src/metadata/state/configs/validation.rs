@@ -25,7 +25,6 @@ pub(super) const STRATEGIES: &[&str] = &[
 
 /// How the subject of a record's schema is named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::enum_variant_names, reason = "they are Confluent's names")]
 pub enum SubjectStrategy {
     /// `TOPIC-key` or `TOPIC-value`.
     TopicName,
