@@ -394,6 +394,29 @@ async fn an_offset_that_is_gone_is_replaced_as_the_settings_say() {
 }
 
 #[tokio::test]
+async fn an_offset_reset_outlasts_heartbeats_and_dropped_calls() {
+    const SLOW_LOOKUPS: usize = 10;
+    let group = group(&[0], &[(0, 1)]);
+    {
+        let mut group = group.lock().expect("no test panics here");
+        group.start = 3;
+        group.slow = vec![(ApiKey::ListOffsets, vec![0]); SLOW_LOOKUPS];
+    }
+    let fake = coordinating(&group);
+    let mut member = member(&fake, |_| {}).await;
+    let batch = loop {
+        let outcome = tokio::time::timeout(Duration::from_millis(50), read(&mut member)).await;
+        let lookups = SLOW_LOOKUPS - group.lock().expect("no test panics here").slow.len();
+        // Both ends of the log, and then the new position.
+        assert!(lookups <= 3, "the reset was restarted");
+        if let Ok(batch) = outcome {
+            break batch;
+        }
+    };
+    assert_eq!(batch, (0, vec![3, 4, 5]));
+}
+
+#[tokio::test]
 async fn reading_to_the_end_waits_for_what_others_have() {
     let group = group(&[0], &[]);
     let fake = coordinating(&group);
