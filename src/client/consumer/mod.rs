@@ -8,6 +8,7 @@
 pub(super) mod fetch;
 pub(super) mod offsets;
 mod partition;
+mod reset;
 
 pub use offsets::Lookup;
 pub use offsets::{OffsetQuery, list_offsets};
@@ -23,6 +24,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use partition::Position;
 use purlin_base::protocol::records::{BatchHeader, Header, Record, Records, TimestampKind};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
+use reset::{Outcome, Reset};
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -210,6 +212,8 @@ pub struct Consumer {
     events: FuturesUnordered<BoxFuture<'static, Event>>,
     /// Ended before anybody waited for it.
     early: Option<Event>,
+    /// At most one per partition, because no fetch begins until all have ended.
+    resets: VecDeque<Reset>,
     fetching: HashSet<NodeId>,
     refreshing: bool,
     refresh_wanted: bool,
@@ -250,6 +254,7 @@ impl Consumer {
             ready_bytes: 0,
             events: FuturesUnordered::new(),
             early: None,
+            resets: VecDeque::new(),
             fetching: HashSet::new(),
             refreshing: false,
             refresh_wanted: false,
@@ -324,6 +329,7 @@ impl Consumer {
     }
 
     fn drop_fetched(&mut self, topic: &Arc<str>, partition: i32) {
+        self.resets.retain(|one| one.place.0 != *topic || one.place.1 != partition);
         self.ready.retain(|one| one.topic != *topic || one.partition != partition);
         self.ready_bytes = self.ready.iter().map(|one| one.bytes).sum();
     }
@@ -408,6 +414,10 @@ impl Consumer {
             if self.positions.values().all(Position::is_finished) {
                 return Ok(None);
             }
+            if !self.resets.is_empty() {
+                self.finish_reset().await?;
+                continue;
+            }
             if let Some(event) = self.early.take() {
                 self.handle(event).await?;
                 continue;
@@ -431,6 +441,9 @@ impl Consumer {
 
     /// Opens a fetch to every leader that has none, unless enough is waiting to be read.
     fn begin_fetches(&mut self) -> Result<(), Error> {
+        if !self.resets.is_empty() {
+            return Ok(());
+        }
         let now = Instant::now();
         if (self.refresh_wanted || self.cluster.is_stale()) && !self.refreshing {
             self.begin_refresh();
@@ -516,7 +529,7 @@ impl Consumer {
                     }
                 }
                 match answer {
-                    Ok(answer) => self.take(&asked, answer).await?,
+                    Ok(answer) => self.take(&asked, answer)?,
                     Err(error) => self.bear(Some(&asked), &error)?,
                 }
                 // The next fetch goes out before what came is read: it is sent once it is polled, by a
@@ -555,7 +568,7 @@ impl Consumer {
         Ok(())
     }
 
-    async fn take(&mut self, asked: &[Asked], answer: fetch::Answer) -> Result<(), Error> {
+    fn take(&mut self, asked: &[Asked], answer: fetch::Answer) -> Result<(), Error> {
         if answer.throttle_ms > 0 {
             self.not_before = Instant::now() + Duration::from_millis(answer.throttle_ms);
         }
@@ -578,8 +591,8 @@ impl Consumer {
                     }
                 }
                 Err(error) if fetch::is_out_of_range(&error) => {
-                    let asked = position.fetch_from;
-                    self.begin_anew(&key.0, key.1, asked).await?;
+                    let reset = Reset::new(self.cluster.clone(), &self.options, key, part.offset);
+                    self.resets.push_back(reset);
                 }
                 Err(error) => {
                     fine = false;
@@ -595,29 +608,24 @@ impl Consumer {
         Ok(())
     }
 
-    /// Goes on where the settings say in a partition whose next offset is gone.
-    async fn begin_anew(
-        &mut self,
-        topic: &Arc<str>,
-        partition: i32,
-        gone: Offset,
-    ) -> Result<(), Error> {
-        let error = offsets::out_of_range(&self.cluster, topic, partition, gone).await;
-        if let Error::OffsetOutOfRange { earliest, latest, .. } = &error
-            && (*latest == Offset::NONE || (*earliest..=*latest).contains(&gone))
-        {
-            // It is there, or nobody could say that it is not: whoever refused it was behind, and another
-            // leads by now. Found by `purlin torture`: a group began anew.
-            return self.wait_out([(topic.clone(), partition)], &error);
+    /// Completes the oldest reset. If this future is dropped, the next call continues it.
+    async fn finish_reset(&mut self) -> Result<(), Error> {
+        let Some(reset) = self.resets.front_mut() else { return Ok(()) };
+        let outcome = reset.lookup.as_mut().await;
+        let (place, refused) = (reset.place.clone(), reset.refused);
+        self.resets.pop_front();
+        if self.positions.get(&place).is_none_or(|position| position.fetch_from != refused) {
+            // The partition was assigned again meanwhile.
+            return Ok(());
         }
-        let Some(start) = self.options.reset else { return Err(error) };
-        let isolation = self.options.isolation;
-        let found = offsets::resolve(&self.cluster, topic, &[partition], start, isolation).await?;
-        if let Some(offset) = found.get(&partition) {
-            purlin_base::warn!("{error}; reading goes on at {offset}");
-            self.seek(topic, partition, *offset);
+        match outcome? {
+            Outcome::Retry(error) => self.wait_out([place], &error),
+            Outcome::Seek(offset, error) => {
+                purlin_base::warn!("{error}; reading goes on at {offset}");
+                self.seek(&place.0, place.1, offset);
+                Ok(())
+            }
         }
-        Ok(())
     }
 }
 
