@@ -7,6 +7,7 @@
 use crate::common::cluster::block_on;
 use crate::common::data::Chance;
 use crate::common::load::librdkafka::quiet_admin;
+use crate::common::wait::Wait;
 use crate::common::{Node, setting};
 use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
@@ -110,11 +111,11 @@ fn write(
         let mut record: BaseRecord<'_, str, str, usize> =
             BaseRecord::with_opaque_to(TOPIC, opaque).key(&name);
         record.payload = value.as_deref();
-        let begun = Instant::now();
+        let deadline = Wait::up_to(PATIENCE).every_ms(5).start();
         while let Err((error, back)) = producer.send(record) {
             let full = error.rdkafka_error_code() == Some(RDKafkaErrorCode::QueueFull);
-            assert!(full && begun.elapsed() < PATIENCE, "an update is not taken: {error}");
-            std::thread::sleep(Duration::from_millis(5));
+            assert!(full, "an update is not taken: {error}");
+            deadline.pause(|| format!("an update is not taken: {error}"));
             record = back;
         }
         last.insert(key, value);
@@ -178,12 +179,9 @@ fn log_bytes(data: &Path) -> u64 {
 
 /// Kills the node while it cleans, if it does so soon, and starts it again. Gives whether it did.
 fn kill(node: &mut Node, chance: &mut Chance) -> bool {
-    let begun = Instant::now();
     let before = cleaned_bytes(node);
-    while cleaned_bytes(node) == before && begun.elapsed() < CLEANING_AWAITED {
-        std::thread::sleep(Duration::from_millis(3));
-    }
-    let cleaning = cleaned_bytes(node) != before;
+    let wait = Wait::up_to(CLEANING_AWAITED).every_ms(3);
+    let cleaning = wait.last(|| cleaned_bytes(node) != before, |has_changed| *has_changed);
     std::thread::sleep(Duration::from_micros(chance.below(40_000)));
     node.kill_nine();
     node.restart();
@@ -231,6 +229,7 @@ fn the_last_value_of_every_key_survives_kill_nine_while_cleaning() {
     assert_eq!(*placed.lost.lock().expect("whole"), Vec::<String>::new(), "updates were given up");
 
     // The rest is compacted in the background, whenever that is.
+    let deadline = Wait::up_to(PATIENCE).every_ms(500).start();
     let found = loop {
         let found = read(node.bootstrap());
         memory = memory.max(node.rss_bytes());
@@ -238,8 +237,7 @@ fn the_last_value_of_every_key_survives_kill_nine_while_cleaning() {
             break found;
         }
         let twice = found.values().filter(|records| records.len() > 1).count();
-        assert!(begun.elapsed() < written + PATIENCE, "{twice} keys are there more than once");
-        std::thread::sleep(Duration::from_millis(500));
+        deadline.pause(|| format!("{twice} keys are there more than once"));
     };
     let bytes = log_bytes(node.data());
     println!(

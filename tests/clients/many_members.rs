@@ -6,6 +6,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::setting;
+use crate::common::wait::Wait;
 use purlin::client::address::Address;
 use purlin::client::connection::{Connection, ConnectionOptions};
 use purlin::protocol::messages::consumer_group_heartbeat::{
@@ -64,7 +65,7 @@ async fn connect(bootstrap: &str, group: &Str) -> Connection {
     let any = Connection::open(&address(first), &options()).await.expect("connected");
     let request =
         FindCoordinatorRequest { coordinator_keys: vec![group.clone()], ..Default::default() };
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Wait::up_to(PATIENCE).every_ms(100).start();
     loop {
         let answer = any.call(&request).await.expect("an answer");
         let row = answer.coordinators.first().expect("a row");
@@ -72,8 +73,7 @@ async fn connect(bootstrap: &str, group: &Str) -> Connection {
             let place = format!("{}:{}", row.host, row.port);
             return Connection::open(&address(&place), &options()).await.expect("connected");
         }
-        assert!(Instant::now() < deadline, "no coordinator: {row:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        deadline.pause_async(|| format!("no coordinator: {row:?}")).await;
     }
 }
 
@@ -90,7 +90,7 @@ impl Link {
         request: &R,
         code: fn(&R::Response) -> ErrorCode,
     ) -> R::Response {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Wait::up_to(PATIENCE).every_ms(100).start();
         loop {
             let answer = self.connection.call(request).await.expect("an answer");
             match code(&answer) {
@@ -99,8 +99,8 @@ impl Link {
                 | ErrorCode::CoordinatorLoadInProgress => {}
                 _ => return answer,
             }
-            assert!(Instant::now() < deadline, "the coordinator of {} never settles", self.group);
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            let report = || format!("the coordinator of {} never settles", self.group);
+            deadline.pause_async(report).await;
             self.connection = connect(&self.bootstrap, &self.group).await;
         }
     }
@@ -198,7 +198,7 @@ type Whole = Arc<[AtomicBool]>;
 /// Joins, and stays until everybody has their share of the partitions: what one has at first may be wanted
 /// back for another, and who falls silent meanwhile gives nothing back before its session ends.
 async fn join_consumer(mut link: Link, number: usize, whole: Whole) -> Member {
-    let begin = Instant::now();
+    let deadline = Wait::up_to(PATIENCE).every_ms(200).start();
     let id = Str::from(format!("member-{number:03}"));
     let mut epoch = 0;
     let mut owned: Vec<AssignedTopicPartitions> = Vec::new();
@@ -225,10 +225,9 @@ async fn join_consumer(mut link: Link, number: usize, whole: Whole) -> Member {
         let has_share = owned.iter().map(|topic| topic.partitions.len()).sum::<usize>() == share;
         whole[number % MEMBERS].store(has_share, Ordering::Relaxed);
         if whole.iter().all(|one| one.load(Ordering::Relaxed)) {
-            return Member { link, id, epoch, joined: begin.elapsed() };
+            return Member { link, id, epoch, joined: deadline.elapsed() };
         }
-        assert!(begin.elapsed() < PATIENCE, "{id} never gets its share");
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        deadline.pause_async(|| format!("{id} never gets its share")).await;
     }
 }
 

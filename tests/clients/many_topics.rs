@@ -6,6 +6,7 @@
 
 use crate::common::cluster::{Cluster, PartitionView, block_on};
 use crate::common::load::{Load, Plan, Start};
+use crate::common::wait::Wait;
 use crate::common::{Node, setting};
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
@@ -114,6 +115,7 @@ fn a_thousand_topics_come_stay_and_go() {
     check_footprint(&cluster, partitions as u64, "after the restart");
 
     let begin = Instant::now();
+    let deadline = Wait::up_to(PATIENCE).every_ms(50).start();
     for names in names.chunks(AT_ONCE) {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let gone = block_on(client.delete_topics(&names, &options)).expect("an answer");
@@ -124,8 +126,7 @@ fn a_thousand_topics_come_stay_and_go() {
     told("all deleted", begin);
     cluster.wait_until("no topic is left", PATIENCE, |view| view.is_empty());
     while cluster.nodes().iter().any(|node| directories(node) > 0) {
-        assert!(begin.elapsed() < PATIENCE, "directories are left:\n{}", cluster.logs());
-        std::thread::sleep(Duration::from_millis(50));
+        deadline.pause(|| format!("directories are left:\n{}", cluster.logs()));
     }
     told("no directory is left", begin);
     cluster.assert_alive();

@@ -4,6 +4,8 @@
 //! `PURLIN_PIPE_RECORDS` changes the number of records, which have about a kilobyte each.
 
 use crate::common::data::Chance;
+use crate::common::shell::Guard;
+use crate::common::wait::Wait;
 use crate::common::{Node, purlin, rss_bytes, setting};
 use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
 use std::process::{Child, Command, Stdio};
@@ -62,20 +64,12 @@ fn command(node: &Node, words: &[&str]) -> Command {
     command
 }
 
-fn finish(mut child: Child, what: &str) {
-    let started = Instant::now();
-    loop {
-        if let Some(status) = child.try_wait().expect("it can be waited for") {
-            assert!(status.success(), "{what} ended with {status}");
-            return;
-        }
-        if started.elapsed() > Duration::from_secs(120) {
-            let _ = child.kill();
-            let _ = child.wait();
-            panic!("{what} does not end");
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
+fn finish(child: Child, what: &str) {
+    let mut child = Guard(child);
+    let exited = || child.0.try_wait().expect("it can be waited for");
+    let wait = Wait::up_to(Duration::from_secs(120)).every_ms(10);
+    let status = wait.eventually(&format!("the end of {what}"), exited);
+    assert!(status.success(), "{what} ended with {status}");
 }
 
 #[test]

@@ -4,25 +4,21 @@ use crate::common::cluster::Cluster;
 use crate::common::load::{Plan, Run};
 use crate::common::ports::Ports;
 use crate::common::shell::{run, run_well};
+use crate::common::wait::Wait;
 use crate::common::{Node, Place, binary, purlin, scratch};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// The ports that the stored metadata names. Another test process may hold them for a while.
 fn ports(base: u16, node: u16) -> Ports {
-    let (first, started) = (base + 3 * node, Instant::now());
-    loop {
-        if let Some(ports) = Ports::at(first) {
-            return ports;
-        }
-        assert!(started.elapsed() < LIMIT, "the fixture needs three free ports from {first}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    let first = base + 3 * node;
+    let what = format!("three free ports from {first}, which the fixture needs");
+    Wait::up_to(LIMIT).every_ms(100).eventually(&what, || Ports::at(first))
 }
 
 fn unpack(release: &str, folder: &Path) {

@@ -12,6 +12,7 @@ use crate::common::commands::{LIMIT, finish, purlin_at, well_text};
 use crate::common::load::native::connect;
 use crate::common::scratch;
 use crate::common::shell::{Guard, Output};
+use crate::common::wait::Wait;
 use purlin::client::admin::NewTopic;
 use purlin::client::consumer::{Isolation, OffsetQuery, list_offsets};
 use purlin::client::group::Next;
@@ -92,12 +93,11 @@ impl Topic {
 
     /// Waits until no transaction is open.
     async fn settle(&self) {
-        let started = Instant::now();
+        let deadline = Wait::up_to(LIMIT).start();
         while self.ends(Isolation::ReadCommitted).await
             != self.ends(Isolation::ReadUncommitted).await
         {
-            assert!(started.elapsed() < LIMIT, "a transaction stays open in {}", self.name);
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            deadline.pause_async(|| format!("a transaction stays open in {}", self.name)).await;
         }
     }
 
@@ -342,10 +342,9 @@ fn produce_commits_its_input_or_aborts_it() {
         let mut open = command(at, &format!("produce {flags} --transaction-timeout 600"));
         let mut open = Guard(open.stdin(Stdio::piped()).spawn().expect("started"));
         open.0.stdin.as_mut().expect("piped").write_all(b"f\n").expect("written");
-        let started = Instant::now();
+        let deadline = Wait::up_to(LIMIT).start();
         while !topic.read(Isolation::ReadUncommitted).await.contains(&"f".to_owned()) {
-            assert!(started.elapsed() < LIMIT, "the record does not arrive");
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            deadline.pause_async(|| "the record does not arrive").await;
         }
         crate::common::send_signal(open.0.id(), rustix::process::Signal::INT);
         assert_eq!(topic.committed().await, ["a", "b", "c", "d"]);

@@ -8,6 +8,7 @@
 //! have nothing else to do: a JVM that starts late is no finding.
 
 use crate::common::shell::{Guard, run_well};
+use crate::common::wait::Wait;
 use crate::common::{scratch, setting, tools};
 use purlin::client::Address;
 use purlin::env::shutdown;
@@ -87,13 +88,8 @@ impl Node {
 
 fn wait_for_all(nodes: &[Node]) -> Option<Duration> {
     let begun = Instant::now();
-    while !nodes.iter().all(Node::is_there) {
-        if begun.elapsed() > BOOT_MAX {
-            return None;
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    Some(begun.elapsed())
+    let are_up = || nodes.iter().all(Node::is_there).then(|| begun.elapsed());
+    Wait::up_to(BOOT_MAX).every_ms(200).last(are_up, Option::is_some)
 }
 
 /// What was written when the machine was set up is on disk long before the power goes.

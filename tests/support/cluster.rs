@@ -13,7 +13,7 @@ use purlin::protocol::messages::elect_leaders::ElectLeadersRequest;
 use purlin::protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long an administrative answer may take.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
@@ -283,15 +283,12 @@ impl Cluster {
     /// Moves every leadership to the first replica of its partition, and waits until it is there.
     pub fn elect_preferred(&self, limit: Duration) {
         let request = ElectLeadersRequest { timeout_ms: 10_000, ..Default::default() };
-        let started = Instant::now();
-        while started.elapsed() < limit {
-            let asked = Direct::connect(self.nodes[0].bootstrap(), ANSWER_LIMIT)
-                .and_then(|mut node| node.call(&request, 2));
-            if asked.is_ok_and(|answer| answer.error_code == ErrorCode::None) {
-                break;
-            }
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        let elect = || {
+            Direct::connect(self.nodes[0].bootstrap(), ANSWER_LIMIT)
+                .and_then(|mut node| node.call(&request, 2))
+                .is_ok_and(|answer| answer.error_code == ErrorCode::None)
+        };
+        Wait::up_to(limit).every_ms(100).last(elect, |is_accepted| *is_accepted);
         self.wait_until("the first replicas lead", limit, |view| {
             let first = |one: &PartitionView| one.leader == one.replicas.first().copied();
             view.values().all(first)

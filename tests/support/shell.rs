@@ -1,9 +1,10 @@
 //! Running other programs, with a limit on their time and with errors that say what was run.
 
+use crate::wait::Wait;
 use std::io::Read;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// What a finished program left behind.
 #[derive(Debug)]
@@ -61,19 +62,14 @@ pub fn run(command: &mut Command, limit: Duration) -> Result<Output, String> {
         let mut all = Vec::new();
         stderr.read_to_end(&mut all).map(|_| all)
     });
-    let started = Instant::now();
-    let status = loop {
-        if let Some(status) = guard.0.try_wait().map_err(|error| error.to_string())? {
-            break status;
-        }
-        if started.elapsed() > limit {
-            let _ = guard.0.kill();
-            let _ = guard.0.wait();
-            let tail = err.join().ok().and_then(Result::ok).unwrap_or_default();
-            let tail = String::from_utf8_lossy(&tail).into_owned();
-            return Err(format!("not done within {} s: {short}\n{tail}", limit.as_secs()));
-        }
-        std::thread::sleep(Duration::from_millis(5));
+    let wait = Wait::up_to(limit).every_ms(5);
+    let exited = wait.last(|| guard.0.try_wait(), |exited| !matches!(exited, Ok(None)));
+    let Some(status) = exited.map_err(|error| error.to_string())? else {
+        let _ = guard.0.kill();
+        let _ = guard.0.wait();
+        let tail = err.join().ok().and_then(Result::ok).unwrap_or_default();
+        let tail = String::from_utf8_lossy(&tail).into_owned();
+        return Err(format!("not done within {} s: {short}\n{tail}", limit.as_secs()));
     };
     let stdout = out.join().ok().and_then(Result::ok).unwrap_or_default();
     let stderr = err.join().ok().and_then(Result::ok).unwrap_or_default();

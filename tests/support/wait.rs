@@ -87,6 +87,14 @@ impl Deadline {
         }
     }
 
+    /// As [`Self::pause`], but lets the runtime's other tasks run.
+    pub async fn pause_async<R: AsRef<str>>(&self, report: impl FnOnce() -> R) {
+        if self.elapsed() >= self.wait.limit {
+            self.wait.fail(report().as_ref());
+        }
+        tokio::time::sleep(self.wait.interval).await;
+    }
+
     /// The time since the start.
     pub fn elapsed(&self) -> Duration {
         self.started.elapsed()
