@@ -78,6 +78,8 @@ released_tree() {
     tree=$target/released-$1
     mkdir -p "$tree"
     git archive "$1" | tar -x -C "$tree"
+    # Cargo refuses a package that lies below a workspace and is no member of it.
+    grep -qxF '[workspace]' "$tree/Cargo.toml" || printf '\n[workspace]\n' >>"$tree/Cargo.toml"
 }
 
 # released_binary RELEASE sets `released` to its binary: purlin-RELEASE in the directory PURLIN_TEST_RELEASES,
