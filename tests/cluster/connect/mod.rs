@@ -8,6 +8,7 @@ mod records;
 mod restore;
 mod schemas;
 mod secure;
+mod takeover;
 
 use crate::common::Node;
 use crate::common::connect::{commands, exactly_once, harness, kubelet, topics};
