@@ -35,7 +35,7 @@ pub(in crate::torture) const CORRUPT_READ: &str = "corrupt-read";
 /// Nor this: a backup of a healed cluster failed, or a complete snapshot did not restore.
 pub(in crate::torture) const BAD_BACKUP: &str = "bad-backup";
 
-/// Nor this: the replica audit raised a false alarm, or one that did not heal.
+/// Nor this: the replica audit found a difference, or did not pass after healing.
 pub(in crate::torture) const AUDIT_ALARM: &str = "audit-alarm";
 
 /// Marks for violations that the run observed itself, and the anomaly that each stands for.

@@ -110,11 +110,6 @@ pub(super) fn take<T>(from: &mut Vec<T>, chance: &mut Seeded) -> T {
     from.swap_remove(usize::try_from(chance.below(from.len() as u64)).unwrap_or_default())
 }
 
-/// Whether the fault with this name alters or loses what a node has stored.
-pub(super) fn damages_storage(name: &str) -> bool {
-    name.contains("corrupt") || name.contains("rollback") || name == Scenario::ReadError.name()
-}
-
 /// The index of the node whose storage, clock and settings go wrong in composed faults.
 pub(super) fn victim_index(seed: u64, nodes: usize) -> usize {
     usize::try_from(seed % nodes as u64).unwrap_or_default()

@@ -6,13 +6,13 @@ use crate::client::admin::Move;
 use crate::client::{Admin, Error};
 use crate::env::rng::Seeded;
 use crate::protocol::ErrorCode;
-use crate::torture::check::{AUDIT_ALARM, Event, injection};
-use crate::torture::nemesis::{damages_storage, take};
+use crate::torture::check::{AUDIT_ALARM, Event};
+use crate::torture::nemesis::take;
 use crate::types::{NodeId, Offset};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long the last audit may take to find, heal and confirm.
+/// How long the last audit may take to compare all replicas.
 const AUDIT_MAX: Duration = Duration::from_secs(90);
 
 /// What `purlin cluster verify` said.
@@ -141,13 +141,13 @@ impl Run {
         None
     }
 
-    /// Until storage is first damaged, replicas cannot differ, and every alarm is false.
+    /// Replicas in sync must never differ, also after damage: a reader could see it before an audit.
     pub(super) async fn audit_often(self) {
         while self.rest(10_000).await {
             match self.audit().await {
                 Audit::Unsupported => return,
-                Audit::Alarm(said) if !self.has_damaged_storage() => {
-                    let what = format!("`cluster verify` raised an alarm without damage: {said}");
+                Audit::Alarm(said) => {
+                    let what = format!("`cluster verify` raised an alarm: {said}");
                     self.world.recorder.fault(AUDIT_ALARM, what, true);
                 }
                 _ => {}
@@ -162,8 +162,6 @@ impl Run {
             match self.audit().await {
                 Audit::Passed | Audit::Unsupported => return,
                 Audit::Incomplete(_) if Instant::now() < until => {}
-                // Damage to an internal topic may have gone unnoticed so far.
-                Audit::Alarm(_) if self.has_damaged_storage() && Instant::now() < until => {}
                 Audit::Alarm(said) | Audit::Incomplete(said) => {
                     let what = format!("`cluster verify` fails after all faults: {said}");
                     return self.world.recorder.fault(AUDIT_ALARM, what, true);
@@ -188,11 +186,5 @@ impl Run {
         };
         self.reached(state);
         audit
-    }
-
-    fn has_damaged_storage(&self) -> bool {
-        self.world
-            .recorder
-            .look(|ops| ops.iter().filter_map(injection).any(|fault| damages_storage(&fault.name)))
     }
 }
