@@ -42,6 +42,7 @@ const SWARM_SINGLES: [FaultKind; 5] =
 const TXN: &str = "txn";
 const STATE: &str = "state";
 const SHARE: &str = "share";
+const PIPELINED: &str = "pipelined";
 
 /// Stands for no fault.
 const NONE: &str = "none";
@@ -78,8 +79,13 @@ fn workload_names() -> PossibleValuesParser {
         .help("Compaction, transactions, deletion, moves and backups; every replica is checked");
     let share = PossibleValue::new(SHARE)
         .help("Share groups work off queues, with retries, key order and dead letters");
+    let pipelined = PossibleValue::new(PIPELINED)
+        .help("Idempotent producers pipeline batches, and react to errors as librdkafka does");
     PossibleValuesParser::new(
-        Workload::ALL.iter().filter_map(Workload::to_possible_value).chain([txn, state, share]),
+        Workload::ALL
+            .iter()
+            .filter_map(Workload::to_possible_value)
+            .chain([txn, state, share, pipelined]),
     )
 }
 
@@ -127,7 +133,7 @@ pub(super) struct TortureArgs {
     /// Give the nodes a bucket in memory, and tier the topics that are not compacted
     #[arg(long, conflicts_with = "cluster")]
     tiered: bool,
-    /// The workloads [default: all but state and share]
+    /// The workloads [default: all but state, share and pipelined]
     #[arg(long, value_name = "WORKLOAD,…", value_delimiter = ',', value_parser = workload_names())]
     workload: Vec<String>,
     /// The faults to inject [default: all]
@@ -436,6 +442,7 @@ impl TortureArgs {
         let has_txn = self.workload.is_empty() || self.workload.iter().any(|name| name == TXN);
         let has_state = self.has_state();
         let has_share = self.workload.iter().any(|name| name == SHARE);
+        let has_pipelined = self.workload.iter().any(|name| name == PIPELINED);
         let Target::Own(own) = target else {
             if has_state || has_share {
                 let name = if has_state { STATE } else { SHARE };
@@ -443,7 +450,7 @@ impl TortureArgs {
                 return Err(Failure::Usage(text));
             }
             let security = self.client.load()?.security;
-            return Ok(Extras { has_txn, security, ..Extras::default() });
+            return Ok(Extras { has_txn, has_pipelined, security, ..Extras::default() });
         };
         if !self.client.client_setting.is_empty() {
             return Err(Failure::Usage("-X applies only with --cluster".to_owned()));
@@ -458,6 +465,16 @@ impl TortureArgs {
         if has_state && scenarios.contains(&Scenario::NodeDeath) {
             let text = format!("node-death changes the node ids; leave --workload {STATE} out");
             return Err(Failure::Usage(text));
+        }
+        let replaces =
+            |one: &&Scenario| matches!(one, Scenario::ReplacedVoter | Scenario::NodeRemoval);
+        if let Some(scenario) = scenarios.iter().find(replaces).filter(|_| has_state) {
+            let text = format!("{} replaces a node; leave --workload {STATE} out", scenario.name());
+            return Err(Failure::Usage(text));
+        }
+        if self.secure && scenarios.contains(&Scenario::BootClock) {
+            let text = "boot-clock goes back to before the certificates; leave --secure out";
+            return Err(Failure::Usage(text.to_owned()));
         }
         let lacks =
             |scenario: Scenario| scenario.lacks(own).or_else(|| self.missing_flag(scenario));
@@ -474,6 +491,7 @@ impl TortureArgs {
             has_txn,
             has_state,
             has_share,
+            has_pipelined,
             binary: self.binary.as_ref().map(resolve).transpose()?,
             is_secure: self.secure,
             is_tiered: self.tiered,

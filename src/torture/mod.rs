@@ -149,6 +149,8 @@ pub struct Extras {
     pub scenarios: Vec<Scenario>,
     /// Whether the workload `txn` runs, beside [`Options::workloads`].
     pub has_txn: bool,
+    /// The same for the workload `pipelined`.
+    pub has_pipelined: bool,
     /// Whether the workload `state` runs too. It needs a cluster of the run's own.
     pub has_state: bool,
     /// The same for the workload `share`.
@@ -238,6 +240,7 @@ async fn run_unboxed(
         share,
         workloads: options.workloads.clone(),
         has_txn: extras.has_txn,
+        has_pipelined: extras.has_pipelined,
         rate: options.rate,
         clients: options.clients,
         librdkafka: options.librdkafka,
@@ -362,12 +365,15 @@ fn make_room(options: &Options) -> Result<(), Error> {
 
 fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan, SiteError> {
     let needs_clocks = options.faults.iter().any(|fault| fault.needs_clocks())
-        || extras.scenarios.contains(&Scenario::WrongClock);
+        || extras.scenarios.iter().any(|scenario| scenario.needs_clocks());
     let clock_library = clock_library().filter(|_| needs_clocks);
     let usual = IMPATIENT.iter().map(|setting| (*setting).to_owned());
     let of_state = extras.has_state.then(|| Swarm::draw(options.seed).node_settings());
     let of_share = share::NODE_SETTINGS.iter().filter(|_| extras.has_share);
     let usual = usual.chain(of_share.map(|setting| (*setting).to_owned()));
+    let has_canary = extras.scenarios.iter().any(|scenario| scenario.has_canary());
+    let of_canary = workload::canary::NODE_SETTINGS.iter().filter(|_| has_canary);
+    let usual = usual.chain(of_canary.map(|setting| (*setting).to_owned()));
     let of_tiers = extras.is_tiered.then(|| Tiering::draw(options.seed).node_settings());
     let usual = usual.chain(of_tiers.into_iter().flatten());
     let settings = usual.chain(of_state.into_iter().flatten()).chain(own.settings.iter().cloned());

@@ -38,8 +38,12 @@ pub(in crate::torture) const BAD_BACKUP: &str = "bad-backup";
 /// Nor this: the replica audit found a difference, or did not pass after healing.
 pub(in crate::torture) const AUDIT_ALARM: &str = "audit-alarm";
 
+/// Nor this: retention deleted records that were not due.
+pub(in crate::torture) const EXPIRED: &str = "expired";
+
 /// Marks for violations that the run observed itself, and the anomaly that each stands for.
-const OBSERVED: [(&str, Anomaly); 10] = [
+const OBSERVED: [(&str, Anomaly); 11] = [
+    (EXPIRED, Anomaly::LostWrite),
     (CORRUPT_READ, Anomaly::PhantomRead),
     (BAD_BACKUP, Anomaly::Unavailable),
     (AUDIT_ALARM, Anomaly::InconsistentOffsets),

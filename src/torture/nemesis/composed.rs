@@ -4,7 +4,7 @@
 //! - Storage faults of all scenarios of a run hit the same node, because corruption can stay
 //!   undetected for a long time.
 //! - A scenario starts on a healthy cluster, and only a fault of the bucket overlaps it.
-//! - Stored data is lost only if every replica was in sync when the outage began.
+//! - Stored data is lost only if another replica was in sync when the outage began.
 
 use super::minority::Isolated;
 use super::{FaultKind, NO_ROOM, Nemesis, SYNC_MAX, Scenario, corrupt, links, rollback};
@@ -14,7 +14,7 @@ use crate::torture::disk::{Cut, PowerDisk};
 use crate::torture::site::Error;
 use crate::torture::workload;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// A minority fault lasts at least this long, so that the cluster has to react to it.
@@ -24,10 +24,11 @@ pub(super) const HOLD_MIN: Duration = Duration::from_secs(10);
 const STALL_MARGIN: Duration = Duration::from_secs(5);
 
 impl Nemesis {
-    /// Runs one scenario from a healthy cluster to a healthy cluster.
+    /// Runs one scenario from a healthy cluster to a healthy cluster. The run ends at `until`.
     pub(super) async fn compose(
         &mut self,
         scenario: Scenario,
+        until: Instant,
         tell: &mut impl FnMut(&str),
     ) -> Result<(), Error> {
         let name = scenario.name();
@@ -35,16 +36,16 @@ impl Nemesis {
             tell(&format!("{name}: left out: {reason}"));
             return Ok(());
         }
-        // The last two have deadlines for reads or for health, which need the bucket.
-        if !matches!(scenario, Scenario::Bucket | Scenario::IsolatedMinority | Scenario::NodeDeath)
+        // The others have deadlines for reads or for health, which need the bucket.
+        if scenario.is_usual() && !matches!(scenario, Scenario::Bucket | Scenario::IsolatedMinority)
         {
             self.overlap_bucket_fault(tell);
         }
         let (mut isolated, mut cut) = (None, None);
         let Some(what) = self.inject(scenario, &mut isolated, &mut cut).await? else {
             tell(&format!("{name}: left out: replicas are missing"));
-            self.heal_bucket();
-            return Ok(());
+            self.lift_all().await?;
+            return self.site.all_ready().await;
         };
         self.recorder.fault(name, &what, true);
         tell(&format!("{name}: {what}"));
@@ -85,8 +86,21 @@ impl Nemesis {
             }
             Scenario::NodeDeath => {
                 self.expect_service(&fault).await;
-                self.replace_node(&fault).await?;
+                let lost = self.replace_node(&fault).await?;
+                // Otherwise the dead node stays registered, which must do no harm either.
+                if let Some(id) = lost
+                    && self.chance.chance(70)
+                {
+                    self.operate(&["node", "remove", &id.to_string()]).await?;
+                }
             }
+            Scenario::NodeRemoval => {
+                self.replace_node(&fault).await?;
+                self.remove_as_advised(&fault).await?;
+            }
+            Scenario::LateReplica => self.return_late(until).await?,
+            Scenario::ReplacedVoter => self.return_new_quorum().await?,
+            Scenario::BootClock => self.correct_clock(&fault).await?,
             Scenario::Bucket if self.bucket.is_outage => {
                 self.expect_service(&fault).await;
                 self.expect_finding("remote", &fault).await;
@@ -120,12 +134,17 @@ impl Nemesis {
             let what = format!("healthy after {fault}, but a replica stays unreadable: {reason}");
             self.recorder.fault(UNHEALTHY, what, true);
         }
+        if let Some(canary) = self.canary.take() {
+            // Retention needs time to act.
+            sleep(HOLD_MIN).await;
+            canary.check(&self.world, &fault).await;
+        }
         workload::ask_settled(&self.world).await;
         Ok(())
     }
 
     /// Waits until every partition accepts writes and the cluster reports itself healthy.
-    async fn settle(&self) -> Result<(), String> {
+    pub(super) async fn settle(&self) -> Result<(), String> {
         // Writes first: right after a restart, the metadata can still show the earlier state.
         if !workload::write_all(&self.world, SYNC_MAX).await {
             return Err("a partition accepts no writes".to_owned());
@@ -173,6 +192,10 @@ impl Nemesis {
             Scenario::WrongSettings => self.misconfigure().await?,
             Scenario::Bucket => self.break_bucket(),
             Scenario::NodeDeath => return self.destroy_node().await,
+            Scenario::NodeRemoval => return Box::pin(self.destroy_keeper()).await,
+            Scenario::LateReplica => return Box::pin(self.withhold_replica()).await,
+            Scenario::ReplacedVoter => return Box::pin(self.revive_old_quorum()).await,
+            Scenario::BootClock => return Box::pin(self.boot_with_wrong_clock()).await,
             Scenario::NodeLoss => self.lose_node().await?,
             Scenario::IsolatedMinority => {
                 format!("nodes {:?}", isolated.insert(self.isolate_minority().await?).nodes)
@@ -245,7 +268,7 @@ impl Nemesis {
     }
 
     /// Crashes all nodes at a moment when every replica is in sync. False if none comes.
-    async fn outage(&mut self) -> Result<bool, Error> {
+    pub(super) async fn outage(&mut self) -> Result<bool, Error> {
         if !workload::write_all(&self.world, SYNC_MAX).await || !self.in_sync().await {
             return Ok(false);
         }

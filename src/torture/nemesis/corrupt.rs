@@ -93,6 +93,50 @@ pub(super) fn flip_tails(data: &Path, chance: &mut Seeded) -> io::Result<String>
     Ok(format!("BitFlip in the last batches of {} partitions", newest.len()))
 }
 
+/// Flips a bit in the first batch of the newest leader epoch of each of the run's partitions.
+pub(super) fn flip_epoch_starts(data: &Path) -> io::Result<String> {
+    // Positions in a batch. Its length counts from the epoch.
+    const LENGTH: usize = 8;
+    const EPOCH: usize = 12;
+    const CHECKSUM: usize = 17;
+    let mut starts: BTreeMap<PathBuf, (u32, PathBuf, usize)> = BTreeMap::new();
+    for segment in segments(data)? {
+        let path = data.join(segment);
+        let (bytes, partition) = (fs::read(&path)?, path.with_file_name(""));
+        let field = |at: usize| Some(u32::from_be_bytes(*bytes.get(at..)?.first_chunk::<4>()?));
+        let mut at = 0;
+        while let (Some(length @ 1..), Some(epoch), Some(_)) =
+            (field(at + LENGTH), field(at + EPOCH), field(at + CHECKSUM))
+        {
+            if starts.get(&partition).is_none_or(|start| start.0 < epoch) {
+                starts.insert(partition.clone(), (epoch, path.clone(), at));
+            }
+            at += EPOCH + length as usize;
+        }
+    }
+    starts.values().try_for_each(|(_, path, at)| flip_at(path, *at + CHECKSUM))?;
+    Ok(format!("BitFlip at the start of the newest epoch of {} partitions", starts.len()))
+}
+
+/// Flips a bit in the last written byte of each write-ahead log file.
+pub(super) fn flip_wal_tails(data: &Path) -> io::Result<String> {
+    let files = files(data, Path::new("wal"))?;
+    for path in files.iter().map(|file| data.join(file)) {
+        if let Some(last) = fs::read(&path)?.iter().rposition(|byte| *byte != 0) {
+            flip_at(&path, last)?;
+        }
+    }
+    Ok(format!("BitFlip at the end of {} write-ahead log files", files.len()))
+}
+
+fn flip_at(path: &Path, at: usize) -> io::Result<()> {
+    let file = OpenOptions::new().read(true).write(true).open(path)?;
+    let mut byte = [0_u8];
+    file.read_exact_at(&mut byte, at as u64)?;
+    file.write_all_at(&[byte[0] ^ 1], at as u64)?;
+    file.sync_all()
+}
+
 /// Picks a few files of partitions, and drops their cached pages, so that reads reach the disk.
 pub(super) fn uncached_files(data: &Path, chance: &mut Seeded) -> io::Result<Vec<PathBuf>> {
     let mut picked = Vec::new();

@@ -11,7 +11,7 @@ use crate::types::rebalance::{NODE_TIMEOUT_CONFIG, Order};
 use std::time::{Duration, Instant};
 
 /// The victim's node timeout.
-const TIMEOUT_MS: u64 = 3_000;
+pub(super) const TIMEOUT_MS: u64 = 3_000;
 
 /// Pause between two checks of the metadata.
 const POLL: Duration = Duration::from_millis(250);
@@ -21,9 +21,23 @@ impl Nemesis {
     pub(super) async fn destroy_node(&mut self) -> Result<Option<String>, Error> {
         let (nodes, who) = self.targets(FaultKind::Wipe).await;
         let Some(number) = nodes.first().copied() else { return Ok(None) };
-        let (id, timeout) = (self.id_of(number), format!("{NODE_TIMEOUT_CONFIG}={TIMEOUT_MS}"));
+        self.destroy(number, who).await
+    }
+
+    pub(super) async fn set_node_timeout(&self, number: usize, ms: u64) -> Result<bool, Error> {
+        let (id, timeout) = (self.id_of(number), format!("{NODE_TIMEOUT_CONFIG}={ms}"));
+        self.operate(&["cluster", "config", "set", &timeout, "--node", &id]).await
+    }
+
+    /// As [`Self::destroy_node`], for a given node that `who` describes.
+    pub(super) async fn destroy(
+        &mut self,
+        number: usize,
+        who: &str,
+    ) -> Result<Option<String>, Error> {
+        let id = self.id_of(number);
         self.unpin_all().await;
-        if !self.operate(&["cluster", "config", "set", &timeout, "--node", &id]).await?
+        if !self.set_node_timeout(number, TIMEOUT_MS).await?
             || !self.in_sync().await
             || !self.group_outlives(number).await
         {
@@ -37,34 +51,37 @@ impl Nemesis {
     }
 
     /// A new node joins at the lost one's address, before or after the others have taken over.
-    pub(super) async fn replace_node(&mut self, fault: &str) -> Result<(), Error> {
+    /// Returns the lost node's id.
+    pub(super) async fn replace_node(&mut self, fault: &str) -> Result<Option<NodeId>, Error> {
         let lost = self.site.nodes.iter().find(|node| node.state == State::Down);
         let Some((number, id)) = lost.map(|node| (node.number, NodeId(node.id))) else {
-            return Ok(());
+            return Ok(None);
         };
         let joins_first = self.site.nodes.len() <= REPLICAS || self.chance.chance(40);
         if joins_first {
             self.pause(Instant::now() + SYNC_MAX, 50).await;
             self.site.replace(number).await?;
         }
+        self.expect_replacement(id, fault).await;
+        if !joins_first {
+            self.site.replace(number).await?;
+        }
+        Ok(Some(id))
+    }
+
+    /// Waits until the node has neither replicas nor a vote. False, with a finding, if it keeps them.
+    pub(super) async fn expect_replacement(&self, id: NodeId, fault: &str) -> bool {
         let until = Instant::now() + SYNC_MAX;
         while !self.is_replaced(id).await {
             if Instant::now() >= until {
                 let what =
                     format!("the node still has replicas or a vote {SYNC_MAX:?} after {fault}");
                 self.recorder.fault(UNHEALTHY, what, true);
-                break;
+                return false;
             }
             tokio::time::sleep(POLL).await;
         }
-        if !joins_first {
-            self.site.replace(number).await?;
-        }
-        // Otherwise the dead node stays registered, which must do no harm either.
-        if self.chance.chance(70) {
-            self.operate(&["node", "remove", &id.to_string()]).await?;
-        }
-        Ok(())
+        true
     }
 
     async fn is_replaced(&self, id: NodeId) -> bool {
@@ -75,7 +92,7 @@ impl Nemesis {
     }
 
     /// The fault `moves` pins partitions, and those would not be rebuilt.
-    async fn unpin_all(&self) {
+    pub(super) async fn unpin_all(&self) {
         if !self.plan.kinds.contains(&FaultKind::Moves) {
             return;
         }

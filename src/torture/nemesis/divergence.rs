@@ -24,9 +24,6 @@ const CLEANER_BACKOFF: &str = "log.cleaner.backoff.ms";
 /// How long the cluster may take to notice a crash, a wrong clock or a wrong setting.
 const NOTICE_MAX: Duration = Duration::from_secs(30);
 
-/// Findings for which the documented remedy is a restart.
-const NEED_RESTART: [&str; 2] = ["replica_failed", "metadata_failed"];
-
 impl Nemesis {
     /// Damages the running victim's files.
     pub(super) fn corrupt_live(&mut self) -> Result<String, Error> {
@@ -171,19 +168,18 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Restarts the victim if it has ended, or if health asks for that.
+    /// Restarts the victim if it has ended, and does what health advises.
     pub(super) async fn follow_advice(&mut self) -> Result<(), Error> {
         let (victim, _) = self.victim();
         if let Some(disk) = self.site.disk(victim) {
             disk.lift_faults();
         }
-        let is_advised = self.findings().await.iter().any(|it| NEED_RESTART.contains(&it.as_str()));
         let runs = self.site.node(victim).map(|node| node.runs()).transpose()?;
-        if is_advised || runs == Some(false) {
-            self.recorder.fault(REACHED, "restarted as health advised", true);
+        if runs == Some(false) {
+            self.recorder.fault(REACHED, "restarted after it exited", true);
             self.restart_victim(None).await?;
         }
-        Ok(())
+        self.obey_health().await.map(drop)
     }
 
     /// Waits for a finding whose code has this word.
@@ -198,9 +194,8 @@ impl Nemesis {
         }
     }
 
-    fn peers(&self) -> Vec<usize> {
-        let (victim, _) = self.victim();
-        self.site.numbers().into_iter().filter(|node| *node != victim).collect()
+    pub(super) fn peers(&self) -> Vec<usize> {
+        self.all_but(self.victim().0)
     }
 
     fn state(&self) -> Run {

@@ -2,6 +2,8 @@
 
 use super::{Nemesis, SYNC_MAX};
 use crate::torture::check::{HEALTH, HealthSample, REACHED};
+use crate::torture::site::{Error, State};
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::time::{Duration, Instant};
 
@@ -13,6 +15,8 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 struct Report {
     healthy: bool,
     reasons: Vec<String>,
+    #[serde(default)]
+    warnings: Vec<String>,
     below_min_isr: Vec<String>,
     stalled: Vec<String>,
     offline: Vec<String>,
@@ -23,7 +27,9 @@ struct Report {
 
 #[derive(serde::Deserialize)]
 struct Finding {
+    node: i32,
     code: String,
+    message: String,
 }
 
 #[derive(serde::Deserialize)]
@@ -31,7 +37,72 @@ struct Quorum {
     may_fail: usize,
 }
 
+/// A step that health advises, with the id of its node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Advice {
+    Verify,
+    Remove(i32),
+    Restart(i32),
+}
+
+/// The steps in a message of `node`, or of the cluster, except in clauses that accept a loss.
+fn advice_in(message: &str, node: Option<i32>) -> Vec<Advice> {
+    let mut steps = Vec::new();
+    for clause in message.split(';').filter(|clause| !clause.contains("accept")) {
+        steps.extend(node.filter(|_| clause.contains("restart the node")).map(Advice::Restart));
+        for command in clause.split('`') {
+            steps.extend((command == "purlin cluster verify").then_some(Advice::Verify));
+            let id = command.strip_prefix("purlin node remove ");
+            steps.extend(id.and_then(|id| id.parse::<i32>().ok()).map(Advice::Remove));
+        }
+    }
+    steps
+}
+
 impl Nemesis {
+    pub(super) async fn advice(&self) -> BTreeSet<Advice> {
+        let mut steps = BTreeSet::new();
+        let Some(report) = self.health().await else { return steps };
+        for text in report.reasons.iter().chain(&report.warnings) {
+            steps.extend(advice_in(text, None));
+        }
+        for finding in &report.findings {
+            steps.extend(advice_in(&finding.message, Some(finding.node)));
+        }
+        steps
+    }
+
+    /// Does what health advises now. Returns the steps that succeeded.
+    pub(super) async fn obey_health(&mut self) -> Result<Vec<Advice>, Error> {
+        let advice = self.advice().await;
+        self.obey(advice).await
+    }
+
+    pub(super) async fn obey(&mut self, advice: BTreeSet<Advice>) -> Result<Vec<Advice>, Error> {
+        let mut done = Vec::new();
+        for step in advice {
+            let (what, has_succeeded) = match step {
+                Advice::Verify => ("verified", self.operate(&["cluster", "verify"]).await?),
+                // The run still needs a node that is only late.
+                Advice::Remove(id) if self.site.number_of(id).is_some() => continue,
+                Advice::Remove(id) => {
+                    ("removed a node", self.operate(&["node", "remove", &id.to_string()]).await?)
+                }
+                Advice::Restart(id) => {
+                    let node =
+                        self.site.nodes.iter().find(|it| it.id == id && it.state == State::Up);
+                    let Some(number) = node.map(|node| node.number) else { continue };
+                    self.site.kill(&[number]).await?;
+                    self.launch(&[number]).await?;
+                    ("restarted", true)
+                }
+            };
+            self.recorder.fault(REACHED, format!("{what} as health advised"), true);
+            done.extend(has_succeeded.then_some(step));
+        }
+        Ok(done)
+    }
+
     async fn health(&self) -> Option<Report> {
         let path = self.site.health_file();
         let output = File::create(&path).ok()?;
@@ -91,5 +162,18 @@ impl Nemesis {
             }
             tokio::time::sleep(SAMPLE_EVERY).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_is_followed_unless_it_accepts_a_loss() {
+        let both = "restart the node; then run `purlin cluster verify`";
+        assert_eq!(advice_in(both, Some(2)), [Advice::Restart(2), Advice::Verify]);
+        assert_eq!(advice_in("or run `purlin node remove 4`", None), [Advice::Remove(4)]);
+        assert!(advice_in("accept the loss with `purlin node remove 4`", None).is_empty());
     }
 }

@@ -12,6 +12,7 @@
 //!
 //! Must never: break what is not part of the run.
 
+mod absence;
 mod bucket;
 mod composed;
 mod corrupt;
@@ -79,6 +80,8 @@ pub(super) struct Nemesis {
     /// Patterns of broken links that were not drawn yet.
     patterns: Vec<links::Pattern>,
     bucket: bucket::BucketFaults,
+    /// Records that must outlive the current scenario.
+    canary: Option<workload::canary::Canary>,
 }
 
 /// What may go wrong.
@@ -128,6 +131,7 @@ impl Nemesis {
             drained: Vec::new(),
             patterns: Vec::new(),
             bucket: bucket::BucketFaults::default(),
+            canary: None,
         }
     }
 
@@ -154,7 +158,7 @@ impl Nemesis {
             let count = if self.chance.chance(35) { 2 } else { 1 };
             self.pause(until, 30).await;
             if let Some(scenario) = self.pick_scenario(&mut deck) {
-                self.compose(scenario, tell).await?;
+                self.compose(scenario, until, tell).await?;
                 continue;
             }
             self.overlap_bucket_fault(tell);

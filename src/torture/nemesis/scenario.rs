@@ -46,6 +46,14 @@ pub enum Scenario {
     Bucket,
     /// One node is lost for good and a new one joins; the cluster must heal by itself (only by name)
     NodeDeath,
+    /// One node is behind, one is damaged in an outage, and the third returns up to 2 minutes late (only by name)
+    LateReplica,
+    /// After an outage, a replaced voter and an older copy of another start first (only by name)
+    ReplacedVoter,
+    /// After an outage, one node boots with a clock that is days off while another is down (only by name)
+    BootClock,
+    /// The only node with unlimited retention is lost, and removed as health advises (only by name)
+    NodeRemoval,
 }
 
 impl Scenario {
@@ -72,6 +80,10 @@ impl Scenario {
             Self::WrongSettings => "wrong-settings",
             Self::Bucket => "bucket",
             Self::NodeDeath => "node-death",
+            Self::LateReplica => "late-replica",
+            Self::ReplacedVoter => "replaced-voter",
+            Self::BootClock => "boot-clock",
+            Self::NodeRemoval => "node-removal",
         }
     }
 
@@ -81,7 +93,8 @@ impl Scenario {
             Self::DiskHang | Self::DiskCrawl => FaultKind::DiskSlow,
             Self::DiskFill => FaultKind::DiskFull,
             Self::ReadError => FaultKind::SyncError,
-            Self::WrongClock => FaultKind::Clock,
+            Self::WrongClock | Self::BootClock => FaultKind::Clock,
+            Self::LateReplica => FaultKind::Power,
             _ => FaultKind::Kill,
         }
     }
@@ -89,6 +102,16 @@ impl Scenario {
     /// Whether it needs the FUSE disks.
     pub(in crate::torture) fn needs_disks(self) -> bool {
         self.basis().needs_disks()
+    }
+
+    /// Whether it needs clocks that can be set.
+    pub(in crate::torture) fn needs_clocks(self) -> bool {
+        self.basis().needs_clocks()
+    }
+
+    /// Whether it checks expiry with a topic of its own.
+    pub(in crate::torture) fn has_canary(self) -> bool {
+        matches!(self, Self::BootClock | Self::NodeRemoval)
     }
 
     /// Whether it is aimed at the topics of the workload `state`, and so needs that workload.
@@ -107,13 +130,23 @@ impl Scenario {
     }
 
     /// Whether `composed` and `swarm` include it. Other faults and the workload `state` rely on
-    /// the node ids staying the same, or pin partitions.
+    /// the node ids staying the same, or pin partitions. Scenarios with a long absence are too slow.
     pub fn is_usual(self) -> bool {
-        self != Self::NodeDeath
+        !matches!(
+            self,
+            Self::NodeDeath
+                | Self::LateReplica
+                | Self::ReplacedVoter
+                | Self::BootClock
+                | Self::NodeRemoval
+        )
     }
 
     /// The requirement that this cluster does not meet, if any.
     pub fn lacks(self, own: &Own) -> Option<String> {
+        if own.nodes < 4 && self == Self::ReplacedVoter {
+            return Some("4 nodes".to_owned());
+        }
         if own.nodes < 3 && !matches!(self, Self::BootKill | Self::Bucket) {
             return Some("3 nodes".to_owned());
         }

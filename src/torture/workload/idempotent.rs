@@ -7,11 +7,13 @@ use crate::client::{Cluster, Error};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::rng::Seeded;
 use crate::protocol::messages::init_producer_id::InitProducerIdRequest;
-use crate::protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use crate::protocol::messages::produce::{
+    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
+};
 use crate::protocol::records::{BatchBuilder, Compression};
 use crate::protocol::{ErrorCode, Str};
 use crate::torture::history::{Action, Key, Kind, LogOffset, Process, Register, Step};
-use crate::types::{NodeId, PartitionIndex, ProducerEpoch, ProducerId, Sequence};
+use crate::types::{NodeId, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +26,7 @@ pub(super) const PROCESSES: usize = 6;
 const BATCH_MAX: u64 = 4;
 
 /// Batches that a broker knows again: Kafka's clients have no more under way.
-const REMEMBERED: usize = 5;
+pub(super) const REMEMBERED: usize = 5;
 
 /// Sequence numbers that are left out, and for how many of a hundred batches.
 const GAP: i32 = 1_000;
@@ -32,7 +34,7 @@ const GAPS_PERCENT: u64 = 4;
 
 /// How long a batch is tried before nobody knows what became of it: longer than most faults last, so that it
 /// comes again to a leader that had it, and lost it.
-const DELIVERY_MAX: Duration = Duration::from_secs(20);
+pub(super) const DELIVERY_MAX: Duration = Duration::from_secs(20);
 
 /// Between two batches. So few are written that a partition remembers those from before a fault.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -92,18 +94,13 @@ pub(super) async fn live(world: Arc<World>) {
 impl Client {
     async fn start(world: Arc<World>, process: Process) -> Result<Self, Error> {
         let cluster = world.cluster("torture-idempotent").await?;
-        let request =
-            InitProducerIdRequest { transaction_timeout_ms: i32::MAX, ..Default::default() };
-        let answer = cluster.ask_any(&request).await?;
-        if answer.error_code.is_err() {
-            return Err(Error::refused("a producer id", answer.error_code, None));
-        }
+        let producer = new_producer(&cluster).await?;
         Ok(Self {
             chance: world.chance(process),
             world,
             process,
             cluster,
-            producer: (answer.producer_id, answer.producer_epoch),
+            producer,
             sequences: BTreeMap::new(),
             stored: BTreeMap::new(),
             leaders: BTreeMap::new(),
@@ -233,7 +230,7 @@ impl Client {
     /// Hands a batch to the leader, once.
     async fn produce(&self, key: Key, batch: Bytes) -> Fate {
         let (topic, partition) = self.world.place(key);
-        match self.ask(&topic, partition, batch).await {
+        match ask(&self.cluster, &topic, partition, batch).await {
             Ok((ErrorCode::None, base)) => Fate::Stored(Some(base)),
             Ok((ErrorCode::DuplicateSequenceNumber, _)) => Fate::Stored(None),
             Ok((code, _)) if !code.is_retriable() => Fate::Refused(code),
@@ -244,38 +241,56 @@ impl Client {
             }
         }
     }
+}
 
-    async fn ask(
-        &self,
-        topic: &str,
-        partition: i32,
-        batch: Bytes,
-    ) -> Result<(ErrorCode, LogOffset), Error> {
-        let info = match self.cluster.topic(topic) {
-            Some(info) => info,
-            None => self.cluster.require_topic(topic).await?,
-        };
-        let nobody = || Error::refused("the leader", ErrorCode::LeaderNotAvailable, None);
-        let (leader, _) = self.cluster.leader(topic, partition).ok_or_else(nobody)?;
-        let data = PartitionProduceData {
-            index: PartitionIndex(partition),
-            records: Some(batch),
-            ..Default::default()
-        };
-        let request = ProduceRequest {
-            acks: ALL,
-            timeout_ms: i32::try_from(super::PATIENCE_MS).unwrap_or(i32::MAX),
-            topic_data: vec![TopicProduceData {
-                name: Str::from(topic),
-                topic_id: info.id,
-                partition_data: vec![data],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let answer = self.cluster.broker(leader).await?.call(&request).await?;
-        let topics = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
-        let mut rows = topics.map(|row| (row.error_code, row.base_offset.0));
-        rows.next().ok_or_else(nobody)
+pub(super) async fn new_producer(cluster: &Cluster) -> Result<(ProducerId, ProducerEpoch), Error> {
+    let request = InitProducerIdRequest { transaction_timeout_ms: i32::MAX, ..Default::default() };
+    let answer = cluster.ask_any(&request).await?;
+    if answer.error_code.is_err() {
+        return Err(Error::refused("a producer id", answer.error_code, None));
     }
+    Ok((answer.producer_id, answer.producer_epoch))
+}
+
+/// Sends a batch to the leader, once.
+pub(super) async fn ask(
+    cluster: &Cluster,
+    topic: &str,
+    partition: i32,
+    batch: Bytes,
+) -> Result<(ErrorCode, LogOffset), Error> {
+    let info = match cluster.topic(topic) {
+        Some(info) => info,
+        None => cluster.require_topic(topic).await?,
+    };
+    let nobody = || Error::refused("the leader", ErrorCode::LeaderNotAvailable, None);
+    let (leader, _) = cluster.leader(topic, partition).ok_or_else(nobody)?;
+    let request = request(topic, info.id, partition, batch);
+    let response = cluster.broker(leader).await?.call(&request).await?;
+    outcome(&response).ok_or_else(nobody)
+}
+
+pub(super) fn request(topic: &str, id: TopicId, partition: i32, batch: Bytes) -> ProduceRequest {
+    let data = PartitionProduceData {
+        index: PartitionIndex(partition),
+        records: Some(batch),
+        ..Default::default()
+    };
+    ProduceRequest {
+        acks: ALL,
+        timeout_ms: i32::try_from(super::PATIENCE_MS).unwrap_or(i32::MAX),
+        topic_data: vec![TopicProduceData {
+            name: Str::from(topic),
+            topic_id: id,
+            partition_data: vec![data],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+/// The error code and the base offset in the response to a [`request`].
+pub(super) fn outcome(response: &ProduceResponse) -> Option<(ErrorCode, LogOffset)> {
+    let row = response.responses.first()?.partition_responses.first()?;
+    Some((row.error_code, row.base_offset.0))
 }

@@ -7,6 +7,8 @@
 //! |---|---|
 //! | `queue` | records are sent and read, by readers that choose their partitions |
 //! | `idempotent` | batches are sent again that were stored before |
+//! | `pipelined` | several batches are in flight, with librdkafka's reactions to errors |
+//! | `canary` | records that only a wrong clock or a changed default expires |
 //! | `driver` | the client that `queue` uses: ours, or librdkafka |
 //! | `groups`, `zombie` | members of groups read and commit, crash and come back; some do not know that they crashed |
 //! | `txn` | transactions send, read and commit offsets |
@@ -24,6 +26,7 @@
 //!
 //! Must never: try again by itself what may have taken effect; the client under it does that.
 
+pub(super) mod canary;
 mod compact;
 mod driver;
 mod end;
@@ -31,6 +34,7 @@ mod groups;
 mod idempotent;
 mod metadata;
 pub(super) mod minority;
+mod pipelined;
 mod probe;
 mod queue;
 mod recorder;
@@ -100,6 +104,8 @@ pub(super) struct Load {
     pub(super) workloads: Vec<Workload>,
     /// Whether the workload `txn` runs beside those.
     pub(super) has_txn: bool,
+    /// The same for `pipelined`.
+    pub(super) has_pipelined: bool,
     /// Set if the workload `state` runs too.
     pub(super) state: Option<Arc<state::State>>,
     /// Set if the workload `share` runs too.
@@ -140,6 +146,8 @@ pub(super) struct World {
     worked: [AtomicBool; Workload::ALL.len()],
     /// Whether a transaction of the workload `txn` committed.
     has_committed: AtomicBool,
+    /// Whether a burst of the workload `pipelined` was acknowledged.
+    has_delivered_burst: AtomicBool,
     /// Why the workload `txn` was left out.
     pub(super) txn_refusal: Option<Error>,
     stopped: AtomicBool,
@@ -169,6 +177,7 @@ impl World {
             processes: AtomicU32::new(0),
             worked: Default::default(),
             has_committed: AtomicBool::new(false),
+            has_delivered_burst: AtomicBool::new(false),
             txn_refusal: None,
             stopped: AtomicBool::new(false),
         };
@@ -232,6 +241,7 @@ impl World {
     pub(super) fn workload_names(&self) -> Vec<String> {
         let names = self.load.workloads.iter().map(|one| format!("{one:?}"));
         let names = names.chain(self.load.has_txn.then(|| "Txn".to_owned()));
+        let names = names.chain(self.load.has_pipelined.then(|| "Pipelined".to_owned()));
         let names = names.chain(self.load.share.is_some().then(|| "Share".to_owned()));
         names.chain(self.load.state.is_some().then(|| "State".to_owned())).collect()
     }
@@ -432,6 +442,9 @@ impl World {
                 }
             }
         }
+        for _ in (0..pipelined::PROCESSES).filter(|_| self.load.has_pipelined) {
+            running.push(spawn::spawn("torture pipelined", pipelined::live(self.clone())));
+        }
         for slot in (0..txn::SLOTS).filter(|_| self.load.has_txn) {
             running.push(spawn::spawn("torture txn", txn::live(self.clone(), slot)));
         }
@@ -462,6 +475,9 @@ pub(super) fn idle(world: &Arc<World>) -> Vec<String> {
     let idle = world.load.workloads.iter().filter(|workload| !has_worked(workload));
     let is_txn_idle = world.load.has_txn && !world.has_committed.load(Ordering::Relaxed);
     let names = idle.map(|one| format!("{one:?}")).chain(is_txn_idle.then(|| "Txn".to_owned()));
+    let is_pipelined_idle =
+        world.load.has_pipelined && !world.has_delivered_burst.load(Ordering::Relaxed);
+    let names = names.chain(is_pipelined_idle.then(|| "Pipelined".to_owned()));
     let is_state_idle = state::Run::of(world).is_some_and(|run| !run.has_written());
     let names = names.chain(is_state_idle.then(|| "State".to_owned()));
     let is_share_idle = world.load.share.as_ref().is_some_and(|share| !share.has_accepted());

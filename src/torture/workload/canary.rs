@@ -1,0 +1,94 @@
+//! A new topic whose records expire only by a wrong clock or a changed default.
+//!
+//! The other topics cannot show that: retention stops at their first segment that is not due.
+
+use super::idempotent::ask;
+use super::{REST, World};
+use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
+use crate::client::{Admin, Error};
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::protocol::ErrorCode;
+use crate::protocol::records::{BatchBuilder, Compression};
+use crate::torture::check::{EXPIRED, UNHEALTHY};
+use crate::types::TimestampMs;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// Enough for every node to lead one.
+const PARTITIONS: i32 = 9;
+
+/// The age of the records by their own timestamps: more than the default retention.
+const AGE_MS: i64 = 30 * 86_400_000;
+
+/// How long writing or reading may take.
+const RETRY_MAX: Duration = Duration::from_secs(60);
+
+/// Settings of every node, so that a wrong expiry happens within the run.
+pub(in crate::torture) const NODE_SETTINGS: [&str; 2] =
+    ["log.retention.check.interval.ms=500", "offsets.retention.check.interval.ms=1000"];
+
+#[derive(Debug)]
+pub(in crate::torture) struct Canary {
+    topic: String,
+}
+
+impl Canary {
+    /// Creates the topic with this `message.timestamp.type`, and the default retention unless one is given.
+    pub(in crate::torture) async fn create(
+        world: &World,
+        timestamp_type: &str,
+        retention_ms: Option<&str>,
+    ) -> Result<Self, Error> {
+        let topic = format!("{}-canary-{}", world.name, world.recorder.elapsed_ms());
+        let mut configs = vec![("segment.ms", "1000"), ("message.timestamp.type", timestamp_type)];
+        configs.extend(retention_ms.map(|value| ("retention.ms", value)));
+        let admin = Admin::new(world.patient_cluster().await?);
+        world.create(&admin, topic.clone(), PARTITIONS.unsigned_abs(), &configs).await?;
+        Ok(Self { topic })
+    }
+
+    /// Writes a record to each partition.
+    pub(in crate::torture) async fn write(&self, world: &World) {
+        let until = Instant::now() + RETRY_MAX;
+        for partition in 0..PARTITIONS {
+            while let Err(error) = self.write_to(world, partition).await {
+                if Instant::now() >= until {
+                    let what = format!("{}-{partition} accepts no writes: {error}", self.topic);
+                    return world.recorder.fault(UNHEALTHY, what, true);
+                }
+                sleep(REST).await;
+            }
+        }
+    }
+
+    async fn write_to(&self, world: &World, partition: i32) -> Result<(), Error> {
+        let cluster = world.cluster("torture-canary").await?;
+        let mut batch = BatchBuilder::new(Compression::None);
+        batch.append(TimestampMs(SystemClock.now().0 - AGE_MS), None, Some(b"1".as_slice()), &[]);
+        let (code, _) = ask(&cluster, &self.topic, partition, batch.build()).await?;
+        if code == ErrorCode::None { Ok(()) } else { Err(Error::refused("a record", code, None)) }
+    }
+
+    /// Reports a log start that has moved.
+    pub(in crate::torture) async fn check(&self, world: &World, fault: &str) {
+        let until = Instant::now() + RETRY_MAX;
+        let (mark, what) = loop {
+            match self.has_expired(world).await {
+                Ok(false) => return,
+                Ok(true) => break (EXPIRED, "its records expired".to_owned()),
+                Err(error) if Instant::now() >= until => break (UNHEALTHY, error.to_string()),
+                Err(_) => sleep(REST).await,
+            }
+        };
+        world.recorder.fault(mark, format!("{} after {fault}: {what}", self.topic), true);
+    }
+
+    async fn has_expired(&self, world: &World) -> Result<bool, Error> {
+        let cluster = world.cluster("torture-canary").await?;
+        cluster.require_topic(&self.topic).await?;
+        let partitions: Vec<i32> = (0..PARTITIONS).collect();
+        let (query, isolation) = (OffsetQuery::Earliest, Isolation::ReadUncommitted);
+        let starts = list_offsets(&cluster, &self.topic, &partitions, query, isolation).await?;
+        Ok(starts.values().any(|start| start.0 > 0))
+    }
+}

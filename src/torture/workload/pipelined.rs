@@ -1,0 +1,152 @@
+//! Idempotent producers with several batches in flight, which react to errors as librdkafka does.
+//!
+//! - An acknowledgement also acknowledges every earlier batch.
+//! - OUT_OF_ORDER_SEQUENCE_NUMBER behind a failed batch bumps the epoch, and the unacknowledged
+//!   batches are numbered from 0 again. For the oldest batch it is fatal.
+//!
+//! A burst is one operation, so the usual checks find its duplicated, lost and reordered records.
+
+use super::idempotent::{DELIVERY_MAX, REMEMBERED, new_producer, outcome, request};
+use super::{PATIENCE_MS, REST, World};
+use crate::client::{Cluster, Error};
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::env::rng::Seeded;
+use crate::protocol::ErrorCode;
+use crate::protocol::records::{BatchBuilder, Compression};
+use crate::torture::history::{Action, Key, Kind, LogOffset, Step, Value};
+use crate::torture::nemesis::take;
+use crate::types::{ProducerEpoch, ProducerId, Sequence};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+pub(super) const PROCESSES: usize = 8;
+
+/// The longest pause between two batches in flight, in which leadership can change.
+const GAP_MS_MAX: u64 = 60;
+
+/// Attempts that go to any replica, as with stale metadata.
+const STALE_PERCENT: u64 = 50;
+
+/// Bursts after which a producer ends, so that partitions often meet an unknown one.
+const END_PERCENT: u64 = 30;
+
+/// A batch of one record, with its offset if a response named it.
+type Batch = (Value, Option<LogOffset>);
+
+/// Writes to one partition.
+struct Producer<'a> {
+    world: &'a World,
+    cluster: &'a Cluster,
+    chance: Seeded,
+    key: Key,
+    id: ProducerId,
+    epoch: ProducerEpoch,
+    /// Of the oldest unacknowledged batch.
+    sequence: i32,
+}
+
+/// Runs one producer after another until the run is over.
+pub(super) async fn live(world: Arc<World>) {
+    while !world.is_over() {
+        if produce(&world).await.is_err() {
+            sleep(REST).await;
+        }
+    }
+}
+
+async fn produce(world: &World) -> Result<(), Error> {
+    let cluster = world.cluster("torture-pipelined").await?;
+    let (id, epoch) = new_producer(&cluster).await?;
+    let process = world.new_process();
+    let mut chance = world.chance(process);
+    let key = take(&mut world.keys(), &mut chance);
+    let mut producer = Producer { world, cluster: &cluster, chance, key, id, epoch, sequence: 0 };
+    loop {
+        let count = 2 + producer.chance.below(REMEMBERED as u64 - 1);
+        let mut burst: Vec<Batch> = (0..count).map(|_| (world.next_value(key), None)).collect();
+        world.recorder.note(process, Kind::Invoke, sends(key, &burst), None);
+        if let Err(code) = producer.deliver(&mut burst).await {
+            world.recorder.note(process, Kind::Info, sends(key, &burst), Some(code.to_string()));
+            return Ok(());
+        }
+        world.recorder.note(process, Kind::Ok, sends(key, &burst), None);
+        world.has_delivered_burst.store(true, Ordering::Relaxed);
+        if world.is_over() || producer.chance.chance(END_PERCENT) {
+            return Ok(());
+        }
+    }
+}
+
+fn sends(key: Key, burst: &[Batch]) -> Action {
+    Action::Steps(burst.iter().map(|&(value, offset)| Step::Send { key, value, offset }).collect())
+}
+
+impl Producer<'_> {
+    /// Retries until the last batch is acknowledged. An error ends the producer.
+    async fn deliver(&mut self, burst: &mut [Batch]) -> Result<(), ErrorCode> {
+        let until = Instant::now() + DELIVERY_MAX;
+        let mut acknowledged = 0_usize;
+        while Instant::now() < until {
+            let (first, mut must_bump) = (acknowledged, false);
+            let responses = self.attempt(&burst[first..]).await.unwrap_or_default();
+            for (index, (code, offset)) in (first..).zip(responses) {
+                match code {
+                    ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
+                        burst[index].1 = (code == ErrorCode::None).then_some(offset);
+                        acknowledged = index + 1;
+                    }
+                    ErrorCode::OutOfOrderSequenceNumber if index > acknowledged => must_bump = true,
+                    code if code.is_retriable() => {}
+                    code => return Err(code),
+                }
+            }
+            self.sequence += i32::try_from(acknowledged - first).unwrap_or_default();
+            if must_bump {
+                (self.epoch, self.sequence) = (self.epoch.next(), 0);
+            }
+            if acknowledged == burst.len() {
+                return Ok(());
+            }
+            let (topic, _) = self.world.place(self.key);
+            // After a failure, the next attempt uses the old metadata.
+            let _ = self.cluster.refresh(Some(&[topic.as_str()])).await;
+            sleep(REST).await;
+        }
+        Err(ErrorCode::RequestTimedOut)
+    }
+
+    /// Sends the batches on one connection, and returns the responses up to the first missing one.
+    async fn attempt(&mut self, batches: &[Batch]) -> Option<Vec<(ErrorCode, LogOffset)>> {
+        let (topic, partition) = self.world.place(self.key);
+        let info = match self.cluster.topic(&topic) {
+            Some(info) => info,
+            None => self.cluster.require_topic(&topic).await.ok()?,
+        };
+        let placement = info.partition(partition)?;
+        let node = if self.chance.chance(STALE_PERCENT) && !placement.replicas.is_empty() {
+            take(&mut placement.replicas.clone(), &mut self.chance)
+        } else {
+            placement.leader?
+        };
+        let connection = self.cluster.broker(node).await.ok()?;
+        let timeout = Duration::from_millis(PATIENCE_MS);
+        let mut in_flight = Vec::new();
+        for (sequence, (value, _)) in (self.sequence..).zip(batches) {
+            let mut batch = BatchBuilder::new(Compression::None);
+            batch.set_producer(self.id, self.epoch, Sequence(sequence));
+            batch.append(SystemClock.now(), None, Some(value.to_string().as_bytes()), &[]);
+            let request = request(&topic, info.id, partition, batch.build());
+            let Ok(pending) = connection.begin(&request, timeout, i16::MAX) else { break };
+            in_flight.push(pending);
+            sleep(Duration::from_millis(self.chance.below(GAP_MS_MAX))).await;
+        }
+        let mut responses = Vec::new();
+        for pending in in_flight {
+            let Ok(response) = pending.wait().await else { break };
+            responses.push(outcome(&response)?);
+        }
+        Some(responses)
+    }
+}
