@@ -155,7 +155,7 @@ async fn delete_external(pipeline: &Pipeline) -> Result<Option<String>, Error> {
 
 /// Uses the source's transactional id, which fences an instance that is still running.
 async fn delete_stored(cluster: &Arc<Cluster>, name: &str) -> Result<(), Error> {
-    let mut producer = writer::producer(cluster, store::client_name(name), 0).await?;
+    let mut producer = writer::producer(cluster, store::client_name(name), 0, None).await?;
     let stored = store::load(cluster, name, View::Complete).await?;
     let positions = stored.positions.keys().map(|key| Entry::Position(key));
     let statuses = stored.statuses.keys().map(|instance| Entry::Status(instance));

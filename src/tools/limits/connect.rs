@@ -51,6 +51,9 @@ pub(crate) const LOAD_MS_MAX: u64 = TRANSACTION_MS + 30_000;
 /// An idle source commits this often, to find out whether it is fenced.
 pub(crate) const FENCE_CHECK_MS: u64 = 3_000;
 
+/// How long a source whose epoch is refused waits for a successor to store itself as the owner.
+pub(crate) const SUCCESSOR_WAIT_MS: u64 = CLIENT_RETRY_MS;
+
 /// The first wait after an outage. It doubles with each further one.
 pub(crate) const BACKOFF_MS_MIN: u64 = 100;
 

@@ -94,12 +94,23 @@ impl TransactionalProducer {
     /// [`Error::Settings`], [`Error::Unsupported`] if the cluster has no transactions, and those of
     /// reaching the coordinator.
     pub async fn init(cluster: Arc<Cluster>, options: TransactionOptions) -> Result<Self, Error> {
+        Self::init_after(cluster, options, None).await
+    }
+
+    /// As [`Self::init`]. With the last [`Self::producer_id`] of a previous producer, it replaces
+    /// only that one: the coordinator refuses if another has taken over since (KIP-360).
+    #[doc(hidden)]
+    pub async fn init_after(
+        cluster: Arc<Cluster>,
+        options: TransactionOptions,
+        previous: Option<(ProducerId, ProducerEpoch)>,
+    ) -> Result<Self, Error> {
         if !options.producer.idempotence {
             return Err(Error::Settings("transactions need idempotence and acks=all".to_owned()));
         }
         super::check(&options.producer)?;
         let session = Arc::new(Session::open(cluster.clone(), &options).await?);
-        let identity = session.init(None).await?;
+        let identity = session.init(previous.map(|(id, epoch)| Identity { id, epoch })).await?;
         let producer = Producer::start_transactional(cluster, options.producer, session.clone());
         Ok(Self { producer, session, identity, phase: Phase::Idle, is_started: false })
     }

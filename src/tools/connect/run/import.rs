@@ -1,6 +1,6 @@
 //! From a source to topics. Records and positions are committed in one transaction (KIP-618).
 
-use super::writer::{Targets, Writer};
+use super::writer::{Identity, Targets, Writer};
 use super::{Attempt, Task};
 use crate::connect::connector::{Batch, PositionChanges, Positions, Source, SourceConnector};
 use crate::connect::error::Error;
@@ -16,16 +16,43 @@ use tokio::time::Instant;
 
 /// Identifies this process as the source's reader.
 ///
-/// Each attempt starts a new producer, which fences all others. The stored owner keeps a replaced
-/// instance from taking the pipeline back that way.
+/// Each attempt starts a new producer. A retry presents the previous one's epoch, so that the
+/// coordinator refuses a replaced instance. The stored owner lags behind a takeover, but outlasts
+/// the transactional id.
 pub(super) struct Ownership {
     token: String,
     is_stored: bool,
+    producer: Option<Identity>,
 }
 
 impl Ownership {
     pub(super) fn new() -> Self {
-        Self { token: TopicId(rng::id_bytes()).to_string(), is_stored: false }
+        Self { token: TopicId(rng::id_bytes()).to_string(), is_stored: false, producer: None }
+    }
+
+    /// Fails if the pipeline has another owner, or was deleted.
+    async fn verify(&self, attempt: &Attempt<'_>, view: View) -> Result<(), Error> {
+        let stored = store::load(attempt.cluster, &attempt.runner.context.pipeline, view).await?;
+        if stored.owner.as_ref() == Some(&self.token) { Ok(()) } else { Err(Error::Fenced) }
+    }
+
+    async fn open_writer(&self, attempt: &Attempt<'_>) -> Result<Writer, Error> {
+        let id = store::client_name(&attempt.runner.context.pipeline);
+        match Writer::open_after(attempt, id.clone(), self.producer).await {
+            Err(Error::Fenced) => {}
+            result => return result,
+        }
+        // A refusal does not prove a live successor: it may have died at its start, or the
+        // coordinator may have dropped the epoch after a transaction timeout.
+        let deadline = Instant::now() + Duration::from_millis(limits::SUCCESSOR_WAIT_MS);
+        loop {
+            let is_last = Instant::now() >= deadline;
+            self.verify(attempt, View::Complete).await?;
+            if is_last {
+                return Writer::open(attempt, id).await;
+            }
+            tokio::time::sleep(Duration::from_millis(limits::FENCE_CHECK_MS)).await;
+        }
     }
 }
 
@@ -35,17 +62,26 @@ pub(super) async fn run(
     sink: &TopicSink,
     ownership: &mut Ownership,
 ) -> Result<(), Error> {
-    let (cluster, context) = (attempt.cluster, &attempt.runner.context);
-    let name = &context.pipeline;
     if ownership.is_stored {
         // Not the complete view: that would wait for this instance's own unfinished transaction.
-        let owner = store::load(cluster, name, View::Stable).await?.owner;
-        if owner.as_ref() != Some(&ownership.token) {
-            return Err(Error::Fenced);
-        }
+        ownership.verify(&attempt, View::Stable).await?;
     }
-    let targets = Targets::open(cluster, sink).await?;
-    let mut writer = Writer::open(&attempt, store::client_name(name)).await?;
+    let targets = Targets::open(attempt.cluster, sink).await?;
+    let mut writer = ownership.open_writer(&attempt).await?;
+    let result = run_as_owner(attempt, connector, targets, &mut writer, ownership).await;
+    ownership.producer = Some(writer.close().await);
+    result
+}
+
+async fn run_as_owner(
+    attempt: Attempt<'_>,
+    connector: &dyn SourceConnector,
+    targets: Targets<'_>,
+    writer: &mut Writer,
+    ownership: &mut Ownership,
+) -> Result<(), Error> {
+    let (cluster, context) = (attempt.cluster, &attempt.runner.context);
+    let name = &context.pipeline;
     writer.send(store::set(name, Entry::Owner, &ownership.token)).await?;
     writer.commit().await?;
     // Only now that earlier instances are fenced are the positions final.
@@ -57,9 +93,7 @@ pub(super) async fn run(
     let _reader = Task::start("connect-source", read_ahead(source, sender));
     let (token, changes) = (ownership.token.as_str(), PositionChanges::new());
     let mut import = Import { attempt, targets, writer, committed, changes, token };
-    let result = import.pump(batches).await;
-    import.writer.close().await;
-    result
+    import.pump(batches).await
 }
 
 async fn read_ahead(mut source: Box<dyn Source>, batches: mpsc::Sender<Result<Batch, Error>>) {
@@ -75,7 +109,7 @@ async fn read_ahead(mut source: Box<dyn Source>, batches: mpsc::Sender<Result<Ba
 struct Import<'a> {
     attempt: Attempt<'a>,
     targets: Targets<'a>,
-    writer: Writer,
+    writer: &'a mut Writer,
     committed: watch::Sender<Positions>,
     /// The positions of the open transaction.
     changes: PositionChanges,

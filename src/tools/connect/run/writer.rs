@@ -12,16 +12,23 @@ use crate::connect::record::{Origin, Record};
 use crate::connect::report::{Counts, shorten};
 use crate::connect::topics::{self, Topic};
 use crate::limits::connect as limits;
+use crate::protocol::ErrorCode;
 use crate::protocol::records::{self, BatchHeader, Header};
+use crate::types::{ProducerEpoch, ProducerId};
 use bytes::Bytes;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-/// Starts a producer, which fences earlier ones with the same id.
+/// A producer as its coordinator knows it.
+pub(in crate::connect) type Identity = (ProducerId, ProducerEpoch);
+
+/// Starts a producer, which fences earlier ones with the same id. With `previous`, it fails with
+/// [`Error::Fenced`] rather than fence any other.
 pub(in crate::connect) async fn producer(
     cluster: &Arc<Cluster>,
     transactional_id: String,
     record_bytes_max: usize,
+    previous: Option<Identity>,
 ) -> Result<TransactionalProducer, Error> {
     let mut options = TransactionOptions::new(transactional_id);
     options.timeout_ms = limits::TRANSACTION_MS;
@@ -32,7 +39,11 @@ pub(in crate::connect) async fn producer(
         delivery_timeout_ms: limits::CLIENT_RETRY_MS,
         ..ProducerOptions::default()
     };
-    Ok(TransactionalProducer::init(cluster.clone(), options).await?)
+    let producer = TransactionalProducer::init_after(cluster.clone(), options, previous).await;
+    producer.map_err(|error| match error.code() {
+        Some(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch) => Error::Fenced,
+        _ => Error::from(error),
+    })
 }
 
 /// Rejects a topic that would not keep every dead letter.
@@ -58,6 +69,15 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) async fn open(attempt: &Attempt<'_>, id: String) -> Result<Self, Error> {
+        Self::open_after(attempt, id, None).await
+    }
+
+    /// See [`producer`] for `previous`.
+    pub(super) async fn open_after(
+        attempt: &Attempt<'_>,
+        id: String,
+        previous: Option<Identity>,
+    ) -> Result<Self, Error> {
         let pipeline = &attempt.runner.pipeline;
         let dead_letters = match &pipeline.dead_letter {
             Some(name) => Some(topics::open(attempt.cluster, &topics::plain(name, None)).await?),
@@ -65,7 +85,7 @@ impl Writer {
         };
         dead_letters.iter().try_for_each(verify_dead_letters)?;
         Ok(Self {
-            producer: producer(attempt.cluster, id, pipeline.record_bytes_max).await?,
+            producer: producer(attempt.cluster, id, pipeline.record_bytes_max, previous).await?,
             is_open: false,
             pipeline: Bytes::from(pipeline.name.clone()),
             dead_letters,
@@ -180,11 +200,13 @@ impl Writer {
         Ok(std::mem::take(&mut self.counts))
     }
 
-    /// Aborts the open transaction, so that readers need not wait for its timeout.
-    pub(super) async fn close(mut self) {
+    /// Aborts the open transaction, so that readers need not wait for its timeout. Returns the
+    /// final identity.
+    pub(super) async fn close(mut self) -> Identity {
         if self.is_open {
             best_effort(self.producer.abort()).await;
         }
+        self.producer.producer_id()
     }
 }
 
