@@ -20,6 +20,10 @@ install_and_run() {
 }
 
 grep -qE '^cargo install --locked --git .* purlin$' README.md || fail "README.md lacks the install command"
+# Cargo takes the members of an earlier build for those of a git checkout, whatever the commit.
+((${#flags[@]})) && profile=dev || profile=release
+mapfile -t members < <(sed -n 's/^name = "\(purlin.*\)"/--package=\1/p' Cargo.lock)
+cargo clean --locked --profile "$profile" "${members[@]}"
 enter_scratch
 install_and_run from-git cargo install --locked --git "file://$root" purlin
 
