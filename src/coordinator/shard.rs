@@ -266,7 +266,9 @@ impl<M: Machine> Shard<M> {
             }
         }
         let image = self.metadata.image();
-        serving.machine.limit_expiry(image.state(), self.clock.is_trusted());
+        // The clock may have been corrected since `now` was read.
+        let is_trusted = self.clock.expiry_time(now.time) == Some(now.time);
+        serving.machine.limit_expiry(image.state(), is_trusted);
         let output = serving.machine.tick(now, &ImageTopics(&image));
         self.carry_out(&mut state, output, None).ok()?;
         Some(Duration::ZERO)

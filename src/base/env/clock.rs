@@ -18,10 +18,17 @@ pub trait Clock: Send + Sync + fmt::Debug {
     /// wall clock.
     fn monotonic_ms(&self) -> i64;
 
-    /// Whether [`Self::now`] may decide that data has expired. False while a node's clock disagrees
-    /// with most other nodes, or has not been compared with them yet.
+    /// Whether [`Self::now`] may decide that data has expired. False while no majority of the
+    /// nodes' clocks is known to agree.
     fn is_trusted(&self) -> bool {
         true
+    }
+
+    /// The time to expire data by: `now`, or less if that reading may be ahead. `None` while the
+    /// time is unknown.
+    #[doc(hidden)]
+    fn expiry_time(&self, now: TimestampMs) -> Option<TimestampMs> {
+        self.is_trusted().then_some(now)
     }
 }
 

@@ -62,6 +62,12 @@ pub enum Feature {
     Schemas,
     /// Topics that keep their older records in an object store.
     Tiering,
+    /// Elections weigh discarded tails and recorded commits, and a possible loss stays on record.
+    Witnesses,
+    /// A removed node's defaults keep applying where they keep more.
+    RetainedDefaults,
+    /// Blocks of producer ids begin at random offsets.
+    RandomProducerIds,
 }
 
 impl Feature {
@@ -85,6 +91,7 @@ impl Feature {
             | Self::ShareGroups
             | Self::Schemas
             | Self::Tiering => 8,
+            Self::Witnesses | Self::RetainedDefaults | Self::RandomProducerIds => 9,
         })
     }
 }
@@ -93,7 +100,7 @@ impl MetadataVersion {
     /// The first release, which advertises no version.
     pub const INITIAL: Self = Self(1);
     /// The newest version that this binary supports. New clusters start here.
-    pub const LATEST: Self = Self(8);
+    pub const LATEST: Self = Self(9);
 
     /// The KIP-584 feature level.
     #[must_use]

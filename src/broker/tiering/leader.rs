@@ -203,7 +203,7 @@ impl Leader {
             log_start: if bounds.pointer().is_some() { bounds.start() } else { local.start },
             limit: config.total,
             held_from: held_from(tiering, partition),
-            now: clock.is_trusted().then(|| clock.now()),
+            now: clock.expiry_time(clock.now()),
             pending_bytes: local.pending_bytes,
         };
         // A bucket that refuses to list or delete must not stop uploads.

@@ -25,6 +25,7 @@ pub mod compact;
 mod config;
 mod core;
 mod damage;
+mod discards;
 pub mod dump;
 mod durable;
 mod epochs;
@@ -83,6 +84,7 @@ pub use config::{
     AbortedTransaction, ActiveProducer, Appended, LogConfig, Origin, TimestampedOffset,
 };
 pub use damage::{Damage, DamageKind};
+pub use discards::Discards;
 pub use error::{AppendError, Error, RecordError};
 pub use files::{read_small, replace_small};
 pub use flush::FlushJob;
@@ -90,7 +92,7 @@ pub use flush_batch::batch_flushes;
 pub use lifecycle::CheckpointJob;
 pub use offline::OfflineLogs;
 pub use placeholder::is_filler;
-pub use quarantine::{Quarantined, Reason};
+pub use quarantine::{Quarantined, Reason, list_quarantine};
 pub use read::ReadPlan;
 pub use removed::remove_dir;
 pub use repair::RepairJob;

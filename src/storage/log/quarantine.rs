@@ -1,16 +1,21 @@
 //! `quarantine/`: bytes that left a log although they may have been acknowledged.
 //!
 //! A file is `LOG/FROM-UPTO-TIME.REASON` and holds segment bytes as they were. Its name is also the
-//! durable record of a loss, which health reports until an operator removes the file. At the size
+//! durable record of a loss, which health reports until an operator acknowledges it. At the size
 //! limit, files of milder reasons go first, then older ones; the record of a loss is only emptied.
 
 use super::append::is_full;
 use super::core::Log;
 use super::error::Error;
 use super::files::copy_range;
+use super::room::is_room;
 use super::segment_files::SegmentFiles;
+use super::walk::{End, Extent, Item, Walker};
 use crate::env::disk::{Disk, DiskFile, OpenMode};
-use crate::limits::storage::{QUARANTINE_BYTES_MAX, QUARANTINE_FILES_MAX};
+use crate::limits::storage::{
+    CORRUPT_BATCH_OFFSETS_MAX, QUARANTINE_BYTES_MAX, QUARANTINE_FILES_MAX,
+};
+use crate::protocol::records::BatchHeader;
 use crate::types::{Offset, TimestampMs};
 use std::io;
 use std::ops::Range;
@@ -33,11 +38,20 @@ pub enum Reason {
     Lost,
     /// Committed records that were truncated because the leader does not have them.
     Committed,
+    /// Records that a leader lacks which was elected without this replica. They may be committed.
+    Unconfirmed,
 }
 
 impl Reason {
-    const ALL: [Self; 6] =
-        [Self::Torn, Self::Divergent, Self::Suspect, Self::Corrupt, Self::Lost, Self::Committed];
+    const ALL: [Self; 7] = [
+        Self::Torn,
+        Self::Divergent,
+        Self::Suspect,
+        Self::Corrupt,
+        Self::Lost,
+        Self::Committed,
+        Self::Unconfirmed,
+    ];
 
     /// The file name extension.
     #[must_use]
@@ -49,6 +63,7 @@ impl Reason {
             Self::Corrupt => "corrupt",
             Self::Lost => "lost",
             Self::Committed => "committed",
+            Self::Unconfirmed => "unconfirmed",
         }
     }
 
@@ -77,6 +92,39 @@ pub struct Quarantined {
     pub bytes: u64,
     /// The file.
     pub path: PathBuf,
+}
+
+impl Quarantined {
+    /// Shows each intact batch to `visit`, and returns how many other bytes the file has.
+    #[doc(hidden)]
+    pub fn read_batches(
+        &self,
+        disk: &dyn Disk,
+        visit: &mut dyn FnMut(&BatchHeader, &[u8]) -> io::Result<()>,
+    ) -> io::Result<u64> {
+        let file = disk.open(&self.path, OpenMode::Read)?;
+        let size = file.len()?;
+        // The first batch may begin before the offset that was truncated to.
+        let base = self.from.plus(-CORRUPT_BATCH_OFFSETS_MAX).max(Offset::ZERO);
+        let mut walker = Walker::new(&*file, Extent { base, size, end: End::UNKNOWN });
+        let mut skipped = 0;
+        while let Some(item) = walker.step()? {
+            match item {
+                Item::Batch { position, header } => {
+                    visit(&header, walker.bytes(position, header.total_bytes())?)?
+                }
+                Item::Hole(hole) if is_room(&*file, hole.bytes.start, hole.bytes.end)? => {}
+                Item::Hole(hole) => skipped += hole.bytes.end - hole.bytes.start,
+            }
+        }
+        Ok(skipped)
+    }
+}
+
+/// The quarantined files of a data directory. Its node may be running.
+pub fn list_quarantine(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<Vec<Quarantined>, Error> {
+    let quarantine = Quarantine::new(disk, data_dir);
+    quarantine.refresh().map(|()| quarantine.files())
 }
 
 /// Bytes of a segment file.
@@ -138,6 +186,18 @@ impl Quarantine {
         files.retain(|file| self.disk.exists(&file.path).unwrap_or(true));
         self.publish(files);
         Ok(())
+    }
+
+    /// Gives the record of a loss a reason that health does not report.
+    pub(super) fn acknowledge(&self, file: &Quarantined) -> io::Result<()> {
+        let _writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.files();
+        let Some(known) = files.iter_mut().find(|one| one.path == file.path) else { return Ok(()) };
+        known.reason = Reason::Divergent;
+        known.path.set_extension(known.reason.name());
+        self.disk.rename(&file.path, &known.path)?;
+        self.publish(files);
+        self.disk.sync_dir(&self.dir.join(&file.log))
     }
 
     fn known(&self, is_listed: &mut bool) -> io::Result<Vec<Quarantined>> {

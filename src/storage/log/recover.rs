@@ -214,6 +214,9 @@ impl Log {
         }
         report.cut_bytes = pieces.iter().map(|(_, bytes)| bytes.end - bytes.start).sum();
         if report.cut_bytes > 0 {
+            if let Some(discards) = self.shared.discards() {
+                discards.record(self.dir.file_name().and_then(|name| name.to_str()))?;
+            }
             let reason = plan.missing.map_or(Reason::Torn, |missing| reason_of(missing.kind));
             let upto = plan.missing.map_or(plan.end, |missing| missing.upto);
             self.quarantine(plan.end..upto, reason, &pieces)?;

@@ -43,10 +43,21 @@ impl Log {
         {
             let file = segment.files.log().map_err(segment.io())?;
             let mut walker = Walker::new(&*file, segment.extent(End::UNKNOWN));
-            while let Some((_, header)) = walker.next_batch().map_err(segment.io())?
-                && header.base_offset < known_from
-            {
-                reader.observe_batch(&header);
+            while let Some(item) = walker.step().map_err(segment.io())? {
+                match item {
+                    Item::Batch { header, .. } if header.base_offset >= known_from => break,
+                    Item::Batch { header, .. } => reader.observe_batch(&header),
+                    // It may hide the start of an epoch, so an election has to know of it.
+                    Item::Hole(hole) => {
+                        let from = hole.offsets.start.max(self.start);
+                        if self.key.is_some()
+                            && from < hole.offsets.end.min(known_from)
+                            && !self.knows_damage_at(from)
+                        {
+                            self.damage.reported = Some(from);
+                        }
+                    }
+                }
             }
         }
         self.epochs = reader.epochs;

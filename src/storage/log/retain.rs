@@ -105,8 +105,10 @@ impl Log {
         now: TimestampMs,
         high_watermark: Offset,
     ) -> Result<Vec<Removed>, Error> {
-        if self.clock.is_trusted() {
-            self.producers.expire(now, self.config.producer_expiration_ms, high_watermark);
+        if let Some(now) = self.clock.expiry_time(now) {
+            let expiration_ms = Some(self.config.producer_expiration_ms)
+                .filter(|ms| now.since(self.process_start()).0 >= *ms);
+            self.producers.expire(now, expiration_ms.unwrap_or(i64::MAX), high_watermark);
         }
         self.repair_indexes()?;
         if start == self.end && self.active().size > 0 {
@@ -140,6 +142,11 @@ impl Log {
         (0..last).take_while(|place| self.segment_end(*place) <= start).count()
     }
 
+    /// A lower bound for the times that were noted before a slow clock was corrected.
+    fn process_start(&self) -> TimestampMs {
+        TimestampMs(self.clock.now().0.saturating_sub(self.clock.monotonic_ms()))
+    }
+
     fn may_go(&self, place: usize, high_watermark: Offset) -> bool {
         self.segment_end(place) <= high_watermark
     }
@@ -152,9 +159,7 @@ impl Log {
         high_watermark: Offset,
     ) -> Result<usize, Error> {
         let mut count = 0;
-        if ms < 0 || !self.clock.is_trusted() {
-            return Ok(count);
-        }
+        let Some(now) = self.clock.expiry_time(now).filter(|_| ms >= 0) else { return Ok(count) };
         for (place, segment) in self.segments.iter().enumerate() {
             if segment.size == 0 && place + 1 == self.segments.len() {
                 break;
@@ -168,7 +173,7 @@ impl Log {
             }
             // Without timestamps, the time since the segment was made or the log was opened.
             let is_usable = newest > TimestampMs::NONE && !(ignores_future && newest > now);
-            let newest = if is_usable { newest } else { segment.created };
+            let newest = if is_usable { newest } else { segment.created.max(self.process_start()) };
             let old = now.since(newest).0 > ms;
             if !old || !self.may_go(place, high_watermark) {
                 break;

@@ -1,5 +1,6 @@
 //! What all logs of one data directory share.
 
+use super::discards::Discards;
 use super::durable::DurableOffsets;
 use super::error::Error;
 use super::files::{OpenFiles, read_small};
@@ -86,6 +87,7 @@ pub struct Shared {
     pub(super) ahead_bytes: Arc<Semaphore>,
     pub(super) durable: DurableOffsets,
     pub(super) quarantine: Quarantine,
+    discards: Discards,
     pub(super) counts: Counts,
     pub(super) read_errors: Arc<ReadErrors>,
     pub(super) wal: OnceLock<Arc<Wal>>,
@@ -110,6 +112,7 @@ impl Shared {
             pages: PageWindow::new(bounds.page_window_bytes),
             durable: DurableOffsets::new(Arc::clone(&disk), data_dir),
             quarantine: Quarantine::new(Arc::clone(&disk), data_dir),
+            discards: Discards::new(Arc::clone(&disk), data_dir),
             counts: Counts::default(),
             read_errors: Arc::default(),
             wal: OnceLock::new(),
@@ -185,6 +188,18 @@ impl Shared {
     #[doc(hidden)]
     pub fn supports(&self, feature: Feature) -> bool {
         self.gate.get().is_some_and(|gate| gate.supports(feature))
+    }
+
+    /// `None` while the metadata version forbids the file.
+    #[doc(hidden)]
+    pub fn discards(&self) -> Option<&Discards> {
+        self.supports(Feature::Witnesses).then_some(&self.discards)
+    }
+
+    /// Stops reporting the loss that a quarantined file records. Its bytes are kept.
+    #[doc(hidden)]
+    pub fn acknowledge_loss(&self, file: &Quarantined) -> Result<(), Error> {
+        self.quarantine.acknowledge(file).map_err(Error::io(&file.path))
     }
 
     /// The state of the quarantine, the scrub and repairs. Never waits for the disk.

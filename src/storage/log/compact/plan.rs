@@ -66,10 +66,7 @@ impl Log {
     /// The offset after the last tombstone or marker that a round would drop, if it were allowed.
     #[doc(hidden)]
     pub fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
-        self.expiring
-            .due(now)
-            .filter(|_| self.clock.is_trusted())
-            .map(|upto| upto.min(self.compacted))
+        self.expiring.due(self.clock.expiry_time(now)?).map(|upto| upto.min(self.compacted))
     }
 
     /// Changes whenever compaction drops an expired tombstone or marker.
@@ -140,13 +137,11 @@ impl Log {
 
     /// How many segments, from the first on, may be compacted.
     fn compactable(&self, stable: Offset) -> Result<usize, Error> {
-        if !self.clock.is_trusted() {
-            // A slow clock would stamp early delete horizons, and a fast one cut the minimum lag.
-            return Ok(0);
-        }
+        // A slow clock would stamp early delete horizons, and a fast one cut the minimum lag.
+        let Some(now) = self.clock.expiry_time(self.clock.now()) else { return Ok(0) };
         let limit = stable.min(self.flushed);
         let lag_ms = self.config.compaction_lag_ms_min;
-        let too_young = self.clock.now().0.saturating_sub(lag_ms);
+        let too_young = now.0.saturating_sub(lag_ms);
         let mut count = 0;
         for (place, segment) in self.segments.iter().enumerate() {
             let is_active = place + 1 == self.segments.len();
@@ -182,6 +177,8 @@ impl Log {
             return Ok(None);
         }
         let aborted = self.aborted_transactions(first.files.base, last.end)?;
+        let latest = self.clock.now();
+        let Some(now) = self.clock.expiry_time(latest) else { return Ok(None) };
         Ok(Some(Plan {
             dir: self.dir.clone(),
             disk: Arc::clone(&self.disk),
@@ -191,8 +188,11 @@ impl Log {
             is_hint: self.is_compacted_hint,
             segment_bytes: u64::from(self.config.segment_bytes),
             index_interval_bytes: u64::from(self.config.index_interval_bytes),
-            delete_retention_ms: self.config.delete_retention_ms,
-            now: self.clock.now(),
+            delete_retention_ms: self
+                .config
+                .delete_retention_ms
+                .saturating_add(latest.since(now).0),
+            now,
             producers: self.producers.clone(),
             settled: allowance.stable.min(self.flushed),
             aborted: Aborted::new(aborted),

@@ -7,6 +7,12 @@ use crate::log::error::AppendError;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence};
 
 impl Log {
+    /// Whether the producer's sequences are checked here. A new one may begin with any.
+    #[doc(hidden)]
+    pub fn knows_producer(&self, id: ProducerId) -> bool {
+        self.producers.by_id.contains_key(&id)
+    }
+
     /// Whether the producer has an open transaction here, at this epoch.
     #[doc(hidden)]
     pub fn is_in_transaction(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {

@@ -188,10 +188,15 @@ impl Wal {
         if unreplayed.is_some() {
             return Ok(unreplayed);
         }
-        let Contents { files, mut streams, corruptions } = Contents::read(&*self.disk, &self.dir)?;
+        let Contents { files, mut streams, corruptions, has_damage } =
+            Contents::read(&*self.disk, &self.dir)?;
         if self.disk.exists(&self.dir).map_err(Error::io(&self.dir))? {
             // A killed process may have released a file without making that durable.
             self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
+        }
+        if let Some(discards) = self.shared()?.discards().filter(|_| has_damage) {
+            // One write holds the entries of many logs.
+            discards.record(None)?;
         }
         for found in corruptions {
             let (path, bytes) = (found.path.display(), found.bytes);
@@ -231,6 +236,7 @@ impl Wal {
                 upto = %offsets.end,
                 "entries of the write-ahead log do not fit their segment; check the disk"
             );
+            shared.discards().map_or(Ok(()), |discards| discards.record(Some(name)))?;
             let pieces: Vec<_> =
                 plan.rejected.iter().map(|entry| (&entry.file, entry.bytes.clone())).collect();
             shared.quarantine.keep(name, offsets, (self.clock.now(), Reason::Suspect), &pieces)?;

@@ -3,7 +3,7 @@
 use super::entry::{FileId, HEADER_BYTES_MAX, Header, Place};
 use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::limits::SCAN_BUFFER_BYTES;
-use crate::limits::wal::{WAL_ENTRY_BYTES_MAX, WAL_RESYNC_BYTES_MAX};
+use crate::limits::wal::{WAL_BLOCK_BYTES, WAL_ENTRY_BYTES_MAX, WAL_RESYNC_BYTES_MAX};
 use crate::log::dump;
 use crate::log::error::Error;
 use crate::log::scan::Scanner;
@@ -58,6 +58,8 @@ pub(in crate::log) struct Contents {
     /// By the name of the log's directory.
     pub(in crate::log) streams: BTreeMap<String, Stream>,
     pub(in crate::log) corruptions: Vec<Corruption>,
+    /// Whether an entry is torn or corrupt.
+    pub(super) has_damage: bool,
 }
 
 /// An entry whose header is intact.
@@ -102,6 +104,7 @@ impl Contents {
         let is_new = |bytes: &Range<u64>| !corrupt.iter().any(|one| one.contains(&bytes.start));
         let unreadable: Vec<_> = unreadable.into_iter().filter(is_new).collect();
         corrupt.extend(unreadable);
+        self.has_damage |= !corrupt.is_empty() || is_torn(&*tolerant, &found, length, id.salt)?;
         for bytes in corrupt {
             let (path, file) = (path.to_owned(), Arc::clone(&tolerant));
             self.corruptions.push(Corruption { path, bytes, file });
@@ -186,6 +189,19 @@ fn corrupt_ranges(found: &[Found], synced: u32, length: u64) -> Vec<Range<u64>> 
     ranges
         .extend(found.last().filter(|_| next < synced).map(|last| end..last.bytes.end.min(length)));
     ranges
+}
+
+/// Whether the last write is incomplete: an entry is bad or missing, or the remains of one follow.
+fn is_torn(file: &dyn DiskFile, found: &[Found], length: u64, salt: u64) -> io::Result<bool> {
+    if found.iter().zip(0..).any(|(entry, number)| !entry.is_intact || entry.number != number) {
+        return Ok(true);
+    }
+    // A write begins at the end of the last entry, or at the next block.
+    let end = found.last().map_or(0, |last| last.bytes.end);
+    let mut source = Scanner::new(file, end, length);
+    let mut words =
+        source.bytes(end, WAL_BLOCK_BYTES as usize + 8)?.windows(8).filter_map(<[u8]>::first_chunk);
+    Ok(words.any(|word| (u64::from_le_bytes(*word) ^ salt).count_ones() <= 1))
 }
 
 /// The entries with an intact header, and how many of the file's entries are known to have been durable.

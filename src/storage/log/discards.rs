@@ -1,0 +1,76 @@
+//! The logs whose tail a recovery discarded. A torn write looks like the corruption of an
+//! acknowledged one, so such a log must not win an election unconfirmed (decision 010).
+//!
+//! One empty file stands for all of them, so that a start needs one sync. If the next start still
+//! finds it, every log counts.
+
+use super::error::Error;
+use super::files::replace_small;
+use super::recover::unless_full;
+use crate::env::disk::Disk;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+const FILE: &str = "discarded-tails";
+
+/// The discarded tails of one data directory.
+#[derive(Debug)]
+pub struct Discards {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    is_loaded: bool,
+    has_file: bool,
+    includes_all: bool,
+    /// By directory name.
+    logs: BTreeSet<String>,
+}
+
+impl Discards {
+    pub(super) fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
+        Self { disk, path: data_dir.join(FILE), state: Mutex::default() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if !std::mem::replace(&mut state.is_loaded, true) {
+            let exists = self.disk.exists(&self.path).ok();
+            (state.has_file, state.includes_all) = (exists == Some(true), exists != Some(false));
+        }
+        state
+    }
+
+    /// Called before the bytes are removed. `None` if they may belong to any log.
+    pub(super) fn record(&self, log: Option<&str>) -> Result<(), Error> {
+        let mut state = self.state();
+        state.includes_all |= log.is_none();
+        state.logs.extend(log.map(str::to_owned));
+        if state.has_file {
+            return Ok(());
+        }
+        let written = replace_small(&*self.disk, &self.path, &[]);
+        state.has_file = written.is_ok();
+        unless_full(written.map_err(Error::io(&self.path)))
+    }
+
+    /// Whether the log in the directory of this name may have lost its tail.
+    pub fn includes(&self, log: &str) -> bool {
+        let state = self.state();
+        state.includes_all || state.logs.contains(log)
+    }
+
+    /// Called once all of them have been in sync again.
+    pub fn clear(&self) -> Result<(), Error> {
+        let mut state = self.state();
+        let cleared = State { is_loaded: true, ..State::default() };
+        if std::mem::replace(&mut *state, cleared).has_file {
+            self.disk.remove_file(&self.path).map_err(Error::io(&self.path))?;
+        }
+        Ok(())
+    }
+}
