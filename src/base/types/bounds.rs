@@ -1,7 +1,7 @@
 //! The offsets below which a partition's replicas may discard records (decision 050).
 
-use super::Offset;
 use super::tier::{Pointer, Tier};
+use super::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
 /// The tagged field of ListOffsets that requests a [`Horizon`], and carries one per partition.
@@ -17,16 +17,30 @@ pub struct LogBounds {
     /// Stored in a record of its own.
     #[serde(skip)]
     pub tier: Option<Tier>,
+    /// Stored in a record of its own.
+    #[serde(skip)]
+    pub commit: Option<Commit>,
+}
+
+/// Records of an older epoch that a leader committed. It takes the place of the entry that a Raft
+/// leader would append to outrank the epochs in between (decision 010).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Commit {
+    pub leader_epoch: LeaderEpoch,
+    pub end: Offset,
+    /// The epoch of the record before `end`.
+    pub last_epoch: LeaderEpoch,
 }
 
 impl LogBounds {
-    /// The higher of each offset, and the later tier.
+    /// The higher of each offset, and the later tier and commit.
     pub fn merged(self, other: Self) -> Self {
         let age = |tier: &Tier| (tier.generation, tier.start, tier.evicted_max_timestamp);
         Self {
             log_start: self.log_start.max(other.log_start),
             horizon: self.horizon.max(other.horizon),
             tier: self.tier.into_iter().chain(other.tier).max_by_key(age),
+            commit: self.commit.max(other.commit),
         }
     }
 

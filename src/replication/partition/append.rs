@@ -4,7 +4,6 @@ use super::waiters::{Outcome, WaiterKey};
 use super::{Aftermath, Error, Inner, Partition};
 use crate::env::spawn;
 use crate::log::{self, AppendError, Incoming, Origin};
-use crate::protocol::records::BatchHeader;
 use crate::replica::Input;
 use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
@@ -179,25 +178,6 @@ impl Inner {
         if let Err(error) = self.check_leader(LeaderEpoch::NONE) {
             return (Err(error), Aftermath::default());
         }
-        let header = BatchHeader::parse(&batch.batch).ok();
-        let Some(header) = header.filter(|h| origin == Origin::Client && h.has_producer()) else {
-            return self.append_in_order(batch, acks, origin);
-        };
-        let epoch = self.replica.leader_epoch();
-        if let Err(error) = self.rejected.check(&header, epoch) {
-            return (Err(error), Aftermath::default());
-        }
-        let (result, aftermath) = self.append_in_order(batch, acks, origin);
-        self.rejected.record(&header, epoch, result.as_ref().err());
-        (result, aftermath)
-    }
-
-    fn append_in_order(
-        &mut self,
-        batch: Incoming,
-        acks: Acks,
-        origin: Origin,
-    ) -> (Result<Appended, Error>, Aftermath) {
         if acks == Acks::All && !self.replica.has_enough_replicas() {
             return (Err(Error::NotEnoughReplicas), Aftermath::default());
         }

@@ -233,6 +233,11 @@ impl Inner {
                 Some((to, Reason::Committed))
             }
             Order::Truncate { to, .. } | Order::Restart { at: to, .. }
+                if self.witness.missed_election() =>
+            {
+                Some((to, Reason::Unconfirmed))
+            }
+            Order::Truncate { to, .. } | Order::Restart { at: to, .. }
                 if to < self.recovered_end =>
             {
                 Some((to, Reason::Divergent))

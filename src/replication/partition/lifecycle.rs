@@ -2,6 +2,7 @@
 
 use super::ahead::Ahead;
 use super::waiters::{Outcome, Sessions, Waiters, Watchers};
+use super::witness::Witness;
 use super::{Aftermath, Error, Inner, Notices, Partition};
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
@@ -114,11 +115,11 @@ impl Partition {
             replica::State::new(options.node, options.settings, view, options.high_watermark);
         let must_refetch = log.owes_fresh_copy();
         let inner = Inner {
+            witness: Witness::of(&log),
             log: Some(log),
             replica,
             waiters: Waiters::default(),
             changes: Arc::default(),
-            rejected: Default::default(),
             history: Default::default(),
             failure: None,
             ending: false,
@@ -171,6 +172,11 @@ impl Partition {
                 // Another leader may have what this log has.
                 inner.cut_ahead = None;
                 aftermath = inner.enter_epoch(leads);
+            }
+            let is_current = epoch >= inner.replica.leader_epoch();
+            if let Some(log) = inner.log.as_ref().filter(|_| leads && is_current) {
+                let barrier = inner.witness.barrier(log, epoch, inner.history.bounds().commit);
+                inner.replica.set_barrier(barrier);
             }
             aftermath.merge(inner.step(if leads {
                 Input::Lead { epoch, partition_epoch, replicas, isr, elr, now_ms }

@@ -30,7 +30,7 @@ mod lifecycle;
 mod offsets;
 mod progress;
 mod read;
-mod rejected;
+pub mod rejected;
 mod repair;
 mod restore;
 pub mod serve;
@@ -41,6 +41,7 @@ mod tiers;
 mod transactions;
 mod upload;
 mod waiters;
+mod witness;
 
 pub use append::{Acks, Appended};
 pub use changes::ChangeCount;
@@ -97,6 +98,10 @@ pub trait Notices: Send + Sync + fmt::Debug {
     /// must be written again before this returns, or after a crash it would miss what was cut, or
     /// vouch for bytes that are appended only now.
     fn recovery_point_lowered(&self, _partition: &TopicPartition) {}
+
+    /// A leader has a [`Partition::withheld_commit`].
+    #[doc(hidden)]
+    fn commit_withheld(&self) {}
 }
 
 /// One replica of one partition, on this node.
@@ -125,7 +130,7 @@ struct Inner {
     replica: replica::State,
     waiters: Waiters,
     changes: Arc<changes::Changes>,
-    rejected: rejected::Rejected,
+    witness: witness::Witness,
     history: history::History,
     /// Why the storage counts as failed.
     failure: Option<String>,
@@ -171,6 +176,7 @@ struct Aftermath {
     report: Option<FlushReport>,
     /// The log was cut, or is about to be, below what the last checkpoint says is on disk.
     recovery_point_lowered: bool,
+    commit_withheld: bool,
     /// What a follower has to do to its log; done by whoever gave the input.
     orders: Vec<Order>,
 }
@@ -180,6 +186,7 @@ impl Aftermath {
     fn merge(&mut self, later: Self) {
         self.flush |= later.flush;
         self.wake |= later.wake;
+        self.commit_withheld |= later.commit_withheld;
         self.followers |= later.followers;
         self.recovery_point_lowered |= later.recovery_point_lowered;
         self.isr = later.isr.or(self.isr.take());
@@ -324,6 +331,9 @@ impl Partition {
         if let Some(report) = aftermath.report {
             self.notices.flushed_as_follower(&self.name, self.topic_id, report);
         }
+        if aftermath.commit_withheld {
+            self.notices.commit_withheld();
+        }
         if let Some(proposal) = aftermath.isr {
             self.notices.isr_wanted(&self.name, self.topic_id, proposal);
         }
@@ -360,7 +370,8 @@ impl Inner {
     }
 
     fn apply(&mut self, effects: Vec<Effect>) -> Aftermath {
-        let mut aftermath = Aftermath::default();
+        let commit_withheld = self.replica.withheld().is_some();
+        let mut aftermath = Aftermath { commit_withheld, ..Aftermath::default() };
         for effect in effects {
             match effect {
                 Effect::RecordEpoch { epoch, start } => {

@@ -1,82 +1,148 @@
-//! Keeps an idempotent producer's batches in order after one was rejected for a temporary cause.
+//! Keeps an idempotent producer's batches in order after one was rejected with a retriable error.
 //!
-//! The batches in flight behind it get the same retriable error. Otherwise they would fail with
-//! OUT_OF_ORDER_SEQUENCE_NUMBER, on which clients change their epoch and lose deduplication, or,
+//! The batches in flight behind it get a retriable error too. Otherwise they would fail with
+//! OUT_OF_ORDER_SEQUENCE_NUMBER, on which librdkafka changes its epoch and loses deduplication, or,
 //! from a producer that is new to the log, be appended ahead of it.
+//!
+//! The node keeps this state, because the first batch may arrive before the partition exists here.
 
-use super::Error;
+use super::Partition;
 use crate::limits::PRODUCER_BATCHES_KEPT;
-use crate::limits::health::REJECTED_PRODUCERS_MAX;
-use crate::log::AppendError;
+use crate::limits::health::{REJECTED_BATCHES_KEPT, REJECTED_SHARDS};
+use crate::protocol::ErrorCode;
 use crate::protocol::records::BatchHeader;
 use crate::types::mutant::Planted;
-use crate::types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
+use crate::types::{PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId, TopicName};
 use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The first rejected batch of each producer, until it is retried.
+/// A topic as a request names it. The node may not know it yet.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topic {
+    Id(TopicId),
+    Name(TopicName),
+}
+
+type Key = (ProducerId, ProducerEpoch, PartitionIndex, Topic);
+
+/// One batch of an idempotent producer.
+#[derive(Debug)]
+pub struct Sent {
+    key: Key,
+    first: Sequence,
+    last: Sequence,
+}
+
+impl Sent {
+    /// `None` for a batch without a producer.
+    pub fn of(topic: &Topic, index: PartitionIndex, batch: &[u8]) -> Option<Self> {
+        let header = BatchHeader::parse(batch).ok().filter(BatchHeader::has_producer)?;
+        let key = (header.producer_id, header.producer_epoch, index, topic.clone());
+        Some(Self { key, first: header.base_sequence, last: header.last_sequence() })
+    }
+}
+
+/// The batches that producers have yet to send again.
 #[derive(Debug, Default)]
-pub(super) struct Rejected(BTreeMap<ProducerId, Batch>);
+pub struct Rejected([Mutex<Shard>; REJECTED_SHARDS]);
+
+/// A retry usually goes to another node, so most entries end by eviction of the older map.
+#[derive(Debug, Default)]
+struct Shard {
+    recent: BTreeMap<Key, Gap>,
+    older: BTreeMap<Key, Gap>,
+}
 
 #[derive(Debug)]
-struct Batch {
-    epochs: (LeaderEpoch, ProducerEpoch),
-    sequence: Sequence,
-    disk_full: bool,
-    /// Later batches still to hold back. A producer that never retries must not be stuck.
-    holds: usize,
+struct Gap {
+    first: Sequence,
+    last: Sequence,
+    code: ErrorCode,
+    /// Retries of later batches since `first` was seen. A producer may have dropped that batch.
+    repeats: usize,
+}
+
+/// Sequences wrap around at 2^31.
+fn is_after(one: Sequence, other: Sequence) -> bool {
+    (1..i32::MAX / 2).contains(&(one.0.wrapping_sub(other.0) & i32::MAX))
+}
+
+impl Gap {
+    fn holds(&self, sent: &Sent) -> bool {
+        is_after(sent.first, self.first)
+            && (self.repeats < 2 * PRODUCER_BATCHES_KEPT || is_after(sent.first, self.last))
+            && !Planted::RejectionForgotten.is_active()
+    }
+}
+
+impl Shard {
+    fn get(&mut self, key: &Key) -> Option<&mut Gap> {
+        self.recent.get_mut(key).or_else(|| self.older.get_mut(key))
+    }
+
+    fn take(&mut self, key: &Key) -> Option<Gap> {
+        self.recent.remove(key).or_else(|| self.older.remove(key))
+    }
+
+    fn put(&mut self, key: &Key, gap: Gap) {
+        if self.recent.len() >= REJECTED_BATCHES_KEPT {
+            self.older = std::mem::take(&mut self.recent);
+        }
+        self.recent.insert(key.clone(), gap);
+    }
 }
 
 impl Rejected {
-    /// Fails if an earlier batch of this producer has to be retried first.
-    pub(super) fn check(&mut self, header: &BatchHeader, epoch: LeaderEpoch) -> Result<(), Error> {
-        let Some(first) = self.first(header, epoch) else { return Ok(()) };
-        // Sequences wrap around at 2^31.
-        let ahead = header.base_sequence.0.wrapping_sub(first.sequence.0) & i32::MAX;
-        if !(1..i32::MAX / 2).contains(&ahead)
-            || first.holds == 0
-            || Planted::RejectionForgotten.is_active()
-        {
-            return Ok(());
-        }
-        first.holds -= 1;
-        if first.disk_full {
-            return Err(
-                AppendError::DiskFull("an earlier batch must be retried first".into()).into()
-            );
-        }
-        Err(Error::NotEnoughReplicas)
+    fn shard(&self, sent: &Sent) -> MutexGuard<'_, Shard> {
+        let shard = &self.0[sent.key.0.0.unsigned_abs() as usize % REJECTED_SHARDS];
+        shard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the outcome of a batch that passed [`Self::check`].
-    pub(super) fn record(
-        &mut self,
-        header: &BatchHeader,
-        epoch: LeaderEpoch,
-        error: Option<&Error>,
-    ) {
-        let disk_full = matches!(error, Some(Error::Append(AppendError::DiskFull(_))));
-        let (id, sequence) = (header.producer_id, header.base_sequence);
-        if disk_full || matches!(error, Some(Error::NotEnoughReplicas)) {
-            if self.0.len() >= REJECTED_PRODUCERS_MAX {
-                self.0.pop_first();
+    /// Whether the batch may be offered to the log. If not, it counts as out of order. A log that
+    /// knows the producer decides by itself: another leader may have appended the rejected batch.
+    pub fn admits(&self, sent: &Sent, partition: &Partition) -> bool {
+        let is_held = self.shard(sent).get(&sent.key).is_some_and(|gap| gap.holds(sent));
+        !is_held || partition.lock().log.as_ref().is_some_and(|log| log.knows_producer(sent.key.0))
+    }
+
+    /// Records that the log has the batch.
+    pub fn appended(&self, sent: &Sent) {
+        let mut shard = self.shard(sent);
+        if let Some(gap) = shard.take(&sent.key).filter(|gap| is_after(gap.last, sent.last)) {
+            let first = if is_after(gap.first, sent.last) { gap.first } else { sent.last.plus(1) };
+            shard.put(&sent.key, Gap { first, repeats: 0, ..gap });
+        }
+    }
+
+    /// Records a failure, before or after the append. Returns the code for the producer.
+    pub fn failed(&self, sent: &Sent, code: ErrorCode) -> ErrorCode {
+        let mut shard = self.shard(sent);
+        let gap = shard.take(&sent.key);
+        let (code, gap) = match gap {
+            Some(gap) if code == ErrorCode::OutOfOrderSequenceNumber && gap.holds(sent) => {
+                let repeats = gap.repeats + usize::from(!is_after(sent.first, gap.last));
+                (gap.code, Gap { repeats, ..gap })
             }
-            self.0.insert(
-                id,
-                Batch {
-                    epochs: (epoch, header.producer_epoch),
-                    sequence,
-                    disk_full,
-                    holds: 2 * PRODUCER_BATCHES_KEPT,
-                },
-            );
-        } else if self.first(header, epoch).is_none_or(|first| first.sequence == sequence) {
-            self.0.remove(&id);
-        }
+            Some(gap) if is_after(sent.first, gap.first) && code.is_retriable() => {
+                (code, Gap { repeats: 0, ..gap })
+            }
+            Some(gap) if sent.first != gap.first && !code.is_retriable() => (code, gap),
+            _ if code.is_retriable() => {
+                let last = gap.map_or(sent.last, |gap| gap.last);
+                (code, Gap { first: sent.first, last, code: code_behind(code), repeats: 0 })
+            }
+            _ => return code,
+        };
+        let last = if is_after(sent.last, gap.last) { sent.last } else { gap.last };
+        shard.put(&sent.key, Gap { last, ..gap });
+        code
     }
+}
 
-    fn first(&mut self, header: &BatchHeader, epoch: LeaderEpoch) -> Option<&mut Batch> {
-        self.0
-            .get_mut(&header.producer_id)
-            .filter(|first| first.epochs == (epoch, header.producer_epoch))
+/// A code that every client retries, and that says that nothing was appended.
+fn code_behind(first: ErrorCode) -> ErrorCode {
+    match first {
+        ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => first,
+        _ => ErrorCode::NotEnoughReplicas,
     }
 }

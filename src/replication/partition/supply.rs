@@ -178,6 +178,19 @@ impl Inner {
             Ok(verdict) => verdict,
             Err(error) => return (Err(error), Aftermath::default()),
         };
+        if matches!(verdict, Verdict::Serve | Verdict::Diverging { .. })
+            && let Some(log) = &self.log
+            && let Some(from) = self.witness.hidden_epoch(log, self.recovered_end, claim)
+        {
+            // An electable replica has every committed record, so the newer epoch has none.
+            let is_electable =
+                self.isr.contains(&claim.follower) || self.elr.contains(&claim.follower);
+            let yields = is_electable && claim.end >= self.replica.high_watermark();
+            return (
+                Err(ReplicaError::Storage),
+                if yields { self.resign(from) } else { Aftermath::default() },
+            );
+        }
         let log = self.replica.log();
         let aftermath = match verdict {
             Verdict::Serve if !fetch.fresh => {

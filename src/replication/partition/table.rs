@@ -1,6 +1,7 @@
 //! The partitions that live on this node.
 
 use super::Partition;
+use super::rejected::Rejected;
 use crate::remote::Remote;
 use crate::types::{PartitionIndex, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -18,6 +19,7 @@ pub struct Table {
     version: watch::Sender<u64>,
     /// The released type is unwind safe.
     remote: AssertUnwindSafe<Arc<Remote>>,
+    rejected: Box<Rejected>,
 }
 
 #[derive(Debug, Default)]
@@ -42,7 +44,14 @@ impl Table {
             inner: RwLock::default(),
             version: watch::Sender::new(0),
             remote: Default::default(),
+            rejected: Box::default(),
         }
+    }
+
+    /// The batches that this node has rejected, also of partitions that it lacks.
+    #[doc(hidden)]
+    pub fn rejected(&self) -> &Rejected {
+        &self.rejected
     }
 
     /// Where its partitions read their remote tiers.

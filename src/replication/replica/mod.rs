@@ -32,6 +32,7 @@ pub use leader::{Leader, Progress};
 
 use crate::types::invariant::{Invariant, ensure};
 use crate::types::{LeaderEpoch, NodeId, Offset};
+use watermark::Barrier;
 
 /// Settings of the topic that the rules depend on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -88,6 +89,7 @@ pub struct State {
     log: LogView,
     high_watermark: Offset,
     role: Role,
+    barrier: Barrier,
 }
 
 impl State {
@@ -100,7 +102,7 @@ impl State {
         });
         let high_watermark = checkpointed.min(log.end).max(log.start);
         let role = Role::Idle { epoch: LeaderEpoch::NONE };
-        Self { node, settings, log, high_watermark, role }
+        Self { node, settings, log, high_watermark, role, barrier: Barrier::default() }
     }
 
     /// The best known high watermark.
@@ -167,6 +169,16 @@ impl State {
     #[must_use]
     pub fn knows_high_watermark(&self) -> bool {
         self.leader().is_some_and(|leader| self.high_watermark >= leader.epoch_start())
+    }
+
+    /// Applies from the next input on.
+    pub(crate) fn set_barrier(&mut self, unrecorded: std::ops::Range<Offset>) {
+        self.barrier = Barrier::over(unrecorded);
+    }
+
+    /// The high watermark that this leader will show once the metadata has recorded it.
+    pub(crate) fn withheld(&self) -> Option<Offset> {
+        self.leader().and(self.barrier.withheld()).filter(|end| *end > self.high_watermark)
     }
 
     fn isr_needed(&self, leader: &Leader) -> usize {

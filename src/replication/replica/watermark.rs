@@ -3,6 +3,31 @@
 use super::{Effect, Role, State};
 use crate::types::Offset;
 use crate::types::mutant::Mutant;
+use std::ops::Range;
+
+/// Records of old epochs. The high watermark may pass them together with a newer record, but stops
+/// among them only where the metadata has recorded it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct Barrier {
+    unrecorded: Range<Offset>,
+    withheld: Option<Offset>,
+}
+
+impl Barrier {
+    pub(super) fn over(unrecorded: Range<Offset>) -> Self {
+        Self { unrecorded, withheld: None }
+    }
+
+    pub(super) fn withheld(&self) -> Option<Offset> {
+        self.withheld
+    }
+
+    fn limit(&mut self, committed: Offset) -> Offset {
+        let is_inside = self.unrecorded.start < committed && committed <= self.unrecorded.end;
+        self.withheld = is_inside.then_some(committed);
+        if is_inside { self.unrecorded.start } else { committed }
+    }
+}
 
 /// Moves the leader's high watermark to the least counted offset over the maximal ISR.
 ///
@@ -34,6 +59,8 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
         let Some(counted) = counted else { return };
         least = least.min(counted);
     }
+    // Unflushed records may be lost, whatever the metadata says.
+    let least = if write_caching { least } else { state.barrier.limit(least) };
     set(state, least, effects);
 }
 

@@ -27,6 +27,7 @@ use crate::kafka::view::{LeaderHint, View};
 use crate::limits;
 use crate::log::batch_flushes;
 use crate::metadata::Image;
+use crate::partition::rejected::{Sent, Topic};
 use crate::partition::{Acks, Appended, Partition};
 use crate::protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
@@ -48,7 +49,7 @@ const LEADER_HINTS_SINCE: i16 = 10;
 /// What became of one partition's batch.
 enum Row {
     Done(Appended),
-    Waiting { partition: Arc<Partition>, appended: Appended },
+    Waiting { partition: Arc<Partition>, appended: Appended, sent: Option<Sent> },
     Failed(ProduceFailure),
 }
 
@@ -118,7 +119,7 @@ pub(in crate::kafka) async fn handle(
     let (broker, call) = (Arc::clone(broker), call.clone());
     let later = async move {
         let mut topics = topics;
-        wait_for_commits(&mut topics, deadline, call.version).await;
+        wait_for_commits(&broker, &mut topics, deadline, call.version).await;
         // Whoever lost a partition meanwhile is told by the newest image who has it.
         let image = broker.context.metadata.image();
         let response = respond(&broker, &call, &image, topics);
@@ -128,6 +129,17 @@ pub(in crate::kafka) async fn handle(
 }
 
 impl Row {
+    /// A failure becomes retriable if it only follows from that of an earlier batch.
+    fn failed(broker: &Broker, sent: Option<&Sent>, failure: ProduceFailure) -> Self {
+        match sent.map(|sent| broker.context.partitions.rejected().failed(sent, failure.code)) {
+            Some(code) if code != failure.code => {
+                let message = Some("an earlier batch must be retried first".to_owned());
+                Self::Failed(ProduceFailure { message, ..code.into() })
+            }
+            _ => Self::Failed(failure),
+        }
+    }
+
     fn is_waiting(&self) -> bool {
         matches!(self, Self::Waiting { .. })
     }
@@ -154,13 +166,29 @@ async fn append_topic(
     topic.name = topic.name.detach();
     let named = resolve(call, image, &topic);
     let mut rows = Vec::with_capacity(topic.partition_data.len());
+    let requested = match &named {
+        Ok(_) | Err(ErrorCode::UnknownTopicId) if call.version >= TOPIC_IDS_SINCE => {
+            Some(Topic::Id(topic.topic_id))
+        }
+        named => named.clone().ok().map(Topic::Name),
+    };
     for data in topic.partition_data {
-        let row = match (&named, acks) {
-            (_, Err(code)) | (&Err(code), _) => Row::Failed(code.into()),
+        let batch = requested.as_ref().zip(data.records.as_ref());
+        let sent = batch.and_then(|(topic, batch)| Sent::of(topic, data.index, batch));
+        let result = match (&named, acks) {
+            (_, Err(code)) | (&Err(code), _) => Err(code.into()),
             (Ok(name), Ok(acks)) => {
                 let name = TopicPartition::new(name.clone(), data.index);
-                append(broker, call, image, &name, data.records, acks, verified).await
+                let write = Write { name: &name, records: data.records, acks, sent: sent.as_ref() };
+                append(broker, call, image, write, verified).await
             }
+        };
+        let row = match result {
+            Ok((partition, appended)) if acks == Ok(Acks::All) => {
+                Row::Waiting { partition, appended, sent }
+            }
+            Ok((_, appended)) => Row::Done(appended),
+            Err(failure) => Row::failed(broker, sent.as_ref(), failure),
         };
         rows.push((data.index, row));
     }
@@ -199,35 +227,36 @@ fn writable(
     Ok(partition)
 }
 
+/// One partition's part of a request.
+struct Write<'a> {
+    name: &'a TopicPartition,
+    records: Option<Bytes>,
+    acks: Acks,
+    sent: Option<&'a Sent>,
+}
+
 async fn append(
     broker: &Broker,
     call: &Call,
     image: &Image,
-    name: &TopicPartition,
-    records: Option<Bytes>,
-    acks: Acks,
+    write: Write<'_>,
     verified: &Verified,
-) -> Row {
-    let partition = match verified.check(name).and_then(|()| writable(broker, call, image, name)) {
-        Ok(partition) => partition,
-        Err(failure) => return Row::Failed(failure),
-    };
-    let batch = match one_batch(records, call.version) {
-        Ok(batch) => batch,
-        Err(failure) => return Row::Failed(failure),
-    };
-    let guard = match verified.guard(name, &batch) {
-        Ok(guard) => guard,
-        Err(failure) => return Row::Failed(failure),
-    };
-    if let Err(failure) = schemas::validate(broker, image, name, &batch).await {
-        return Row::Failed(failure);
-    }
+) -> Result<(Arc<Partition>, Appended), ProduceFailure> {
+    let Write { name, records, acks, sent } = write;
+    verified.check(name)?;
+    let partition = writable(broker, call, image, name)?;
+    let batch = one_batch(records, call.version)?;
+    let guard = verified.guard(name, &batch)?;
+    schemas::validate(broker, image, name, &batch).await?;
     let batch_bytes = batch.len() as u64;
-    let batch = match recompress::for_topic(&broker.context, image, &name.topic, batch).await {
-        Ok(batch) => batch,
-        Err(failure) => return Row::Failed(failure),
-    };
+    let batch = recompress::for_topic(&broker.context, image, &name.topic, batch).await?;
+    let rejected = broker.context.partitions.rejected();
+    if sent.is_some_and(|sent| !rejected.admits(sent, &partition)) {
+        return Err(match partition.is_leader() {
+            true => ErrorCode::OutOfOrderSequenceNumber.into(),
+            false => ErrorCode::NotLeaderOrFollower.into(),
+        });
+    }
     // What is cached of it holds all of its memory: that must not be a large request's for a small batch.
     let is_most = 2 * batch.len() >= call.frame_bytes;
     let batch = if is_most { batch } else { Bytes::copy_from_slice(&batch) };
@@ -235,18 +264,13 @@ async fn append(
         Some(guard) => partition.append_transactional(batch, acks, guard),
         None => partition.append(batch, acks),
     };
-    match appended {
-        Ok(appended) => {
-            Metrics::add(&broker.context.metrics.produce_bytes, batch_bytes);
-            common::count_produced(&name.topic, &appended, batch_bytes);
-            if acks == Acks::All {
-                Row::Waiting { partition, appended }
-            } else {
-                Row::Done(appended)
-            }
-        }
-        Err(error) => Row::Failed(errors::produce_failure(&error, call.version)),
+    let appended = appended.map_err(|error| errors::produce_failure(&error, call.version))?;
+    if let Some(sent) = sent {
+        rejected.appended(sent);
     }
+    Metrics::add(&broker.context.metrics.produce_bytes, batch_bytes);
+    common::count_produced(&name.topic, &appended, batch_bytes);
+    Ok((partition, appended))
 }
 
 /// Checks that there is exactly one batch of the current format, in a codec that the request's
@@ -286,18 +310,25 @@ fn one_batch(records: Option<Bytes>, version: i16) -> Result<Bytes, ProduceFailu
 }
 
 /// Turns every waiting row into a done or a failed one.
-async fn wait_for_commits(topics: &mut [TopicRows], deadline: Instant, version: i16) {
+async fn wait_for_commits(
+    broker: &Broker,
+    topics: &mut [TopicRows],
+    deadline: Instant,
+    version: i16,
+) {
     let rows = topics.iter_mut().flat_map(|topic| &mut topic.rows);
     let waits = rows.filter_map(|(_, row)| {
-        let Row::Waiting { partition, appended } = row else { return None };
-        let (wait, appended) = (partition.watch_commit(appended), *appended);
-        Some((row, wait, appended))
+        let Row::Waiting { partition, appended, sent } = row else { return None };
+        let (wait, appended, sent) = (partition.watch_commit(appended), *appended, sent.take());
+        Some((row, wait, appended, sent))
     });
     // The last append usually commits last, so waiting for it first takes one wake-up for all.
-    for (row, wait, appended) in waits.collect::<Vec<_>>().into_iter().rev() {
+    for (row, wait, appended, sent) in waits.collect::<Vec<_>>().into_iter().rev() {
         *row = match wait.until(deadline).await {
             Ok(()) => Row::Done(appended),
-            Err(error) => Row::Failed(errors::produce_failure(&error, version)),
+            Err(error) => {
+                Row::failed(broker, sent.as_ref(), errors::produce_failure(&error, version))
+            }
         };
     }
 }

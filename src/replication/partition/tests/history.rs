@@ -4,6 +4,7 @@ use super::compacted::{compacted, keyed, stamped};
 use super::*;
 use crate::log::compact::Expiry;
 use crate::protocol::records::decode_records;
+use crate::replica::FetchClaim;
 use crate::rpc::replica::RangeRequest;
 use crate::types::bounds::LogBounds;
 use crate::types::mutant::Planted;
@@ -18,8 +19,11 @@ impl Fixture {
     }
 
     fn bound(&self, log_start: i64, horizon: i64) {
-        let bounds =
-            LogBounds { log_start: Offset(log_start), horizon: Offset(horizon), tier: None };
+        let bounds = LogBounds {
+            log_start: Offset(log_start),
+            horizon: Offset(horizon),
+            ..LogBounds::default()
+        };
         self.partition.set_bounds(bounds);
     }
 
@@ -275,4 +279,43 @@ async fn a_tombstone_deletes_although_a_checkpoint_says_that_it_already_has() {
     let (first, _) = BatchIter::new(&bytes).next().expect("a batch").expect("whole");
     assert!(first.base_offset > Offset::ZERO || first.record_count == 0, "{first:?}");
     assert!(fixture.has_tombstone().await);
+}
+
+#[test]
+fn a_hole_at_the_start_of_an_epoch_confirms_no_follower() {
+    let serves = |last_epoch, end| {
+        let fixture = Fixture::at(MemoryDisk::new(), None, MetadataVersion::LATEST);
+        fixture.follow(2, 5);
+        fixture.copy(5, &[stamped(0, 3), stamped(1, 5), stamped(2, 5)], 0);
+        fixture.flusher.flush_waiting();
+        let disk = fixture.disk.fork();
+        disk.flip_bit(
+            Path::new("/d/t-0/00000000000000000000.log"),
+            2 * stamped(0, 3).len() as u64 - 3,
+            0,
+        );
+        let fixture = Fixture::at(disk, None, MetadataVersion::LATEST);
+        fixture.lead_with_peer(7, &[ME]);
+        let (last_epoch, end) = (LeaderEpoch(last_epoch), Offset(end));
+        let claim = FetchClaim {
+            follower: PEER,
+            broker_epoch: BrokerEpoch(2),
+            leader_epoch: LeaderEpoch(7),
+            end,
+            last_epoch,
+        };
+        let fetch = ReplicaFetch {
+            claim,
+            flushed: end,
+            log_start: Offset::ZERO,
+            bytes_max: 1_000,
+            at_least_one: true,
+            fresh: true,
+        };
+        fixture.partition.fetch_as_replica(&fetch).is_ok()
+    };
+    assert!(serves(5, 3));
+    assert!(!serves(3, 2), "its record at offset 1 was never committed");
+    assert!(!serves(4, 2), "a whole epoch may lie in the hole");
+    assert!(Planted::HiddenEpochIgnored.with(|| serves(3, 2)));
 }

@@ -1,41 +1,78 @@
-//! Pipelined batches of an idempotent producer around a full disk.
+//! Pipelined batches of an idempotent producer around a retriable error.
 
+use super::super::rejected::{Rejected, Sent, Topic};
 use super::*;
+use crate::protocol::ErrorCode::{self, *};
 use crate::types::mutant::Planted;
 
-/// A partition that has rejected sequence 0 of a producer, and has free space again.
-fn after_a_rejection() -> impl Fn(i32) -> Result<i64, Error> {
-    let fixture = Fixture::led();
-    let disk = fixture.disk.clone();
-    let send = move |sequence| {
-        let appended = fixture.partition.append(batch(Some((7, sequence)), &["v"]), Acks::All);
-        appended.map(|done| done.base_offset.0)
-    };
-    disk.set_capacity(1);
-    assert!(is_full(&send(0)));
-    disk.set_capacity(1 << 40);
-    send
+struct Pipeline(Fixture, Rejected);
+
+fn sent(sequence: i32) -> Sent {
+    let batch = batch(Some((7, sequence)), &["v"]);
+    Sent::of(&Topic::Id(TopicId([1; 16])), PartitionIndex(0), &batch).unwrap()
 }
 
-fn is_full(result: &Result<i64, Error>) -> bool {
-    matches!(result, Err(Error::Append(AppendError::DiskFull(_))))
+impl Pipeline {
+    /// The batches before `sequence` are stored, and that one has failed with `code`.
+    fn after(sequence: i32, code: ErrorCode) -> Self {
+        let this = Self(Fixture::led(), Rejected::default());
+        (0..sequence).for_each(|earlier| assert!(this.send(earlier).is_ok()));
+        assert_eq!(this.1.failed(&sent(sequence), code), code);
+        this
+    }
+
+    fn append(&self, sequence: i32) -> Option<i64> {
+        Some(
+            self.0
+                .partition
+                .append(batch(Some((7, sequence)), &["v"]), Acks::All)
+                .ok()?
+                .base_offset
+                .0,
+        )
+    }
+
+    fn send(&self, sequence: i32) -> Result<i64, ErrorCode> {
+        let sent = sent(sequence);
+        let offset = self.1.admits(&sent, &self.0.partition).then(|| self.append(sequence));
+        offset
+            .flatten()
+            .inspect(|_| self.1.appended(&sent))
+            .ok_or_else(|| self.1.failed(&sent, OutOfOrderSequenceNumber))
+    }
 }
 
 #[test]
 fn batches_behind_a_rejected_one_wait_for_its_retry() {
-    let send = after_a_rejection();
-    assert!(is_full(&send(1)) && is_full(&send(2)));
-    assert_eq!([0, 1, 2].map(|sequence| send(sequence).unwrap()), [0, 1, 2]);
+    for (code, behind) in [
+        (KafkaStorageError, KafkaStorageError),
+        (NotLeaderOrFollower, NotLeaderOrFollower),
+        (UnknownTopicId, NotEnoughReplicas),
+        (RequestTimedOut, NotEnoughReplicas),
+    ] {
+        for first in [0, 3] {
+            let pipeline = Pipeline::after(first, code);
+            (first + 1..30).for_each(|later| assert_eq!(pipeline.send(later), Err(behind)));
+            (first..30).for_each(|retry| assert_eq!(pipeline.send(retry), Ok(retry.into())));
+            assert_eq!(pipeline.send(31), Err(OutOfOrderSequenceNumber));
+        }
+    }
 
     Planted::RejectionForgotten.with(|| {
-        let send = after_a_rejection();
-        assert_eq!(send(1).unwrap(), 0);
-        assert!(matches!(send(0), Err(Error::Append(AppendError::OutOfOrderSequence(_)))));
+        let pipeline = Pipeline::after(0, KafkaStorageError);
+        assert_eq!([1, 0].map(|it| pipeline.send(it)), [Ok(0), Err(OutOfOrderSequenceNumber)]);
     });
 }
 
 #[test]
 fn a_producer_that_drops_the_rejected_batch_is_not_held_for_ever() {
-    let send = after_a_rejection();
-    assert!((0..20).any(|_| send(1).is_ok()));
+    let pipeline = Pipeline::after(0, KafkaStorageError);
+    assert!((0..20).any(|_| pipeline.send(1).is_ok()));
+    assert_eq!(Pipeline::after(1, MessageTooLarge).send(2), Err(OutOfOrderSequenceNumber));
+}
+
+#[test]
+fn a_batch_that_another_leader_took_holds_nothing_back() {
+    let pipeline = Pipeline::after(0, NotLeaderOrFollower);
+    assert_eq!((pipeline.append(0), pipeline.send(1)), (Some(0), Ok(1)));
 }

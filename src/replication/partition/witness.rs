@@ -1,0 +1,93 @@
+//! What a replica must not conclude from its own log alone (decision 010).
+
+use super::Partition;
+use crate::log::Log;
+use crate::replica::FetchClaim;
+use crate::types::bounds::Commit;
+use crate::types::mutant::Planted;
+use crate::types::{LeaderEpoch, Offset};
+use std::ops::Range;
+
+/// A replica's standing as a witness of the partition's history.
+#[derive(Debug)]
+pub(super) struct Witness {
+    records_commits: bool,
+    missed_election: bool,
+    /// Recovery derived the epochs from batches, of which some were corrupt.
+    was_damaged: bool,
+}
+
+impl Witness {
+    pub(super) fn of(log: &Log) -> Self {
+        let was_damaged = log.damaged_from().is_some();
+        Self { records_commits: false, missed_election: false, was_damaged }
+    }
+
+    /// Whether records that the leader lacks may have been acknowledged.
+    pub(super) fn missed_election(&self) -> bool {
+        self.missed_election
+    }
+
+    /// The records that the leader of `epoch` commits only through the metadata. A rolled-back
+    /// replica could outrank them with an epoch that lies in between.
+    pub(super) fn barrier(
+        &self,
+        log: &Log,
+        epoch: LeaderEpoch,
+        recorded: Option<Commit>,
+    ) -> Range<Offset> {
+        let epoch_before = |end: Offset| log.epoch_for_offset(end.plus(-1));
+        let end = log.first_epoch_after(LeaderEpoch(epoch.0 - 2)).unwrap_or(log.log_end_offset());
+        if !self.records_commits
+            || epoch_before(end).is_none()
+            || Planted::OldEpochCommitted.is_active()
+        {
+            return Range::default();
+        }
+        let recorded = recorded.filter(|it| epoch_before(it.end) == Some(it.last_epoch));
+        recorded.map_or(Offset::ZERO, |it| it.end)..end
+    }
+
+    /// The start of a corrupt range that keeps a leader from checking a follower's log: a newer
+    /// epoch than the follower's follows the range, and may have begun anywhere in it.
+    pub(super) fn hidden_epoch(
+        &self,
+        log: &Log,
+        recovered_end: Offset,
+        claim: &FetchClaim,
+    ) -> Option<Offset> {
+        if !self.was_damaged
+            || !claim.last_epoch.is_known()
+            || Planted::HiddenEpochIgnored.is_active()
+        {
+            return None;
+        }
+        let newer = log.first_epoch_after(claim.last_epoch).filter(|at| *at < recovered_end)?;
+        // The first epoch is taken to begin at the log start, also if a hole lies there.
+        let hole = log.holes().find(|hole| {
+            hole.upto == newer || (hole.from == newer && newer == log.log_start_offset())
+        });
+        let from = hole.map(|hole| hole.from).or(log.reported_damage().filter(|at| *at < newer))?;
+        (claim.end > from).then_some(from)
+    }
+}
+
+impl Partition {
+    /// Precedes [`Self::assign`]. `records_commits` says that the node proposes
+    /// [`Self::withheld_commit`], and `missed_election` that a leader was elected at a risk while
+    /// this replica was absent.
+    #[doc(hidden)]
+    pub fn set_witness(&self, records_commits: bool, missed_election: bool) {
+        let witness = &mut self.lock().witness;
+        (witness.records_commits, witness.missed_election) = (records_commits, missed_election);
+    }
+
+    /// What the metadata has to record before this leader's high watermark advances.
+    #[doc(hidden)]
+    pub fn withheld_commit(&self) -> Option<Commit> {
+        let inner = self.lock();
+        let end = inner.replica.withheld()?;
+        let last_epoch = inner.log.as_ref()?.epoch_for_offset(end.plus(-1))?;
+        Some(Commit { leader_epoch: inner.replica.leader_epoch(), end, last_epoch })
+    }
+}
