@@ -180,7 +180,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not trust its clock, and expires nothing ({{ $labels.code }})"
+          summary: "{{ $labels.instance }} does not trust its clock, and may expire data late ({{ $labels.code }})"
           runbook: docs/operating/MONITORING.md#purlinexpirysuspended
 
       - alert: PurlinRecordsLost

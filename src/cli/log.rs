@@ -1,6 +1,7 @@
 //! `purlin log …`.
 
 mod check;
+mod export;
 
 pub(super) use check::hold_stopped;
 
@@ -25,6 +26,8 @@ pub(super) enum LogCommand {
     Verify(check::VerifyArgs),
     /// Discard corrupt ranges that no peer can supply; a dry run without --apply
     Repair(check::RepairArgs),
+    /// Print the records that a node has discarded into its quarantine, as JSON lines
+    Export(export::ExportArgs),
 }
 
 /// Flags of `log dump`.
@@ -50,6 +53,7 @@ pub(super) fn run(command: LogCommand) -> Result<(), Failure> {
         LogCommand::Dump(args) => args,
         LogCommand::Verify(args) => return check::verify(&args),
         LogCommand::Repair(args) => return check::repair(&args),
+        LogCommand::Export(args) => return export::run(&args),
     };
     for file in &args.files {
         let name = file.file_name().map(|name| name.to_string_lossy()).unwrap_or_default();

@@ -241,6 +241,12 @@ impl Handle {
         }
     }
 
+    /// The nodes that this voter wants to hear before it stands for election after a cold start.
+    #[doc(hidden)]
+    pub fn awaited(&self) -> Vec<NodeId> {
+        self.0.voter.awaited()
+    }
+
     /// The group as the controller sees it; asked of it when this node isn't.
     ///
     /// # Errors

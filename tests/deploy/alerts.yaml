@@ -49,7 +49,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: purlin, instance: "3", code: clock_wrong, severity: warning }
             exp_annotations:
-              summary: 3 does not trust its clock, and expires nothing (clock_wrong)
+              summary: 3 does not trust its clock, and may expire data late (clock_wrong)
               runbook: docs/operating/MONITORING.md#purlinexpirysuspended
 
   - name: a rebuild that is blocked raises its own alert, and a disk that sheds raises none

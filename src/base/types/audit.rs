@@ -1,7 +1,9 @@
-//! What `purlin cluster verify` and a broker exchange, as JSON in a tagged field.
+//! What `purlin cluster verify` and `purlin partition acknowledge-loss` exchange with a broker, as
+//! JSON in a tagged field.
 
 use super::{NodeId, Offset};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Carries a [`Request`] in DescribeCluster, and a [`Reply`] in its response. Kafka and older
 /// releases ignore it.
@@ -21,6 +23,8 @@ pub enum Request {
     List { topic: Option<String> },
     /// Starts an audit on the partition's leader, or polls the one that was started with `token`.
     Verify { topic: String, partition: i32, token: u64, bytes_per_second: Option<u64> },
+    /// Clears this node's findings of loss in these partitions, by topic, or in all.
+    AcknowledgeLoss { partitions: Option<BTreeMap<String, Vec<i32>>> },
 }
 
 /// A broker's response.
@@ -33,6 +37,8 @@ pub enum Reply {
         bytes: u64,
     },
     Done(Outcome),
+    /// The partitions whose loss was acknowledged.
+    Acknowledged(Vec<(String, i32)>),
     NotLeader,
     /// The cause and the next step.
     Refused(String),

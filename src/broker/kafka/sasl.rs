@@ -8,6 +8,7 @@ use super::context::Context;
 use super::dispatch::Requests;
 use super::login::{Listener, Port, Sasl};
 use super::metrics::Metrics;
+use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::spawn;
 use crate::limits::login::{LOGIN_FAILURE_INTERVAL_MS, LOGIN_REQUESTS_MAX, LOGIN_THROTTLE_MS_MAX};
 use crate::metrics;
@@ -331,7 +332,10 @@ impl<'a> Gate<'a> {
             drop(permit);
             sleep(Duration::from_millis(LOGIN_FAILURE_INTERVAL_MS / 2)).await;
         };
-        let (tokens, now) = (sasl.tokens.clone(), self.context.clock.now());
+        // The node's clock would follow a single peer that is ahead, and reject every token.
+        let clock = &*self.context.clock;
+        let now = if clock.is_trusted() { clock.now() } else { SystemClock.now() };
+        let tokens = sasl.tokens.clone();
         let check = move || {
             let step = match (step, tokens) {
                 (Step::CheckPassword { user, password }, _) => {

@@ -1,5 +1,6 @@
 //! `purlin partition …`.
 
+mod acknowledge;
 mod elect;
 mod plan_file;
 mod reassign;
@@ -16,6 +17,8 @@ pub(super) enum PartitionCommand {
     Reassignments(reassign::ListArgs),
     /// Elect preferred leaders, or force a leader on partitions that have none
     Elect(elect::ElectArgs),
+    /// Accept a possible or proven loss of records, so that health stops reporting it
+    AcknowledgeLoss(acknowledge::AcknowledgeArgs),
 }
 
 pub(super) fn run(command: PartitionCommand) -> Result<(), Failure> {
@@ -23,5 +26,6 @@ pub(super) fn run(command: PartitionCommand) -> Result<(), Failure> {
         PartitionCommand::Reassign(args) => block_on(reassign::run(args)),
         PartitionCommand::Reassignments(args) => block_on(reassign::list(args)),
         PartitionCommand::Elect(args) => block_on(elect::run(args)),
+        PartitionCommand::AcknowledgeLoss(args) => block_on(acknowledge::run(args)),
     }
 }

@@ -10,6 +10,7 @@ use purlin_base::protocol::messages::describe_cluster::{
 };
 use purlin_base::types::NodeId;
 use purlin_base::types::audit::{Outcome, Reply, Request, Status, Target, VERIFY_TAG};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -20,9 +21,9 @@ impl Admin {
     #[doc(hidden)]
     pub async fn verify_targets(&self, topic: Option<&str>) -> Result<Vec<Target>, Error> {
         let request = request_for(&Request::List { topic: topic.map(str::to_owned) });
-        match reply_of(&self.cluster.ask_any(&request).await?)? {
+        match reply_of(SUBJECT, &self.cluster.ask_any(&request).await?)? {
             Reply::Partitions(targets) => Ok(targets),
-            _ => Err(refused(ErrorCode::UnknownServerError, "the broker sent another response")),
+            _ => Err(unexpected(SUBJECT)),
         }
     }
 
@@ -66,12 +67,27 @@ impl Admin {
         }
     }
 
+    /// Clears one node's findings of loss in these partitions, or in all. Returns those that had any.
+    #[doc(hidden)]
+    pub async fn acknowledge_loss(
+        &self,
+        node: NodeId,
+        partitions: Option<BTreeMap<String, Vec<i32>>>,
+    ) -> Result<Vec<(String, i32)>, Error> {
+        const SUBJECT: &str = "acknowledging a loss";
+        let request = request_for(&Request::AcknowledgeLoss { partitions });
+        match reply_of(SUBJECT, &self.cluster.broker(node).await?.call(&request).await?)? {
+            Reply::Acknowledged(cleared) => Ok(cleared),
+            _ => Err(unexpected(SUBJECT)),
+        }
+    }
+
     async fn ask_leader(
         &self,
         node: NodeId,
         request: &DescribeClusterRequest,
     ) -> Result<Reply, Error> {
-        reply_of(&self.cluster.broker(node).await?.call(request).await?)
+        reply_of(SUBJECT, &self.cluster.broker(node).await?.call(request).await?)
     }
 }
 
@@ -86,8 +102,9 @@ fn request_for(asked: &Request) -> DescribeClusterRequest {
     request
 }
 
-fn reply_of(response: &DescribeClusterResponse) -> Result<Reply, Error> {
-    check(SUBJECT.to_owned(), response.error_code, response.error_message.as_deref())?;
+fn reply_of(subject: &str, response: &DescribeClusterResponse) -> Result<Reply, Error> {
+    let refused = |code, message: &str| Error::refused(subject.to_owned(), code, Some(message));
+    check(subject.to_owned(), response.error_code, response.error_message.as_deref())?;
     let unsupported = |message| refused(ErrorCode::UnsupportedVersion, message);
     let json = response.unknown_tagged_fields.get(VERIFY_TAG).ok_or_else(|| {
         unsupported(
@@ -102,6 +119,10 @@ fn reply_of(response: &DescribeClusterResponse) -> Result<Reply, Error> {
     }
 }
 
-fn refused(code: ErrorCode, message: &str) -> Error {
-    Error::refused(SUBJECT.to_owned(), code, Some(message))
+fn unexpected(subject: &str) -> Error {
+    Error::refused(
+        subject.to_owned(),
+        ErrorCode::UnknownServerError,
+        Some("the broker sent another response"),
+    )
 }

@@ -15,6 +15,7 @@ mod messages;
 mod quorum;
 mod rebalancer;
 mod recovery;
+mod roll_call;
 mod service;
 mod shell;
 mod validator;

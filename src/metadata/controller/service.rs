@@ -189,15 +189,12 @@ impl Service {
         Ok(ControlAnswer::Proposed { response, applied_count })
     }
 
-    /// Nothing goes by another node's clock, but what people see does: timestamps of records, and
-    /// retention by them.
     fn compare_clocks(&self, command: &RegisterBroker) {
         let ahead_ms = command.now.0.saturating_sub(self.clock.now().0);
         if ahead_ms.saturating_abs() > CLOCK_DIFFERENCE_MS_MAX {
             purlin_base::warn!(
                 node = %command.node_id, ahead_ms,
-                "the clock of a node differs from this one's; records are stamped, and kept by \
-                 their age, by each leader's own clock: set the clocks, for instance with NTP"
+                "the clock of a node differs from this one's; set the clocks, for instance with NTP"
             );
         }
     }

@@ -27,6 +27,7 @@ use super::links::LinkWatch;
 use super::membership;
 use super::messages::{Heartbeat, HeartbeatAnswer};
 use super::rebalancer::Rebalancer;
+use super::roll_call::RollCall;
 use crate::env::spawn;
 use crate::limits::{
     CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, CONTROLLER_QUEUE_MAX, LEADER_REBALANCE_PARTITIONS_MAX,
@@ -229,6 +230,9 @@ struct Work {
     /// What is to be proposed next, and whether a proposal is under way.
     fencing: BTreeMap<NodeId, FencingChange>,
     proposing: bool,
+    roll_call: RollCall,
+    /// Registrations that would fence a broker before the roll call has.
+    parked: BTreeMap<NodeId, (RegisterBroker, Reply<Registered>)>,
     beside: FuturesUnordered<BoxFuture<'static, Done>>,
 }
 
@@ -263,11 +267,18 @@ impl Work {
             image: Arc::clone(image),
             fencing: BTreeMap::new(),
             proposing: false,
+            roll_call: RollCall::default(),
+            parked: BTreeMap::new(),
             beside: FuturesUnordered::new(),
         };
         let brokers = image.brokers().map(|broker| broker_view(broker, image)).collect();
         this.step(Input::TermStarted(brokers));
-        if let Some((predecessor, silence)) = shell.contacts.take_predecessor()
+        let (own, predecessor) = (this.proposer.node_id, shell.contacts.take_predecessor());
+        let others = || image.brokers_alive().map(|broker| broker.id).filter(|id| *id != own);
+        if predecessor.is_none() && shell.peers.disconnections().is_some() {
+            this.roll_call = RollCall::of(others());
+        }
+        if let Some((predecessor, silence)) = predecessor
             && image.state().metadata_version().supports(Feature::SelfHealing)
         {
             // A full lease from a still earlier controller has run for at least that silence.
@@ -276,9 +287,8 @@ impl Work {
         }
         // Whoever died together with the last controller has a fresh session like all others; not
         // to wait for its end, everybody is looked up once.
-        let own = this.proposer.node_id;
-        for broker in image.brokers_alive().filter(|broker| broker.id != own) {
-            this.step(Input::Suspected(broker.id));
+        for id in others() {
+            this.step(Input::Suspected(id));
         }
         this
     }
@@ -299,6 +309,7 @@ impl Work {
                     } else {
                         purlin_base::info!(node = %node_id, ?reason, "fencing a broker");
                     }
+                    self.roll_call.account_for(node_id);
                     self.fence(node_id, broker_epoch, |change| change.fenced = true);
                 }
                 Output::Unfence { node_id, broker_epoch } => {
@@ -337,7 +348,13 @@ impl Work {
 
     /// One proposal at a time; what comes up meanwhile goes into the next.
     fn propose_fencing(&mut self) {
-        if self.proposing || self.fencing.is_empty() {
+        if self.proposing || self.roll_call.is_open() {
+            return;
+        }
+        if self.fencing.is_empty() {
+            for (command, reply) in std::mem::take(&mut self.parked).into_values() {
+                self.register(command, reply);
+            }
             return;
         }
         self.proposing = true;
@@ -379,6 +396,9 @@ impl Work {
     fn done(&mut self, done: Done) {
         match done {
             Done::Probed { node_id, broker_epoch, outcome } => {
+                if outcome != ProbeOutcome::Unknown {
+                    self.roll_call.account_for(node_id);
+                }
                 self.step(Input::Probed { node_id, broker_epoch, outcome });
             }
             Done::Fenced => {
@@ -405,6 +425,7 @@ impl Work {
     fn take(&mut self, message: Message) {
         match message {
             Message::Heartbeat(heartbeat, reply) => {
+                self.roll_call.account_for(heartbeat.node_id);
                 // Whoever asked may have gone meanwhile.
                 drop(reply.send(Ok(self.heartbeat(heartbeat))));
             }
@@ -413,6 +434,13 @@ impl Work {
                 if self.image.broker(node_id).is_some_and(|b| b.incarnation == incarnation) {
                     self.step(Input::Suspected(node_id));
                 }
+            }
+            Message::Register(command, reply)
+                if self.roll_call.is_open() && self.image.is_alive(command.node_id) =>
+            {
+                self.roll_call.account_for(command.node_id);
+                self.parked.insert(command.node_id, (*command, reply));
+                self.propose_fencing();
             }
             Message::Register(command, reply) => self.register(*command, reply),
         }
@@ -511,6 +539,21 @@ impl Work {
         let voters: Vec<NodeId> = metrics.membership_config.voter_ids().map(node_id).collect();
         self.links.note_missed(self.liveness.check_voters(now_ms, &voters));
         self.step(Input::Tick);
+        if self.roll_call.is_open() && now_ms >= self.session_ms {
+            self.close_roll_call();
+        }
+    }
+
+    /// Parked brokers send no heartbeats, so [`Liveness`] takes this controller for cut off, and
+    /// holds the expired sessions. Their calls show that it is not.
+    fn close_roll_call(&mut self) {
+        let is_reached = self.parked.keys().any(|id| *id != self.proposer.node_id);
+        for id in self.roll_call.close().into_iter().filter(|_| is_reached) {
+            if let Some(epoch) = self.image.broker(id).map(|broker| broker.epoch) {
+                self.fence(id, epoch, |change| change.fenced = true);
+            }
+        }
+        self.propose_fencing();
     }
 
     /// Moves leaders that would need a relay to commit.

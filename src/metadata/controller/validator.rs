@@ -2,7 +2,8 @@
 
 use super::super::Error;
 use super::super::proposer::{Proposer, Written};
-use super::super::state::{Command, Response, features, validated};
+use super::super::state::configs::defaults;
+use super::super::state::{self, Command, Delta, Response, features, validated};
 use crate::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -20,8 +21,9 @@ impl Validator {
         proposer: &Proposer,
         command: Command,
     ) -> Result<Written, Error> {
-        let validates = matches!(command, Command::UpdateFeatures(_))
-            || validated::needs_validation(proposer.publisher.image().state(), &command);
+        let validates =
+            matches!(command, Command::UpdateFeatures(_) | Command::UnregisterBroker(_))
+                || validated::needs_validation(proposer.publisher.image().state(), &command);
         if !validates {
             return proposer.write(command, TIMEOUT).await;
         }
@@ -46,11 +48,39 @@ impl Validator {
             let response = Response::UpdateFeatures(vec![Err(refusal); update.levels.len()]);
             return Ok(Written { response, applied_count: image.applied_count() });
         }
-        // An entry without accepted items is committed too: it proves that the state was current.
-        let (entry, response) = validated::validate(image.state(), &command);
-        let written = proposer.write(entry, TIMEOUT).await?;
-        Ok(Written { response: validated::with_conflicts(response, written.response), ..written })
+        if let Command::UnregisterBroker(_) = &command {
+            let mut after = image.state().clone();
+            let response =
+                state::apply(&mut after, log_end, command.clone(), &mut Delta::default());
+            if response != Response::UnregisterBroker(Ok(())) {
+                return Ok(Written { response, applied_count: image.applied_count() });
+            }
+            if let Some(retention) = defaults::retention(image.state(), &after) {
+                let written = write_validated(proposer, image.state(), &retention).await?;
+                if let Response::AlterConfigs(outcomes) = &written.response
+                    && let Some(refused) = outcomes.iter().find(|outcome| outcome.is_err())
+                {
+                    return Ok(Written {
+                        response: Response::UnregisterBroker(refused.clone()),
+                        ..written
+                    });
+                }
+            }
+            return proposer.write(command, TIMEOUT).await;
+        }
+        write_validated(proposer, image.state(), &command).await
     }
+}
+
+async fn write_validated(
+    proposer: &Proposer,
+    state: &state::State,
+    command: &Command,
+) -> Result<Written, Error> {
+    // An entry without accepted items is committed too: it proves that the state was current.
+    let (entry, response) = validated::validate(state, command);
+    let written = proposer.write(entry, TIMEOUT).await?;
+    Ok(Written { response: validated::with_conflicts(response, written.response), ..written })
 }
 
 /// Waits, unless this node stops leading first. The caller may then retry elsewhere.

@@ -3,11 +3,14 @@
 /// How long an election waits for the remaining replicas once two reports confirm each other.
 pub(crate) const WAIT_FOR_ALL_MS: u64 = 2_000;
 
-/// How long an election waits for a second report that could contradict the first.
+/// How long an election waits for a second report if no absent replica was in sync.
 pub(crate) const WAIT_FOR_SECOND_MS: u64 = 20_000;
 
 /// The same wait while the missing replica's process is up and still opening its logs.
 pub(crate) const WAIT_FOR_STARTING_MS: u64 = 300_000;
+
+/// The default wait for an absent witness: longer than a server takes to boot.
+pub(crate) const WAIT_FOR_WITNESS_MS: u64 = 300_000;
 
 /// Interval at which nodes repeat their reports and the controller probes missing nodes.
 pub const REPEAT_MS: u64 = 500;
@@ -18,7 +21,7 @@ pub(crate) const STARTING_VALID_MS: u64 = 5_000;
 /// Partitions in one report call or one election command.
 pub const BATCH_PARTITIONS_MAX: usize = 5_000;
 
-/// How long health reports an election that may have lost records.
+/// How long health reports an election that may have lost records, before metadata version 9.
 pub(crate) const RISK_REPORTED_MS: i64 = 24 * 60 * 60 * 1_000;
 
 const _: () = assert!(WAIT_FOR_ALL_MS < WAIT_FOR_SECOND_MS);

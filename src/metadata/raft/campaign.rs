@@ -39,6 +39,9 @@ impl Voter {
                 self.attempt(&mut attempts).await;
                 continue;
             }
+            if self.leads() {
+                self.cold_start.end();
+            }
             if self.log().vote().committed {
                 attempts = Attempts::default();
             }
@@ -87,12 +90,10 @@ impl Voter {
         };
         attempts.surveys = attempts.surveys.saturating_add(1);
         let verdict = candidate.decide(&voters, &survey);
+        let stands = verdict != Verdict::Wait && self.cold_start.permits(self, &survey).await;
         // A write in flight is a vote for another candidate, or an entry from a leader.
         let busy = self.log().activity().wrote_within(Duration::ZERO);
-        if verdict == Verdict::Wait
-            || busy
-            || self.time_left(attempts.elections) != Some(Duration::ZERO)
-        {
+        if !stands || busy || self.time_left(attempts.elections) != Some(Duration::ZERO) {
             return sleep(backed_off(PAUSE, attempts.surveys - 1).min(self.timing().lease() / 2))
                 .await;
         }

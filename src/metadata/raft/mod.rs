@@ -18,6 +18,7 @@
 mod activity;
 mod campaign;
 mod checked_file;
+mod cold_start;
 pub(super) mod dump;
 mod entry;
 mod inspect;

@@ -10,7 +10,7 @@ use super::network::SnapshotAnswer;
 use super::rules::Trust;
 use super::types::{Snapshot, SnapshotMeta, TypeConfig};
 use super::voter::Voter;
-use super::{snapshots, survey};
+use super::{cold_start, snapshots, survey};
 use crate::env::spawn;
 use crate::limits::{METADATA_SNAPSHOT_BYTES_MAX, RAFT_SNAPSHOT_IDLE_MS};
 use crate::rpc::{Declined, Payload};
@@ -121,6 +121,9 @@ impl Service {
         if last.is_some() {
             voter.hear(sender);
         }
+        if response.is_success() && committed.is_some() && voter.log().last() >= committed {
+            voter.cold_start.end();
+        }
         match (unverified && response.is_success(), last) {
             (false, _) => Ok(response),
             (true, Some(_)) => Ok(AppendEntriesResponse::PartialSuccess(last)),
@@ -132,6 +135,9 @@ impl Service {
         let voter = &self.voter;
         if request == survey::request() {
             return Ok(voter.report());
+        }
+        if request == cold_start::request() {
+            return Ok(VoteResponse { vote_granted: voter.cold_start.is_over(), ..voter.report() });
         }
         if voter.is_faulty() || !voter.standing().may_vote_for(request.last_log_id) {
             return Err(declined("this node does not vote until it has caught up"));

@@ -1,6 +1,7 @@
 //! This member's part in the quorum beyond openraft: whether it trusts its storage and its leader.
 
 use super::super::RaftTiming;
+use super::cold_start::ColdStart;
 use super::log_store::LogView;
 use super::network::Network;
 use super::rules::{self, Standing, Trust, Voters};
@@ -21,6 +22,9 @@ pub(in crate::metadata) struct Voter {
     standing: Mutex<Standing>,
     heard: Mutex<Heard>,
     divergence: OnceLock<String>,
+    pub(super) cold_start: ColdStart,
+    /// The last change of members that the log showed to be committed at the start.
+    committed: OnceLock<Option<LogId>>,
 }
 
 /// The last contact with a leader, or with a candidate that got this member's vote.
@@ -40,11 +44,17 @@ impl Voter {
             standing: Mutex::new(Standing { trust, target: None }),
             heard: Mutex::new(Heard { at: Instant::now(), disconnected: false }),
             divergence: OnceLock::new(),
+            cold_start: ColdStart::default(),
+            committed: OnceLock::new(),
         })
     }
 
     /// Starts the background tasks, which end with openraft.
     pub(in crate::metadata) async fn start(self: &Arc<Self>) {
+        let committed =
+            self.raft.with_raft_state(|state| *state.membership_state.committed().log_id());
+        let committed = committed.await.ok().flatten();
+        self.committed.get_or_init(|| committed);
         self.compare_with_learners().await;
         let this = Arc::clone(self);
         spawn::spawn("metadata voter", async move {
@@ -143,6 +153,11 @@ impl Voter {
         self.log().progress().rolled_back().into_iter().map(node_id).collect()
     }
 
+    /// The members that this voter waits for before it stands for election.
+    pub(in crate::metadata) fn awaited(&self) -> Vec<NodeId> {
+        self.cold_start.awaited().into_iter().map(node_id).collect()
+    }
+
     /// Why this member has stopped for good, if it has.
     pub(in crate::metadata) fn failure(&self) -> Option<String> {
         let state = self.raft.metrics().borrow().running_state.clone();
@@ -161,7 +176,8 @@ impl Voter {
         mut entries: impl Iterator<Item = LogId>,
     ) -> Result<(), String> {
         let applied = self.raft.data_metrics().borrow().last_applied;
-        if let Some(applied) = applied
+        // The applied state may lag after a crash.
+        if let Some(applied) = applied.max(self.committed.get().copied().flatten())
             && sender >= self.log().vote()
             && let Some(other) = entries.find(|entry| rules::diverge(applied, *entry))
         {

@@ -3,8 +3,9 @@
 
 use super::delta::Delta;
 use super::model::{State, Topic};
+use super::recovery::RiskyElection;
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
-use crate::types::bounds::LogBounds;
+use crate::types::bounds::{Commit, LogBounds};
 use crate::types::mutant::Planted;
 use crate::types::tier::{Pointer, Tier};
 use crate::types::version::Feature;
@@ -34,6 +35,10 @@ pub enum Bound {
     LocalStart(Offset, TimestampMs),
     /// Replaces the manifest of this generation, or gives up the remote tier.
     Pointer(u64, Option<Pointer>),
+    /// A high watermark, with the epoch of the record before it. From `Feature::Witnesses` on.
+    Commit(Offset, LeaderEpoch),
+    /// An operator accepts the risk of the elections so far. From the same version on.
+    LossAcknowledged,
 }
 
 impl Advance {
@@ -66,6 +71,12 @@ impl Advance {
 }
 
 impl AdvanceBounds {
+    pub(super) fn feature(&self) -> Feature {
+        let is_newer =
+            |one: &Advance| matches!(one.bound, Bound::Commit(..) | Bound::LossAcknowledged);
+        if self.0.iter().any(is_newer) { Feature::Witnesses } else { Feature::SharedHistory }
+    }
+
     /// Splits decisions into commands that each fit a Raft entry.
     #[doc(hidden)]
     pub fn batches(advances: Vec<Advance>) -> Vec<Self> {
@@ -119,7 +130,8 @@ pub fn advance(state: &mut State, command: AdvanceBounds, delta: &mut Delta) {
 fn advance_one(state: &mut State, one: Advance, delta: &mut Delta) -> Option<()> {
     let topic = state.topic_by_id(one.topic_id)?;
     let decided = topic.partition(one.partition)?;
-    (decided.leader.is_some() && decided.leader_epoch == one.leader_epoch).then_some(())?;
+    let has_decider = decided.leader.is_some() || one.bound == Bound::LossAcknowledged;
+    (has_decider && decided.leader_epoch == one.leader_epoch).then_some(())?;
     let before = topic.bounds(one.partition);
     let after = before.merged(match one.bound {
         Bound::LogStart(log_start) => {
@@ -145,6 +157,17 @@ fn advance_one(state: &mut State, one: Advance, delta: &mut Delta) -> Option<()>
             let is_whole = decided.isr.len() == decided.replicas.len();
             (is_whole && decided.partition_epoch == partition_epoch).then_some(())?;
             LogBounds { horizon, ..before }
+        }
+        Bound::Commit(end, last_epoch) => {
+            let commit = Some(Commit { leader_epoch: one.leader_epoch, end, last_epoch });
+            LogBounds { commit, ..before }
+        }
+        Bound::LossAcknowledged => {
+            let name = topic.name.clone();
+            state.topics.get_mut(&name)?.risky_elections.get_mut(&one.partition)?.at =
+                RiskyElection::ACKNOWLEDGED;
+            delta.change_partitions(one.topic_id, [one.partition]);
+            return Some(());
         }
     });
     if after != before {

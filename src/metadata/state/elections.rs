@@ -4,6 +4,7 @@ use super::command::{ElectLeaders, ElectionKind};
 use super::delta::Delta;
 use super::election::{Election, Standings};
 use super::model::{Partition, State};
+use super::recovery::{Risk, RiskyElection};
 use super::response::{ElectionResult, Refusal, RefusalKind};
 use super::sweep;
 use crate::types::PartitionIndex;
@@ -71,8 +72,21 @@ fn elect_one(
             "no replica is on an active broker with storage that works",
         ));
     }
+    // No replica has reported its log, so nothing confirms this one.
+    let risky =
+        next.leader.filter(|_| anyhow && next.replicas.len() > 1 && state.weighs_witnesses());
+    let risky = risky.and_then(|id| state.broker(id)).map(|leader| RiskyElection {
+        risk: Risk::NoEligibleLog,
+        leader: leader.id,
+        leader_epoch: next.leader_epoch,
+        absent: next.replicas.iter().copied().filter(|id| *id != leader.id).collect(),
+        at: leader.registered_at,
+    });
     if changed {
         sweep::put(state, delta, &topic, vec![(index, next)]);
+    }
+    if let Some(election) = risky {
+        state.record_risk(&topic.name, index, election);
     }
     Ok(())
 }

@@ -1,14 +1,14 @@
 //! Forced recovery: the state that a new cluster generation starts with.
 
 use super::command::Reassignment;
-use super::configs::ConfigResource;
+use super::configs::{ConfigResource, defaults};
 use super::election::in_order_of;
 use super::model::{Broker, Node, Partition, State, Topic};
 use super::plan::{Layout, plan_replication_factor};
 use super::recovery::{Risk, RiskyElection};
 use crate::limits::recovery::{FORCED_EPOCH_GAP, FORCED_PRODUCER_ID_GAP};
 use crate::types::version::Feature;
-use crate::types::{LeaderEpoch, NodeId, PartitionEpoch, TimestampMs};
+use crate::types::{LeaderEpoch, NodeId, PartitionEpoch};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -50,6 +50,9 @@ pub fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> Sta
             Broker { fenced: true, in_controlled_shutdown: false, ..Broker::clone(broker) };
         state.brokers.insert_mut(broker.id, Arc::new(fenced));
     }
+    if let Some(retention) = defaults::retention(before, &state) {
+        super::apply(&mut state, 0, retention, &mut super::Delta::default());
+    }
     let compares_logs = before.holds_recovery_elections();
     let replenishes = before.metadata_version().supports(Feature::ForcedRecovery);
     for topic in before.topics() {
@@ -73,14 +76,14 @@ pub fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> Sta
 }
 
 /// Keeps nodes from deleting unassigned copies of the partition. The operator accepted this loss,
-/// so it is dated long ago, and health does not report it.
+/// so health does not report it.
 fn accepted_loss(partition: &Partition, own: NodeId) -> RiskyElection {
     RiskyElection {
         risk: Risk::NoEligibleLog,
         leader: own,
         leader_epoch: partition.leader_epoch,
         absent: partition.replicas.clone(),
-        at: TimestampMs(0),
+        at: RiskyElection::ACKNOWLEDGED,
     }
 }
 

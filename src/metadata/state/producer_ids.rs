@@ -4,9 +4,11 @@ use super::brokers::registered;
 use super::command::AllocateProducerIds;
 use super::delta::Delta;
 use super::model::State;
+use super::record::fingerprint;
 use super::response::{ProducerIdBlock, Refusal, RefusalKind};
 use crate::limits::PRODUCER_ID_BLOCK;
-use crate::types::ProducerId;
+use crate::types::version::Feature;
+use crate::types::{IncarnationId, ProducerId};
 
 /// Takes the next block. What a broker does not use of it is lost, which never matters: there are
 /// enough.
@@ -15,12 +17,24 @@ pub(super) fn allocate(
     command: &AllocateProducerIds,
     delta: &mut Delta,
 ) -> Result<ProducerIdBlock, Refusal> {
-    registered(state, command.node_id, command.broker_epoch)?;
-    let first = state.producer_id_next;
+    let process = registered(state, command.node_id, command.broker_epoch)?.incarnation;
+    let first = ProducerId(state.producer_id_next.0.saturating_add(gap(state, process)));
     let Some(next) = first.0.checked_add(i64::from(PRODUCER_ID_BLOCK)) else {
         return Err(Refusal::new(RefusalKind::PolicyViolation, "all producer ids are used up"));
     };
     state.producer_id_next = ProducerId(next);
     delta.producer_ids = true;
     Ok(ProducerIdBlock { first, count: PRODUCER_ID_BLOCK })
+}
+
+/// Ids to skip. A producer that outlives its cluster must not share its id with a new one, whose
+/// batches would be taken for its duplicates. Only the process differs after a snapshot is restored.
+fn gap(state: &State, process: IncarnationId) -> i64 {
+    if !state.metadata_version().supports(Feature::RandomProducerIds) {
+        return 0;
+    }
+    let next = state.producer_id_next.0;
+    // Billions of ids stay below 2^53, which JavaScript holds exactly.
+    let bits = if next == 0 { 50 } else { 32 };
+    (fingerprint(&process.0, &next.to_be_bytes()) >> (64 - bits)).cast_signed()
 }

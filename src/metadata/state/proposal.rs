@@ -58,7 +58,7 @@ impl Proposal {
             | Extension::AddPartitionsWithPins(_)
             | Extension::Rebalance(_) => Feature::Rebalance,
             Extension::AlterAccess(_) => Feature::Security,
-            Extension::AdvanceBounds(_) => Feature::SharedHistory,
+            Extension::AdvanceBounds(command) => command.feature(),
             Extension::MoveLeaders(_) => Feature::SelfHealing,
         })
     }

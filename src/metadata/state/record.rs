@@ -9,6 +9,7 @@
 //! 'g' 0 name | 1 name                configs of a group, of a client metrics subscription
 //! 'h'                                nodes that are down, and disks, unless it is all defaults
 //! 'i'                                next producer id
+//! 'k' topic id 16, partition u32     latest commit of records from an older epoch
 //! 'l' topic id 16, partition u32     log start and compaction horizon, unless both are zero
 //! 'm'                                rebalancing, unless it is all defaults
 //! 'n' node id u32                    node: its directory, whether it was removed
@@ -131,6 +132,10 @@ fn bounds_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
     [&b"l"[..], &topic.0, &index.0.to_be_bytes()].concat()
 }
 
+fn commit_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
+    [&b"k"[..], &topic.0, &index.0.to_be_bytes()].concat()
+}
+
 fn tier_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
     [&b"o"[..], &topic.0, &index.0.to_be_bytes()].concat()
 }
@@ -202,6 +207,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
         }
         for (index, bounds) in &topic.bounds {
             each(bounds_key(topic.id, *index), codec::encode(VERSION, bounds));
+            if let Some(commit) = &bounds.commit {
+                each(commit_key(topic.id, *index), codec::encode(VERSION, commit));
+            }
             if let Some(tier) = &bounds.tier {
                 each(tier_key(topic.id, *index), codec::encode(VERSION, tier));
             }
@@ -298,6 +306,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
             push(bounds_key(*id, index), of(old), of(new));
             let of = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.tier.as_ref());
             push(tier_key(*id, index), of(old), of(new));
+            let of = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.commit.as_ref());
+            push(commit_key(*id, index), of(old), of(new));
         };
         match change {
             TopicChange::Changed(indexes) => {
@@ -392,14 +402,14 @@ impl Loader {
                 let next: ProducerId = codec::decode(VERSION, value).map_err(wrong)?;
                 self.state.producer_id_next = next;
             }
-            b'l' | b'o' => {
+            b'k' | b'l' | b'o' => {
                 let (id, index) = place(rest).ok_or_else(unknown)?;
-                let part = if key[0] == b'l' {
-                    codec::decode(VERSION, value).map_err(wrong)?
-                } else {
-                    let tier = Some(codec::decode(VERSION, value).map_err(wrong)?);
-                    LogBounds { tier, ..LogBounds::default() }
-                };
+                let mut part = LogBounds::default();
+                match kind {
+                    b'k' => part.commit = Some(codec::decode(VERSION, value).map_err(wrong)?),
+                    b'l' => part = codec::decode(VERSION, value).map_err(wrong)?,
+                    _ => part.tier = Some(codec::decode(VERSION, value).map_err(wrong)?),
+                }
                 let all = self.bounds.entry(id).or_default();
                 all.insert_mut(index, all.get(&index).map_or(part, |other| other.merged(part)));
             }

@@ -75,8 +75,12 @@ pub(super) fn put(
         return;
     }
     delta.change_partitions(topic.id, changed.iter().map(|(index, _)| *index));
+    let weighs_witnesses = state.weighs_witnesses();
     if let Some(topic) = state.topics.get_mut(&topic.name) {
         for (index, partition) in changed {
+            if weighs_witnesses {
+                topic.note_witnesses(index);
+            }
             let at = usize::try_from(index.0).unwrap_or(usize::MAX);
             topic.partitions.set_mut(at, Arc::new(partition));
         }

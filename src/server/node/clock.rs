@@ -3,25 +3,30 @@
 //! A reading is kept as the other node's time when this node's monotonic clock was zero, its
 //! *origin*. A jump of the own wall clock therefore shows at once, without another call.
 //!
-//! Invariant: nothing expires by a clock that disagrees with most readings, or has none.
+//! Invariant: with one wrong clock, no stamp is early, and nothing expires early. A node uses the
+//! time of a majority. Without one, it stamps with the latest clock, and expires by the earliest.
 
 use super::broker::Broker;
 use crate::env::clock::Clock;
 use crate::env::shutdown::Shutdown;
-use crate::limits::CLOCK_DIFFERENCE_MS_MAX;
 use crate::limits::audit::{
     CLOCK_ALONE_MS, CLOCK_CALL_MS, CLOCK_CHECK_MS, CLOCK_READING_MS_MAX, CLOCK_REFRESH_MS,
 };
+use crate::limits::{CLOCK_DIFFERENCE_MS_MAX, CONTROL_RETRY_MS};
 use crate::metadata::Image;
 use crate::rpc::Pool;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use crate::types::{NodeId, TimestampMs};
-use futures::future::join_all;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::sync::watch;
+
+const NO_ORIGIN: i64 = i64::MIN;
 
 /// The result of comparing the own clock with the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,8 +46,11 @@ pub(super) enum Verdict {
 pub(super) struct CheckedClock {
     own: Arc<dyn Clock>,
     readings: Mutex<Readings>,
-    /// [`Readings::agreed_origin`], or `i64::MIN`. Appends read it, and must not take a lock.
-    agreed_origin_ms: AtomicI64,
+    /// The lowest and the highest origin that was read, or [`NO_ORIGIN`]. While the own clock agrees
+    /// with both, appends take no lock.
+    extremes_ms: [AtomicI64; 2],
+    /// Whether the first readings are in.
+    is_compared: watch::Sender<bool>,
 }
 
 /// Times named `at` are on the monotonic clock.
@@ -88,6 +96,24 @@ impl Readings {
         self.median().filter(|median| 2 * self.agreeing_with(*median) > self.by_node.len() + 1)
     }
 
+    fn extremes(&self) -> Option<[i64; 2]> {
+        let origins = || self.by_node.values().map(|one| one.origin_ms);
+        Some([origins().min()?, origins().max()?])
+    }
+
+    /// The earliest and the latest origin that can be right.
+    fn bounds(&self, own_origin_ms: i64) -> [i64; 2] {
+        let is_outvoted = 2 * self.agreeing_with(own_origin_ms) < self.by_node.len();
+        let Some([low, high]) = self.extremes().filter(|_| is_outvoted) else {
+            return [own_origin_ms; 2];
+        };
+        match self.agreed_origin() {
+            Some(agreed) => [agreed; 2],
+            None if Planted::SlowClockStamps.is_active() => [low.min(own_origin_ms), own_origin_ms],
+            None => [low.min(own_origin_ms), high.max(own_origin_ms)],
+        }
+    }
+
     fn verdict(&self, own_origin_ms: i64, at_ms: i64) -> Verdict {
         if let Some(median) = self.median() {
             return match 2 * self.agreeing_with(own_origin_ms) >= self.by_node.len() {
@@ -108,7 +134,38 @@ impl Readings {
 impl CheckedClock {
     /// It is not trusted before the first call of [`Self::due`].
     pub(super) fn new(own: Arc<dyn Clock>) -> Self {
-        Self { own, readings: Mutex::default(), agreed_origin_ms: AtomicI64::new(i64::MIN) }
+        Self {
+            own,
+            readings: Mutex::default(),
+            extremes_ms: [NO_ORIGIN; 2].map(AtomicI64::new),
+            is_compared: watch::Sender::new(false),
+        }
+    }
+
+    /// Returns once another clock has confirmed this one, or all have been asked and one has responded.
+    pub(super) async fn compared(&self) {
+        // The sender lives in `self`.
+        let _ = self.is_compared.subscribe().wait_for(|is_compared| *is_compared).await;
+    }
+
+    /// The earliest and the latest time that it can be, by the readings so far.
+    fn bounds(&self) -> [TimestampMs; 2] {
+        let (own, at_ms) = (self.own.now(), self.own.monotonic_ms());
+        let origin_ms = own.0.saturating_sub(at_ms);
+        let mut extremes = self.extremes_ms.iter().map(|one| one.load(Ordering::Relaxed));
+        if extremes.all(|one| one == NO_ORIGIN || agree(one, origin_ms))
+            || Planted::WrongClockExpires.is_active()
+        {
+            return [own; 2];
+        }
+        self.readings()
+            .bounds(origin_ms)
+            .map(|origin_ms| TimestampMs(origin_ms.saturating_add(at_ms)))
+    }
+
+    fn is_known(&self) -> bool {
+        !matches!(self.verdict(), Verdict::Pending | Verdict::Unverified)
+            || Planted::WrongClockExpires.is_active()
     }
 
     /// The machine's time, which is what other nodes compare with.
@@ -161,8 +218,10 @@ impl CheckedClock {
     }
 
     fn note_agreement(&self, readings: &Readings) {
-        let origin_ms = readings.agreed_origin().unwrap_or(i64::MIN);
-        self.agreed_origin_ms.store(origin_ms, Ordering::Relaxed);
+        let extremes = readings.extremes().unwrap_or([NO_ORIGIN; 2]);
+        for (slot, origin_ms) in self.extremes_ms.iter().zip(extremes) {
+            slot.store(origin_ms, Ordering::Relaxed);
+        }
     }
 
     fn readings(&self) -> MutexGuard<'_, Readings> {
@@ -171,17 +230,9 @@ impl CheckedClock {
 }
 
 impl Clock for CheckedClock {
-    /// A node that is behind uses the others' time. What it stamped with its own would look old
-    /// to the next leader, which would delete it. A stamp that is ahead only keeps data longer.
+    /// An early stamp would look old to the next leader. A late one only keeps data longer.
     fn now(&self) -> TimestampMs {
-        let own = self.own.now();
-        let origin_ms = self.agreed_origin_ms.load(Ordering::Relaxed);
-        let agreed_ms = origin_ms.saturating_add(self.own.monotonic_ms());
-        let is_behind = own.0 < agreed_ms && !agree(own.0, agreed_ms);
-        if is_behind && !Planted::WrongClockExpires.is_active() {
-            return TimestampMs(agreed_ms);
-        }
-        own
+        self.bounds()[1]
     }
 
     fn monotonic_ms(&self) -> i64 {
@@ -189,7 +240,12 @@ impl Clock for CheckedClock {
     }
 
     fn is_trusted(&self) -> bool {
-        self.verdict() == Verdict::Trusted || Planted::WrongClockExpires.is_active()
+        let [earliest, latest] = self.bounds();
+        self.is_known() && earliest == latest
+    }
+
+    fn expiry_time(&self, now: TimestampMs) -> Option<TimestampMs> {
+        self.is_known().then(|| now.min(self.bounds()[0]))
     }
 }
 
@@ -202,27 +258,46 @@ pub(super) async fn compare(
 ) {
     let comparing = async {
         // Until then, the metadata may lack nodes or the current version.
-        broker.unfenced().await;
+        let mut changes = broker.metadata.subscribe();
+        let is_current = |image: &Image| {
+            image
+                .broker(broker.node_id())
+                .is_some_and(|own| own.incarnation == broker.registration.incarnation)
+        };
+        while changes.next().await.is_some_and(|(image, _)| !is_current(&image)) {}
+        drop(changes);
         let mut was_wrong = false;
         loop {
             let image = broker.metadata.image();
             let due = clock.due(&image, pool.own().node_id);
-            join_all(due.into_iter().map(|node| read(&clock, &image, &pool, node))).await;
+            let mut calls: FuturesUnordered<_> =
+                due.into_iter().map(|node| read(&clock, &image, &pool, node)).collect();
+            while calls.next().await.is_some() {
+                // A dead node must not delay the start.
+                if clock.is_trusted() {
+                    clock.is_compared.send_replace(true);
+                }
+            }
+            // A sole voter may be the only node that runs.
+            if clock.verdict() != Verdict::Pending
+                || broker.metadata.status().voters == [broker.node_id()]
+            {
+                clock.is_compared.send_replace(true);
+            }
             match (clock.verdict(), was_wrong) {
                 (Verdict::Wrong { ahead_ms }, false) => {
                     was_wrong = true;
-                    purlin_base::warn!(
-                        ahead_ms,
-                        "the clock disagrees with most nodes; expiry stops"
-                    );
+                    purlin_base::warn!(ahead_ms, "the clock disagrees with most nodes");
                 }
                 (Verdict::Trusted, true) => {
                     was_wrong = false;
-                    purlin_base::info!("the clock agrees with the other nodes; expiry resumes");
+                    purlin_base::info!("the clock agrees with the other nodes again");
                 }
                 _ => {}
             }
-            tokio::time::sleep(Duration::from_millis(CLOCK_CHECK_MS)).await;
+            let pause_ms =
+                if *clock.is_compared.borrow() { CLOCK_CHECK_MS } else { CONTROL_RETRY_MS };
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         }
     };
     tokio::select! {
@@ -269,28 +344,41 @@ mod tests {
             (&[0, 0, -DAY_MS], true),
         ];
         for (others, is_trusted) in cases {
-            assert_eq!(among(others).1.is_trusted(), is_trusted, "{others:?}");
+            assert_eq!(among(others).1.verdict() == Verdict::Trusted, is_trusted, "{others:?}");
         }
     }
 
     #[test]
-    fn a_jump_suspends_expiry_before_the_next_reading() {
+    fn a_jump_is_ignored_before_the_next_reading() {
         let (own, clock) = among(&[0, 0]);
         own.advance(60_000);
         assert!(clock.is_trusted());
         own.jump(DAY_MS);
         assert_eq!(clock.verdict(), Verdict::Wrong { ahead_ms: DAY_MS });
-        assert!(!clock.is_trusted() && Planted::WrongClockExpires.with(|| clock.is_trusted()));
+        let expiry = || clock.expiry_time(own.now());
+        assert_eq!(expiry(), Some(TimestampMs(NOW_MS + 60_000)));
+        assert_eq!(Planted::WrongClockExpires.with(expiry), Some(own.now()));
         own.jump(-DAY_MS);
         assert!(clock.is_trusted());
     }
 
     #[test]
-    fn a_clock_that_is_behind_a_majority_stamps_with_their_time() {
-        assert_eq!(among(&[DAY_MS, DAY_MS]).1.now().0, NOW_MS + DAY_MS);
-        for others in [&[DAY_MS][..], &[0, DAY_MS], &[-DAY_MS, -DAY_MS], &[900, 900]] {
-            assert_eq!(among(others).1.now().0, NOW_MS, "{others:?}");
+    fn one_wrong_clock_makes_no_stamp_early_and_stops_no_retention() {
+        let cases: [(&[i64], i64, i64); 6] = [
+            (&[DAY_MS, DAY_MS], DAY_MS, DAY_MS),
+            (&[-15_000, -15_000], -15_000, -15_000),
+            (&[0, DAY_MS], 0, 0),
+            (&[900, 900], 0, 0),
+            (&[DAY_MS], DAY_MS, 0),
+            (&[-DAY_MS], 0, -DAY_MS),
+        ];
+        for (others, stamp_ms, expiry_ms) in cases {
+            let (_, clock) = among(others);
+            assert_eq!(clock.now().0, NOW_MS + stamp_ms, "{others:?}");
+            assert_eq!(clock.expiry_time(clock.now()), Some(TimestampMs(NOW_MS + expiry_ms)));
         }
+        assert_eq!(Planted::SlowClockStamps.with(|| among(&[DAY_MS]).1.now().0), NOW_MS);
+        assert_eq!(among(&[]).1.expiry_time(TimestampMs(NOW_MS)), None);
     }
 
     #[test]

@@ -27,11 +27,20 @@ pub(super) struct Evidence {
 /// Bounded by the partitions of this node.
 #[derive(Debug, Default)]
 struct Replicas {
-    /// [`Trust::Restarted`] where there is no entry.
     trust: BTreeMap<Place, Trust>,
     electing: BTreeSet<Place>,
+    /// Their tails were discarded at the start, and they have not been in sync since.
+    suspect: BTreeSet<Place>,
     /// A replica that the checkpoint may list as incomplete is in sync again.
     caught_up: bool,
+}
+
+impl Replicas {
+    fn trust_in(&self, place: Place) -> Trust {
+        let restarted =
+            if self.suspect.contains(&place) { Trust::Suspect } else { Trust::Restarted };
+        self.trust.get(&place).copied().unwrap_or(restarted)
+    }
 }
 
 impl Evidence {
@@ -45,6 +54,14 @@ impl Evidence {
         self.replicas().trust.insert(place, Trust::Incomplete);
     }
 
+    pub(super) fn suspect(&self, place: Place) {
+        self.replicas().suspect.insert(place);
+    }
+
+    pub(super) fn has_suspects(&self) -> bool {
+        !self.replicas().suspect.is_empty()
+    }
+
     pub(super) fn is_incomplete(&self, place: Place) -> bool {
         self.replicas().trust.get(&place) == Some(&Trust::Incomplete)
     }
@@ -56,6 +73,9 @@ impl Evidence {
         if in_sync && replicas.trust.insert(place, Trust::Continuous) == Some(Trust::Incomplete) {
             replicas.caught_up = true;
         }
+        if in_sync {
+            replicas.suspect.remove(&place);
+        }
         if electing {
             replicas.electing.insert(place);
         } else {
@@ -66,6 +86,7 @@ impl Evidence {
     pub(super) fn forget(&self, place: Place) {
         let mut replicas = self.replicas();
         replicas.trust.remove(&place);
+        replicas.suspect.remove(&place);
         replicas.electing.remove(&place);
     }
 
@@ -93,7 +114,7 @@ impl Evidence {
     ) -> Vec<LogReports> {
         let electing = self.replicas().electing.clone();
         let describe = |place: Place| {
-            let trust = self.replicas().trust.get(&place).copied().unwrap_or(Trust::Restarted);
+            let trust = self.replicas().trust_in(place);
             Some((place, describe(&*table.by_id(place.0, place.1)?, trust)?))
         };
         let logs: Vec<_> = electing.into_iter().filter_map(describe).collect();
@@ -129,7 +150,7 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
         epochs: epochs.split_off(epochs.len().saturating_sub(REPORTED_EPOCHS_MAX)),
         // As a leader it would report its lost tail, even if that was never committed.
         corrupt: holes + u64::from(lost_tail && !Planted::LostTailOutranks.is_active()),
-        trust: if incomplete && trust == Trust::Restarted { Trust::Incomplete } else { trust },
+        trust: if incomplete && trust != Trust::Continuous { Trust::Incomplete } else { trust },
     })
 }
 

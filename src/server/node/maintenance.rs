@@ -67,6 +67,10 @@ impl Notices for NodeNotices {
         self.petitions.failed((topic_id, partition.partition));
     }
 
+    fn commit_withheld(&self) {
+        self.petitions.commit_withheld.notify_one();
+    }
+
     fn log_start_moved(&self, _: &TopicPartition) {
         self.checkpoint_soon.notify_one();
     }

@@ -829,6 +829,8 @@ async fn take_up(parts: &Parts, mut taken: watch::Receiver<Option<Taken>>) -> Re
     parts.notices.petitions.all_told().await;
     // Before it gets any records that the other nodes' defaults might delete.
     defaults::publish(&parts.reconciler, &parts.metadata).await;
+    // Before it stamps anything.
+    parts.vitals.clock.compared().await;
     parts.broker.set_ready();
     parts.broker.unfenced().await;
     // The word of the controller runs ahead of what is applied here.

@@ -8,6 +8,7 @@ use super::slow_disk::HUNG;
 use super::*;
 use crate::env::disk_memory::MemoryDisk;
 use crate::limits::quorum::RESTART_LEASES;
+use crate::metadata::state::{Command, UnregisterBroker};
 use crate::types::mutant::Planted;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -105,6 +106,52 @@ fn an_undetected_rollback_loses_an_entry_and_its_holder_says_so() {
             assert!(failure.contains("committed changes were lost"), "{failure}");
             group.stop().await;
         });
+    });
+}
+
+/// Node 4 has replaced voter 1. Only nodes 1 and 2 run, and neither knows that.
+async fn replaced_beside_a_rolled_back_voter() -> (Group, i64) {
+    let mut group = Group::new(4, 3).await;
+    group.commit(NodeId(2)).await;
+    group.agree().await;
+    let copy = group.node(2).disk.fork();
+    group.kill(NodeId(1), None).await;
+    group.commit(NodeId(2)).await;
+    let removal = Command::UnregisterBroker(UnregisterBroker { node_id: NodeId(1) });
+    group.node(2).handle().propose(removal).await.expect("committed");
+    let voters = [2, 3, 4].map(NodeId);
+    wait("the new voters", async || {
+        group.alive().all(|node| node.handle().status().voters == voters).then_some(())
+    })
+    .await;
+    let committed = group.commit(NodeId(2)).await;
+    for id in voters {
+        group.kill(id, None).await;
+    }
+    group.restore(NodeId(2), copy);
+    group.restart(NodeId(1)).await;
+    group.restart(NodeId(2)).await;
+    (group, committed)
+}
+
+#[test]
+fn a_replaced_and_a_rolled_back_voter_elect_nobody() {
+    block_on(async {
+        let (mut group, committed) = replaced_beside_a_rolled_back_voter().await;
+        assert!(group.elects_nobody().await);
+        group.restart(NodeId(3)).await;
+        group.restart(NodeId(4)).await;
+        assert!(group.commit(NodeId(3)).await > committed);
+        group.kill(NodeId(1), None).await;
+        group.recovered().await;
+        group.stop().await;
+    });
+    Planted::ColdStartUnchecked.with(|| {
+        block_on(async {
+            let (group, committed) = replaced_beside_a_rolled_back_voter().await;
+            assert!(group.commit(NodeId(2)).await <= committed, "the ids are given out again");
+            group.stop().await;
+        })
     });
 }
 

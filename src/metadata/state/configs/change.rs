@@ -7,7 +7,7 @@ use super::super::response::{Refusal, RefusalKind};
 use super::super::validated::{ConfigUpdate, conflict};
 use super::definition::{ConfigDef, ConfigKind, Dynamic};
 use super::effective::{broker_definition, topic_definition};
-use super::shared::SHARED;
+use super::shared::{CLUSTER_ONLY, SHARED};
 use super::{ConfigResource, GATED, defaults, effects, tier, value};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
 use crate::types::version::Feature;
@@ -293,6 +293,9 @@ fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), 
         }
         (ConfigResource::BrokerDefault, Dynamic::PerBroker) => {
             return refuse(format!("{name} is set for each broker, not for all at once"));
+        }
+        (ConfigResource::Broker(_), _) if CLUSTER_ONLY.contains(&name) => {
+            return refuse(format!("{name} is set for all brokers at once"));
         }
         (ConfigResource::Broker(_), _) if SHARED.contains(&name) => {
             return refuse(format!(

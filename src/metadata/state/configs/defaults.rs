@@ -2,7 +2,7 @@
 //! value that keeps more applies on every node.
 //!
 //! A publication is a hidden config of the node's broker resource. It therefore counts while the
-//! node is down, and goes when the node is removed.
+//! node is down, and goes when the node is removed. Values that only it kept move to [`RETAINED`].
 
 use super::super::command::{
     AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind,
@@ -18,6 +18,9 @@ use std::collections::BTreeMap;
 
 /// The broker config that holds a publication, as `KEY=VALUE;…`.
 pub(super) const PUBLISHED: &str = "purlin.published.defaults";
+
+/// The cluster config that holds the values of removed nodes, in the same form.
+pub const RETAINED: &str = "purlin.retained.defaults";
 
 /// The broker configs that only their node sets.
 pub(crate) const HIDDEN: [&str; 3] = [PUBLISHED, remote_url::OWN, remote_url::INHERITED];
@@ -58,7 +61,7 @@ const SETTINGS: [(&str, Option<&str>); 11] = [
 pub struct Difference {
     /// The broker config.
     pub name: &'static str,
-    /// The nodes that have each value.
+    /// The nodes that have each value. None for one that only a removed node had.
     pub nodes: BTreeMap<String, Vec<NodeId>>,
     /// The value that applies.
     pub kept: String,
@@ -124,6 +127,52 @@ pub fn publication(state: &State, node: NodeId, statics: &StaticConfigs) -> Opti
     })
 }
 
+/// The values of removed nodes, except those that have been set for the cluster since.
+fn retained(state: &State) -> ConfigMap {
+    let Some(cluster) = state.configs(&ConfigResource::BrokerDefault) else {
+        return ConfigMap::new();
+    };
+    let mut values = cluster.get(RETAINED).map(|text| decode(text).0).unwrap_or_default();
+    values.retain(|name, _| !cluster.contains_key(name));
+    values
+}
+
+fn value_in(layers: &ConfigLayers<'_>, name: &str, of_topic: Option<&str>) -> String {
+    let value = of_topic.map(|it| layers.topic_value(it)).or_else(|| layers.broker_value(name));
+    normalised(name, &value.unwrap_or_default())
+}
+
+/// The command that keeps the defaults as they are, if a removal of nodes would change them.
+pub(crate) fn retention(before: &State, after: &State) -> Option<Command> {
+    let values = |state| {
+        in_cluster(state, &ConfigMap::new(), |layers| {
+            SETTINGS.map(|(name, of_topic)| (name, value_in(layers, name, of_topic)))
+        })
+    };
+    let changed = values(before).into_iter().zip(values(after)).filter(|(old, new)| old != new);
+    let mut changed = changed.map(|(old, _)| old).peekable();
+    changed.peek().filter(|_| before.metadata_version().supports(Feature::RetainedDefaults))?;
+    let (mut kept, mut set) = (retained(before), Vec::new());
+    let cluster = before.configs(&ConfigResource::BrokerDefault);
+    for (name, value) in changed {
+        // The node overrode the cluster's value, which would in turn override a retained one.
+        if cluster.is_some_and(|cluster| cluster.contains_key(name)) {
+            set.push((name, value));
+        } else {
+            kept.insert(name.to_owned(), value);
+        }
+    }
+    set.extend((!kept.is_empty()).then(|| (RETAINED, encode(&StaticConfigs(kept)))));
+    let op = |(name, value): (&str, String)| ConfigOp {
+        name: name.into(),
+        kind: ConfigOpKind::Set,
+        value: Some(value),
+    };
+    let change = ConfigChange::Incremental(set.into_iter().map(op).collect());
+    let resources = vec![ConfigAlteration { resource: ConfigResource::BrokerDefault, change }];
+    Some(Command::AlterConfigs(AlterConfigs { resources, validate_only: false }))
+}
+
 /// The differences among `node`, which runs with `statics`, and all others that have published.
 pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<Difference> {
     let others = || {
@@ -138,7 +187,8 @@ pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<
             |key: &str| theirs.and_then(|map| map.get(key)) == ours.and_then(|map| map.get(key));
         *text == own && keys().all(is_same)
     };
-    if others().all(is_like_own) {
+    let retained = retained(state);
+    if retained.is_empty() && others().all(is_like_own) {
         return Vec::new();
     }
     let mut all: BTreeMap<_, _> = others().map(|(id, text)| (id, decode(text))).collect();
@@ -146,12 +196,16 @@ pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<
     let compare = |(name, of_topic): &(&'static str, Option<&str>)| {
         let mut nodes: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
         for (id, statics) in &all {
-            let layers = layers(state, *id, statics);
-            let value = match of_topic {
-                Some(of_topic) => layers.topic_value(of_topic),
-                None => layers.broker_value(name).unwrap_or_default(),
-            };
-            nodes.entry(normalised(name, &value)).or_default().push(*id);
+            nodes
+                .entry(value_in(&layers(state, *id, statics), name, *of_topic))
+                .or_default()
+                .push(*id);
+        }
+        let keeps_more = |old: &String| {
+            nodes.keys().any(|new| keeping_more(name, old.clone(), new.clone()) != *new)
+        };
+        if let Some(old) = retained.get(*name).map(|it| normalised(name, it)).filter(keeps_more) {
+            nodes.entry(old).or_default();
         }
         let kept = nodes.keys().cloned().reduce(|a, b| keeping_more(name, a, b))?;
         (nodes.len() > 1).then_some(Difference { name, nodes, kept })
@@ -192,7 +246,8 @@ pub fn largest(state: &State, name: &str) -> i64 {
         return 0;
     }
     let value = |id| layers(state, id, &decode(published(state, id)?)).broker_number(name);
-    state.brokers().filter_map(|broker| value(broker.id)).max().unwrap_or(0)
+    let retained = retained(state).get(name).and_then(|value| value.parse().ok());
+    state.brokers().filter_map(|broker| value(broker.id)).chain(retained).max().unwrap_or(0)
 }
 
 pub(super) fn has_policy(list: &str, policy: &str) -> bool {
@@ -260,6 +315,26 @@ mod tests {
         assert_eq!(largest(&script.state, OFFSETS_RETENTION), 10_080);
         let own = Planted::LocalDefaultsDelete.with(|| defaults_on(&script.state, NODES[1]));
         assert_eq!(own.retention_ms, 604_800_000);
+    }
+
+    #[test]
+    fn a_removed_node_leaves_only_the_values_that_kept_more() {
+        let mut script = cluster([
+            "log.retention.hours=-1;log.retention.bytes=9;offsets.retention.minutes=99999",
+            "",
+        ]);
+        let before = script.state.clone();
+        script.apply(Command::UnregisterBroker(super::super::super::UnregisterBroker {
+            node_id: NODES[0],
+        }));
+        script.apply(retention(&before, &script.state).expect("the defaults would change"));
+        assert_eq!(
+            encode(&StaticConfigs(retained(&script.state))),
+            "log.retention.ms=-1;offsets.retention.minutes=99999"
+        );
+        assert_eq!(defaults_on(&script.state, NODES[1]).retention_ms, -1);
+        assert_eq!(largest(&script.state, OFFSETS_RETENTION), 99_999);
+        assert_eq!(retention(&before, &script.state), None);
     }
 
     #[test]

@@ -35,6 +35,9 @@ impl ConfigDef {
     /// The reason, for people.
     pub fn check_setting(&self, value: &str) -> Result<(), String> {
         let name = self.name;
+        if super::shared::CLUSTER_ONLY.contains(&name) {
+            return Err(format!("{name} belongs to the cluster: use `purlin cluster config set`"));
+        }
         if super::shared::SHARED.contains(&name) {
             return Err(format!(
                 "{name} has to be the same on every node, so it is not a setting of one: give it \

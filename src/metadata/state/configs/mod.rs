@@ -52,6 +52,8 @@ const LINEAGE: &str = crate::types::restore::LINEAGE_CONFIG;
 /// reject the command that sets one.
 pub(super) const GATED: &[(&str, Feature)] = &[
     (defaults::PUBLISHED, Feature::ReplicaAudit),
+    (defaults::RETAINED, Feature::RetainedDefaults),
+    (super::recovery::WAIT_CONFIG, Feature::Witnesses),
     (crate::types::audit::INTERVAL_CONFIG, Feature::ReplicaAudit),
     (crate::types::audit::RATE_CONFIG, Feature::ReplicaAudit),
     (DISK_TIMEOUT, Feature::DiskDemotion),

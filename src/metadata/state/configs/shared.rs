@@ -10,6 +10,10 @@ use super::super::model::ConfigMap;
 /// These configs, in broker and topic scope alike.
 pub(super) const SHARED: &[&str] = &[MIN_ISR, UNCLEAN, WRITE_CACHING];
 
+/// Configs that are set for the cluster, and neither for a node nor for a topic.
+pub(super) const CLUSTER_ONLY: [&str; 2] =
+    [super::super::recovery::WAIT_CONFIG, super::defaults::RETAINED];
+
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 const UNCLEAN: &str = "unclean.leader.election.enable";
 const WRITE_CACHING: &str = "write.caching";

@@ -4,11 +4,14 @@
 //! node, a log that covers two eligible logs is therefore complete.
 //!
 //! The highest epoch alone does not decide: a leader can commit records of an earlier epoch, so
-//! an ineligible replica may hold a newer epoch that was never committed.
+//! an ineligible replica may hold a newer epoch that was never committed. So may a rolled-back
+//! one, which the recorded [`Commit`] exposes.
 
 use super::super::model::Partition;
 use super::report::{LogReport, Trust};
 use super::status::Risk;
+use crate::types::bounds::Commit;
+use crate::types::mutant::Planted;
 use crate::types::{NodeId, Offset};
 use std::cmp::Reverse;
 
@@ -28,6 +31,8 @@ pub(super) enum Wait {
     None,
     ForAll,
     ForSecond,
+    /// The sole witness looks clean, and another is absent.
+    ForWitness,
     /// An absent replica probably holds records that all present ones lack.
     ForOperator,
 }
@@ -42,8 +47,12 @@ pub(super) struct Choice {
 }
 
 /// `reported` is in replica order. Returns `None` if no candidate can lead.
-pub(super) fn choose(partition: &Partition, reported: &[Candidate<'_>]) -> Option<Choice> {
-    let ballot = Ballot { partition, reported };
+pub(super) fn choose(
+    partition: &Partition,
+    commit: Option<Commit>,
+    reported: &[Candidate<'_>],
+) -> Option<Choice> {
+    let ballot = Ballot { partition, commit, reported };
     let continuous = ballot
         .active()
         .filter(|one| one.log.trust == Trust::Continuous && partition.elr.contains(&one.node))
@@ -61,6 +70,7 @@ pub(super) fn choose(partition: &Partition, reported: &[Candidate<'_>]) -> Optio
 
 struct Ballot<'a> {
     partition: &'a Partition,
+    commit: Option<Commit>,
     reported: &'a [Candidate<'a>],
 }
 
@@ -93,8 +103,11 @@ impl<'a> Ballot<'a> {
         self.eligible().contains(&one.node) && one.log.trust != Trust::Incomplete
     }
 
-    /// Whether another replica knows of committed records that `one` lacks.
+    /// Whether the metadata or another replica knows of committed records that `one` lacks.
     fn lacks_committed(&self, one: &Candidate<'_>) -> bool {
+        if self.commit.is_some_and(|commit| one.log.lacks(commit)) {
+            return true;
+        }
         self.reported.iter().any(|other| {
             let committed = other.log.high_watermark;
             // A stale replica's high watermark may predate an unclean election.
@@ -127,9 +140,17 @@ impl<'a> Ballot<'a> {
             || self.reported.iter().filter(|one| one.active || leader.log.covers(one.log));
         let from_elr = compared().filter(|one| elr.contains(&one.node)).count();
         let confirmed = from_elr >= elr.len().clamp(1, 2) && compared().count() >= 2;
+        let is_sole = self.active().filter(|one| elr.contains(&one.node)).count() < 2
+            && self.absent().any(|id| elr.contains(&id))
+            && !Planted::SoleWitnessLeads.is_active();
+        // A report can confirm the end of a log, but only its replica can fill a hole.
+        let is_damaged = leader.log.corrupt > 0
+            || (!confirmed && (base.log.corrupt > 0 || base.log.trust == Trust::Suspect));
         let (wait, risk) = match self.absent().next() {
             None => (Wait::None, None),
+            Some(_) if is_sole && is_damaged => (Wait::ForOperator, Some(Risk::Unconfirmed)),
             Some(_) if confirmed => (Wait::ForAll, None),
+            Some(_) if is_sole => (Wait::ForWitness, Some(Risk::Unconfirmed)),
             Some(_) => (Wait::ForSecond, Some(Risk::Unconfirmed)),
         };
         self.choice(leader, wait, if elr.is_empty() { Some(Risk::NoEligibleLog) } else { risk })

@@ -74,10 +74,11 @@ fn elect_one(
     let leader_epoch = next.leader_epoch;
     sweep::put(state, delta, &topic, vec![(index, next)]);
     if let Some(risk) = chosen.risk {
-        let risky = &mut state.topics.get_mut(&topic.name)?.risky_elections;
-        if !risky.get(&index).is_some_and(|worse| worse.risk > risk && worse.is_recent(at)) {
-            risky.insert_mut(index, RiskyElection { risk, leader, leader_epoch, absent, at });
-        }
+        state.record_risk(
+            &topic.name,
+            index,
+            RiskyElection { risk, leader, leader_epoch, absent, at },
+        );
     }
     Some(ElectionResult { topic: topic.name.to_string(), partition: index, outcome: Ok(()) })
 }

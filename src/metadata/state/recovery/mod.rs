@@ -19,12 +19,19 @@ pub use report::LogReports;
 pub use report::Trust;
 pub use status::{Risk, RiskyElection};
 pub use tracker::Recovery;
+pub(super) use tracker::WAIT_CONFIG;
 
 use super::model::State;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 
 impl State {
+    /// Whether `Feature::Witnesses` is enabled.
+    #[doc(hidden)]
+    pub fn weighs_witnesses(&self) -> bool {
+        self.metadata_version().supports(Feature::Witnesses)
+    }
+
     /// Whether a replicated partition with an empty ISR waits for a recovery election.
     #[doc(hidden)]
     pub fn holds_recovery_elections(&self) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! Reports travel between nodes, so the order of fields and variants is a format.
 
+use crate::types::bounds::Commit;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,8 @@ pub enum Trust {
     Restarted,
     /// The log has lost durable records, or the disk was rolled back.
     Incomplete,
+    /// Recovery discarded a tail, which may have been durable. From `Feature::Witnesses` on.
+    Suspect,
 }
 
 /// One replica's log. All of it is flushed.
@@ -62,6 +65,13 @@ impl LogReport {
                 (None, Some(theirs)) => self.epochs.first().is_none_or(|(ours, _)| *ours >= theirs),
                 (_, None) => true,
             }
+    }
+
+    /// Whether this log predates the commit, and does not have its records.
+    pub(super) fn lacks(&self, commit: Commit) -> bool {
+        let differs = self.epoch_before(commit.end).is_some_and(|it| it != commit.last_epoch);
+        self.last_epoch() < Some(commit.leader_epoch)
+            && (self.end < commit.end || (differs && self.corrupt == 0))
     }
 
     /// Whether `other` could follow this log without truncating.

@@ -1,8 +1,9 @@
 //! Recovery elections as any node's metadata shows them, for health checks.
 
-use super::super::model::{State, Topic};
+use super::super::model::{Partition, State, Topic};
 use crate::limits::recovery::RISK_REPORTED_MS;
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TimestampMs};
+use crate::types::bounds::Commit;
+use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicName};
 use serde::{Deserialize, Serialize};
 
 /// Why an election may have lost acknowledged records, in order of severity.
@@ -25,19 +26,90 @@ pub struct RiskyElection {
     pub leader: NodeId,
     /// The epoch that the election began.
     pub leader_epoch: LeaderEpoch,
-    /// The replicas that did not take part.
+    /// The replicas that did not take part, and have not been in sync since.
     pub absent: Vec<NodeId>,
-    /// The controller's clock at the election.
+    /// The controller's clock at the election; 0 once an operator has acknowledged the risk.
     pub at: TimestampMs,
 }
 
 impl RiskyElection {
-    pub(super) fn is_recent(&self, now: TimestampMs) -> bool {
+    pub(in super::super) const ACKNOWLEDGED: TimestampMs = TimestampMs(0);
+
+    fn is_recent(&self, now: TimestampMs) -> bool {
         now.0.saturating_sub(self.at.0) < RISK_REPORTED_MS
+    }
+
+    /// Neither acknowledged nor disproved. A replica that returns reports what it truncates.
+    fn is_open(&self, partition: &Partition) -> bool {
+        let are_back = self.absent.iter().all(|id| partition.isr.contains(id));
+        self.at != Self::ACKNOWLEDGED && !(self.risk == Risk::Unconfirmed && are_back)
+    }
+}
+
+impl Topic {
+    /// The partition's election that may have lost records, until that is acknowledged or disproved.
+    #[doc(hidden)]
+    pub fn open_risk(&self, index: PartitionIndex) -> Option<&RiskyElection> {
+        let election = self.risky_elections.get(&index)?;
+        election.is_open(self.partition(index)?).then_some(election)
+    }
+
+    /// Whether a leader was elected at a risk that no operator has acknowledged. That its log ended
+    /// where the others did proves nothing about its contents.
+    #[doc(hidden)]
+    pub fn had_unacknowledged_risk(&self, index: PartitionIndex) -> bool {
+        self.risky_elections.get(&index).is_some_and(|it| it.at != RiskyElection::ACKNOWLEDGED)
+    }
+
+    /// The recorded commit, unless a later election may have given it up.
+    pub(super) fn binding_commit(&self, index: PartitionIndex) -> Option<Commit> {
+        let unclean = self.risky_elections.get(&index).filter(|it| it.risk == Risk::NoEligibleLog);
+        self.bounds(index)
+            .commit
+            .filter(|commit| unclean.is_none_or(|it| it.leader_epoch <= commit.leader_epoch))
+    }
+
+    /// Precedes a change of the partition, so that a disproved risk does not return with the ISR.
+    pub(in super::super) fn note_witnesses(&mut self, index: PartitionIndex) {
+        let Some((election, partition)) =
+            self.risky_elections.get(&index).zip(self.partition(index))
+        else {
+            return;
+        };
+        let mut election = election.clone();
+        election.absent.retain(|id| !partition.isr.contains(id));
+        self.risky_elections.insert_mut(index, election);
     }
 }
 
 impl State {
+    /// Stores an election's risk, together with what is open of an earlier one.
+    pub(in super::super) fn record_risk(
+        &mut self,
+        topic: &TopicName,
+        index: PartitionIndex,
+        mut new: RiskyElection,
+    ) {
+        let lasts = self.weighs_witnesses();
+        let Some(topic) = self.topics.get_mut(topic) else { return };
+        if lasts {
+            new.at = new.at.max(TimestampMs(1));
+            if let Some(earlier) = topic.open_risk(index) {
+                new.risk = new.risk.max(earlier.risk);
+                new.absent.extend(&earlier.absent);
+                new.absent.sort_unstable();
+                new.absent.dedup();
+            }
+        } else if topic
+            .risky_elections
+            .get(&index)
+            .is_some_and(|worse| worse.risk > new.risk && worse.is_recent(new.at))
+        {
+            return;
+        }
+        topic.risky_elections.insert_mut(index, new);
+    }
+
     /// The node's latest registration that was unfenced. A data directory that only remembers an
     /// earlier one was rolled back.
     #[doc(hidden)]
@@ -56,19 +128,17 @@ impl State {
         })
     }
 
-    /// The elections of the last day that may have lost records. An unconfirmed one is omitted
-    /// while its absent replicas are back in sync: they report any truncation themselves.
+    /// The elections that may have lost records, until that is acknowledged or disproved. Before
+    /// metadata version 9 nothing can be acknowledged, so only those of the last day.
     pub fn risky_elections(
         &self,
         now: TimestampMs,
     ) -> impl Iterator<Item = (&Topic, PartitionIndex, &RiskyElection)> {
         self.topics().flat_map(move |topic| {
-            topic.risky_elections.iter().filter_map(move |(index, election)| {
-                let partition = topic.partition(*index)?;
-                let back = |id| partition.isr.contains(id) || !partition.replicas.contains(id);
-                let resolved =
-                    election.risk == Risk::Unconfirmed && election.absent.iter().all(back);
-                (election.is_recent(now) && !resolved).then_some((topic, *index, election))
+            topic.risky_elections.keys().filter_map(move |index| {
+                let election = topic.open_risk(*index)?;
+                (self.weighs_witnesses() || election.is_recent(now))
+                    .then_some((topic, *index, election))
             })
         })
     }

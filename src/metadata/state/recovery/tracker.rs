@@ -1,6 +1,7 @@
 //! The controller's reports and timers. They last one term: nodes repeat their reports, and a new
 //! controller starts every wait again.
 
+use super::super::configs::ConfigResource;
 use super::super::election::Standings;
 use super::super::model::{Partition, State, Topic};
 use super::super::sweep;
@@ -9,12 +10,15 @@ use super::command::{ElectRecovered, Recovered};
 use super::report::{LogReport, LogReports};
 use crate::limits::recovery::{
     BATCH_PARTITIONS_MAX, STARTING_VALID_MS, WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS,
-    WAIT_FOR_STARTING_MS,
+    WAIT_FOR_STARTING_MS, WAIT_FOR_WITNESS_MS,
 };
 use crate::types::{
     BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicId,
 };
 use std::collections::BTreeMap;
+
+/// The cluster config that replaces [`WAIT_FOR_WITNESS_MS`].
+pub(in super::super) const WAIT_CONFIG: &str = "purlin.election.wait.ms";
 
 type Place = (TopicId, PartitionIndex);
 
@@ -85,6 +89,11 @@ impl Recovery {
     pub fn due(&mut self, now_ms: u64, state: &State, at: TimestampMs) -> Option<ElectRecovered> {
         self.rounds.retain(|place, round| leaderless(state, *place, round.leader_epoch).is_some());
         self.starting_ms.retain(|_, seen_ms| now_ms.saturating_sub(*seen_ms) < STARTING_VALID_MS);
+        let set =
+            state.configs(&ConfigResource::BrokerDefault).and_then(|all| all.get(WAIT_CONFIG));
+        // -1 waits for ever.
+        let witness_ms =
+            set.map_or(WAIT_FOR_WITNESS_MS, |ms| ms.trim().parse().unwrap_or(u64::MAX));
         self.elections(state, at, BATCH_PARTITIONS_MAX, |topic, _, round, choice| {
             let starting = || choice.absent.iter().any(|id| self.starting_ms.contains_key(id));
             let unclean = || sweep::shared_config(state, &topic.name).unclean_leader_election;
@@ -94,6 +103,8 @@ impl Recovery {
                 _ if unclean() => WAIT_FOR_ALL_MS,
                 Wait::ForSecond if starting() => WAIT_FOR_STARTING_MS,
                 Wait::ForSecond => WAIT_FOR_SECOND_MS,
+                Wait::ForWitness if starting() => witness_ms.saturating_add(WAIT_FOR_STARTING_MS),
+                Wait::ForWitness => witness_ms,
                 Wait::ForOperator => return false,
             };
             now_ms.saturating_sub(round.since_ms) >= wait_ms
@@ -121,7 +132,8 @@ impl Recovery {
         let standings = Standings::of(state);
         let decide = |(place, round): (&Place, &Round)| {
             let (topic, partition) = leaderless(state, *place, round.leader_epoch)?;
-            let choice = choose(partition, &round.candidates(state, &standings, partition))?;
+            let candidates = round.candidates(state, &standings, partition);
+            let choice = choose(partition, topic.binding_commit(place.1), &candidates)?;
             let (broker_epoch, _) = round.reports.get(&choice.leader)?;
             is_due(topic, place.1, round, &choice).then_some(Recovered {
                 topic_id: place.0,

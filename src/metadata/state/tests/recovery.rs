@@ -1,8 +1,9 @@
 //! Recovery elections: who wins, and after which wait.
 
+use super::super::bounds::{self, Advance, Bound};
 use super::super::recovery::{LogReport, LogReports, Recovery, Risk, Trust};
 use super::*;
-use crate::limits::recovery::{WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS, WAIT_FOR_STARTING_MS};
+use crate::limits::recovery::{WAIT_FOR_ALL_MS, WAIT_FOR_STARTING_MS, WAIT_FOR_WITNESS_MS};
 use crate::types::mutant::Planted;
 use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{LeaderEpoch, Offset};
@@ -91,6 +92,19 @@ impl Outage {
         elected.len()
     }
 
+    fn advance(&mut self, bound: Bound) {
+        let (script, index) = (&mut self.script, PartitionIndex(0));
+        let (id, epoch) = (
+            script.state.topic_by_name("t").expect("there").id,
+            script.partition("t", 0).leader_epoch,
+        );
+        bounds::advance(
+            &mut script.state,
+            [Advance::new(id, index, epoch, bound)].into_iter().collect(),
+            &mut script.delta,
+        );
+    }
+
     fn risk(&self) -> Option<Risk> {
         self.script.state.risky_elections(NOW).next().map(|(_, _, election)| election.risk)
     }
@@ -154,7 +168,7 @@ fn one_eligible_report_waits_longer_and_is_recorded_until_the_others_are_in_sync
     outage.returns(3, &upto(10));
     let awaited: Vec<_> = outage.script.state.awaited_replicas().map(|one| one.2).collect();
     assert_eq!(awaited, [[NodeId(2)]]);
-    assert_eq!(outage.after(WAIT_FOR_SECOND_MS - 1), None);
+    assert_eq!(outage.after(WAIT_FOR_WITNESS_MS - 1), None);
     let before = outage.script.state.clone();
     assert_eq!((outage.after(1), outage.risk()), (Some(3), Some(Risk::Unconfirmed)));
 
@@ -168,13 +182,16 @@ fn one_eligible_report_waits_longer_and_is_recorded_until_the_others_are_in_sync
     outage.restart(2);
     outage.script.isr("t", 0, &[2, 3]);
     assert_eq!(outage.risk(), None);
+    outage.script.fence(2);
+    assert_eq!(outage.risk(), None, "a disproved risk does not return");
 }
 
 #[test]
 fn a_node_that_is_opening_its_logs_extends_the_wait_up_to_a_bound() {
     let mut outage = Outage::new(&[1, 2, 3]);
     outage.returns(3, &upto(10));
-    for (now_ms, leader) in [(WAIT_FOR_STARTING_MS - 1, None), (WAIT_FOR_STARTING_MS, Some(3))] {
+    let bound_ms = WAIT_FOR_WITNESS_MS + WAIT_FOR_STARTING_MS;
+    for (now_ms, leader) in [(bound_ms - 1, None), (bound_ms, Some(3))] {
         outage.now_ms = now_ms;
         outage.recovery.probed(now_ms, &outage.script.state, NodeId(2), IncarnationId([99; 16]));
         assert_eq!(outage.after(0), leader);
@@ -252,4 +269,48 @@ fn ten_thousand_partitions_get_their_preferred_leaders_back() {
     let topic = outage.script.state.topic_by_name("t").expect("there");
     assert!(topic.partitions().all(|(_, partition)| partition.leader == Some(NodeId(1))));
     assert!(outage.recovery.is_idle());
+}
+
+#[test]
+fn a_damaged_sole_witness_waits_for_another_however_long() {
+    for damaged in
+        [LogReport { corrupt: 1, ..upto(10) }, LogReport { trust: Trust::Suspect, ..upto(10) }]
+    {
+        let mut outage = Outage::new(&[1, 2, 3]);
+        outage.returns(1, &upto(10));
+        outage.returns(2, &damaged);
+        assert_eq!(outage.after(100 * WAIT_FOR_WITNESS_MS), None);
+        assert_eq!((outage.returns(3, &upto(20)), outage.risk()), (Some(3), None));
+    }
+}
+
+#[test]
+fn a_possible_loss_stays_until_it_is_acknowledged() {
+    let mut outage = Outage::new(&[1, 2, 3]);
+    outage.returns(3, &upto(10));
+    assert_eq!(outage.after(WAIT_FOR_WITNESS_MS), Some(3));
+    assert_eq!(outage.script.state.risky_elections(TimestampMs(i64::MAX)).count(), 1);
+    outage.advance(Bound::LossAcknowledged);
+    assert_eq!(outage.risk(), None);
+}
+
+#[test]
+fn a_recorded_commit_outranks_a_newer_epoch_that_a_snapshot_brings_back() {
+    for (is_recorded, leader) in [(false, 2), (true, 1)] {
+        let mut outage = Outage::new(&[1, 2, 3]);
+        (1..=3).for_each(|id| _ = outage.returns(id, &upto(10)));
+        outage.script.isr("t", 0, &[1, 2, 3]);
+        if is_recorded {
+            outage.advance(Bound::Commit(Offset(10), LeaderEpoch(0)));
+        }
+        let mut loader = record::Loader::default();
+        record::visit(&outage.script.state, |key, value| {
+            loader.add(&key, &value).expect("a record")
+        });
+        outage.script.state = loader.finish().expect("a state");
+        (1..=3).for_each(|id| outage.script.fence(id));
+        outage.returns(1, &upto(10));
+        outage.returns(2, &log(&[(0, 0), (1, 5)], 7));
+        assert_eq!((outage.returns(3, &upto(10)), outage.risk()), (Some(leader), None));
+    }
 }

@@ -105,6 +105,11 @@ pub(super) async fn run(
     let followers = decided.isr.iter().copied().filter(|node| *node != own);
     let is_finished = audit.compare(followers.collect()).await.is_ok();
     let verdict = audit.tally.verdict(&audit.nodes);
+    let image = auditor.metadata.image();
+    let is_unconfirmed = image
+        .topic_by_id(id.topic)
+        .is_some_and(|topic| topic.had_unacknowledged_risk(id.partition));
+    let verdict = if is_unconfirmed { verdict.unconfirmed() } else { verdict };
     // The ranges that were not reached could change who is in the majority.
     let verdict = is_finished.then_some(verdict);
     let close = |node: &NodeId| audit.close(*node, verdict.as_ref());

@@ -1,5 +1,6 @@
 //! Serves `purlin cluster verify`. An audit runs as a task for as long as the command polls it.
 
+use super::super::losses;
 use super::compare::Pace;
 use super::{Auditor, Place};
 use crate::env::spawn;
@@ -37,6 +38,11 @@ impl Auditor {
         }
         match request {
             Request::List { topic } => Reply::Partitions(targets(&image, topic.as_deref())),
+            Request::AcknowledgeLoss { partitions } => {
+                let cleared =
+                    losses::acknowledge(&self.metadata, &self.reconciler.shared, partitions);
+                cleared.await.map_or_else(Reply::Refused, Reply::Acknowledged)
+            }
             Request::Verify { topic, partition, token, bytes_per_second } => {
                 let Some(topic) = image.topic_by_name(&topic) else { return Reply::NotLeader };
                 let pace = bytes_per_second.map_or(Pace::Unlimited, Pace::Limited);

@@ -24,6 +24,17 @@ pub(super) enum Verdict {
     NoMajority(Range<Offset>),
 }
 
+impl Verdict {
+    /// For a partition whose leader was elected at a risk. The majority may consist of that leader
+    /// and its copies, so it outvotes nobody.
+    pub(super) fn unconfirmed(self) -> Self {
+        match self {
+            Self::Minority(_, range) => Self::NoMajority(range),
+            other => other,
+        }
+    }
+}
+
 /// Whether all replicas show the same.
 pub(super) fn is_unanimous<T: PartialEq>(votes: &[(NodeId, T)]) -> bool {
     votes.windows(2).all(|pair| pair[0].1 == pair[1].1)
@@ -93,6 +104,7 @@ mod tests {
         assert_eq!(verdict(3, &["aaa", "bb"]), Verdict::Equal);
         assert_eq!(verdict(3, &["aaa", "xbb", "ccc"]), minority(&[1], 1, 2));
         assert_eq!(verdict(5, &["aaaax", "bxbbb"]), minority(&[2, 5], 0, 2));
+        assert_eq!(minority(&[1], 1, 2).unconfirmed(), Verdict::NoMajority(Offset(1)..Offset(2)));
         let undecided: [(usize, &[&str]); 7] = [
             (2, &["ab"]),
             (3, &["ab"]),

@@ -4,6 +4,7 @@ use super::super::clock::{CheckedClock, Verdict};
 use super::super::reconcile::{Fetchers, Reconciler};
 use super::finding;
 use super::partitions::listing;
+use crate::env::clock::Clock as _;
 use crate::metadata::Image;
 use crate::metadata::state::configs::defaults::{self, Difference};
 use crate::types::NodeId;
@@ -19,13 +20,20 @@ pub(in crate::node) fn findings<F: Fetchers>(
     clock: &CheckedClock,
 ) -> Vec<Finding> {
     let differences = defaults::differences(image.state(), reconciler.node, &reconciler.statics());
+    let next = match differences.iter().any(|one| one.nodes.values().any(Vec::is_empty)) {
+        true => format!(
+            "give all nodes the value that applies, or let it go with `purlin cluster config unset {}`, which may delete records",
+            defaults::RETAINED
+        ),
+        false => "give all nodes the same settings".to_owned(),
+    };
     // A warning, because a rolling change of a setting passes through this state.
     let defaults = listing(
         "defaults_differ",
         Notice,
         "the nodes' settings differ, and the value that keeps more applies",
         differences.iter().map(describe).collect(),
-        "give all nodes the same settings",
+        &next,
     );
     let clock = match clock.verdict() {
         Verdict::Trusted | Verdict::Pending => None,
@@ -37,8 +45,14 @@ pub(in crate::node) fn findings<F: Fetchers>(
         Verdict::Wrong { ahead_ms } => {
             let seconds = (ahead_ms.unsigned_abs() + 500) / 1000;
             let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
+            let effect = match clock.is_trusted() {
+                true => "it uses their time",
+                false => {
+                    "it stamps with the latest clock, deletes by the earliest, and expires no offsets or transactional ids"
+                }
+            };
             let message = format!(
-                "its clock is {seconds} s {side} most other nodes, so {SUSPENDED}; synchronise \
+                "its clock is {seconds} s {side} most other nodes, so {effect}; synchronise \
                  the clocks, for example with NTP"
             );
             Some(finding("clock_wrong", Degraded, message))
@@ -51,6 +65,9 @@ pub(in crate::node) fn findings<F: Fetchers>(
 pub(super) fn describe(Difference { name, nodes, kept }: &Difference) -> String {
     let shown = |value: &str| if value.is_empty() { "none".to_owned() } else { value.to_owned() };
     let one = |(value, ids): (&String, &Vec<NodeId>)| {
+        if ids.is_empty() {
+            return format!("{} on a removed node", shown(value));
+        }
         let noun = if ids.len() == 1 { "node" } else { "nodes" };
         let ids: Vec<String> = ids.iter().map(NodeId::to_string).collect();
         format!("{} on {noun} {}", shown(value), ids.join(","))

@@ -66,6 +66,13 @@ pub(super) fn not_serving(message: &str) -> Finding {
 
 /// Why no controller responds, as far as this node can tell.
 fn no_quorum(vitals: &Vitals) -> String {
+    let awaited: Vec<_> = vitals.metadata.awaited().iter().map(|id| format!("node {id}")).collect();
+    if !awaited.is_empty() {
+        return format!(
+            "no controller responds; the quorum waits up to 5 minutes for {}, which may have newer metadata: start them",
+            awaited.join(" and ")
+        );
+    }
     let tried = match vitals.broker.peers.tried() {
         tried if tried.is_empty() => tried,
         tried => format!(" ({tried})"),

@@ -66,7 +66,8 @@ pub(in crate::node) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<F
     // A leader takes no filler from a follower, and leadership moves when its node stops.
     let repair = "if it stays, no replica has a good copy: on each replica's node in turn, stop it, \
                   run `purlin log repair --data-dir DIR --apply`, and start it";
-    let clear = "to acknowledge this, move the files out of the node's quarantine directory";
+    let clear = "`purlin log export --data-dir DIR` prints what this node kept of them, and \
+                 `purlin partition acknowledge-loss TOPIC:N` clears this";
     let all = [
         listing(
             "replica_failed",
@@ -94,11 +95,18 @@ pub(in crate::node) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<F
             clear,
         ),
         listing(
+            "possible_loss",
+            Notice,
+            "truncated records that may have been acknowledged",
+            with(Reason::Unconfirmed),
+            clear,
+        ),
+        listing(
             "wal_corrupt",
             Notice,
             "corrupt ranges in the write-ahead log",
             in_wal.map(|file| file.path.display().to_string()).collect(),
-            &format!("check the disk; {clear}"),
+            "check the disk; to acknowledge this, move the files out of the node's quarantine directory",
         ),
     ];
     all.into_iter().flatten().collect()
@@ -142,14 +150,21 @@ fn restores(image: &Image, node: NodeId) -> Option<Finding> {
 fn elections(image: &Image, node: NodeId, now: TimestampMs) -> [Option<Finding>; 2] {
     let waiting = image.state().awaited_replicas().filter_map(|(topic, index, absent)| {
         let is_replica = topic.partition(index)?.replicas.contains(&node);
-        let absent = absent.first().filter(|_| is_replica)?;
-        Some(format!("{}-{index} for node {absent}", topic.name))
+        let nodes: Vec<String> = absent.iter().map(|id| format!("node {id}")).collect();
+        (is_replica && !nodes.is_empty())
+            .then(|| format!("{}-{index} for {}", topic.name, nodes.join(" and ")))
     });
-    let risky = image.state().risky_elections(now).filter(|(.., election)| election.leader == node);
+    let risky = image.state().risky_elections(now).filter(|(topic, index, _)| {
+        // The replica that was elected may be gone.
+        topic.partition(*index).is_some_and(|now| {
+            now.leader.map_or(now.replicas.contains(&node), |leader| leader == node)
+        })
+    });
     let risky = risky.map(|(topic, index, _)| format!("{}-{index}", topic.name));
     let start = "start it, restart it if it reports replica_failed, or accept possible loss with \
-                 unclean.leader.election.enable=true";
-    let check = "no log was confirmed complete, so the newest records may be lost";
+                 `purlin partition elect TOPIC:N --unclean`";
+    let check = "no log was confirmed complete, so the newest records may be lost; start the absent \
+                 replicas, or accept that with `purlin partition acknowledge-loss TOPIC:N`";
     [
         listing("election_waiting", Impaired, "elections are waiting", waiting.collect(), start),
         listing("possible_loss", Notice, "elected after an outage", risky.collect(), check),

@@ -99,6 +99,10 @@ impl<F: Fetchers> Reconciler<F> {
         let registration =
             |id: &NodeId| image.broker(*id).filter(|broker| !broker.fenced).map(|b| b.epoch);
         partition.set_bounds(topic.bounds(index));
+        let is_witness = image.state().weighs_witnesses() && decided.replicas.len() > 1;
+        let was_absent =
+            topic.open_risk(index).is_some_and(|risk| risk.absent.contains(&self.node));
+        partition.set_witness(is_witness, is_witness && was_absent);
         partition.assign(
             self.node,
             Assignment {

@@ -3,13 +3,14 @@
 use super::super::data_dir::rename_aside;
 use super::{Fetchers, Reconciler};
 use crate::env::chores::Chores;
-use crate::env::disk::Disk;
+use crate::env::disk::{Disk, OpenMode};
 use crate::log::checkpoint::{self, PARTITION_METADATA, resembles};
 use crate::log::{self, remove_dir};
 use crate::metadata::Image;
 use crate::metadata::state::{LeaderRecoveryState, Topic};
 use crate::partition::Partition;
 use crate::types::mutant::Planted;
+use crate::types::version::Feature;
 use crate::types::{TopicId, TopicPartition};
 use std::collections::BTreeSet;
 use std::io;
@@ -75,16 +76,20 @@ impl<F: Fetchers> Reconciler<F> {
             return Ok(false);
         }
         let checks = !Planted::CheckpointsTrusted.is_active();
+        // It may be of an older topic of this name. With peers, nothing has to be guessed.
+        let unnamed = || {
+            let is_sole = topic.partitions().any(|(_, one)| one.replicas.len() == 1);
+            let is_known = self.shared.has_durable_offsets(topic.id, dir);
+            if is_known || is_sole { topic.id } else { TopicId([0; 16]) }
+        };
         let owner = match checkpoint::read_topic_id(&self.disk, dir) {
             Ok(Some(found)) if found == topic.id => return Ok(true),
             Ok(Some(found)) if !(checks && resembles(found, topic.id)) => found,
+            Ok(None) if self.shared.supports(Feature::CheckedFiles) && self.has_records(dir)? => {
+                checkpointed.unwrap_or_else(unnamed)
+            }
             Ok(_) => checkpointed.unwrap_or(topic.id),
-            Err(log::Error::Malformed { .. }) if checks => checkpointed.unwrap_or_else(|| {
-                // It may be of an older topic of this name. With peers, nothing has to be guessed.
-                let is_sole = topic.partitions().any(|(_, one)| one.replicas.len() == 1);
-                let is_known = self.shared.has_durable_offsets(topic.id, dir);
-                if is_known || is_sole { topic.id } else { TopicId([0; 16]) }
-            }),
+            Err(log::Error::Malformed { .. }) if checks => checkpointed.unwrap_or_else(unnamed),
             Err(error) if error.is_disk_fault() && checkpointed == Some(topic.id) => topic.id,
             Err(error) => return Err(io::Error::other(error.to_string())),
         };
@@ -103,6 +108,16 @@ impl<F: Fetchers> Reconciler<F> {
             dir = %dir.display(), aside = %aside.display(),
             "the directory belongs to an older topic of this name; it was set aside"
         );
+        Ok(false)
+    }
+
+    /// False for what a crash leaves of a new log, whose topic id is written last.
+    fn has_records(&self, dir: &Path) -> io::Result<bool> {
+        for entry in self.disk.list(dir)?.iter().filter(|entry| entry.name.ends_with(".log")) {
+            if self.disk.open(&dir.join(&entry.name), OpenMode::Read)?.len()? > 0 {
+                return Ok(true);
+            }
+        }
         Ok(false)
     }
 

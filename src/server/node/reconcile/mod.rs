@@ -138,6 +138,13 @@ impl<F: Fetchers> Reconciler<F> {
         if upgraded || caught_up {
             self.write_checkpoints();
         }
+        if let Some(discards) = self.shared.discards()
+            && !evidence.has_suspects()
+            && self.failed_count() == 0
+            && let Err(error) = discards.clear()
+        {
+            purlin_base::warn!(%error, "after the next start, elections may wait for a second replica");
+        }
     }
 
     fn apply_changes(&self, image: &Image, delta: &Delta) {

@@ -284,6 +284,9 @@ impl<F: Fetchers> Reconciler<F> {
         let redundancy = if is_sole { Redundancy::Sole } else { Redundancy::Replicated };
         let (partition, report) =
             Partition::open_with(options, redundancy).map_err(|error| error.to_string())?;
+        if self.shared.discards().is_some_and(|discards| discards.includes(&name.to_string())) {
+            self.petitions.evidence.suspect((topic.id, name.partition));
+        }
         if let Some(compacted) = known.compacted {
             partition.restore_compacted_offset(compacted);
         }

@@ -2,7 +2,7 @@
 
 use super::super::clock::CheckedClock;
 use super::super::reconcile::Reconciler;
-use super::super::{defaults, health, history};
+use super::super::{commits, defaults, health, history};
 use super::{Host, Outbox};
 use crate::env::clock::Clock as _;
 use crate::log::compact::Compacted;
@@ -59,10 +59,23 @@ impl Upkeep {
         }
     }
 
+    /// The time that this node would stamp; `None` until it has read another clock.
+    #[doc(hidden)]
+    pub fn time(&self) -> Option<TimestampMs> {
+        let now = self.clock.now();
+        self.clock.expiry_time(now).map(|_| now)
+    }
+
     /// One retention pass. Returns the log starts to propose.
     #[must_use]
     pub fn retain(&self, has_lease: bool) -> Vec<AdvanceBounds> {
         history::retain(&self.reconciler, &self.image, has_lease)
+    }
+
+    /// The commits of older epochs to propose.
+    #[doc(hidden)]
+    pub fn commits(&self) -> Vec<AdvanceBounds> {
+        commits::withheld(&self.reconciler.table, &self.image)
     }
 
     /// The compaction horizons to propose before a turn of the cleaner.

@@ -1,0 +1,103 @@
+//! `purlin log export`.
+
+use crate::cli::failure::Failure;
+use crate::cli::json_record::{self, Schemas};
+use crate::cli::text::counted;
+use crate::client::consumer::ConsumerRecord;
+use crate::env::disk::RealDisk;
+use crate::limits::CLI_WRITE_BUFFER_BYTES;
+use crate::log::checkpoint::META_PROPERTIES;
+use crate::log::{Quarantined, list_quarantine};
+use crate::protocol::records::decode_records;
+use crate::types::TopicPartition;
+use bytes::Bytes;
+use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
+use std::io::{self, BufWriter, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Flags of `log export`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "The lines have the form of `consume -o jsonl`, which `produce -i json` reads. Review them first: \
+    they can include aborted and unacknowledged records, and some that a producer has sent again."
+)]
+pub(in crate::cli) struct ExportArgs {
+    /// Data directory; its node may be running
+    #[arg(long, value_name = "DIR", env = "PURLIN_DATA_DIR")]
+    data_dir: PathBuf,
+    /// Only this partition, such as orders-0; may be repeated
+    #[arg(long, value_name = "TOPIC-N", value_parser = partition)]
+    partition: Vec<TopicPartition>,
+    /// Also files that health does not report: acknowledged losses, and torn, corrupt or divergent ranges
+    #[arg(long)]
+    all: bool,
+}
+
+fn partition(text: &str) -> Result<TopicPartition, &'static str> {
+    TopicPartition::parse(text).ok_or("write TOPIC-N, such as orders-0")
+}
+
+pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
+    if let Err(error) = std::fs::metadata(args.data_dir.join(META_PROPERTIES)) {
+        let cause = format!("{} is no data directory: {error}", args.data_dir.display());
+        return Err(Failure::new(cause, "check the path"));
+    }
+    let files = list_quarantine(Arc::new(RealDisk), &args.data_dir);
+    let mut files = files.map_err(|error| Failure::new(error.to_string(), "check the disk"))?;
+    files.sort_by(|a, b| (&a.log, a.from, a.time).cmp(&(&b.log, b.from, b.time)));
+    let mut out = BufWriter::with_capacity(CLI_WRITE_BUFFER_BYTES, io::stdout().lock());
+    let mut omitted = 0;
+    for file in &files {
+        let is_chosen = |name: &_| args.partition.is_empty() || args.partition.contains(name);
+        match TopicPartition::parse(&file.log).filter(is_chosen) {
+            Some(name) if args.all || file.reason.is_loss() => export(file, &name, &mut out)?,
+            Some(_) => omitted += 1,
+            None => {}
+        }
+    }
+    if omitted > 0 {
+        eprintln!("--all adds {}", counted(omitted, "file"));
+    }
+    Ok(())
+}
+
+fn export(file: &Quarantined, name: &TopicPartition, out: &mut impl Write) -> io::Result<()> {
+    let topic: Arc<str> = name.topic.as_str().into();
+    let (mut count, mut end) = (0, file.from);
+    let corrupt = file.read_batches(&RealDisk, &mut |header, batch| {
+        end = header.next_offset();
+        if header.is_control() {
+            return Ok(());
+        }
+        let records = decode_records(&Bytes::copy_from_slice(batch), DECOMPRESSED_BYTES_MAX);
+        for record in records.map_err(io::Error::other)? {
+            let record = record.map_err(io::Error::other)?;
+            let record = ConsumerRecord {
+                topic: Arc::clone(&topic),
+                partition: name.partition.0,
+                offset: header.base_offset.plus(record.offset_delta.into()),
+                timestamp: header.record_timestamp(record.timestamp_delta),
+                timestamp_kind: header.timestamp_kind(),
+                leader_epoch: header.leader_epoch,
+                key: record.key,
+                value: record.value,
+                headers: record.headers,
+            };
+            json_record::write(&record, Schemas::default(), out)?;
+            writeln!(out)?;
+            count += 1;
+        }
+        Ok(())
+    })?;
+    out.flush()?;
+    let mut summary = format!("{}: {}", file.path.display(), counted(count, "record"));
+    if corrupt > 0 {
+        summary += &format!("; {corrupt} bytes are corrupt");
+    }
+    if end < file.upto {
+        summary += &format!("; offsets {end} to {} are missing", file.upto.0 - 1);
+    }
+    eprintln!("{summary}");
+    Ok(())
+}

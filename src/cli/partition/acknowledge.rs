@@ -1,0 +1,51 @@
+//! `purlin partition acknowledge-loss`.
+
+use crate::cli::connect::Connect;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Output, table};
+use crate::cli::selection::{self, Selection};
+use crate::client::Admin;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Flags of `partition acknowledge-loss`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Clears possible_loss, records_lost and committed_truncated on the running nodes. Run \
+    `purlin log export` first: acknowledged files go early when the quarantine is full."
+)]
+pub(in crate::cli) struct AcknowledgeArgs {
+    /// Topics, or some of their partitions
+    #[arg(value_name = "TOPIC[:N,…]", value_parser = Selection::argument, required_unless_present = "all")]
+    topics: Vec<Selection>,
+    /// Every partition, also of deleted topics
+    #[arg(long, conflicts_with = "topics")]
+    all: bool,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Serialize)]
+struct Row {
+    topic: String,
+    partition: i32,
+}
+
+pub(super) async fn run(args: AcknowledgeArgs) -> Result<(), Failure> {
+    let cluster = args.connect.cluster_to_change().await?;
+    let admin = Admin::new(Arc::clone(&cluster));
+    let chosen = Some(selection::resolve(&admin, &args.topics).await?).filter(|_| !args.all);
+    let mut cleared = BTreeSet::new();
+    for node in cluster.snapshot().brokers.keys() {
+        cleared.extend(admin.acknowledge_loss(*node, chosen.clone()).await?);
+    }
+    let rows: Vec<_> =
+        cleared.into_iter().map(|(topic, partition)| Row { topic, partition }).collect();
+    args.output.list(&rows, || match rows.as_slice() {
+        [] => Ok("no loss is reported\n".to_owned()),
+        rows => table(&["topic", "partition"], rows),
+    })
+}

@@ -1,0 +1,84 @@
+//! Serves `purlin partition acknowledge-loss`.
+
+use crate::env::spawn;
+use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
+use crate::log::{self, Shared};
+use crate::metadata::Handle;
+use crate::metadata::state::bounds::{Advance, AdvanceBounds, Bound};
+use crate::types::TopicPartition;
+use crate::types::version::Feature;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Partitions by topic, or all.
+type Chosen = Option<BTreeMap<String, Vec<i32>>>;
+
+fn includes(chosen: &Chosen, name: &TopicPartition) -> bool {
+    chosen.as_ref().is_none_or(|chosen| {
+        chosen.get(name.topic.as_str()).is_some_and(|all| all.contains(&name.partition.0))
+    })
+}
+
+/// Clears the risky elections, and the losses in this node's quarantine. Returns their partitions.
+pub(super) async fn acknowledge(
+    metadata: &Handle,
+    logs: &Arc<Shared>,
+    chosen: Chosen,
+) -> Result<Vec<(String, i32)>, String> {
+    let mut cleared = in_metadata(metadata, &chosen).await?;
+    let logs = Arc::clone(logs);
+    let files = spawn::blocking("acknowledge loss", move || in_quarantine(&logs, &chosen)).await;
+    cleared.extend(files.ok_or("see the node's log")?.map_err(|error| error.to_string())?);
+    for partition in &cleared {
+        purlin_base::warn!(%partition, "an operator acknowledged a loss");
+    }
+    Ok(cleared.into_iter().map(|name| (name.topic.to_string(), name.partition.0)).collect())
+}
+
+async fn in_metadata(metadata: &Handle, chosen: &Chosen) -> Result<Vec<TopicPartition>, String> {
+    let image = metadata.image();
+    image.state().metadata_version().require(Feature::Witnesses, "acknowledging a loss")?;
+    let all =
+        image.topics().flat_map(|topic| topic.partitions().map(move |(index, _)| (topic, index)));
+    let risky = all.filter(|(topic, index)| topic.had_unacknowledged_risk(*index)).filter_map(
+        |(topic, index)| {
+            let name = TopicPartition::new(topic.name.clone(), index);
+            // The epoch keeps this from covering a later election.
+            let advance = Advance::new(
+                topic.id,
+                index,
+                topic.partition(index)?.leader_epoch,
+                Bound::LossAcknowledged,
+            );
+            includes(chosen, &name).then_some((name, advance))
+        },
+    );
+    let (names, advances): (Vec<_>, Vec<_>) = risky.unzip();
+    let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+    let committed = metadata.advance_bounds(AdvanceBounds::batches(advances), deadline).await;
+    committed.map_err(|error| error.to_string())?;
+    let image = metadata.image();
+    let is_open = |name: &&TopicPartition| {
+        image
+            .topic_by_name(name.topic.as_str())
+            .is_some_and(|topic| topic.had_unacknowledged_risk(name.partition))
+    };
+    match names.iter().find(is_open) {
+        Some(name) => Err(format!("{name} has just changed its leader; run this command again")),
+        None => Ok(names),
+    }
+}
+
+fn in_quarantine(logs: &Shared, chosen: &Chosen) -> Result<Vec<TopicPartition>, log::Error> {
+    logs.refresh_quarantine()?;
+    let mut cleared = Vec::new();
+    for file in logs.integrity().quarantined.iter().filter(|file| file.reason.is_loss()) {
+        if let Some(name) = TopicPartition::parse(&file.log).filter(|name| includes(chosen, name)) {
+            logs.acknowledge_loss(file)?;
+            cleared.push(name);
+        }
+    }
+    Ok(cleared)
+}
