@@ -2,6 +2,7 @@
 //! Run it with `tests/tier clients`.
 
 mod bucket;
+mod clocks;
 mod compaction;
 mod conformance;
 mod connect;

@@ -16,6 +16,7 @@ mod lifecycle;
 mod listeners;
 mod nodes;
 mod operations;
+mod pipelining;
 mod progress;
 mod queues;
 mod quorum_faults;
@@ -33,6 +34,7 @@ mod threads;
 mod tiering;
 mod transactions;
 mod wal;
+mod witnesses;
 
 use purlin_test_support as common;
 use purlin_test_support::seed;

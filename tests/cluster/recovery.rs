@@ -46,7 +46,7 @@ fn cluster(replicas: i32) -> Cluster {
     cluster
 }
 
-fn segment(node: &Node, partition: i32) -> PathBuf {
+pub fn segment(node: &Node, partition: i32) -> PathBuf {
     node.data().join(format!("logs/t-{partition}/{:020}.log", 0))
 }
 
@@ -61,14 +61,20 @@ pub fn kill_all(cluster: &mut Cluster) {
     cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
 }
 
-/// Stops a node, copies its directory, and lets it catch up again.
-pub fn back_up(cluster: &mut Cluster, id: i32) -> PathBuf {
-    let node = cluster.node(id);
-    assert!(node.terminate().success());
+/// Copies the directory of a stopped or frozen node.
+pub fn snapshot(node: &Node) -> PathBuf {
     let copy = node.data().with_extension("copy");
     assert!(
         Command::new("cp").arg("-a").arg(node.data()).arg(&copy).status().expect("cp").success()
     );
+    copy
+}
+
+/// Stops a node, copies its directory, and lets it catch up again.
+pub fn back_up(cluster: &mut Cluster, id: i32) -> PathBuf {
+    let node = cluster.node(id);
+    assert!(node.terminate().success());
+    let copy = snapshot(node);
     node.restart();
     cluster.wait_in_sync(LIMIT);
     copy

@@ -118,6 +118,15 @@ impl Cluster {
         cluster
     }
 
+    /// Starts these stopped nodes at the same time, and waits until they are ready.
+    pub fn restart_together(&mut self, ids: &[i32]) {
+        std::thread::scope(|scope| {
+            for node in self.nodes.iter_mut().filter(|node| ids.contains(&id_of(node.ready()))) {
+                scope.spawn(|| node.restart());
+            }
+        });
+    }
+
     /// Three nodes outlive the loss of one as soon as three of them vote, which is a little after
     /// they are ready; until then the metadata hang on the first node alone.
     pub fn wait_for_voters(&self) {

@@ -1,15 +1,18 @@
-//! Producers that repeat until they are told, and readers that go on from where they were.
+//! Producers that pipeline and retry as librdkafka does, and readers that go on from where they were.
 
 use super::node::dir_of;
 use super::{Event, Id, Sim, TOPIC, Waiting};
 use bytes::Bytes;
-use purlin::partition::{Acks, Isolation, ReadRequest};
+use purlin::log::AppendError;
+use purlin::partition::{Acks, Error, Isolation, ReadRequest};
+use purlin::protocol::ErrorCode;
 use purlin::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
 use purlin::types::invariant as catalogue;
 use purlin::types::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs,
     TopicId,
 };
+use purlin_replication::partition::rejected::{Sent, Topic};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -19,6 +22,8 @@ use tokio::time::Instant;
 const IN_FLIGHT_MAX: u64 = 3;
 const ANSWER_MS: i64 = 500;
 const RETRY_MS: i64 = 25;
+/// Between pipelined batches, so that a node can become the leader there.
+const SPACING_MS: i64 = 3;
 /// Hours before the clocks of all nodes: a broker refuses what is an hour ahead of its own.
 const WRITTEN_MS: i64 = 1_699_900_000_000;
 /// Batches that are kept for the end, to see that every partition takes writes again.
@@ -44,8 +49,8 @@ struct Lane {
     connection: Option<(NodeId, u32)>,
     attempts: u64,
     arrives_ms: i64,
-    /// Whether a batch was acknowledged, so that the producer is remembered.
-    known: bool,
+    /// Metadata with an older leader epoch is ignored.
+    leader_epoch: Option<LeaderEpoch>,
 }
 
 /// One idempotent producer.
@@ -116,9 +121,25 @@ pub fn decode(bytes: &Bytes) -> Vec<(i64, LeaderEpoch, Id)> {
     found
 }
 
+/// Every other error of these runs is retriable.
+fn code_of(error: &Error) -> ErrorCode {
+    match error {
+        Error::Append(AppendError::OutOfOrderSequence(_)) => ErrorCode::OutOfOrderSequenceNumber,
+        _ => ErrorCode::NotLeaderOrFollower,
+    }
+}
+
 impl Sim {
     /// Who leads, as some node believes.
     pub fn leader_seen(&mut self, topic: TopicId, partition: PartitionIndex) -> Option<NodeId> {
+        Some(self.leadership_seen(topic, partition)?.0)
+    }
+
+    fn leadership_seen(
+        &mut self,
+        topic: TopicId,
+        partition: PartitionIndex,
+    ) -> Option<(NodeId, LeaderEpoch)> {
         let asked = NodeId(
             1 + i32::try_from(self.below(u64::try_from(self.plan.nodes).expect("few")))
                 .expect("few"),
@@ -128,7 +149,8 @@ impl Sim {
             return None;
         }
         let state = &self.group.log[node.applied].state;
-        state.topic_by_id(topic)?.partition(partition)?.leader
+        let decided = state.topic_by_id(topic)?.partition(partition)?;
+        Some((decided.leader?, decided.leader_epoch))
     }
 
     pub fn batches_wanted(&self) -> u64 {
@@ -150,10 +172,7 @@ impl Sim {
             let resend = entry.again || (late && !entry.window.is_empty());
             // Never further ahead of the oldest open batch than the broker remembers.
             let oldest = entry.window.keys().next().copied().unwrap_or(entry.next_number);
-            // Of a producer that it does not know a broker takes any sequence, as Kafka's does: so
-            // nothing goes beside the first batch.
-            let most = if entry.known { IN_FLIGHT_MAX } else { 1 };
-            let room = entry.next_number - oldest < most;
+            let room = entry.next_number - oldest < IN_FLIGHT_MAX;
             if !resend && room && entry.next_number < wanted {
                 producer.build(lane, count);
             }
@@ -172,10 +191,16 @@ impl Sim {
     /// Sends what is new, or everything again, in order.
     fn transmit(&mut self, at: usize, lane: usize, again: bool) {
         let partition = i32::try_from(lane).expect("few");
-        let Some(node) = self.leader_seen(TOPIC, PartitionIndex(partition)) else { return };
+        let Some((node, epoch)) = self.leadership_seen(TOPIC, PartitionIndex(partition)) else {
+            return;
+        };
         let now_ms = self.now_ms;
         let connection = (node, self.node(node).boot);
         let entry = &mut self.producers[at].lanes[lane];
+        if entry.leader_epoch > Some(epoch) {
+            return;
+        }
+        entry.leader_epoch = Some(epoch);
         let again = again || entry.connection.is_some_and(|before| before != connection);
         entry.connection = Some(connection);
         entry.again = false;
@@ -190,17 +215,27 @@ impl Sim {
             }
         }
         // A connection keeps the order.
-        let arrives = self.now_ms + 1 + self.below(self.plan.delay_ms_max);
-        let entry = &mut self.producers[at].lanes[lane];
-        let arrives = arrives.max(entry.arrives_ms);
-        entry.arrives_ms = arrives;
+        let sent_ms = self.now_ms + 1 + self.below(self.plan.delay_ms_max);
         for number in due {
+            let entry = &mut self.producers[at].lanes[lane];
+            let arrives = sent_ms.max(entry.arrives_ms + SPACING_MS);
+            entry.arrives_ms = arrives;
             if !self.calm && self.rng.chance(self.plan.loss_percent) {
                 // A connection that breaks loses all that comes behind, too.
                 self.producers[at].lanes[lane].again = true;
                 return;
             }
-            self.at(arrives, Event::Produce { producer: at, node, partition, number, attempt });
+            self.at(
+                arrives,
+                Event::Produce {
+                    producer: at,
+                    node,
+                    boot: connection.1,
+                    partition,
+                    number,
+                    attempt,
+                },
+            );
         }
     }
 
@@ -210,12 +245,19 @@ impl Sim {
         let Some(batch) = self.producers[at].lanes[lane].window.get(&number) else { return };
         let bytes = batch.bytes.clone();
         let index = PartitionIndex(partition);
-        let taken = if self.node(node).up { self.node(node).partition(index) } else { None };
+        let (taken, table) = (self.node(node).partition(index), self.node(node).table.clone());
+        let sent = Sent::of(&Topic::Id(TOPIC), index, &bytes).expect("it has a producer");
         let runtime = Rc::clone(&self.runtime);
         let _inside = runtime.enter();
-        let result = taken.map(|one| one.append(bytes, Acks::All).map(|appended| (one, appended)));
+        let result = taken.ok_or(Error::NotLeader).and_then(|one| {
+            if !table.rejected().admits(&sent, &one) {
+                return Err(AppendError::OutOfOrderSequence("held back".to_owned()).into());
+            }
+            one.append(bytes, Acks::All).map(|appended| (one, appended))
+        });
         match result {
-            Some(Ok((one, appended))) => {
+            Ok((one, appended)) => {
+                table.rejected().appended(&sent);
                 let base_offset = appended.base_offset;
                 // The producer gives up by itself.
                 let deadline = Instant::now() + Duration::from_secs(3_600);
@@ -226,21 +268,29 @@ impl Sim {
                     number,
                     attempt,
                     base_offset,
+                    sent,
                     committed,
                 };
                 self.node_mut(node).waiting.push(waiting);
             }
-            refused => {
-                if let Some(Err(error)) = refused {
-                    self.tell(|| format!("  {error}"));
-                }
+            Err(error) => {
+                self.tell(|| format!("  {error}"));
+                // On this code librdkafka fails for good, or changes its epoch and repeats records.
+                let is_safe = table.rejected().failed(&sent, code_of(&error))
+                    != ErrorCode::OutOfOrderSequenceNumber;
+                let is_read = self.producers[at].lanes[lane].attempts == attempt;
+                self.broken(catalogue::check(
+                    catalogue::Invariant::EventuallyWritable,
+                    is_safe || !is_read,
+                    || format!("OutOfOrder: {error}"),
+                ));
                 self.answer(at, partition, number, attempt, Err(()));
             }
         }
         self.settle(node);
     }
 
-    fn answer(
+    pub fn answer(
         &mut self,
         producer: usize,
         partition: i32,
@@ -268,6 +318,9 @@ impl Sim {
             match wait.committed.as_mut().poll(&mut context) {
                 Poll::Pending => self.node_mut(id).waiting.push(wait),
                 Poll::Ready(outcome) => {
+                    if let Err(error) = &outcome {
+                        self.node(id).table.rejected().failed(&wait.sent, code_of(error));
+                    }
                     let answer = outcome.map(|()| wait.base_offset.0).map_err(|_| ());
                     if answer.is_ok() {
                         self.acknowledge(&wait);
@@ -307,7 +360,6 @@ impl Sim {
         let lane = &mut self.producers[at].lanes[usize::try_from(partition).expect("from zero")];
         match answer {
             Ok(_) => {
-                lane.known = true;
                 lane.window.remove(&number);
             }
             Err(()) => {

@@ -77,6 +77,10 @@ impl Sim {
                 self.node_mut(NodeId(*node)).hung_until_ms = self.now_ms + for_ms;
                 None
             }
+            FaultKind::Late { node, for_ms } => {
+                self.node_mut(NodeId(*node)).late_until_ms = self.now_ms + for_ms;
+                None
+            }
             FaultKind::Backup { node } => {
                 self.back_up(NodeId(*node));
                 None

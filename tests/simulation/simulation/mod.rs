@@ -30,6 +30,7 @@ use purlin::metadata::state::{Command, Response};
 use purlin::rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
 use purlin::types::invariant::{EpochLeaders, Violation};
 use purlin::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_replication::partition::rejected::Sent;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::pin::Pin;
@@ -166,6 +167,8 @@ pub enum Event {
     Produce {
         producer: usize,
         node: NodeId,
+        /// The process that the connection leads to.
+        boot: u32,
         partition: i32,
         number: u64,
         attempt: u64,
@@ -248,6 +251,7 @@ pub struct Waiting {
     pub number: u64,
     pub attempt: u64,
     pub base_offset: Offset,
+    pub sent: Sent,
     /// `Partition::committed`.
     pub committed: Pin<Box<dyn Future<Output = Result<(), purlin::partition::Error>>>>,
 }
@@ -343,7 +347,9 @@ impl Sim {
             match &self.state {
                 Some(workload) if workload.ending.is_over => break,
                 // It has deadlines of its own.
-                Some(_) if self.events <= EVENTS_MAX => {}
+                Some(_)
+                    if self.events
+                        <= EVENTS_MAX * (1 + (self.last_return_ms() / END_MS).unsigned_abs()) => {}
                 None if self.violation.is_none() && self.is_done() => return self.finish(),
                 _ if self.now_ms > END_MS || self.events > EVENTS_MAX => return self.stuck(),
                 _ => {}
@@ -361,6 +367,11 @@ impl Sim {
         self.happen(event);
         self.heed_model();
         true
+    }
+
+    /// When the last late node may start.
+    pub fn last_return_ms(&self) -> i64 {
+        self.nodes.iter().map(|node| node.late_until_ms).max().unwrap_or(0)
     }
 
     pub fn at(&mut self, at_ms: i64, event: Event) {
@@ -475,8 +486,12 @@ impl Sim {
                 self.probed(controller, term, node, epoch);
             }
             Event::Suspect { node } => self.suspect(node),
-            Event::Produce { producer, node, partition, number, attempt } => {
-                self.produce(producer, node, partition, number, attempt);
+            Event::Produce { producer, node, boot, partition, number, attempt } => {
+                if self.node(node).up && self.node(node).boot == boot {
+                    self.produce(producer, node, partition, number, attempt);
+                } else {
+                    self.answer(producer, partition, number, attempt, Err(()));
+                }
             }
             Event::Produced { producer, partition, number, attempt, answer } => {
                 self.produced(producer, partition, number, attempt, answer);

@@ -60,6 +60,8 @@ pub struct Node {
     pub backup: Option<MemoryDisk>,
     /// The next boot loses power after so many changes to the disk.
     pub boot_changes_max: Option<u64>,
+    /// No boot begins before this.
+    pub late_until_ms: i64,
     /// No flush completes before this.
     pub hung_until_ms: i64,
     cores: BTreeMap<NodeId, Core>,
@@ -121,6 +123,7 @@ impl Node {
             ready: false,
             backup: None,
             boot_changes_max: None,
+            late_until_ms: 0,
             hung_until_ms: 0,
             cores: BTreeMap::new(),
             throttle: Arc::new(Mutex::new(Throttle::new(u64::MAX / 2_000, 0))),
@@ -159,7 +162,7 @@ impl Node {
         TimestampMs(self.clock.now().0 + now_ms - self.clock_at_ms)
     }
 
-    fn set_time(&mut self, now_ms: i64) {
+    pub fn set_time(&mut self, now_ms: i64) {
         if now_ms > self.clock_at_ms {
             self.clock.advance(now_ms - self.clock_at_ms);
             self.clock_at_ms = now_ms;
@@ -221,6 +224,10 @@ impl Sim {
         let node = self.node_mut(id);
         if is_absent || (node.up && node.boot > 0) {
             return;
+        }
+        if node.late_until_ms > now_ms {
+            let at_ms = node.late_until_ms;
+            return self.at(at_ms, Event::Boot { node: id });
         }
         node.up = true;
         node.boot += 1;
@@ -333,7 +340,11 @@ impl Sim {
         if !node.up || node.boot != boot {
             return;
         }
-        node.ready |= node.host.as_ref().is_some_and(Host::is_ready);
+        let commits = node.host.iter().flat_map(|host| host.upkeep().commits()).collect();
+        self.propose_bounds(id, commits);
+        let has_time = self.state.is_none() || self.node(id).ready || self.compare_clocks(id);
+        let node = self.node_mut(id);
+        node.ready |= has_time && node.host.as_ref().is_some_and(Host::is_ready);
         let reports: Vec<_> = node.host.iter().flat_map(Host::log_reports).collect();
         let beat = Beat {
             node_id: id,

@@ -38,6 +38,8 @@ pub enum FaultKind {
     Kill { node: i32, back_after_ms: i64 },
     /// Every node loses power at the same moment.
     PowerCutAll { back_after_ms: i64 },
+    /// The node does not start again for so long.
+    Late { node: i32, for_ms: i64 },
     /// A process stands still, and goes on as if nothing had happened.
     Pause { node: i32, for_ms: i64 },
     /// Nothing passes from one node to another; the way back stays open.

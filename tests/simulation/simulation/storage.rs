@@ -6,8 +6,11 @@ use super::{Event, Sim};
 use purlin::env::disk::{Disk as _, OpenMode};
 use purlin::env::disk_memory::MemoryDisk;
 use purlin::log::read_small;
-use purlin::types::NodeId;
+use purlin::protocol::records::BatchIter;
+use purlin::types::{LeaderEpoch, NodeId};
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 const BLOCK_BYTES: usize = 128;
@@ -21,6 +24,8 @@ pub enum Target {
     LastSegment,
     /// The last bytes of the last segment that has any.
     Tail,
+    /// The first batch of the newest leader epoch.
+    EpochStart,
     /// One file of the node, whatever its name.
     AnyFile,
     /// Every file of one kind that the node has.
@@ -117,6 +122,9 @@ fn select(disk: &MemoryDisk, target: Target, partition: &Path, choice: usize) ->
         Target::MiddleSegment => segments.get(segments.len() / 2),
         Target::LastSegment => segments.last(),
         Target::Tail => segments.iter().rfind(|path| used(&contents(disk, path)) > 0),
+        Target::EpochStart => segments
+            .iter()
+            .min_by_key(|path| Reverse(newest_epoch(&contents(disk, path)).map(|it| it.0))),
         Target::AnyFile | Target::AnyKind => {
             let mut files = ending(Path::new(DATA), "");
             let kind =
@@ -141,6 +149,15 @@ fn contents(disk: &MemoryDisk, path: &Path) -> Vec<u8> {
 /// The length without the preallocated space that follows the last batch of a segment.
 fn used(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
+}
+
+/// A segment's newest epoch, and the bytes of its first batch.
+fn newest_epoch(bytes: &[u8]) -> Option<(LeaderEpoch, Range<usize>)> {
+    let batches = BatchIter::new(bytes).map_while(Result::ok).scan(0, |end, (header, raw)| {
+        *end += raw.len();
+        Some((header.leader_epoch, *end - raw.len()..*end))
+    });
+    batches.min_by_key(|(epoch, _)| Reverse(*epoch))
 }
 
 /// Overwrites the file in place, or removes it, durably.
@@ -206,9 +223,13 @@ impl Sim {
         for path in paths {
             let mut bytes = contents(&disk, &path);
             let used = used(&bytes);
-            let from = if target == Target::Tail { used.saturating_sub(TAIL_BYTES) } else { 0 };
-            let at =
-                from + usize::try_from(self.below((used - from).max(1) as u64)).expect("small");
+            let within = match target {
+                Target::Tail => used.saturating_sub(TAIL_BYTES)..used,
+                Target::EpochStart => newest_epoch(&bytes).map_or(0..used, |it| it.1),
+                _ => 0..used,
+            };
+            let at = within.start
+                + usize::try_from(self.below(within.len().max(1) as u64)).expect("small");
             let bytes = match harm {
                 Harm::Deletion => None,
                 Harm::OlderVersion => read_small(&backup, &path).ok().flatten(),

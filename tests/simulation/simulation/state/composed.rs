@@ -95,6 +95,57 @@ impl Nemesis<'_> {
         self.harm(at_ms + 6 * STEP_MS, target, harm, moment);
     }
 
+    /// Extends the faults by `span_ms`, and returns when a sequence can begin.
+    fn extend(&mut self, span_ms: i64) -> i64 {
+        let at_ms = self.plan.calm_from_ms + 500;
+        self.plan.calm_from_ms = at_ms + span_ms;
+        at_ms
+    }
+
+    /// A leader crashes with uncommitted records. The others go on, and crash. The bad one is damaged,
+    /// and the good one returns late.
+    pub(super) fn sole_witness(&mut self, late_ms: i64) {
+        let at_ms = self.extend(SPAN_MS);
+        let [behind, bad, late] = self.assign(at_ms, 1);
+        for to in [bad, late] {
+            self.add(at_ms, Cut { from: behind, to, for_ms: 2 * STEP_MS });
+        }
+        self.add(at_ms, writes(4));
+        self.add(at_ms + STEP_MS, Kill { node: behind, back_after_ms: SPAN_MS });
+        self.add(at_ms + 600, Backup { node: bad });
+        let (target, harm) = pick(
+            self.rng,
+            &[
+                (Target::EpochStart, Harm::BitFlip),
+                (Target::EpochStart, Harm::ZeroedBlock),
+                (Target::Files(".wal"), Harm::BitFlip),
+                (Target::Everything, Harm::OlderVersion),
+            ],
+        );
+        let moment = pick(self.rng, &[Moment::KillAll, Moment::KillDuringBoot]);
+        self.add(at_ms + 1_800, Late { node: late, for_ms: late_ms });
+        self.harm(at_ms + 1_800, target, harm, moment);
+    }
+
+    /// The bad node leads an epoch that nobody copies, and is backed up. The next leader commits
+    /// older records in its place. All crash, and the backup returns.
+    pub(super) fn stale_epoch(&mut self) {
+        let at_ms = self.extend(5_000);
+        let [first, bad, last] = self.assign(at_ms, 1);
+        self.add(at_ms - 300, Quiet { for_ms: 5_300 });
+        self.add(at_ms, Cut { from: first, to: bad, for_ms: 2 * STEP_MS });
+        self.add(at_ms, writes(2));
+        for node in [first, last] {
+            self.add(at_ms, SlowMetadata { node, for_ms: 2_200 });
+        }
+        self.add(at_ms + STEP_MS, Kill { node: first, back_after_ms: STEP_MS });
+        self.add(at_ms + 300, writes(6));
+        self.add(at_ms + 450, Backup { node: bad });
+        self.add(at_ms + 450, Pause { node: bad, for_ms: 1_900 });
+        let end_ms = at_ms + between(self.rng, 3_000, 4_900);
+        self.harm(end_ms, Target::Everything, Harm::OlderVersion, Moment::KillAll);
+    }
+
     /// Records are deleted while one replica is down. The others crash, and all start.
     fn missed_deletion(&mut self, at_ms: i64) {
         let rank = self.rng.below(3) as usize;

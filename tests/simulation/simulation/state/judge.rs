@@ -178,13 +178,17 @@ impl Sim {
         world.is_calm.set(true);
         self.nodes.iter_mut().for_each(|node| node.interrupts.clear());
         let probe = self.start_client(Box::pin(clients::probe(world)));
-        self.workload_mut().ending = Ending { since_ms: self.now_ms, probe, ..Ending::default() };
+        self.workload_mut().ending =
+            Ending { since_ms: self.now_ms.max(self.last_return_ms()), probe, ..Ending::default() };
         self.after(REVIEW_MS, Event::State(Step::Review));
     }
 
     pub(super) fn review(&mut self) {
         self.after(REVIEW_MS, Event::State(Step::Review));
         self.operate();
+        if self.now_ms < self.last_return_ms() && self.nodes.iter().any(|node| !node.up) {
+            return;
+        }
         let workload = self.workload();
         let elapsed_ms = self.now_ms - workload.ending.since_ms;
         let (missing, limit_ms) = if workload.clients[workload.ending.probe].is_some() {
@@ -324,6 +328,9 @@ impl Sim {
         let world = self.world();
         let verdict = world.model.borrow().verdict();
         world.anomalies.borrow_mut().extend(verdict);
+        self.nodes
+            .iter_mut()
+            .for_each(|node| node.late_until_ms = node.late_until_ms.min(self.now_ms));
         let mut absent = None;
         match world.swarm.finale {
             Finale::Lose(node) if !self.workload().ending.in_finale => {

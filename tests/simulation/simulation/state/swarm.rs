@@ -46,6 +46,9 @@ features! {
     Composed 60,
     // An upgraded cluster that is not finalised, where replicas may diverge. Only on request.
     Version7 0,
+    LateReturns 20,
+    BootClock 10,
+    StaleEpoch 10,
 }
 
 /// A set of features.
@@ -300,7 +303,10 @@ pub(super) struct Nemesis<'a> {
 
 impl Plan {
     pub(in super::super) fn draw_state(&mut self, rng: &mut Seeded, focus: Focus) {
+        // A generator of their own keeps the last features from changing the other draws of a seed.
+        let mut own = Seeded::new(self.seed ^ 0x1a7e);
         let drawn = FEATURES.iter().filter(|(feature, percent)| {
+            let rng = if *feature as u32 > Feature::Version7 as u32 { &mut own } else { &mut *rng };
             let is_drawn = rng.chance(*percent);
             focus.with.has(*feature) || (is_drawn && !focus.without.has(*feature))
         });
@@ -346,6 +352,15 @@ impl Nemesis<'_> {
         }
         if self.swarm.has(Feature::Composed) {
             self.compose();
+        }
+        if self.swarm.has(Feature::StaleEpoch) {
+            self.stale_epoch();
+        }
+        if self.swarm.has(Feature::BootClock) {
+            self.boot_clock();
+        }
+        if self.swarm.has(Feature::LateReturns) {
+            self.late_return();
         }
     }
 
@@ -477,6 +492,26 @@ impl Nemesis<'_> {
     fn wrong_clock(&mut self, at_ms: i64) {
         let by_ms = pick(self.rng, &[1_800_000, 1_800_000, -1_800_000]);
         self.add(at_ms, FaultKind::ClockJump { node: self.bad, by_ms });
+    }
+
+    /// After an outage, the bad node starts with a wrong clock while another is down.
+    fn boot_clock(&mut self) {
+        let at_ms = between(self.rng, 300, self.plan.calm_from_ms - 2_000);
+        let (node, by_ms) = (self.bad, pick(self.rng, &[-30, -30, 30]) * 86_400_000);
+        self.add(at_ms, FaultKind::Kill { node: 1 + node % 3, back_after_ms: 2_000 });
+        self.add(at_ms + 200, FaultKind::PowerCutAll { back_after_ms: 100 });
+        self.add(at_ms + 201, FaultKind::ClockJump { node, by_ms });
+        self.add(at_ms + 1_900, FaultKind::ClockJump { node, by_ms: -by_ms });
+    }
+
+    /// A node that goes down stays down, for less than the five minutes of an election's wait.
+    fn late_return(&mut self) {
+        let for_ms = pick(self.rng, &[30_000, 30_000, 30_000, 30_000, 30_000, 90_000, 280_000]);
+        if self.rng.chance(50) {
+            return self.sole_witness(for_ms);
+        }
+        let (node, at_ms) = (self.node(), between(self.rng, 0, self.plan.calm_from_ms));
+        self.add(at_ms, FaultKind::Late { node, for_ms });
     }
 
     fn interruption(&mut self, at_ms: i64) {

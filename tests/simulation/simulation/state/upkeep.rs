@@ -7,7 +7,7 @@ use super::super::{Event, Sim};
 use super::Step;
 use super::port::Place;
 use super::rare::Rare;
-use super::swarm::Work;
+use super::swarm::{Feature, Work};
 use purlin::node::simulated::{Symptom, Upkeep};
 use purlin::partition::Partition;
 use purlin::types::NodeId;
@@ -16,6 +16,8 @@ use std::path::Path;
 
 /// How far the clock may advance during one step of background work.
 const OVERLAP_MS: i64 = 10;
+/// Clocks that differ by less count as equal.
+const CLOCK_TOLERANCE_MS: i64 = 10_000;
 
 fn is_about_storage(symptom: &Symptom) -> bool {
     !symptom.is_notice && !symptom.code.starts_with("clock_")
@@ -27,9 +29,7 @@ impl Sim {
         let Some(upkeep) = self.node(id).host.as_ref().map(|host| host.upkeep()) else { return };
         let (world, boot) = (self.world(), self.node(id).boot);
         let swarm = &world.swarm;
-        upkeep.compare_clocks(&|peer| {
-            self.reaches(id, peer).then(|| self.node(peer).time(self.now_ms))
-        });
+        self.compare_clocks(id);
         if self.has_wrong_clock(id) {
             world.count(Rare::WrongClock);
         }
@@ -64,6 +64,25 @@ impl Sim {
             self.node(id).host.iter().for_each(|host| host.checkpoint());
         }
         self.follow_metadata(id);
+    }
+
+    /// Returns whether the node knows the time. If so, it must not stamp records with an early one.
+    pub fn compare_clocks(&mut self, id: NodeId) -> bool {
+        let Some(upkeep) = self.node(id).host.as_ref().map(|host| host.upkeep()) else {
+            return false;
+        };
+        let now_ms = self.now_ms;
+        self.node_mut(id).set_time(now_ms);
+        upkeep.compare_clocks(&|peer| self.reaches(id, peer).then(|| self.node(peer).time(now_ms)));
+        let Some(time) = upkeep.time() else { return false };
+        let early_ms = WALL_MS + now_ms - time.0;
+        if early_ms > CLOCK_TOLERANCE_MS && !self.world().swarm.has(Feature::Version7) {
+            self.fail(
+                Invariant::LeaderCompleteness,
+                format!("EarlyStamp: node {id} is {early_ms} ms behind"),
+            );
+        }
+        true
     }
 
     pub fn is_bad(&self, id: NodeId) -> bool {

@@ -1,0 +1,78 @@
+//! Idempotent producers that keep running while leaders and clusters change.
+
+use crate::common::Node;
+use crate::common::cluster::Cluster;
+use crate::common::direct::{self, Direct};
+use crate::common::wait::eventually;
+use crate::recovery::{restore, snapshot};
+use purlin::protocol::ErrorCode;
+use purlin::protocol::messages::init_producer_id::InitProducerIdRequest;
+use purlin::protocol::records::{BatchBuilder, Compression};
+use purlin::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
+
+fn send(node: &mut Direct, topic: &str, id: ProducerId, sequence: i32) -> Result<i64, ErrorCode> {
+    let mut batch = BatchBuilder::new(Compression::None);
+    batch.append(TimestampMs(crate::common::now_ms()), None, Some(b"value"), &[]);
+    batch.set_producer(id, ProducerEpoch(0), Sequence(sequence));
+    let mut request = direct::produce(topic, 0, "", 30_000);
+    request.topic_data[0].partition_data[0].records = Some(batch.build());
+    node.send(&request, direct::PRODUCE_VERSION).expect("sent");
+    node.receive_produced().expect("a response")
+}
+
+fn new_producer(node: &Node) -> ProducerId {
+    let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+    let response = node.direct().call(&request, 2).expect("a response");
+    assert_eq!(response.error_code, ErrorCode::None);
+    response.producer_id
+}
+
+/// Node 2 rejects the batch `first`, and then comes to lead: as a follower, and as a new replica.
+fn becomes_leader_after(first: i32) {
+    let mut cluster = Cluster::start(2);
+    let id = new_producer(cluster.node(1));
+    for (topic, replicas) in [("follows", &[1, 2][..]), ("arrives", &[1])] {
+        cluster.fill_with(topic, replicas, "before\n");
+        let [mut old, mut new] = [1, 2].map(|node| cluster.node(node).direct());
+        (0..first).for_each(|sequence| assert!(send(&mut old, topic, id, sequence).is_ok()));
+        assert!(send(&mut new, topic, id, first).is_err_and(ErrorCode::is_retriable));
+        cluster.output(&format!("partition reassign {topic}:0 --to 2"));
+        let last = eventually("the new leader", || new.write(topic, "between").ok());
+        for later in first + 1..first + 3 {
+            let result = send(&mut new, topic, id, later);
+            assert!(result.is_err_and(ErrorCode::is_retriable), "{topic}: {result:?}");
+        }
+        for (sequence, offset) in (first..first + 3).zip(last + 1..) {
+            assert_eq!(send(&mut new, topic, id, sequence), Ok(offset));
+        }
+    }
+}
+
+#[test]
+fn a_new_leader_gives_a_pipelining_producer_no_reason_to_change_its_epoch() {
+    becomes_leader_after(2);
+}
+
+#[test]
+fn a_new_leader_takes_a_new_producers_batches_in_order() {
+    becomes_leader_after(0);
+}
+
+#[test]
+fn a_producer_that_outlives_its_cluster_is_no_duplicate_of_a_new_one() {
+    let of_another_cluster = new_producer(&Node::init(&[]));
+    let mut cluster = Cluster::start(1);
+    cluster.fill_with("t", &[1], "before\n");
+    let node = cluster.node(1);
+    assert_eq!(send(&mut node.direct(), "t", of_another_cluster, 0), Ok(1));
+
+    node.terminate();
+    let copy = snapshot(node);
+    node.restart();
+    let survivor = new_producer(node);
+    node.terminate();
+    restore(&copy, node.data());
+    node.restart();
+    let offsets = [new_producer(node), survivor].map(|id| send(&mut node.direct(), "t", id, 0));
+    assert_eq!(offsets, [Ok(2), Ok(3)]);
+}

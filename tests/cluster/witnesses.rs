@@ -1,0 +1,190 @@
+//! Nodes that return late or never, with what only they knew.
+
+use crate::common::cluster::Cluster;
+use crate::common::commands::well_text;
+use crate::common::direct;
+use crate::common::wait::{LIMIT, eventually};
+use crate::common::{Node, purlin};
+use crate::recovery::{restore, segment, snapshot};
+use rustix::process::Signal;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const READ: &str = "consume t --offset 0 -e -q";
+const HEALTH: [&str; 4] = ["cluster", "health", "-o", "json"];
+
+/// Longer than any wait for a replica that was not in sync.
+const LATE: Duration = Duration::from_secs(23);
+
+fn position(path: &Path, text: &str) -> Option<usize> {
+    std::fs::read(path).ok()?.windows(text.len()).rposition(|window| window == text.as_bytes())
+}
+
+fn flip(path: &Path, text: &str) -> bool {
+    let Some(at) = position(path, text) else { return false };
+    let mut bytes = std::fs::read(path).expect("readable");
+    bytes[at] ^= 1;
+    std::fs::write(path, bytes).is_ok()
+}
+
+/// Copies a running node's directory, once its segment has `last`.
+fn live_snapshot(node: &Node, last: &str) -> PathBuf {
+    eventually("the segment's write", || position(&segment(node, 0), last));
+    node.signal(Signal::STOP);
+    let copy = snapshot(node);
+    node.signal(Signal::CONT);
+    copy
+}
+
+fn wait_for_isr(cluster: &Cluster, isr: &[i32]) {
+    cluster.wait_until("the ISR", LIMIT, |view| view[&("t".to_owned(), 0)].isr == isr);
+}
+
+/// Node 3 is down, with an uncommitted record where nodes 1 and 2 have `first-of-epoch`.
+fn with_one_behind() -> Cluster {
+    let mut cluster =
+        Cluster::start_with(3, &["--set", "log.flush.offset.checkpoint.interval.ms=3600000"]);
+    cluster.fill_with("t", &[3, 1, 2], "common\n");
+    let mut leader = cluster.node(3).direct();
+    cluster.kill_together(&[1, 2]);
+    leader
+        .call(&direct::produce("t", 0, "uncommitted", 1), direct::PRODUCE_VERSION)
+        .expect("a response");
+    cluster.node(3).kill_nine();
+    cluster.restart_together(&[1, 2]);
+    wait_for_isr(&cluster, &[1, 2]);
+    cluster.produce("t", "first-of-epoch\n");
+    cluster
+}
+
+/// Nodes 1 and 3 start, and node 2 is late.
+fn assert_waits_for_node_2(mut cluster: Cluster) {
+    cluster.restart_together(&[1, 3]);
+    std::thread::sleep(LATE);
+    assert_eq!(cluster.view().expect("a view")[&("t".to_owned(), 0)].leader, None);
+    // A damaged witness does not lead when the wait ends either.
+    cluster.output("cluster config set purlin.election.wait.ms=0");
+    std::thread::sleep(Duration::from_secs(2));
+    cluster.wait_for_output(&HEALTH, "t-0 for node 2");
+    cluster.restart(2);
+    cluster.wait_healthy();
+    cluster.output("cluster verify t");
+    assert_eq!(cluster.output(READ), "common\nfirst-of-epoch\nlast-record\n");
+}
+
+fn wal_files(node: &Node) -> impl Iterator<Item = PathBuf> {
+    std::fs::read_dir(node.data().join("wal")).expect("listed").map(|it| it.expect("listed").path())
+}
+
+#[test]
+fn a_sole_witness_with_a_flipped_bit_at_the_start_of_an_epoch_waits() {
+    let mut cluster = with_one_behind();
+    cluster.produce("t", "last-record\n");
+    let path = segment(cluster.node(1), 0);
+    eventually("the segment's write", || position(&path, "last-record"));
+    cluster.kill_together(&[1, 2]);
+    // As for a large batch, which has no second copy there.
+    wal_files(cluster.node(1)).for_each(|path| std::fs::remove_file(path).expect("removed"));
+    assert!(flip(&path, "first-of-epoch"));
+    assert_waits_for_node_2(cluster);
+}
+
+/// As [`with_one_behind`]. Then all are down, and node 1's logs lack the acknowledged `last-record`.
+fn with_lost_record() -> Cluster {
+    let mut cluster = with_one_behind();
+    let copy = live_snapshot(cluster.node(1), "first-of-epoch");
+    cluster.produce("t", "last-record\n");
+    wait_for_isr(&cluster, &[1, 2]);
+    cluster.kill_together(&[1, 2]);
+    let data = cluster.node(1).data();
+    restore(&copy.join("logs"), &data.join("logs"));
+    std::fs::rename(copy.join("durable-offsets"), data.join("durable-offsets")).expect("restored");
+    cluster
+}
+
+#[test]
+fn a_sole_witness_with_a_flipped_bit_in_its_last_write_waits_also_after_another_crash() {
+    let mut cluster = with_lost_record();
+    assert!(wal_files(cluster.node(1)).any(|path| flip(&path, "last-record")));
+    cluster.restart_together(&[1, 3]);
+    cluster.kill_together(&[1, 3]);
+    assert_waits_for_node_2(cluster);
+}
+
+#[test]
+fn an_accepted_loss_is_exported_and_reported_until_it_is_acknowledged() {
+    let mut cluster = with_lost_record();
+    wal_files(cluster.node(1)).for_each(|path| std::fs::remove_file(path).expect("removed"));
+    cluster.restart_together(&[1, 3]);
+    cluster.wait_for_output(&HEALTH, "purlin partition elect TOPIC:N --unclean");
+    cluster.output("partition elect t:0 --unclean --yes");
+    cluster.wait_for_output(&HEALTH, "possible_loss");
+    cluster.restart(2);
+    cluster.wait_in_sync(LIMIT);
+    cluster.wait_for_output(&HEALTH, "t-0 offset 2");
+
+    let data = cluster.node(2).data().to_owned();
+    let export = |more: &[&str]| {
+        well_text(purlin().args(["log", "export", "--data-dir"]).arg(&data).args(more))
+    };
+    let exported = export(&[]);
+    let record: serde_json::Value = serde_json::from_str(&exported).expect("one record");
+    assert_eq!((&record["offset"], &record["value"]), (&2.into(), &"last-record".into()));
+    assert_eq!(cluster.json("partition acknowledge-loss t")[0]["topic"], "t");
+    cluster.wait_healthy();
+    assert!(!cluster.output("cluster health").contains("acknowledge-loss"));
+    assert_eq!((export(&[]), export(&["--all"])), (String::new(), exported));
+}
+
+#[test]
+fn two_nodes_that_crashed_with_a_third_confirm_each_other() {
+    let mut cluster = Cluster::start(3);
+    cluster.fill_with("t", &[1, 2, 3], "common\n");
+    // Frozen, it is as silent as a host without power.
+    cluster.node(3).signal(Signal::STOP);
+    cluster.kill_together(&[1, 2]);
+    cluster.restart_together(&[1, 2]);
+    wait_for_isr(&cluster, &[1, 2]);
+    assert!(!cluster.logs().contains("may lack acknowledged records"), "{}", cluster.logs());
+}
+
+#[test]
+fn a_replaced_voter_and_a_rolled_back_one_wait_for_the_others() {
+    let mut cluster = Cluster::start(4);
+    cluster.fill_with("t", &[2, 3, 4], "common\n");
+    let copy = live_snapshot(cluster.node(2), "common");
+    cluster.output("cluster config set purlin.rebalance.node.timeout.ms=1000 --node 1");
+    cluster.node(1).kill_nine();
+    eventually("node 4's vote", || (cluster.json("node list")[3]["role"] == "voter").then_some(()));
+    cluster.fill_with("later", &[2, 3, 4], "kept\n");
+    cluster.kill_together(&[2, 3, 4]);
+    restore(&copy, cluster.node(2).data());
+    std::thread::scope(|scope| {
+        for (delay_s, node) in [0, 0, 10, 10].into_iter().zip(cluster.nodes_mut()) {
+            scope.spawn(move || {
+                std::thread::sleep(Duration::from_secs(delay_s));
+                node.restart();
+            });
+        }
+    });
+    cluster.wait_healthy();
+    assert_eq!(cluster.output("consume later --offset 0 -e -q"), "kept\n");
+}
+
+#[test]
+fn the_default_of_a_removed_node_stays_until_it_is_unset() {
+    let mut cluster = Cluster::start_with(3, &["--set", "log.retention.check.interval.ms=100"]);
+    cluster.fill_with("t", &[2, 3], "common\n");
+    for (id, ms) in [(1, -1), (2, 1), (3, 1)] {
+        cluster.node(id).terminate();
+        cluster.node(id).restart_with(&["--set", &format!("log.retention.ms={ms}")]);
+    }
+    cluster.node(1).kill_nine();
+    eventually("the removal", || cluster.command(&["node", "remove", "1"]).ok());
+    std::thread::sleep(Duration::from_secs(1));
+    let read = || cluster.command(&["consume", "t", "--offset", "earliest", "-e", "-q"]).ok();
+    assert_eq!(read().as_deref(), Some("common\n"));
+    cluster.wait_for_output(&HEALTH, "-1 on a removed node");
+    cluster.output("cluster config unset purlin.retained.defaults");
+    eventually("the deletion", || read().filter(String::is_empty));
+}
