@@ -2,7 +2,6 @@
 //! Run it with `tests/tier clients`.
 
 mod bucket;
-mod clocks;
 mod compaction;
 mod conformance;
 mod connect;

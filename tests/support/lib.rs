@@ -408,9 +408,24 @@ fn log_copy(pid: u32) -> Option<std::fs::File> {
 }
 
 /// Sends a signal to a process that the test started.
-pub fn send_signal(pid: u32, signal: rustix::process::Signal) {
-    let pid = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw);
+pub fn send_signal(process: u32, signal: rustix::process::Signal) {
+    let pid = i32::try_from(process).ok().and_then(rustix::process::Pid::from_raw);
     rustix::process::kill_process(pid.expect("a pid"), signal).expect("the signal is sent");
+    if signal == rustix::process::Signal::STOP {
+        // Threads run on until one of them takes the signal. One that waits for a hung disk never stops.
+        wait::Wait::up_to(Duration::from_secs(2))
+            .every_ms(1)
+            .last(|| is_frozen(process), |is_frozen| *is_frozen);
+    }
+}
+
+fn is_frozen(pid: u32) -> bool {
+    let mut threads =
+        std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    threads.all(|thread| {
+        std::fs::read_to_string(thread.path().join("stat"))
+            .map_or(true, |stat| stat.contains(") T ") || stat.contains(") Z "))
+    })
 }
 
 /// Resident memory of a process, in bytes.

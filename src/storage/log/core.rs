@@ -129,6 +129,8 @@ pub struct Log {
     pub(super) member: Option<Arc<Member>>,
     /// Whether the active segment has unsynced changes that are no appends.
     pub(super) must_sync_segment: bool,
+    /// When the process started, by the clock once it was known.
+    pub(super) started: std::sync::OnceLock<crate::types::TimestampMs>,
     /// Segment and position of the newest recovery checkpoint.
     pub(super) resumable: Option<(Offset, u64)>,
 }

@@ -176,6 +176,7 @@ impl Log {
             member,
             must_sync_segment: false,
             resumable: None,
+            started: Default::default(),
         };
         let mut report = RecoveryReport::default();
         let unwritten_id = log.check_identity(&hints)?;

@@ -144,7 +144,9 @@ impl Log {
 
     /// A lower bound for the times that were noted before a slow clock was corrected.
     fn process_start(&self) -> TimestampMs {
-        TimestampMs(self.clock.now().0.saturating_sub(self.clock.monotonic_ms()))
+        *self.started.get_or_init(|| {
+            TimestampMs(self.clock.now().0.saturating_sub(self.clock.monotonic_ms()))
+        })
     }
 
     fn may_go(&self, place: usize, high_watermark: Offset) -> bool {

@@ -234,3 +234,39 @@ fn a_node_with_a_wrong_clock_expires_nothing_and_says_so() {
     cluster.wait_healthy();
     await_retention(&mut cluster, 3, "retention.ms=1000");
 }
+
+#[test]
+fn a_node_that_boots_a_month_behind_stamps_nothing_that_expires_early() {
+    let dir = scratch("clock-");
+    let clock = ShiftedClock::new(dir.path());
+    let mut cluster = start(dir.path(), &[&[], &[], &[]], Some((&clock, &[1][..])));
+    create(&mut cluster, "stamped", &[1, 2, 3], "message.timestamp.type=LogAppendTime");
+    cluster.output("group seek g --to earliest --topic stamped");
+    cluster.wait_in_sync(LIMIT);
+    cluster.kill_together(&[1, 2, 3]);
+    clock.shift(-MONTH_MS);
+    cluster.restart_together(&[1, 2]);
+    cluster.wait_until("two in sync", LIMIT, |view| view.values().all(|one| one.isr == [1, 2]));
+    // Node 1 then leads the topic, and coordinates the group.
+    cluster.output("node drain 2");
+    eventually("a write", || cluster.node(1).direct().write("stamped", "fresh").ok());
+    cluster.output("group seek g --to latest --topic stamped");
+
+    clock.shift(0);
+    await_retention(&mut cluster, 1, "retention.ms=1000");
+    assert!(!has_deleted(&cluster, "stamped"));
+    assert_eq!(cluster.output("consume stamped -g g --offset earliest -e -q"), "");
+}
+
+#[test]
+fn retention_goes_on_under_a_leader_whose_clock_is_off() {
+    for nodes in [3, 2] {
+        let dir = scratch("clock-");
+        let clock = ShiftedClock::new(dir.path());
+        clock.shift(15_000);
+        let mut cluster = start(dir.path(), &vec![&[][..]; nodes], Some((&clock, &[1][..])));
+        cluster.wait_for_output(&["cluster", "health"], "node 1: its clock is");
+        create_old(&mut cluster, "old", &[1, 2], "");
+        eventually("retention", || has_deleted(&cluster, "old").then_some(()));
+    }
+}

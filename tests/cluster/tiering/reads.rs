@@ -174,8 +174,14 @@ fn scenario_19_a_lost_or_corrupt_object_is_an_error_until_it_is_back_or_deleted(
             site.s3.remove(&name);
             damaged.into_iter().for_each(|bytes| site.s3.put(&name, bytes));
             site.crash_and_restart(1);
-            assert_fails(&site);
-            site.wait_for_finding(name.rsplit('/').next().unwrap());
+            // The first read may fail because the node has yet to connect to the bucket.
+            eventually("a finding that names the object", || {
+                assert_fails(&site);
+                site.cluster
+                    .command(&["cluster", "health"])
+                    .err()
+                    .filter(|said| said.contains(name.rsplit('/').next().unwrap()))
+            });
         }
         site.s3.put(&name, intact);
         site.assert_log(0..9);
