@@ -96,6 +96,7 @@ fn seeds_that_once_failed_pass() {
         (279_953_315_274, "restored segments are older than the cleaner's checkpoint"),
         (279_953_315_411, "a corrupt compacted range lies below the leader's log start"),
         (279_953_315_419, "a topic is recreated while a node with a corrupt topic id is down"),
+        (990_454_649_166, "a power loss takes the record of a log start, whose segments are gone"),
     ];
     for (seed, case) in found {
         let (what, _) = wrong(seed, Mode::State(Focus::default()), &BTreeSet::new());

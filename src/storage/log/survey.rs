@@ -180,6 +180,9 @@ impl Survey {
             Action::Truncate
         } else if evidence.flushed.is_some_and(|flushed| offsets.start < flushed) {
             Action::Isolate
+        } else if finding.hole.has_placeholder && evidence.redundancy == Redundancy::Replicated {
+            // No interrupted write leaves a placeholder, so the later batches may be acknowledged.
+            Action::Isolate
         } else if evidence.redundancy != Redundancy::Sole {
             Action::Truncate
         } else if finding.shape != Shape::Torn {

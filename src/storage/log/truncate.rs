@@ -129,6 +129,9 @@ impl Log {
         let reset = self.drop_all(offset, snapshot).and_then(|()| self.settle_damage());
         self.or_fail(reset)?;
         self.record_flushed();
+        // Without its entry, a start would take the offsets below for lost.
+        let recorded = self.shared.durable.sync_if_dirty();
+        self.or_fail(recorded)?;
         Ok(())
     }
 
