@@ -241,6 +241,12 @@ impl Handle {
         }
     }
 
+    /// Takes the value of `purlin.metadata.cold.start.quorum`, before the node serves its peers.
+    #[doc(hidden)]
+    pub fn configure_cold_start(&self, setting: &str) {
+        self.0.voter.configure_cold_start(setting);
+    }
+
     /// The nodes that this voter wants to hear before it stands for election after a cold start.
     #[doc(hidden)]
     pub fn awaited(&self) -> Vec<NodeId> {

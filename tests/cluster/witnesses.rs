@@ -4,12 +4,13 @@ use crate::common::cluster::Cluster;
 use crate::common::commands::well_text;
 use crate::common::direct;
 use crate::common::wait::{LIMIT, eventually};
-use crate::common::{Node, purlin};
+use crate::common::{Node, Place, purlin, scratch};
 use crate::recovery::{restore, segment, snapshot};
 use rustix::process::Signal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+const COLD_START: &str = "purlin.metadata.cold.start.quorum";
 const READ: &str = "consume t --offset 0 -e -q";
 const HEALTH: [&str; 4] = ["cluster", "health", "-o", "json"];
 
@@ -133,7 +134,13 @@ fn an_accepted_loss_is_exported_and_reported_until_it_is_acknowledged() {
     assert_eq!(cluster.json("partition acknowledge-loss t")[0]["topic"], "t");
     cluster.wait_healthy();
     assert!(!cluster.output("cluster health").contains("acknowledge-loss"));
-    assert_eq!((export(&[]), export(&["--all"])), (String::new(), exported));
+    assert_eq!((export(&[]), export(&["--all"])), (String::new(), exported.clone()));
+
+    let stray = data.join("logs/t-0.AAAAAAAAAAAAAAAAAAAAAA.stray");
+    std::fs::rename(data.join("quarantine/t-0"), &stray).expect("moved");
+    let file = std::fs::read_dir(&stray).expect("listed").flatten().next().expect("a file").path();
+    std::fs::rename(file, stray.join(format!("{:020}.log", 2))).expect("renamed");
+    assert_eq!(export(&["--all"]), exported);
 }
 
 #[test]
@@ -151,14 +158,60 @@ fn two_nodes_that_crashed_with_a_third_confirm_each_other() {
 #[test]
 fn a_replaced_voter_and_a_rolled_back_one_wait_for_the_others() {
     let mut cluster = Cluster::start(4);
-    cluster.fill_with("t", &[2, 3, 4], "common\n");
+    cluster.fill_with("t", &[2, 3], "common\n");
     let copy = live_snapshot(cluster.node(2), "common");
+    replace_and_roll_back(cluster, &copy, |cluster| cluster);
+}
+
+#[test]
+fn voters_that_wait_for_all_notice_a_replacement_by_an_unknown_node() {
+    let folder = scratch("witnesses-");
+    let start = |name: &str, how: &[&str]| {
+        Node::start_at(
+            Place::loopback(&folder.path().join(name)),
+            how,
+            vec![format!("--set={COLD_START}=all")],
+        )
+    };
+    let first = start("1", &["init"]);
+    let seed = first.ready().rpc.clone();
+    let mut cluster = Cluster::of(vec![
+        first,
+        start("2", &["join", "--seed", &seed]),
+        start("3", &["join", "--seed", &seed]),
+    ]);
+    cluster.wait_for_voters();
+    cluster.fill_with("t", &[2, 3], "common\n");
+    let (copy, seed) =
+        (live_snapshot(cluster.node(2), "common"), cluster.node(3).ready().rpc.clone());
+    replace_and_roll_back(cluster, &copy, |cluster| {
+        cluster.with(start("4", &["join", "--seed", &seed]))
+    });
+}
+
+#[test]
+fn a_learner_with_uncommitted_entries_delays_no_election() {
+    let mut cluster = Cluster::start(4);
+    let controller = cluster.controller().expect("a controller");
+    let mut others = Vec::from_iter((1..=3).filter(|id| *id != controller));
+    cluster.kill_together(&others);
+    // Meanwhile the controller proposes to fence them.
+    std::thread::sleep(Duration::from_millis(300));
+    cluster.kill_together(&[controller, 4]);
+    others.push(4);
+    cluster.restart_together(&others);
+    cluster.fill_with("t", &others, "written\n");
+}
+
+/// Node 1 dies, `grow` runs, and node 4 takes the vote. All crash, and node 2 returns from `copy`.
+fn replace_and_roll_back(mut cluster: Cluster, copy: &Path, grow: impl FnOnce(Cluster) -> Cluster) {
     cluster.output("cluster config set purlin.rebalance.node.timeout.ms=1000 --node 1");
     cluster.node(1).kill_nine();
+    let mut cluster = grow(cluster);
     eventually("node 4's vote", || (cluster.json("node list")[3]["role"] == "voter").then_some(()));
     cluster.fill_with("later", &[2, 3, 4], "kept\n");
     cluster.kill_together(&[2, 3, 4]);
-    restore(&copy, cluster.node(2).data());
+    restore(copy, cluster.node(2).data());
     std::thread::scope(|scope| {
         for (delay_s, node) in [0, 0, 10, 10].into_iter().zip(cluster.nodes_mut()) {
             scope.spawn(move || {

@@ -118,6 +118,12 @@ impl Cluster {
         cluster
     }
 
+    /// Adds a node that has joined.
+    pub fn with(mut self, node: Node) -> Self {
+        self.nodes.push(node);
+        self
+    }
+
     /// Starts these stopped nodes at the same time, and waits until they are ready.
     pub fn restart_together(&mut self, ids: &[i32]) {
         std::thread::scope(|scope| {

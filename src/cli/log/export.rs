@@ -7,7 +7,7 @@ use crate::client::consumer::ConsumerRecord;
 use crate::env::disk::RealDisk;
 use crate::limits::CLI_WRITE_BUFFER_BYTES;
 use crate::log::checkpoint::META_PROPERTIES;
-use crate::log::{Quarantined, list_quarantine};
+use crate::log::{Quarantined, list_quarantine, list_strays};
 use crate::protocol::records::decode_records;
 use crate::types::TopicPartition;
 use bytes::Bytes;
@@ -29,7 +29,7 @@ pub(in crate::cli) struct ExportArgs {
     /// Only this partition, such as orders-0; may be repeated
     #[arg(long, value_name = "TOPIC-N", value_parser = partition)]
     partition: Vec<TopicPartition>,
-    /// Also files that health does not report: acknowledged losses, and torn, corrupt or divergent ranges
+    /// Also acknowledged losses, torn, corrupt and divergent ranges, and whole replicas that were set aside
     #[arg(long)]
     all: bool,
 }
@@ -45,6 +45,8 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
     }
     let files = list_quarantine(Arc::new(RealDisk), &args.data_dir);
     let mut files = files.map_err(|error| Failure::new(error.to_string(), "check the disk"))?;
+    let strays = list_strays(&RealDisk, &args.data_dir.join("logs"));
+    files.extend(strays.map_err(|error| Failure::new(error.to_string(), "check the disk"))?);
     files.sort_by(|a, b| (&a.log, a.from, a.time).cmp(&(&b.log, b.from, b.time)));
     let mut out = BufWriter::with_capacity(CLI_WRITE_BUFFER_BYTES, io::stdout().lock());
     let mut omitted = 0;
@@ -57,7 +59,10 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
         }
     }
     if omitted > 0 {
-        eprintln!("--all adds {}", counted(omitted, "file"));
+        eprintln!(
+            "--all adds {}, such as those of a replica that was moved while this node was down",
+            counted(omitted, "file")
+        );
     }
     Ok(())
 }

@@ -6,13 +6,12 @@
 use super::super::peers::RaftCall;
 use super::super::wire;
 use super::rules::Survey;
-use super::types::{LogId, Vote};
+use super::types::Vote;
 use super::voter::Voter;
 use crate::limits::recovery::WAIT_FOR_WITNESS_MS;
 use crate::types::mutant::Planted;
 use futures::future::join_all;
 use openraft::raft::{VoteRequest, VoteResponse};
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -25,14 +24,58 @@ pub(super) struct ColdStart {
     /// When a quorum first supported this voter.
     since: OnceLock<Instant>,
     awaited: Mutex<Vec<u64>>,
+    audience: OnceLock<Audience>,
 }
 
-/// A vote request for term 0, which older releases reject. It is granted once the cold start is over.
+/// The values of [`COLD_START`](crate::metadata::state::configs::COLD_START).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Audience {
+    Majority,
+    #[default]
+    Known,
+    All,
+}
+
+/// The members that could know of a replacement.
+#[derive(Debug, Default)]
+struct Hearing {
+    /// Voters with a longer log.
+    longer: Vec<u64>,
+    /// Whether a learner has a change of members that this voter lacks.
+    is_contradicted: bool,
+    silent_voters: Vec<u64>,
+    silent_learners: Vec<u64>,
+}
+
+impl Hearing {
+    fn awaited(self, audience: Audience, waited: Duration) -> Vec<u64> {
+        if self.is_contradicted || (audience == Audience::All && !self.silent_voters.is_empty()) {
+            [self.silent_voters, self.silent_learners].concat()
+        } else if waited >= Duration::from_millis(WAIT_FOR_WITNESS_MS) {
+            Vec::new()
+        } else if self.silent_learners.is_empty() {
+            self.longer
+        } else {
+            [self.silent_voters, self.silent_learners].concat()
+        }
+    }
+}
+
+/// A vote request for term 0, which older releases reject. It is granted once the cold start is
+/// over, and the response names the last change of members.
 pub(super) fn request() -> VoteRequest<u64> {
     VoteRequest::new(Vote::new(0, 1), None)
 }
 
 impl ColdStart {
+    pub(super) fn configure(&self, setting: &str) {
+        self.audience.get_or_init(|| match setting.trim().to_ascii_lowercase().as_str() {
+            "majority" => Audience::Majority,
+            "all" => Audience::All,
+            _ => Audience::Known,
+        });
+    }
+
     pub(super) fn end(&self) {
         self.is_over.store(true, Ordering::Relaxed);
     }
@@ -50,13 +93,14 @@ impl ColdStart {
     /// Whether `voter`, which has a quorum in `survey`, may stand.
     pub(super) async fn permits(&self, voter: &Voter, survey: &Survey) -> bool {
         let waited = self.since.get_or_init(Instant::now).elapsed();
+        let audience = self.audience.get().copied().unwrap_or_default();
         if self.is_over()
-            || waited >= Duration::from_millis(WAIT_FOR_WITNESS_MS)
+            || audience == Audience::Majority
             || Planted::ColdStartUnchecked.is_active()
         {
             return true;
         }
-        let awaited = hear_all(voter, survey.clone()).await;
+        let awaited = hear(voter, survey).await.awaited(audience, waited);
         let mut known = self.awaited.lock().unwrap_or_else(PoisonError::into_inner);
         if *known != awaited && !awaited.is_empty() {
             purlin_base::info!(nodes = ?awaited, "waiting for nodes that may have newer metadata");
@@ -66,41 +110,36 @@ impl ColdStart {
     }
 }
 
-async fn hear_all(voter: &Voter, mut survey: Survey) -> Vec<u64> {
-    let (membership, within) = (voter.membership(), voter.timing().overdue());
-    let voters: BTreeSet<u64> = membership.voter_ids().filter(|id| *id != voter.id).collect();
-    let mut learners: BTreeSet<u64> = membership.membership().learner_ids().collect();
-    let address = |id: u64| membership.membership().get_node(&id).map_or("", |peer| &peer.rpc);
-    let is_warm = async |id: u64| {
-        let call = RaftCall::Vote(wire::pack(&request()));
-        let payload = voter.network.call(id, address(id), call, within).await.ok();
-        let response: Option<VoteResponse<u64>> = payload.and_then(|it| wire::unpack(&it).ok());
-        response.is_some_and(|response| response.vote_granted)
+async fn hear(voter: &Voter, survey: &Survey) -> Hearing {
+    let (membership, last, within) =
+        (voter.membership(), voter.log().last(), voter.timing().overdue());
+    let ask = async |id: u64| {
+        let address = &membership.membership().get_node(&id)?.rpc;
+        let call = voter.network.call(id, address, RaftCall::Vote(wire::pack(&request())), within);
+        wire::unpack::<VoteResponse<u64>>(&timeout(within, call).await.ok()?.ok()?).ok()
     };
-    // A voter that has kept running knows of any replacement, and so does one of all voters.
-    if learners.is_empty()
-        || voters.iter().all(|id| survey.contains_key(id))
-        || join_all(survey.keys().copied().map(is_warm)).await.contains(&true)
+    let longer = survey.iter().filter(|(_, report)| report.is_some_and(|it| it.last > last));
+    let longer = longer.map(|(id, _)| *id).collect();
+    let silent_voters: Vec<u64> =
+        membership.voter_ids().filter(|id| *id != voter.id && !survey.contains_key(id)).collect();
+    // One of all voters knows of any replacement, and so does one that has kept running.
+    if silent_voters.is_empty()
+        || join_all(survey.keys().copied().map(&ask))
+            .await
+            .iter()
+            .flatten()
+            .any(|it| it.vote_granted)
     {
-        learners.clear();
+        return Hearing { longer, ..Hearing::default() };
     }
-    let calls = learners.iter().copied().map(|id| timeout(within, voter.ask(id, address(id))));
-    survey.extend(join_all(calls).await.into_iter().flatten().flatten());
-    awaited(&voters, &learners, &survey, voter.log().last())
-}
-
-/// The members with a longer log. Without any, the silent ones, if a learner is among them.
-fn awaited(
-    voters: &BTreeSet<u64>,
-    learners: &BTreeSet<u64>,
-    survey: &Survey,
-    last: Option<LogId>,
-) -> Vec<u64> {
-    let ahead = survey.iter().filter(|(_, report)| report.is_some_and(|it| it.last > last));
-    let ahead: Vec<u64> = ahead.map(|(id, _)| *id).collect();
-    let is_silent = |id: &u64| !survey.contains_key(id);
-    if ahead.is_empty() && learners.iter().any(is_silent) {
-        return voters.union(learners).copied().filter(is_silent).collect();
+    let learners: Vec<u64> = membership.membership().learner_ids().collect();
+    let responses = join_all(learners.iter().copied().map(&ask)).await;
+    let is_contradicted = responses.iter().flatten().any(|it| it.last_log_id > last);
+    let silent = learners.iter().zip(&responses).filter(|(_, response)| response.is_none());
+    Hearing {
+        longer,
+        is_contradicted,
+        silent_voters,
+        silent_learners: silent.map(|(id, _)| *id).collect(),
     }
-    ahead
 }

@@ -137,7 +137,11 @@ impl Service {
             return Ok(voter.report());
         }
         if request == cold_start::request() {
-            return Ok(VoteResponse { vote_granted: voter.cold_start.is_over(), ..voter.report() });
+            return Ok(VoteResponse::new(
+                voter.log().vote(),
+                *voter.membership().log_id(),
+                voter.cold_start.is_over(),
+            ));
         }
         if voter.is_faulty() || !voter.standing().may_vote_for(request.last_log_id) {
             return Err(declined("this node does not vote until it has caught up"));

@@ -153,6 +153,10 @@ impl Voter {
         self.log().progress().rolled_back().into_iter().map(node_id).collect()
     }
 
+    pub(in crate::metadata) fn configure_cold_start(&self, setting: &str) {
+        self.cold_start.configure(setting);
+    }
+
     /// The members that this voter waits for before it stands for election.
     pub(in crate::metadata) fn awaited(&self) -> Vec<NodeId> {
         self.cold_start.awaited().into_iter().map(node_id).collect()

@@ -58,8 +58,9 @@ struct Gap {
     first: Sequence,
     last: Sequence,
     code: ErrorCode,
-    /// Retries of later batches since `first` was seen. A producer may have dropped that batch.
-    repeats: usize,
+    /// The first batch that was held back since `first` was seen, and how often. It passes in the
+    /// end, because a producer may have dropped the rejected one.
+    held: Option<(Sequence, usize)>,
 }
 
 /// Sequences wrap around at 2^31.
@@ -70,7 +71,7 @@ fn is_after(one: Sequence, other: Sequence) -> bool {
 impl Gap {
     fn holds(&self, sent: &Sent) -> bool {
         is_after(sent.first, self.first)
-            && (self.repeats < 2 * PRODUCER_BATCHES_KEPT || is_after(sent.first, self.last))
+            && self.held != Some((sent.first, 2 * PRODUCER_BATCHES_KEPT))
             && !Planted::RejectionForgotten.is_active()
     }
 }
@@ -110,7 +111,7 @@ impl Rejected {
         let mut shard = self.shard(sent);
         if let Some(gap) = shard.take(&sent.key).filter(|gap| is_after(gap.last, sent.last)) {
             let first = if is_after(gap.first, sent.last) { gap.first } else { sent.last.plus(1) };
-            shard.put(&sent.key, Gap { first, repeats: 0, ..gap });
+            shard.put(&sent.key, Gap { first, held: None, ..gap });
         }
     }
 
@@ -120,16 +121,20 @@ impl Rejected {
         let gap = shard.take(&sent.key);
         let (code, gap) = match gap {
             Some(gap) if code == ErrorCode::OutOfOrderSequenceNumber && gap.holds(sent) => {
-                let repeats = gap.repeats + usize::from(!is_after(sent.first, gap.last));
-                (gap.code, Gap { repeats, ..gap })
+                let (lowest, times) = gap
+                    .held
+                    .filter(|held| !is_after(held.0, sent.first))
+                    .unwrap_or((sent.first, 0));
+                let held = Some((lowest, times + usize::from(lowest == sent.first)));
+                (gap.code, Gap { held, ..gap })
             }
             Some(gap) if is_after(sent.first, gap.first) && code.is_retriable() => {
-                (code, Gap { repeats: 0, ..gap })
+                (code, Gap { held: None, ..gap })
             }
             Some(gap) if sent.first != gap.first && !code.is_retriable() => (code, gap),
             _ if code.is_retriable() => {
                 let last = gap.map_or(sent.last, |gap| gap.last);
-                (code, Gap { first: sent.first, last, code: code_behind(code), repeats: 0 })
+                (code, Gap { first: sent.first, last, code: code_behind(code), held: None })
             }
             _ => return code,
         };

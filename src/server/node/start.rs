@@ -252,6 +252,11 @@ impl Startup {
         self.listeners.load_built_in()?;
         self.listeners.warn(HostPort::parse(&self.advertised_rpc));
         let membership = self.become_member()?;
+        if let Some(setting) =
+            self.config.broker.given().get(crate::metadata::state::configs::COLD_START)
+        {
+            membership.metadata.configure_cold_start(setting);
+        }
         let table = Arc::new(Table::new());
         let coordinators = self.coordinators(&membership, &table);
         let (registry, task) = self.registry(&membership, &coordinators, &stop_background)?;

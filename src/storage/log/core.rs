@@ -1,5 +1,6 @@
 //! The log itself: its parts, and what can be asked without touching a file.
 
+use super::ages::Ages;
 use super::compact::{Expiring, Replaced};
 use super::config::{ActiveProducer, LogConfig};
 use super::damage::Ledger;
@@ -129,8 +130,7 @@ pub struct Log {
     pub(super) member: Option<Arc<Member>>,
     /// Whether the active segment has unsynced changes that are no appends.
     pub(super) must_sync_segment: bool,
-    /// When the process started, by the clock once it was known.
-    pub(super) started: std::sync::OnceLock<crate::types::TimestampMs>,
+    pub(super) ages: Ages,
     /// Segment and position of the newest recovery checkpoint.
     pub(super) resumable: Option<(Offset, u64)>,
 }

@@ -17,6 +17,7 @@
 //! Must never: serve bytes whose checksum is wrong, wait for another node, or touch a file other
 //! than through `env::disk`.
 
+mod ages;
 mod ahead;
 mod append;
 pub mod checkpoint;
@@ -92,7 +93,7 @@ pub use flush_batch::batch_flushes;
 pub use lifecycle::CheckpointJob;
 pub use offline::OfflineLogs;
 pub use placeholder::is_filler;
-pub use quarantine::{Quarantined, Reason, list_quarantine};
+pub use quarantine::{Quarantined, Reason, list_quarantine, list_strays};
 pub use read::ReadPlan;
 pub use removed::remove_dir;
 pub use repair::RepairJob;

@@ -176,7 +176,7 @@ impl Log {
             member,
             must_sync_segment: false,
             resumable: None,
-            started: Default::default(),
+            ages: Default::default(),
         };
         let mut report = RecoveryReport::default();
         let unwritten_id = log.check_identity(&hints)?;

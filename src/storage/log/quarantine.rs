@@ -7,7 +7,7 @@
 use super::append::is_full;
 use super::core::Log;
 use super::error::Error;
-use super::files::copy_range;
+use super::files::{FileKind, copy_range, parse_name};
 use super::room::is_room;
 use super::segment_files::SegmentFiles;
 use super::walk::{End, Extent, Item, Walker};
@@ -125,6 +125,34 @@ impl Quarantined {
 pub fn list_quarantine(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<Vec<Quarantined>, Error> {
     let quarantine = Quarantine::new(disk, data_dir);
     quarantine.refresh().map(|()| quarantine.files())
+}
+
+/// The segments of the replicas that a node has set aside whole, as if they were quarantined.
+pub fn list_strays(disk: &dyn Disk, logs_dir: &Path) -> io::Result<Vec<Quarantined>> {
+    let mut files = Vec::new();
+    for dir in disk.list(logs_dir)? {
+        let Some((log, _)) = dir.name.strip_suffix(".stray").and_then(|it| it.rsplit_once('.'))
+        else {
+            continue;
+        };
+        let dir = logs_dir.join(&dir.name);
+        for entry in disk.list(&dir)? {
+            if let Some((from, FileKind::Log)) = parse_name(&entry.name) {
+                let (log, path) = (log.to_owned(), dir.join(&entry.name));
+                let bytes = disk.open(&path, OpenMode::Read)?.len()?;
+                files.push(Quarantined {
+                    log,
+                    from,
+                    upto: from,
+                    time: TimestampMs::NONE,
+                    reason: Reason::Divergent,
+                    bytes,
+                    path,
+                });
+            }
+        }
+    }
+    Ok(files)
 }
 
 /// Bytes of a segment file.

@@ -6,6 +6,7 @@ use super::core::{Log, Removed};
 use super::error::Error;
 use super::files::FileKind;
 use super::segment::Segment;
+use crate::protocol::records::TimestampKind;
 use crate::types::tier::Retention;
 use crate::types::{Offset, TimestampMs};
 use std::sync::atomic::Ordering;
@@ -107,7 +108,7 @@ impl Log {
     ) -> Result<Vec<Removed>, Error> {
         if let Some(now) = self.clock.expiry_time(now) {
             let expiration_ms = Some(self.config.producer_expiration_ms)
-                .filter(|ms| now.since(self.process_start()).0 >= *ms);
+                .filter(|ms| now.since(self.ages.process_start(&*self.clock)).0 >= *ms);
             self.producers.expire(now, expiration_ms.unwrap_or(i64::MAX), high_watermark);
         }
         self.repair_indexes()?;
@@ -142,13 +143,6 @@ impl Log {
         (0..last).take_while(|place| self.segment_end(*place) <= start).count()
     }
 
-    /// A lower bound for the times that were noted before a slow clock was corrected.
-    fn process_start(&self) -> TimestampMs {
-        *self.started.get_or_init(|| {
-            TimestampMs(self.clock.now().0.saturating_sub(self.clock.monotonic_ms()))
-        })
-    }
-
     fn may_go(&self, place: usize, high_watermark: Offset) -> bool {
         self.segment_end(place) <= high_watermark
     }
@@ -173,9 +167,20 @@ impl Log {
                 newest =
                     next.transpose()?.flatten().map_or(TimestampMs::NONE, |next| next.max(newest));
             }
+            if self.config.timestamp_kind == TimestampKind::LogAppendTime {
+                newest = self.ages.appended(
+                    &*self.clock,
+                    newest,
+                    self.segment_end(place)..high_watermark,
+                );
+            }
             // Without timestamps, the time since the segment was made or the log was opened.
             let is_usable = newest > TimestampMs::NONE && !(ignores_future && newest > now);
-            let newest = if is_usable { newest } else { segment.created.max(self.process_start()) };
+            let newest = if is_usable {
+                newest
+            } else {
+                segment.created.max(self.ages.process_start(&*self.clock))
+            };
             let old = now.since(newest).0 > ms;
             if !old || !self.may_go(place, high_watermark) {
                 break;

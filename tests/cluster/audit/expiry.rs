@@ -270,3 +270,15 @@ fn retention_goes_on_under_a_leader_whose_clock_is_off() {
         eventually("retention", || has_deleted(&cluster, "old").then_some(()));
     }
 }
+
+#[test]
+fn a_stamp_from_a_fast_peers_clock_does_not_hold_retention_up() {
+    let dir = scratch("clock-");
+    let clock = ShiftedClock::new(dir.path());
+    clock.shift(MONTH_MS);
+    let mut cluster = start(dir.path(), &[&[], &[]], Some((&clock, &[1][..])));
+    create(&mut cluster, "stamped", &[2], "message.timestamp.type=LogAppendTime retention.ms=1000");
+    write(&cluster, "stamped", "key", Some("value"));
+    clock.shift(0);
+    eventually("retention", || has_deleted(&cluster, "stamped").then_some(()));
+}

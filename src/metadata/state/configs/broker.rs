@@ -298,6 +298,8 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "Milliseconds that a partition waits after an outage for a second replica that was in sync; -1 waits for ever."),
     define(crate::types::rebalance::MAINTENANCE_CONFIG, Boolean, Some("false"), Valid::Any, PerBroker,
         "Whether this broker is in maintenance: it is drained, and is not replaced while it is down."),
+    define(super::COLD_START, Text, Some("known"), Valid::OneOf(&["known", "all", "majority"]), ReadOnly,
+        "Whom a voter hears before it stands for election after an outage. known: a silent voter or the learners, for up to 5 minutes; all: every voter, however long; majority: nobody else."),
     define("purlin.metadata.election.timeout.ms", Int, Some("400"), Valid::AtLeast(100), ReadOnly,
         "Milliseconds without contact before voters may replace the controller. The other quorum timeouts are multiples of it."),
     define("purlin.metadata.heartbeat.interval.ms", Int, Some("60"), Valid::AtLeast(10), ReadOnly,

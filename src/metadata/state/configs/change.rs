@@ -303,6 +303,7 @@ fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), 
                  at once"
             ));
         }
+        _ if name == defaults::RETAINED => defaults::check_retained(text).or_else(refuse)?,
         _ => {}
     }
     value::check(definition, text).map_err(|message| {

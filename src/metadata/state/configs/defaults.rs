@@ -137,6 +137,19 @@ fn retained(state: &State) -> ConfigMap {
     values
 }
 
+/// Checks a value of [`RETAINED`]: a typo would drop what it keeps.
+pub(super) fn check_retained(text: &str) -> Result<(), String> {
+    let is_valid = |(name, value): (&str, &str)| {
+        SETTINGS.iter().any(|(known, _)| *known == name) && normalised(name, value) == value
+    };
+    match text.split(';').find(|pair| !pair.split_once('=').is_some_and(is_valid)) {
+        Some(pair) => {
+            Err(format!("{RETAINED} takes KEY=VALUE;… such as log.retention.ms=-1, not {pair:?}"))
+        }
+        None => Ok(()),
+    }
+}
+
 fn value_in(layers: &ConfigLayers<'_>, name: &str, of_topic: Option<&str>) -> String {
     let value = of_topic.map(|it| layers.topic_value(it)).or_else(|| layers.broker_value(name));
     normalised(name, &value.unwrap_or_default())
@@ -150,13 +163,16 @@ pub(crate) fn retention(before: &State, after: &State) -> Option<Command> {
         })
     };
     let changed = values(before).into_iter().zip(values(after)).filter(|(old, new)| old != new);
-    let mut changed = changed.map(|(old, _)| old).peekable();
-    changed.peek().filter(|_| before.metadata_version().supports(Feature::RetainedDefaults))?;
+    let can_retain = before.metadata_version().supports(Feature::RetainedDefaults);
+    let can_set = |name| ![OFFSETS_RETENTION, TRANSACTIONAL_ID_EXPIRATION].contains(&name);
+    let mut changed =
+        changed.map(|(old, _)| old).filter(|old| can_retain || can_set(old.0)).peekable();
+    changed.peek()?;
     let (mut kept, mut set) = (retained(before), Vec::new());
     let cluster = before.configs(&ConfigResource::BrokerDefault);
     for (name, value) in changed {
-        // The node overrode the cluster's value, which would in turn override a retained one.
-        if cluster.is_some_and(|cluster| cluster.contains_key(name)) {
+        // A value of the cluster, which the node overrode, would in turn override a retained one.
+        if !can_retain || cluster.is_some_and(|cluster| cluster.contains_key(name)) {
             set.push((name, value));
         } else {
             kept.insert(name.to_owned(), value);
@@ -335,6 +351,9 @@ mod tests {
         assert_eq!(defaults_on(&script.state, NODES[1]).retention_ms, -1);
         assert_eq!(largest(&script.state, OFFSETS_RETENTION), 99_999);
         assert_eq!(retention(&before, &script.state), None);
+        for typo in ["nonsense", "log.retention=-1", "log.retention.ms=7d"] {
+            assert!(check_retained(typo).is_err(), "{typo}");
+        }
     }
 
     #[test]

@@ -39,6 +39,9 @@ pub const VERSION: &str = "purlin.version";
 /// The broker config that says when a disk counts as hung.
 pub const DISK_TIMEOUT: &str = "purlin.disk.timeout.ms";
 
+/// The node setting for whom a voter hears after an outage.
+pub const COLD_START: &str = "purlin.metadata.cold.start.quorum";
+
 /// The broker config that allows nodes to advertise one address.
 pub const ROUTING_PROXY: &str = "purlin.advertised.proxy.enable";
 

@@ -67,7 +67,8 @@ fn batches_behind_a_rejected_one_wait_for_its_retry() {
 #[test]
 fn a_producer_that_drops_the_rejected_batch_is_not_held_for_ever() {
     let pipeline = Pipeline::after(0, KafkaStorageError);
-    assert!((0..20).any(|_| pipeline.send(1).is_ok()));
+    let mut rounds = (0..20).flat_map(|_| 1..=4);
+    assert_eq!(rounds.find(|sequence| pipeline.send(*sequence).is_ok()), Some(1));
     assert_eq!(Pipeline::after(1, MessageTooLarge).send(2), Err(OutOfOrderSequenceNumber));
 }
 

@@ -109,6 +109,9 @@ pub(super) async fn run(
     let is_unconfirmed = image
         .topic_by_id(id.topic)
         .is_some_and(|topic| topic.had_unacknowledged_risk(id.partition));
+    if is_unconfirmed && matches!(verdict, Verdict::Minority(..)) {
+        audit.obstacles.push("a leader was elected at a risk, so the majority may be its copies; `purlin partition acknowledge-loss` accepts them".to_owned());
+    }
     let verdict = if is_unconfirmed { verdict.unconfirmed() } else { verdict };
     // The ranges that were not reached could change who is in the majority.
     let verdict = is_finished.then_some(verdict);

@@ -18,6 +18,7 @@ use crate::env::descriptors::Shares;
 use crate::env::spawn;
 use crate::kafka::{Metrics, Reporter};
 use crate::limits::health::PARTITION_SCAN_MS_MAX;
+use crate::metadata::state::configs::COLD_START;
 use crate::metadata::state::features;
 use crate::types::BrokerEpoch;
 use crate::types::audit::{Reply, Request};
@@ -69,7 +70,8 @@ fn no_quorum(vitals: &Vitals) -> String {
     let awaited: Vec<_> = vitals.metadata.awaited().iter().map(|id| format!("node {id}")).collect();
     if !awaited.is_empty() {
         return format!(
-            "no controller responds; the quorum waits up to 5 minutes for {}, which may have newer metadata: start them",
+            "no controller responds; the quorum waits for {}, which may have newer metadata; start them, \
+             or accept the risk: start the voters once with --set {COLD_START}=majority",
             awaited.join(" and ")
         );
     }

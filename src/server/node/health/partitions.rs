@@ -164,7 +164,8 @@ fn elections(image: &Image, node: NodeId, now: TimestampMs) -> [Option<Finding>;
     let start = "start it, restart it if it reports replica_failed, or accept possible loss with \
                  `purlin partition elect TOPIC:N --unclean`";
     let check = "no log was confirmed complete, so the newest records may be lost; start the absent \
-                 replicas, or accept that with `purlin partition acknowledge-loss TOPIC:N`";
+                 replicas (`purlin log export --all` reads one that has been moved), or accept \
+                 that with `purlin partition acknowledge-loss TOPIC:N`";
     [
         listing("election_waiting", Impaired, "elections are waiting", waiting.collect(), start),
         listing("possible_loss", Notice, "elected after an outage", risky.collect(), check),

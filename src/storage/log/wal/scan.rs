@@ -16,6 +16,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// Bytes that differ from the salt by more bits are no entry.
+const SALT_BITS_WRONG_MAX: u32 = 8;
+
 /// An entry in a file.
 #[derive(Debug, Clone)]
 pub(super) struct Stored {
@@ -201,7 +204,7 @@ fn is_torn(file: &dyn DiskFile, found: &[Found], length: u64, salt: u64) -> io::
     let mut source = Scanner::new(file, end, length);
     let mut words =
         source.bytes(end, WAL_BLOCK_BYTES as usize + 8)?.windows(8).filter_map(<[u8]>::first_chunk);
-    Ok(words.any(|word| (u64::from_le_bytes(*word) ^ salt).count_ones() <= 1))
+    Ok(words.any(|word| (u64::from_le_bytes(*word) ^ salt).count_ones() <= SALT_BITS_WRONG_MAX))
 }
 
 /// The entries with an intact header, and how many of the file's entries are known to have been durable.
