@@ -60,6 +60,15 @@ impl Advance {
         Self { topic_id, partition, leader_epoch, bound: Bound::LogStart(offset) }
     }
 
+    pub fn commit(topic_id: TopicId, partition: PartitionIndex, commit: Commit) -> Self {
+        Self::new(
+            topic_id,
+            partition,
+            commit.leader_epoch,
+            Bound::Commit(commit.end, commit.last_epoch),
+        )
+    }
+
     pub fn horizon(
         topic_id: TopicId,
         partition: PartitionIndex,

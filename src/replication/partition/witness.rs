@@ -1,6 +1,6 @@
 //! What a replica must not conclude from its own log alone (decision 010).
 
-use super::Partition;
+use super::{Inner, Partition};
 use crate::log::Log;
 use crate::replica::FetchClaim;
 use crate::types::bounds::Commit;
@@ -86,8 +86,21 @@ impl Partition {
     #[doc(hidden)]
     pub fn withheld_commit(&self) -> Option<Commit> {
         let inner = self.lock();
-        let end = inner.replica.withheld()?;
-        let last_epoch = inner.log.as_ref()?.epoch_for_offset(end.plus(-1))?;
-        Some(Commit { leader_epoch: inner.replica.leader_epoch(), end, last_epoch })
+        commit_upto(&inner, inner.replica.withheld()?)
     }
+
+    /// What the metadata has to record with a log start that deletes every committed record. No log
+    /// will show their epoch any more.
+    #[doc(hidden)]
+    pub fn commit_deleted_by(&self, start: Offset) -> Option<Commit> {
+        let inner = self.lock();
+        let empties =
+            inner.replica.knows_high_watermark() && start == inner.replica.high_watermark();
+        commit_upto(&inner, start).filter(|_| empties && inner.witness.records_commits)
+    }
+}
+
+fn commit_upto(leader: &Inner, end: Offset) -> Option<Commit> {
+    let last_epoch = leader.log.as_ref()?.epoch_for_offset(end.plus(-1))?;
+    Some(Commit { leader_epoch: leader.replica.leader_epoch(), end, last_epoch })
 }

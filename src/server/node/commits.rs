@@ -3,7 +3,7 @@
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
-use crate::metadata::state::bounds::{Advance, AdvanceBounds, Bound};
+use crate::metadata::state::bounds::{Advance, AdvanceBounds};
 use crate::metadata::{Handle, Image};
 use crate::partition::{Partition, Table};
 use std::sync::Arc;
@@ -17,8 +17,7 @@ pub(super) fn withheld(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
         let commit = partition.withheld_commit()?;
         let (topic_id, index) = (partition.topic_id(), partition.topic_partition().partition);
         let is_new = image.topic_by_id(topic_id)?.bounds(index).commit < Some(commit);
-        let bound = Bound::Commit(commit.end, commit.last_epoch);
-        is_new.then(|| Advance::new(topic_id, index, commit.leader_epoch, bound))
+        is_new.then(|| Advance::commit(topic_id, index, commit))
     };
     AdvanceBounds::batches(table.all().into_iter().filter_map(advance).collect())
 }

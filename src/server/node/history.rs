@@ -90,6 +90,8 @@ pub(super) fn retain<P>(
             Ok(Some((start, epoch))) => {
                 let start = letters.held_from(partition).map_or(start, |from| from.min(start));
                 let is_new = start > bounds(image, partition).log_start;
+                let commit = partition.commit_deleted_by(start).filter(|_| is_new);
+                advances.extend(commit.map(|it| Advance::commit(topic_id, index, it)));
                 advances.extend(is_new.then(|| Advance::log_start(topic_id, index, epoch, start)));
             }
             Ok(None) => {}

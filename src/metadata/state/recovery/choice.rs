@@ -128,6 +128,12 @@ impl<'a> Ballot<'a> {
         let covering = || {
             self.active()
                 .filter(|one| one.log.covers(base.log) && one.log.corrupt <= base.log.corrupt)
+                // An emptied log has no epoch to compare, so any longer one seems to cover it.
+                .filter(|one| {
+                    !base.log.epochs.is_empty()
+                        || one.log.start >= base.log.end
+                        || self.is_trusted(one)
+                })
         };
         let is_sound = |one: &Candidate<'_>| one.log.trust != Trust::Incomplete;
         let is_alone = covering().filter(is_sound).count() < 2;

@@ -314,3 +314,12 @@ fn a_recorded_commit_outranks_a_newer_epoch_that_a_snapshot_brings_back() {
         assert_eq!((outage.returns(3, &upto(10)), outage.risk()), (Some(leader), None));
     }
 }
+
+#[test]
+fn a_stale_tail_does_not_extend_a_log_that_retention_emptied() {
+    let emptied = LogReport { start: Offset(10), ..log(&[], 10) };
+    let mut outage = Outage::new(&[1, 2, 3]);
+    outage.returns(1, &upto(12));
+    outage.returns(2, &emptied);
+    assert_eq!(outage.returns(3, &emptied), Some(2));
+}
