@@ -130,14 +130,19 @@ planted! {
     /// A produce with `acks=1` gets its response while its batch is only in memory.
     StagedAcknowledged,
     /// A sole witness leads after 20 s, even if it is damaged.
+    #[doc(hidden)]
     SoleWitnessLeads,
     /// A leader accepts a follower's log although a corrupt range may hide where they diverge.
+    #[doc(hidden)]
     HiddenEpochIgnored,
     /// A leader commits records of an older epoch without recording that in the metadata.
+    #[doc(hidden)]
     OldEpochCommitted,
     /// After a cold start, voters elect a controller without hearing the other nodes.
+    #[doc(hidden)]
     ColdStartUnchecked,
     /// A node that has read only one other clock stamps with its own, which is behind.
+    #[doc(hidden)]
     SlowClockStamps,
 }
 
