@@ -65,8 +65,12 @@ fn broker_settings(text: &mut String) {
     let rows = json_lines(&well_text(purlin().args(["config", "show", "--all", "-o", "jsonl"])));
     for definition in BROKER_CONFIGS {
         let row = rows.iter().find(|row| row["key"] == definition.name);
-        let per_node =
-            definition.default.is_none_or(|value| definition.check_setting(value).is_ok());
+        let per_node = match definition.default {
+            Some(value) => definition.check_setting(value).is_ok(),
+            None => !definition
+                .check_setting("")
+                .is_err_and(|why| why.contains("belongs to the cluster")),
+        };
         let mut ways = Vec::new();
         if let Some(row) = row.filter(|_| per_node) {
             ways.push(if row["reloadable"] == true { "reload" } else { "restart" });
