@@ -124,15 +124,6 @@ impl Cluster {
         self
     }
 
-    /// Starts these stopped nodes at the same time, and waits until they are ready.
-    pub fn restart_together(&mut self, ids: &[i32]) {
-        std::thread::scope(|scope| {
-            for node in self.nodes.iter_mut().filter(|node| ids.contains(&id_of(node.ready()))) {
-                scope.spawn(|| node.restart());
-            }
-        });
-    }
-
     /// Three nodes outlive the loss of one as soon as three of them vote, which is a little after
     /// they are ready; until then the metadata hang on the first node alone.
     pub fn wait_for_voters(&self) {
@@ -196,8 +187,17 @@ impl Cluster {
 
     /// Starts stopped nodes again, all at the same time: they may need each other to become ready.
     pub fn restart_all(&mut self) {
+        self.restart_where(|_| true);
+    }
+
+    /// As [`Self::restart_all`], for these nodes.
+    pub fn restart_together(&mut self, ids: &[i32]) {
+        self.restart_where(|node| ids.contains(&id_of(node.ready())));
+    }
+
+    fn restart_where(&mut self, is_chosen: impl Fn(&Node) -> bool) {
         std::thread::scope(|scope| {
-            for node in &mut self.nodes {
+            for node in self.nodes.iter_mut().filter(|node| is_chosen(node)) {
                 scope.spawn(move || node.restart());
             }
         });

@@ -65,14 +65,10 @@ impl Tiering {
         bounds: &[Bound],
     ) -> Result<LogBounds, Error> {
         let (topic, index) = (partition.topic_id(), partition.topic_partition().partition);
-        let advances = bounds.iter().map(|bound| Advance::new(topic, index, epoch, *bound));
-        let commit = bounds.iter().find_map(|bound| match bound {
-            Bound::LogStart(start) | Bound::LocalStart(start, _) => {
-                partition.commit_deleted_by(*start)
-            }
-            _ => None,
+        let advances = bounds.iter().flat_map(|bound| {
+            Advance::new(topic, index, epoch, *bound)
+                .with_commit(|start| partition.commit_deleted_by(start))
         });
-        let advances = advances.chain(commit.map(|it| Advance::commit(topic, index, it)));
         self.commits.submit(advances.collect()).await?;
         let image = self.host.metadata.image();
         let decided = image.topic_by_id(topic).ok_or(Error::Superseded)?.bounds(index);

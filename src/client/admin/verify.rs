@@ -42,7 +42,7 @@ impl Admin {
         let (mut backoff, mut heard) = (self.cluster.backoff(), Instant::now());
         loop {
             let Some(node) = leader else { return incomplete("it has no leader".to_owned()) };
-            let why = match self.ask_leader(node, &request).await {
+            let why = match self.ask_node(SUBJECT, node, &request).await {
                 Ok(Reply::Done(outcome)) => return Ok(outcome),
                 Ok(Reply::Running { bytes }) => {
                     progress(bytes);
@@ -76,18 +76,19 @@ impl Admin {
     ) -> Result<Vec<(String, i32)>, Error> {
         const SUBJECT: &str = "acknowledging a loss";
         let request = request_for(&Request::AcknowledgeLoss { partitions });
-        match reply_of(SUBJECT, &self.cluster.broker(node).await?.call(&request).await?)? {
+        match self.ask_node(SUBJECT, node, &request).await? {
             Reply::Acknowledged(cleared) => Ok(cleared),
             _ => Err(unexpected(SUBJECT)),
         }
     }
 
-    async fn ask_leader(
+    async fn ask_node(
         &self,
+        subject: &str,
         node: NodeId,
         request: &DescribeClusterRequest,
     ) -> Result<Reply, Error> {
-        reply_of(SUBJECT, &self.cluster.broker(node).await?.call(request).await?)
+        reply_of(subject, &self.cluster.broker(node).await?.call(request).await?)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Validates clients' commands against the controller's current state, then proposes them.
 
-use super::super::Error;
 use super::super::proposer::{Proposer, Written};
 use super::super::state::configs::defaults;
 use super::super::state::{self, Command, Delta, Response, features, validated};
+use super::super::{Error, Image};
 use crate::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -49,27 +49,36 @@ impl Validator {
             return Ok(Written { response, applied_count: image.applied_count() });
         }
         if let Command::UnregisterBroker(_) = &command {
-            let mut after = image.state().clone();
-            let response =
-                state::apply(&mut after, log_end, command.clone(), &mut Delta::default());
-            if response != Response::UnregisterBroker(Ok(())) {
-                return Ok(Written { response, applied_count: image.applied_count() });
-            }
-            if let Some(retention) = defaults::retention(image.state(), &after) {
-                let written = write_validated(proposer, image.state(), &retention).await?;
-                if let Response::AlterConfigs(outcomes) = &written.response
-                    && let Some(refused) = outcomes.iter().find(|outcome| outcome.is_err())
-                {
-                    return Ok(Written {
-                        response: Response::UnregisterBroker(refused.clone()),
-                        ..written
-                    });
-                }
-            }
-            return proposer.write(command, TIMEOUT).await;
+            return unregister(proposer, &image, log_end, command).await;
         }
         write_validated(proposer, image.state(), &command).await
     }
+}
+
+/// Removes a node, after storing the defaults that only it kept.
+async fn unregister(
+    proposer: &Proposer,
+    image: &Image,
+    log_end: u64,
+    command: Command,
+) -> Result<Written, Error> {
+    let mut after = image.state().clone();
+    let response = state::apply(&mut after, log_end, command.clone(), &mut Delta::default());
+    if response != Response::UnregisterBroker(Ok(())) {
+        return Ok(Written { response, applied_count: image.applied_count() });
+    }
+    if let Some(retention) = defaults::retention(image.state(), &after) {
+        let written = write_validated(proposer, image.state(), &retention).await?;
+        if let Response::AlterConfigs(outcomes) = &written.response
+            && let Some(refused) = outcomes.iter().find(|outcome| outcome.is_err())
+        {
+            return Ok(Written {
+                response: Response::UnregisterBroker(refused.clone()),
+                ..written
+            });
+        }
+    }
+    proposer.write(command, TIMEOUT).await
 }
 
 async fn write_validated(

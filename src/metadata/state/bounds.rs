@@ -69,6 +69,18 @@ impl Advance {
         )
     }
 
+    /// This advance, after the commit that `deleted_by` finds for its new start.
+    pub fn with_commit(
+        self,
+        deleted_by: impl FnOnce(Offset) -> Option<Commit>,
+    ) -> impl Iterator<Item = Self> {
+        let commit = match self.bound {
+            Bound::LogStart(start) | Bound::LocalStart(start, _) => deleted_by(start),
+            _ => None,
+        };
+        commit.map(|it| Self::commit(self.topic_id, self.partition, it)).into_iter().chain([self])
+    }
+
     pub fn horizon(
         topic_id: TopicId,
         partition: PartitionIndex,

@@ -89,10 +89,11 @@ pub(super) fn retain<P>(
         match partition.retention_start() {
             Ok(Some((start, epoch))) => {
                 let start = letters.held_from(partition).map_or(start, |from| from.min(start));
-                let is_new = start > bounds(image, partition).log_start;
-                let commit = partition.commit_deleted_by(start).filter(|_| is_new);
-                advances.extend(commit.map(|it| Advance::commit(topic_id, index, it)));
-                advances.extend(is_new.then(|| Advance::log_start(topic_id, index, epoch, start)));
+                if start > bounds(image, partition).log_start {
+                    let advance = Advance::log_start(topic_id, index, epoch, start);
+                    advances
+                        .extend(advance.with_commit(|start| partition.commit_deleted_by(start)));
+                }
             }
             Ok(None) => {}
             Err(error) => report(partition, Err(error)),

@@ -129,9 +129,8 @@ async fn decide(
         if deletion.bounds(image).is_some_and(|bounds| bounds.start() < deletion.upto) {
             let Deletion { partition, upto, leader_epoch } = deletion;
             let index = partition.topic_partition().partition;
-            let commit = partition.commit_deleted_by(*upto);
-            advances.extend(commit.map(|it| Advance::commit(partition.topic_id(), index, it)));
-            advances.push(Advance::log_start(partition.topic_id(), index, *leader_epoch, *upto));
+            let advance = Advance::log_start(partition.topic_id(), index, *leader_epoch, *upto);
+            advances.extend(advance.with_commit(|start| partition.commit_deleted_by(start)));
         }
     }
     // As in Kafka, a timeout of zero only means not to wait for the followers.

@@ -206,13 +206,8 @@ impl Services {
         if self.surroundings.image().state().holds_bounds() {
             let index = partition.topic_partition().partition;
             let advance = Advance::log_start(partition.topic_id(), index, epoch, upto);
-            let commit = partition
-                .commit_deleted_by(upto)
-                .map(|it| Advance::commit(partition.topic_id(), index, it));
-            return Ok((
-                upto,
-                AdvanceBounds::batches(commit.into_iter().chain([advance]).collect()),
-            ));
+            let advances = advance.with_commit(|start| partition.commit_deleted_by(start));
+            return Ok((upto, AdvanceBounds::batches(advances.collect())));
         }
         if !self.surroundings.has_lease() {
             return Err(Error::NotLeader);
