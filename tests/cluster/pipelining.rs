@@ -58,6 +58,26 @@ fn a_new_leader_takes_a_new_producers_batches_in_order() {
     becomes_leader_after(0);
 }
 
+/// librdkafka can write to a new leader before it has queued what the old one rejected.
+#[test]
+fn a_new_leader_waits_for_a_batch_that_only_the_old_one_saw() {
+    let mut cluster = Cluster::start(2);
+    let id = new_producer(cluster.node(1));
+    cluster.fill_with("t", &[1, 2], "before\n");
+    let [mut old, mut new] = [1, 2].map(|node| cluster.node(node).direct());
+    let out_of_order = Err(ErrorCode::OutOfOrderSequenceNumber);
+    assert_eq!([0, 2].map(|sequence| send(&mut old, "t", id, sequence)), [Ok(1), out_of_order]);
+    cluster.output("node drain 1");
+    let last = eventually("the new leader", || new.write("t", "between").ok());
+    let mut write = |sequence| send(&mut new, "t", id, sequence).map(|offset| offset - last);
+    assert_eq!(
+        [1, 3, 2, 3].map(&mut write),
+        [Ok(1), Err(ErrorCode::NotEnoughReplicas), Ok(2), Ok(3)]
+    );
+    assert!((0..20).any(|_| write(5) == out_of_order), "a real gap is reported in the end");
+    assert_eq!([4, 5, 7].map(&mut write), [Ok(4), Ok(5), out_of_order]);
+}
+
 #[test]
 fn a_producer_that_outlives_its_cluster_is_no_duplicate_of_a_new_one() {
     let of_another_cluster = new_producer(&Node::init(&[]));

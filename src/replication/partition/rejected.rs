@@ -106,6 +106,21 @@ impl Rejected {
         !is_held || partition.lock().log.as_ref().is_some_and(|log| log.knows_producer(sent.key.0))
     }
 
+    /// Precedes [`Self::failed`] after an append. A gap among a producer's first batches to a new leader
+    /// counts as rejected by the previous one: librdkafka can send later batches before it retries those.
+    pub fn inherit(&self, sent: &Sent, partition: &Partition) {
+        let expected = || {
+            let inner = partition.lock();
+            let leader = inner.replica.leader().filter(|leader| leader.replica_count() > 1)?;
+            inner.log.as_ref()?.next_sequence_across(sent.key.0, sent.key.1, leader.epoch_start())
+        };
+        let Some(first) = expected().filter(|next| is_after(sent.first, *next)) else { return };
+        let mut shard = self.shard(sent);
+        let known = shard.take(&sent.key).filter(|gap| !is_after(gap.first, first));
+        let code = ErrorCode::NotEnoughReplicas;
+        shard.put(&sent.key, known.unwrap_or(Gap { first, last: sent.last, code, held: None }));
+    }
+
     /// Records that the log has the batch.
     pub fn appended(&self, sent: &Sent) {
         let mut shard = self.shard(sent);

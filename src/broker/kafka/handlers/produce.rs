@@ -264,10 +264,12 @@ async fn append(
         Some(guard) => partition.append_transactional(batch, acks, guard),
         None => partition.append(batch, acks),
     };
-    let appended = appended.map_err(|error| errors::produce_failure(&error, call.version))?;
-    if let Some(sent) = sent {
-        rejected.appended(sent);
+    match (sent, &appended) {
+        (Some(sent), Ok(_)) => rejected.appended(sent),
+        (Some(sent), Err(_)) => rejected.inherit(sent, &partition),
+        (None, _) => {}
     }
+    let appended = appended.map_err(|error| errors::produce_failure(&error, call.version))?;
     Metrics::add(&broker.context.metrics.produce_bytes, batch_bytes);
     common::count_produced(&name.topic, &appended, batch_bytes);
     Ok((partition, appended))

@@ -13,6 +13,22 @@ impl Log {
         self.producers.by_id.contains_key(&id)
     }
 
+    /// The producer's next sequence, while one of its remembered batches lies before `offset`.
+    #[doc(hidden)]
+    pub fn next_sequence_across(
+        &self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+        offset: Offset,
+    ) -> Option<Sequence> {
+        let producer = self.producers.by_id.get(&id).filter(|producer| producer.epoch == epoch)?;
+        producer
+            .batches
+            .iter()
+            .any(|seen| seen.last_offset < offset)
+            .then(|| producer.last_sequence().plus(1))
+    }
+
     /// Whether the producer has an open transaction here, at this epoch.
     #[doc(hidden)]
     pub fn is_in_transaction(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
